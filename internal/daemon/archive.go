@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -36,6 +37,7 @@ func (p *Process) openArchive(objects store.Store, others *peer.Peers) (_ store.
 	if err != nil {
 		return nil, nil, settings.Usagef("--archive: %w", err)
 	}
+	place = cmp.Or(p.machine.Archive, place)
 	p.archive = place
 	p.archiver = archiver.New(archiver.Config{
 		Archive: place, Disk: p.disk, Purges: p.Purges, Mine: coordinates(others), Metrics: p.Metrics, Logger: p.log,

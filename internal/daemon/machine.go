@@ -11,6 +11,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/antientropy"
+	"github.com/ringmod/ringmod/node/archive"
 	"github.com/ringmod/ringmod/node/archiver"
 	"github.com/ringmod/ringmod/node/audit"
 	"github.com/ringmod/ringmod/node/copies"
@@ -30,6 +31,7 @@ type Machine struct {
 	Dial      func(ctx context.Context, addr string) (net.Conn, error)
 	OpenDisk  func(store.DiskConfig) (Disk, error)
 	Upstream  Upstream
+	Archive   archive.Store                                      // used in place of the store that Options.Archive names
 	NewView   func(ring.Spec, *ring.Members) (*ring.View, error) // see member.Config
 	// Caller returns the id of the member that makes a call, "" where that is not known.
 	Caller func(ctx context.Context) string
