@@ -15,7 +15,9 @@ FUZZTIME ?= 30s
 CHAOSTIME ?= 2m
 CHAOSSEED ?=
 # the last commit that was released: what users had then goes on working
-RELEASED ?= 8423adcbbad967ea331b69e637af7fc892de2bb0
+RELEASED ?= 52e65920971c4c18add674e3e8621fdefc176d45
+# the first release: its data directories, bundles and configuration files must still open
+FIRST_RELEASED := 8423adcbbad967ea331b69e637af7fc892de2bb0
 
 # Without it the tests of alerts and dashboard are skipped, but not in CI.
 need-prometheus = .ci/need promtool prometheus || [[ $${CI:-} != true ]]
@@ -34,7 +36,7 @@ build: ## build everything, the static binary into bin/
 
 # With cmd/ringmod/default.pgo everything would be compiled twice; go vet is part of lint.
 .PHONY: test
-test: ## test everything; needs no network, takes 6 minutes on two cores
+test: ## run the short tests of all packages; needs no network, takes 7 minutes on two cores
 	@.ci/need git git ca-certificates
 	@.ci/need curl curl ca-certificates
 	@.ci/need zip zip
@@ -132,19 +134,19 @@ checkdeploy: $(BIN)/helm ## hold the chart, the manifests and compose.yaml to th
 
 .PHONY: compat
 compat: $(BIN)/buf ## fail when users of the last release would lose something
-	@.ci/compat $(RELEASED) $(BIN) proto program
+	@.ci/compat $(RELEASED) $(FIRST_RELEASED) $(BIN) proto program
 
 .PHONY: breaking
 breaking: $(BIN)/buf ## the part of compat that is about proto
-	@.ci/compat $(RELEASED) $(BIN) proto
+	@.ci/compat $(RELEASED) $(FIRST_RELEASED) $(BIN) proto
 
 .PHONY: vuln
-vuln: $(BIN)/govulncheck ## look for known vulnerabilities in what we call
-	@.ci/vuln $(BIN)/govulncheck
+vuln: $(BIN)/govulncheck ## fail if a release would call code with a known vulnerability
+	@.ci/vuln $(BIN)/govulncheck $(RELEASE_GO)
 
 # The same commit gives the same bytes, so it says which Go compiles, and has that fetched where
 # another one is installed. The Debian packages in the image for direct are those of the day.
-RELEASE_GO ?= go1.26.8
+RELEASE_GO ?= go1.26.10
 RELEASE_FLAGS ?=
 build-release = mkdir -p $(BIN) && go -C tools/release build -o '$(CURDIR)/$(BIN)/release' .
 .PHONY: release

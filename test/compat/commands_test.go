@@ -18,7 +18,7 @@ import (
 var arguments = map[string][]string{ //nolint:gochecknoglobals // a table
 	"audit": {}, "drain": {"n2"}, "explain": {"example.com/a@v1.0.0"}, "export": {"--output", os.DevNull, "example.com/a@v1.0.0"},
 	"forget": {"n3", "--force"}, "import": {os.DevNull}, "purge": {"example.com/b@v1.0.0"}, "refresh": {"example.com/a"}, "scrub": {}, "status": {},
-	"warm": {"example.com/a@v1.0.0"},
+	"publish": {os.DevNull, published + "@v1.0.0"}, "warm": {"example.com/a@v1.0.0"},
 }
 
 // option is a flag as the help of a command shows it.

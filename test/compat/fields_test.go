@@ -39,10 +39,11 @@ func TestFieldsAndMetricsAreThere(t *testing.T) {
 func story(t *testing.T, program string) (fields, metrics names) {
 	t.Helper()
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/a", Version: "v1.0.0", Pad: 100 << 10}, upstreamtest.Module{Path: "example.com/b", Version: "v1.0.0"})
-	c := harness.NewCluster(t, "--upstream", fake.URL, "--sumdb", fake.SumdbKey(), "--log-level", "error")
-	n1 := c.StartNode(harness.Spec{Name: "n1", Program: program})
-	c.StartNode(harness.Spec{Name: "n2", Program: program})
-	c.StartNode(harness.Spec{Name: "n3", Program: program})
+	c := harness.NewCluster(t, "--upstream", fake.URL, "--private", published, "--sumdb", fake.SumdbKey(), "--log-level", "error")
+	flags := []string{"--archive", "file://" + t.TempDir(), "--private-upstream", fake.URL}
+	n1 := c.StartNode(harness.Spec{Name: "n1", Program: program, Flags: flags})
+	c.StartNode(harness.Spec{Name: "n2", Program: program, Flags: flags})
+	c.StartNode(harness.Spec{Name: "n3", Program: program, Flags: flags})
 	gateway := c.StartGateway(harness.Spec{Name: "g1", Program: program})
 	c.WaitConverged()
 	for range 2 {
@@ -54,7 +55,7 @@ func story(t *testing.T, program string) (fields, metrics names) {
 	bundle := filepath.Join(t.TempDir(), "bundle.tar")
 	help := helpOf(t, program)
 	for _, command := range slices.SortedFunc(maps.Keys(help), byHarm) {
-		if _, prints := help[command]["json"]; !prints || command == "publish" { // which wants --archive, a flag that the first release lacks
+		if _, prints := help[command]["json"]; !prints {
 			continue
 		}
 		args, known := arguments[command]
@@ -65,6 +66,8 @@ func story(t *testing.T, program string) (fields, metrics names) {
 			args = []string{"--output", bundle, "example.com/a@v1.0.0"}
 		case command == "import":
 			args = []string{bundle}
+		case command == "publish":
+			args = []string{publishable(t), published + "@v1.0.0"}
 		case command == "forget":
 			c.Member("n3").Kill()
 		}

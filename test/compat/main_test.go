@@ -13,7 +13,10 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-var releasedProgram = flag.String("released", "", "the released ringmod; without it what needs it is skipped")
+var (
+	releasedProgram = flag.String("released", "", "the released ringmod; without it what needs it is skipped")
+	firstProgram    = flag.String("first", "", "the first released ringmod, whose data formats are tested too")
+)
 
 func TestMain(m *testing.M) {
 	flag.Parse()
@@ -29,6 +32,20 @@ func released(t *testing.T) string {
 		t.Skip("needs the released program: run make compat")
 	}
 	return *releasedProgram
+}
+
+// eachRelease runs a test with the binaries of the last and the first release.
+func eachRelease(t *testing.T, test func(t *testing.T, program string)) {
+	t.Helper()
+	for name, program := range map[string]string{"last": released(t), "first": *firstProgram} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			if program == "" {
+				t.Fatal("-first is not set: run make compat")
+			}
+			test(t, program)
+		})
+	}
 }
 
 // names are things that users refer to by name.

@@ -1,7 +1,7 @@
 package compat
 
 import (
-	"io/fs"
+	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -39,7 +39,11 @@ func run(t *testing.T, program string, args ...string) {
 // that changes is read back without an upstream, and what was purged stays away.
 func TestDataFolderIsOpenedWhole(t *testing.T) {
 	t.Parallel()
-	program := released(t)
+	eachRelease(t, dataFolderIsOpenedWhole)
+}
+
+func dataFolderIsOpenedWhole(t *testing.T, program string) {
+	t.Helper()
 	fake, asked := library(t)
 	dir := t.TempDir()
 	old := harness.ServeProgram(t, program, nil, "--data-dir", dir, "--upstream", fake.URL, "--sumdb", fake.SumdbKey())
@@ -56,17 +60,7 @@ func TestDataFolderIsOpenedWhole(t *testing.T) {
 	run(t, program, "purge", "example.com/bad@v1.0.0", "--reason", "leaked", "--addr", old.GRPC)
 	old.Stop()
 
-	objects := os.DirFS(filepath.Join(dir, "objects"))
-	if err := fs.WalkDir(objects, ".", func(name string, entry fs.DirEntry, err error) error {
-		if err != nil || entry.IsDir() {
-			return err
-		}
-		content, err := fs.ReadFile(objects, name)
-		stored[name] = string(content)
-		return err
-	}); err != nil {
-		t.Fatal(err)
-	}
+	maps.Copy(stored, contents(t, filepath.Join(dir, "objects")))
 	now := harness.Serve(t, "--data-dir", dir, "--offline", "--sumdb", fake.SumdbKey())
 	for name, body := range stored {
 		wantBody(t, now, name, body)
@@ -83,7 +77,11 @@ func TestDataFolderIsOpenedWhole(t *testing.T) {
 // A bundle of the release is imported whole where there is no upstream.
 func TestBundleIsImportedWhole(t *testing.T) {
 	t.Parallel()
-	program := released(t)
+	eachRelease(t, bundleIsImportedWhole)
+}
+
+func bundleIsImportedWhole(t *testing.T, program string) {
+	t.Helper()
 	fake, _ := library(t)
 	bundle := filepath.Join(t.TempDir(), "bundle.tar")
 	old := harness.ServeProgram(t, program, nil, "--data-dir", t.TempDir(), "--upstream", fake.URL, "--sumdb", fake.SumdbKey())
@@ -125,7 +123,11 @@ log-format: json
 // The files of an operator and of 'ringmod certs' mean what they meant.
 func TestFilesOfAnOperatorAreTaken(t *testing.T) {
 	t.Parallel()
-	program := released(t)
+	eachRelease(t, filesOfAnOperatorAreTaken)
+}
+
+func filesOfAnOperatorAreTaken(t *testing.T, program string) {
+	t.Helper()
 	fake, _ := library(t)
 	dir := t.TempDir()
 	for name, text := range files {

@@ -1,0 +1,198 @@
+package compat
+
+import (
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/harness/gitserver"
+)
+
+// await polls until done returns true.
+func await(t *testing.T, what string, done func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(2 * time.Minute); !done(); time.Sleep(20 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("timed out waiting for %s", what)
+		}
+	}
+}
+
+// mustGet returns the body of a successful response.
+func mustGet(t *testing.T, p *harness.Process, name string) string {
+	t.Helper()
+	status, body := get(t, p, name)
+	if status != http.StatusOK {
+		t.Fatalf("%s: status %d, %s", name, status, body)
+	}
+	return body
+}
+
+// contents returns the files below dir by relative path.
+func contents(t *testing.T, dir string) map[string]string {
+	t.Helper()
+	all, tree := map[string]string{}, os.DirFS(dir)
+	if err := fs.WalkDir(tree, ".", func(name string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+		content, err := fs.ReadFile(tree, name)
+		all[name] = string(content)
+		return err
+	}); err != nil {
+		t.Fatal(err)
+	}
+	return all
+}
+
+// A file that the release had served but not yet committed when it was killed is recovered.
+func TestUncommittedFilesAreRecovered(t *testing.T) {
+	t.Parallel()
+	program := released(t)
+	for name, record := range map[string]string{"example.com/a/@v/v1.0.0.mod": "journal/*", "example.com/a/@v/v1.0.0.zip": "tmp/*.whole"} {
+		t.Run(filepath.Dir(record), func(t *testing.T) {
+			t.Parallel()
+			fake, _ := library(t)
+			var dir, body string
+			await(t, "a kill between response and commit", func() bool {
+				dir = t.TempDir()
+				old := harness.ServeProgram(t, program, nil, "--data-dir", dir, "--upstream", fake.URL, "--sumdb", "off")
+				body = mustGet(t, old, name)
+				recorded := func() bool {
+					files, _ := filepath.Glob(filepath.Join(dir, record))
+					for _, file := range files {
+						if data, _ := os.ReadFile(file); strings.Contains(string(data), name) {
+							return true
+						}
+					}
+					return false
+				}
+				committed := func() bool {
+					_, err := os.Stat(filepath.Join(dir, "objects", name))
+					return err == nil
+				}
+				await(t, "the file to reach the disk", func() bool { return recorded() || committed() })
+				old.Kill()
+				return recorded() && !committed()
+			})
+			wantBody(t, harness.Serve(t, "--data-dir", dir, "--offline", "--sumdb", "off"), name, body)
+		})
+	}
+}
+
+// The module index keeps its entries and their timestamps, which clients use as cursors.
+func TestModuleIndexIsUnchanged(t *testing.T) {
+	t.Parallel()
+	program := released(t)
+	fake, asked := library(t)
+	dir := t.TempDir()
+	old := harness.ServeProgram(t, program, nil, "--data-dir", dir, "--upstream", fake.URL, "--sumdb", fake.SumdbKey())
+	for _, name := range asked {
+		mustGet(t, old, name)
+	}
+	var index string
+	await(t, "three versions in the release's index", func() bool {
+		index = mustGet(t, old, "-/index")
+		return strings.Count(index, "\n") == 3
+	})
+	old.Stop()
+	now := harness.Serve(t, "--data-dir", dir, "--offline", "--sumdb", fake.SumdbKey())
+	await(t, "the index\n"+index, func() bool { return mustGet(t, now, "-/index") == index })
+}
+
+// The release's archive marks are kept, and its archive alone is enough to serve fetched and published versions.
+func TestArchiveAndItsMarksAreRead(t *testing.T) {
+	t.Parallel()
+	program := released(t)
+	fake, asked := library(t)
+	dir, archive := t.TempDir(), t.TempDir()
+	flags := []string{"--archive", "file://" + archive, "--sumdb", fake.SumdbKey(), "--private", published}
+	old := harness.ServeProgram(t, program, nil, append(flags, "--data-dir", dir, "--upstream", fake.URL, "--private-upstream", fake.URL)...)
+	run(t, program, "publish", publishable(t), published+"@v1.0.0", "--addr", old.GRPC)
+	want := map[string]string{}
+	for _, name := range append(asked, published+"/@v/v1.0.0.info", published+"/@v/v1.0.0.mod", published+"/@v/v1.0.0.zip") {
+		if strings.Contains(name, "/@v/v") {
+			want[name] = mustGet(t, old, name)
+		}
+	}
+	await(t, "the release to archive everything", func() bool {
+		for name := range want {
+			if _, err := os.Stat(filepath.Join(archive, name)); err != nil {
+				return false
+			}
+		}
+		return old.Metric("ringmod_archive_waiting_objects") == 0
+	})
+	old.Stop()
+
+	// A running node would restore lost marks from the archive, so read them without one.
+	disk, err := store.OpenDisk(store.DiskConfig{Dir: dir, Archive: "file://" + archive, Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer disk.Close()
+	for name := range want {
+		if !strings.HasPrefix(name, published) && !disk.IsArchived(name) {
+			t.Errorf("%s is not marked as archived", name)
+		}
+	}
+
+	before := contents(t, archive)
+	now := harness.Serve(t, append(flags, "--data-dir", t.TempDir(), "--offline")...)
+	for name, body := range want {
+		wantBody(t, now, name, body)
+	}
+	wantBody(t, now, "example.com/a/@v/list", "v1.0.0\nv1.1.0\n")
+	wantBody(t, now, published+"/@v/list", "v1.0.0\n")
+	wantBody(t, now, published+"/@latest", want[published+"/@v/v1.0.0.info"])
+	harness.NewGo(t, "GOPROXY="+now.URL(), "GOSUMDB="+fake.SumdbKey()).Must("mod", "download", "example.com/a@v1.1.0")
+	now.Stop()
+	after := contents(t, archive)
+	for name, body := range want {
+		if before[name] != body || after[name] != body {
+			t.Errorf("the archived %s differs from the served one", name)
+		}
+	}
+}
+
+// published is the module that tests publish.
+const published = "example.com/published"
+
+// publishable returns a directory that contains that module.
+func publishable(t *testing.T) string {
+	t.Helper()
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "go.mod"), fmt.Appendf(nil, "module %s\n", published), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+// The repository that the release recorded for a vanity host is used while that host is down.
+func TestVanityRecordsAreRead(t *testing.T) {
+	t.Parallel()
+	program := released(t)
+	const path, repository = "go.example.com/lib", "code.example.com/lib"
+	s := gitserver.New(t)
+	repo := s.Repo(repository)
+	s.Name(path, repository)
+	repo.Commit(map[string]string{"go.mod": "module " + path + "\n"}, "v1.0.0")
+	env := append(s.Env(), "GIT_CONFIG_GLOBAL=")
+	flags := []string{"--data-dir", t.TempDir(), "--upstream", "direct", "--sumdb", "off", "--private", "go.example.com"}
+	old := harness.ServeProgram(t, program, env, flags...)
+	mustGet(t, old, path+"/@v/v1.0.0.zip")
+	old.Stop()
+
+	s.Down("go.example.com")
+	const mod = "module " + path + "\n\ngo 1.24\n"
+	repo.Commit(map[string]string{"go.mod": mod}, "v1.1.0")
+	wantBody(t, harness.ServeEnv(t, env, flags...), path+"/@v/v1.1.0.mod", mod)
+}
