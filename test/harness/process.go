@@ -26,6 +26,9 @@ import (
 // logTail is how much of each process's log a failed test prints, in bytes.
 const logTail = 16 << 10
 
+// processMarker begins a log line of each failed test that started a process. .ci/again retries no other tests.
+const processMarker = "[real process]"
+
 // Host is a place other than this machine for processes to run, such as a
 // network namespace of package wan.
 type Host interface {
@@ -121,7 +124,7 @@ func (p *Process) cleanup() {
 	p.client.CloseIdleConnections()
 	if p.t.Failed() {
 		log := p.Log()
-		p.t.Logf("the end of what %s (pid %d) has logged:\n%s", p.Name, p.PID(), log[max(0, len(log)-logTail):])
+		p.t.Logf("%s end of the log of %s (pid %d):\n%s", processMarker, p.Name, p.PID(), log[max(0, len(log)-logTail):])
 	}
 }
 
