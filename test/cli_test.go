@@ -10,6 +10,7 @@ import (
 
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/harness/reserve"
 )
 
 // TestBadCommandLinesAreExplained starts ringmod with what cannot work: one line that says what to
@@ -91,12 +92,7 @@ func TestBadCommandLinesAreExplained(t *testing.T) {
 // TestOwnAddressAsUpstreamIsRefused gives a gateway its own address as the only upstream.
 func TestOwnAddressAsUpstreamIsRefused(t *testing.T) {
 	t.Parallel()
-	free, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	addr := free.Addr().String()
-	free.Close()
+	addr := reserve.Address(t)
 	status, _, stderr := harness.Run(t, nil, "serve", "--http-addr", addr, "--grpc-addr", "127.0.0.1:0", "--admin-addr", "127.0.0.1:0", "--gossip-addr", "127.0.0.1:0",
 		"--data-dir", t.TempDir(), "--upstream", "http://"+addr)
 	if status != 2 || !strings.Contains(stderr, "leads back") {
@@ -112,8 +108,8 @@ func TestOwnAddressInGOPROXYIsNoUpstream(t *testing.T) {
 	if got := p.Log(); strings.Contains(got, "leads back") {
 		t.Errorf("an upstream elsewhere was taken for ourselves: %s", got)
 	}
-	addr := p.HTTP
 	p.Stop()
+	addr := reserve.Address(t)
 	p = harness.ServeEnv(t, []string{"GOPROXY=http://" + addr + ",direct"}, "--data-dir", t.TempDir(), "--http-addr", addr)
 	p.Stop()
 	if got, want := p.Log(), "using the go command's default as upstream"; !strings.Contains(got, want) {
@@ -164,7 +160,7 @@ func TestNodeTakesAnotherNameUntilItHasMetOthers(t *testing.T) {
 // beside it which members to join.
 func TestOneFileServesNodeAndGatewayOfAMachine(t *testing.T) {
 	t.Parallel()
-	gossip, grpc, config := freeAddress(t), freeAddress(t), filepath.Join(t.TempDir(), "config.yaml")
+	gossip, grpc, config := reserve.Address(t), reserve.Address(t), filepath.Join(t.TempDir(), "config.yaml")
 	text := fmt.Sprintf("join: [%s]\ngossip-addr: %s\nview-from: [%s]\ngrpc-addr: %s\nupstream: off\n", gossip, gossip, grpc, grpc)
 	if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
@@ -196,15 +192,4 @@ func TestVersionIsPrinted(t *testing.T) {
 	if status != 0 || !strings.HasPrefix(stdout, "ringmod ") || stderr != "" {
 		t.Errorf("ringmod version: status %d, stdout %q, stderr %q", status, stdout, stderr)
 	}
-}
-
-// freeAddress returns one on loopback that nothing listens on.
-func freeAddress(t *testing.T) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
 }

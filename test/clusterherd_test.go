@@ -24,13 +24,13 @@ type herd struct {
 	failures []string
 }
 
-const herdClients = 200
+const herdClients, herdNodes = 200, 3
 
 func startHerd(t *testing.T) *herd {
 	t.Helper()
 	h := &herd{fake: upstreamtest.New(t), module: upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0", Pad: 4 << 20}}
 	h.fake.Add(h.module)
-	h.cluster, h.gateways = startCluster(t, h.fake, 3, 4)
+	h.cluster, h.gateways = startCluster(t, h.fake, herdNodes, 4)
 	objects := libraryOf(h.fake, []upstreamtest.Module{h.module})
 	for name := range objects {
 		h.names = append(h.names, name)
@@ -60,7 +60,7 @@ func startHerd(t *testing.T) *herd {
 }
 
 // finish lets upstream go on and checks what the clients got, and how often
-// upstream was asked.
+// upstream was asked: at most so many times for each file, or once by each node after failovers.
 func (h *herd) finish(t *testing.T, most int) {
 	t.Helper()
 	done := make(chan struct{})
@@ -77,6 +77,7 @@ func (h *herd) finish(t *testing.T, most int) {
 	for _, failure := range h.failures[:min(len(h.failures), maxFailures)] {
 		t.Error(failure)
 	}
+	most = max(most, min(1+h.cluster.Failovers(), herdNodes))
 	for _, name := range h.names {
 		if got := h.fake.Count("/" + name); got < 1 || got > most {
 			t.Errorf("upstream was asked %d times for %s, want at most %d", got, name, most)

@@ -1,12 +1,15 @@
 package test
 
 import (
+	"io"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
+	"testing/synctest"
 
+	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness"
 )
@@ -15,19 +18,27 @@ import (
 // checksum database can speak: the older copy wins on both, the other one is kept aside.
 func TestTwoCopiesThatDisagree(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("one of the copies has to be a minute older than the other")
-	}
 	const name = "example.com/m/@v/v1.0.0.info"
-	const older, younger = `{"Version":"v1.0.0","Time":"2026-01-01T00:00:00Z"}`, `{"Version":"v1.0.0","Time":"2026-02-02T00:00:00Z"}`
+	// Copies of equal age are ordered by hash, which would favor the younger one.
+	const older, younger = `{"Version":"v1.0.0","Time":"2026-01-01T00:00:00Z"}`, `{"Version":"v1.0.0","Time":"2026-02-05T00:00:00Z"}`
 	fake := upstreamtest.New(t)
 	c := harness.NewCluster(t, "--upstream", fake.URL)
-	c.Put("n1", name, []byte(older))
-	n1 := c.StartNode(harness.Spec{Name: "n1"})
-	if status, out, stderr := harness.Run(t, nil, "explain", "example.com/m@v1.0.0", "--addr", n1.GRPC); status != 0 {
-		t.Fatalf("%s%s", out, stderr)
-	}
-	time.Sleep(70 * time.Second) // until the age of the copies, adopted at the start, tells them apart
+	synctest.Test(t, func(t *testing.T) { // whose clock starts in 2000, so the copy is recorded as stored then
+		disk, err := store.OpenDisk(store.DiskConfig{Dir: c.DataDir("n1"), Logger: slog.New(slog.DiscardHandler)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer disk.Close()
+		pending, err := disk.Create(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, errWrite := io.WriteString(pending, older)
+		if _, err := pending.Commit(store.Proof{}); err != nil || errWrite != nil {
+			t.Fatal(errWrite, err)
+		}
+	})
+	c.StartNode(harness.Spec{Name: "n1"})
 	c.Put("n2", name, []byte(younger))
 	c.StartNode(harness.Spec{Name: "n2"})
 	c.WaitConverged()

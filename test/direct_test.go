@@ -24,8 +24,9 @@ const dvLib = "git.example.com/lib"
 // compress. It returns that commit.
 func tagged(s *gitserver.Server, tags int) (commit string) {
 	noise := make([]byte, 3<<18)
+	random := rand.New(rand.NewPCG(1, 0))
 	for i := range noise {
-		noise[i] = byte(rand.IntN(256))
+		noise[i] = byte(random.IntN(256))
 	}
 	r := s.Repo(dvLib)
 	r.Commit(map[string]string{

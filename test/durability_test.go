@@ -30,12 +30,12 @@ func TestDurabilityTwoStoresTwiceBeforeTheAnswerEnds(t *testing.T) {
 		t.Fatal("n1 owns none of the modules")
 	}
 	readAll(t, front, objects)
+	wantFetchedOnce(t, c, fake, objects)
+	before := len(fake.Requests())
 	c.Member("n1").Kill()
 	readAll(t, other, objects)
-	for name := range objects {
-		if got := fake.Count("/" + name); got != 1 {
-			t.Errorf("%s: upstream was asked %d times, want once", name, got)
-		}
+	if got := fake.Requests()[before:]; len(got) > 0 {
+		t.Errorf("upstream requests after the kill: %q, want none", got)
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/harness/reserve"
 )
 
 // imports runs 'ringmod import' and wants that status, and each text in what is printed.
@@ -283,12 +284,7 @@ func TestRealGoproxyStoreIsImported(t *testing.T) {
 		t.Fatalf("building goproxy: %v\n%s", err, out)
 	}
 	fake := upstreamtest.New(t, others()...)
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	store, addr := t.TempDir(), listener.Addr().String()
-	_ = listener.Close()
+	store, addr := t.TempDir(), reserve.Address(t)
 	cmd := exec.CommandContext(t.Context(), program, "server", "--address", addr, "--cacher-dir", store, "--temp-dir", t.TempDir())
 	cmd.Env = append(os.Environ(), "GOPROXY="+fake.URL, "GOSUMDB=off", "GOPRIVATE=", "GONOPROXY=", "GONOSUMDB=")
 	if err := cmd.Start(); err != nil {

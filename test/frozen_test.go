@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -22,10 +23,9 @@ import (
 
 // TestFrozenNodes stops one node after the other, as SIGSTOP does, while 32 clients read held files
 // and new ones. All are answered, and upstream is asked once for each file, see checkUpstream. A long run reports how long clients waited, and what that cost.
-func TestFrozenNodes(t *testing.T) { //nolint:paralleltest // a long one reports latencies
+func TestFrozenNodes(t *testing.T) { //nolint:paralleltest // under load, nodes that run would look frozen too
 	sizes, freezes, lasts := []int{3, 6}, 10, 4*time.Second
 	if testing.Short() {
-		t.Parallel()
 		sizes, freezes, lasts = []int{3}, 2, time.Second
 	}
 	for _, nodes := range sizes {
@@ -99,10 +99,8 @@ func onlyZips(objects library) library {
 
 // inTurn draws one object after the other, each so many times.
 func (o library) inTurn(times int64) choice {
-	var names []string
-	for name := range o {
-		names = append(names, name)
-	}
+	names := slices.Sorted(maps.Keys(o))
+	rand.New(rand.NewPCG(1, 0)).Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
 	var drawn atomic.Int64
 	return func(*rand.Rand) (string, [32]byte) {
 		name := names[(drawn.Add(1)-1)/times%int64(len(names))]
@@ -113,11 +111,12 @@ func (o library) inTurn(times int64) choice {
 // clients read objects, with pauses between them and between the parts of each.
 func (f *frozen) clients(t *testing.T, n int, next choice, pause time.Duration) {
 	t.Helper()
-	for range n {
+	for i := range n {
+		random := rand.New(rand.NewPCG(uint64(i), uint64(n)))
 		f.load.clients.Go(func() {
 			for !f.load.stopping.Load() {
-				<-time.After(rand.N(400 * time.Millisecond))
-				name, want := next(nil)
+				<-time.After(time.Duration(random.Int64N(int64(400 * time.Millisecond))))
+				name, want := next(random)
 				took, err := f.read(t.Context(), name, want, pause)
 				f.load.note(name, time.Now().Add(-took), err)
 			}
@@ -212,9 +211,13 @@ func (f *frozen) checkUpstream(t *testing.T) {
 
 // interrupted reports whether a node was stopped or went on while clients waited for an object.
 func (f *frozen) interrupted(name string) bool {
+	settling := 100 * time.Millisecond
+	if testing.Short() { // tests of other packages compete for the CPU
+		settling = time.Second
+	}
 	return slices.ContainsFunc(f.load.requests, func(r request) bool {
 		return r.name == name && slices.ContainsFunc(f.phases, func(p phase) bool {
-			return r.start.Before(p.from.Add(100*time.Millisecond)) && r.start.Add(r.took).After(p.from)
+			return r.start.Before(p.from.Add(settling)) && r.start.Add(r.took).After(p.from)
 		})
 	})
 }

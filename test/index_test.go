@@ -5,8 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"math/rand/v2"
-	"net"
 	"net/http"
 	"net/url"
 	"os"
@@ -20,6 +18,7 @@ import (
 
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/harness/reserve"
 )
 
 // indexed is a line of the module index.
@@ -57,6 +56,7 @@ func readIndex(t *testing.T, p *harness.Process, token, query string) (all []ind
 type indexReader struct {
 	t        *testing.T
 	gateways []*harness.Process
+	pages    int
 	since    string
 	seen     map[string]int
 }
@@ -64,7 +64,8 @@ type indexReader struct {
 // read reads a page, which begins with what came at the end of the last one, and reports whether there was more.
 // Two versions may have come to two nodes in the same microsecond.
 func (r *indexReader) read() (more bool) {
-	for _, v := range readIndex(r.t, r.gateways[rand.IntN(len(r.gateways))], "", "limit=10&since="+url.QueryEscape(r.since)) {
+	r.pages++
+	for _, v := range readIndex(r.t, r.gateways[r.pages%len(r.gateways)], "", "limit=10&since="+url.QueryEscape(r.since)) {
 		name := v.Path + "@" + v.Version
 		if v.Timestamp == r.since && r.seen[name] > 0 {
 			continue
@@ -190,12 +191,8 @@ func TestPkgsiteShowsAPublishedModule(t *testing.T) {
 	p := harness.Serve(t, "--data-dir", t.TempDir(), "--upstream", upstreamtest.New(t).URL, "--sumdb", "off", "--private", "example.com/lib",
 		"--archive", "file://"+t.TempDir(), "--auth-file", tokens(t))
 	publishes(t, p, publishToken, "v1.0.0", "", http.StatusCreated)
-	free, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	free.Close()
-	site := exec.CommandContext(t.Context(), program, "-proxy", "-http", free.Addr().String())
+	addr := reserve.Address(t)
+	site := exec.CommandContext(t.Context(), program, "-proxy", "-http", addr)
 	site.Env = append(os.Environ(), "GOPROXY="+p.URL(), "GONOSUMDB=*")
 	site.Stdout, site.Stderr = t.Output(), t.Output()
 	if err := site.Start(); err != nil {
@@ -204,7 +201,7 @@ func TestPkgsiteShowsAPublishedModule(t *testing.T) {
 	defer func() { _ = site.Wait() }()
 	defer func() { _ = site.Process.Kill() }()
 	eventually(t, "pkgsite shows the module", func() bool {
-		resp, err := http.Get("http://" + free.Addr().String() + "/example.com/lib@v1.0.0")
+		resp, err := http.Get("http://" + addr + "/example.com/lib@v1.0.0")
 		if err != nil {
 			return false
 		}

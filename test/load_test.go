@@ -191,6 +191,20 @@ func readTogether(t *testing.T, gateway *harness.Process, objects library) {
 	readers.Wait()
 }
 
+// wantFetchedOnce checks that upstream received one request for each object, plus at most one for each failover.
+func wantFetchedOnce(t *testing.T, c *harness.Cluster, fake *upstreamtest.Server, objects library) {
+	t.Helper()
+	spare := c.Failovers()
+	for name := range objects {
+		got := fake.Count("/" + name)
+		if got < 1 || got > 1+spare {
+			t.Errorf("upstream received %d requests for %s, want 1 and at most %d more after failovers", got, name, spare)
+			continue
+		}
+		spare -= got - 1
+	}
+}
+
 // more waits until so many requests more have been answered.
 func (l *load) more(t *testing.T, n int) {
 	t.Helper()

@@ -3,8 +3,8 @@
 // on loopback. Nothing imports this package.
 //
 // Most of them wait for other processes, so that in -short runs more run beside each
-// other than there are processors. What measures runs alone, and so does what a long run
-// reports of times.
+// other than there are processors. Tests that measure time, or that need running nodes to
+// respond promptly, run alone.
 //
 // Disks in user space (baddisk) are served by this process, which has more threads for that
 // than there are processors: a node takes a disk for dead that is not served for 10 s.

@@ -1,13 +1,13 @@
 package test
 
 import (
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/harness/reserve"
 )
 
 // mistake is made at the start. DIR is a folder of the test, and what begins with $ an address of a
@@ -72,12 +72,7 @@ func TestOrdinaryMistakesAreExplained(t *testing.T) {
 	for _, tt := range mistakes() {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			free, err := net.Listen("tcp", "127.0.0.1:0")
-			if err != nil {
-				t.Fatal(err)
-			}
-			free.Close()
-			at := strings.NewReplacer("DIR", dir, "$HTTP", p.HTTP, "$GRPC", p.GRPC, "$GOSSIP", p.Gossip, "$FREE", free.Addr().String())
+			at := strings.NewReplacer("DIR", dir, "$HTTP", p.HTTP, "$GRPC", p.GRPC, "$GOSSIP", p.Gossip, "$FREE", reserve.Address(t))
 			args, want := strings.Fields(at.Replace(tt.args)), at.Replace(tt.want)
 			if tt.status == 0 {
 				started := harness.Start(t, env, args...)

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/harness/reserve"
 )
 
 // TestPiecesForReverseProxiesKeepOldURLs runs the proxies of docs/migration.md before a gateway, and asks it as
@@ -42,7 +43,7 @@ func TestPiecesForReverseProxiesKeepOldURLs(t *testing.T) {
 			}
 			gateway := verifying(t, fake, t.TempDir(), "--auth-file", tokens, "--public-url", "https://tools.example.com/api/go/go")
 			cert, key := certificate(t)
-			addr, dir := freeAddress(t), t.TempDir()
+			addr, dir := reserve.Address(t), t.TempDir()
 			config := strings.NewReplacer("PIECE", fenced(string(page), proxy.title), "DIR", dir).Replace(proxy.config)
 			config = strings.NewReplacer("listen 443", "listen "+addr, "bind :443", "bind "+addr, "127.0.0.1:8080", gateway.HTTP,
 				"/etc/ssl/tools.pem", cert, "/etc/ssl/tools.key", key, "/etc/ssl/tools.all", joined(t, cert, key)).Replace(config)

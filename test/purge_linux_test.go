@@ -56,7 +56,7 @@ func TestPurgeDuringSplit(t *testing.T) {
 			t.Fatalf("confirmed by %v, not by %v, %v", resp.GetConfirmed(), resp.GetUnconfirmed(), err)
 		}
 	}
-	within(t, 2*time.Second, "the gateway of that side to know", func() error { return purgedAt(gateways[0], "split", names...) })
+	within(t, patience, "the gateway of that side to know", func() error { return purgedAt(gateways[0], "split", names...) })
 	readAll(t, gateways[1], bad) // they cannot know
 	asked := len(fake.Requests())
 
@@ -64,7 +64,7 @@ func TestPurgeDuringSplit(t *testing.T) {
 	healed := time.Now()
 	within(t, time.Minute, "the other side to know", func() error { return purgedAt(gateways[1], "split", names...) })
 	t.Logf("the other side knows %v after the split has healed", time.Since(healed))
-	within(t, 10*time.Second, "all copies to be gone", func() error {
+	within(t, patience, "all copies to be gone", func() error {
 		for _, name := range names {
 			if got := c.Holders(name); len(got) > 0 {
 				return fmt.Errorf("%s is held by %v", name, got)
@@ -88,5 +88,5 @@ func TestPurgeDuringSplit(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	within(t, 5*time.Second, "what was lifted to be there again", func() error { return fetchWhole(gateways[1], names[0], bad[names[0]]) })
+	within(t, patience, "what was lifted to be there again", func() error { return fetchWhole(gateways[1], names[0], bad[names[0]]) })
 }

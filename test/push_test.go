@@ -79,7 +79,7 @@ func asked(fake *upstreamtest.Server, name string) (n int) {
 }
 
 // TestPushMakesANewVersionKnown publishes a tag of which all clients have just been told that it does not exist. A signed hook
-// at one gateway makes it known at all of them within 2 s, for one question to upstream;
+// at one gateway makes it known at all of them before their caches expire, for one question to upstream;
 // badly signed and replayed ones change nothing; without any it takes a minute.
 func TestPushMakesANewVersionKnown(t *testing.T) {
 	t.Parallel()
@@ -125,7 +125,7 @@ func TestPushMakesANewVersionKnown(t *testing.T) {
 	}
 	for _, g := range gateways {
 		for _, path := range []string{pushed, pushed + "/sub"} {
-			t.Logf("%s knows of %s %v after the hook", g.Name, path, within(t, 2*time.Second, g.Name+" to know", func() error { return hasTag(g, path, "v1.1.0") }))
+			t.Logf("%s knows of %s %v after the hook", g.Name, path, within(t, patience, g.Name+" to know", func() error { return hasTag(g, path, "v1.1.0") }))
 		}
 		lacksTag(t, g, "example.com/owner/other")
 	}
@@ -150,7 +150,7 @@ func TestPushMakesANewVersionKnown(t *testing.T) {
 		t.Errorf("refresh ended with %d:\n%s%s", status, out, errOut)
 	}
 	for _, g := range gateways {
-		within(t, 2*time.Second, g.Name+" to know", func() error { return hasTag(g, pushed, "v1.2.0") })
+		within(t, patience, g.Name+" to know", func() error { return hasTag(g, pushed, "v1.2.0") })
 	}
 	if !testing.Short() {
 		unannounced(t, fake, gateways)

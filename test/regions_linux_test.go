@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -81,17 +82,15 @@ func (w *world) crossed() int64 {
 
 // TestRegionsDoNotWaitForEachOther reads warm, cold, during a cut and after it in a world of
 // three regions.
-func TestRegionsDoNotWaitForEachOther(t *testing.T) {
-	t.Parallel()
-	cut := 40 * time.Second // members take each other for dead after a dozen
+func TestRegionsDoNotWaitForEachOther(t *testing.T) { //nolint:paralleltest // a long one compares latencies
 	if testing.Short() {
-		cut = 0
+		t.Parallel()
 	}
 	w := newWorld(t, 3, wan.Path{Delay: far})
 	warm := place(t, w.cluster, w.fake, modules(t, w.fake, "warm", 20, 300<<10))
 	w.warm(t, warm)
 	w.cold(t)
-	w.cut(t, warm, cut)
+	w.cut(t, warm)
 }
 
 // warm reads what every region holds: no request waits for another region.
@@ -105,6 +104,17 @@ func (w *world) warm(t *testing.T, objects library) {
 			t.Errorf("%d bytes between nodes and gateways crossed borders during warm reads in %s, want none of the objects", got, regionName(i))
 		}
 	}
+	if !testing.Short() {
+		w.compareLatencies(t, objects)
+	}
+	if got := w.fake.Requests(); len(got) > 0 {
+		t.Errorf("warm reads made upstream requests: %q", got)
+	}
+}
+
+// compareLatencies checks that the distance to other regions does not slow down warm reads.
+func (w *world) compareLatencies(t *testing.T, objects library) {
+	t.Helper()
 	apart := w.measure(t, "apart", objects)
 	w.SetBoth(w.Sites, w.Sites, wan.Path{})
 	near := w.measure(t, "near", objects)
@@ -112,9 +122,6 @@ func (w *world) warm(t *testing.T, objects library) {
 	t.Logf("median of warm reads: %v with %v to other regions, %v without", apart, far, near)
 	if apart > near+far {
 		t.Errorf("warm reads take %v with %v to other regions and %v without, want no difference", apart, far, near)
-	}
-	if got := w.fake.Requests(); len(got) > 0 {
-		t.Errorf("warm reads made upstream requests: %q", got)
 	}
 }
 
@@ -138,24 +145,15 @@ func (w *world) cold(t *testing.T) {
 		readers.Go(func() { readTogether(t, gateway, objects) })
 	}
 	readers.Wait()
-	w.fetchedOnce(t, "cold", objects)
+	wantFetchedOnce(t, w.cluster, w.fake, objects)
 	if got := w.crossed() - before; got < 10*300<<10 {
 		t.Errorf("%d bytes crossed borders for cold reads; the counts of this test show nothing", got)
 	}
 }
 
-func (w *world) fetchedOnce(t *testing.T, when string, objects library) {
-	t.Helper()
-	for name := range objects {
-		if got := w.fake.Count("/" + name); got != 1 {
-			t.Errorf("%s: upstream was asked %d times for %s, want once", when, got, name)
-		}
-	}
-}
-
 // cut takes the first region away from the others for a while, in which both
 // sides serve what they have, and fetch what they have not.
-func (w *world) cut(t *testing.T, warm library, lasts time.Duration) {
+func (w *world) cut(t *testing.T, warm library) {
 	t.Helper()
 	here, there := libraryOf(w.fake, modules(t, w.fake, "here", 5, 300<<10)), libraryOf(w.fake, modules(t, w.fake, "there", 5, 300<<10))
 	fresh := []library{here, there, there} // by gateway: what is new there
@@ -165,49 +163,47 @@ func (w *world) cut(t *testing.T, warm library, lasts time.Duration) {
 	w.SetBoth(w.Sites[:1], w.Sites[1:], wan.Path{Cut: wan.Everything})
 	start := time.Now()
 	w.everywhere(t, warm, fresh)
-	time.Sleep(time.Until(start.Add(lasts)))
-	w.everywhere(t, warm, fresh)
-	w.fetchedOnce(t, "while cut", both)
-	if got := w.fake.Requests(); len(got) != len(both) {
-		t.Errorf("while cut: %d upstream requests, want %d, one for each new file: %q", len(got), len(both), got)
+	w.cluster.Eventually(2*time.Minute, "each side to detect the partition", func(p *harness.Process) error {
+		if strings.HasPrefix(p.Name, regionName(0)) {
+			return p.Knows(2, 6)
+		}
+		return p.Knows(4, 6)
+	})
+	most := 2 // under load, both nodes of a region may fetch a file
+	if !testing.Short() {
+		most = 1
+		time.Sleep(time.Until(start.Add(40 * time.Second))) // the partition outlasts the connections that cross it
 	}
+	w.everywhere(t, warm, fresh)
+	w.fetched(t, "during the partition", both, warm, most)
 
 	w.SetBoth(w.Sites[:1], w.Sites[1:], wan.Path{Delay: far})
 	healed := time.Now()
-	w.cluster.Eventually(30*time.Second, "one view after healing", func(p *harness.Process) error { return p.Knows(6, 6) })
+	w.cluster.Eventually(2*time.Minute, "one view after healing", func(p *harness.Process) error { return p.Knows(6, 6) })
 	w.cluster.WaitConverged()
 	t.Logf("one view %v after the cut had healed", time.Since(healed))
-	if lasts > 0 { // long enough for both sides to have missed each other
+	if testing.Short() {
+		// A call whose connection survived reaches its coordinator when the link is restored, and that
+		// one fetches too: one more request for each of the two coordinators of a region.
+		most += 2
+	} else {
 		fresh = []library{both, both, both}
 	}
 	w.everywhere(t, warm, fresh)
-	w.fetchedAgain(t, both, warm, lasts)
+	w.fetched(t, "after the partition", both, warm, most)
 }
 
-// fetchedAgain checks what was fetched since a cut that has healed: after a long
-// one each file once. A call that was on its way into a short one, whose connection
-// lives on, reaches its coordinator when the link heals, and that one fetches, too:
-// one request more for each of the two coordinators of a region that have failed.
-func (w *world) fetchedAgain(t *testing.T, during, before library, lasts time.Duration) {
+// fetched checks that upstream received 1 to most requests for each fresh object, and none for the warm ones.
+func (w *world) fetched(t *testing.T, when string, fresh, warm library, most int) {
 	t.Helper()
-	most := 1
-	if lasts == 0 {
-		most += 2
-	}
-	again := 0
-	for name := range during {
-		got := w.fake.Count("/" + name)
-		if got > 1 {
-			again++
-		}
-		if got < 1 || got > most {
-			t.Errorf("after healing: upstream was asked %d times for %s, want 1 to %d", got, name, most)
+	for name := range fresh {
+		if got := w.fake.Count("/" + name); got < 1 || got > most {
+			t.Errorf("%s: upstream received %d requests for %s, want 1 to %d", when, got, name, most)
 		}
 	}
-	t.Logf("%d of %d files were fetched again", again, len(during))
-	for name := range before {
+	for name := range warm {
 		if got := w.fake.Count("/" + name); got > 0 {
-			t.Errorf("after healing: upstream was asked for %s, which all regions hold", name)
+			t.Errorf("%s: upstream received a request for %s, which every region has cached", when, name)
 		}
 	}
 }

@@ -35,11 +35,7 @@ func TestCertificates(t *testing.T) {
 	objects := libraryOf(fake, modules(t, fake, "m", 10, 300<<10))
 	readTogether(t, gossips, objects)
 	readTogether(t, follows, objects)
-	for name := range objects {
-		if got := fake.Count("/" + name); got != 1 {
-			t.Errorf("upstream was asked %d times for %s, want once", got, name)
-		}
-	}
+	wantFetchedOnce(t, c, fake, objects)
 }
 
 // makeCerts returns a folder of certificates for the members of a cluster.

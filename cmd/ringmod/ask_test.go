@@ -20,6 +20,7 @@ import (
 	"github.com/ringmod/ringmod/internal/identity"
 	"github.com/ringmod/ringmod/internal/wire"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/test/harness/reserve"
 )
 
 // fakeMember answers what it is told to, and notes what it is asked.
@@ -141,7 +142,7 @@ func TestExplainAsks(t *testing.T) {
 // TestAskingInVain: one line that says what to do, whatever listens there.
 func TestAskingInVain(t *testing.T) {
 	t.Parallel()
-	closed := listen(t, func(l net.Listener) { l.Close() })
+	closed := reserve.Address(t)
 	silent := listen(t, func(l net.Listener) {
 		for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
 			defer conn.Close()

@@ -5,8 +5,6 @@ package main
 import (
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/test/harness/reserve"
 )
 
 // TestMain makes the test binary ringmod itself where a guide calls it.
@@ -102,7 +101,6 @@ func runGuide(t *testing.T, run []block) {
 	}
 	fake := upstreamtest.New(t, guideModules()...)
 	home, project := t.TempDir(), t.TempDir()
-	t.Cleanup(func() { endAll(t, home) })
 	for name, text := range map[string]string{
 		project + "/go.mod":  "module example.com/work\n\ngo 1.24\n\nrequire golang.org/x/text v0.31.0\n",
 		project + "/main.go": "package main\n\nimport _ \"golang.org/x/text\"\n\nfunc main() {}\n",
@@ -114,13 +112,14 @@ func runGuide(t *testing.T, run []block) {
 		}
 	}
 
-	ports, env := freePorts(t)
+	ports, env := reserveAddresses(t, run)
 	script := guideShell
 	for i, b := range run {
 		script += fmt.Sprintf("{\n%s} >$HOME/%d.out 2>&1 </dev/null\nended\n", strings.NewReplacer(ports...).Replace(b.text), i)
 	}
 	cmd := exec.CommandContext(t.Context(), "bash", "-c", script)
-	cmd.Dir = project
+	cmd.Dir, cmd.SysProcAttr = project, &syscall.SysProcAttr{Setpgid: true}
+	t.Cleanup(func() { endAll(t, cmd.Process, home) })
 	cmd.Env = append(env, "PATH="+os.Getenv("PATH"), "HOME="+home, "TMPDIR="+home, "REPOSITORY="+top, "RINGMOD="+self, "IN_GUIDE=yes",
 		"GOFLAGS=-modcacherw", "GOTOOLCHAIN=local", "GOSUMDB="+fake.SumdbKey(),
 		"RINGMOD_UPSTREAM="+fake.URL, "RINGMOD_SUMDB="+fake.SumdbKey(), "RINGMOD_DATA_DIR="+home+"/data")
@@ -163,45 +162,43 @@ func plainSpace(text string) string {
 	return regexp.MustCompile(`(?m) +$`).ReplaceAllString(regexp.MustCompile(` {2,}`).ReplaceAllString(text, " "), "")
 }
 
-// freePorts returns addresses for the four default ones, and the settings that make them
-// the defaults. They lie below those that the kernel gives to others.
-func freePorts(t *testing.T) (replace, env []string) {
+// reserveAddresses returns pairs that replace the four default addresses, and any other fixed loopback address
+// in the blocks, with reserved ones, and the settings that make those the defaults.
+func reserveAddresses(t *testing.T, run []block) (replace, env []string) {
 	t.Helper()
-	for i, name := range []string{"HTTP_ADDR", "ADMIN_ADDR", "ADDR", "GOSSIP_ADDR"} {
-		for {
-			addr := fmt.Sprintf("127.0.0.1:%d", 10000+rand.IntN(20000))
-			l, err := net.Listen("tcp", addr)
-			if err != nil {
-				continue
-			}
-			l.Close()
-			replace = append(replace, fmt.Sprintf("127.0.0.1:%d", 8080+i), addr)
-			env = append(env, "RINGMOD_"+name+"="+addr)
-			if name == "ADDR" {
-				env = append(env, "RINGMOD_GRPC_ADDR="+addr)
-			}
-			break
+	reserved := map[string]string{}
+	address := func(fixed string) string {
+		if reserved[fixed] == "" {
+			reserved[fixed] = reserve.Address(t)
+			replace = append(replace, fixed, reserved[fixed])
+		}
+		return reserved[fixed]
+	}
+	for name, port := range map[string]string{"HTTP_ADDR": "8080", "ADMIN_ADDR": "8081", "ADDR": "8082", "GRPC_ADDR": "8082", "GOSSIP_ADDR": "8083"} {
+		env = append(env, "RINGMOD_"+name+"="+address("127.0.0.1:"+port))
+	}
+	for _, b := range run {
+		for _, fixed := range regexp.MustCompile(`127\.0\.0\.1:\d{4}\b`).FindAllString(b.text, -1) {
+			address(fixed)
 		}
 	}
 	return replace, env
 }
 
-// endAll ends the processes that a guide has left, by the numbers that its shell wrote down.
-func endAll(t *testing.T, dir string) {
+// endAll kills the process group of a guide's shell, which includes the servers that it left running.
+func endAll(t *testing.T, shell *os.Process, dir string) {
 	t.Helper()
-	files, _ := filepath.Glob(filepath.Join(dir, "*.pid"))
-	for _, file := range files {
-		text, _ := os.ReadFile(file)
-		pid, err := strconv.Atoi(strings.TrimSpace(string(text)))
-		if err != nil {
-			continue
-		}
-		if t.Failed() {
-			log, _ := os.ReadFile(strings.TrimSuffix(file, ".pid") + ".log")
-			t.Logf("process %d has logged:\n%s", pid, log)
-		}
-		if err := syscall.Kill(pid, syscall.SIGKILL); err != nil && !errors.Is(err, syscall.ESRCH) {
-			t.Error(err)
+	if shell == nil {
+		return
+	}
+	if err := syscall.Kill(-shell.Pid, syscall.SIGKILL); err != nil && !errors.Is(err, syscall.ESRCH) {
+		t.Error(err)
+	}
+	if t.Failed() {
+		files, _ := filepath.Glob(filepath.Join(dir, "*.log"))
+		for _, file := range files {
+			log, _ := os.ReadFile(file)
+			t.Logf("server log:\n%s", log)
 		}
 	}
 }

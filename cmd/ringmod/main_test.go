@@ -54,7 +54,7 @@ func TestOneLineOfError(t *testing.T) {
 				t.Setenv(name, value)
 			}
 			args := append([]string{
-				"serve", "--http-addr", "127.0.0.1:0", "--grpc-addr", "127.0.0.1:0", "--admin-addr", "127.0.0.1:0",
+				"serve", "--http-addr", "127.0.0.1:0", "--grpc-addr", "127.0.0.1:0", "--gossip-addr", "127.0.0.1:0", "--admin-addr", "127.0.0.1:0",
 				"--data-dir", t.TempDir(), "--upstream", "off",
 			}, test.args...)
 			var stdout, stderr bytes.Buffer

@@ -36,7 +36,7 @@ func TestSecondSignalEndsFills(t *testing.T) { //nolint:paralleltest // see abov
 	ended := make(chan int)
 	go func() {
 		ended <- run(ctx, []string{
-			"serve", "--http-addr", "127.0.0.1:0", "--grpc-addr", "127.0.0.1:0", "--admin-addr", "127.0.0.1:0",
+			"serve", "--http-addr", "127.0.0.1:0", "--grpc-addr", "127.0.0.1:0", "--gossip-addr", "127.0.0.1:0", "--admin-addr", "127.0.0.1:0",
 			"--data-dir", t.TempDir(), "--upstream", hanging.URL, "--sumdb", "off",
 		}, out, new(bytes.Buffer))
 	}()

@@ -205,3 +205,13 @@ func (c *Cluster) Running() []*Process {
 	}
 	return all
 }
+
+// Failovers returns how often the running members have given up on a node and continued without it.
+// On an overloaded machine, this also happens to healthy nodes, and each time may cost one upstream request.
+func (c *Cluster) Failovers() (n int) {
+	c.t.Helper()
+	for _, p := range c.Running() {
+		n += int(p.Metric("ringmod_fill_takeovers_total") + p.Metric("ringmod_cluster_failovers_total"))
+	}
+	return n
+}

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -39,7 +40,7 @@ func Binary(t testing.TB) string {
 			return
 		}
 		binary = filepath.Join(dir, "ringmod")
-		out, err := exec.Command("go", "build", "-pgo=off", "-o", binary, "github.com/ringmod/ringmod/cmd/ringmod").CombinedOutput()
+		out, err := exec.Command("go", "build", "-pgo=off", "-ldflags=-w", "-o", binary, "github.com/ringmod/ringmod/cmd/ringmod").CombinedOutput()
 		if err != nil {
 			errBuild = fmt.Errorf("building ringmod: %w\n%s", err, out)
 		}
@@ -105,9 +106,16 @@ func Dev(t testing.TB, tmp string, flags ...string) *Process {
 }
 
 // Run executes a ringmod command that is expected to end by itself and returns
-// its exit status and what it printed.
+// its exit status and what it printed. A server defaults to free ports and a temporary data
+// directory, so that it fails for the expected reason even while the developer runs one.
 func Run(t testing.TB, env []string, args ...string) (status int, stdout, stderr string) {
 	t.Helper()
+	if len(args) > 0 && slices.Contains([]string{"serve", "node", "gateway"}, args[0]) {
+		env = append([]string{
+			"RINGMOD_DEFAULT_HTTP_ADDR=127.0.0.1:0", "RINGMOD_DEFAULT_GRPC_ADDR=127.0.0.1:0", "RINGMOD_DEFAULT_ADMIN_ADDR=127.0.0.1:0",
+			"RINGMOD_DEFAULT_GOSSIP_ADDR=127.0.0.1:0", "RINGMOD_DEFAULT_DATA_DIR=" + t.TempDir(),
+		}, env...)
+	}
 	return RunProgram(t, Binary(t), env, args...)
 }
 

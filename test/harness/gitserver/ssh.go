@@ -13,6 +13,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/ringmod/ringmod/test/harness/reserve"
 )
 
 // startTimeout is how long sshd may take to listen.
@@ -55,12 +57,7 @@ func (s *Server) SSH(t testing.TB) *SSH {
 			t.Fatalf("ssh-keygen: %v\n%s", err, out)
 		}
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	x.Addr = l.Addr().String()
-	l.Close()
+	x.Addr = reserve.Address(t)
 	x.KnownHosts = x.known(t, host+".pub")
 	x.start(t, program, dir, s.root)
 	return x

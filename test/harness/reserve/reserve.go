@@ -1,0 +1,15 @@
+// Package reserve reserves loopback ports for servers whose address a test must know before they start.
+// Prefer port 0 wherever a server reports its address.
+package reserve
+
+import (
+	"net/netip"
+	"testing"
+)
+
+// Address returns a loopback address that refuses connections until a server listens on it. On Linux, the kernel
+// assigns its TCP port to no other socket until the test ends, even between restarts of the server.
+func Address(t testing.TB) string {
+	t.Helper()
+	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), uint16(port(t))).String()
+}
