@@ -59,7 +59,7 @@ secrets:
   tokens: "" # its key tokens says who may read what, see docs/access.md
   hooks: "" # its key hooks has the secrets of code hosts, see docs/new-versions.md
   credentials: "" # credentials.yaml for private modules and the files that it names, see docs/private-modules.md
-  archive: "" # its keys are variables: AWS_ACCESS_KEY_ID and others, see docs/archive.md
+  archive: "" # its keys are variables: AWS_ACCESS_KEY_ID and others, see docs/archive-stores.md
 
 # For developers outside the Kubernetes cluster.
 ingress:

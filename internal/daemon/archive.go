@@ -33,7 +33,7 @@ func (p *Process) openArchive(objects store.Store, others *peer.Peers) (_ store.
 	if err != nil {
 		return nil, nil, err
 	}
-	place, err := archive.Open(archive.Config{URL: p.Archive, TLS: secure})
+	place, err := archive.Open(archive.Config{URL: p.Archive, TLS: secure, Encryption: p.ArchiveEncryption, KMSKeyID: p.ArchiveKMSKeyID})
 	if err != nil {
 		return nil, nil, settings.Usagef("--archive: %w", err)
 	}

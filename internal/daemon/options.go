@@ -19,6 +19,7 @@ import (
 	"github.com/ringmod/ringmod/internal/pemfile"
 	"github.com/ringmod/ringmod/internal/settings"
 	"github.com/ringmod/ringmod/node"
+	"github.com/ringmod/ringmod/node/archive"
 	"github.com/ringmod/ringmod/node/member"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/ring"
@@ -55,7 +56,9 @@ type Options struct {
 	Weight, Replicas     int
 	Durability           int
 	DataDir, DiskLimit   string
-	Archive              string      // URL; "" = there is none
+	Archive              string // URL; "" = there is none
+	ArchiveEncryption    string
+	ArchiveKMSKeyID      string
 	limit                store.Limit // diskLimit
 
 	Upstream, Private string
@@ -137,7 +140,7 @@ func (o *Options) Resolve() error {
 
 // Check finds mistakes in what is said, wherever that comes from.
 func (o *Options) Check() error {
-	for _, check := range []func() error{o.checkSecurity, o.checkAdvertise, o.checkSeeds, o.checkSources, o.checkPlacement} {
+	for _, check := range []func() error{o.checkSecurity, o.checkAdvertise, o.checkSeeds, o.checkSources, o.checkEncryption, o.checkPlacement} {
 		if err := check(); err != nil {
 			return err
 		}
@@ -145,6 +148,17 @@ func (o *Options) Check() error {
 	var err error
 	if o.limit, err = store.ParseLimit(cmp.Or(o.DiskLimit, DefaultDiskLimit)); err != nil {
 		return settings.Usagef("--disk-limit %q: %w", o.DiskLimit, err)
+	}
+	return nil
+}
+
+// checkEncryption validates the archive's encryption settings. checkSources has validated its URL.
+func (o *Options) checkEncryption() error {
+	if o.ArchiveEncryption == "" && o.ArchiveKMSKeyID == "" {
+		return nil
+	}
+	if _, err := archive.Open(archive.Config{URL: o.Archive, Encryption: o.ArchiveEncryption, KMSKeyID: o.ArchiveKMSKeyID}); err != nil {
+		return settings.Usagef("%w", err)
 	}
 	return nil
 }

@@ -72,6 +72,9 @@ type Store interface {
 type Config struct {
 	URL string      // s3://BUCKET/PREFIX or file:///FOLDER
 	TLS *tls.Config // for stores by https; nil = the machine's authorities
+
+	Encryption string // server-side encryption of new objects: "sse-s3" or "sse-kms"; "" = the bucket's default
+	KMSKeyID   string // for "sse-kms"; "" = the store's default key
 }
 
 // Open returns the archive at an address. It does no I/O but reading settings, and fails only
@@ -88,10 +91,12 @@ func Open(cfg Config) (Store, error) {
 	switch {
 	case filepath.IsAbs(cfg.URL):
 		return nil, errors.New("write file://" + cfg.URL + " for a folder")
+	case u.Scheme != "s3" && cfg.Encryption+cfg.KMSKeyID != "":
+		return nil, errors.New("--archive-encryption and --archive-kms-key-id require an s3:// archive")
 	case u.Scheme == "file" && u.Host == "" && filepath.IsAbs(sysfile.FromURL(u.Path)):
 		return openFolder(sysfile.FromURL(u.Path)), nil
 	case u.Scheme == "s3" && u.Host != "":
-		return openBucket(u.Host, strings.Trim(u.Path, "/"), cfg.TLS)
+		return openBucket(u.Host, strings.Trim(u.Path, "/"), cfg)
 	case u.Scheme == "gs":
 		return nil, errors.New("write s3:// in place of gs://, and AWS_ENDPOINT_URL=https://storage.googleapis.com with an HMAC key")
 	default:

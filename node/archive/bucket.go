@@ -4,32 +4,32 @@ import (
 	"bytes"
 	"context"
 	crand "crypto/rand"
-	"crypto/tls"
 	"errors"
 	"io"
 	"io/fs"
 	"iter"
-	"math/rand/v2"
 	"net/http"
-	"path"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/minio/minio-go/v7"
-	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/minio/minio-go/v7/pkg/encrypt"
 
 	"github.com/ringmod/ringmod/internal/work"
 )
 
 // bucket is a Store in a bucket of a server that speaks S3.
 type bucket struct {
-	client *minio.Client
-	name   string
-	prefix string // "" or ending in a slash
-	creds  *credentials.Credentials
+	settings   *settings
+	client     atomic.Pointer[minio.Client] // replaced after a redirect to another region
+	name       string
+	prefix     string             // "" or ending in a slash
+	encryption encrypt.ServerSide // nil = the bucket's default
 
 	careless atomic.Bool // the server refuses conditions, or ignores them
+	verified atomic.Bool // TryCreate found that the server enforces If-None-Match
+	unquoted atomic.Bool // the server accepts If-Match only without quotes
 	writing  work.KeyLock
 }
 
@@ -38,12 +38,16 @@ const (
 	writerKey = "Ringmod-Writer"
 	// lookTime is for a look whether a file has been created, also when the caller has given up.
 	lookTime = 10 * time.Second
-	// maxPause is the longest between two attempts at an update that others come before.
-	maxPause = time.Second
+	// maxMismatches is how often a server may reject the current ETag before an update omits If-Match.
+	maxMismatches = 6
 )
 
-func openBucket(name, prefix string, secure *tls.Config) (Store, error) {
-	settings, err := readSettings(secure)
+func openBucket(name, prefix string, cfg Config) (Store, error) {
+	encryption, err := parseEncryption(cfg.Encryption, cfg.KMSKeyID)
+	if err != nil {
+		return nil, err
+	}
+	settings, err := readSettings(cfg.TLS)
 	if err != nil {
 		return nil, err
 	}
@@ -51,7 +55,8 @@ func openBucket(name, prefix string, secure *tls.Config) (Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	b := &bucket{client: client, name: name, creds: settings.creds}
+	b := &bucket{settings: settings, name: name, encryption: encryption}
+	b.client.Store(client)
 	if prefix != "" {
 		b.prefix = prefix + "/"
 	}
@@ -65,8 +70,11 @@ func (b *bucket) open(ctx context.Context, name string) (io.ReadCloser, minio.Ob
 	if err != nil {
 		return nil, minio.ObjectInfo{}, err
 	}
-	body, info, _, err := minio.Core{Client: b.client}.GetObject(ctx, b.name, key, minio.GetObjectOptions{})
-	return body, info, b.failure(name, err)
+	body, info, err := b.get(ctx, key)
+	if isAbsent(err) {
+		return nil, info, notExist(name)
+	}
+	return body, info, b.failure(err)
 }
 
 func (b *bucket) Open(ctx context.Context, name string) (*Object, error) {
@@ -77,106 +85,87 @@ func (b *bucket) Open(ctx context.Context, name string) (*Object, error) {
 	return &Object{Info: Info{Name: name, Size: info.Size, Modified: info.LastModified}, Body: body}, nil
 }
 
-// put stores content in one request: in several, the condition would be lost without a word.
-func (b *bucket) put(ctx context.Context, key string, content io.Reader, size int64, opts *minio.PutObjectOptions) error {
-	opts.DisableMultipart = true
-	opts.DisableContentSha256 = size == 0 // its signed end would be left over, and taken for the next request
-	opts.ContentType = typeOf(key)
-	_, err := b.client.PutObject(ctx, b.name, key, content, size, *opts)
-	return err
-}
-
-// typeOf returns what the GOPROXY protocol has for a file of that name.
-func typeOf(name string) string {
-	switch path.Ext(name) {
-	case ".zip":
-		return "application/zip"
-	case ".info":
-		return "application/json"
-	}
-	if path.Base(name) == "@latest" {
-		return "application/json"
-	}
-	return "text/plain; charset=utf-8"
-}
-
 func (b *bucket) Create(ctx context.Context, name string, content *io.SectionReader) (*Info, error) {
-	key, err := b.key("create", name)
+	if err := checkName("create", name); err != nil {
+		return nil, err
+	}
+	if !b.careless.Load() {
+		if existing, err := b.create(ctx, name, content, true); !isUnknown(err) {
+			return existing, b.failure(err)
+		}
+	}
+	release, err := b.writing.Lock(ctx, b.prefix+name) // nothing else keeps two writers of this process apart
 	if err != nil {
 		return nil, err
 	}
-	if b.careless.Load() { // nothing else keeps two writers of this process apart
-		release, err := b.writing.Lock(ctx, key)
-		if err != nil {
+	defer release()
+	existing, err := b.create(ctx, name, content, false)
+	if err == nil && existing == nil { // so the 501 was about the condition, and not about encryption
+		b.careless.Store(true)
+	}
+	return existing, b.failure(err)
+}
+
+// create is Create with or without If-None-Match. It reports an existing object only after reading it.
+func (b *bucket) create(ctx context.Context, name string, content *io.SectionReader, conditional bool) (*Info, error) {
+	key, writer, probe := b.prefix+name, crand.Text(), strings.HasPrefix(name, trialName)
+	opts := minio.PutObjectOptions{UserMetadata: map[string]string{writerKey: writer}}
+	if conditional {
+		opts.SetMatchETagExcept("*")
+	}
+	existing := func(there minio.ObjectInfo) *Info {
+		if there.UserMetadata[writerKey] == writer { // the response to an earlier attempt was lost
+			return nil
+		}
+		return &Info{Name: name, Size: there.Size, Modified: there.LastModified}
+	}
+	for retry := new(retrier); ; {
+		if !conditional || !probe && !b.verified.Load() { // the PUT may overwrite
+			there, err := b.stat(ctx, key)
+			switch {
+			case err == nil:
+				return existing(there), nil
+			case isAbsent(err):
+			case retry.after(ctx, err):
+				continue
+			default:
+				return nil, err
+			}
+		}
+		err := b.put(ctx, key, content, &opts)
+		if err == nil || isUnknown(err) {
 			return nil, err
 		}
-		defer release()
-	}
-	writer := crand.Text()
-	for pause := pauses(); ; {
-		opts, careless := minio.PutObjectOptions{UserMetadata: map[string]string{writerKey: writer}}, b.careless.Load()
-		if !careless {
-			opts.SetMatchETagExcept("*")
-		} else if there, err := b.look(ctx, key); err == nil {
-			return &Info{Name: name, Size: there.Size, Modified: there.LastModified}, nil
-		}
-		if err = b.put(ctx, key, io.NewSectionReader(content, 0, content.Size()), content.Size(), &opts); err == nil {
-			return nil, nil
-		}
-		if isUnknown(err) && !careless {
-			b.careless.Store(true)
-			continue
-		}
-		there, lookErr := b.look(ctx, key)
+		lookCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lookTime)
+		there, lookErr := b.stat(lookCtx, key)
+		cancel()
 		switch {
-		case lookErr == nil && there.UserMetadata[writerKey] == writer: // the answer was lost, or an attempt repeated
-			return nil, nil
+		case lookErr == nil && (existing(there) == nil || isConflict(err)):
+			return existing(there), nil
+		case isThrottled(err): // the server has not evaluated the condition
+		case probe && !isConflict(err): // a retry would not race with the probe's other writer
+			return nil, err
 		case lookErr == nil:
-			return &Info{Name: name, Size: there.Size, Modified: there.LastModified}, nil
-		case !isAbsent(lookErr), !isConflict(err), !pause(ctx):
-			return nil, b.failure(name, err)
+			return existing(there), nil
+		case isConflict(err) && !isAbsent(lookErr):
+			err = lookErr
+		}
+		if !retry.after(ctx, err) {
+			return nil, err
 		}
 	}
 }
 
-// look returns what is there after a failed attempt to create it.
-func (b *bucket) look(ctx context.Context, key string) (minio.ObjectInfo, error) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lookTime)
-	defer cancel()
-	return b.client.StatObject(ctx, b.name, key, minio.StatObjectOptions{})
-}
-
-func isAbsent(err error) bool { return minio.ToErrorResponse(err).StatusCode == http.StatusNotFound }
-
-// isConflict reports whether a condition did not hold, or another request came between.
-func isConflict(err error) bool {
-	status := minio.ToErrorResponse(err).StatusCode
-	return status == http.StatusPreconditionFailed || status == http.StatusConflict
-}
-
-// isUnknown reports whether the server does not know conditions.
-func isUnknown(err error) bool {
-	return minio.ToErrorResponse(err).StatusCode == http.StatusNotImplemented
-}
-
-// pauses returns a function that waits, longer each time, and reports whether to go on.
-func pauses() func(ctx context.Context) bool {
-	next := 10 * time.Millisecond
-	return func(ctx context.Context) bool {
-		pause := next/2 + rand.N(next)
-		next = min(2*next, maxPause)
-		return work.Sleep(ctx, pause) == nil
-	}
-}
-
-// Update implements Store. What a careless server has written is read again, as another process may have come between.
+// Update implements Store. An unconditional write is read back, as another process may have come between.
 func (b *bucket) Update(ctx context.Context, name string, change func([]byte) []byte) error {
 	release, err := b.writing.Lock(ctx, b.prefix+name)
 	if err != nil {
 		return err
 	}
 	defer release()
-	for pause := pauses(); ; {
+	conditional, unquoted := !b.careless.Load(), b.unquoted.Load()
+	rejected, mismatches := "", 0 // the ETag that got 412, and how often it was current afterwards
+	for retry := new(retrier); ; {
 		var old []byte
 		body, info, err := b.open(ctx, name)
 		if err == nil {
@@ -185,31 +174,47 @@ func (b *bucket) Update(ctx context.Context, name string, change func([]byte) []
 		}
 		absent := errors.Is(err, fs.ErrNotExist)
 		if err != nil && !absent {
+			if retry.after(ctx, err) {
+				continue
+			}
 			return err
 		}
 		now := change(old)
 		if !absent && bytes.Equal(now, old) || absent && now == nil {
 			return nil
 		}
+		if rejected != "" && info.ETag == rejected { // no other writer came between: Ceph rejects quoted ETags
+			mismatches++
+			unquoted, conditional = !unquoted, conditional && mismatches < maxMismatches
+		} else {
+			mismatches = 0
+		}
 		var opts minio.PutObjectOptions
-		careless := b.careless.Load()
+		putCtx := ctx
 		switch {
-		case careless:
+		case !conditional:
 		case absent:
 			opts.SetMatchETagExcept("*")
+		case unquoted:
+			putCtx = context.WithValue(ctx, unquotedETag{}, info.ETag)
 		default:
 			opts.SetMatchETag(info.ETag)
 		}
-		err = b.put(ctx, b.prefix+name, bytes.NewReader(now), int64(len(now)), &opts)
-		if isUnknown(err) && !careless {
-			b.careless.Store(true)
-			continue
+		err = b.put(putCtx, b.prefix+name, Bytes(now), &opts)
+		rejected = ""
+		if statusOf(err) == http.StatusPreconditionFailed {
+			rejected = info.ETag
 		}
-		if err == nil && careless {
-			continue
-		}
-		if err == nil || !isConflict(err) && !isAbsent(err) || !pause(ctx) {
-			return b.failure(name, err)
+		switch {
+		case err == nil && conditional:
+			b.unquoted.Store(unquoted)
+			return nil
+		case err == nil:
+		case isUnknown(err) && conditional:
+			conditional = false
+		case isAbsent(err) && retry.pause(ctx): // removed since it was read
+		case !retry.after(ctx, err):
+			return b.failure(err)
 		}
 	}
 }
@@ -219,11 +224,15 @@ func (b *bucket) Remove(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	err = b.failure(name, b.client.RemoveObject(ctx, b.name, key, minio.RemoveObjectOptions{}))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
+	for retry := new(retrier); ; {
+		err := b.inRegion(func(c minio.Core) error { return c.RemoveObject(ctx, b.name, key, minio.RemoveObjectOptions{}) })
+		if err == nil || isAbsent(err) {
+			return nil
+		}
+		if isConflict(err) || !retry.after(ctx, err) { // 409 is how some servers refuse to delete a locked object
+			return b.failure(err)
+		}
 	}
-	return err
 }
 
 func (b *bucket) List(ctx context.Context, prefix, after string) iter.Seq2[Info, error] {
@@ -231,18 +240,23 @@ func (b *bucket) List(ctx context.Context, prefix, after string) iter.Seq2[Info,
 	return func(yield func(Info, error) bool) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		for each := range b.client.ListObjectsIter(ctx, b.name, opts) {
-			if each.Err != nil {
-				yield(Info{}, b.failure(b.prefix, each.Err))
-				return
+		err := b.inRegion(func(c minio.Core) error {
+			for each := range c.ListObjectsIter(ctx, b.name, opts) {
+				if each.Err != nil {
+					return each.Err
+				}
+				name := strings.TrimPrefix(each.Key, b.prefix)
+				if name <= after || strings.HasPrefix(name, ".") || strings.HasSuffix(name, "/") { // a folder of some consoles
+					continue
+				}
+				if !yield(Info{Name: name, Size: each.Size, Modified: each.LastModified}, nil) {
+					return nil
+				}
 			}
-			name := strings.TrimPrefix(each.Key, b.prefix)
-			if name <= after || strings.HasPrefix(name, ".") || strings.HasSuffix(name, "/") { // a folder of some consoles
-				continue
-			}
-			if !yield(Info{Name: name, Size: each.Size, Modified: each.LastModified}, nil) {
-				return
-			}
+			return ctx.Err() // the iterator ends without an error when ctx does
+		})
+		if err != nil {
+			yield(Info{}, b.failure(err))
 		}
 	}
 }

@@ -16,30 +16,29 @@ import (
 // roleTime is how long what knows the role of a machine, container or service account may take.
 const roleTime = 10 * time.Second
 
-// sources are where credentials may come from; the first that has some counts. Without any, requests are not signed,
-// unless the user has named a source. It implements credentials.Provider.
+// sources finds credentials in the environment, the AWS profile, or the role of the service account,
+// container or machine, in that order. Without any, requests are unsigned, unless the user has named
+// a source. It implements credentials.Provider.
 type sources struct {
-	all   []credentials.Provider
-	named string // the variable that names one; "" = none does
-	used  credentials.Provider
+	env     credentials.EnvAWS
+	profile profile
+	role    *credentials.IAM // nil = disabled
+	named   string           // the variable that names the role; "" = none does
+	expired func() bool      // of the source in use
 }
 
-func newSources(store *url.URL, transport http.RoundTripper) *sources {
-	role := &credentials.IAM{Client: &http.Client{Timeout: roleTime, Transport: transport}}
-	if os.Getenv("AWS_WEB_IDENTITY_TOKEN_FILE") != "" {
-		role.Endpoint = exchange(store)
-	}
-	s := &sources{all: []credentials.Provider{&credentials.EnvAWS{}, &credentials.FileAWSCredentials{}}}
+func newSources(store *url.URL, transport *http.Transport) *sources {
+	s := &sources{profile: profile{tls: transport.TLSClientConfig.Clone()}}
 	for _, name := range []string{"AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", "AWS_CONTAINER_CREDENTIALS_FULL_URI"} {
 		if s.named == "" && os.Getenv(name) != "" {
 			s.named = name
 		}
 	}
 	if s.named != "" || !strings.EqualFold(os.Getenv("AWS_EC2_METADATA_DISABLED"), "true") {
-		s.all = append(s.all, role)
+		s.role = &credentials.IAM{Client: &http.Client{Timeout: roleTime, Transport: transport}}
 	}
-	if s.named == "" && os.Getenv("AWS_PROFILE") != "" {
-		s.named = "AWS_PROFILE"
+	if s.named == "AWS_WEB_IDENTITY_TOKEN_FILE" {
+		s.role.Endpoint = exchange(store)
 	}
 	return s
 }
@@ -56,27 +55,38 @@ func exchange(store *url.URL) string {
 
 // RetrieveWithCredContext implements credentials.Provider.
 func (s *sources) RetrieveWithCredContext(about *credentials.CredContext) (credentials.Value, error) {
-	why := errNoKeys
-	for _, each := range s.all {
-		value, err := each.RetrieveWithCredContext(about)
-		if value.AccessKeyID != "" && value.SecretAccessKey != "" {
-			s.used = each
+	s.expired = nil
+	if value, _ := s.env.RetrieveWithCredContext(about); hasKeys(value) {
+		s.expired = s.env.IsExpired
+		return value, nil
+	}
+	name := os.Getenv("AWS_PROFILE")
+	value, err := s.profile.retrieve(cmp.Or(name, "default"))
+	if err == nil {
+		s.expired = s.profile.expired
+		return value, nil
+	}
+	if name != "" || !errors.Is(err, errNoSource) { // any other source would be another identity
+		return value, fmt.Errorf("no credentials by AWS profile %q: %v", cmp.Or(name, "default"), err) //nolint:errorlint // an address in it is not the store's
+	}
+	if s.role != nil {
+		if value, err = s.role.RetrieveWithCredContext(about); hasKeys(value) {
+			s.expired = s.role.IsExpired
 			return value, nil
-		}
-		if _, isRole := each.(*credentials.IAM); isRole == (s.named != "AWS_PROFILE") {
-			why = cmp.Or(err, why)
 		}
 	}
 	if s.named == "" {
 		return credentials.Value{SignerType: credentials.SignatureAnonymous}, nil
 	}
-	return credentials.Value{}, fmt.Errorf("no credentials by %s: %v", s.named, why) //nolint:errorlint // an address in it is not the store's
+	return credentials.Value{}, fmt.Errorf("no credentials by %s: %v", s.named, cmp.Or(err, errNoKeys)) //nolint:errorlint // see above
 }
 
-var errNoKeys = errors.New("the profile has neither aws_access_key_id and aws_secret_access_key nor credential_process")
+func hasKeys(v credentials.Value) bool { return v.AccessKeyID != "" && v.SecretAccessKey != "" }
+
+var errNoKeys = errors.New("the response has no keys")
 
 // Retrieve implements credentials.Provider.
 func (s *sources) Retrieve() (credentials.Value, error) { return s.RetrieveWithCredContext(nil) }
 
 // IsExpired implements credentials.Provider.
-func (s *sources) IsExpired() bool { return s.used == nil || s.used.IsExpired() }
+func (s *sources) IsExpired() bool { return s.expired == nil || s.expired() }

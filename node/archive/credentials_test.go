@@ -7,8 +7,10 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -79,10 +81,100 @@ func TestNamedProfileWithoutKeysIsTold(t *testing.T) {
 	t.Setenv("AWS_ACCESS_KEY_ID", "")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "")
 	t.Setenv("AWS_CONFIG_FILE", file)
-	for profile, want := range map[string]string{"typo": `"typo"`, "role": "aws_access_key_id"} {
+	for profile, want := range map[string]string{"typo": `"typo"`, "role": "role/ringmod"} {
 		t.Setenv("AWS_PROFILE", profile)
 		if _, err := open(t, bucketURL()).Open(t.Context(), "absent"); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("profile %s: got %v, want %s in it", profile, err, want)
+		}
+	}
+}
+
+// useConfig makes text the only AWS configuration, and returns its file.
+func useConfig(t *testing.T, text string) string {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "config")
+	write(t, file, text)
+	t.Setenv("AWS_ACCESS_KEY_ID", "")
+	t.Setenv("AWS_SECRET_ACCESS_KEY", "")
+	t.Setenv("AWS_PROFILE", "")
+	t.Setenv("AWS_CONFIG_FILE", file)
+	return file
+}
+
+func TestProfileAssumesItsRoleOnce(t *testing.T) {
+	var calls atomic.Int32
+	sts := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		calls.Add(1)
+		if !strings.Contains(r.Header.Get("Authorization"), "Credential=base/") {
+			w.WriteHeader(http.StatusForbidden)
+			return
+		}
+		fmt.Fprint(w, `<AssumeRoleResponse><AssumeRoleResult><Credentials><AccessKeyId>role</AccessKeyId><SecretAccessKey>s</SecretAccessKey>`+
+			`<SessionToken>t</SessionToken><Expiration>2199-01-01T00:00:00Z</Expiration></Credentials></AssumeRoleResult></AssumeRoleResponse>`)
+	}))
+	defer sts.Close()
+	t.Setenv("AWS_ENDPOINT_URL_STS", sts.URL)
+	useConfig(t, "[default]\nrole_arn = arn:aws:iam::123456789012:role/ringmod\nsource_profile = base\n"+
+		"[profile base]\naws_access_key_id = base\naws_secret_access_key = s\n")
+	believe(t, "role")
+	s := open(t, bucketURL())
+	for range 3 {
+		if _, err := s.Open(t.Context(), "absent"); !errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("got %v, want fs.ErrNotExist", err)
+		}
+	}
+	if calls.Load() != 1 {
+		t.Errorf("got %d STS requests, want 1", calls.Load())
+	}
+}
+
+func TestCredentialProcessOfOneWord(t *testing.T) {
+	shell, err := exec.LookPath("sh")
+	if err != nil {
+		t.Fatal(err)
+	}
+	script := filepath.Join(t.TempDir(), "credentials")
+	useConfig(t, "[default]\ncredential_process = "+script+"\n")
+	believe(t, "process")
+	for _, path := range []string{os.Getenv("PATH"), t.TempDir()} { // with and without a shell
+		t.Setenv("PATH", path)
+		for end, valid := range map[string]bool{"}": true, "": false} {
+			output := `{"Version":1,"AccessKeyId":"process","SecretAccessKey":"hunter2"` + end
+			if err := os.WriteFile(script, []byte("#!"+shell+"\necho '"+output+"'\n"), 0o700); err != nil {
+				t.Fatal(err)
+			}
+			_, err := open(t, bucketURL()).Open(t.Context(), "absent")
+			if err == nil || errors.Is(err, fs.ErrNotExist) != valid || strings.Contains(err.Error(), "hunter2") {
+				t.Errorf("valid output %v: got %v", valid, err)
+			}
+		}
+	}
+}
+
+func TestRotatedProfileKeysNeedNoRestart(t *testing.T) { //nolint:paralleltest // it sets the environment
+	file := useConfig(t, "")
+	s := open(t, bucketURL())
+	for _, key := range []string{"old", "new"} {
+		write(t, file, "[default]\naws_secret_access_key = s\naws_access_key_id = "+key+"\n")
+		believe(t, key)
+		if _, err := s.Open(t.Context(), "absent"); !errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("key %s: got %v, want fs.ErrNotExist", key, err)
+		}
+	}
+}
+
+func TestNamedProfileNeverFallsBackToARole(t *testing.T) {
+	role := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprint(w, `{"AccessKeyId":"container","SecretAccessKey":"s","Expiration":"2199-01-01T00:00:00Z"}`)
+	}))
+	defer role.Close()
+	useConfig(t, "[default]\nregion = us-east-1\n[profile empty]\nregion = us-east-1\n")
+	t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", role.URL)
+	believe(t, "container")
+	for profile, usesRole := range map[string]bool{"": true, "empty": false, "typo": false} {
+		t.Setenv("AWS_PROFILE", profile)
+		if _, err := open(t, bucketURL()).Open(t.Context(), "absent"); errors.Is(err, fs.ErrNotExist) != usesRole {
+			t.Errorf("profile %q: got %v", profile, err)
 		}
 	}
 }

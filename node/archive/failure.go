@@ -24,29 +24,60 @@ var cures = map[string]string{ //nolint:gochecknoglobals // constant
 
 const checkCredentials = "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the profile of the aws command"
 
-// failure returns what a call has failed with: fs.ErrNotExist for an absent file, else where, why, and what to do.
-func (b *bucket) failure(name string, err error) error {
-	said := minio.ToErrorResponse(err)
-	switch {
-	case err == nil:
+// failure describes a failed request: where, why, and what to do.
+func (b *bucket) failure(err error) error {
+	if err == nil {
 		return nil
-	case said.Code == minio.NoSuchKey, said.StatusCode == http.StatusNotFound && said.Code != minio.NoSuchBucket:
-		return notExist(name)
-	case said.StatusCode == 0:
-		if asked, ok := errors.AsType[*url.Error](err); ok { // its address is a long one
-			err = asked.Err
+	}
+	endpoint, resp := b.settings.endpoint, responseOf(err)
+	if resp.StatusCode == 0 {
+		if request, ok := errors.AsType[*url.Error](err); ok {
+			err = request.Err
+			if used, bad := url.Parse(request.URL); bad == nil { // it may be a regional or virtual host
+				endpoint = &url.URL{Scheme: used.Scheme, Host: used.Host}
+			}
 		}
 		if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
 			err = fmt.Errorf("%w: give the file of its authority in AWS_CA_BUNDLE", err)
 		}
-		return fmt.Errorf("bucket %s at %s: %w", b.name, b.client.EndpointURL(), err)
+		return fmt.Errorf("bucket %s at %s: %w", b.name, endpoint, err)
 	}
-	text := fmt.Sprintf("%s (%d %s)", strings.TrimSuffix(err.Error(), "."), said.StatusCode, said.Code)
-	if used, err := b.creds.GetWithContext(nil); said.StatusCode == http.StatusForbidden && err == nil && used.AccessKeyID == "" {
-		return fmt.Errorf("bucket %s at %s: %s: no credentials were found: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE", b.name, b.client.EndpointURL(), text)
-	}
-	if cure := cures[said.Code]; cure != "" {
+	text := fmt.Sprintf("bucket %s at %s: %s (%d %s)", b.name, endpoint, strings.TrimSuffix(err.Error(), "."), resp.StatusCode, resp.Code)
+	if cure := b.cure(err); cure != "" {
 		text += ": " + cure
 	}
-	return fmt.Errorf("bucket %s at %s: %s", b.name, b.client.EndpointURL(), text)
+	return &responseError{text: text, cause: err}
 }
+
+// cure returns the fix for an error response, or "".
+func (b *bucket) cure(err error) string {
+	resp := responseOf(err)
+	if resp.StatusCode == http.StatusForbidden {
+		if used, err := b.settings.creds.GetWithContext(nil); err == nil && used.AccessKeyID == "" {
+			return "no credentials were found: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE"
+		}
+	}
+	_, put := errors.AsType[putError](err)
+	switch {
+	case resp.StatusCode/100 == 3 && regionName.MatchString(resp.Region):
+		return "the bucket is in region " + resp.Region + ": set AWS_ENDPOINT_URL to that region's endpoint"
+	case resp.StatusCode/100 == 3:
+		return "set AWS_REGION and AWS_ENDPOINT_URL to the bucket's region and endpoint"
+	case put && resp.Code == minio.AccessDenied && b.encryption == nil:
+		return cures[resp.Code] + "; if the bucket policy requires server-side encryption, set --archive-encryption"
+	case put && resp.Code == minio.AccessDenied:
+		return cures[resp.Code] + "; check that the bucket and key policies allow --archive-encryption and --archive-kms-key-id"
+	case put && b.encryption != nil && (isUnknown(err) || strings.HasPrefix(resp.Code, "KMS.")):
+		return "check that the store supports --archive-encryption and --archive-kms-key-id"
+	}
+	return cures[resp.Code]
+}
+
+// responseError is an error response of the server, with its description.
+type responseError struct {
+	text  string
+	cause error
+}
+
+func (e *responseError) Error() string { return e.text }
+func (e *responseError) Unwrap() error { return e.cause }

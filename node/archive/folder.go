@@ -68,6 +68,9 @@ func infoOf(name string, info fs.FileInfo) Info {
 
 // failure says of a folder that is missing as a whole that it is, which is no absence of a file.
 func (f *folder) failure(err error) error {
+	if errors.Is(err, syscall.EROFS) {
+		return fmt.Errorf("%w: mount it read-write; under systemd, add ReadWritePaths=%s to the unit", err, f.root)
+	}
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -133,7 +136,7 @@ func (f *folder) write(content io.Reader) (temp string, err error) {
 	temp = filepath.Join(f.root, aids, "new-"+rand.Text())
 	file, err := sysfile.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o666) // by the umask: a web server may read it
 	if err != nil {
-		return "", err
+		return "", f.failure(err)
 	}
 	_, err = io.Copy(file, content)
 	if err = errors.Join(err, file.Sync(), file.Close()); err != nil {
@@ -197,7 +200,7 @@ func (f *folder) lock(ctx context.Context) (unlock func(), err error) {
 	}
 	file, err := sysfile.OpenFile(filepath.Join(f.root, aids, lockName), os.O_RDWR|os.O_CREATE, 0o666)
 	if err != nil {
-		return nil, err
+		return nil, f.failure(err)
 	}
 	for {
 		locked, err := sysfile.TryLock(file)

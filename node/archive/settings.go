@@ -14,6 +14,7 @@ import (
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/minio/minio-go/v7/pkg/encrypt"
 	"gopkg.in/ini.v1"
 )
 
@@ -24,6 +25,7 @@ type settings struct {
 	lookup   minio.BucketLookupType
 	creds    *credentials.Credentials
 
+	dualStack bool            // use Amazon's IPv4 and IPv6 endpoints
 	transport *http.Transport // to the store, and to what has credentials
 }
 
@@ -48,10 +50,13 @@ func readSettings(secure *tls.Config) (*settings, error) {
 	return &settings{
 		endpoint: endpoint, lookup: lookup, transport: transport, creds: credentials.New(newSources(endpoint, transport)),
 		region: cmp.Or(os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION"), profile["region"]),
+		dualStack: strings.Contains(endpoint.Host, ".dualstack.") ||
+			strings.EqualFold(cmp.Or(os.Getenv("AWS_USE_DUALSTACK_ENDPOINT"), profile["use_dualstack_endpoint"]), "true"),
 	}, nil
 }
 
 // readProfile returns what the aws command's configuration says for AWS_PROFILE.
+// The AWS SDK does not expose the settings nested under "s3".
 func readProfile() map[string]string {
 	file := os.Getenv("AWS_CONFIG_FILE")
 	if home, err := os.UserHomeDir(); file == "" && err == nil {
@@ -70,7 +75,7 @@ func readProfile() map[string]string {
 	for _, of := range []*ini.Section{section, config.Section("services " + said["services"])} { // what is said of S3 alone
 		for _, line := range of.Key("s3").NestedValues() {
 			name, value, _ := strings.Cut(line, "=")
-			if name = strings.TrimSpace(name); name == "endpoint_url" || name == "addressing_style" {
+			if name = strings.TrimSpace(name); name == "endpoint_url" || name == "addressing_style" || name == "use_dualstack_endpoint" {
 				said[name] = strings.TrimSpace(value)
 			}
 		}
@@ -80,14 +85,37 @@ func readProfile() map[string]string {
 
 func (s *settings) client() (*minio.Client, error) {
 	client, err := minio.New(s.endpoint.Host, &minio.Options{
-		Creds: s.creds, Secure: s.endpoint.Scheme == "https", Region: s.region, BucketLookup: s.lookup, Transport: s.transport,
+		Creds: s.creds, Secure: s.endpoint.Scheme == "https", Region: s.region, BucketLookup: s.lookup, Transport: s3Transport{s.transport},
 		MaxRetries: 1, // callers know better when to come back
 	})
 	if err != nil {
 		return nil, fmt.Errorf("AWS_ENDPOINT_URL: %w", err)
 	}
 	client.SetAppInfo("ringmod", "1")
+	client.SetS3EnableDualstack(s.dualStack)
 	return client, nil
+}
+
+// parseEncryption returns the server-side encryption to request, or nil. It also accepts the names of the aws command.
+func parseEncryption(mode, keyID string) (encrypt.ServerSide, error) {
+	if strings.ContainsFunc(keyID, func(r rune) bool { return r <= ' ' || r > '~' }) {
+		return nil, fmt.Errorf("--archive-kms-key-id %q is not a key ID, alias or ARN", keyID)
+	}
+	switch strings.ToLower(mode) {
+	case "":
+		if keyID == "" {
+			return nil, nil
+		}
+	case "sse-s3", "aes256":
+		if keyID == "" {
+			return encrypt.NewSSE(), nil
+		}
+	case "sse-kms", "aws:kms":
+		return encrypt.NewSSEKMS(keyID, nil)
+	default:
+		return nil, fmt.Errorf("--archive-encryption must be sse-s3 or sse-kms, not %q", mode)
+	}
+	return nil, errors.New("--archive-kms-key-id requires --archive-encryption sse-kms")
 }
 
 // trust adds the authorities of a file.

@@ -1,9 +1,11 @@
 package archive
 
 import (
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -73,5 +75,38 @@ func TestAuthoritiesComeFromTheFilesOfTheAwsCommand(t *testing.T) {
 	t.Setenv("AWS_CA_BUNDLE", "")
 	if _, err := readSettings(nil); err == nil || !strings.Contains(err.Error(), "/missing.pem") {
 		t.Errorf("got %v, want an error about the file of ca_bundle", err)
+	}
+}
+
+func TestDualStackIsOffUnlessRequested(t *testing.T) {
+	t.Setenv("AWS_REGION", "eu-west-1")
+	for _, row := range []struct{ endpoint, variable, want string }{
+		{"", "", "modules.s3.eu-west-1.amazonaws.com"},
+		{"https://s3.eu-west-1.amazonaws.com", "", "modules.s3.eu-west-1.amazonaws.com"},
+		{"", "true", "modules.s3.dualstack.eu-west-1.amazonaws.com"},
+		{"https://s3.dualstack.eu-west-1.amazonaws.com", "", "modules.s3.dualstack.eu-west-1.amazonaws.com"},
+	} {
+		t.Setenv("AWS_ENDPOINT_URL", row.endpoint)
+		t.Setenv("AWS_USE_DUALSTACK_ENDPOINT", row.variable)
+		settings, err := readSettings(nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		client, err := settings.client()
+		if err != nil {
+			t.Fatal(err)
+		}
+		signed, err := client.PresignedGetObject(t.Context(), "modules", "a", time.Minute, nil) // sends nothing
+		if err != nil || signed.Host != row.want {
+			t.Errorf("%v: got %v, %v", row, signed, err)
+		}
+	}
+}
+
+func TestReadOnlyDirectoryNamesTheSystemdSetting(t *testing.T) {
+	t.Parallel()
+	err := (&folder{root: "/mnt/archive"}).failure(&fs.PathError{Op: "mkdir", Path: "/mnt/archive/.ringmod", Err: syscall.EROFS})
+	if !strings.Contains(err.Error(), "ReadWritePaths=/mnt/archive") {
+		t.Errorf("got %v, want the setting", err)
 	}
 }

@@ -5,7 +5,9 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"io"
+	"io/fs"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,6 +16,10 @@ import (
 const (
 	// aids is where a store keeps what is none of its files.
 	aids = ".ringmod/"
+	// trialName is the name, or name prefix, of the objects that TryCreate races for.
+	trialName = aids + "trial"
+	// deleteCheck is deleted before each probe, to find out whether the store allows deletes.
+	deleteCheck = aids + "delete-check"
 	// trialSize is more than lies in buffers on the way to a store.
 	trialSize = 256 << 10
 	// overtaken is how long a writer waits for another to come before it: some stores have that one wait.
@@ -24,10 +30,48 @@ const (
 var ErrOverwrites = errors.New("the store does not create conditionally: it overwrites what is there (If-None-Match)")
 
 // TryCreate finds out whether a store keeps the promise of Create: ErrOverwrites if it does
-// not. Any other error says nothing about that. Of three writers one comes while the first still writes,
-// as a store may look only before it writes, and one after both.
+// not. Any other error says nothing about that. A store need not allow deletes: the probe then
+// reuses one object.
 func TryCreate(ctx context.Context, s Store) error {
-	name := aids + "trial-" + rand.Text()
+	var err error
+	if s.Remove(ctx, deleteCheck) == nil {
+		name := trialName + "-" + rand.Text()
+		err = race(ctx, s, name)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lookTime)
+		defer cancel()
+		if s.Remove(ctx, name) != nil {
+			_, _ = s.Create(ctx, deleteCheck, Bytes(nil)) // some stores deny only deletes of existing objects
+		}
+	} else {
+		err = raceInPlace(ctx, s)
+	}
+	if b, ok := s.(*bucket); ok && (err == nil || errors.Is(err, ErrOverwrites)) {
+		b.careless.Store(err != nil)
+		b.verified.Store(err == nil)
+	}
+	return err
+}
+
+// raceInPlace probes a store that denies deletes. Only the first probe can race for the name,
+// so it records a failure in the object.
+func raceInPlace(ctx context.Context, s Store) error {
+	const overwrites = "overwrites\n"
+	recorded, err := Read(ctx, s, trialName, trialSize)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if string(recorded) == overwrites {
+		return fmt.Errorf("%w; to probe it again, delete %s", ErrOverwrites, trialName)
+	}
+	if err = race(ctx, s, trialName); errors.Is(err, ErrOverwrites) {
+		err = errors.Join(err, s.Update(ctx, trialName, func([]byte) []byte { return []byte(overwrites) }))
+	}
+	return err
+}
+
+// race has three writers create name. The second starts while the first is still writing,
+// because a store may check the condition only when a request begins. The third follows both.
+func race(ctx context.Context, s Store, name string) error {
 	var wins atomic.Int32
 	create := func(content *io.SectionReader) error {
 		existing, err := s.Create(ctx, name, content)
@@ -50,15 +94,7 @@ func TryCreate(ctx context.Context, s Store) error {
 	if wins.Load() == 1 {
 		err = cmp.Or(err, create(Bytes([]byte("third"))))
 	}
-	if wins.Load() > 0 {
-		err = cmp.Or(err, s.Remove(ctx, name))
-	}
-	overwrites := wins.Load() > 1
-	if b, ok := s.(*bucket); ok {
-		overwrites = overwrites || b.careless.Load()
-		b.careless.Store(overwrites)
-	}
-	if overwrites {
+	if b, ok := s.(*bucket); wins.Load() > 1 || ok && b.careless.Load() {
 		return errors.Join(ErrOverwrites, err)
 	}
 	return err
@@ -78,6 +114,18 @@ func (h *halting) ReadAt(p []byte, at int64) (int, error) {
 		case <-time.After(overtaken):
 		}
 	}
+	return zeros{}.ReadAt(p, at)
+}
+
+func isHalting(r io.ReaderAt) bool {
+	_, ok := r.(*halting)
+	return ok
+}
+
+// zeros has the bytes of halting, without the delay.
+type zeros struct{}
+
+func (zeros) ReadAt(p []byte, _ int64) (int, error) {
 	clear(p)
 	return len(p), nil
 }

@@ -6,6 +6,7 @@ import (
 	"bufio"
 	"bytes"
 	"crypto/md5" //nolint:gosec // ETags are
+	"encoding/base64"
 	"encoding/xml"
 	"fmt"
 	"io"
@@ -164,6 +165,10 @@ func (s *Server) put(w http.ResponseWriter, r *http.Request, name string) {
 		refuse(w, http.StatusBadRequest, "IncompleteBody")
 		return
 	}
+	if want, sum := r.Header.Get("Content-MD5"), md5.Sum(data); want != "" && want != base64.StdEncoding.EncodeToString(sum[:]) {
+		refuse(w, http.StatusBadRequest, "BadDigest")
+		return
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.Hasty {
@@ -175,7 +180,7 @@ func (s *Server) put(w http.ResponseWriter, r *http.Request, name string) {
 		refuse(w, http.StatusNotImplemented, "NotImplemented")
 		return
 	case s.Overwrites:
-	case there && r.Header.Get("If-None-Match") == "*", there && want != "" && want != old.tag():
+	case there && r.Header.Get("If-None-Match") == "*", there && want != "" && want != old.tag() && `"`+want+`"` != old.tag():
 		refuse(w, http.StatusPreconditionFailed, "PreconditionFailed")
 		return
 	case !there && want != "":

@@ -1,0 +1,78 @@
+package archivetest
+
+import (
+	"io"
+	"net/http"
+	"strings"
+	"sync"
+	"time"
+)
+
+// The functions in this file are values for Server.Fault that imitate real stores.
+
+// RejectQuotedETags answers 412 to an If-Match in quotes, like Ceph and DigitalOcean Spaces.
+func RejectQuotedETags(_ *Server, w http.ResponseWriter, r *http.Request) bool {
+	return refuseIf(strings.HasPrefix(r.Header.Get("If-Match"), `"`), w, r, http.StatusPreconditionFailed, "PreconditionFailed")
+}
+
+// RequireChecksum rejects a PUT without Content-MD5, like an Amazon bucket with Object Lock.
+func RequireChecksum(_ *Server, w http.ResponseWriter, r *http.Request) bool {
+	return refuseIf(r.Method == http.MethodPut && r.Header.Get("Content-MD5") == "", w, r, http.StatusBadRequest, "InvalidRequest")
+}
+
+// RequireEncryption denies a PUT with any other encryption algorithm or KMS key, like a bucket policy.
+func RequireEncryption(algorithm, keyID string) func(*Server, http.ResponseWriter, *http.Request) bool {
+	return func(_ *Server, w http.ResponseWriter, r *http.Request) bool {
+		const header = "X-Amz-Server-Side-Encryption"
+		matches := r.Header.Get(header) == algorithm && r.Header.Get(header+"-Aws-Kms-Key-Id") == keyID
+		return refuseIf(r.Method == http.MethodPut && !matches, w, r, http.StatusForbidden, "AccessDenied")
+	}
+}
+
+// DenyDeletes denies every DELETE, like a bucket policy.
+func DenyDeletes(_ *Server, w http.ResponseWriter, r *http.Request) bool {
+	return refuseIf(r.Method == http.MethodDelete, w, r, http.StatusForbidden, "AccessDenied")
+}
+
+// RetainObjects denies the DELETE of an existing object, like a retention policy.
+func RetainObjects(s *Server, w http.ResponseWriter, r *http.Request) bool {
+	return s.Files()[strings.Trim(r.URL.Path, "/")] > 0 && DenyDeletes(s, w, r)
+}
+
+// InRegion redirects requests that are signed for any other region, like Amazon.
+func InRegion(region string) func(*Server, http.ResponseWriter, *http.Request) bool {
+	return func(_ *Server, w http.ResponseWriter, r *http.Request) bool {
+		w.Header().Set("X-Amz-Bucket-Region", region)
+		return refuseIf(!strings.Contains(r.Header.Get("Authorization"), "/"+region+"/"), w, r, http.StatusMovedPermanently, "PermanentRedirect")
+	}
+}
+
+// OneWritePerSecond answers 429 to a PUT within a second of the last successful one for that key.
+// With Server.Overwrites, it imitates Google Cloud Storage.
+func OneWritePerSecond() func(*Server, http.ResponseWriter, *http.Request) bool {
+	var mu sync.Mutex
+	written := map[string]time.Time{}
+	return func(s *Server, w http.ResponseWriter, r *http.Request) bool {
+		if r.Method != http.MethodPut {
+			return false
+		}
+		data, _ := io.ReadAll(r.Body) // Apply detects a short body
+		r.Body = io.NopCloser(strings.NewReader(string(data)))
+		mu.Lock()
+		defer mu.Unlock()
+		if !refuseIf(time.Since(written[r.URL.Path]) < time.Second, w, r, http.StatusTooManyRequests, "SlowDown") {
+			if s.Apply(w, r); w.Header().Get("ETag") != "" {
+				written[r.URL.Path] = time.Now()
+			}
+		}
+		return true
+	}
+}
+
+func refuseIf(refused bool, w http.ResponseWriter, r *http.Request, status int, code string) bool {
+	if refused {
+		_, _ = io.Copy(io.Discard, r.Body) // otherwise the client may see a reset instead of the response
+		refuse(w, status, code)
+	}
+	return refused
+}

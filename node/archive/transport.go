@@ -1,0 +1,60 @@
+package archive
+
+import (
+	"bytes"
+	"encoding/xml"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+)
+
+// maxErrorBody limits how much of a 404 response is read.
+const maxErrorBody = 64 << 10
+
+// unquotedETag is the context key of an If-Match value to send as is. minio-go always adds quotes.
+type unquotedETag struct{}
+
+// s3Transport rejects responses that do not come from an S3 API, such as a proxy's error page.
+// minio-go would report them as a missing object or an empty listing.
+type s3Transport struct{ next http.RoundTripper }
+
+// RoundTrip implements http.RoundTripper.
+func (t s3Transport) RoundTrip(req *http.Request) (*http.Response, error) {
+	if etag, ok := req.Context().Value(unquotedETag{}).(string); ok && req.Method == http.MethodPut {
+		req = req.Clone(req.Context())
+		req.Header.Set("If-Match", etag) // the signature need not cover it
+	}
+	resp, err := t.next.RoundTrip(req)
+	switch {
+	case err != nil:
+		return nil, err
+	case resp.StatusCode == http.StatusOK && isPage(resp) && (req.Method == http.MethodDelete || req.URL.Query().Has("list-type")):
+		_ = resp.Body.Close()
+		return nil, notS3("an HTML page")
+	case resp.StatusCode != http.StatusNotFound:
+		return resp, nil
+	}
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxErrorBody))
+	_ = resp.Body.Close()
+	if err != nil {
+		return nil, err
+	}
+	var document struct {
+		XMLName xml.Name `xml:"Error"`
+		Code    string
+	}
+	if xml.Unmarshal(body, &document) != nil || document.Code == "" {
+		return nil, notS3("404 without an S3 error code")
+	}
+	resp.Body = io.NopCloser(bytes.NewReader(body))
+	return resp, nil
+}
+
+func isPage(resp *http.Response) bool {
+	return resp.ContentLength != 0 && strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html")
+}
+
+func notS3(response string) error {
+	return fmt.Errorf("not an S3 response (%s): check AWS_ENDPOINT_URL and any proxy in front of the store", response)
+}
