@@ -76,6 +76,10 @@ func TestAlertsFire(t *testing.T) {
 	c.Member("n3").Kill()
 	w.fires("RingmodProcessDown", "instance", "n3")
 	w.fires("RingmodCopiesUnreachable", "reason", "copies-unreachable")
+
+	gateway.Kill()
+	w.gateways = nil
+	w.fires("RingmodNoGateway", "job", "ringmod")
 }
 
 // TestAlertOfLostModules lets the only copy of modules rot that upstream does not have any more.

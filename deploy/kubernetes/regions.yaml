@@ -987,6 +987,17 @@ spec:
   groups:
   - name: ringmod
     rules:
+    - alert: RingmodNoGateway
+      annotations:
+        cause: All gateways are down or unscheduled, or Prometheus does not scrape them
+          in the job `ringmod`.
+        cure: Start a gateway. If one is running, check the targets in Prometheus.
+        runbook: docs/observability.md#prometheus
+        summary: No gateway reports metrics, so module downloads are probably failing
+      expr: absent(ringmod_http_requests_in_flight{job="ringmod"})
+      for: 5m
+      labels:
+        severity: page
     - alert: RingmodErrors
       annotations:
         cause: The upstream fails, or the gateway reaches too few nodes.

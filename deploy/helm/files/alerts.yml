@@ -4,6 +4,17 @@
 groups:
   - name: ringmod
     rules:
+      # Every gateway exports this gauge from startup. Unlike `up == 0`, absent() also covers pods that no longer exist.
+      - alert: RingmodNoGateway
+        expr: absent(ringmod_http_requests_in_flight{job="ringmod"})
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: No gateway reports metrics, so module downloads are probably failing
+          cause: All gateways are down or unscheduled, or Prometheus does not scrape them in the job `ringmod`.
+          cure: Start a gateway. If one is running, check the targets in Prometheus.
+          runbook: docs/observability.md#prometheus
+
       - alert: RingmodErrors
         expr: |
           sum by (instance) (rate(ringmod_http_requests_total{status=~"5..",kind!="health"}[5m]))
