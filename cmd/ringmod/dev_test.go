@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/test/harness/reserve"
 )
 
 // terminal is a dev cluster with what is typed and what it prints.
@@ -57,7 +58,8 @@ func startDev(t *testing.T, args ...string) (*terminal, func() string) {
 	root.SetIn(stdin)
 	root.SetOut(stdout)
 	root.SetErr(log)
-	root.SetArgs(append([]string{"dev", "--http-addr", "127.0.0.1:0", "--grpc-addr", "127.0.0.1:0", "--admin-addr", "127.0.0.1:0"}, args...))
+	// Members release their addresses when they are stopped, and need them again to start.
+	root.SetArgs(append([]string{"dev", "--http-addr", reserve.Address(t), "--grpc-addr", reserve.Address(t), "--admin-addr", reserve.Address(t)}, args...))
 	late := time.AfterFunc(2*time.Minute, func() { _ = out.CloseWithError(errors.New("it takes too long")) })
 	t.Cleanup(func() { late.Stop() })
 	ended := make(chan error, 1)

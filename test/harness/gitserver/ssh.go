@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"os/user"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -48,6 +49,10 @@ func (s *Server) SSH(t testing.TB) *SSH {
 	me, err := user.Current()
 	if err != nil {
 		t.Fatal(err)
+	}
+	// sshd runs commands through the user's login shell, which system accounts such as nobody lack.
+	if entry, _ := exec.Command("getent", "passwd", me.Uid).Output(); regexp.MustCompile(`(?m)/(nologin|false)$`).Match(entry) {
+		Missing(t, "a login shell for "+me.Username)
 	}
 	dir := t.TempDir()
 	x := &SSH{User: me.Username, Key: filepath.Join(dir, "key"), OtherKey: filepath.Join(dir, "other")}
