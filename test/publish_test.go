@@ -10,9 +10,11 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"testing"
+	"testing/fstest"
 	"time"
 
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
@@ -103,6 +105,41 @@ func TestPublishedVersionIsFoundByGoCommand(t *testing.T) {
 	publishes(t, p, publishToken, "v1.1.0", "third", http.StatusCreated)
 	if said := g.Must("get", "example.com/lib@latest"); !strings.Contains(said, "v1.0.0 => v1.1.0") {
 		t.Errorf("go get says\n%s", said)
+	}
+}
+
+func TestPublishThroughGatewayReportsFilesAndLogsToken(t *testing.T) {
+	t.Parallel()
+	c := harness.NewCluster(t, "--upstream", "off", "--sumdb", "off")
+	node := c.StartNode(harness.Spec{Name: "n", Flags: []string{"--archive", "file://" + t.TempDir()}})
+	gateway := c.StartGateway(harness.Spec{Name: "g", Flags: []string{"--auth-file", tokens(t)}})
+	c.WaitConverged()
+	files := fstest.MapFS{
+		"go.mod": {Data: []byte("module example.com/lib\n")}, ".gitignore": {Data: []byte(".env\ngen.go\n")}, ".env": {}, "gen.go": {},
+	}
+	dir := t.TempDir()
+	var upload bytes.Buffer
+	z := zip.NewWriter(&upload)
+	if err := errors.Join(os.CopyFS(dir, files), z.AddFS(files), z.Close()); err != nil {
+		t.Fatal(err)
+	}
+
+	status, _, stderr := harness.Run(t, []string{"RINGMOD_TOKEN=" + publishToken}, "publish", dir, "example.com/lib@v1.0.0", "--gateway", gateway.URL())
+	if status != 0 {
+		t.Fatalf("publish exited with status %d: %s", status, stderr)
+	}
+	status, body := put(t, gateway, publishToken, "v1.0.0", &upload, int64(upload.Len()))
+	if status != http.StatusOK {
+		t.Errorf("PUT of the same files: got %d %s, want 200", status, body)
+	}
+	for _, report := range []string{stderr, body} {
+		if !strings.Contains(report, "omitted .env") || !strings.Contains(report, "included gen.go") {
+			t.Errorf("the report does not list .env and gen.go:\n%s", report)
+		}
+	}
+	logged := regexp.MustCompile(`publish.*reader(=|":")ci\b`)
+	for _, p := range []*harness.Process{node, gateway} {
+		eventually(t, "the token name is logged", func() bool { return logged.MatchString(p.Log()) })
 	}
 }
 

@@ -2,7 +2,6 @@ package main
 
 import (
 	"math"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -93,29 +92,6 @@ func purgeCommand() *cobra.Command {
 	cmd.MarkFlagsMutuallyExclusive("list", "lift")
 	cmd.MarkFlagsMutuallyExclusive("list", "reason")
 	bindClient(cmd, c)
-	return cmd
-}
-
-func publishCommand() *cobra.Command {
-	c := &operate.Client{}
-	cmd := &cobra.Command{
-		Use:   "publish DIR MODULE@VERSION",
-		Short: "Publish a version of a module that has no repository",
-		Long: "publish packs the module in a folder by the rules of the go command and creates that version in the\n" +
-			"archive of the cluster (--archive at its nodes). It is in lists and @latest of all gateways at once.\n\n" +
-			"A version never changes: publishing the same content again does nothing, and other content is refused.\n" +
-			"'ringmod purge' removes it. CI without a certificate publishes at a gateway, by PUT and a token.\n\n" +
-			"Exit status: 0 when the cluster has the version with this content, 1 otherwise.",
-		Example: "  ringmod publish . example.com/lib@v1.0.0\n" +
-			"  ringmod publish gen/api example.com/api/v2@v2.3.0 --addr node1.example.com:8082",
-		Args: arguments(2, 2, settings.Usagef("name a folder and the version that it is to be: ringmod publish DIR MODULE@VERSION")),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return c.Publish(cmd.Context(), args[0], args[1])
-		},
-	}
-	bindClient(cmd, c)
-	f := cmd.Flags().Lookup("timeout")
-	c.Timeout, f.DefValue = 10*time.Minute, "10m0s"
 	return cmd
 }
 

@@ -4,7 +4,8 @@
 // A client needs a token that may publish the module. The zip goes through a temporary file, so
 // that a node which dies is followed by another one. The answer is 201 when the version was
 // created, 200 when it was there with the same content, and 409 with the hash that is there when it
-// has another one.
+// has another one. These responses list the files that were omitted, as text or, if the client
+// accepts application/json, as a ringmod.v1.PublishResponse.
 package publish
 
 import (
@@ -21,14 +22,17 @@ import (
 
 	"golang.org/x/mod/module"
 	modzip "golang.org/x/mod/zip"
+	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/ringmod/ringmod/gateway/access"
 	"github.com/ringmod/ringmod/gateway/internal/reply"
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/modname"
+	"github.com/ringmod/ringmod/internal/modpack"
 	"github.com/ringmod/ringmod/internal/plain"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/tempfile"
+	"github.com/ringmod/ringmod/internal/wire"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -81,17 +85,28 @@ type answer struct {
 
 // ServeHTTP publishes one version.
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	t, refused := h.judge(w, r)
+	t, tokenName, refused := h.judge(w, r)
 	if refused != nil {
 		h.drain(w, r)
-	} else {
-		a := h.take(w, r, t)
-		refused = &a
+		if refused.status == http.StatusUnauthorized {
+			w.Header().Set("Www-Authenticate", `Basic realm="ringmod"`)
+		}
+		reply.Write(w, r, refused.status, plain.Line(refused.text, maxLine))
+		return
 	}
-	if refused.status == http.StatusUnauthorized {
-		w.Header().Set("Www-Authenticate", `Basic realm="ringmod"`)
+	resp, a := h.take(w, r, t, tokenName)
+	if resp != nil && strings.Contains(r.Header.Get("Accept"), "application/json") {
+		if body, err := (protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true}).Marshal(resp); err == nil {
+			w.Header().Set("Content-Type", "application/json")
+			w.Header().Set("X-Content-Type-Options", "nosniff")
+			w.Header().Set("Cache-Control", "no-store")
+			w.WriteHeader(a.status)
+			_, _ = w.Write(body)
+			return
+		}
 	}
-	reply.Write(w, r, refused.status, plain.Line(refused.text, maxLine))
+	lines := append([]string{plain.Line(a.text, maxLine)}, modpack.Lines(resp)...)
+	reply.Write(w, r, a.status, strings.Join(lines, "\n"))
 }
 
 // drain reads what is left of a zip that was refused. A proxy such as nginx sends all of it before it looks at
@@ -108,33 +123,33 @@ func (h *Handler) drain(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// judge returns which zip a request has, or the answer to one that is refused before that comes.
-func (h *Handler) judge(w http.ResponseWriter, r *http.Request) (t target.Target, refused *answer) {
+// judge returns the version and token name of a request, or the response that refuses it before its upload.
+func (h *Handler) judge(w http.ResponseWriter, r *http.Request) (t target.Target, tokenName string, refused *answer) {
 	if strings.HasPrefix(r.Header.Get("Content-Type"), "multipart/") {
-		return t, &answer{http.StatusUnsupportedMediaType, "the zip itself is wanted, and not a form: 'curl --upload-file FILE' sends it"}
+		return t, "", &answer{http.StatusUnsupportedMediaType, "the zip itself is wanted, and not a form: 'curl --upload-file FILE' sends it"}
 	}
 	if r.Method != http.MethodPut {
 		w.Header().Set("Allow", http.MethodPut)
-		return t, &answer{http.StatusMethodNotAllowed, "versions are published here, by PUT of their zip"}
+		return t, "", &answer{http.StatusMethodNotAllowed, "versions are published here, by PUT of their zip"}
 	}
 	_, name, _ := strings.Cut(r.URL.Path, Prefix)
 	t, err := target.Parse(name)
 	if err != nil || t.Kind != target.Zip {
-		return t, &answer{http.StatusBadRequest, misnamed(name)}
+		return t, "", &answer{http.StatusBadRequest, misnamed(name)}
 	}
-	if refused := h.admit(r, t); refused != nil {
-		return t, refused
+	if tokenName, refused = h.admit(r, t); refused != nil {
+		return t, "", refused
 	}
 	if h.cfg.Purges != nil {
 		if err := h.cfg.Purges.CheckVersion(t.Module()); err != nil {
 			gone := refusal(t, err)
-			return t, &gone
+			return t, "", &gone
 		}
 	}
 	if r.ContentLength > modzip.MaxZipFile {
-		return t, &tooLarge
+		return t, "", &tooLarge
 	}
-	return t, nil
+	return t, tokenName, nil
 }
 
 // misnamed says what is wrong with the version that a name is about, or else how the name of a zip is written.
@@ -152,59 +167,61 @@ func misnamed(name string) string {
 	return "want " + Prefix + "MODULE/@v/VERSION.zip, with capitals as in GOPROXY (!x for X)"
 }
 
-// admit returns the answer to a client that may not publish t.
-func (h *Handler) admit(r *http.Request, t target.Target) *answer {
+// admit returns the name of the client's token, or a response if the client may not publish t.
+func (h *Handler) admit(r *http.Request, t target.Target) (tokenName string, refused *answer) {
 	if h.cfg.Access == nil {
-		return &answer{http.StatusForbidden, "nothing can be published at this gateway: it knows no tokens (--auth-file)"}
+		return "", &answer{http.StatusForbidden, "nothing can be published at this gateway: it knows no tokens (--auth-file)"}
 	}
 	v := h.cfg.Access.MayPublish(r.Context(), r.Header, t.Path)
 	_, password, basic := r.BasicAuth()
 	switch {
 	case v.Allowed:
-		return nil
+		return v.Name, nil
 	case v.Name == "" && v.Shown && !(basic && password == ""): // which a variable without a value leaves
-		return &answer{http.StatusUnauthorized, "this cache does not know the token that was sent: the password of 'curl --user token:TOKEN' must be one of --auth-file"}
+		return "", &answer{http.StatusUnauthorized, "this cache does not know the token that was sent: use a token from the gateway's --auth-file"}
 	case v.Name == "":
-		return &answer{http.StatusUnauthorized, "publishing takes a token: send it as the password, as 'curl --user token:TOKEN' does"}
+		return "", &answer{http.StatusUnauthorized, "publishing takes a token: send it as the password, as 'curl --user token:TOKEN' does"}
 	default:
 		h.cfg.Logger.WarnContext(r.Context(), "publishing refused: the token may not", "reader", v.Name, "module", t.Path)
-		return &answer{http.StatusForbidden, fmt.Sprintf("the token of %s may not publish %s: its line in the file of --auth-file needs publish=%s", v.Name, t.Path, t.Path)}
+		return "", &answer{http.StatusForbidden, fmt.Sprintf("the token of %s may not publish %s: its line in the file of --auth-file needs publish=%s", v.Name, t.Path, t.Path)}
 	}
 }
 
 var tooLarge = answer{http.StatusRequestEntityTooLarge, "the zip is larger than the go command accepts (500 MiB)"}
 
-// take receives the zip and passes it on.
-func (h *Handler) take(w http.ResponseWriter, r *http.Request, t target.Target) answer {
+// take receives the zip and passes it on. The response is nil if no node accepted the zip.
+func (h *Handler) take(w http.ResponseWriter, r *http.Request, t target.Target, tokenName string) (*ringmodv1.PublishResponse, answer) {
 	select {
 	case h.places <- struct{}{}:
 		defer func() { <-h.places }()
 	default:
-		return answer{http.StatusServiceUnavailable, "too many versions are being published at a time; try again in 5 s"}
+		return nil, answer{http.StatusServiceUnavailable, "too many versions are being published at a time; try again in 5 s"}
 	}
 	file, err := tempfile.Create()
 	if err != nil {
-		return h.full(r, err)
+		return nil, h.full(r, err)
 	}
 	defer func() { _ = file.Close() }()
 	body := newSteady(w, r)
 	size, err := io.CopyBuffer(struct{ io.Writer }{file}, body, make([]byte, copied)) // by itself a file takes 32 KiB at a time
 	if _, long := errors.AsType[*http.MaxBytesError](err); long {
-		return tooLarge
+		return nil, tooLarge
 	}
 	if body.err != nil {
-		return answer{http.StatusBadRequest, "the zip did not come whole"}
+		return nil, answer{http.StatusBadRequest, "the zip did not come whole"}
 	}
 	if err != nil {
-		return h.full(r, err)
+		return nil, h.full(r, err)
 	}
 	_ = body.control.SetReadDeadline(time.Time{})
-	resp, err := h.cfg.Send(r.Context(), t.Module(), file, size)
+	resp, err := h.cfg.Send(wire.WithTokenName(r.Context(), tokenName), t.Module(), file, size)
+	log := h.cfg.Logger.With("module", t.Path, "version", t.Version, "reader", tokenName, "remote", r.RemoteAddr)
 	if err != nil {
-		h.cfg.Logger.WarnContext(r.Context(), "version not published", "module", t.Path, "version", t.Version, "err", err)
-		return refusal(t, err)
+		log.WarnContext(r.Context(), "version not published", "err", err)
+		return nil, refusal(t, err)
 	}
-	return outcome(t, resp)
+	log.InfoContext(r.Context(), "publish request completed", "outcome", resp.GetOutcome().String(), "h1", resp.GetH1())
+	return resp, outcome(t, resp)
 }
 
 // full answers where a zip cannot be kept.

@@ -1,104 +1,156 @@
 package operate
 
 import (
+	"archive/zip"
 	"context"
 	"fmt"
 	"io"
-	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
 
 	"golang.org/x/mod/modfile"
 	"golang.org/x/mod/module"
+	"golang.org/x/mod/sumdb/dirhash"
 	modzip "golang.org/x/mod/zip"
+	"google.golang.org/protobuf/proto"
 
+	"github.com/ringmod/ringmod/internal/modpack"
 	"github.com/ringmod/ringmod/internal/settings"
 	"github.com/ringmod/ringmod/internal/tempfile"
 	"github.com/ringmod/ringmod/internal/wire"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Publish creates a version, MODULE@VERSION, with the files in dir.
-func (c *Client) Publish(ctx context.Context, dir, version string) error {
-	if info, err := os.Stat(dir); err != nil || !info.IsDir() {
-		return settings.Usagef("%q is no folder: ringmod publish DIR MODULE@VERSION", dir)
-	}
-	n, err := OneModule("publish DIR MODULE@VERSION", []string{version})
+// PublishOptions are the settings of Publish.
+type PublishOptions struct {
+	modpack.Options
+
+	DryRun           bool
+	Gateway          string // base URL; "" publishes through the node at Client.Addr
+	Token, TokenFile string // for Gateway
+}
+
+// Publish creates a version, MODULE@VERSION, from the files in dir.
+func (c *Client) Publish(ctx context.Context, dir, version string, opts PublishOptions) error {
+	m, err := publishArguments(dir, version)
 	if err != nil {
 		return err
 	}
-	m := module.Version{Path: n.Path, Version: n.Version}
-	if n.Below || n.Target != "" || n.Version == "" {
-		return settings.Usagef("name the version to publish: ringmod publish DIR MODULE@VERSION")
-	}
-	if err := n.Canonical(); err != nil {
-		return settings.Usagef("%w", err)
+	var gateway *publishGateway
+	if opts.Gateway != "" && !opts.DryRun {
+		if gateway, err = c.publishGateway(ctx, opts); err != nil {
+			return err
+		}
 	}
 	file, err := tempfile.Create()
 	if err != nil {
 		return err
 	}
 	defer func() { _ = file.Close() }()
-	if err := c.pack(file, m, dir); err != nil {
-		return fmt.Errorf("packing %s: %w", dir, err)
-	}
-	resp, err := c.publish(ctx, m, file)
+	result, size, err := c.pack(ctx, file, m, dir, opts)
 	if err != nil {
-		return fmt.Errorf("%s: %w", n, err)
+		return fmt.Errorf("packing %s: %s", dir, Words(err.Error()))
 	}
-	conflict := resp.GetOutcome() == ringmodv1.PublishOutcome_PUBLISH_OUTCOME_CONFLICT
-	if err := c.print(resp, func() {
-		switch resp.GetOutcome() {
-		case ringmodv1.PublishOutcome_PUBLISH_OUTCOME_CREATED:
-			fmt.Fprintf(c.Out, "%s: published, %s\n", n, Words(resp.GetH1()))
-		case ringmodv1.PublishOutcome_PUBLISH_OUTCOME_CONFLICT: // the error tells
-		default:
-			fmt.Fprintf(c.Out, "%s: was there already, %s\n", n, Words(resp.GetH1()))
-		}
-	}); err != nil || !conflict {
-		return err
+	c.printReport(result)
+	if opts.DryRun {
+		result.Outcome = ringmodv1.PublishOutcome_PUBLISH_OUTCOME_DRY_RUN
+		return c.printOutcome(m, result)
 	}
-	return fmt.Errorf("%s: it is there with other content (%s), and versions never change: publish the next version", n, Words(resp.GetH1()))
+
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	var resp *ringmodv1.PublishResponse
+	if content := io.NewSectionReader(file, 0, size); gateway != nil {
+		resp, err = gateway.put(ctx, m, content, result.GetH1())
+	} else {
+		resp, err = c.publishAtNode(ctx, m, content)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", m, err)
+	}
+	c.printReport(resp)
+	result.H1 = "" // report the hash that the cluster has
+	proto.Merge(result, resp)
+	return c.printOutcome(m, result)
 }
 
-// pack writes the zip of a module, and tells what of its folder others will not have.
-func (c *Client) pack(to io.WriteSeeker, m module.Version, dir string) error {
-	dir, err := filepath.EvalSymlinks(dir) // links are not packed, this one neither
+func publishArguments(dir, version string) (m module.Version, err error) {
+	if info, err := os.Stat(dir); err != nil || !info.IsDir() {
+		return m, settings.Usagef("%q is not a directory: ringmod publish DIR MODULE@VERSION", dir)
+	}
+	n, err := OneModule("publish DIR MODULE@VERSION", []string{version})
 	if err != nil {
-		return err
+		return m, err
 	}
-	if err := modzip.CreateFromDir(to, m, dir); err != nil {
-		return err
+	if n.Below || n.Target != "" || n.Version == "" {
+		return m, settings.Usagef("name the version to publish: ringmod publish DIR MODULE@VERSION")
 	}
-	var links, modules []string
-	checked, _ := modzip.CheckDir(dir) // it would have failed above
-	for _, left := range checked.Omitted {
-		name, _ := filepath.Rel(dir, left.Path)
-		info, err := os.Lstat(left.Path)
-		_, noModule := os.Stat(filepath.Join(left.Path, "go.mod"))
-		switch {
-		case err == nil && info.Mode()&fs.ModeSymlink != 0:
-			links = append(links, name)
-		case noModule == nil:
-			modules = append(modules, name)
-		}
+	if err := n.Canonical(); err != nil {
+		return m, settings.Usagef("%w", err)
 	}
-	c.leftOut("links are not packed", links)
-	c.leftOut("modules of their own are not packed", modules)
-	c.leftOut("replace lines do not count for who requires it", replaced(dir))
-	_, err = to.Seek(0, io.SeekStart)
-	return err
+	m = module.Version{Path: n.Path, Version: n.Version}
+	return m, modpack.CheckVersion(m)
 }
 
-// replaced returns which modules the go.mod of a folder replaces.
+// pack writes the module zip to file. It returns the zip's hash and file report, and its size.
+func (c *Client) pack(ctx context.Context, file *tempfile.File, m module.Version, dir string, opts PublishOptions) (*ringmodv1.PublishResponse, int64, error) {
+	contents, err := modpack.FromDir(ctx, m, dir, opts.Options)
+	if err != nil {
+		return nil, 0, err
+	}
+	defer func() { _ = contents.Close() }()
+	if contents.GitError != nil {
+		c.warn("cannot read the git checkout, so files are read from disk and the hash may differ from the tag's: %v", contents.GitError)
+	}
+	if paths := replaced(dir); len(paths) > 0 {
+		c.warn("replace directives do not apply to users of this module: %s", Listed(paths))
+	}
+	if err := contents.WriteZip(ctx, file); err != nil {
+		return nil, 0, err
+	}
+	size, err := file.Seek(0, io.SeekCurrent)
+	if err != nil {
+		return nil, 0, err
+	}
+	if size > modzip.MaxZipFile {
+		return nil, 0, fmt.Errorf("the zip is larger than the go command accepts (%d MiB)", modzip.MaxZipFile>>20)
+	}
+	result := &ringmodv1.PublishResponse{}
+	contents.Report(result, math.MaxInt)
+	if opts.DryRun {
+		result.Files = contents.Paths()
+	}
+	result.H1, err = hashZip(file, size)
+	return result, size, err
+}
+
+func hashZip(r io.ReaderAt, size int64) (string, error) {
+	z, err := zip.NewReader(r, size)
+	if err != nil {
+		return "", err
+	}
+	names := make([]string, len(z.File))
+	for i, f := range z.File {
+		names[i] = f.Name
+	}
+	return dirhash.Hash1(names, func(name string) (io.ReadCloser, error) { return z.Open(name) })
+}
+
+// replaced returns the modules that the go.mod in dir replaces. The result only feeds a warning,
+// so a file that is invalid, or too large to parse cheaply, yields none.
 func replaced(dir string) (paths []string) {
-	data, err := os.ReadFile(filepath.Join(dir, "go.mod"))
+	name := filepath.Join(dir, "go.mod")
+	if info, err := os.Stat(name); err != nil || info.Size() > 1<<20 {
+		return nil
+	}
+	data, err := os.ReadFile(name)
 	if err != nil {
 		return nil
 	}
 	parsed, err := modfile.Parse("go.mod", data, nil)
 	if err != nil {
-		return nil // the node says what is wrong with it
+		return nil
 	}
 	for _, r := range parsed.Replace {
 		paths = append(paths, r.Old.Path)
@@ -106,21 +158,46 @@ func replaced(dir string) (paths []string) {
 	return paths
 }
 
-func (c *Client) leftOut(what string, names []string) {
-	if len(names) > 0 {
-		fmt.Fprintf(c.ErrOut, "ringmod: %s: %s\n", what, Listed(names))
+func (c *Client) warn(format string, args ...any) {
+	fmt.Fprintf(c.ErrOut, "ringmod: %s\n", Words(fmt.Sprintf(format, args...)))
+}
+
+func (c *Client) printReport(resp *ringmodv1.PublishResponse) {
+	for _, line := range modpack.Lines(resp) {
+		c.warn("%s", line)
 	}
 }
 
-func (c *Client) publish(ctx context.Context, m module.Version, zip io.Reader) (*ringmodv1.PublishResponse, error) {
+// printOutcome prints the result, and returns an error if it is a conflict.
+func (c *Client) printOutcome(m module.Version, result *ringmodv1.PublishResponse) error {
+	h1 := Words(result.GetH1())
+	err := c.print(result, func() {
+		switch result.GetOutcome() {
+		case ringmodv1.PublishOutcome_PUBLISH_OUTCOME_DRY_RUN:
+			for _, name := range result.GetFiles() {
+				fmt.Fprintln(c.Out, name)
+			}
+			fmt.Fprintf(c.Out, "%s: dry run, %s\n", m, h1)
+		case ringmodv1.PublishOutcome_PUBLISH_OUTCOME_CREATED:
+			fmt.Fprintf(c.Out, "%s: published, %s\n", m, h1)
+		case ringmodv1.PublishOutcome_PUBLISH_OUTCOME_CONFLICT:
+		default:
+			fmt.Fprintf(c.Out, "%s: was there already, %s\n", m, h1)
+		}
+	})
+	if err != nil || result.GetOutcome() != ringmodv1.PublishOutcome_PUBLISH_OUTCOME_CONFLICT {
+		return err
+	}
+	return fmt.Errorf("%s: it is there with other content (%s), and versions never change: publish the next version", m, h1)
+}
+
+func (c *Client) publishAtNode(ctx context.Context, m module.Version, content io.Reader) (*ringmodv1.PublishResponse, error) {
 	conn, err := c.Dial()
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = conn.Close() }()
-	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
-	defer cancel()
-	resp, err := wire.Publish(ctx, conn, m, zip)
+	resp, err := wire.Publish(ctx, conn, m, content)
 	if err != nil {
 		err = conn.Explain(err)
 	}

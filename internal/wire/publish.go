@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"strings"
 
 	"golang.org/x/mod/module"
 	"google.golang.org/grpc"
@@ -13,6 +14,19 @@ import (
 
 const publishedAtOnce = 256 << 10 // bytes of a message
 
+type tokenNameKey struct{}
+
+// WithTokenName returns a context for publishing on behalf of the named token.
+func WithTokenName(ctx context.Context, name string) context.Context {
+	return context.WithValue(ctx, tokenNameKey{}, name)
+}
+
+// TokenName returns the name set by WithTokenName, or "".
+func TokenName(ctx context.Context) string {
+	name, _ := ctx.Value(tokenNameKey{}).(string)
+	return name
+}
+
 // Publish has the member behind cc publish m with that zip. Its error is that of gRPC, or of zip.
 func Publish(ctx context.Context, cc grpc.ClientConnInterface, m module.Version, zip io.Reader) (*ringmodv1.PublishResponse, error) {
 	ctx, cancel := context.WithCancel(ctx) // what is not sent whole must not look as if it were
@@ -21,7 +35,13 @@ func Publish(ctx context.Context, cc grpc.ClientConnInterface, m module.Version,
 	if err != nil {
 		return nil, err
 	}
-	if err := SendZip(m, zip, stream.Send); err != nil && !errors.Is(err, io.EOF) { // the answer says why there is no more
+	send := func(req *ringmodv1.PublishRequest) error {
+		if req.GetModule() != nil {
+			req.TokenName = strings.ToValidUTF8(TokenName(ctx), "\uFFFD")
+		}
+		return stream.Send(req)
+	}
+	if err := SendZip(m, zip, send); err != nil && !errors.Is(err, io.EOF) { // the answer says why there is no more
 		return nil, err
 	}
 	return stream.CloseAndRecv()

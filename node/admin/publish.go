@@ -4,15 +4,22 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 
 	"golang.org/x/mod/module"
 	modzip "golang.org/x/mod/zip"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/peer"
 
+	"github.com/ringmod/ringmod/internal/identity"
+	"github.com/ringmod/ringmod/internal/plain"
 	"github.com/ringmod/ringmod/internal/refresh"
 	"github.com/ringmod/ringmod/internal/tempfile"
+	"github.com/ringmod/ringmod/internal/wire"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
+
+const maxTokenName = 200 // bytes that are logged
 
 // Publisher creates versions; *publisher.Publisher does.
 type Publisher interface {
@@ -35,11 +42,11 @@ func (s *service) Publish(stream grpc.ClientStreamingServer[ringmodv1.PublishReq
 		return err
 	}
 	defer func() { _ = file.Close() }()
-	m, size, err := s.receive(ctx, stream, file)
+	m, tokenName, size, err := s.receive(ctx, stream, file)
 	if err != nil {
 		return err
 	}
-	resp, err := s.publish(ctx, m, file, size)
+	resp, err := s.publish(wire.WithTokenName(ctx, tokenName), m, file, size)
 	if err != nil {
 		return err
 	}
@@ -47,26 +54,27 @@ func (s *service) Publish(stream grpc.ClientStreamingServer[ringmodv1.PublishReq
 }
 
 // receive writes the zip that a caller sends to a file, unless its version cannot be published.
-func (s *service) receive(ctx context.Context, stream grpc.ClientStreamingServer[ringmodv1.PublishRequest, ringmodv1.PublishResponse], to io.Writer) (m module.Version, size int64, err error) {
+func (s *service) receive(ctx context.Context, stream grpc.ClientStreamingServer[ringmodv1.PublishRequest, ringmodv1.PublishResponse], to io.Writer) (m module.Version, tokenName string, size int64, err error) {
 	for first := true; ; first = false {
 		req, err := stream.Recv()
 		if errors.Is(err, io.EOF) && !first {
-			return m, size, nil
+			return m, tokenName, size, nil
 		}
 		if err != nil {
-			return m, size, err
+			return m, tokenName, size, err
 		}
 		if first {
 			m = module.Version{Path: req.GetModule().GetPath(), Version: req.GetModule().GetVersion()}
+			tokenName = plain.Line(req.GetTokenName(), maxTokenName)
 			if err := s.cfg.Publisher.Check(ctx, m); err != nil {
-				return m, size, err
+				return m, tokenName, size, err
 			}
 		}
 		if size += int64(len(req.GetData())); size > modzip.MaxZipFile {
-			return m, size, malformed("the zip is larger than the go command accepts (500 MiB)")
+			return m, tokenName, size, malformed("the zip is larger than the go command accepts (500 MiB)")
 		}
 		if _, err := to.Write(req.GetData()); err != nil {
-			return m, size, err
+			return m, tokenName, size, err
 		}
 	}
 }
@@ -76,12 +84,32 @@ func (s *service) publish(ctx context.Context, m module.Version, zip io.ReaderAt
 	if err != nil {
 		return nil, err
 	}
-	s.order(ctx).InfoContext(ctx, "version published", "module", m.Path, "version", m.Version, "outcome", resp.GetOutcome().String())
+	s.publisherLog(ctx).InfoContext(ctx, "version published", "module", m.Path, "version", m.Version, "outcome", resp.GetOutcome().String(), "h1", resp.GetH1())
 	orders, err := s.cfg.Refreshes.Orders.Give(refresh.Subject{Path: m.Path})
 	if err == nil { // else all look again within a minute
 		s.outdate(ctx, orders[0])
 	}
 	return resp, nil
+}
+
+// publisherLog returns a logger that identifies who is publishing: an operator, or a token and the
+// member that accepted it. Without certificates, the caller is identified by its address.
+func (s *service) publisherLog(ctx context.Context) *slog.Logger {
+	log := s.order(ctx)
+	caller, authenticated := identity.Caller(ctx)
+	if caller.Role == identity.Operator {
+		return log
+	}
+	if name := wire.TokenName(ctx); name != "" {
+		log = log.With("reader", name)
+	}
+	if authenticated {
+		return log.With("peer", caller.ID)
+	}
+	if p, ok := peer.FromContext(ctx); ok {
+		return log.With("remote", p.Addr.String())
+	}
+	return log
 }
 
 // PublishHere publishes by a server in the same process, which Register has returned.

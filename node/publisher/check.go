@@ -6,15 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 
-	"golang.org/x/mod/modfile"
 	"golang.org/x/mod/module"
-	modzip "golang.org/x/mod/zip"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/modpack"
 	"github.com/ringmod/ringmod/internal/plain"
 	"github.com/ringmod/ringmod/internal/target"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
 const maxLine = 400 // bytes of what a publisher is told
@@ -31,8 +30,8 @@ func (p *Publisher) Check(ctx context.Context, m module.Version) error {
 	if _, err := target.ForVersion(m, target.Zip); err != nil {
 		return malformed("%v", err)
 	}
-	if strings.HasSuffix(m.Version, "+incompatible") {
-		return malformed("+incompatible is for versions without a go.mod, and what is published has one: from v2 on, the module path ends in /v2")
+	if err := modpack.CheckVersion(m); err != nil {
+		return malformed("%v", err)
 	}
 	return p.cfg.Purges.CheckVersion(m)
 }
@@ -46,7 +45,8 @@ type version struct {
 	done    func() // when content is not needed any more
 	h1      string
 	mod     []byte
-	begun   bool // an attempt to create it, which may have succeeded though it has failed
+	report  ringmodv1.PublishResponse // only the lists of files
+	begun   bool                      // an attempt to create it, which may have succeeded though it has failed
 }
 
 // read holds a zip to the rules of golang.org/x/mod, and to what go commands accept.
@@ -55,11 +55,11 @@ func (p *Publisher) read(ctx context.Context, m module.Version, content io.Reade
 	if err != nil {
 		return nil, malformed("%v", err)
 	}
-	content, size, done, err := tidy(m, content, size)
-	if err != nil {
+	v := &version{Version: m, zip: t}
+	if err := v.tidy(ctx, content, size); err != nil {
 		return nil, err
 	}
-	v := &version{Version: m, zip: t, content: io.NewSectionReader(content, 0, size), done: done}
+	content, _, size = v.content.Outer() // the verifier reads a named file without copying it
 	if v.h1, err = p.cfg.Verifier.Zip(ctx, m, content, size); cache.ReasonOf(err) == cache.Broken {
 		err = malformed("%v", err)
 	}
@@ -70,7 +70,7 @@ func (p *Publisher) read(ctx context.Context, m module.Version, content io.Reade
 		err = p.vet(ctx, v)
 	}
 	if err != nil {
-		done()
+		v.done()
 		return nil, err
 	}
 	return v, nil
@@ -90,34 +90,15 @@ func (p *Publisher) vet(ctx context.Context, v *version) error {
 		"it is no private module, and the checksum database %s: name %s in --private of all nodes and gateways (%v)", says, v.Path, err), maxLine)}
 }
 
-func withoutGoMod(m module.Version) error {
-	return malformed("it has no go.mod: 'go mod init %s' makes one", m.Path)
-}
-
-// goMod returns the go.mod of a zip, which must be one of m.
+// goMod returns the go.mod of a module zip, which must declare m.
 func goMod(m module.Version, file io.ReaderAt, size int64) ([]byte, error) {
 	z, err := zip.NewReader(file, size)
 	if err != nil {
 		return nil, malformed("%v", err)
 	}
-	f, err := z.Open(m.Path + "@" + m.Version + "/go.mod")
-	if err != nil {
-		return nil, withoutGoMod(m)
-	}
-	defer func() { _ = f.Close() }()
-	data, err := io.ReadAll(io.LimitReader(f, modzip.MaxGoMod))
-	if err != nil {
-		return nil, malformed("go.mod: %v", err)
-	}
-	parsed, err := modfile.ParseLax("go.mod", data, nil)
+	data, err := modpack.GoMod(m, z)
 	if err != nil {
 		return nil, malformed("%v", err)
-	}
-	if parsed.Module == nil {
-		return nil, malformed("the go.mod has no line 'module %s'", m.Path)
-	}
-	if parsed.Module.Mod.Path != m.Path {
-		return nil, malformed("the go.mod says 'module %s', not %s", parsed.Module.Mod.Path, m.Path)
 	}
 	return data, nil
 }

@@ -28,8 +28,8 @@ func TestZipThatNoGoCommandAcceptsIsRefused(t *testing.T) {
 		zip  []byte
 		want string
 	}{
-		"no zip":                   {[]byte("hello"), "the 5 bytes that came are no zip"},
-		"nothing":                  {nil, "the 0 bytes that came are no zip"},
+		"no zip":                   {[]byte("hello"), "(5 bytes) is not a zip"},
+		"nothing":                  {nil, "(0 bytes) is not a zip"},
 		"another version":          {source(t, module.Version{Path: lib.Path, Version: "v1.0.1"}, ""), "the zip is that of example.com/lib@v1.0.1"},
 		"another module":           {source(t, module.Version{Path: "example.com/other", Version: "v1.0.0"}, ""), "the zip is that of example.com/other@v1.0.0"},
 		"names equal but for case": {packed(t, lib, map[string]string{"go.mod": goModOfLib, "a.go": "", "A.go": ""}), "case-insensitive"},

@@ -177,6 +177,7 @@ func (p *Publisher) Publish(ctx context.Context, m module.Version, zip io.Reader
 	case p.created <- v.zip:
 	default: // a client will ask for it
 	}
+	resp.Omitted, resp.Included, resp.Unlisted = v.report.GetOmitted(), v.report.GetIncluded(), v.report.GetUnlisted()
 	return resp, nil
 }
 

@@ -2,122 +2,60 @@ package publisher
 
 import (
 	"archive/zip"
+	"context"
 	"errors"
 	"io"
 	"io/fs"
-	"os"
-	"path"
-	"regexp"
-	"strings"
 
-	"golang.org/x/mod/module"
-	modzip "golang.org/x/mod/zip"
-
+	"github.com/ringmod/ringmod/internal/modpack"
 	"github.com/ringmod/ringmod/internal/tempfile"
 	"github.com/ringmod/ringmod/node/verify"
 )
 
-// tidy returns the zip that the go command would make of the files in another one; done is for when it is not
-// needed any more. Other programs add entries for folders, for which 'go mod verify' fails, and know nothing of
-// MODULE@VERSION/, links, version control, and modules within.
-func tidy(m module.Version, content io.ReaderAt, size int64) (tidied io.ReaderAt, length int64, done func(), err error) {
-	z, err := verify.Directory(content, size)
-	if errors.Is(err, zip.ErrFormat) {
-		return nil, 0, nil, malformed("the %d bytes that came are no zip", size)
-	}
-	if err != nil {
-		return nil, 0, nil, malformed("the zip is bad: %v", err)
-	}
-	files, err := filesOf(m, z)
-	if err != nil {
-		return nil, 0, nil, err
-	}
-	checked, err := modzip.CheckFiles(files)
-	if err != nil {
-		return nil, 0, nil, malformed("the zip is bad: %v", err)
-	}
-	if len(checked.Valid) == len(z.File) && z.File[0].Name == m.String()+"/"+files[0].Path() {
-		return content, size, func() {}, nil
-	}
-	return pack(m, files)
-}
+// maxReport limits the bytes of file names and reasons in a response.
+const maxReport = 512 << 10
 
-// pack makes the zip of a module.
-func pack(m module.Version, files []modzip.File) (io.ReaderAt, int64, func(), error) {
+// tidy sets v.content to the zip that the go command would build from the files in an upload, and
+// v.report to the differences. If it succeeds, the caller must call v.done.
+func (v *version) tidy(ctx context.Context, upload io.ReaderAt, size int64) error {
+	z, err := verify.Directory(upload, size)
+	if errors.Is(err, zip.ErrFormat) {
+		return malformed("the upload (%d bytes) is not a zip file", size)
+	}
+	if err != nil {
+		return uploadError(ctx, err)
+	}
+	contents, err := modpack.FromZip(ctx, v.Version, z)
+	if err != nil {
+		return uploadError(ctx, err)
+	}
+	contents.Report(&v.report, maxReport)
+	if contents.Matches(z) {
+		v.content, v.done = io.NewSectionReader(upload, 0, size), func() {}
+		return nil
+	}
 	file, err := tempfile.Create()
 	if err != nil {
-		return nil, 0, nil, err
+		return err
 	}
-	done := func() { _ = file.Close() }
-	err = modzip.Create(file, m, files)
-	if err == nil {
-		var info os.FileInfo
-		if info, err = file.Stat(); err == nil {
-			return file, info.Size(), done, nil
-		}
+	if err = contents.WriteZip(ctx, file); err == nil {
+		size, err = file.Seek(0, io.SeekCurrent)
 	}
-	done()
-	if _, disk := errors.AsType[*fs.PathError](err); !disk {
-		err = malformed("the zip is bad: %v", err)
-	}
-	return nil, 0, nil, err
-}
-
-// entry is a file of a module in a zip.
-type entry struct {
-	*zip.File
-
-	path string // below the go.mod's folder
-}
-
-func (f entry) Path() string { return f.path }
-
-func (f entry) Lstat() (os.FileInfo, error) { return f.FileInfo(), nil }
-
-var versionControl = regexp.MustCompile(`(^|/)\.(git|hg|svn|bzr)/`)
-
-// filesOf returns the files of a module in a zip, without folders and version control.
-func filesOf(m module.Version, z *zip.Reader) (files []modzip.File, err error) {
-	root, err := rootOf(m, z)
 	if err != nil {
-		return nil, err
+		_ = file.Close()
+		return uploadError(ctx, err)
 	}
-	for _, f := range z.File {
-		name := slashed(f.Name)
-		if strings.HasSuffix(name, "/") || versionControl.MatchString(name) {
-			continue
-		}
-		below, ok := strings.CutPrefix(name, root)
-		if !ok {
-			return nil, malformed("the zip has %q beside %q, the folder of its go.mod", name, root)
-		}
-		files = append(files, entry{f, below})
-	}
-	return files, nil
+	v.content, v.done = io.NewSectionReader(file, 0, size), func() { _ = file.Close() }
+	return nil
 }
 
-// rootOf returns the folder of the uppermost go.mod in a zip, "" or with a slash at its end.
-func rootOf(m module.Version, z *zip.Reader) (root string, err error) {
-	depth := -1
-	for _, f := range z.File {
-		dir, base := path.Split(slashed(f.Name))
-		if !strings.EqualFold(base, "go.mod") || depth >= 0 && strings.Count(dir, "/") >= depth {
-			continue
-		}
-		if f.UncompressedSize64 > modzip.MaxGoMod {
-			return "", malformed("the go.mod is larger than the go command accepts (16 MiB)")
-		}
-		root, depth = dir, strings.Count(dir, "/")
+// uploadError attributes err to the upload, unless the request ended or the disk failed.
+func uploadError(ctx context.Context, err error) error {
+	if ctx.Err() != nil {
+		return ctx.Err()
 	}
-	switch {
-	case depth < 0:
-		return "", withoutGoMod(m)
-	case strings.Contains(root, "@") && root != m.String()+"/":
-		return "", malformed("the zip is that of %s", strings.TrimSuffix(root, "/"))
-	default:
-		return root, nil
+	if _, disk := errors.AsType[*fs.PathError](err); disk {
+		return err
 	}
+	return malformed("%v", err)
 }
-
-// slashed returns a name as zips should have it: PowerShell writes backslashes, and bsdtar begins with ./
-func slashed(name string) string { return strings.TrimPrefix(strings.ReplaceAll(name, `\`, "/"), "./") }

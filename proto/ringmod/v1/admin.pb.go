@@ -92,6 +92,8 @@ const (
 	PublishOutcome_PUBLISH_OUTCOME_HELD PublishOutcome = 2
 	// It is there with other content, which stays.
 	PublishOutcome_PUBLISH_OUTCOME_CONFLICT PublishOutcome = 3
+	// Nothing was sent. Only in the output of `ringmod publish --dry-run --json`.
+	PublishOutcome_PUBLISH_OUTCOME_DRY_RUN PublishOutcome = 4
 )
 
 // Enum value maps for PublishOutcome.
@@ -101,12 +103,14 @@ var (
 		1: "PUBLISH_OUTCOME_CREATED",
 		2: "PUBLISH_OUTCOME_HELD",
 		3: "PUBLISH_OUTCOME_CONFLICT",
+		4: "PUBLISH_OUTCOME_DRY_RUN",
 	}
 	PublishOutcome_value = map[string]int32{
 		"PUBLISH_OUTCOME_UNSPECIFIED": 0,
 		"PUBLISH_OUTCOME_CREATED":     1,
 		"PUBLISH_OUTCOME_HELD":        2,
 		"PUBLISH_OUTCOME_CONFLICT":    3,
+		"PUBLISH_OUTCOME_DRY_RUN":     4,
 	}
 )
 
@@ -3675,7 +3679,9 @@ type PublishRequest struct {
 	// The version to create. Required in the first message, and absent in others.
 	Module *ModuleVersion `protobuf:"bytes,1,opt,name=module,proto3" json:"module,omitempty"`
 	// The next bytes of its zip, at most 256 KiB.
-	Data          []byte `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"`
+	Data []byte `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"`
+	// Name of the token that the gateway accepted, for the log. Only in the first message.
+	TokenName     string `protobuf:"bytes,3,opt,name=token_name,json=tokenName,proto3" json:"token_name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3724,13 +3730,28 @@ func (x *PublishRequest) GetData() []byte {
 	return nil
 }
 
+func (x *PublishRequest) GetTokenName() string {
+	if x != nil {
+		return x.TokenName
+	}
+	return ""
+}
+
 // PublishResponse tells what became of a version.
 type PublishResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// What became of it.
 	Outcome PublishOutcome `protobuf:"varint,1,opt,name=outcome,proto3,enum=ringmod.v1.PublishOutcome" json:"outcome,omitempty"`
 	// Hash of the zip that the version has, as in go.sum.
-	H1            string `protobuf:"bytes,2,opt,name=h1,proto3" json:"h1,omitempty"`
+	H1 string `protobuf:"bytes,2,opt,name=h1,proto3" json:"h1,omitempty"`
+	// Files that were left out of the module.
+	Omitted []*PublishedFile `protobuf:"bytes,3,rep,name=omitted,proto3" json:"omitted,omitempty"`
+	// Included files that the publisher might not expect, such as git-ignored ones.
+	Included []*PublishedFile `protobuf:"bytes,4,rep,name=included,proto3" json:"included,omitempty"`
+	// Number of entries missing from omitted and included because of the response size limit.
+	Unlisted uint32 `protobuf:"varint,5,opt,name=unlisted,proto3" json:"unlisted,omitempty"`
+	// All files of the module. Only in the output of `ringmod publish --dry-run --json`.
+	Files         []string `protobuf:"bytes,6,rep,name=files,proto3" json:"files,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3779,6 +3800,89 @@ func (x *PublishResponse) GetH1() string {
 	return ""
 }
 
+func (x *PublishResponse) GetOmitted() []*PublishedFile {
+	if x != nil {
+		return x.Omitted
+	}
+	return nil
+}
+
+func (x *PublishResponse) GetIncluded() []*PublishedFile {
+	if x != nil {
+		return x.Included
+	}
+	return nil
+}
+
+func (x *PublishResponse) GetUnlisted() uint32 {
+	if x != nil {
+		return x.Unlisted
+	}
+	return 0
+}
+
+func (x *PublishResponse) GetFiles() []string {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
+// PublishedFile is a file that a PublishResponse reports.
+type PublishedFile struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Path in the module, or in the upload if it is outside the module. A directory ends in a slash.
+	Path string `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	// Human-readable reason for reporting it.
+	Reason        string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PublishedFile) Reset() {
+	*x = PublishedFile{}
+	mi := &file_ringmod_v1_admin_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PublishedFile) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PublishedFile) ProtoMessage() {}
+
+func (x *PublishedFile) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_admin_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PublishedFile.ProtoReflect.Descriptor instead.
+func (*PublishedFile) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{43}
+}
+
+func (x *PublishedFile) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *PublishedFile) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
 // RefreshRequest asks upstream again.
 type RefreshRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3796,7 +3900,7 @@ type RefreshRequest struct {
 
 func (x *RefreshRequest) Reset() {
 	*x = RefreshRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[43]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3808,7 +3912,7 @@ func (x *RefreshRequest) String() string {
 func (*RefreshRequest) ProtoMessage() {}
 
 func (x *RefreshRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[43]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3821,7 +3925,7 @@ func (x *RefreshRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshRequest.ProtoReflect.Descriptor instead.
 func (*RefreshRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{43}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *RefreshRequest) GetSubject() isRefreshRequest_Subject {
@@ -3903,7 +4007,7 @@ type RefreshResponse struct {
 
 func (x *RefreshResponse) Reset() {
 	*x = RefreshResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[44]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3915,7 +4019,7 @@ func (x *RefreshResponse) String() string {
 func (*RefreshResponse) ProtoMessage() {}
 
 func (x *RefreshResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[44]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3928,7 +4032,7 @@ func (x *RefreshResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshResponse.ProtoReflect.Descriptor instead.
 func (*RefreshResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{44}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *RefreshResponse) GetObjects() []*Refreshed {
@@ -3972,7 +4076,7 @@ type Refreshed struct {
 
 func (x *Refreshed) Reset() {
 	*x = Refreshed{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[45]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3984,7 +4088,7 @@ func (x *Refreshed) String() string {
 func (*Refreshed) ProtoMessage() {}
 
 func (x *Refreshed) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[45]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3997,7 +4101,7 @@ func (x *Refreshed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refreshed.ProtoReflect.Descriptor instead.
 func (*Refreshed) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{45}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Refreshed) GetTarget() string {
@@ -4322,13 +4426,22 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x12\n" +
 	"\x04held\x18\x02 \x01(\bR\x04held\x12-\n" +
 	"\x05error\x18\x03 \x01(\v2\x17.ringmod.v1.ErrorDetailR\x05error\x12\x16\n" +
-	"\x06wanted\x18\x04 \x01(\bR\x06wanted\"W\n" +
+	"\x06wanted\x18\x04 \x01(\bR\x06wanted\"v\n" +
 	"\x0ePublishRequest\x121\n" +
 	"\x06module\x18\x01 \x01(\v2\x19.ringmod.v1.ModuleVersionR\x06module\x12\x12\n" +
-	"\x04data\x18\x02 \x01(\fR\x04data\"W\n" +
+	"\x04data\x18\x02 \x01(\fR\x04data\x12\x1d\n" +
+	"\n" +
+	"token_name\x18\x03 \x01(\tR\ttokenName\"\xf5\x01\n" +
 	"\x0fPublishResponse\x124\n" +
 	"\aoutcome\x18\x01 \x01(\x0e2\x1a.ringmod.v1.PublishOutcomeR\aoutcome\x12\x0e\n" +
-	"\x02h1\x18\x02 \x01(\tR\x02h1\"\x84\x01\n" +
+	"\x02h1\x18\x02 \x01(\tR\x02h1\x123\n" +
+	"\aomitted\x18\x03 \x03(\v2\x19.ringmod.v1.PublishedFileR\aomitted\x125\n" +
+	"\bincluded\x18\x04 \x03(\v2\x19.ringmod.v1.PublishedFileR\bincluded\x12\x1a\n" +
+	"\bunlisted\x18\x05 \x01(\rR\bunlisted\x12\x14\n" +
+	"\x05files\x18\x06 \x03(\tR\x05files\";\n" +
+	"\rPublishedFile\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\"\x84\x01\n" +
 	"\x0eRefreshRequest\x123\n" +
 	"\x06module\x18\x01 \x01(\v2\x19.ringmod.v1.ModuleVersionH\x00R\x06module\x12\x18\n" +
 	"\x06target\x18\x02 \x01(\tH\x00R\x06target\x12\x18\n" +
@@ -4349,12 +4462,13 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x1aHEALTH_VERDICT_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11HEALTH_VERDICT_OK\x10\x01\x12\x1b\n" +
 	"\x17HEALTH_VERDICT_DEGRADED\x10\x02\x12\x1a\n" +
-	"\x16HEALTH_VERDICT_FAILING\x10\x03*\x86\x01\n" +
+	"\x16HEALTH_VERDICT_FAILING\x10\x03*\xa3\x01\n" +
 	"\x0ePublishOutcome\x12\x1f\n" +
 	"\x1bPUBLISH_OUTCOME_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17PUBLISH_OUTCOME_CREATED\x10\x01\x12\x18\n" +
 	"\x14PUBLISH_OUTCOME_HELD\x10\x02\x12\x1c\n" +
-	"\x18PUBLISH_OUTCOME_CONFLICT\x10\x032\xe9\x06\n" +
+	"\x18PUBLISH_OUTCOME_CONFLICT\x10\x03\x12\x1b\n" +
+	"\x17PUBLISH_OUTCOME_DRY_RUN\x10\x042\xe9\x06\n" +
 	"\fAdminService\x12?\n" +
 	"\x06Status\x12\x19.ringmod.v1.StatusRequest\x1a\x1a.ringmod.v1.StatusResponse\x12B\n" +
 	"\aExplain\x12\x1a.ringmod.v1.ExplainRequest\x1a\x1b.ringmod.v1.ExplainResponse\x12>\n" +
@@ -4383,7 +4497,7 @@ func file_ringmod_v1_admin_proto_rawDescGZIP() []byte {
 }
 
 var file_ringmod_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_ringmod_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 46)
+var file_ringmod_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
 var file_ringmod_v1_admin_proto_goTypes = []any{
 	(HealthVerdict)(0),            // 0: ringmod.v1.HealthVerdict
 	(PublishOutcome)(0),           // 1: ringmod.v1.PublishOutcome
@@ -4430,125 +4544,128 @@ var file_ringmod_v1_admin_proto_goTypes = []any{
 	(*ImportResponse)(nil),        // 42: ringmod.v1.ImportResponse
 	(*PublishRequest)(nil),        // 43: ringmod.v1.PublishRequest
 	(*PublishResponse)(nil),       // 44: ringmod.v1.PublishResponse
-	(*RefreshRequest)(nil),        // 45: ringmod.v1.RefreshRequest
-	(*RefreshResponse)(nil),       // 46: ringmod.v1.RefreshResponse
-	(*Refreshed)(nil),             // 47: ringmod.v1.Refreshed
-	(*View)(nil),                  // 48: ringmod.v1.View
-	(*Member)(nil),                // 49: ringmod.v1.Member
-	(*durationpb.Duration)(nil),   // 50: google.protobuf.Duration
-	(*CertificateStatus)(nil),     // 51: ringmod.v1.CertificateStatus
-	(*timestamppb.Timestamp)(nil), // 52: google.protobuf.Timestamp
-	(*GatewayReport)(nil),         // 53: ringmod.v1.GatewayReport
-	(HostState)(0),                // 54: ringmod.v1.HostState
-	(*Tombstone)(nil),             // 55: ringmod.v1.Tombstone
-	(MemberState)(0),              // 56: ringmod.v1.MemberState
-	(*Holding)(nil),               // 57: ringmod.v1.Holding
-	(*ErrorDetail)(nil),           // 58: ringmod.v1.ErrorDetail
-	(*RingSpec)(nil),              // 59: ringmod.v1.RingSpec
+	(*PublishedFile)(nil),         // 45: ringmod.v1.PublishedFile
+	(*RefreshRequest)(nil),        // 46: ringmod.v1.RefreshRequest
+	(*RefreshResponse)(nil),       // 47: ringmod.v1.RefreshResponse
+	(*Refreshed)(nil),             // 48: ringmod.v1.Refreshed
+	(*View)(nil),                  // 49: ringmod.v1.View
+	(*Member)(nil),                // 50: ringmod.v1.Member
+	(*durationpb.Duration)(nil),   // 51: google.protobuf.Duration
+	(*CertificateStatus)(nil),     // 52: ringmod.v1.CertificateStatus
+	(*timestamppb.Timestamp)(nil), // 53: google.protobuf.Timestamp
+	(*GatewayReport)(nil),         // 54: ringmod.v1.GatewayReport
+	(HostState)(0),                // 55: ringmod.v1.HostState
+	(*Tombstone)(nil),             // 56: ringmod.v1.Tombstone
+	(MemberState)(0),              // 57: ringmod.v1.MemberState
+	(*Holding)(nil),               // 58: ringmod.v1.Holding
+	(*ErrorDetail)(nil),           // 59: ringmod.v1.ErrorDetail
+	(*RingSpec)(nil),              // 60: ringmod.v1.RingSpec
 }
 var file_ringmod_v1_admin_proto_depIdxs = []int32{
-	48, // 0: ringmod.v1.StatusResponse.view:type_name -> ringmod.v1.View
+	49, // 0: ringmod.v1.StatusResponse.view:type_name -> ringmod.v1.View
 	7,  // 1: ringmod.v1.StatusResponse.members:type_name -> ringmod.v1.MemberStatus
 	13, // 2: ringmod.v1.StatusResponse.regions:type_name -> ringmod.v1.RegionStatus
 	5,  // 3: ringmod.v1.StatusResponse.health:type_name -> ringmod.v1.Health
 	0,  // 4: ringmod.v1.Health.verdict:type_name -> ringmod.v1.HealthVerdict
 	6,  // 5: ringmod.v1.Health.reasons:type_name -> ringmod.v1.HealthReason
 	0,  // 6: ringmod.v1.HealthReason.verdict:type_name -> ringmod.v1.HealthVerdict
-	49, // 7: ringmod.v1.MemberStatus.member:type_name -> ringmod.v1.Member
-	50, // 8: ringmod.v1.MemberStatus.rtt:type_name -> google.protobuf.Duration
-	50, // 9: ringmod.v1.MemberStatus.since:type_name -> google.protobuf.Duration
+	50, // 7: ringmod.v1.MemberStatus.member:type_name -> ringmod.v1.Member
+	51, // 8: ringmod.v1.MemberStatus.rtt:type_name -> google.protobuf.Duration
+	51, // 9: ringmod.v1.MemberStatus.since:type_name -> google.protobuf.Duration
 	8,  // 10: ringmod.v1.MemberStatus.report:type_name -> ringmod.v1.MemberReport
-	50, // 11: ringmod.v1.MemberReport.uptime:type_name -> google.protobuf.Duration
-	50, // 12: ringmod.v1.MemberReport.replication_lag:type_name -> google.protobuf.Duration
+	51, // 11: ringmod.v1.MemberReport.uptime:type_name -> google.protobuf.Duration
+	51, // 12: ringmod.v1.MemberReport.replication_lag:type_name -> google.protobuf.Duration
 	11, // 13: ringmod.v1.MemberReport.hosts:type_name -> ringmod.v1.HostReport
 	12, // 14: ringmod.v1.MemberReport.checksum_databases:type_name -> ringmod.v1.ChecksumDatabase
-	50, // 15: ringmod.v1.MemberReport.evicted_unused:type_name -> google.protobuf.Duration
-	51, // 16: ringmod.v1.MemberReport.certificates:type_name -> ringmod.v1.CertificateStatus
-	52, // 17: ringmod.v1.MemberReport.clock:type_name -> google.protobuf.Timestamp
+	51, // 15: ringmod.v1.MemberReport.evicted_unused:type_name -> google.protobuf.Duration
+	52, // 16: ringmod.v1.MemberReport.certificates:type_name -> ringmod.v1.CertificateStatus
+	53, // 17: ringmod.v1.MemberReport.clock:type_name -> google.protobuf.Timestamp
 	10, // 18: ringmod.v1.MemberReport.closed_ports:type_name -> ringmod.v1.ClosedPort
-	53, // 19: ringmod.v1.MemberReport.gateways:type_name -> ringmod.v1.GatewayReport
+	54, // 19: ringmod.v1.MemberReport.gateways:type_name -> ringmod.v1.GatewayReport
 	9,  // 20: ringmod.v1.MemberReport.archive:type_name -> ringmod.v1.ArchiveReport
-	50, // 21: ringmod.v1.ArchiveReport.lag:type_name -> google.protobuf.Duration
-	50, // 22: ringmod.v1.ArchiveReport.trouble_age:type_name -> google.protobuf.Duration
-	50, // 23: ringmod.v1.ClosedPort.age:type_name -> google.protobuf.Duration
-	54, // 24: ringmod.v1.HostReport.state:type_name -> ringmod.v1.HostState
-	50, // 25: ringmod.v1.HostReport.held:type_name -> google.protobuf.Duration
-	50, // 26: ringmod.v1.HostReport.last_error_age:type_name -> google.protobuf.Duration
-	50, // 27: ringmod.v1.ChecksumDatabase.trouble_age:type_name -> google.protobuf.Duration
-	50, // 28: ringmod.v1.ChecksumDatabase.unreachable:type_name -> google.protobuf.Duration
+	51, // 21: ringmod.v1.ArchiveReport.lag:type_name -> google.protobuf.Duration
+	51, // 22: ringmod.v1.ArchiveReport.trouble_age:type_name -> google.protobuf.Duration
+	51, // 23: ringmod.v1.ClosedPort.age:type_name -> google.protobuf.Duration
+	55, // 24: ringmod.v1.HostReport.state:type_name -> ringmod.v1.HostState
+	51, // 25: ringmod.v1.HostReport.held:type_name -> google.protobuf.Duration
+	51, // 26: ringmod.v1.HostReport.last_error_age:type_name -> google.protobuf.Duration
+	51, // 27: ringmod.v1.ChecksumDatabase.trouble_age:type_name -> google.protobuf.Duration
+	51, // 28: ringmod.v1.ChecksumDatabase.unreachable:type_name -> google.protobuf.Duration
 	2,  // 29: ringmod.v1.ExplainRequest.module:type_name -> ringmod.v1.ModuleVersion
 	20, // 30: ringmod.v1.ExplainResponse.objects:type_name -> ringmod.v1.Explanation
 	36, // 31: ringmod.v1.ExplainResponse.findings:type_name -> ringmod.v1.AuditFinding
 	18, // 32: ringmod.v1.ExplainResponse.advice:type_name -> ringmod.v1.Advice
 	16, // 33: ringmod.v1.ExplainResponse.held:type_name -> ringmod.v1.HeldModule
 	17, // 34: ringmod.v1.HeldModule.versions:type_name -> ringmod.v1.HeldVersion
-	50, // 35: ringmod.v1.HeldVersion.used_age:type_name -> google.protobuf.Duration
+	51, // 35: ringmod.v1.HeldVersion.used_age:type_name -> google.protobuf.Duration
 	19, // 36: ringmod.v1.Advice.retractions:type_name -> ringmod.v1.Retraction
 	21, // 37: ringmod.v1.Explanation.ranks:type_name -> ringmod.v1.Rank
-	55, // 38: ringmod.v1.Explanation.tombstone:type_name -> ringmod.v1.Tombstone
-	56, // 39: ringmod.v1.Rank.state:type_name -> ringmod.v1.MemberState
-	57, // 40: ringmod.v1.Rank.holding:type_name -> ringmod.v1.Holding
-	58, // 41: ringmod.v1.Rank.last_error:type_name -> ringmod.v1.ErrorDetail
-	50, // 42: ringmod.v1.Rank.last_error_age:type_name -> google.protobuf.Duration
-	50, // 43: ringmod.v1.DrainRequest.stream_timeout:type_name -> google.protobuf.Duration
-	56, // 44: ringmod.v1.DrainResponse.state:type_name -> ringmod.v1.MemberState
-	56, // 45: ringmod.v1.SetStateRequest.state:type_name -> ringmod.v1.MemberState
-	49, // 46: ringmod.v1.SetStateResponse.member:type_name -> ringmod.v1.Member
+	56, // 38: ringmod.v1.Explanation.tombstone:type_name -> ringmod.v1.Tombstone
+	57, // 39: ringmod.v1.Rank.state:type_name -> ringmod.v1.MemberState
+	58, // 40: ringmod.v1.Rank.holding:type_name -> ringmod.v1.Holding
+	59, // 41: ringmod.v1.Rank.last_error:type_name -> ringmod.v1.ErrorDetail
+	51, // 42: ringmod.v1.Rank.last_error_age:type_name -> google.protobuf.Duration
+	51, // 43: ringmod.v1.DrainRequest.stream_timeout:type_name -> google.protobuf.Duration
+	57, // 44: ringmod.v1.DrainResponse.state:type_name -> ringmod.v1.MemberState
+	57, // 45: ringmod.v1.SetStateRequest.state:type_name -> ringmod.v1.MemberState
+	50, // 46: ringmod.v1.SetStateResponse.member:type_name -> ringmod.v1.Member
 	2,  // 47: ringmod.v1.PurgeRequest.module:type_name -> ringmod.v1.ModuleVersion
-	55, // 48: ringmod.v1.PurgeResponse.tombstones:type_name -> ringmod.v1.Tombstone
+	56, // 48: ringmod.v1.PurgeResponse.tombstones:type_name -> ringmod.v1.Tombstone
 	38, // 49: ringmod.v1.PurgeResponse.held:type_name -> ringmod.v1.HeldResponse
 	30, // 50: ringmod.v1.PurgesResponse.purges:type_name -> ringmod.v1.PurgeRecord
-	50, // 51: ringmod.v1.PurgeRecord.age:type_name -> google.protobuf.Duration
-	50, // 52: ringmod.v1.PurgeRecord.left:type_name -> google.protobuf.Duration
+	51, // 51: ringmod.v1.PurgeRecord.age:type_name -> google.protobuf.Duration
+	51, // 52: ringmod.v1.PurgeRecord.left:type_name -> google.protobuf.Duration
 	33, // 53: ringmod.v1.ScrubResponse.findings:type_name -> ringmod.v1.ScrubFinding
-	58, // 54: ringmod.v1.ScrubResponse.error:type_name -> ringmod.v1.ErrorDetail
+	59, // 54: ringmod.v1.ScrubResponse.error:type_name -> ringmod.v1.ErrorDetail
 	36, // 55: ringmod.v1.AuditResponse.findings:type_name -> ringmod.v1.AuditFinding
-	58, // 56: ringmod.v1.AuditResponse.error:type_name -> ringmod.v1.ErrorDetail
+	59, // 56: ringmod.v1.AuditResponse.error:type_name -> ringmod.v1.ErrorDetail
 	2,  // 57: ringmod.v1.AuditFinding.module:type_name -> ringmod.v1.ModuleVersion
-	50, // 58: ringmod.v1.AuditFinding.first_seen_age:type_name -> google.protobuf.Duration
-	50, // 59: ringmod.v1.AuditFinding.looked_age:type_name -> google.protobuf.Duration
-	50, // 60: ringmod.v1.AuditFinding.closed_age:type_name -> google.protobuf.Duration
-	50, // 61: ringmod.v1.AuditFinding.used_age:type_name -> google.protobuf.Duration
+	51, // 58: ringmod.v1.AuditFinding.first_seen_age:type_name -> google.protobuf.Duration
+	51, // 59: ringmod.v1.AuditFinding.looked_age:type_name -> google.protobuf.Duration
+	51, // 60: ringmod.v1.AuditFinding.closed_age:type_name -> google.protobuf.Duration
+	51, // 61: ringmod.v1.AuditFinding.used_age:type_name -> google.protobuf.Duration
 	17, // 62: ringmod.v1.HeldResponse.described:type_name -> ringmod.v1.HeldVersion
-	59, // 63: ringmod.v1.SetSpecRequest.spec:type_name -> ringmod.v1.RingSpec
-	48, // 64: ringmod.v1.SetSpecResponse.view:type_name -> ringmod.v1.View
-	58, // 65: ringmod.v1.ImportResponse.error:type_name -> ringmod.v1.ErrorDetail
+	60, // 63: ringmod.v1.SetSpecRequest.spec:type_name -> ringmod.v1.RingSpec
+	49, // 64: ringmod.v1.SetSpecResponse.view:type_name -> ringmod.v1.View
+	59, // 65: ringmod.v1.ImportResponse.error:type_name -> ringmod.v1.ErrorDetail
 	2,  // 66: ringmod.v1.PublishRequest.module:type_name -> ringmod.v1.ModuleVersion
 	1,  // 67: ringmod.v1.PublishResponse.outcome:type_name -> ringmod.v1.PublishOutcome
-	2,  // 68: ringmod.v1.RefreshRequest.module:type_name -> ringmod.v1.ModuleVersion
-	47, // 69: ringmod.v1.RefreshResponse.objects:type_name -> ringmod.v1.Refreshed
-	58, // 70: ringmod.v1.Refreshed.error:type_name -> ringmod.v1.ErrorDetail
-	3,  // 71: ringmod.v1.AdminService.Status:input_type -> ringmod.v1.StatusRequest
-	14, // 72: ringmod.v1.AdminService.Explain:input_type -> ringmod.v1.ExplainRequest
-	22, // 73: ringmod.v1.AdminService.Drain:input_type -> ringmod.v1.DrainRequest
-	24, // 74: ringmod.v1.AdminService.SetState:input_type -> ringmod.v1.SetStateRequest
-	26, // 75: ringmod.v1.AdminService.Purge:input_type -> ringmod.v1.PurgeRequest
-	28, // 76: ringmod.v1.AdminService.Purges:input_type -> ringmod.v1.PurgesRequest
-	31, // 77: ringmod.v1.AdminService.Scrub:input_type -> ringmod.v1.ScrubRequest
-	34, // 78: ringmod.v1.AdminService.Audit:input_type -> ringmod.v1.AuditRequest
-	37, // 79: ringmod.v1.AdminService.Held:input_type -> ringmod.v1.HeldRequest
-	39, // 80: ringmod.v1.AdminService.SetSpec:input_type -> ringmod.v1.SetSpecRequest
-	41, // 81: ringmod.v1.AdminService.Import:input_type -> ringmod.v1.ImportRequest
-	45, // 82: ringmod.v1.AdminService.Refresh:input_type -> ringmod.v1.RefreshRequest
-	43, // 83: ringmod.v1.AdminService.Publish:input_type -> ringmod.v1.PublishRequest
-	4,  // 84: ringmod.v1.AdminService.Status:output_type -> ringmod.v1.StatusResponse
-	15, // 85: ringmod.v1.AdminService.Explain:output_type -> ringmod.v1.ExplainResponse
-	23, // 86: ringmod.v1.AdminService.Drain:output_type -> ringmod.v1.DrainResponse
-	25, // 87: ringmod.v1.AdminService.SetState:output_type -> ringmod.v1.SetStateResponse
-	27, // 88: ringmod.v1.AdminService.Purge:output_type -> ringmod.v1.PurgeResponse
-	29, // 89: ringmod.v1.AdminService.Purges:output_type -> ringmod.v1.PurgesResponse
-	32, // 90: ringmod.v1.AdminService.Scrub:output_type -> ringmod.v1.ScrubResponse
-	35, // 91: ringmod.v1.AdminService.Audit:output_type -> ringmod.v1.AuditResponse
-	38, // 92: ringmod.v1.AdminService.Held:output_type -> ringmod.v1.HeldResponse
-	40, // 93: ringmod.v1.AdminService.SetSpec:output_type -> ringmod.v1.SetSpecResponse
-	42, // 94: ringmod.v1.AdminService.Import:output_type -> ringmod.v1.ImportResponse
-	46, // 95: ringmod.v1.AdminService.Refresh:output_type -> ringmod.v1.RefreshResponse
-	44, // 96: ringmod.v1.AdminService.Publish:output_type -> ringmod.v1.PublishResponse
-	84, // [84:97] is the sub-list for method output_type
-	71, // [71:84] is the sub-list for method input_type
-	71, // [71:71] is the sub-list for extension type_name
-	71, // [71:71] is the sub-list for extension extendee
-	0,  // [0:71] is the sub-list for field type_name
+	45, // 68: ringmod.v1.PublishResponse.omitted:type_name -> ringmod.v1.PublishedFile
+	45, // 69: ringmod.v1.PublishResponse.included:type_name -> ringmod.v1.PublishedFile
+	2,  // 70: ringmod.v1.RefreshRequest.module:type_name -> ringmod.v1.ModuleVersion
+	48, // 71: ringmod.v1.RefreshResponse.objects:type_name -> ringmod.v1.Refreshed
+	59, // 72: ringmod.v1.Refreshed.error:type_name -> ringmod.v1.ErrorDetail
+	3,  // 73: ringmod.v1.AdminService.Status:input_type -> ringmod.v1.StatusRequest
+	14, // 74: ringmod.v1.AdminService.Explain:input_type -> ringmod.v1.ExplainRequest
+	22, // 75: ringmod.v1.AdminService.Drain:input_type -> ringmod.v1.DrainRequest
+	24, // 76: ringmod.v1.AdminService.SetState:input_type -> ringmod.v1.SetStateRequest
+	26, // 77: ringmod.v1.AdminService.Purge:input_type -> ringmod.v1.PurgeRequest
+	28, // 78: ringmod.v1.AdminService.Purges:input_type -> ringmod.v1.PurgesRequest
+	31, // 79: ringmod.v1.AdminService.Scrub:input_type -> ringmod.v1.ScrubRequest
+	34, // 80: ringmod.v1.AdminService.Audit:input_type -> ringmod.v1.AuditRequest
+	37, // 81: ringmod.v1.AdminService.Held:input_type -> ringmod.v1.HeldRequest
+	39, // 82: ringmod.v1.AdminService.SetSpec:input_type -> ringmod.v1.SetSpecRequest
+	41, // 83: ringmod.v1.AdminService.Import:input_type -> ringmod.v1.ImportRequest
+	46, // 84: ringmod.v1.AdminService.Refresh:input_type -> ringmod.v1.RefreshRequest
+	43, // 85: ringmod.v1.AdminService.Publish:input_type -> ringmod.v1.PublishRequest
+	4,  // 86: ringmod.v1.AdminService.Status:output_type -> ringmod.v1.StatusResponse
+	15, // 87: ringmod.v1.AdminService.Explain:output_type -> ringmod.v1.ExplainResponse
+	23, // 88: ringmod.v1.AdminService.Drain:output_type -> ringmod.v1.DrainResponse
+	25, // 89: ringmod.v1.AdminService.SetState:output_type -> ringmod.v1.SetStateResponse
+	27, // 90: ringmod.v1.AdminService.Purge:output_type -> ringmod.v1.PurgeResponse
+	29, // 91: ringmod.v1.AdminService.Purges:output_type -> ringmod.v1.PurgesResponse
+	32, // 92: ringmod.v1.AdminService.Scrub:output_type -> ringmod.v1.ScrubResponse
+	35, // 93: ringmod.v1.AdminService.Audit:output_type -> ringmod.v1.AuditResponse
+	38, // 94: ringmod.v1.AdminService.Held:output_type -> ringmod.v1.HeldResponse
+	40, // 95: ringmod.v1.AdminService.SetSpec:output_type -> ringmod.v1.SetSpecResponse
+	42, // 96: ringmod.v1.AdminService.Import:output_type -> ringmod.v1.ImportResponse
+	47, // 97: ringmod.v1.AdminService.Refresh:output_type -> ringmod.v1.RefreshResponse
+	44, // 98: ringmod.v1.AdminService.Publish:output_type -> ringmod.v1.PublishResponse
+	86, // [86:99] is the sub-list for method output_type
+	73, // [73:86] is the sub-list for method input_type
+	73, // [73:73] is the sub-list for extension type_name
+	73, // [73:73] is the sub-list for extension extendee
+	0,  // [0:73] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_admin_proto_init() }
@@ -4571,19 +4688,19 @@ func file_ringmod_v1_admin_proto_init() {
 		(*PurgeRequest_Target)(nil),
 		(*PurgeRequest_Prefix)(nil),
 	}
-	file_ringmod_v1_admin_proto_msgTypes[43].OneofWrappers = []any{
+	file_ringmod_v1_admin_proto_msgTypes[44].OneofWrappers = []any{
 		(*RefreshRequest_Module)(nil),
 		(*RefreshRequest_Target)(nil),
 		(*RefreshRequest_Prefix)(nil),
 	}
-	file_ringmod_v1_admin_proto_msgTypes[45].OneofWrappers = []any{}
+	file_ringmod_v1_admin_proto_msgTypes[46].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ringmod_v1_admin_proto_rawDesc), len(file_ringmod_v1_admin_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   46,
+			NumMessages:   47,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

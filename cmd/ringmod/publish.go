@@ -1,0 +1,59 @@
+package main
+
+import (
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ringmod/ringmod/internal/operate"
+	"github.com/ringmod/ringmod/internal/settings"
+)
+
+func publishCommand() *cobra.Command {
+	c := &operate.Client{}
+	var opts operate.PublishOptions
+	cmd := &cobra.Command{
+		Use:   "publish DIR MODULE@VERSION",
+		Short: "Publish a directory as a module version",
+		Long: "publish packs the module in DIR by the rules of the go command and stores it in the cluster's\n" +
+			"archive (--archive on the nodes). A clean git checkout gets the same hash as its tag.\n\n" +
+			"It reports each omitted file, and each included file that is git-ignored or not committed.\n" +
+			"Git-ignored files that may contain secrets, such as .env, are omitted. A version never changes,\n" +
+			"so check it with --dry-run first.\n\n" +
+			"By default, publish connects to a node as an operator. With --gateway it uses a token instead,\n" +
+			"from --token-file, RINGMOD_TOKEN or your netrc file.\n\n" +
+			"Exit status: 0 if the cluster has the version with this content or the dry run passed, 1 otherwise.",
+		Example: "  ringmod publish . example.com/lib@v1.0.0 --dry-run\n" +
+			"  ringmod publish . example.com/lib@v1.0.0 --gateway https://go.example.com --token-file token\n" +
+			"  ringmod publish gen/api example.com/api/v2@v2.3.0 --addr node1.example.com:8082",
+		Args: arguments(2, 2, settings.Usagef("specify a directory and a version: ringmod publish DIR MODULE@VERSION")),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return c.Publish(cmd.Context(), args[0], args[1], opts)
+		},
+	}
+	bindClient(cmd, c)
+	flags := cmd.Flags()
+	flags.Var(settings.Text(&opts.Gateway), "gateway", "`URL` of a gateway to publish through, instead of --addr")
+	flags.Var(settings.Path(&opts.TokenFile), "token-file", "`file` that contains the token for --gateway")
+	flags.Var(settings.Text(&opts.Token), "token", "`token` for --gateway; set it as RINGMOD_TOKEN, because other users can see command lines")
+	flags.BoolVar(&opts.DryRun, "dry-run", false, "print the files and the hash without contacting the cluster")
+	flags.BoolVar(&opts.IncludeSecrets, "include-secrets", false, "publish git-ignored files that may contain secrets, such as .env")
+	flags.BoolVar(&opts.ExcludeIgnored, "exclude-ignored", false, "omit all git-ignored files, including generated code")
+	flags.BoolVar(&opts.NoGit, "no-git", false, "read every file from disk, even in a git checkout")
+	c.Timeout = 10 * time.Minute
+	flags.Lookup("timeout").DefValue = c.Timeout.String()
+
+	readEnvironment := cmd.PreRunE
+	cmd.PreRunE = func(cmd *cobra.Command, args []string) error {
+		addr, gateway := flags.Changed("addr"), flags.Changed("gateway")
+		if addr && gateway {
+			return settings.Usagef("use either --addr or --gateway")
+		}
+		err := readEnvironment(cmd, args)
+		if addr { // the command line overrides RINGMOD_GATEWAY
+			opts.Gateway = ""
+		}
+		return err
+	}
+	return cmd
+}
