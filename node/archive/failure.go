@@ -67,7 +67,7 @@ func (b *bucket) cure(err error) string {
 		return cures[resp.Code] + "; if the bucket policy requires server-side encryption, set --archive-encryption"
 	case put && resp.Code == minio.AccessDenied:
 		return cures[resp.Code] + "; check that the bucket and key policies allow --archive-encryption and --archive-kms-key-id"
-	case put && b.encryption != nil && (isUnknown(err) || strings.HasPrefix(resp.Code, "KMS.")):
+	case put && b.encryption != nil && (isUnknown(err) || strings.HasPrefix(strings.ToLower(resp.Code), "kms")):
 		return "check that the store supports --archive-encryption and --archive-kms-key-id"
 	}
 	return cures[resp.Code]
