@@ -13,6 +13,8 @@
 //     A node that is busy is not dead, and makes the answer cache.Busy: upstream is not to
 //     bear what the nodes do not. What it gives is repeated for a minute, while no node is
 //     within reach.
+//   - A request that only unresponsive nodes can answer waits until they have been so for 15 s.
+//     At most 1024 requests wait at a time.
 //   - A body goes on when its node dies: at the same byte from any node with the same
 //     SHA-256; where that is not known yet, in a fill, from the next coordinator when
 //     what it sends begins with the bytes that were handed out already. That coordinator
@@ -100,6 +102,8 @@ type Cluster struct {
 	budget  *budget
 	outage  atomic.Pointer[time.Time] // when it was noticed last that no node can be reached; nil = some can
 	alone   atomic.Pointer[time.Time] // since when requests wait for the first node; nil = one is known
+	outages outages
+	waiting chan struct{} // slots of requests that wait for nodes
 	fanouts fanouts
 	spools  *spool.Spools
 	repairs *repairs
@@ -118,6 +122,7 @@ func New(cfg Config) *Cluster {
 		atlas:   atlas{region: cfg.Region, zone: cfg.Zone, peers: cfg.Peers},
 		fanouts: fanouts{hot},
 		spools:  spool.New(cfg.SpoolDir, cfg.SpoolLimit, cfg.Logger),
+		waiting: make(chan struct{}, maxWaiting),
 		permits: make(chan struct{}, maxLastResorts),
 	}
 	c.repairs = newRepairs(c)

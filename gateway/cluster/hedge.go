@@ -70,6 +70,9 @@ func (s *search) noteHedge(ctx context.Context, o outcome) {
 			return
 		}
 		s.bad = append(s.bad, o.node.id)
+		if unresponsive(o.err) {
+			s.missing = append(s.missing, o.node.id)
+		}
 		if crowded(o.err) || cache.ReasonOf(o.err) == cache.Busy {
 			s.busy = o.err
 		}

@@ -89,6 +89,9 @@ func (c *Cluster) call(ctx context.Context, cancel context.CancelFunc, q questio
 	if o.Fanout > 0 {
 		c.metrics.spread(err)
 	}
+	if ctx.Err() == nil && !unresponsive(err) {
+		c.outages.end(n.id)
+	}
 	if err != nil {
 		cancel()
 	}

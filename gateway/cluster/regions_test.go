@@ -383,7 +383,7 @@ func TestOutage(t *testing.T) {
 			if _, _, err := get(t, c, request(t, modName)); !reasonIs(err, cache.Busy) {
 				t.Errorf("got %v, want Busy", err)
 			}
-			if took := time.Since(start); (took > 0) != want || took > 2*time.Second {
+			if took := time.Since(start); (took > 0) != want || took > 16*time.Second {
 				t.Errorf("took %v, want a wait %t", took, want)
 			}
 		}

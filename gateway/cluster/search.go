@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math/rand/v2"
@@ -9,14 +10,13 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/wire"
-	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/ring"
 )
 
 // Times of a search.
 const (
-	// persistence is how long no node may be reachable before that is the answer, and
-	// outageMemory how long that stays the answer without waiting anew.
+	// persistence is how long all nodes may fail before the last resort is used, and
+	// outageMemory how long it is then used without waiting again.
 	persistence  = 2 * time.Second
 	outageMemory = 10 * time.Second
 	// elsewhereLimit is how long other nodes may take to offer a copy of what a coordinator
@@ -50,6 +50,7 @@ type search struct {
 	atlas     atlas // the Cluster's, with question.known
 	immutable bool
 	bad       []string               // nodes that are of no use
+	missing   []string               // those of them that did not respond
 	heard     []string               // nodes that have not got the object
 	last      error                  // of the last bad one
 	busy      error                  // of the last one that was busy; nil = none was
@@ -62,7 +63,7 @@ func (c *Cluster) newSearch(q question) *search {
 	s := &search{Cluster: c, question: q, atlas: c.atlas, immutable: q.req.Target.Kind.Immutable()}
 	s.atlas.known = q.known
 	if q.avoid != "" {
-		s.bad = []string{q.avoid}
+		s.bad, s.missing = []string{q.avoid}, []string{q.avoid}
 	}
 	return s
 }
@@ -91,14 +92,17 @@ func (c *Cluster) find(ctx context.Context, q question) (reply, error) {
 		return reply{}, err
 	}
 	c.budget.earn()
-	start, patience, pause := time.Now(), persistence, jitter()
-	if since := c.outage.Load(); q.avoid == "" && since != nil && start.Sub(*since) < outageMemory {
+	w := c.newWaiter()
+	defer w.done()
+	patience := persistence
+	if since := c.outage.Load(); q.avoid == "" && since != nil && w.start.Sub(*since) < outageMemory {
 		patience = 0 // it is worth no more than one try
 	}
 	q.spread = c.fanouts.get(q.req.Target)
 	s := c.newSearch(q)
+	var failed error // of the last resort; nil = it was not tried
 	for {
-		r, err := s.round(ctx)
+		r, err := s.round(ctx, &w)
 		switch {
 		case err == nil || !errors.Is(err, errExhausted):
 			if c.outage.Load() != nil {
@@ -108,21 +112,61 @@ func (c *Cluster) find(ctx context.Context, q question) (reply, error) {
 			return r, err
 		case s.busy != nil:
 			return reply{}, overload(s.busy)
-		case time.Since(start)+pause > patience:
+		}
+		expected := !q.req.Ahead && w.expects(s.missing)
+		if failed != nil || !w.within(patience) || !w.sleep(ctx) {
+			if ctx.Err() != nil {
+				return reply{}, ctx.Err()
+			}
 			now := time.Now()
 			c.outage.Store(&now)
-			return c.lastResort(ctx, q, s.last)
+			if failed == nil {
+				w.done()
+				if r, failed = c.lastResort(ctx, q, s.last); failed == nil {
+					return r, nil
+				}
+			}
+			// A node may have what upstream lacks, so no error of the last resort ends the wait.
+			if !expected || !w.sleep(ctx) {
+				return reply{}, cmp.Or(ctx.Err(), failed)
+			}
 		}
-		if work.Sleep(ctx, pause) != nil {
-			return reply{}, ctx.Err()
-		}
-		pause *= 4
-		s.bad, s.heard = nil, nil
+		s.bad, s.heard, s.missing, s.checks = nil, nil, nil, nil
 	}
 }
 
+// awaitReplicas waits for a copy after a node that is no replica has failed to fill, while all
+// replicas are unresponsive.
+func (s *search) awaitReplicas(ctx context.Context, w *waiter, view *ring.View, p ring.Partition) (reply, bool) {
+	if !s.immutable || s.req.Mode != cache.AllowFill || s.req.Ahead {
+		return reply{}, false
+	}
+	var replicas []string
+	for g := range s.atlas.groups(view, p) {
+		for _, n := range g.ranks {
+			if n.replica {
+				replicas = append(replicas, n.id)
+			}
+		}
+	}
+	responded := func(id string) bool {
+		return slices.Contains(s.heard, id) || slices.Contains(s.bad, id) && !slices.Contains(s.missing, id)
+	}
+	if slices.ContainsFunc(replicas, responded) {
+		return reply{}, false
+	}
+	s.bad = nil
+	for w.expects(replicas) && w.sleep(ctx) {
+		if r, ok := s.elsewhere(ctx, view, p); ok {
+			return r, true
+		}
+		replicas = slices.DeleteFunc(replicas, responded)
+	}
+	return reply{}, false
+}
+
 // round asks each node once.
-func (s *search) round(ctx context.Context) (reply, error) {
+func (s *search) round(ctx context.Context, w *waiter) (reply, error) {
 	view := s.cfg.View.View()
 	if view == nil || len(view.Members()) == 0 {
 		return reply{}, errNoNode()
@@ -138,6 +182,9 @@ func (s *search) round(ctx context.Context) (reply, error) {
 			continue
 		case then == elsewhere:
 			if r, ok := s.elsewhere(ctx, view, p); ok {
+				return r, nil
+			}
+			if r, ok := s.awaitReplicas(ctx, w, view, p); ok {
 				return r, nil
 			}
 		}
@@ -163,7 +210,7 @@ func (s *search) ask(ctx context.Context, g group) (reply, step, error) {
 		case s.pays && !s.retry():
 			return reply{}, give, overload(s.busy)
 		case !s.answers(ctx, first.id):
-			s.bad = append(s.bad, first.id)
+			s.bad, s.missing = append(s.bad, first.id), append(s.missing, first.id)
 			continue
 		}
 		r, err := s.hedged(ctx, first, second, mode)
@@ -226,6 +273,9 @@ func (s *search) choose(g group, filling bool) (first, second candidate, mode ca
 // leave notes that a node was of no use.
 func (s *search) leave(ctx context.Context, n candidate, err error, then step) {
 	s.bad = append(s.bad, n.id)
+	if unresponsive(err) {
+		s.missing = append(s.missing, n.id)
+	}
 	s.last = err
 	s.metrics.failover(err)
 	s.log.DebugContext(ctx, "asking another node", "peer", n.id, "key", s.req.Target.String(), "err", err)
@@ -276,7 +326,9 @@ func (s *search) anyOf(ctx context.Context, nodes []candidate, limit time.Durati
 		case o := <-race.outcomes:
 			race.running--
 			switch {
+			case unresponsive(o.err):
 			case o.err != nil:
+				s.heard = append(s.heard, o.node.id)
 			case best.Object == nil:
 				best = o
 			case younger(o.Object, best.Object):
@@ -319,7 +371,3 @@ func younger(a, b *cache.Object) bool {
 	}
 	return a.Age < b.Age
 }
-
-// jitter is how long to wait before a node is asked again, so that not all clients come
-// back at once.
-func jitter() time.Duration { return 50*time.Millisecond + rand.N(200*time.Millisecond) }

@@ -1,0 +1,100 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/ringmod/ringmod/internal/wire"
+	"github.com/ringmod/ringmod/internal/work"
+)
+
+const (
+	// outageLimit is how long nodes may be unresponsive before requests stop waiting for them.
+	outageLimit = 15 * time.Second
+	maxWaiting  = 1024 // requests that wait for nodes at a time
+	maxPause    = 500 * time.Millisecond
+)
+
+// outages records since when requests have been waiting for each node. The zero value is ready.
+type outages struct {
+	nodes sync.Map // outage by node ID
+}
+
+type outage struct{ since, last time.Time }
+
+// note records that a request lacks these nodes, and returns when the last of them became
+// unresponsive. An outage that no request has met for outageMemory may have ended, and starts again.
+func (o *outages) note(ids []string) (since time.Time) {
+	now := time.Now()
+	for _, id := range ids {
+		value, _ := o.nodes.Load(id)
+		known, ok := value.(outage)
+		if !ok || now.Sub(known.last) >= outageMemory {
+			known.since = now
+		}
+		o.nodes.Store(id, outage{known.since, now})
+		if known.since.After(since) {
+			since = known.since
+		}
+	}
+	return since
+}
+
+// end records that a node has responded.
+func (o *outages) end(id string) { o.nodes.Delete(id) }
+
+// unresponsive reports whether err means that the node is down, paused or cut off, rather than
+// that it responded with an error.
+func unresponsive(err error) bool {
+	e, ok := errors.AsType[*wire.PeerError](err)
+	return ok && (e.Code == codes.Unavailable || e.Code == codes.DeadlineExceeded || e.Code == codes.Canceled)
+}
+
+// waiter paces the attempts of one request. Its owner calls done.
+type waiter struct {
+	c       *Cluster
+	start   time.Time
+	pause   time.Duration // before the next attempt
+	waiting bool          // it holds one of the maxWaiting slots
+}
+
+func (c *Cluster) newWaiter() waiter { return waiter{c: c, start: time.Now(), pause: jitter()} }
+
+// within reports whether the next attempt would begin within limit of the first.
+func (w *waiter) within(limit time.Duration) bool { return time.Since(w.start)+w.pause <= limit }
+
+// expects reports whether one of these unresponsive nodes is still worth waiting for.
+func (w *waiter) expects(ids []string) bool {
+	return len(ids) > 0 && time.Since(w.c.outages.note(ids)) < outageLimit && time.Since(w.start) < outageLimit+wire.Silence
+}
+
+// sleep waits for the next attempt. It returns false if ctx ends or too many requests are waiting.
+func (w *waiter) sleep(ctx context.Context) bool {
+	if !w.waiting {
+		select {
+		case w.c.waiting <- struct{}{}:
+			w.waiting = true
+		default:
+			return false
+		}
+	}
+	err := work.Sleep(ctx, w.pause)
+	w.pause = min(4*w.pause, maxPause+jitter())
+	return err == nil
+}
+
+func (w *waiter) done() {
+	if w.waiting {
+		w.waiting = false
+		<-w.c.waiting
+	}
+}
+
+// jitter is how long to wait before a node is asked again, so that not all clients come
+// back at once.
+func jitter() time.Duration { return 50*time.Millisecond + rand.N(200*time.Millisecond) }

@@ -1,0 +1,108 @@
+package cluster_test
+
+import (
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ringmod/ringmod/gateway/cluster"
+	"github.com/ringmod/ringmod/internal/cache"
+)
+
+func pause(n *fakeNode)  { n.silent = true }
+func resume(n *fakeNode) { n.silent, n.fails, n.breakAt = false, nil, 0 }
+
+func TestRequestWaitsForTheOnlyNode(t *testing.T) {
+	t.Parallel()
+	for fault, apply := range map[string]func(*fakeNode){
+		"paused":     pause,
+		"restarting": func(n *fakeNode) { n.fails = unavailable },
+	} {
+		for _, name := range []string{zipName, modName, listName} {
+			for _, lastResort := range []cluster.Upstream{nil, &fakeUpstream{}} { // which lacks the module
+				t.Run(fault, func(t *testing.T) {
+					synctest.Test(t, func(t *testing.T) {
+						f := newNodes(t, "eu/a/n1")
+						f.nodes["n1"].holds[name] = []byte("m")
+						c := newCluster(t, f, func(cfg *cluster.Config) { cfg.Upstream = lastResort })
+						for _, away := range []time.Duration{4 * time.Second, 13 * time.Second, 13 * time.Second} {
+							f.change("n1", apply)
+							time.AfterFunc(away, func() { f.change("n1", resume) })
+							checkGet(t, c, request(t, name), []byte("m"))
+						}
+					})
+				})
+			}
+		}
+	}
+}
+
+func TestTransferWaitsForTheOnlyNode(t *testing.T) {
+	t.Parallel()
+	for away, completes := range map[time.Duration]bool{13 * time.Second: true, time.Hour: false} {
+		synctest.Test(t, func(t *testing.T) {
+			f, data := newNodes(t, "eu/a/n1"), pattern(4<<20)
+			f.nodes["n1"].holds[zipName], f.nodes["n1"].breakAt, f.nodes["n1"].steps = data, 1<<20, time.Millisecond
+			time.AfterFunc(10*time.Millisecond, func() { f.change("n1", func(n *fakeNode) { n.fails = unavailable }) })
+			defer time.AfterFunc(away, func() { f.change("n1", resume) }).Stop()
+			start := time.Now()
+			got, _, err := get(t, newCluster(t, f, nil), request(t, zipName))
+			if took := time.Since(start); (err == nil && string(got) == string(data)) != completes || took > 25*time.Second {
+				t.Errorf("node down for %v: %d bytes, %v after %v", away, len(got), err, took)
+			}
+		})
+	}
+}
+
+func TestRequestWaitsForReplicasWhenUpstreamLacksTheModule(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newNodes(t, "eu/a/n1", "eu/a/n2", "eu/a/n3")
+		c, replicas := newCluster(t, f, nil), f.ranks(modName)[:2]
+		f.nodes[replicas[1]].holds[modName] = []byte("m")
+		for _, id := range replicas {
+			f.change(id, pause)
+			time.AfterFunc(12*time.Second, func() { f.change(id, resume) })
+		}
+		checkGet(t, c, request(t, modName), []byte("m"))
+
+		for _, id := range replicas {
+			f.change(id, func(n *fakeNode) { n.fails = unavailable })
+		}
+		time.Sleep(time.Minute)
+		for _, want := range []time.Duration{15 * time.Second, 0} {
+			start := time.Now()
+			if _, _, err := get(t, c, request(t, modName)); err == nil || time.Since(start).Truncate(time.Second) != want {
+				t.Errorf("got %v after %v, want an error after %v", err, time.Since(start), want)
+			}
+		}
+	})
+}
+
+func TestWaitingRequestsAreBounded(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newNodes(t, "eu/a/n1")
+		f.nodes["n1"].fails = unavailable
+		c := newCluster(t, f, func(cfg *cluster.Config) { cfg.Logger = slog.New(slog.DiscardHandler) })
+		var requests sync.WaitGroup
+		var refused atomic.Int64
+		for i := range 1024 + 10 {
+			requests.Go(func() {
+				if _, _, err := get(t, c, request(t, fmt.Sprintf("example.com/m/@v/v1.0.%d.mod", i))); reasonIs(err, cache.Busy) {
+					refused.Add(1)
+				}
+			})
+		}
+		time.Sleep(10 * time.Second)
+		if got := refused.Load(); got != 10 {
+			t.Errorf("%d requests were refused early, want 10", got)
+		}
+		f.change("n1", resume)
+		requests.Wait()
+	})
+}
