@@ -47,7 +47,8 @@ type Verdict struct {
 	Open    bool   // no token is needed
 }
 
-// Judge decides about a request for a module, path "" for what names none.
+// Judge decides about a request for a module, path "" for what names none. An unknown token
+// is refused even where none is needed, so that its owner learns that it was revoked.
 func (l *List) Judge(ctx context.Context, h http.Header, path string) Verdict {
 	t := l.file.Now(ctx)
 	v := Verdict{Open: t.anyone.allow(path)}
@@ -59,6 +60,8 @@ func (l *List) Judge(ctx context.Context, h http.Header, path string) Verdict {
 	if r, ok := t.reader(token); ok {
 		v.Name = r.name
 		v.Allowed = v.Open || r.allow(path)
+	} else if token != "" { // CI systems leave secrets empty in jobs of forks
+		v.Allowed = false
 	}
 	return v
 }
