@@ -44,8 +44,8 @@ func Open(ctx context.Context, name string) (*Folder, error) {
 		name = filepath.Dir(name)
 	}
 	for _, sub := range below {
-		if info, err := os.Stat(filepath.Join(name, filepath.FromSlash(sub))); err == nil && info.IsDir() {
-			name = filepath.Join(name, filepath.FromSlash(sub))
+		if dir := filepath.Join(name, filepath.FromSlash(sub)); isStoreRoot(ctx, dir) {
+			name = dir
 			break
 		}
 	}
@@ -59,6 +59,34 @@ func Open(ctx context.Context, name string) (*Folder, error) {
 		return nil, err
 	}
 	return f, nil
+}
+
+// isStoreRoot reports whether dir is a directory whose name is not part of the paths of the
+// modules in it: a module may be named objects or download, too.
+func isStoreRoot(ctx context.Context, dir string) bool {
+	if info, err := os.Stat(dir); err != nil || !info.IsDir() {
+		return false
+	}
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return true // Open reports the error
+	}
+	f := &Folder{Name: dir, root: root, files: root.FS()}
+	defer func() { _ = f.Close() }()
+	w := &walk{Folder: f, ctx: ctx, unplaced: true, odd: func(string, error) {}, do: func(v Version) error {
+		if f.addStore(v) {
+			return errFound
+		}
+		return nil
+	}}
+	// A go.mod may name another module, such as the one it was forked from; @v is certain.
+	return !w.hasDir("@v") && (!errors.Is(w.folder("."), errFound) || f.stores[0].prefix == "")
+}
+
+// hasDir reports whether name is a directory in f.
+func (f *Folder) hasDir(name string) bool {
+	info, err := f.root.Stat(filepath.FromSlash(name))
+	return err == nil && info.IsDir()
 }
 
 // Close closes the folder.

@@ -182,3 +182,20 @@ func TestTilesAreCutFromWiderOnes(t *testing.T) {
 		}
 	}
 }
+
+func TestModulesMayBeNamedLikeDirectoriesOfStores(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"objects", "download", "objects/v2", "download/client", "cache/download", "sumdb"} {
+		version := "v1.0.0"
+		if name == "objects/v2" {
+			version = "v2.0.0"
+		}
+		top := write(t, map[string]string{
+			"example.com/team/one/@v/v1.0.0.zip":                   "example.com/team/one@v1.0.0",
+			"example.com/team/" + name + "/@v/" + version + ".zip": "example.com/team/" + name + "@" + version,
+		})
+		if found, odd := read(t, filepath.Join(top, "example.com", "team")); len(found) != 2 || len(odd) > 0 {
+			t.Errorf("%s: found %q, skipped %q", name, found, odd)
+		}
+	}
+}

@@ -97,7 +97,10 @@ func (f *Folder) addStore(v Version) bool {
 func (f *Folder) isSums(name string) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return name == "sumdb" || slices.ContainsFunc(f.stores, func(s store) bool { return name == s.at+"/sumdb" })
+	if name == "sumdb" { // in a part of a store, it is an element of module paths
+		return !f.hasDir("sumdb/@v") && !slices.ContainsFunc(f.stores, func(s store) bool { return s.prefix != "" })
+	}
+	return slices.ContainsFunc(f.stores, func(s store) bool { return name == s.at+"/sumdb" })
 }
 
 // cutPath cuts the elements of end from the end of whole.
