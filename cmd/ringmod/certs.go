@@ -19,6 +19,7 @@ import (
 	"github.com/ringmod/ringmod/internal/identity"
 	"github.com/ringmod/ringmod/internal/operate"
 	"github.com/ringmod/ringmod/internal/settings"
+	"github.com/ringmod/ringmod/internal/textfile"
 )
 
 // Files of a folder made by certs, beside a pair for each member and operator.
@@ -144,7 +145,7 @@ func (c *certs) folder(of identity.Identity) error {
 		files = append(files, [2]string{gossipFile, gossipFile})
 	}
 	for _, names := range files {
-		data, err := os.ReadFile(c.path(names[0]))
+		data, err := textfile.PEM.ReadFile(c.path(names[0]))
 		if err != nil {
 			return err
 		}
@@ -259,8 +260,8 @@ func (c *certs) gossipKey() error {
 
 // readPair returns two files that go together, nil if neither is there.
 func (c *certs) readPair(certName, keyName string) (cert, key []byte, err error) {
-	cert, certErr := os.ReadFile(c.path(certName))
-	key, keyErr := os.ReadFile(c.path(keyName))
+	cert, certErr := textfile.PEM.ReadFile(c.path(certName))
+	key, keyErr := textfile.PEM.ReadFile(c.path(keyName))
 	noCert, noKey := errors.Is(certErr, fs.ErrNotExist), errors.Is(keyErr, fs.ErrNotExist)
 	switch {
 	case noCert && noKey:

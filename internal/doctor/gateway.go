@@ -6,7 +6,6 @@ import (
 	"io"
 	"net/http"
 	"net/url"
-	"os"
 	"strings"
 	"time"
 
@@ -14,6 +13,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/netrc"
 	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/textfile"
 )
 
 const (
@@ -111,7 +111,7 @@ func (x *exam) login(g *gateway) (netrc.Machine, bool) {
 }
 
 func (x *exam) logins() netrc.Machines {
-	data, _ := os.ReadFile(x.Netrc)
+	data, _ := textfile.Netrc.ReadFile(x.Netrc)
 	return netrc.Parse(data)
 }
 

@@ -79,6 +79,9 @@ func (l *List) Add(name string, data []byte) error {
 	if bytes.IndexByte(data, 0) >= 0 {
 		return fmt.Errorf("%s is no text: name a go.mod, a go.sum or a list", name)
 	}
+	if err := checkSize(name, data); err != nil {
+		return err
+	}
 	l.file = name
 	all := split(string(data))
 	lines := slices.DeleteFunc(slices.Clone(all), func(l line) bool { return l.text == "" })
@@ -103,6 +106,29 @@ func (l *List) Add(name string, data []byte) error {
 		return errors.New(name + ": it names no module version: a list has lines such as \"golang.org/x/mod v0.30.0\"")
 	}
 	return err
+}
+
+// Limits that bound the memory for parsing a file.
+const (
+	maxLines    = 1_000_000
+	maxLineSize = 1 << 20
+)
+
+// checkSize refuses text with too many lines, or with a line that is too long and not JSON.
+func checkSize(name string, data []byte) error {
+	if bytes.Count(data, []byte("\n")) > maxLines {
+		return fmt.Errorf("%s has more than %d lines: split it into several files", name, maxLines)
+	}
+	if text := bytes.TrimSpace(data); bytes.HasPrefix(text, []byte("{")) || bytes.HasPrefix(text, []byte("[")) {
+		return nil
+	}
+	number := 0
+	for line := range bytes.Lines(data) {
+		if number++; len(line) > maxLineSize {
+			return fmt.Errorf("%s:%d: the line is longer than 1 MiB: write one module version per line", name, number)
+		}
+	}
+	return nil
 }
 
 // at returns an error about a line of the file that is read.

@@ -283,3 +283,13 @@ func FuzzAdd(f *testing.F) {
 		}
 	})
 }
+
+func TestTooManyAndTooLongLinesAreRefused(t *testing.T) {
+	t.Parallel()
+	const valid = "example.com/m v1.0.0\n"
+	for _, rest := range []string{strings.Repeat("\n", 1_000_000), "#" + strings.Repeat("x", 1<<20)} {
+		if err := modlist.New().Add("list", []byte(valid+rest)); err == nil {
+			t.Errorf("%d bytes after the first line were accepted", len(rest))
+		}
+	}
+}

@@ -38,7 +38,7 @@ func InHome(home string) string {
 // there. A missing file is no error, nor is an empty path.
 func Open(path string, log *slog.Logger) (*reread.File[Machines], error) {
 	f, err := reread.Open(reread.Config[Machines]{
-		File: path, Max: 1 << 20, Parse: func(data []byte) (Machines, error) { return Parse(data), nil }, Logger: log, Optional: true,
+		File: path, Max: textfile.Netrc.Bytes, Parse: func(data []byte) (Machines, error) { return Parse(data), nil }, Logger: log, Optional: true,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("reading netrc: %w", err)

@@ -3,18 +3,18 @@ package reread
 import (
 	"bytes"
 	"context"
-	"os"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/textfile"
 	"github.com/ringmod/ringmod/internal/work"
 )
 
 // WatchEvery is how often Watch reads the files.
 const WatchEvery = 5 * time.Second
 
-// Files mean something together, such as a certificate and its key. Their methods may be called
+// Files are PEM files that belong together, such as a certificate and its key. Their methods may be called
 // from any goroutine.
 type Files struct {
 	Names []string
@@ -34,7 +34,7 @@ func (f *Files) Reload() (changed bool, err error) {
 	defer f.mu.Unlock()
 	texts := make([][]byte, len(f.Names))
 	for i, name := range f.Names {
-		if texts[i], err = os.ReadFile(name); err != nil {
+		if texts[i], err = textfile.PEM.ReadFile(name); err != nil {
 			return false, f.Unread(i, err)
 		}
 	}

@@ -8,7 +8,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -107,15 +106,7 @@ func (f *File[T]) read() error {
 
 // Read returns the text of a file of at most limit bytes, as Config.Parse gets it.
 func Read(name string, limit int64) ([]byte, error) {
-	file, err := os.Open(name)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = file.Close() }()
-	data, err := io.ReadAll(io.LimitReader(file, limit+1))
-	if err == nil && int64(len(data)) > limit {
-		err = fmt.Errorf("%s has more than %d bytes", name, limit)
-	}
+	data, err := textfile.Limit{Bytes: limit, Kind: "this kind of file"}.ReadFile(name)
 	return textfile.Decode(data), err
 }
 

@@ -50,7 +50,7 @@ func TestFile(t *testing.T) {
 		{"two", "two", ""},
 		{"bad", "two", "line 1 is bad"},
 		{"ten bytes.", "ten bytes.", "good again"},
-		{"eleven byte", "ten bytes.", "more than 10 bytes"},
+		{"eleven byte", "ten bytes.", "10 bytes"},
 	} {
 		write(t, file, step.text, i)
 		for range 2 {

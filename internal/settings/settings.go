@@ -11,7 +11,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -19,6 +18,7 @@ import (
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
 
+	"github.com/ringmod/ringmod/internal/textfile"
 	"github.com/ringmod/ringmod/internal/yamlfile"
 )
 
@@ -101,7 +101,7 @@ func (e *UsageError) Unwrap() error { return e.err }
 func Usagef(format string, args ...any) error { return &UsageError{fmt.Errorf(format, args...)} }
 
 func (o *Origins) fromFile(flags *pflag.FlagSet, others []string, file string) error {
-	data, err := os.ReadFile(file)
+	data, err := textfile.Config.ReadFile(file)
 	if err != nil {
 		return err
 	}
