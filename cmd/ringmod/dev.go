@@ -54,6 +54,9 @@ func devCommand() *cobra.Command {
 			if d.options.from, err = complete(cmd); err != nil {
 				return err
 			}
+			if err := d.options.defaultSumdb(cmd); err != nil {
+				return err
+			}
 			for name, addr := range map[string]*string{"http-addr": &d.options.HTTPAddr, "grpc-addr": &d.options.GRPCAddr, "admin-addr": &d.options.AdminAddr} {
 				if !cmd.Flags().Changed(name) {
 					*addr = freeOr(*addr)

@@ -43,8 +43,19 @@ func (o *options) read(cmd *cobra.Command) (err error) {
 	if o.from, err = complete(cmd); err != nil {
 		return err
 	}
+	if err := o.defaultSumdb(cmd); err != nil {
+		return err
+	}
 	o.GossipAnywhere = o.Node && o.Gateway && !cmd.Flags().Changed("gossip-addr")
 	return o.from.Explain(o.Resolve())
+}
+
+// defaultSumdb uses the go command's checksum database unless --sumdb is set.
+func (o *options) defaultSumdb(cmd *cobra.Command) error {
+	if cmd.Flags().Changed("sumdb") {
+		return nil
+	}
+	return o.UseGoSumdb()
 }
 
 // run is the life of a process that a signal or ctx ends.

@@ -1,20 +1,15 @@
 package daemon
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"log/slog"
-	"net"
-	"net/netip"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -22,10 +17,10 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/netrc"
-	"github.com/ringmod/ringmod/internal/patterns"
 	"github.com/ringmod/ringmod/internal/pemfile"
 	"github.com/ringmod/ringmod/internal/settings"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/textfile"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/archive"
 	"github.com/ringmod/ringmod/node/credentials"
@@ -88,42 +83,25 @@ func (o *Options) checkPoliteness() error {
 	return nil
 }
 
-// readPrivate reads --private, or else what 'go env GOPRIVATE' says.
-func (o *Options) readPrivate() (err error) {
-	place := "--private"
-	if o.Private == "" {
-		place = "GOPRIVATE, which 'go env' tells in place of --private"
-		list, _ := goEnv("GOPRIVATE") // without a go command nothing is private unless said
-		o.Private, o.privateOfGo = withHost(list), true
-	}
-	if o.Private, err = patterns.Parse(o.Private); err != nil {
-		return settings.Usagef("%s: %w", place, err)
-	}
-	return nil
-}
-
-// withHost leaves out of a GOPRIVATE list the names without a dot in front. The go command
-// has a use for them, as it builds modules that no proxy can have.
-func withHost(list string) string {
-	return strings.Join(slices.DeleteFunc(strings.Split(list, ","), func(pattern string) bool {
-		host, _, _ := strings.Cut(strings.TrimSpace(pattern), "/")
-		return !strings.ContainsAny(host, ".*?[")
-	}), ",")
-}
-
 func (p *Process) upstreamClient() (*upstream.Client, error) {
-	list, err := p.upstreamList()
-	if err != nil {
-		return nil, err
-	}
 	warnOfNetrc(p.log)
 	secure, err := trust(p.log)
 	if err != nil {
 		return nil, err
 	}
 	cfg := upstream.Config{
-		TLS: secure, List: list, Private: p.Private, PrivateList: p.PrivateUpstream, Netrc: netrcFile(), Contact: p.Contact, Version: Version(), Via: p.via,
+		TLS: secure, Private: p.Private, PrivateList: p.PrivateUpstream, Netrc: netrcFile(), Contact: p.Contact, Version: Version(), Via: p.via,
 		Hosts: p.hosts, PerHost: p.HostRequests, Observer: p.metrics.UpstreamRequest, Logger: p.log,
+	}
+	if err := p.chooseUpstream(&cfg); err != nil {
+		return nil, err
+	}
+	p.Sumdbs = slices.Clone(p.Sumdbs) // which the members of 'ringmod dev' share
+	for i, spec := range p.Sumdbs {
+		key, url, _ := strings.Cut(spec, " ")
+		if _, dropped := p.dropSelf(url); len(dropped) > 0 { // GOSUMDB names this gateway
+			p.Sumdbs[i] = key
+		}
 	}
 	if p.Node { // a gateway has no disk for clones
 		d, err := p.versionControl()
@@ -174,33 +152,6 @@ func (o *Options) openCredentials(log *slog.Logger) (*credentials.Credentials, e
 		return nil, settings.Usagef("--credentials, --git-config: %w", err)
 	}
 	return c, nil
-}
-
-// upstreamList returns --upstream without the entries that lead back to us. A
-// developer whose go command points here already ('go env -w GOPROXY=…') has
-// nothing left then; the go command's own default takes its place.
-func (p *Process) upstreamList() (string, error) {
-	self := p.Listeners.HTTP
-	if self == nil {
-		return p.Upstream, nil
-	}
-	list, dropped := upstream.DropSelf(p.Upstream, addrPorts(self))
-	for _, entry := range dropped {
-		p.log.Warn("leaving out an upstream that leads back to this gateway", "upstream", entry)
-	}
-	switch {
-	case len(dropped) == 0 || list != "" && list != "direct":
-		return list, nil
-	case !p.upstreamOfGo:
-		return "", settings.Usagef("--upstream leads back to this gateway (%s) and nowhere else", self.Addr())
-	}
-	list, err := goEnv("GOPROXY", "GOENV=off", "GOPROXY=")
-	if err != nil {
-		return "", settings.Usagef("GOPROXY leads back to this gateway, and asking the go command for its default failed: %w; give --upstream", err)
-	}
-	p.log.Info("GOPROXY leads back to this gateway, using the go command's default as upstream")
-	list, _ = upstream.DropSelf(list, addrPorts(self))
-	return list, nil
 }
 
 // databases opens the checksum databases of --sumdb, which are reached by way of
@@ -255,13 +206,6 @@ func (r remoteDatabase) fetch(ctx context.Context, t target.Target) (*upstream.R
 	return r.outside.FetchSumdb(ctx, t, r.spec.URL)
 }
 
-func addrPorts(l net.Listener) []netip.AddrPort {
-	if tcp, ok := l.Addr().(*net.TCPAddr); ok {
-		return []netip.AddrPort{tcp.AddrPort()}
-	}
-	return nil
-}
-
 // netrcFile returns the file that the go command reads, too: NETRC, or the one in
 // the home folder (go/auth/netrc.go). It may be missing.
 func netrcFile() string {
@@ -280,21 +224,6 @@ func netrcFile() string {
 		return "" // a home that is not ours
 	}
 	return file
-}
-
-// goEnv returns what 'go env' says, with env on top of our own environment.
-func goEnv(name string, env ...string) (string, error) {
-	cmd := exec.Command("go", "env", name) //nolint:noctx // local and instant
-	cmd.Env = append(os.Environ(), env...)
-	out, err := cmd.Output()
-	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
-		line, _, _ := bytes.Cut(bytes.TrimSpace(exit.Stderr), []byte("\n"))
-		return "", fmt.Errorf("%s", line)
-	}
-	if err != nil {
-		return "", err
-	}
-	return strings.TrimSpace(string(out)), nil
 }
 
 // warnOfNetrc logs a NETRC that names no file. It may appear later.
@@ -317,7 +246,7 @@ func trust(log *slog.Logger) (*tls.Config, error) {
 	if name == "" {
 		return cfg, nil
 	}
-	data, err := os.ReadFile(name)
+	data, err := textfile.PEM.ReadFile(name)
 	if err != nil {
 		return nil, settings.Usagef("SSL_CERT_FILE, which names authorities to trust: %w", err)
 	}

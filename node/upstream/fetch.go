@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -75,13 +76,23 @@ func (c *Client) Refs(ctx context.Context, path, url string) (map[string]string,
 	}
 }
 
+// listFor returns the entries that may be asked for a module.
+func (c *Client) listFor(path string) []entry {
+	private := module.MatchPrefixPatterns(c.cfg.Private, path)
+	switch {
+	case c.cfg.Unproxied == nil && private, c.cfg.Unproxied != nil && c.cfg.Unproxied(path):
+		return c.private
+	case private && slices.ContainsFunc(c.entries, entry.isPublic):
+		return append(slices.DeleteFunc(slices.Clone(c.entries), entry.isPublic), entry{kind: directEntry, name: "direct"})
+	default:
+		return c.entries
+	}
+}
+
 // walk asks the entries until one answers, or vcs is to be asked. Without an answer best is
 // what they have said.
 func (c *Client) walk(ctx context.Context, t target.Target, v Validators) (resp *Response, vcs bool, best *cache.Error) {
-	entries := c.entries
-	if module.MatchPrefixPatterns(c.cfg.Private, t.Path) {
-		entries = c.private
-	}
+	entries := c.listFor(t.Path)
 	if v.ETag != "" || len(entries) > 1 && entries[1].kind != directEntry {
 		v.LastModified = "" // which the answer of another entry could match by accident: an ETag names content
 	}

@@ -1,6 +1,7 @@
 package upstream
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -12,6 +13,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ringmod/ringmod/internal/sysfile"
 )
@@ -33,6 +35,11 @@ type entry struct {
 	source  *source  // of a proxyEntry and a sumdbEntry
 	onError bool     // followed by "|": trouble goes on to the next entry
 	name    string   // for people
+}
+
+// isPublic reports whether e is a proxy of the Go project.
+func (e entry) isPublic() bool {
+	return e.kind == proxyEntry && strings.HasSuffix(strings.ToLower(strings.TrimSuffix(e.base.Hostname(), ".")), ".golang.org")
 }
 
 // listItem is an entry as it was written, with the separator behind it.
@@ -171,8 +178,8 @@ func redact(text string) string {
 // the separators that belong to what is left, and what was dropped, redacted. An
 // address with an unspecified IP stands for all addresses of this machine.
 //
-// It resolves no names except "localhost" and this machine's own; a loop
-// through another name is left to the Via header.
+// It resolves a name only if the entry has the port of a listener. A loop through
+// a proxy is left to the Via header.
 func DropSelf(list string, self []netip.AddrPort) (kept string, dropped []string) {
 	ownName, _ := os.Hostname()
 	var ownIPs []netip.Addr
@@ -182,13 +189,22 @@ func DropSelf(list string, self []netip.AddrPort) (kept string, dropped []string
 			ownIPs = append(ownIPs, prefix.Addr().Unmap())
 		}
 	}
-	return dropSelf(list, machine{ownName, ownIPs}, self)
+	return dropSelf(list, machine{ownName, ownIPs, lookupHost}, self)
 }
 
 // machine is what names this machine.
 type machine struct {
-	name string
-	ips  []netip.Addr
+	name   string
+	ips    []netip.Addr
+	lookup func(host string) []netip.Addr // nil: names are not resolved
+}
+
+// lookupHost returns the addresses of a host, or none if they are not known within a second.
+func lookupHost(host string) []netip.Addr {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	ips, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+	return ips
 }
 
 func dropSelf(list string, m machine, self []netip.AddrPort) (kept string, dropped []string) {
@@ -220,7 +236,7 @@ func (m machine) leadsTo(text string, self []netip.AddrPort) bool {
 		port = map[string]string{"http": "80", "https": "443"}[u.Scheme]
 	}
 	for _, addr := range self {
-		if fmt.Sprint(addr.Port()) == port && m.reaches(u.Hostname(), addr.Addr().Unmap()) {
+		if fmt.Sprint(addr.Port()) == strings.TrimLeft(port, "0") && m.reaches(u.Hostname(), addr.Addr().Unmap()) {
 			return true
 		}
 	}
@@ -235,7 +251,8 @@ func (m machine) reaches(hostname string, ip netip.Addr) bool {
 	if err != nil {
 		short, _, _ := strings.Cut(strings.ToLower(m.name), ".")
 		own := m.name != "" && (hostname == strings.ToLower(m.name) || hostname == short)
-		return own || local && isLoopback(hostname)
+		return own || local && isLoopback(hostname) ||
+			m.lookup != nil && slices.ContainsFunc(m.lookup(hostname), func(to netip.Addr) bool { return m.reaches(to.String(), ip) })
 	}
 	to = to.Unmap()
 	switch {

@@ -23,8 +23,8 @@
 //   - Connection errors, 502, 503 and 504 are retried within a short budget.
 //     A body that breaks is resumed where it stopped.
 //   - A host is asked when package polite allows it.
-//   - Modules that match the private patterns are never sent to an http(s)
-//     entry of the public list nor to a checksum database.
+//   - Modules that match the private patterns are never sent to a checksum
+//     database, nor to an http(s) entry of the list unless Config.Unproxied allows it.
 //
 // It never writes to disk, keeps no zip in memory, leaves version control systems to
 // Config.Direct and sends nothing when the list is "off" or empty. HTTP_PROXY, HTTPS_PROXY
@@ -60,8 +60,11 @@ type Config struct {
 	// loopback. Empty: as "off".
 	List string
 	// Private has the patterns (GOPRIVATE, module.MatchPrefixPatterns) of modules
-	// that no http(s) entry of List may hear of. Empty: none.
+	// that no checksum database may hear of, nor by default an http(s) entry of List. Empty: none.
 	Private string
+	// Unproxied reports which modules use PrivateList (GONOPROXY). Nil: the private ones. Other
+	// private modules use List without the Go project's public proxy.
+	Unproxied func(path string) bool
 	// PrivateList is the GOPROXY list for these. Empty: the folders of List, then "direct".
 	PrivateList string
 	// Netrc is the path of a netrc file, used for https hosts and for http to

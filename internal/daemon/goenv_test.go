@@ -1,0 +1,40 @@
+package daemon
+
+import "testing"
+
+func TestPrivateModulesReachOnlyAListThatTheGoCommandSentThemTo(t *testing.T) {
+	t.Parallel()
+	const corp = "corp.test"
+	for name, test := range map[string]struct {
+		now    goSettings
+		origin mirror
+		want   bool
+	}{
+		"GONOSUMDB alone":                {goSettings{GONOSUMDB: corp}, mirror{}, false},
+		"GOPRIVATE":                      {goSettings{GOPRIVATE: corp, GONOPROXY: corp}, mirror{GOPRIVATE: corp, GONOPROXY: corp}, true},
+		"GONOPROXY alone":                {goSettings{GONOPROXY: corp}, mirror{}, true},
+		"GONOPROXY=none for the mirror":  {goSettings{GOPRIVATE: corp, GONOPROXY: "none"}, mirror{GOPRIVATE: corp, GONOPROXY: "none"}, false},
+		"GONOPROXY=none for the gateway": {goSettings{GOPRIVATE: corp, GONOPROXY: "none"}, mirror{GOPRIVATE: corp, GONOPROXY: corp}, true},
+		"GOPRIVATE set later":            {goSettings{GOPRIVATE: corp, GONOPROXY: "none"}, mirror{}, true},
+	} {
+		bypass := unproxied(test.now, test.origin)
+		if got := bypass(corp + "/m"); got != test.want || bypass("example.com/m") {
+			t.Errorf("%s: bypasses the list: %t, want %t", name, got, test.want)
+		}
+	}
+}
+
+func TestSavedMirrorComesBeforeOtherProxies(t *testing.T) {
+	t.Parallel()
+	for _, test := range [][3]string{
+		{"https://a,direct", "", "https://a,direct"},
+		{"https://a", "direct", "https://a"},
+		{"https://a,direct", "https://b,direct", "https://a,https://b,direct"},
+		{"https://a|https://b", "https://b", "https://a|https://b"},
+		{"https://a", "https://b", "https://a,https://b"},
+	} {
+		if got := prepend(test[0], test[1]); got != test[2] {
+			t.Errorf("prepend(%q, %q) = %q, want %q", test[0], test[1], got, test[2])
+		}
+	}
+}

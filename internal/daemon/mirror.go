@@ -1,0 +1,180 @@
+package daemon
+
+import (
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ringmod/ringmod/internal/atomicfile"
+	"github.com/ringmod/ringmod/internal/settings"
+	"github.com/ringmod/ringmod/internal/textfile"
+	"github.com/ringmod/ringmod/node/upstream"
+)
+
+// mirror is where the go command downloaded modules before GOPROXY was set to this gateway.
+// 'go env -w' overwrites that setting, so it is saved for the next start.
+type mirror struct{ GOPROXY, GOPRIVATE, GONOPROXY string }
+
+// chooseUpstream sets the list of cfg, without the entries that lead back to this gateway, and
+// which modules bypass it.
+func (p *Process) chooseUpstream(cfg *upstream.Config) (err error) {
+	list, dropped := p.dropSelf(p.Upstream)
+	var now goSettings
+	if p.upstreamOfGo || p.privateOfGo {
+		now = currentGoSettings()
+	}
+	var origin mirror
+	switch {
+	case p.upstreamOfGo && len(dropped) == 0:
+		origin = mirror{list, now.GOPRIVATE, now.GONOPROXY}
+		p.saveMirror(now, origin)
+	case p.upstreamOfGo:
+		if list, origin, err = p.restoreMirror(now, list); err != nil {
+			return err
+		}
+	case len(dropped) > 0 && (list == "" || list == "direct"):
+		return settings.Usagef("--upstream leads back to this gateway (%s) and nowhere else", dropped[0])
+	default:
+		for _, entry := range dropped {
+			p.log.Warn("leaving out an upstream that leads back to this gateway", "upstream", entry)
+		}
+	}
+	cfg.List = list
+	if p.privateOfGo {
+		bypass, private := unproxied(now, origin), matches(p.Private)
+		cfg.Unproxied = func(path string) bool { return bypass(path) || p.PrivateUpstream != "" && private(path) }
+	}
+	return nil
+}
+
+// restoreMirror returns the upstream list when GOPROXY names this gateway; rest are its other entries.
+func (p *Process) restoreMirror(now goSettings, rest string) (list string, origin mirror, err error) {
+	for _, file := range p.mirrorFiles(now) {
+		var saved mirror
+		data, err := textfile.Config.ReadFile(file)
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err == nil {
+			err = json.Unmarshal(data, &saved)
+		}
+		if err != nil {
+			return "", origin, settings.Usagef("GOPROXY leads back to this gateway, and the previous GOPROXY cannot be read from %s: %w; give --upstream", file, err)
+		}
+		if _, dropped := p.dropSelf(saved.GOPROXY); len(dropped) == 0 && saved.GOPROXY != "" {
+			p.log.Info("GOPROXY leads back to this gateway, using the previous GOPROXY as upstream", "path", file)
+			return prepend(saved.GOPROXY, rest), saved, nil
+		}
+	}
+	if rest != "" && rest != "direct" {
+		p.log.Warn("leaving out an upstream that leads back to this gateway", "upstream", "GOPROXY")
+		return rest, origin, nil
+	}
+	defaults, err := readGoSettings("GOENV=off", "GOPROXY=")
+	if err != nil {
+		return "", origin, settings.Usagef("GOPROXY leads back to this gateway, and asking the go command for its default failed: %w; give --upstream", err)
+	}
+	p.log.Warn("GOPROXY leads back to this gateway and no previous value is saved, using the go command's default as upstream: give --upstream to use a mirror")
+	list, _ = p.dropSelf(defaults.GOPROXY)
+	return list, mirror{GONOPROXY: p.Private}, nil
+}
+
+// saveMirror saves m for the next start. A failure is logged: this start does not need it.
+func (p *Process) saveMirror(now goSettings, m mirror) {
+	data, _ := json.Marshal(m)
+	var failures []error
+	files := p.mirrorFiles(now)
+	for _, file := range files {
+		err := os.MkdirAll(filepath.Dir(file), 0o755)
+		if err == nil {
+			err = atomicfile.Write(file, data, 0o600) // a URL may contain a password
+		}
+		if err != nil {
+			failures = append(failures, err)
+		}
+	}
+	if len(files) > 0 && len(failures) == len(files) && now.GOPROXY != "" {
+		p.log.Warn("cannot save GOPROXY for the next start: give --upstream if GOPROXY will name this gateway", "err", errors.Join(failures...))
+	}
+}
+
+// mirrorFiles returns where the mirror is saved: in the data directory, and by port next to the go
+// command's own settings, where serve, dev and gateway find each other's.
+func (p *Process) mirrorFiles(now goSettings) (files []string) {
+	if p.Node && p.Gateway {
+		files = append(files, filepath.Join(p.DataDir, "upstream.json"))
+	}
+	_, port, _ := net.SplitHostPort(p.HTTPAddr)
+	if number, _ := strconv.Atoi(port); number == 0 || now.GOPROXY == "" {
+		return files
+	}
+	name := "ringmod-upstream-" + port + ".json"
+	if filepath.IsAbs(now.GOENV) && now.GOENV != os.DevNull {
+		return append(files, filepath.Join(filepath.Dir(now.GOENV), name))
+	}
+	if dir, err := os.UserConfigDir(); err == nil {
+		files = append(files, filepath.Join(dir, "go", name))
+	}
+	return files
+}
+
+// listEntry matches an entry of a GOPROXY list and the separator after it.
+var listEntry = regexp.MustCompile(`([^,|]+)([,|]?)`)
+
+// prepend returns the proxies of saved followed by rest, or saved alone if rest names no proxy.
+func prepend(saved, rest string) string {
+	isProxy := func(entry []string) bool {
+		return !slices.Contains([]string{"direct", "off"}, strings.TrimSpace(entry[1]))
+	}
+	later := listEntry.FindAllStringSubmatch(rest, -1)
+	if !slices.ContainsFunc(later, isProxy) {
+		return saved
+	}
+	var list strings.Builder
+	for _, entry := range listEntry.FindAllStringSubmatch(saved, -1) {
+		if !isProxy(entry) {
+			break
+		}
+		if !slices.ContainsFunc(later, func(other []string) bool { return other[1] == entry[1] }) {
+			list.WriteString(entry[1] + (entry[2] + ",")[:1])
+		}
+	}
+	return list.String() + rest
+}
+
+// dropSelf removes the entries of a list that lead to this gateway, at its address or at
+// --public-url. The nodes of 'ringmod dev' have the address of its first gateway.
+func (p *Process) dropSelf(list string) (kept string, dropped []string) {
+	var self []netip.AddrPort
+	if p.Listeners.HTTP != nil {
+		if tcp, ok := p.Listeners.HTTP.Addr().(*net.TCPAddr); ok {
+			self = append(self, tcp.AddrPort())
+		}
+	} else if tcp, err := net.ResolveTCPAddr("tcp", p.HTTPAddr); err == nil && tcp.Port != 0 {
+		if tcp.IP == nil {
+			tcp.IP = net.IPv6unspecified
+		}
+		self = append(self, tcp.AddrPort())
+	}
+	kept, dropped = upstream.DropSelf(list, self)
+	if p.public == nil {
+		return kept, dropped
+	}
+	public := strings.TrimSuffix(p.public.String(), "/")
+	kept = listEntry.ReplaceAllStringFunc(kept, func(entry string) string {
+		if url := strings.Trim(entry, " /,|"); !strings.EqualFold(url, public) && !strings.EqualFold("https://"+url, public) {
+			return entry
+		}
+		dropped = append(dropped, public)
+		return ""
+	})
+	return strings.TrimRight(kept, ",|"), dropped
+}
