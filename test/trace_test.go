@@ -21,6 +21,7 @@ import (
 
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/harness/reserve"
 )
 
 // TestTraceLeadsFromClientToUpstream follows requests that arrive with a trace of their own: the collector can
@@ -129,8 +130,7 @@ func TestTraceOfWhoJoins(t *testing.T) {
 // a line in the log says so, and builds go on.
 func TestTraceTroubleHarmsNoRequest(t *testing.T) {
 	t.Parallel()
-	gone := httptest.NewServer(http.NotFoundHandler())
-	gone.Close()
+	gone := "http://" + reserve.Address(t)
 	for _, test := range []struct {
 		name string
 		env  []string
@@ -138,8 +138,8 @@ func TestTraceTroubleHarmsNoRequest(t *testing.T) {
 	}{
 		{"an exporter of another kind", []string{"OTEL_TRACES_EXPORTER=zipkin"}, `no traces are sent.*OTEL_TRACES_EXPORTER.*otlp, or to none`},
 		{"no URL", []string{"OTEL_EXPORTER_OTLP_ENDPOINT=collector:4318"}, `no traces are sent.*OTEL_EXPORTER_OTLP_ENDPOINT is no http or https URL`},
-		{"a protocol of another kind", []string{"OTEL_EXPORTER_OTLP_ENDPOINT=" + gone.URL, "OTEL_EXPORTER_OTLP_PROTOCOL=http/json"}, `no traces are sent.*http/protobuf or grpc`},
-		{"no collector there", []string{"OTEL_EXPORTER_OTLP_ENDPOINT=" + gone.URL, "OTEL_BSP_SCHEDULE_DELAY=50", "OTEL_EXPORTER_OTLP_TIMEOUT=1000"}, `traces are lost`},
+		{"a protocol of another kind", []string{"OTEL_EXPORTER_OTLP_ENDPOINT=" + gone, "OTEL_EXPORTER_OTLP_PROTOCOL=http/json"}, `no traces are sent.*http/protobuf or grpc`},
+		{"no collector there", []string{"OTEL_EXPORTER_OTLP_ENDPOINT=" + gone, "OTEL_BSP_SCHEDULE_DELAY=50", "OTEL_EXPORTER_OTLP_TIMEOUT=1000"}, `traces are lost`},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
