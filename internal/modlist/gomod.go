@@ -9,6 +9,9 @@ import (
 
 	"golang.org/x/mod/modfile"
 	"golang.org/x/mod/module"
+	modzip "golang.org/x/mod/zip"
+
+	"github.com/ringmod/ringmod/internal/textfile"
 )
 
 var (
@@ -32,8 +35,16 @@ func isGoMod(lines []line) bool {
 	return directive.MatchString(lines[0].text)
 }
 
+const maxGoModErrors = 10 // that are reported
+
 func (l *List) addGoMod(name string, data []byte) error {
+	if len(data) > modzip.MaxGoMod {
+		return &textfile.TooLargeError{Name: name, Limit: textfile.Limit{Bytes: modzip.MaxGoMod, Kind: "a go.mod"}}
+	}
 	f, err := modfile.Parse(name, data, nil)
+	if list, ok := errors.AsType[modfile.ErrorList](err); ok {
+		return list[:min(len(list), maxGoModErrors)]
+	}
 	if err != nil {
 		return err
 	}

@@ -110,16 +110,20 @@ func (l *List) Add(name string, data []byte) error {
 
 // Limits that bound the memory for parsing a file.
 const (
-	maxLines    = 1_000_000
-	maxLineSize = 1 << 20
+	maxLines      = 1_000_000
+	maxLineSize   = 1 << 20
+	maxJSONValues = 2_000_000
 )
 
-// checkSize refuses text with too many lines, or with a line that is too long and not JSON.
+// checkSize refuses text with too many lines or JSON values, or with a line that is too long and not JSON.
 func checkSize(name string, data []byte) error {
 	if bytes.Count(data, []byte("\n")) > maxLines {
 		return fmt.Errorf("%s has more than %d lines: split it into several files", name, maxLines)
 	}
 	if text := bytes.TrimSpace(data); bytes.HasPrefix(text, []byte("{")) || bytes.HasPrefix(text, []byte("[")) {
+		if bytes.Count(text, []byte(","))+bytes.Count(text, []byte("["))+bytes.Count(text, []byte("{")) > maxJSONValues {
+			return fmt.Errorf("%s has more than %d JSON values: split it into several files", name, maxJSONValues)
+		}
 		return nil
 	}
 	number := 0

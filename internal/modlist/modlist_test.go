@@ -293,3 +293,15 @@ func TestTooManyAndTooLongLinesAreRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestInputThatIsTooLargeToParseIsRefused(t *testing.T) {
+	t.Parallel()
+	for name, text := range map[string]string{
+		"list.json": "[" + strings.Repeat("[],", 1_000_000) + `{"Path": "example.com/m", "Version": "v1.0.0"}]`,
+		"go.mod":    "module example.com/m\n" + strings.Repeat("//"+strings.Repeat("x", 1<<10)+"\n", 16<<10),
+	} {
+		if err := modlist.New().Add(name, []byte(text)); err == nil {
+			t.Errorf("%s with %d bytes was accepted", name, len(text))
+		}
+	}
+}

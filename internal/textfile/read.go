@@ -19,7 +19,7 @@ var (
 	Config = Limit{1 << 20, "a configuration file"}
 	Netrc  = Limit{1 << 20, "a netrc file"}
 	PEM    = Limit{4 << 20, "a certificate or key file"}
-	List   = Limit{64 << 20, "a go.mod, go.sum or module list"}
+	List   = Limit{64 << 20, "a module list"}
 )
 
 // TooLargeError reports input that exceeds its limit.
