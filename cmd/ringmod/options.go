@@ -101,14 +101,14 @@ func (o *options) bindSources(flags *pflag.FlagSet) {
 		what = "where public modules come from when no node can be reached"
 	}
 	flags.Var(settings.Lines(&o.Upstream), "upstream", what+", in GOPROXY `syntax` (default: what 'go env GOPROXY' says)")
-	flags.Var(settings.Lines(&o.Private), "private", "`patterns` of private modules, as in GOPRIVATE (default: what 'go env GOPRIVATE' says)")
+	flags.Var(settings.Lines(&o.Private), "private", "`patterns` of private modules, as in GOPRIVATE (default: GOPRIVATE and GONOSUMDB of 'go env')")
 	if o.Node {
 		flags.Var(settings.Lines(&o.PrivateUpstream), "private-upstream", "where private modules come from, in GOPROXY `syntax`: a company's own proxy, which may hear of them (default: direct)")
 		flags.Var(settings.Path(&o.Credentials), "credentials", "YAML `file`: which token, password or SSH key opens the repositories of which private modules")
 		flags.Var(settings.Path(&o.GitConfig), "git-config", "`file` that configures git where it fetches modules: credential helpers, authorities (default: $GIT_CONFIG_GLOBAL)")
 	}
 	o.Sumdbs = []string{"sum.golang.org"}
-	flags.Var(settings.Items(&o.Sumdbs), "sumdb", "checksum `database` in GOSUMDB syntax, repeatable; the first one verifies; 'off' for none")
+	flags.Var(settings.Items(&o.Sumdbs), "sumdb", "checksum `database` in GOSUMDB syntax, repeatable; the first one verifies; 'off' for none; 'go env GOSUMDB' overrides the default")
 	flags.BoolVar(&o.Offline, "offline", false, "never contact an upstream")
 	flags.StringVar(&o.Contact, "contact", "", "`URL or mail address` in the User-Agent towards upstreams, for those who run them")
 	o.Readahead = true

@@ -31,6 +31,7 @@ import (
 	"github.com/ringmod/ringmod/internal/operate"
 	"github.com/ringmod/ringmod/internal/settings"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/textfile"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/member"
 	"github.com/ringmod/ringmod/node/sumdb"
@@ -278,9 +279,6 @@ func databaseOf(self *ringmodv1.MemberStatus) (sumdb.Spec, error) {
 	return spec, nil
 }
 
-// maxListed is the size of what is read from standard input, in bytes.
-const maxListed = 64 << 20
-
 // readList reads what the arguments of warm name: files, and module versions.
 func readList(args []string, stdin io.Reader) (*modlist.List, error) {
 	l := modlist.New()
@@ -293,6 +291,9 @@ func readList(args []string, stdin io.Reader) (*modlist.List, error) {
 		}
 		if err == nil {
 			err = l.Add(name, data)
+		}
+		if _, large := errors.AsType[*textfile.TooLargeError](err); large {
+			return nil, settings.Usagef("%w; for a bundle, use 'ringmod import'", err)
 		}
 		if err != nil {
 			return nil, settings.Usagef("%w", err)
@@ -331,7 +332,7 @@ func readSums(args []string) (*modlist.List, error) {
 			continue
 		}
 		name := filepath.Join(filepath.Dir(arg), "go.sum")
-		data, err := os.ReadFile(name)
+		data, err := textfile.List.ReadFile(name)
 		if errors.Is(err, fs.ErrNotExist) {
 			l.Notes = append(l.Notes, arg+" has no go.sum beside it, so that 'go mod tidy' may lack modules: run it here first, and export again")
 			continue
@@ -349,7 +350,7 @@ func readSums(args []string) (*modlist.List, error) {
 // readListed reads the file that an argument names; of a folder its go.mod.
 func readListed(arg string, stdin io.Reader) (name string, data []byte, err error) {
 	if arg == "-" {
-		data, err = io.ReadAll(io.LimitReader(stdin, maxListed))
+		data, err = textfile.List.ReadAll("standard input", stdin)
 		return "standard input", data, err
 	}
 	if info, err := os.Stat(arg); err == nil && info.IsDir() {
@@ -358,7 +359,7 @@ func readListed(arg string, stdin io.Reader) (name string, data []byte, err erro
 			return arg, nil, fmt.Errorf("%s is a folder without a go.mod", filepath.Dir(arg))
 		}
 	}
-	data, err = os.ReadFile(arg)
+	data, err = textfile.List.ReadFile(arg)
 	return arg, data, err
 }
 

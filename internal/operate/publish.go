@@ -18,6 +18,7 @@ import (
 	"github.com/ringmod/ringmod/internal/modpack"
 	"github.com/ringmod/ringmod/internal/settings"
 	"github.com/ringmod/ringmod/internal/tempfile"
+	"github.com/ringmod/ringmod/internal/textfile"
 	"github.com/ringmod/ringmod/internal/wire"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -140,11 +141,7 @@ func hashZip(r io.ReaderAt, size int64) (string, error) {
 // replaced returns the modules that the go.mod in dir replaces. The result only feeds a warning,
 // so a file that is invalid, or too large to parse cheaply, yields none.
 func replaced(dir string) (paths []string) {
-	name := filepath.Join(dir, "go.mod")
-	if info, err := os.Stat(name); err != nil || info.Size() > 1<<20 {
-		return nil
-	}
-	data, err := os.ReadFile(name)
+	data, err := textfile.Limit{Bytes: 1 << 20}.ReadFile(filepath.Join(dir, "go.mod"))
 	if err != nil {
 		return nil
 	}

@@ -77,17 +77,12 @@ func findToken(ctx context.Context, u *url.URL, opts PublishOptions) (string, er
 }
 
 func readToken(name string) (string, error) {
-	f, err := os.Open(name)
-	if err != nil {
-		return "", fmt.Errorf("--token-file: %w", err)
-	}
-	defer func() { _ = f.Close() }()
-	data, err := io.ReadAll(io.LimitReader(f, maxTokenFile+1))
+	data, err := textfile.Limit{Bytes: maxTokenFile, Kind: "a token file"}.ReadFile(name)
 	if err != nil {
 		return "", fmt.Errorf("--token-file: %w", err)
 	}
 	token := settings.Clean(string(textfile.Decode(data)))
-	if token == "" || len(data) > maxTokenFile || strings.ContainsFunc(token, unicode.IsSpace) {
+	if token == "" || strings.ContainsFunc(token, unicode.IsSpace) {
 		return "", fmt.Errorf("--token-file: %s must contain one token and nothing else", name)
 	}
 	return token, nil

@@ -16,6 +16,8 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 	"github.com/minio/minio-go/v7/pkg/encrypt"
 	"gopkg.in/ini.v1"
+
+	"github.com/ringmod/ringmod/internal/textfile"
 )
 
 // settings are those that users of the aws command have: variables come before files.
@@ -30,6 +32,9 @@ type settings struct {
 }
 
 func readSettings(secure *tls.Config) (*settings, error) {
+	if err := checkFileSizes(); err != nil {
+		return nil, err
+	}
 	profile := readProfile()
 	text := cmp.Or(os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL"), profile["endpoint_url"], "https://s3.amazonaws.com")
 	endpoint, err := url.Parse(text)
@@ -53,6 +58,23 @@ func readSettings(secure *tls.Config) (*settings, error) {
 		dualStack: strings.Contains(endpoint.Host, ".dualstack.") ||
 			strings.EqualFold(cmp.Or(os.Getenv("AWS_USE_DUALSTACK_ENDPOINT"), profile["use_dualstack_endpoint"]), "true"),
 	}, nil
+}
+
+// checkFileSizes refuses oversized AWS files, which the libraries would read without a limit.
+// Other errors are left to the libraries.
+func checkFileSizes() error {
+	home, _ := os.UserHomeDir()
+	for _, file := range []string{
+		cmp.Or(os.Getenv("AWS_CONFIG_FILE"), filepath.Join(home, ".aws", "config")),
+		cmp.Or(os.Getenv("AWS_SHARED_CREDENTIALS_FILE"), filepath.Join(home, ".aws", "credentials")),
+		os.Getenv("AWS_WEB_IDENTITY_TOKEN_FILE"), os.Getenv("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"),
+	} {
+		_, err := textfile.Config.ReadFile(file)
+		if _, large := errors.AsType[*textfile.TooLargeError](err); large {
+			return err
+		}
+	}
+	return nil
 }
 
 // readProfile returns what the aws command's configuration says for AWS_PROFILE.
@@ -123,7 +145,7 @@ func trust(secure *tls.Config, file string) (*tls.Config, error) {
 	if file == "" {
 		return secure, nil
 	}
-	data, err := os.ReadFile(file)
+	data, err := textfile.PEM.ReadFile(file)
 	if err != nil {
 		return nil, fmt.Errorf("AWS_CA_BUNDLE: %w", err)
 	}

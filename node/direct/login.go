@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io/fs"
 	"net/url"
-	"os"
 	"runtime"
 	"strings"
 	"time"
@@ -27,7 +26,7 @@ const fillLimit = 10 * time.Second
 // its host. The go command would ask helpers only where it is refused; but GitLab names the
 // wrong repository to strangers for what is in a subgroup, and refuses nothing.
 func (d *Direct) logins(ctx context.Context, t target.Target, v *visit, helped bool) error {
-	data, _ := os.ReadFile(d.cfg.Netrc) // it may be missing
+	data, _ := textfile.Netrc.ReadFile(d.cfg.Netrc) // it may be missing
 	machines := netrc.Parse(data)
 	host, _, _ := strings.Cut(t.Path, "/")
 	_, v.login = machines.For(&url.URL{Scheme: "https", Host: host})
@@ -76,7 +75,7 @@ func (d *Direct) fill(ctx context.Context, t target.Target, v *visit, host strin
 // decodeNetrc gives git, which reads the netrc file itself, a copy of one that was saved with
 // a byte-order mark or as UTF-16, and of any on Windows.
 func (v *visit) decodeNetrc(file string) error {
-	data, err := os.ReadFile(file)
+	data, err := textfile.Netrc.ReadFile(file)
 	if file == "" || errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

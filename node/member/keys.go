@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -60,7 +59,7 @@ func (k *keyring) primary() []byte { return k.ring.GetPrimaryKey() }
 func (k *keyring) reload() error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	text, err := os.ReadFile(k.path)
+	text, err := textfile.PEM.ReadFile(k.path)
 	if err != nil {
 		return fmt.Errorf("--gossip-key-file: %w", err)
 	}
