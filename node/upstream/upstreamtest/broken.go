@@ -67,9 +67,14 @@ func dialNoHost(_ context.Context, network, addr string) (net.Conn, error) {
 func refusedAddr(t testing.TB) string {
 	t.Helper()
 	l := listen(t)
-	addr := l.Addr().String()
-	_ = l.Close()
-	return addr
+	t.Cleanup(func() { _ = l.Close() })
+	// The client end of an open connection refuses connections, and no listener can take its port.
+	conn, err := (&net.Dialer{}).DialContext(t.Context(), "tcp", l.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = conn.Close() })
+	return conn.LocalAddr().String()
 }
 
 // rawServer answers each connection with text once a request has begun to
