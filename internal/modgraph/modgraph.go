@@ -9,6 +9,8 @@ import (
 
 	"golang.org/x/mod/modfile"
 	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/internal/gomod"
 )
 
 // Mod is what the go.mod of a dependency says. Its replace and exclude directives count for
@@ -35,13 +37,15 @@ func Parse(goMod []byte) (Mod, error) {
 	if m, ok := scan(goMod); ok {
 		return m, nil
 	}
-	f, err := modfile.ParseLax("go.mod", goMod, nil)
+	var m Mod
+	err := gomod.Scan(goMod, func(f *modfile.File) {
+		m.Prunes = m.Prunes || f.Go != nil && Prunes(f.Go.Version)
+		for _, r := range f.Require {
+			m.Require = append(m.Require, r.Mod)
+		}
+	})
 	if err != nil {
 		return Mod{}, err
-	}
-	m := Mod{Prunes: f.Go != nil && Prunes(f.Go.Version)}
-	for _, r := range f.Require {
-		m.Require = append(m.Require, r.Mod)
 	}
 	return m, nil
 }

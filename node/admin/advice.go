@@ -103,7 +103,7 @@ func (s *service) advice(ctx context.Context, v *ring.View, m *ringmodv1.ModuleV
 		return a
 	}
 	data, err := s.readHeld(ctx, v, mod)
-	if err != nil {
+	if err != nil || len(data) > 1<<20 { // the syntax tree, needed for comments, is about 35 times as large
 		return a
 	}
 	f, err := modfile.ParseLax("go.mod", data, nil)

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/mod/semver"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/gomod"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/local"
 	"github.com/ringmod/ringmod/node/store"
@@ -93,8 +94,11 @@ func (d *Documents) held(ctx context.Context, m module.Version, kind target.Kind
 
 // retracts reports whether a go.mod retracts a version, or cannot be read.
 func retracts(mod []byte, version string) bool {
-	parsed, err := modfile.ParseLax("go.mod", mod, nil)
-	return err != nil || slices.ContainsFunc(parsed.Retract, func(r *modfile.Retract) bool {
-		return semver.Compare(r.Low, version) <= 0 && semver.Compare(version, r.High) <= 0
+	retracted := false
+	err := gomod.Scan(mod, func(f *modfile.File) {
+		retracted = retracted || slices.ContainsFunc(f.Retract, func(r *modfile.Retract) bool {
+			return semver.Compare(r.Low, version) <= 0 && semver.Compare(version, r.High) <= 0
+		})
 	})
+	return err != nil || retracted
 }
