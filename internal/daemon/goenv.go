@@ -74,7 +74,9 @@ func (o *Options) UseGoSumdb() error {
 	s := currentGoSettings()
 	switch {
 	case strings.EqualFold(s.GOSUMDB, "off") || s.verifiesNothing():
-		if !o.Offline { // which contacts no database, and can serve imported records
+		// Only a process that stands in for this machine's GOPROXY stops verifying: on a server with its
+		// own --upstream, a stray variable must not. Offline mode contacts no database anyway.
+		if o.Upstream == "" && !o.Offline {
 			o.Sumdbs = []string{"off"}
 		}
 	case s.GOSUMDB != "":
