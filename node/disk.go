@@ -43,6 +43,7 @@ func tellDisk(u store.Usage, tell counts.Tell) {
 	}
 	tell("ringmod_disk_evicted_unused_seconds",
 		"How long the version had not been used that was evicted last for want of room, +Inf when none was for an hour: less than a day means that the cache is too small.", unused)
+	tell("ringmod_disk_evicted_unarchived_objects_total", "Objects evicted before they were archived.", float64(u.EvictedUnarchived))
 	for class, e := range u.Evicted {
 		name := store.Class(class).String()
 		tell("ringmod_disk_evicted_objects_total", "Objects evicted for want of room, by class (orphaned, public, private, lasting).", float64(e.Objects), "class", name)

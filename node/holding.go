@@ -12,6 +12,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/document"
 	"github.com/ringmod/ringmod/node/internal/fault"
+	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -33,6 +34,9 @@ func (n *Node) Holding(ctx context.Context, t target.Target) (*ringmodv1.Holding
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		n.cfg.Logger.ErrorContext(ctx, "reading the entry of an object", "key", t.String(), "err", err)
 		return nil, fault.Unreadable(err)
+	}
+	if archive, ok := n.cfg.Archive.(route.Authority); ok {
+		archive.Annotate(t, h)
 	}
 	return h, nil
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"math"
+	"os"
 
 	"github.com/spf13/cobra"
 
@@ -46,25 +47,22 @@ func needModule(cmd *cobra.Command, args []string) error {
 
 func purgeCommand() *cobra.Command {
 	c := &operate.Client{}
-	var reason string
-	var lift, list bool
+	var o operate.PurgeOptions
+	var list, yes bool
 	cmd := &cobra.Command{
 		Use:   "purge MODULE[@VERSION]",
-		Short: "Remove a module or one version from all nodes, and keep it removed",
-		Long: "purge removes objects from the disks of all nodes and from the memory of all gateways, and\n" +
-			"keeps them away for 30 days, whatever upstream has: developers get 410 with the reason, lists\n" +
-			"do not name the version any more, and @latest is the newest one that is left. It lasts through\n" +
-			"restarts. Nodes that cannot be reached are named: they apply the purge before they serve\n" +
-			"again. With --lift the same is available again, and is fetched when a client asks.\n\n" +
-			"It says first which held versions that covers. Where there are none, it names what is held\n" +
-			"under a name like it, and holds all the same: one may close what is not here yet.\n\n" +
-			"Without a version it is the whole module, with all that is listed; MODULE/... is all modules\n" +
-			"below a path. The path or URL of a request, as the go command prints it, stands for that file\n" +
-			"alone. The records of the checksum database stay: they hold hashes and no code. What\n" +
-			"developers have downloaded already is on their machines.\n\n" +
-			"--list names the purges in force, those that have been lifted within 30 days, who ordered them, and why;\n" +
-			"with a module, those that are about it.\n\n" +
-			"Exit status: 0 when all nodes have confirmed, 1 when some have not or nothing was done.",
+		Short: "Delete a module or version and block it for 30 days",
+		Long: "Purge deletes files from all nodes, gateways and the archive, and blocks them for 30 days.\n" +
+			"Requests get 410 with the reason, and lists and @latest omit the version. Nodes that cannot be\n" +
+			"reached are named; they apply the purge when they next reach another node. You can purge a\n" +
+			"version before it is cached.\n\n" +
+			"Without a version, the whole module is purged; MODULE/... covers all modules below a path, and\n" +
+			"the path or URL of a request covers that file only. Checksum records and the copies that\n" +
+			"developers have downloaded remain.\n\n" +
+			"A published version has no other source, and --lift does not restore it. On a terminal, purge\n" +
+			"asks before it deletes one.\n\n" +
+			"--list shows the purges in force and those lifted within 30 days, with operator and reason.\n\n" +
+			"Exit status: 0 if all nodes and the archive confirmed, 1 otherwise.",
 		Example: "  ringmod purge example.com/leaked@v1.2.3 --reason \"holds a password, use v1.2.4\"\n" +
 			"  ringmod purge example.com/leaked\n" +
 			"  ringmod purge example.com/leaked@v1.2.3 --lift\n" +
@@ -83,12 +81,23 @@ func purgeCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return c.Purge(cmd.Context(), n, reason, lift)
+			if o.Force && !o.Lift {
+				return settings.Usagef("--force applies only to --lift; to skip the confirmation, use --yes")
+			}
+			if in, ok := cmd.InOrStdin().(*os.File); ok && !yes && !c.JSON && operate.IsTerminal(in) && operate.IsTerminal(c.ErrOut) {
+				o.Confirm = in
+			}
+			return c.Purge(cmd.Context(), n, o)
 		},
 	}
-	cmd.Flags().Var(settings.Text(&reason), "reason", "why, in `words` that developers see who ask for it")
-	cmd.Flags().BoolVar(&lift, "lift", false, "take an earlier purge of the same back")
-	cmd.Flags().BoolVar(&list, "list", false, "purge nothing, and list what is purged")
+	cmd.Flags().Var(settings.Text(&o.Reason), "reason", "`text` shown to developers who request the module")
+	cmd.Flags().BoolVar(&o.Lift, "lift", false, "end an earlier purge")
+	cmd.Flags().BoolVar(&o.Force, "force", false, "with --lift: lift even if the archive may still contain the purged files")
+	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "show what would be deleted, and change nothing")
+	cmd.Flags().BoolVar(&yes, "yes", false, "delete published versions without asking")
+	cmd.Flags().BoolVar(&list, "list", false, "list purges instead of adding one")
+	cmd.MarkFlagsMutuallyExclusive("list", "dry-run")
+	cmd.MarkFlagsMutuallyExclusive("lift", "dry-run")
 	cmd.MarkFlagsMutuallyExclusive("list", "lift")
 	cmd.MarkFlagsMutuallyExclusive("list", "reason")
 	bindClient(cmd, c)

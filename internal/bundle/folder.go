@@ -151,16 +151,19 @@ func (i *folderImport) flush(ctx context.Context, some []*folderVersion, lacking
 	held := heldOf(ctx, i.holder, names)
 	var renamed []*folderVersion
 	for _, v := range some {
-		if held[v.files[0].String()] == nil && v.rename() {
+		if held[v.files[0].String()].GetCopy() == nil && v.rename() {
 			renamed = append(renamed, v)
 			continue
 		}
 		left := v.files[:0]
 		for _, t := range v.files {
-			if there := held[t.String()]; there != nil {
-				i.view.done(t, true, 0, v.placed(t, v.compare(t.Kind, there)))
-			} else {
+			h := held[t.String()]
+			if h.GetCopy() == nil {
 				left = append(left, t)
+			} else if differs := v.compare(t.Kind, h.GetCopy()); differs == nil && h.GetUnarchived() {
+				left = append(left, t) // sending it makes the node archive it
+			} else {
+				i.view.done(t, true, 0, v.placed(t, differs))
 			}
 		}
 		if v.files = left; len(left) == 0 {

@@ -74,7 +74,7 @@ type source struct {
 	file  io.Reader
 	again io.Seeker // nil: it can be read once
 	close func() error
-	held  map[string]*ringmodv1.Copy // by target, what the node has
+	held  map[string]*ringmodv1.Holding // by target, what the node has
 }
 
 func (i *importer) open(names []string, stdin io.Reader) error {
@@ -159,15 +159,15 @@ const maxStat = 256 // targets of a request (cache.proto)
 
 // heldOf returns by target what a node holds of them. Those that it does not tell of are sent, and then it
 // says that it has them.
-func heldOf(ctx context.Context, node ringmodv1.CacheServiceClient, targets []string) map[string]*ringmodv1.Copy {
-	held := map[string]*ringmodv1.Copy{}
+func heldOf(ctx context.Context, node ringmodv1.CacheServiceClient, targets []string) map[string]*ringmodv1.Holding {
+	held := map[string]*ringmodv1.Holding{}
 	for some := range slices.Chunk(targets, maxStat) {
 		told, err := node.Stat(ctx, &ringmodv1.StatRequest{Targets: some})
 		if err != nil {
 			break
 		}
 		for _, h := range told.GetHoldings() {
-			held[h.GetTarget()] = h.GetCopy()
+			held[h.GetTarget()] = h
 		}
 	}
 	return held
@@ -185,7 +185,8 @@ func (i *importer) modules(s *source) error {
 		}
 		i.lack.note(f)
 		i.view.expect(f.Target, f.size)
-		if s.held[f.String()] != nil {
+		// The node archives an unarchived file that is sent again, and compares an unverified one.
+		if h := s.held[f.String()]; h.GetCopy() != nil && !h.GetUnarchived() && (h.GetCopy().GetVerified() || h.GetCopy().GetH1() == "") {
 			i.view.done(f.Target, true, 0, nil)
 			return nil
 		}

@@ -3,6 +3,11 @@ package daemon
 import (
 	"cmp"
 	"context"
+	"errors"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"sync"
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
@@ -14,18 +19,22 @@ import (
 	"github.com/ringmod/ringmod/internal/settings"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
+	"github.com/ringmod/ringmod/node/admin"
 	"github.com/ringmod/ringmod/node/archive"
 	"github.com/ringmod/ringmod/node/archiver"
 	"github.com/ringmod/ringmod/node/peer"
+	"github.com/ringmod/ringmod/node/publisher"
 	"github.com/ringmod/ringmod/node/purge"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/sumdb"
+	"github.com/ringmod/ringmod/node/verify"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
 )
 
 // openArchive opens that of --archive, if there is one. It hears of what is committed to the store
 // that comes back; kept is what fills read it by.
-func (p *Process) openArchive(objects store.Store, others *peer.Peers) (_ store.Store, kept node.Archive, err error) {
+func (p *Process) openArchive(objects store.Store, others *peer.Peers, verifier *verify.Verifier) (_ store.Store, kept node.Archive, err error) {
 	if p.Archive == "" {
 		return objects, nil, nil
 	}
@@ -41,8 +50,86 @@ func (p *Process) openArchive(objects store.Store, others *peer.Peers) (_ store.
 	p.archive = place
 	p.archiver = archiver.New(archiver.Config{
 		Archive: place, Disk: p.disk, Purges: p.Purges, Mine: coordinates(others), Metrics: p.Metrics, Logger: p.log,
+		URL: p.Archive, ReadOnly: p.ArchiveReadOnly, Catalog: filepath.Join(p.DataDir, catalogFile), Verifier: verifier, Peers: p.askCatalogs,
+		Ready: func(ctx context.Context) error { return p.Purger.Wait(ctx) },
 	})
+	p.archiving.Store(p.archiver)
 	return p.archiver.Store(objects), p.archiver, nil
+}
+
+// writableArchive returns the URL of the archive that this node writes to, or "".
+func (o *Options) writableArchive() string {
+	if o.ArchiveReadOnly {
+		return ""
+	}
+	return o.Archive
+}
+
+// hurryArchiver is store.DiskConfig.Archiving. The disk opens before the archiver exists.
+func (p *Process) hurryArchiver() bool {
+	keeper := p.archiving.Load()
+	return keeper == nil || keeper.Hurry()
+}
+
+const catalogTimeout = 2 * time.Second
+
+// askCatalogs is archiver.Config.Peers.
+func (p *Process) askCatalogs(ctx context.Context, name string) []ringmodv1.ArchivePresence {
+	view := p.members.View()
+	if view == nil {
+		return []ringmodv1.ArchivePresence{ringmodv1.ArchivePresence_ARCHIVE_PRESENCE_UNSPECIFIED}
+	}
+	ctx, cancel := context.WithTimeout(ctx, catalogTimeout)
+	defer cancel()
+	others := slices.DeleteFunc(slices.Clone(view.Members()), func(m ring.Member) bool { return m.ID == p.ID })
+	answers := make([]ringmodv1.ArchivePresence, len(others))
+	var asking sync.WaitGroup
+	for i, m := range others {
+		asking.Go(func() {
+			conn, err := p.conns.Conn(m.ID)
+			if err != nil || !p.conns.Usable(m.ID) {
+				return
+			}
+			resp, err := ringmodv1.NewCacheServiceClient(conn).Stat(ctx, &ringmodv1.StatRequest{Targets: []string{name}})
+			if err == nil && len(resp.GetHoldings()) == 1 {
+				answers[i] = resp.GetHoldings()[0].GetArchive()
+			}
+		})
+	}
+	asking.Wait()
+	return answers
+}
+
+// purgeArchive adds the archive to the configuration of purges. Its functions run after openArchive.
+func (p *Process) purgeArchive(cfg purge.Config) purge.Config {
+	if p.Archive == "" {
+		return cfg
+	}
+	cfg.Archived = func(ctx context.Context, name string, prefix bool) ([]string, bool, error) {
+		return p.archiver.Matching(ctx, name, prefix)
+	}
+	cfg.DeleteArchived = func(ctx context.Context, all []purge.Tombstone) error { return p.archiver.Purge(ctx, all) }
+	cfg.LiftArchived = func(ctx context.Context, all []purge.Tombstone) error { return p.archiver.Lift(ctx, all) }
+	return cfg
+}
+
+func (p *Process) adminArchive() *admin.Archive {
+	if p.archiver == nil {
+		return nil
+	}
+	a := &admin.Archive{Published: p.archiver.Published}
+	if !p.ArchiveReadOnly {
+		a.Secure = p.archiver.Secure
+	}
+	return a
+}
+
+func (p *Process) newPublisher(verifier *verify.Verifier) *publisher.Publisher {
+	cfg := publisher.Config{Archive: p.archive, Node: p.node, Purges: p.Purges, Verifier: verifier, ReadOnly: p.ArchiveReadOnly, Logger: p.log}
+	if p.archiver != nil {
+		cfg.Guarded, cfg.Secure = p.archiver.Archive(), p.archiver.Secure
+	}
+	return publisher.New(cfg)
 }
 
 // databaseOf returns the checksum database by which a module is verified.
@@ -59,7 +146,13 @@ func (p *Process) archiveReport() func() *ringmodv1.ArchiveReport {
 	}
 	return func() *ringmodv1.ArchiveReport {
 		s := p.archiver.State()
-		r := &ringmodv1.ArchiveReport{Url: p.Archive, Objects: uint64(s.Objects), Bytes: uint64(s.Bytes), Trouble: s.Trouble}
+		r := &ringmodv1.ArchiveReport{
+			Url: p.Archive, Objects: uint64(s.Objects), Bytes: uint64(s.Bytes), Trouble: s.Trouble,
+			BadFiles: uint64(s.BadFiles), BadFile: s.BadFile, ForeignFile: s.ForeignFile, Id: s.ID, ReadOnly: p.ArchiveReadOnly,
+		}
+		if u := p.disk.Usage(); u.EvictedUnarchived > 0 {
+			r.EvictedObjects, r.EvictedAge = uint64(u.EvictedUnarchived), durationpb.New(time.Since(u.LastEvictedUnarchived))
+		}
 		if s.Oldest > 0 {
 			r.Lag = durationpb.New(s.Oldest)
 		}
@@ -67,16 +160,6 @@ func (p *Process) archiveReport() func() *ringmodv1.ArchiveReport {
 			r.TroubleAge = durationpb.New(s.Since)
 		}
 		return r
-	}
-}
-
-// archived returns what tells purges which versions the archive has; nil where there is none.
-func (p *Process) archived() purge.Counter {
-	if p.Archive == "" {
-		return nil
-	}
-	return func(ctx context.Context, name string, prefix bool) ([]string, bool, error) {
-		return p.archiver.Matching(ctx, name, prefix)
 	}
 }
 
@@ -115,10 +198,13 @@ func (a archivedDatabase) Fetch(ctx context.Context, t target.Target) ([]byte, e
 	if err == nil || ctx.Err() != nil || cache.ReasonOf(err) == cache.Mismatch {
 		return data, err
 	}
-	if !first {
-		if data := a.archive.Text(ctx, t, time.Time{}); data != nil {
-			return data, nil
-		}
+	offline := cache.ReasonOf(err) == cache.NotCached // the archive is the only source
+	data, unknown := a.archive.ReadText(ctx, t, time.Time{}, offline)
+	if unknown == nil {
+		return data, nil
+	}
+	if offline && !errors.Is(unknown, fs.ErrNotExist) {
+		return nil, unknown
 	}
 	if tile, bad := tlog.ParseTilePath(t.Rest); t.Kind == target.SumdbTile && bad == nil && tile.L >= 0 {
 		if data := a.archive.Wider(ctx, t, tile.W*tlog.HashSize); data != nil {

@@ -34,6 +34,8 @@ type lastResort struct {
 	heard func() bool
 	// private tells what nodes have said is private, beside what this process was told.
 	private func() string
+	// archive reports whether the nodes have an archive, which may contain what upstream lacks.
+	archive func() bool
 }
 
 // withoutNodes returns what a gateway does when it reaches no node. A node in the
@@ -46,7 +48,7 @@ func (p *Process) withoutNodes() cluster.Upstream {
 	for _, spec := range p.specs() {
 		specs[spec.Name] = spec
 	}
-	return lastResort{p.outside, specs, p.followed.Heard, p.heardPrivate}
+	return lastResort{p.outside, specs, p.followed.Heard, p.heardPrivate, p.nodesArchive.Load}
 }
 
 // hearPrivate remembers what a node takes for private. Nodes of older versions tell what
@@ -68,6 +70,9 @@ func (p *Process) heardPrivate() string {
 // Get asks upstream. Errors are *cache.Error. The caller closes the body.
 func (l lastResort) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	resp, err := l.fetch(ctx, req)
+	if cache.ReasonOf(err).Absent() && !req.Target.Kind.Sumdb() && req.Target.Kind != target.Query && l.archive() {
+		return nil, &cache.Error{Reason: cache.Busy, RetryAfter: heardPause, Text: "upstream does not have it, and no node can be reached to read the archive"}
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -20,6 +20,12 @@ func TestLastResortChecksForm(t *testing.T) {
 		t.Fatal(err)
 	}
 	resort := lastResort{outside: client, heard: func() bool { return true }, private: func() string { return "corp.example.com" }}
+	for archive, want := range map[bool]cache.Reason{false: cache.NotFound, true: cache.Busy} {
+		resort.archive = func() bool { return archive }
+		if _, err := getLast(t, resort, "example.com/absent/@v/list"); cache.ReasonOf(err) != want {
+			t.Errorf("upstream lacks it, nodes have an archive = %v: got %v, want %v", archive, err, want)
+		}
+	}
 	names := []string{"/@v/list", "/@latest", "/@v/v1.0.0.info", "/@v/v1.0.0.mod"}
 	for _, name := range append(names, "/@v/v1.0.0.zip") {
 		if data, err := getLast(t, resort, "example.com/m"+name); err != nil || len(data) == 0 {

@@ -60,6 +60,7 @@ type Disk interface {
 
 	Evicted(name string) time.Time
 	Hot() *store.HotArea
+	Room(ctx context.Context) (bytes, perObject int64, err error)
 	Usage() store.Usage
 	Used(name string) (last time.Time, recent float64)
 	Close() error

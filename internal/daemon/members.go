@@ -49,14 +49,14 @@ func (o *Options) OpenCertificate(log *slog.Logger) (*identity.Credentials, erro
 // meet prepares to find the other members, and to speak to them.
 func (p *Process) meet() (err error) {
 	if !p.Node {
-		p.followed = &purge.Follower{Set: p.Purges, Region: p.Region, Told: p.drop, Self: p.ID, Refreshes: p.orders, Logger: p.log, OnPrivate: p.hearPrivate}
+		p.followed = &purge.Follower{Set: p.Purges, Region: p.Region, Told: p.drop, Self: p.ID, Refreshes: p.orders, Logger: p.log, OnPrivate: p.hearPrivate, OnArchive: p.nodesArchive.Store}
 	}
 	if p.Gossips() {
 		p.Membership, err = p.newMembership()
 		p.members = p.Membership
 	} else {
 		p.members, err = member.NewFollower(member.FollowerConfig{
-			Cluster: p.Cluster, From: p.ViewFrom, Credentials: p.creds.Client, OnTombstones: p.followed.Take, OnPrivate: p.hearPrivate, Self: p.ID,
+			Cluster: p.Cluster, From: p.ViewFrom, Credentials: p.creds.Client, OnTombstones: p.followed.Take, OnPrivate: p.hearPrivate, OnArchive: p.nodesArchive.Store, Self: p.ID,
 			Refreshes: p.orders, Logger: p.log,
 		})
 	}
@@ -88,7 +88,7 @@ func (p *Process) rtt(id string) time.Duration {
 func (p *Process) newMembership() (*member.Membership, error) {
 	cfg := member.Config{
 		Cluster: p.Cluster, Spec: p.spec(), Transport: p.Listeners.Gossip, Advertise: p.advertise(), KeyFile: p.GossipKeyFile, Seeds: p.Join,
-		Tombstones: p.Purges, Refreshes: p.orders, Private: p.Private, Version: Version(), NewView: p.machine.NewView, Logger: p.log,
+		Tombstones: p.Purges, Refreshes: p.orders, Private: p.Private, Archive: p.Archive != "" && p.Node, Version: Version(), NewView: p.machine.NewView, Logger: p.log,
 	}
 	addr := ""
 	if p.Node {

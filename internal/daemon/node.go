@@ -43,6 +43,7 @@ import (
 const (
 	tombstonesFile = "tombstones"
 	hintsDir       = "hints"
+	catalogFile    = "archive-catalog"
 )
 
 func (p *Process) openNode(ctx context.Context, log *slog.Logger) error {
@@ -64,7 +65,7 @@ func (p *Process) openNode(ctx context.Context, log *slog.Logger) error {
 	}
 	if p.disk, err = open(store.DiskConfig{
 		Purged: p.Purges.Purged, Dir: p.DataDir, Limit: p.limit, Class: orphans.ClassOf(node.ClassOf(p.Private)), Place: antientropy.Place,
-		Inspect: inspector.Inspect, Archive: p.Archive, Logger: log,
+		Inspect: inspector.Inspect, Archive: p.writableArchive(), Archiving: p.hurryArchiver, Logger: log,
 	}); err != nil {
 		return folderError(err)
 	}
@@ -73,13 +74,13 @@ func (p *Process) openNode(ctx context.Context, log *slog.Logger) error {
 		return err
 	}
 	held := inventory.New(p.disk)
-	p.Purger = purge.New(purge.Config{
+	p.Purger = purge.New(p.purgeArchive(purge.Config{
 		Self: p.ID, Set: p.Purges, State: purged, File: file, View: p.members.View, Changed: p.members.Changed, Nodes: p.conns, Disk: p.disk,
-		Seeded: len(p.Join) > 0, Told: p.drop, Held: held.Matching, Archived: p.archived(), Metrics: p.Metrics, Logger: p.log,
-	})
+		Seeded: len(p.Join) > 0, Told: p.drop, Held: held.Matching, Stat: p.disk.Stat, Metrics: p.Metrics, Logger: p.log,
+	}))
 	copied, compared := p.keepCopies(orphans)
 	others := peer.New(peer.Config{Self: p.ID, Region: p.Region, View: p.members.View, Nodes: p.conns, Logger: p.log})
-	objects, kept, err := p.openArchive(copied.Store(), others)
+	objects, kept, err := p.openArchive(copied.Store(), others, verifier)
 	if err != nil {
 		return err
 	}
@@ -109,7 +110,7 @@ func (p *Process) openNode(ctx context.Context, log *slog.Logger) error {
 		p.archiver.Use(p.node, p.databaseOf)
 		p.tasks = append(p.tasks, p.archiver.Run)
 	}
-	p.publisher = publisher.New(publisher.Config{Archive: p.archive, Node: p.node, Purges: p.Purges, Verifier: verifier, Logger: p.log})
+	p.publisher = p.newPublisher(verifier)
 	p.tasks = append(p.tasks, p.publisher.Run)
 	p.drops = append(p.drops, p.node.Drop)
 	node.RegisterDisk(p.Metrics, p.disk.Usage)
@@ -221,7 +222,7 @@ func (p *Process) services(copied *copies.Keeper, compared *antientropy.Comparer
 	p.operator = admin.Register(p.grpc, admin.Config{
 		Self: p.ID, Membership: p.Membership, Conns: p.conns, Holder: p.node, Leaver: p.Life, Scrubber: p.Scrubber, Auditor: audits, Inventory: held, Archived: archived,
 		Purger: p.Purger, Filler: p.node, Refreshes: refreshes, Publisher: indexing{p.publisher, p.modules}, Ending: p.ending, Logger: p.log,
-		Reporter: p.local,
+		Reporter: p.local, Archive: p.adminArchive(), Room: p.disk.Room,
 	})
 	healthpb.RegisterHealthServer(p.grpc, p.health)
 	reflection.Register(p.grpc)

@@ -59,6 +59,7 @@ type Options struct {
 	Archive              string // URL; "" = there is none
 	ArchiveEncryption    string
 	ArchiveKMSKeyID      string
+	ArchiveReadOnly      bool
 	limit                store.Limit // diskLimit
 
 	Upstream, Private string
@@ -140,7 +141,7 @@ func (o *Options) Resolve() error {
 
 // Check finds mistakes in what is said, wherever that comes from.
 func (o *Options) Check() error {
-	for _, check := range []func() error{o.checkSecurity, o.checkAdvertise, o.checkSeeds, o.checkSources, o.checkEncryption, o.checkPlacement} {
+	for _, check := range []func() error{o.checkSecurity, o.checkAdvertise, o.checkSeeds, o.checkSources, o.checkArchive, o.checkPlacement} {
 		if err := check(); err != nil {
 			return err
 		}
@@ -152,8 +153,11 @@ func (o *Options) Check() error {
 	return nil
 }
 
-// checkEncryption validates the archive's encryption settings. checkSources has validated its URL.
-func (o *Options) checkEncryption() error {
+// checkArchive validates the archive's settings. checkSources has validated its URL.
+func (o *Options) checkArchive() error {
+	if o.ArchiveReadOnly && o.Archive == "" {
+		return settings.Usagef("--archive-read-only needs --archive")
+	}
 	if o.ArchiveEncryption == "" && o.ArchiveKMSKeyID == "" {
 		return nil
 	}

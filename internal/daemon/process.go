@@ -59,12 +59,14 @@ var FillGrace = fillGrace //nolint:gochecknoglobals // longer in a test
 type Process struct {
 	*Options
 
-	ID        string // of the member
-	Listeners *Listeners
-	Metrics   *prometheus.Registry
-	Purges    *purge.Set
-	archive   archive.Store    // nil = there is none
-	archiver  *archiver.Keeper // the same
+	ID           string // of the member
+	Listeners    *Listeners
+	Metrics      *prometheus.Registry
+	Purges       *purge.Set
+	archive      archive.Store                   // nil = there is none
+	archiver     *archiver.Keeper                // the same
+	archiving    atomic.Pointer[archiver.Keeper] // archiver, for the disk's goroutines
+	nodesArchive atomic.Bool                     // at a gateway: the nodes have an archive
 
 	// Of a member that gossips; a gateway may follow a node instead.
 	Membership *member.Membership

@@ -65,6 +65,11 @@ func TestArchiveTroubleIsToldAtOnce(t *testing.T) {
 		2 * time.Minute: "HEALTH_VERDICT_DEGRADED archive-down",
 	} {
 		r := healthtest.Well()
+		for _, m := range r.Members {
+			if m.Report != nil {
+				m.Report.Archive = &ringmodv1.ArchiveReport{}
+			}
+		}
 		r.Members[0].Report.Archive = &ringmodv1.ArchiveReport{Trouble: "bucket modules at https://s3.example.com: Access Denied (403 AccessDenied)", TroubleAge: durationpb.New(failing)}
 		said := func(h *ringmodv1.Health) string {
 			text := h.GetVerdict().String()

@@ -148,36 +148,6 @@ func copiesMissing(c *cluster) []finding {
 	return c.one(all, words{"size": plain.Size(size)})
 }
 
-const (
-	archiveFails = 2 * time.Minute // before that needs attention; it is told at once
-	archiveLags  = time.Hour       // before operators are told
-)
-
-func archiveDown(c *cluster) []finding {
-	failing := func(m *ringmodv1.MemberStatus) time.Duration {
-		return m.GetReport().GetArchive().GetTroubleAge().AsDuration()
-	}
-	down := c.members(func(m *ringmodv1.MemberStatus) bool { return failing(m) > 0 })
-	if len(down) == 0 {
-		return nil
-	}
-	found := c.one(down, words{"age": span(most(down, failing)), "error": down[0].GetReport().GetArchive().GetTrouble()})
-	if most(down, failing) < archiveFails {
-		found[0].verdict = ok
-	}
-	return found
-}
-
-func archiveLate(c *cluster) []finding {
-	lag := func(m *ringmodv1.MemberStatus) time.Duration { return m.GetReport().GetArchive().GetLag().AsDuration() }
-	late := c.members(func(m *ringmodv1.MemberStatus) bool { return lag(m) >= archiveLags })
-	size := uint64(0)
-	for _, m := range late {
-		size += m.GetReport().GetArchive().GetBytes()
-	}
-	return c.one(late, words{"age": span(most(late, lag)), "size": plain.Size(size)})
-}
-
 func copiesLate(c *cluster) []finding {
 	lag := func(m *ringmodv1.MemberStatus) time.Duration { return m.GetReport().GetReplicationLag().AsDuration() }
 	late := c.members(func(m *ringmodv1.MemberStatus) bool { return lag(m) >= lateAfter })

@@ -185,8 +185,28 @@ func reasons() []reason {
 		}, {
 			code: "archive-down", verdict: degraded, find: archiveDown,
 			text:   "The archive has failed for {age}[ at {who}][: {error}].",
-			effect: "Nothing fails: what is fetched meanwhile stays on the nodes and is written to the archive later.",
-			cure:   "It is tried again every minute; if that does not help, look at the store, its credentials and the way there.",
+			effect: "Cached and public modules are still served. Modules that only the archive has, imports and publishing fail.",
+			cure:   "Check the store, its credentials and the network. Nodes retry automatically.",
+		}, {
+			code: "archive-differs", verdict: degraded, find: archiveDiffers,
+			text:   "{Who} {is} not using the same archive as the other nodes.",
+			effect: "Archived modules may be reported as not found, and a version may be published twice.",
+			cure:   "Give all nodes the same --archive, and check that a directory is mounted on each of them.",
+		}, {
+			code: "archive-damaged", verdict: degraded, find: archiveDamaged,
+			text:   "{Who} found damaged, unreadable or conflicting files in the archive[, such as {example}].",
+			effect: "Requests for them fail unless a node or upstream has the same content.",
+			cure:   "Restore the files from a backup, publish or import the same content again, or purge the versions.",
+		}, {
+			code: "archive-evicted", verdict: degraded, find: archiveEvicted,
+			text:   "{Who} evicted {count} objects before they were archived, most recently {age} ago.",
+			effect: "They are fetched from upstream again, and are lost if upstream no longer has them.",
+			cure:   "Fix the archive or raise --disk-limit; `ringmod warm` fetches a project's modules again.",
+		}, {
+			code: "archive-foreign", verdict: degraded, find: archiveForeign,
+			text:   "The archive contains the storage of another proxy, such as Athens[ (for example {example})].",
+			effect: "Version lists and modules with capital letters in it are not found.",
+			cure:   "Use an empty prefix as --archive, copy the old files to a directory and run `ringmod import` on it.",
 		}, {
 			code: "archive-late", verdict: degraded, find: archiveLate, after: []string{"archive-down"},
 			text:   "{Who} {has} {size} still to write to the archive, the oldest of it for {age}.",

@@ -1,6 +1,7 @@
 package operate
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -13,24 +14,76 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// errUnconfirmed makes the exit status tell that a purge is not everywhere yet.
-var errUnconfirmed = errors.New("not all nodes have confirmed")
+// errUnconfirmed makes the exit status show that a purge is not complete.
+var errUnconfirmed = errors.New("the purge is not confirmed by")
 
-// Purge removes what n names from all nodes and keeps it away, with a reason that developers
-// read, or lifts such a purge. Its error says which nodes have not confirmed.
-func (c *Client) Purge(ctx context.Context, n modname.Name, reason string, lift bool) error {
-	req, err := purgeRequest(n, reason, lift)
+// PurgeOptions modify Purge.
+type PurgeOptions struct {
+	Reason string // shown to developers
+	Lift   bool
+	Force  bool // lift even if the archive may still contain the purged files
+	DryRun bool
+	// Confirm is read for an answer before the only copy of a published version is deleted. If nil, nobody is asked.
+	Confirm io.Reader
+}
+
+// Purge removes n from all nodes and the archive and blocks it, or lifts such a purge. It returns an
+// error unless all of them confirm.
+func (c *Client) Purge(ctx context.Context, n modname.Name, o PurgeOptions) error {
+	req, err := purgeRequest(n, o.Reason, o.Lift)
 	if err != nil {
 		return err
+	}
+	req.Force = o.Force
+	if o.DryRun || o.Confirm != nil && !o.Lift {
+		if err := c.preview(ctx, n, o); err != nil || o.DryRun {
+			return err
+		}
 	}
 	r, err := ask(ctx, c, ringmodv1.AdminServiceClient.Purge, req)
 	if err != nil {
 		return err
 	}
-	if err := c.print(r, func() { printPurge(c.Out, n, lift, r) }); err != nil || len(r.GetUnconfirmed()) == 0 {
+	if err := c.print(r, func() { printPurge(c.Out, n, o.Lift, r) }); err != nil || len(r.GetUnconfirmed()) == 0 {
 		return err
 	}
-	return fmt.Errorf("%w: %s", errUnconfirmed, listed(wordsOf(r.GetUnconfirmed())))
+	return fmt.Errorf("%w %s", errUnconfirmed, listed(wordsOf(r.GetUnconfirmed())))
+}
+
+// preview shows what a purge of n would delete, or asks before it deletes published versions.
+func (c *Client) preview(ctx context.Context, n modname.Name, o PurgeOptions) error {
+	n.Target = ""
+	held, err := ask(ctx, c, ringmodv1.AdminServiceClient.Held, &ringmodv1.HeldRequest{Name: n.String(), Near: o.DryRun, Archive: true})
+	warning := "Warning: a purge deletes the only copy of " + publishedVersions(held) + "."
+	switch {
+	case o.DryRun && err != nil:
+		return err
+	case o.DryRun:
+		return c.print(held, func() {
+			fmt.Fprintln(c.Out, covered(n, held))
+			if len(held.GetPublished()) > 0 {
+				fmt.Fprintln(c.Out, warning)
+			}
+			fmt.Fprintln(c.Out, "Dry run: nothing was purged.")
+		})
+	case len(held.GetPublished()) == 0:
+		return nil
+	}
+	fmt.Fprintf(c.ErrOut, "%s --lift does not restore it.\nContinue? [y/N] ", warning)
+	answer, _ := bufio.NewReader(o.Confirm).ReadString('\n')
+	if answer = strings.ToLower(strings.TrimSpace(answer)); answer != "y" && answer != "yes" {
+		return errors.New("nothing was purged")
+	}
+	return nil
+}
+
+func publishedVersions(held *ringmodv1.HeldResponse) string {
+	versions := wordsOf(held.GetPublished())
+	count := Number(len(versions), "published version", "published versions")
+	if more := len(versions) - maxShown; more > 0 {
+		versions = append(versions[:maxShown], Number(more, "other", "others"))
+	}
+	return count + " (" + strings.Join(versions, ", ") + ")"
 }
 
 // Purgeable reads what is to be purged like OneModule: never more than was meant.
@@ -92,14 +145,22 @@ func printPurge(out io.Writer, n modname.Name, lift bool, r *ringmodv1.PurgeResp
 		confirmed = listed(ids)
 	}
 	fmt.Fprintf(out, "Confirmed by %s.\n", confirmed)
-	if ids := wordsOf(r.GetUnconfirmed()); len(ids) > 0 {
-		then := "What they hold stays on their disks until then. Each hears of the purge when it is back, before\nit serves, or within a minute; 'ringmod explain' shows which nodes still hold it."
+	unconfirmed := r.GetUnconfirmed()
+	if r.GetArchiveError() != "" && len(unconfirmed) > 0 {
+		unconfirmed = unconfirmed[:len(unconfirmed)-1]
+		fmt.Fprintf(out, "NOT DELETED from the archive: %s\nThe files are not served. Run the purge again to confirm their deletion.\n", Words(r.GetArchiveError()))
+	}
+	if ids := wordsOf(unconfirmed); len(ids) > 0 {
+		then := "Their copies remain until they reach another node;\n'ringmod explain' shows which nodes still have one."
 		if lift {
-			then = "They keep it away until they are back and hear of it."
+			then = "They keep refusing it until they reach another node."
 		}
 		fmt.Fprintf(out, "NOT CONFIRMED by %s. %s\n", listed(ids), then)
 	}
-	if lift && len(r.GetUnconfirmed()) == 0 {
-		fmt.Fprintln(out, "It is fetched again when a client asks; lists name it within a minute or two.")
+	if len(r.GetHeld().GetPublished()) > 0 {
+		fmt.Fprintf(out, "Warning: this purge deletes the only copy of %s.\nTo restore it, lift the purge and publish again.\n", publishedVersions(r.GetHeld()))
+	}
+	if lift && len(unconfirmed) == 0 {
+		fmt.Fprintln(out, "Versions that upstream has are fetched on the next request and listed within two minutes.\nPublish or import any others again.")
 	}
 }

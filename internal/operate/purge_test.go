@@ -97,9 +97,9 @@ func TestPrintPurge(t *testing.T) {
 		want        []string
 	}{
 		{nil, false, []string{"a.b/c is purged.", "  a.b/c/@v/*\n", "  a.b/c/@latest\n", "Confirmed by n1 and n2.\n"}},
-		{[]string{"n3"}, false, []string{"NOT CONFIRMED by n3.", "before\nit serves"}},
-		{nil, true, []string{"a.b/c is no longer purged.", "fetched again"}},
-		{[]string{"n3"}, true, []string{"NOT CONFIRMED by n3.", "keep it away"}},
+		{[]string{"n3"}, false, []string{"NOT CONFIRMED by n3.", "copies remain"}},
+		{nil, true, []string{"a.b/c is no longer purged.", "are fetched"}},
+		{[]string{"n3"}, true, []string{"NOT CONFIRMED by n3.", "keep refusing"}},
 	} {
 		answer.Unconfirmed = test.unconfirmed
 		var out strings.Builder

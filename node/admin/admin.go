@@ -103,13 +103,23 @@ type Config struct {
 	Auditor    Auditor   // nil = a gateway
 	Inventory  Inventory // nil = a gateway
 	// Archived returns which versions of n the archive has, as MODULE@VERSION; nil = there is none.
-	Archived  func(ctx context.Context, n modname.Name) []string
+	Archived func(ctx context.Context, n modname.Name) []string
+	// Archive is the archive as imports and purges use it; nil = there is none.
+	Archive *Archive
+	// Room returns the free space for an import that no archive backs, see store.Disk.Room; nil = unlimited.
+	Room      func(ctx context.Context) (bytes, perObject int64, err error)
 	Purger    Purger          // nil = nothing can be purged
 	Filler    Filler          // nil = a gateway, into which nothing can be imported
 	Refreshes *Refreshes      // nil = nothing can be refreshed
 	Publisher Publisher       // nil = a gateway, which publishes nothing itself
 	Ending    <-chan struct{} // closed when this member stops; nil = never
 	Logger    *slog.Logger    // nil = silent
+}
+
+// Archive holds the methods of *archiver.Keeper that the service uses.
+type Archive struct {
+	Secure    func(ctx context.Context, t target.Target, obj *cache.Object) error // nil if the archive is read-only
+	Published func(ctx context.Context, name string, prefix bool) []string
 }
 
 // Register offers AdminService on server, and returns it for callers in the same process.

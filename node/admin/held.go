@@ -36,7 +36,11 @@ func (s *service) Held(ctx context.Context, req *ringmodv1.HeldRequest) (_ *ring
 	case req.GetLocal():
 		return s.heldHere(ctx, n, req.GetNear())
 	}
-	return s.look(ctx, n, req.GetNear(), slices.Sorted(maps.Keys(s.nodes()))), nil
+	held := s.look(ctx, n, req.GetNear(), slices.Sorted(maps.Keys(s.nodes())))
+	if req.GetArchive() {
+		s.addArchived(ctx, n, held)
+	}
+	return held, nil
 }
 
 func (s *service) heldHere(ctx context.Context, n modname.Name, near bool) (*ringmodv1.HeldResponse, error) {

@@ -19,6 +19,7 @@ import (
 	"github.com/ringmod/ringmod/internal/wire"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/upstream"
+	"github.com/ringmod/ringmod/node/verify"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -51,13 +52,19 @@ func (s *service) Import(stream grpc.BidiStreamingServer[ringmodv1.ImportRequest
 	i := &importer{service: s, fill: s.cfg.Filler, stream: stream, proofs: proofs{files: map[string][]byte{}}, named: map[string]bool{}}
 	i.along = &i.proofs
 	i.ways.SetLimit(importWays)
+	if err := i.measureRoom(ctx); err != nil {
+		return err
+	}
 	err = i.run(ctx)
 	_ = i.ways.Wait() // its work tells the caller of its own trouble
 	i.outdateLists(ctx)
 	if errors.Is(context.Cause(ctx), errStopping) {
 		return errStopping
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return i.checkRetained(ctx)
 }
 
 // importer is one Import.
@@ -70,6 +77,7 @@ type importer struct {
 	wants  *wants          // nil: the caller does not answer
 	along  upstream.Source // proofs or wants
 	ways   errgroup.Group
+	keep   retention
 
 	stored int // of proofs.names, have been stored as far as they can be
 
@@ -217,11 +225,11 @@ func (i *importer) store(ctx context.Context, b *brought, done func()) error {
 	}
 	i.ways.Go(func() error {
 		defer done()
-		if b.made && i.better(ctx, b.target) { // which lists name
+		if b.made && i.better(ctx, b) { // which lists name
 			i.send(&ringmodv1.ImportResponse{Target: b.target.String()})
 			return nil
 		}
-		i.tell(ctx, b.target, func() (bool, error) { return i.bring(ctx, b) })
+		i.tell(ctx, b.target, func() (bool, error) { return i.retain(ctx, b, func() (bool, error) { return i.bring(ctx, b) }) })
 		return nil
 	})
 	return nil
@@ -235,7 +243,7 @@ func (i *importer) prove(ctx context.Context) error {
 	for _, kind := range []target.Kind{target.SumdbLookup, target.SumdbTile} { // a record brings the head that a tile is proven by
 		work.Each(ctx, importWays, names, func(t target.Target) {
 			if t.Kind == kind {
-				i.tell(ctx, t, func() (bool, error) { return i.get(ctx, t) })
+				i.tell(ctx, t, func() (bool, error) { return i.get(ctx, t, nil) })
 			}
 		})
 	}
@@ -304,35 +312,69 @@ func (i *importer) recv() (*ringmodv1.ImportRequest, error) {
 	}
 }
 
-// better reports whether t is to be had from upstream, or another node, and gets it.
-func (i *importer) better(ctx context.Context, t target.Target) bool {
-	obj, err := i.fill.Get(ctx, cache.Request{Target: t, Mode: cache.AllowFill})
-	if err != nil {
-		return false
-	}
-	defer obj.Body.Close()
-	_, err = io.Copy(io.Discard, obj.Body)
+// better reports whether the file of b is available from upstream or another node, and stores that one.
+func (i *importer) better(ctx context.Context, b *brought) bool {
+	_, err := i.retain(ctx, b, func() (bool, error) {
+		return i.fetch(ctx, cache.Request{Target: b.target, Mode: cache.AllowFill, Whole: true}, nil)
+	})
 	return err == nil
 }
 
 // bring has b stored. Proofs in a folder that prove nothing do not keep it from being proven by the database itself.
 func (i *importer) bring(ctx context.Context, b *brought) (held bool, err error) {
-	held, err = i.get(upstream.WithBundle(ctx, b), b.target)
+	held, err = i.get(upstream.WithBundle(ctx, b), b.target, b)
 	if i.wants.mayMislead(err) {
 		alone := *b
 		alone.Source = noProofs{}
-		held, err = i.get(upstream.WithBundle(ctx, &alone), b.target)
+		held, err = i.get(upstream.WithBundle(ctx, &alone), b.target, b)
 	}
 	return held, err
 }
 
 // get makes the node fetch t from the bundle, and returns when it is stored.
-func (i *importer) get(ctx context.Context, t target.Target) (held bool, err error) {
-	obj, err := i.fill.Get(ctx, cache.Request{Target: t, Mode: cache.Coordinate, Hops: wire.MaxHops, Whole: true})
+func (i *importer) get(ctx context.Context, t target.Target, b *brought) (held bool, err error) {
+	return i.fetch(ctx, cache.Request{Target: t, Mode: cache.Coordinate, Hops: wire.MaxHops, Whole: true}, b)
+}
+
+// fetch returns when the file is cached and, if it belongs to a module, archived. Unless b is nil,
+// the cached file must have its content.
+func (i *importer) fetch(ctx context.Context, req cache.Request, b *brought) (held bool, err error) {
+	obj, err := i.fill.Get(ctx, req)
 	if err != nil {
 		return false, err
 	}
-	return obj.Source == cache.Disk, obj.Body.Close()
+	defer obj.Body.Close()
+	if b != nil && !b.made && !obj.Verified && obj.H1 != "" && obj.Source != cache.Upstream {
+		if err := b.compare(ctx, obj.H1); err != nil {
+			return false, err
+		}
+	}
+	if i.keep.secure != nil && !req.Target.Kind.Sumdb() {
+		err = i.keep.secure(upstream.WithoutBundle(ctx), req.Target, obj)
+	}
+	return obj.Source == cache.Disk, err
+}
+
+// compare returns an error unless b has the hash of the go.mod or zip that the cluster already has.
+func (b *brought) compare(ctx context.Context, cached string) error {
+	body, err := b.open()
+	if err != nil {
+		return err
+	}
+	defer body.Close()
+	var h1 string
+	if zip, ok := body.(io.ReaderAt); ok && b.target.Kind == target.Zip {
+		h1, err = verify.New(1).Zip(ctx, b.target.Module(), zip, b.size)
+	} else {
+		var data []byte
+		if data, err = io.ReadAll(body); err == nil {
+			h1, err = verify.Mod(b.target, data)
+		}
+	}
+	if err != nil || h1 == cached {
+		return err
+	}
+	return &cache.Error{Reason: cache.Mismatch, Source: "import", Text: "it has hash " + h1 + ", but the cluster already has this version with hash " + cached}
 }
 
 // errTakenBack ends a file that the caller could not read to its end.

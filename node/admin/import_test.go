@@ -23,7 +23,7 @@ func (fullDisk) Get(_ context.Context, req cache.Request) (*cache.Object, error)
 func TestImportFailsWhereTheEndOfTheFillDoes(t *testing.T) {
 	t.Parallel()
 	i := &importer{fill: fullDisk{}}
-	if held, err := i.get(t.Context(), target.MustParse("example.com/m/@v/v1.0.0.zip")); held || cache.ReasonOf(err) != cache.Busy {
+	if held, err := i.get(t.Context(), target.MustParse("example.com/m/@v/v1.0.0.zip"), nil); held || cache.ReasonOf(err) != cache.Busy {
 		t.Errorf("held: %v, %v; want an error that says why it is not stored", held, err)
 	}
 }

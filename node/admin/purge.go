@@ -13,6 +13,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/modname"
+	"github.com/ringmod/ringmod/node/inventory"
 	"github.com/ringmod/ringmod/node/purge"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -45,11 +46,48 @@ func (s *service) Purge(ctx context.Context, req *ringmodv1.PurgeRequest) (_ *ri
 	if len(req.GetText()) > purge.MaxText {
 		return nil, &cache.Error{Reason: cache.Malformed, Text: "the reason is too long: at most 512 bytes"}
 	}
+	var published []string
+	if !req.GetLift() {
+		published = s.published(ctx, names)
+	}
+	if req.GetForce() {
+		ctx = purge.WithForce(ctx)
+	}
 	resp, err := s.cfg.Purger.Purge(ctx, names, req.GetLift(), req.GetText())
-	if held := resp.GetHeld(); held != nil && len(held.GetVersions()) == 0 {
-		s.suggest(ctx, req, held)
+	if held := resp.GetHeld(); held != nil {
+		if held.Published = published; len(held.GetVersions()) == 0 {
+			s.suggest(ctx, req, held)
+		}
 	}
 	return resp, err
+}
+
+// published returns the published versions that a purge of names deletes.
+func (s *service) published(ctx context.Context, names []purge.Name) []string {
+	if s.cfg.Archive == nil || s.cfg.Archive.Secure == nil {
+		return nil
+	}
+	for _, n := range names {
+		if n.Prefix || strings.HasSuffix(n.Name, ".zip") || len(names) == 1 {
+			return s.cfg.Archive.Published(ctx, n.Name, n.Prefix)
+		}
+	}
+	return nil
+}
+
+// addArchived adds the archived versions of n to held.
+func (s *service) addArchived(ctx context.Context, n modname.Name, held *ringmodv1.HeldResponse) {
+	if s.cfg.Archived == nil {
+		return
+	}
+	var more bool
+	held.Versions, more = inventory.Merge(held.GetVersions(), s.cfg.Archived(ctx, n))
+	held.More = held.GetMore() || more
+	names := []purge.Name{{Name: n.Escaped() + "/", Prefix: true}}
+	if !n.Below {
+		names, _ = purge.Names(module.Version{Path: n.Path, Version: n.Version}) // n is valid
+	}
+	held.Published = s.published(ctx, names)
 }
 
 const purgesAtOnce = 256 // in a message (admin.proto)

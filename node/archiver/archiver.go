@@ -1,21 +1,22 @@
-// Package archiver keeps the archive of a cluster complete, and reads it for the fills of a node.
+// Package archiver keeps a cluster's archive complete, and reads it for a node's fills.
 //
-// What is to be written is what the index of the disk does not call archived: so it survives a
-// restart and costs a fill nothing. The first coordinator of a version writes it soon after it was
-// stored; the other nodes that hold it look a while later, and write what is missing still, as that
-// node may be gone. Package archive decides between two that write at the same time.
+// The write queue is derived from the disk index: every file without an archive mark is pending,
+// so the queue survives restarts. The first coordinator of a version writes it shortly after it is
+// stored. Other replicas check later, or immediately when their disk needs the space. A version is
+// written with its checksum proofs and is listed once all three of its files are archived.
 //
-// A version is written whole, with what proves it: what clients have not asked for of it is fetched. Its zip counts as
-// archived when the list of its module names it.
-//
-// An archive that fails is left alone for a while, up to a minute, and never given up. Nothing that a
-// client waits for waits for a write; what reads wait for is bounded, too.
+// A read has three outcomes: found, absent or unknown. Reads are retried within a time limit, and
+// only the probe marks the archive down. During an outage the nodes' catalogs can still confirm
+// absence. See docs/design/archive.md.
 package archiver
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
@@ -25,16 +26,20 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/archive"
+	"github.com/ringmod/ringmod/node/internal/archivefile"
 	"github.com/ringmod/ringmod/node/purge"
 	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/verify"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
 const (
-	writers    = 8                // jobs at once
-	gather     = 6 * time.Second  // the files of a version come one after the other; small ones are stored 5 s late
-	othersLook = 15 * time.Minute // after it was stored, at what another node should have written
-	sweepEvery = 10 * time.Minute // through the index
-	knownKept  = 1 << 14          // names of files that were read from the archive
+	writers    = 8                      // jobs at once
+	gather     = 6 * time.Second        // the files of a version come one after the other; small ones are stored 5 s late
+	othersLook = 15 * time.Minute       // after it was stored, at what another node should have written
+	sweepEvery = 10 * time.Minute       // through the index
+	knownKept  = 1 << 14                // names in each cache of files known to be archived
+	hurryEvery = 250 * time.Millisecond // between sweeps while the disk is waiting for space
 )
 
 // Disk is what the node holds; *store.Disk is one.
@@ -59,6 +64,16 @@ type Config struct {
 	Mine    func(t target.Target) bool
 	Metrics prometheus.Registerer // nil = none
 	Logger  *slog.Logger          // nil = silent
+
+	URL      string // of Archive. For a file: URL, the Keeper detects a missing mount.
+	ReadOnly bool
+	Catalog  string           // path of the catalog file; "" keeps it in memory
+	Verifier *verify.Verifier // nil = a new one
+	// Peers returns what the catalog of each other node says about a name, with
+	// ARCHIVE_PRESENCE_UNSPECIFIED for a node that does not answer. nil = there are none.
+	Peers func(ctx context.Context, name string) []ringmodv1.ArchivePresence
+	// Ready returns when the node knows the current purges. nil = immediately.
+	Ready func(ctx context.Context) error
 }
 
 // Keeper writes and reads for one node. Its methods may be called concurrently.
@@ -69,23 +84,47 @@ type Keeper struct {
 	// database returns the checksum database that covers a module.
 	database func(path string) Database
 	metrics  *metrics
-	queue    *queue
-	listed   *listings
-	known    *lru.Cache[string, bool] // read from the archive: good or bad
-	texts    *texts
+	store    *guard
+	files    archivefile.Files
+	catalog  *catalog
 
-	writing, reading *troubles
+	queue     *queue
+	deletions deletions
+	listed    *listings
+	texts     *texts
+	fetched   *lru.Cache[string, int64]    // sizes of files just read from the archive, which need no write
+	proofs    *lru.Cache[string, struct{}] // checksum database files known to be archived
+
+	writing, reading, deleting *troubles
+	problems                   problems
+	failedJob                  atomic.Pointer[string] // key of the last write, if it failed
+	writesDown                 atomic.Bool            // consecutive writes of different versions failed
+	foreign                    atomic.Pointer[string] // see layoutCheck
+	recheck, hurry             work.Signal
 }
 
-// New returns a Keeper. It does no I/O. It panics when the metrics are registered already.
+// New returns a Keeper. It reads the catalog file but does not contact the archive. It panics if
+// the metrics are already registered.
 func New(cfg Config) *Keeper {
-	if cfg.Logger == nil {
-		cfg.Logger = slog.New(slog.DiscardHandler)
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	if cfg.Verifier == nil {
+		cfg.Verifier = verify.New(1)
 	}
-	k := &Keeper{cfg: cfg, log: cfg.Logger, queue: newQueue(), listed: newListings(cfg.Archive), texts: newTexts()}
-	k.known, _ = lru.New[string, bool](knownKept)
-	k.writing = &troubles{log: cfg.Logger.With("what", "writes")}
-	k.reading = &troubles{log: cfg.Logger.With("what", "reads")}
+	k := &Keeper{
+		cfg: cfg, log: cfg.Logger, queue: newQueue(), texts: newTexts(), recheck: work.NewSignal(), hurry: work.NewSignal(),
+		database:  func(string) Database { return Database{} },
+		catalog:   loadCatalog(cfg.Catalog, cfg.URL, cfg.Logger),
+		deletions: deletions{wake: work.NewSignal(), pending: map[purge.Name]deletion{}},
+		problems:  problems{files: map[string]problem{}},
+		writing:   &troubles{log: cfg.Logger.With("what", "writes")},
+		reading:   &troubles{log: cfg.Logger.With("what", "reads")},
+		deleting:  &troubles{log: cfg.Logger.With("what", "deletes")},
+	}
+	k.store = &guard{store: cfg.Archive, catalog: k.catalog, readOnly: cfg.ReadOnly, mountable: strings.HasPrefix(strings.ToLower(cfg.URL), "file:")}
+	k.files = archivefile.Files{Store: k.store, Verifier: cfg.Verifier}
+	k.listed = newListings(k.store)
+	k.fetched, _ = lru.New[string, int64](knownKept)
+	k.proofs, _ = lru.New[string, struct{}](knownKept)
 	k.metrics = newMetrics(cfg.Metrics, k)
 	return k
 }
@@ -94,31 +133,53 @@ func New(cfg Config) *Keeper {
 // module. It must be called before Run.
 func (k *Keeper) Use(n Node, database func(path string) Database) { k.node, k.database = n, database }
 
-// Run writes until ctx is done.
+// Archive returns the store through which other writers on this node must access the archive.
+func (k *Keeper) Archive() archive.Store { return k.store }
+
+// Run maintains the archive until ctx is done.
 func (k *Keeper) Run(ctx context.Context) error {
 	var tasks sync.WaitGroup
+	defer tasks.Wait()
+	for _, task := range []func(context.Context){k.probe, k.scans, k.catalog.persist, k.watchPurges} {
+		tasks.Go(func() { task(ctx) })
+	}
+	if k.cfg.ReadOnly || k.cfg.Ready != nil && k.cfg.Ready(ctx) != nil {
+		return nil
+	}
 	for range writers {
 		tasks.Go(func() { k.write(ctx) })
 	}
-	tasks.Go(func() { k.purge(ctx) })
-	tasks.Go(func() { k.probe(ctx) })
-	for ctx.Err() == nil {
-		pause := sweepEvery
-		if !k.sweep(ctx) {
-			pause = gather
+	tasks.Go(func() { k.deletePurged(ctx) })
+	for urgent := false; ctx.Err() == nil; {
+		delay := sweepEvery
+		if !k.sweep(ctx, urgent) {
+			delay = gather
 		}
-		_ = work.Sleep(ctx, pause)
+		if urgent {
+			k.queue.expedite()
+			_ = work.Sleep(ctx, hurryEvery)
+		}
+		urgent = wait(ctx, k.hurry, delay)
 		for k.queue.isFull() && ctx.Err() == nil {
 			_ = work.Sleep(ctx, gather)
 		}
 	}
-	tasks.Wait()
 	return nil
 }
 
-// sweep finds what is still to be written: after a start, and what was never heard of here. It
-// reports false when there was no room for all of it.
-func (k *Keeper) sweep(ctx context.Context) (all bool) {
+// Hurry asks for all pending files to be archived now, because the disk needs their space. It
+// reports whether the archive is accepting writes, and does not block.
+func (k *Keeper) Hurry() bool {
+	if why, _ := k.reading.now(); why != "" || k.writePause() > 0 {
+		return false
+	}
+	k.hurry.Notify()
+	return true
+}
+
+// sweep queues the unarchived files that this node should write, or all of them if urgent. It
+// reports false if the queue had no room for some.
+func (k *Keeper) sweep(ctx context.Context, urgent bool) (all bool) {
 	const page = 2048
 	for next, more := "", true; more && ctx.Err() == nil; more = next != "" {
 		var lacking []store.Entry
@@ -132,7 +193,7 @@ func (k *Keeper) sweep(ctx context.Context) (all bool) {
 			if err != nil {
 				continue
 			}
-			if (k.cfg.Mine(t) || time.Since(e.Stored) > othersLook) && !k.queue.add(e, time.Now(), true) {
+			if (urgent || k.cfg.Mine(t) || time.Since(e.Stored) > othersLook) && !k.queue.add(e, time.Now(), true) {
 				return false
 			}
 		}
@@ -146,12 +207,18 @@ type State struct {
 	Oldest         time.Duration // since when the one waits that has waited longest; 0: none does
 	Trouble        string        // what fails; "" = nothing
 	Since          time.Duration // it does
+	BadFiles       int           // damaged, unreadable or in conflict with a cached copy
+	BadFile        string        // name and error of one of them
+	ForeignFile    string        // a file in another proxy's layout
+	ID             string        // from the marker of a directory archive
 }
 
 // State returns how far behind the archive is.
 func (k *Keeper) State() State {
 	s := k.queue.state()
-	for _, t := range []*troubles{k.writing, k.reading} {
+	s.BadFiles, s.BadFile = k.problems.summary()
+	s.ForeignFile, s.ID = *cmp.Or(k.foreign.Load(), new(string)), *cmp.Or(k.store.id.Load(), new(string))
+	for _, t := range []*troubles{k.writing, k.reading, k.deleting} {
 		if why, since := t.now(); why != "" && s.Trouble == "" {
 			s.Trouble, s.Since = why, since
 		}
@@ -165,7 +232,7 @@ func (k *Keeper) Store(s store.Store) store.Store { return store.Watch(s, k.stor
 // stored has e written, if that is up to this node. The next sweeps see to the rest. Proofs are
 // written with the versions that they are for.
 func (k *Keeper) stored(e store.Entry) {
-	if t, err := target.Parse(e.Name); err == nil && !t.Kind.Sumdb() && k.cfg.Mine(t) {
+	if t, err := target.Parse(e.Name); err == nil && !t.Kind.Sumdb() && !k.cfg.ReadOnly && (k.cfg.Mine(t) || k.problems.isDamaged(e.Name)) {
 		k.queue.add(e, time.Now().Add(gather), false)
 	}
 }

@@ -222,15 +222,16 @@ func TestArchiveThatHangsDelaysNoReaderForLong(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for i, most := range []time.Duration{quickly, 0} { // then it is left alone
+		for i, most := range []time.Duration{quickly, 0} { // once the probe has failed, it is skipped
 			start := time.Now()
 			_, err := w.keeper.Open(t.Context(), zip, false)
 			if took := time.Since(start); err == nil || errors.Is(err, fs.ErrNotExist) || took > most {
 				t.Errorf("read %d: got %v after %v, want trouble within %v", i, err, took, most)
 			}
+			time.Sleep(probeEvery)
 		}
 		close(wake)
-		time.Sleep(lastPause)
+		time.Sleep(maxBackoff)
 		if _, err := w.keeper.Open(t.Context(), zip, false); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("an archive that works again: got %v, want fs.ErrNotExist", err)
 		}
@@ -275,7 +276,7 @@ func TestTroubleIsKnownWithoutClients(t *testing.T) {
 		w.end()
 		w.archive.Is(func(string, string) error { return errors.New("access denied") })
 		w.start()
-		synctest.Wait()
+		time.Sleep(2 * quickly)
 		if s := w.keeper.State(); s.Trouble != "access denied" {
 			t.Errorf("at the start the state is %+v", s)
 		}
@@ -286,8 +287,8 @@ func TestTroubleIsKnownWithoutClients(t *testing.T) {
 				}
 				return errors.New(trouble)
 			})
-			time.Sleep(2 * lastPause)
-			if s := w.keeper.State(); s.Trouble != trouble || s.Since > 2*lastPause {
+			time.Sleep(2 * maxBackoff)
+			if s := w.keeper.State(); s.Trouble != trouble || s.Since > 2*maxBackoff {
 				t.Errorf("the state is %+v, want trouble %q", s, trouble)
 			}
 		}

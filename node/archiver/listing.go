@@ -3,11 +3,11 @@ package archiver
 import (
 	"context"
 	"path"
-	"sync"
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
 
+	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/archive"
 )
 
@@ -21,12 +21,12 @@ const (
 type listings struct {
 	store archive.Store
 
-	mu   sync.Mutex // held while one is got
-	kept *lru.Cache[string, listing]
+	locks work.KeyLock // by directory, held while it is listed
+	kept  *lru.Cache[string, listing]
 }
 
 type listing struct {
-	names map[string]bool
+	sizes map[string]int64
 	until time.Time
 }
 
@@ -35,23 +35,28 @@ func newListings(s archive.Store) *listings {
 	return &listings{store: s, kept: kept}
 }
 
-// have reports whether the archive has a file of that name, or had a moment ago.
-func (l *listings) have(ctx context.Context, name string) (bool, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+// size returns the size of an archived file as of a recent listing, and whether it exists.
+func (l *listings) size(ctx context.Context, name string) (size int64, ok bool, err error) {
 	folder := path.Dir(name) + "/"
+	unlock, err := l.locks.Lock(ctx, folder)
+	if err != nil {
+		return 0, false, err
+	}
+	defer unlock()
 	if known, ok := l.kept.Get(folder); ok && time.Now().Before(known.until) {
-		return known.names[name], nil
+		size, ok = known.sizes[name]
+		return size, ok, nil
 	}
 	ctx, cancel := timed(ctx, 0)
 	defer cancel()
-	names := make(map[string]bool)
+	sizes := make(map[string]int64)
 	for file, err := range l.store.List(ctx, folder, "") {
 		if err != nil {
-			return false, err
+			return 0, false, err
 		}
-		names[file.Name] = true
+		sizes[file.Name] = file.Size
 	}
-	l.kept.Add(folder, listing{names, time.Now().Add(listedFor)})
-	return names[name], nil
+	l.kept.Add(folder, listing{sizes, time.Now().Add(listedFor)})
+	size, ok = sizes[name]
+	return size, ok, nil
 }

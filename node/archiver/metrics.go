@@ -8,7 +8,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"github.com/ringmod/ringmod/internal/counts"
-	"github.com/ringmod/ringmod/node/archive"
 )
 
 type metrics struct {
@@ -30,6 +29,7 @@ func newMetrics(reg prometheus.Registerer, k *Keeper) *metrics {
 		}
 		return 1
 	})
+	gauge("ringmod_archive_bad_files", "Archived files that this node found damaged, unreadable or in conflict with a cached copy.", func(s State) float64 { return float64(s.BadFiles) })
 	m := &metrics{
 		written: in.NewCounter(prometheus.CounterOpts{Name: "ringmod_archive_written_total", Help: "Objects that this node has written to the archive."}),
 		bytes:   in.NewCounter(prometheus.CounterOpts{Name: "ringmod_archive_written_bytes_total", Help: "Bytes that this node has written to the archive."}),
@@ -39,12 +39,9 @@ func newMetrics(reg prometheus.Registerer, k *Keeper) *metrics {
 	return m
 }
 
-// wrote counts a file, unless one was there.
-func (m *metrics) wrote(existing *archive.Info, size int64) {
-	if existing == nil {
-		m.written.Inc()
-		m.bytes.Add(float64(size))
-	}
+func (m *metrics) wrote(size int64) {
+	m.written.Inc()
+	m.bytes.Add(float64(size))
 }
 
 func (m *metrics) read(err error) {

@@ -22,11 +22,7 @@ type Database struct{ Name, Key string }
 // of that name, by letting its own client read it: once as if it knew nothing before, and once after all that was
 // archived before, whose newest tree head the archive keeps. So the archive proves its versions in
 // whatever order they are asked for.
-func (k *Keeper) prove(ctx context.Context, name string) error {
-	t, err := target.Parse(name)
-	if err != nil {
-		return nil // the sweep and commits have parsed it
-	}
+func (k *Keeper) prove(ctx context.Context, t target.Target) error {
 	db, m := k.database(t.Path), t.Module()
 	if db.Name == "" {
 		return nil
@@ -66,16 +62,16 @@ func (r *reading) name(file string) string {
 // keep writes a file of the database, unless it is known to be there.
 func (r *reading) keep(file string, data []byte) error {
 	name := r.name(file)
-	if r.keeper.known.Contains(name) {
+	if r.keeper.proofs.Contains(name) {
 		return nil
 	}
 	ctx, cancel := timed(r.ctx, int64(len(data)))
 	defer cancel()
-	if _, err := r.keeper.cfg.Archive.Create(ctx, name, archive.Bytes(data)); err != nil {
+	if _, err := r.keeper.store.Create(ctx, name, archive.Bytes(data)); err != nil {
 		r.failed = err
 		return err
 	}
-	r.keeper.known.Add(name, true)
+	r.keeper.proofs.Add(name, struct{}{})
 	return nil
 }
 
@@ -105,7 +101,7 @@ func (r *reading) ReadConfig(file string) ([]byte, error) {
 	}
 	ctx, cancel := timed(r.ctx, 0)
 	defer cancel()
-	head, err := archive.Read(ctx, r.keeper.cfg.Archive, r.name("latest"), maxText)
+	head, err := archive.Read(ctx, r.keeper.store, r.name("latest"), maxText)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -122,7 +118,7 @@ func (r *reading) WriteConfig(_ string, old, head []byte) error {
 	ctx, cancel := timed(r.ctx, 0)
 	defer cancel()
 	conflict := false
-	err := r.keeper.cfg.Archive.Update(ctx, r.name("latest"), func(now []byte) []byte {
+	err := r.keeper.store.Update(ctx, r.name("latest"), func(now []byte) []byte {
 		if conflict = !bytes.Equal(now, old) && !bytes.Equal(now, head); conflict {
 			return now
 		}

@@ -2,77 +2,244 @@ package archiver
 
 import (
 	"context"
+	"errors"
+	"io/fs"
+	"strconv"
 	"strings"
+	"sync"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
 	"golang.org/x/mod/module"
+	"golang.org/x/sync/errgroup"
 
+	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/archive"
 	"github.com/ringmod/ringmod/node/purge"
 )
 
-// purge removes from the archive what operators have purged, until ctx is done. After a start all
-// that is in force is looked for once more.
-func (k *Keeper) purge(ctx context.Context) {
-	var todo []purge.Tombstone
+const (
+	// purgeCheckDelay is when the other nodes look for files that the node that took the order left
+	// behind. If they deleted at once too, a slow delete could hit a version published after a lift.
+	purgeCheckDelay = 30 * time.Second
+	purgeTimeout    = 10 * time.Minute
+)
+
+// deletion is a purge that may still have files in the archive.
+type deletion struct {
+	tombstone purge.Tombstone
+	due       time.Time
+	failures  int
+	ordered   bool // on this node
+}
+
+// deletions holds the pending deletions by name.
+type deletions struct {
+	wake work.Signal
+
+	mu      sync.Mutex
+	pending map[purge.Name]deletion
+}
+
+func (d *deletions) add(next deletion) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	old, ok := d.pending[next.tombstone.Name]
+	if !ok || old.tombstone.Epoch < next.tombstone.Epoch || old.tombstone.Epoch == next.tombstone.Epoch && next.ordered {
+		d.pending[next.tombstone.Name] = next
+		d.wake.Notify()
+	}
+}
+
+// take removes the deletions that are due. It also returns the time until the next one.
+func (d *deletions) take() (due []deletion, delay time.Duration) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	delay = time.Hour
+	for name, each := range d.pending {
+		if left := time.Until(each.due); left > 0 {
+			delay = min(delay, left)
+			continue
+		}
+		due = append(due, each)
+		delete(d.pending, name)
+	}
+	return due, delay
+}
+
+// Purge deletes the files that the tombstones cover. After an error it keeps trying in the background.
+func (k *Keeper) Purge(ctx context.Context, tombstones []purge.Tombstone) error {
+	err := k.deleteNow(ctx, tombstones, func(context.Context, purge.Tombstone) error { return nil })
+	if err != nil && !k.cfg.ReadOnly {
+		for _, t := range tombstones {
+			k.deletions.add(deletion{tombstone: t, due: time.Now(), ordered: true})
+		}
+	}
+	return err
+}
+
+// Lift prepares the lift of tombstones that are in force. It deletes any remaining files, then
+// writes a fence that stops nodes unaware of the lift from deleting files published after it.
+func (k *Keeper) Lift(ctx context.Context, tombstones []purge.Tombstone) error {
+	if k.cfg.ReadOnly {
+		return nil
+	}
+	return k.deleteNow(ctx, tombstones, func(ctx context.Context, t purge.Tombstone) error {
+		return k.store.Update(ctx, fenceName(t.Name), func([]byte) []byte { return append(strconv.AppendUint(nil, t.Epoch, 10), '\n') })
+	})
+}
+
+func (k *Keeper) deleteNow(ctx context.Context, tombstones []purge.Tombstone, then func(context.Context, purge.Tombstone) error) error {
+	limit := purgeTimeout
+	if deadline, ok := ctx.Deadline(); ok {
+		limit = time.Until(deadline)
+	}
+	_, err := retry(ctx, k, limit, quickAttempts+2, func(ctx context.Context) (any, error) {
+		for _, t := range tombstones {
+			if err := k.delete(ctx, t, true); err != nil {
+				return nil, err
+			}
+			if err := then(ctx, t); err != nil {
+				return nil, err
+			}
+		}
+		return nil, nil //nolint:nilnil // no value is needed
+	}, nil)
+	return err
+}
+
+// watchPurges schedules a check of the archive for each purge, and after a restart for all in force.
+func (k *Keeper) watchPurges(ctx context.Context) {
 	for seq := uint64(0); ctx.Err() == nil; {
 		changed := k.cfg.Purges.Changed()
 		var news []purge.Tombstone
 		news, seq = k.cfg.Purges.Since(seq)
-		var left []purge.Tombstone
-		for _, t := range append(todo, news...) {
-			if t.Lifted || !k.cfg.Purges.Purged(t.Name.Name) {
-				continue
-			}
-			if err := k.remove(ctx, t); err != nil {
-				k.log.DebugContext(ctx, "not purged from the archive, retrying", "key", t.Name.Name, "err", err)
-				k.writing.failed(ctx, err)
-				left = append(left, t)
+		for _, t := range news {
+			k.forget(t.Name)
+			if !t.Lifted && !k.cfg.ReadOnly {
+				k.deletions.add(deletion{tombstone: t, due: time.Now().Add(purgeCheckDelay)})
 			}
 		}
-		if todo = left; len(todo) > 0 {
-			_ = work.Sleep(ctx, max(firstPause, k.writing.pause()))
-			continue
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-		}
+		wait(ctx, changed, time.Hour)
 	}
 }
 
-// remove removes what t names, and takes its versions out of lists.
-func (k *Keeper) remove(ctx context.Context, t purge.Tombstone) error {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
-	defer cancel()
-	names := []string{t.Name.Name}
-	if t.Prefix {
-		names = nil
-		for file, err := range k.cfg.Archive.List(ctx, t.Name.Name, "") {
-			if err != nil {
-				return err
+// deletePurged works through the pending deletions until ctx is done.
+func (k *Keeper) deletePurged(ctx context.Context) {
+	failing := map[purge.Name]bool{}
+	for ctx.Err() == nil {
+		due, delay := k.deletions.take()
+		for _, d := range due {
+			name := d.tombstone.Name
+			delete(failing, name)
+			if !k.inForce(d.tombstone) {
+				continue
 			}
-			names = append(names, file.Name)
+			if _, err := within(ctx, k, purgeTimeout, func(ctx context.Context) (any, error) { return nil, k.delete(ctx, d.tombstone, d.ordered) }); err != nil {
+				k.deleting.failed(ctx, err)
+				failing[name] = true
+				d.due, d.failures = time.Now().Add(backoff.Delay(d.failures)), d.failures+1
+				k.deletions.add(d)
+			}
 		}
+		if len(failing) == 0 {
+			k.deleting.worked(ctx)
+		}
+		wait(ctx, k.deletions.wake, delay)
 	}
-	for _, name := range names {
-		if err := k.cfg.Archive.Remove(ctx, name); err != nil {
+}
+
+func (k *Keeper) inForce(t purge.Tombstone) bool {
+	now, _ := k.cfg.Purges.Get(t.Name)
+	return !now.Lifted && k.cfg.Purges.Purged(t.Name.Name)
+}
+
+// delete removes the files that t covers and takes their versions out of the module's list.
+// ordered says that an operator gave the order on this node, so any fence is from an earlier purge.
+func (k *Keeper) delete(ctx context.Context, t purge.Tombstone, ordered bool) error {
+	names, err := k.covered(ctx, t.Name)
+	if err != nil || k.cfg.ReadOnly && len(names) == 0 {
+		return err
+	}
+	// The fence is read after the listing: a file published after the lift implies the fence.
+	lifted, err := k.fence(ctx, t.Name)
+	switch {
+	case err != nil:
+		return err
+	case !k.inForce(t), lifted >= t.Epoch && !ordered:
+		return nil
+	case lifted >= t.Epoch:
+		if err := k.store.Update(ctx, fenceName(t.Name), func([]byte) []byte { return []byte("0\n") }); err != nil {
 			return err
 		}
 	}
-	for _, name := range k.known.Keys() { // it may be fetched and archived anew one day
-		if name == t.Name.Name || t.Prefix && strings.HasPrefix(name, t.Name.Name) {
-			k.known.Remove(name)
-		}
+	var group errgroup.Group
+	group.SetLimit(writers)
+	for _, name := range names {
+		group.Go(func() (err error) {
+			defer work.Recover(ctx, k.log, "purging the archive", &err, "key", name)
+			return k.files.Remove(ctx, name)
+		})
 	}
+	if err := group.Wait(); err != nil {
+		return err
+	}
+	defer k.forget(t.Name)
 	escaped, _, ofModule := strings.Cut(t.Name.Name, "/@v/")
 	path, err := module.UnescapePath(escaped)
 	if !ofModule || err != nil {
-		return nil // it names whole modules, lists included
+		return nil //nolint:nilerr // t covers whole modules, including their lists
 	}
-	k.texts.forget(path)
-	return archive.DropVersions(ctx, k.cfg.Archive, path, func(version string) bool {
+	return archive.DropVersions(ctx, k.store, path, func(version string) bool {
 		return k.cfg.Purges.CheckVersion(module.Version{Path: path, Version: version}) != nil
 	})
+}
+
+// covered returns the archived files that n covers, including one of which only the hash record is left.
+func (k *Keeper) covered(ctx context.Context, n purge.Name) (names []string, err error) {
+	for file, err := range k.store.List(ctx, n.Name, "") {
+		if err != nil {
+			return nil, err
+		}
+		if covers(n, file.Name) {
+			names = append(names, file.Name)
+		}
+	}
+	if t, invalid := target.Parse(n.Name); invalid == nil && len(names) == 0 {
+		if h1, err := k.files.Recorded(ctx, t); err != nil || h1 != "" {
+			return []string{n.Name}, err
+		}
+	}
+	return names, nil
+}
+
+func covers(n purge.Name, name string) bool {
+	return name == n.Name || n.Prefix && strings.HasPrefix(name, n.Name)
+}
+
+// fenceName returns the file that holds the epoch of the last lifted purge of n.
+func fenceName(n purge.Name) string {
+	return ".ringmod-lifted/" + strconv.FormatUint(xxhash.Sum64String(n.Name+" "+strconv.FormatBool(n.Prefix)), 16)
+}
+
+func (k *Keeper) fence(ctx context.Context, n purge.Name) (epoch uint64, err error) {
+	data, err := archive.Read(ctx, k.store, fenceName(n), readWhole)
+	if errors.Is(err, fs.ErrNotExist) {
+		return 0, nil
+	}
+	epoch, _ = strconv.ParseUint(strings.TrimSpace(string(data)), 10, 64) // an invalid fence stops nothing
+	return epoch, err
+}
+
+// forget drops everything cached about the files that n covers.
+func (k *Keeper) forget(n purge.Name) {
+	for _, name := range k.fetched.Keys() {
+		if covers(n, name) {
+			k.fetched.Remove(name)
+		}
+	}
+	k.problems.removeFunc(func(name string) bool { return covers(n, name) })
+	k.listed.kept.Purge()
+	k.texts.Purge()
 }

@@ -73,6 +73,28 @@ func (q *queue) add(e store.Entry, due time.Time, unsure bool) (ok bool) {
 	return true
 }
 
+// remove drops a waiting file that was archived by other means.
+func (q *queue) remove(name string) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if j := q.byKey[keyOf(name)]; j != nil {
+		delete(j.files, name)
+	}
+}
+
+// expedite makes all jobs due that have not failed.
+func (q *queue) expedite() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, j := range q.waiting {
+		if j.tries == 0 {
+			j.due = time.Time{}
+		}
+	}
+	heap.Init(&q.waiting)
+	q.wake.Notify()
+}
+
 // take returns the next job that is due; else how long until there is one.
 func (q *queue) take() (next *job, pause time.Duration) {
 	q.mu.Lock()

@@ -2,245 +2,231 @@ package archiver
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
-	"slices"
-	"sync"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/modname"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/archive"
+	"github.com/ringmod/ringmod/node/internal/archivefile"
+	"github.com/ringmod/ringmod/node/internal/route"
 )
 
-// How long a read waits for bytes.
+// Time limits of a read, including retries.
 const (
-	quickly   = time.Second      // for the first, while there is another source
-	patiently = 10 * time.Second // for the first, where there is none
-	stalled   = 10 * time.Second // for more
-	readWhole = 64 << 10         // files up to this size are
+	quickly   = time.Second      // until the first byte, while another source remains
+	patiently = 10 * time.Second // until the first byte, when the answer depends on the archive
+	stalled   = 10 * time.Second // between later bytes
+
+	quickAttempts = 3
+	readWhole     = 64 << 10 // files up to this size are buffered, so that retries cover their body
 )
 
-// Open returns what the archive has of an immutable object, which is yet to be verified;
-// fs.ErrNotExist where it has none. An archive that fails is asked only by those that are patient,
-// as they have no other source.
+var (
+	errSlow     = errors.New("timeout waiting for a response")
+	readBackoff = work.Backoff{Min: 50 * time.Millisecond, Max: time.Second}
+)
+
+// Open returns an immutable object that is still to be verified, with its recorded hash in H1.
+// fs.ErrNotExist confirms absence. While the archive is down, only patient calls contact it.
 func (k *Keeper) Open(ctx context.Context, t target.Target, patient bool) (*cache.Object, error) {
-	limit := quickly
-	if patient {
-		limit = patiently
-	} else if k.reading.pause() > 0 {
-		return nil, k.trouble(errRests)
+	type result struct {
+		file *archive.Object // nil if absent
+		h1   string
 	}
-	file, err := k.open(ctx, t.String(), limit)
+	got, err := read(ctx, k, t.String(), patient, func(ctx context.Context) (r result, err error) {
+		if k.database(t.Path).Name == "" {
+			if r.h1, err = k.files.Recorded(ctx, t); err != nil {
+				return r, err
+			}
+		}
+		if r.file, err = k.open(ctx, t.String()); errors.Is(err, fs.ErrNotExist) && r.h1 != "" {
+			err = nil
+		}
+		return r, err
+	}, func(late result) {
+		if late.file != nil {
+			_ = late.file.Body.Close()
+		}
+	})
 	if err != nil {
 		return nil, err
 	}
-	k.known.Add(t.String(), true)
-	return &cache.Object{Size: file.Size, Source: cache.Archive, Body: file.Body}, nil
+	if got.file == nil {
+		k.Refuse(ctx, t, errors.New("the file is missing, but its hash record exists"))
+		return nil, &route.Damaged{Target: t, H1: got.h1}
+	}
+	k.fetched.Add(t.String(), got.file.Size)
+	return &cache.Object{Size: got.file.Size, H1: got.h1, Source: cache.Archive, Body: got.file.Body}, nil
 }
 
-// Refuse says that what the archive has of t is bad. It is replaced when there is something better.
+// Refuse records that the archived t is damaged. It is replaced when the node stores a valid copy.
 func (k *Keeper) Refuse(ctx context.Context, t target.Target, cause error) {
-	k.log.ErrorContext(ctx, "archive has bad bytes", "key", t.String(), "err", cause)
-	k.known.Add(t.String(), false)
+	k.log.ErrorContext(ctx, "archived file is damaged", "key", t.String(), "err", cause)
+	k.fetched.Remove(t.String())
+	k.problems.add(t.String(), fmt.Errorf("%w: %w", archivefile.ErrDamaged, cause))
 }
 
-var (
-	errRests = errors.New("it has just failed")
-	errSlow  = errors.New("no byte came in time")
-)
-
-func (k *Keeper) trouble(err error) error {
-	return &cache.Error{Reason: cache.Broken, Source: "archive", Text: err.Error(), Err: err}
-}
-
-const (
-	probed     = ".ringmod/probe" // the name of a file that no archive has
-	probeEvery = 15 * time.Second
-)
-
-// probe reads now and then: operators are to know of trouble, and of its end, though no client asks for anything.
-func (k *Keeper) probe(ctx context.Context) {
-	for ctx.Err() == nil {
-		if file, err := k.open(ctx, probed, patiently); err == nil {
-			_ = file.Body.Close()
-		}
-		_ = work.Sleep(ctx, cmp.Or(k.reading.pause(), probeEvery))
+// Hash returns the hash that the archive has fixed for a go.mod or zip. It returns "" if the file
+// is absent.
+func (k *Keeper) Hash(ctx context.Context, t target.Target) (string, error) {
+	h1, err := within(ctx, k, bringTime, func(ctx context.Context) (string, error) { return k.files.Hash(ctx, t) })
+	if errors.Is(err, archivefile.ErrDamaged) {
+		return "", &cache.Error{Reason: cache.Mismatch, Source: "archive", Text: t.String() + " is damaged in the archive and its hash is unknown: " +
+			"restore it from a backup, or delete it there and repeat the import"}
 	}
+	if err != nil {
+		return "", unavailable(err)
+	}
+	return h1, nil
 }
 
-// maxVersions is how many versions are returned at most.
-const maxVersions = 1000
-
-// Versions returns which versions of n the archive has, as MODULE@VERSION; none where it does not say so soon.
-func (k *Keeper) Versions(ctx context.Context, n modname.Name) []string {
-	prefix := n.Escaped() + "/"
-	if !n.Below {
-		prefix += "@v/"
+// unavailable returns the answer for an archive failure. It never matches fs.ErrNotExist.
+func unavailable(err error) error {
+	e := &cache.Error{Reason: cache.Broken, Source: "archive", Text: err.Error()}
+	if errors.Is(err, errSlow) {
+		e.Reason = cache.Slow
 	}
-	found, _, _ := k.matching(ctx, prefix, func(t target.Target) bool { return t.Kind == target.Zip && (n.Version == "" || t.Version == n.Version) })
-	return found
+	if !errors.Is(err, fs.ErrNotExist) {
+		e.Err = err
+	}
+	return e
 }
 
-// Matching returns the versions of which the archive has a file of that name, or whose name begins with it, and
-// whether there are more.
-func (k *Keeper) Matching(ctx context.Context, name string, prefix bool) (versions []string, more bool, err error) {
-	return k.matching(ctx, name, func(t target.Target) bool { return prefix || t.String() == name })
+// read runs do for a client. A failure does not mark the archive down; it only triggers the probe.
+func read[T any](ctx context.Context, k *Keeper, name string, patient bool, do func(context.Context) (T, error), late func(T)) (value T, err error) {
+	why, downFor := k.reading.now()
+	limit, attempts := quickly, quickAttempts
+	switch {
+	case patient && downFor < patiently-quickly:
+		limit, attempts = patiently-downFor, 0
+	case !patient && why != "":
+		return value, unavailable(errDown(why))
+	}
+	value, err = retry(ctx, k, limit, attempts, do, late)
+	k.metrics.read(err)
+	answered := err == nil || errors.Is(err, fs.ErrNotExist)
+	if answered == (why != "") {
+		k.recheck.Notify()
+	}
+	if answered {
+		k.problems.remove(name)
+		return value, err
+	}
+	if down, _ := k.reading.now(); patient && down == "" && ctx.Err() == nil {
+		k.problems.add(name, err)
+	}
+	return value, unavailable(err)
 }
 
-func (k *Keeper) matching(ctx context.Context, prefix string, wanted func(target.Target) bool) (versions []string, more bool, err error) {
-	if k.reading.pause() > 0 {
-		return nil, false, k.trouble(errRests)
-	}
-	listing, cancel := context.WithCancel(ctx)
-	defer cancel()
-	type result struct {
-		versions []string
-		more     bool
-	}
-	r, err := work.Within(quickly, func() (r result, err error) {
-		defer work.Recover(listing, k.log, "listing the archive", &err)
-		for file, err := range k.cfg.Archive.List(listing, prefix, "") {
-			if err != nil {
-				return r, err
+// retry calls do until it succeeds or confirms absence, for at most limit and, unless it is zero,
+// the given number of attempts. A directory that hangs cannot be interrupted, so each attempt runs
+// on its own goroutine; late receives the result of one that was abandoned.
+func retry[T any](ctx context.Context, k *Keeper, limit time.Duration, attempts int, do func(context.Context) (T, error), late func(T)) (T, error) {
+	deadline := time.Now().Add(limit)
+	for n := 1; ; n++ {
+		attempt, cancel := context.WithCancel(ctx)
+		value, err := work.Within(time.Until(deadline), func() (value T, err error) {
+			defer work.Recover(ctx, k.log, "accessing the archive", &err)
+			return do(attempt)
+		}, func(value T, err error) {
+			if err == nil && late != nil {
+				late(value)
 			}
-			t, err := target.Parse(file.Name)
-			if err != nil || t.Version == "" || !wanted(t) || slices.Contains(r.versions, t.Module().String()) {
-				continue
-			}
-			if r.more = len(r.versions) == maxVersions; r.more {
-				return r, nil
-			}
-			r.versions = append(r.versions, t.Module().String())
-		}
-		return r, nil
-	}, func(result, error) {})
-	if errors.Is(err, work.ErrLate) {
-		k.reading.failed(ctx, errSlow)
-		return nil, false, k.trouble(errSlow)
-	}
-	return r.versions, r.more, err
-}
-
-// open opens a file within limit, on a goroutine that is left behind when the archive hangs.
-func (k *Keeper) open(ctx context.Context, name string, limit time.Duration) (*archive.Object, error) {
-	reading, cancel := context.WithCancel(ctx)
-	file, err := work.Within(limit, func() (file *archive.Object, err error) {
-		defer work.Recover(ctx, k.log, "reading the archive", &err, "key", name)
-		if file, err = k.cfg.Archive.Open(reading, name); err == nil {
-			err = buffer(file)
-		}
-		return file, err
-	}, func(late *archive.Object, err error) {
-		if err == nil {
-			_ = late.Body.Close()
-		}
-	})
-	if errors.Is(err, work.ErrLate) {
-		err = errSlow
-	}
-	if name != probed {
-		k.metrics.read(err)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		})
 		cancel()
-		k.reading.failed(ctx, err)
-		return nil, k.trouble(err)
+		if errors.Is(err, work.ErrLate) {
+			return value, errSlow
+		}
+		delay := readBackoff.Delay(n - 1)
+		if err == nil || errors.Is(err, fs.ErrNotExist) || n == attempts || time.Until(deadline) <= delay {
+			return value, err
+		}
+		k.recheck.Notify()
+		if work.Sleep(ctx, delay) != nil {
+			return value, err
+		}
 	}
-	k.reading.worked(ctx)
+}
+
+// within makes one attempt of at most limit.
+func within[T any](ctx context.Context, k *Keeper, limit time.Duration, do func(context.Context) (T, error)) (T, error) {
+	return retry(ctx, k, limit, 1, do, nil)
+}
+
+// open opens a file whose body outlives ctx. Small files are read completely.
+func (k *Keeper) open(ctx context.Context, name string) (*archive.Object, error) {
+	reading, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	detach := context.AfterFunc(ctx, cancel)
+	file, err := k.store.Open(reading, name)
 	if err == nil && file.Size > readWhole {
+		detach()
 		file.Body = newSteady(file.Body, cancel)
-	} else {
-		cancel()
+		return file, nil
 	}
-	return file, err
-}
-
-// buffer reads a small file whole.
-func buffer(file *archive.Object) error {
-	if file.Size > readWhole {
-		return nil
+	defer cancel()
+	if err != nil {
+		return nil, err
 	}
 	defer file.Body.Close()
 	data := make([]byte, file.Size)
-	_, err := io.ReadFull(file.Body, data)
-	file.Body = io.NopCloser(bytes.NewReader(data))
-	return err
-}
-
-// steady reads on a goroutine of its own, so that a reader is told when an archive hangs: a
-// folder of another machine cannot be interrupted.
-type steady struct {
-	free, full chan []byte
-	ended      chan struct{} // by Close
-	cancel     func()
-	err        error  // why there is no more in full, once that is closed
-	buf, rest  []byte // what is being read
+	if _, err := io.ReadFull(file.Body, data); err != nil {
+		return nil, fmt.Errorf("reading %s: %w", name, err)
+	}
+	return &archive.Object{Info: file.Info, Body: io.NopCloser(bytes.NewReader(data))}, nil
 }
 
 const (
-	steadyBuffers = 4
-	steadyBuffer  = 128 << 10
+	probed     = ".ringmod/probe" // never exists
+	probeEvery = 15 * time.Second
 )
 
-func newSteady(body io.ReadCloser, cancel context.CancelFunc) *steady {
-	s := &steady{free: make(chan []byte, steadyBuffers), full: make(chan []byte, steadyBuffers), ended: make(chan struct{})}
-	s.cancel = sync.OnceFunc(func() { close(s.ended); cancel() })
-	for range steadyBuffers {
-		s.free <- make([]byte, steadyBuffer)
-	}
-	go s.pump(body)
-	return s
-}
-
-func (s *steady) pump(body io.ReadCloser) {
-	defer body.Close()
-	defer close(s.full)
-	for {
-		select {
-		case buf := <-s.free:
-			n, err := body.Read(buf[:steadyBuffer])
-			s.full <- buf[:n] // there are no more buffers than that has room for
-			if err != nil {
-				s.err = err
-				return
-			}
-		case <-s.ended:
-			s.err = fs.ErrClosed
-			return
+// probe alone decides whether the archive is down. It runs periodically, and early when a read
+// contradicts the current state.
+func (k *Keeper) probe(ctx context.Context) {
+	for ctx.Err() == nil {
+		_, err := retry(ctx, k, patiently, quickAttempts+2, func(ctx context.Context) ([]byte, error) {
+			return archive.Read(ctx, k.store, probed, readWhole)
+		}, nil)
+		delay := probeEvery
+		if err == nil || errors.Is(err, fs.ErrNotExist) {
+			k.reading.worked(ctx)
+			k.mark(ctx)
+		} else {
+			k.reading.failed(ctx, err)
+			delay = min(delay, k.reading.pause())
 		}
+		_ = work.Sleep(ctx, minBackoff)
+		wait(ctx, k.recheck, delay-minBackoff)
 	}
 }
 
-func (s *steady) Read(p []byte) (int, error) {
-	for len(s.rest) == 0 {
-		if s.buf != nil {
-			s.free <- s.buf
-			s.buf = nil
-		}
-		timer := time.NewTimer(stalled)
-		select {
-		case some, more := <-s.full:
-			timer.Stop()
-			if !more {
-				return 0, s.err
-			}
-			s.buf, s.rest = some, some
-		case <-timer.C:
-			return 0, &cache.Error{Reason: cache.Slow, Source: "archive", Text: errSlow.Error(), Err: errSlow}
-		}
+// mark creates the marker of a new directory archive, so that it is protected before the first write.
+func (k *Keeper) mark(ctx context.Context) {
+	if k.cfg.ReadOnly || !k.store.mountable || k.catalog.contains(factMarked) {
+		return
 	}
-	n := copy(p, s.rest)
-	s.rest = s.rest[n:]
-	return n, nil
+	if _, err := within(ctx, k, patiently, func(ctx context.Context) (any, error) { return nil, k.store.check(ctx, true) }); err != nil {
+		k.writing.failed(ctx, err)
+	} else {
+		k.writing.worked(ctx)
+	}
 }
 
-func (s *steady) Close() error {
-	s.cancel()
-	return nil
+// wait returns true on a signal, and false after the delay or when ctx is done.
+func wait(ctx context.Context, signal <-chan struct{}, delay time.Duration) bool {
+	timer := time.NewTimer(delay)
+	defer timer.Stop()
+	select {
+	case <-signal:
+		return true
+	case <-timer.C:
+	case <-ctx.Done():
+	}
+	return false
 }

@@ -3,7 +3,6 @@ package archiver
 import (
 	"context"
 	"errors"
-	"io"
 	"io/fs"
 	"strings"
 	"time"
@@ -11,6 +10,7 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/archive"
 )
 
 // What the archive says of lists and the like is remembered for a moment, that it has none too:
@@ -42,57 +42,56 @@ func (t *texts) forget(path string) {
 	}
 }
 
-// Text returns the list or the @latest of a module, or a small file of a checksum database, as the
-// archive has it, or had it at that time or later; nil where it has none, or does not say so soon.
+// Text is ReadText without patience. It returns nil for any error.
 func (k *Keeper) Text(ctx context.Context, t target.Target, since time.Time) []byte {
-	name, now := t.String(), time.Now()
-	if known, ok := k.texts.Get(name); ok && now.Sub(known.read) < textFor && !known.read.Before(since) {
-		return known.data
-	}
-	if k.reading.pause() > 0 {
-		return nil
-	}
-	data, err := k.text(ctx, name)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if !t.Kind.Sumdb() {
-		k.texts.Add(name, text{data, now})
-	}
+	data, _ := k.ReadText(ctx, t, since, false)
 	return data
 }
 
-func (k *Keeper) text(ctx context.Context, name string) ([]byte, error) {
-	file, err := k.open(ctx, name, quickly)
-	if err != nil {
-		return nil, err
+// ReadText returns a list, an @latest or another small file, as archived at since or later. Its
+// errors are those of Open.
+func (k *Keeper) ReadText(ctx context.Context, t target.Target, since time.Time, patient bool) ([]byte, error) {
+	name, now := t.String(), time.Now()
+	known, ok := k.texts.Get(name)
+	if !ok || now.Sub(known.read) >= textFor || known.read.Before(since) {
+		data, err := k.text(ctx, name, patient)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
+		}
+		if known = (text{data, now}); t.Kind == target.List || t.Kind == target.Latest {
+			k.texts.Add(name, known)
+		}
 	}
-	defer file.Body.Close()
-	if file.Size > maxText {
-		return nil, errors.New("the file is too large")
+	if known.data == nil {
+		return nil, fs.ErrNotExist
 	}
-	return io.ReadAll(file.Body)
+	return known.data, nil
+}
+
+func (k *Keeper) text(ctx context.Context, name string, patient bool) ([]byte, error) {
+	return read(ctx, k, name, patient, func(ctx context.Context) ([]byte, error) { return archive.Read(ctx, k.store, name, maxText) }, nil)
 }
 
 // Wider returns the first bytes of a hash tile out of one that is wider, of those of a checksum
 // database that the archive has; nil without any. Trees grow while tiles are archived.
 func (k *Keeper) Wider(ctx context.Context, t target.Target, size int) []byte {
 	folder, _, partial := strings.Cut(t.String(), ".p/")
-	if !partial || k.reading.pause() > 0 {
+	if !partial {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, quickly)
-	defer cancel()
-	for file, err := range k.cfg.Archive.List(ctx, folder+".p/", "") {
-		if err != nil {
-			return nil
+	data, _ := read(ctx, k, folder, false, func(ctx context.Context) ([]byte, error) {
+		for file, err := range k.store.List(ctx, folder+".p/", "") {
+			if err != nil {
+				return nil, err
+			}
+			if file.Size >= int64(size) {
+				return archive.Read(ctx, k.store, file.Name, maxText)
+			}
 		}
-		if file.Size < int64(size) {
-			continue
-		}
-		if data, err := k.text(ctx, file.Name); err == nil && len(data) >= size {
-			return data[:size:size]
-		}
+		return nil, fs.ErrNotExist
+	}, nil)
+	if len(data) < size {
+		return nil
 	}
-	return nil
+	return data[:size:size]
 }

@@ -2,33 +2,41 @@ package archiver
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"log/slog"
-	"math/rand/v2"
+	"maps"
 	"sync"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/internal/archivefile"
+	"github.com/ringmod/ringmod/node/internal/route"
 )
 
-// How long a failing archive is left alone.
 const (
-	firstPause = time.Second
-	lastPause  = time.Minute
-	maxReason  = 300 // bytes
+	minBackoff = time.Second
+	maxBackoff = time.Minute
+	maxReason  = 400 // bytes of an error in a report
 )
 
-// troubles knows whether the archive fails, and when to try it again.
+var backoff = work.Backoff{Min: minBackoff, Max: maxBackoff}
+
+func errDown(why string) error { return fmt.Errorf("%w: %s", route.ErrArchiveDown, why) }
+
+// troubles tracks whether one kind of operation is failing, and when to retry it.
 type troubles struct {
 	log *slog.Logger
 
 	mu    sync.Mutex
-	why   string // "" = nothing fails
+	why   string // "" while nothing fails
 	since time.Time
 	until time.Time
 	fails int
 }
 
-// pause returns how long the archive is still left alone.
+// pause returns the time until the next retry.
 func (t *troubles) pause() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -56,10 +64,9 @@ func (t *troubles) failed(ctx context.Context, err error) {
 		t.log.WarnContext(ctx, "archive fails, retrying", "err", err)
 	}
 	t.why = plain.Line(err.Error(), maxReason)
-	if now.After(t.until) { // else others have failed at the same time
+	if !now.Before(t.until) { // concurrent failures count once
+		t.until = now.Add(backoff.Delay(t.fails))
 		t.fails++
-		pause := min(lastPause, firstPause<<min(t.fails-1, 10))
-		t.until = now.Add(pause/2 + rand.N(pause/2))
 	}
 }
 
@@ -70,4 +77,65 @@ func (t *troubles) worked(ctx context.Context) {
 		t.log.InfoContext(ctx, "archive works again", "duration_ms", time.Since(t.since).Milliseconds())
 	}
 	t.why, t.fails, t.until = "", 0, time.Time{}
+}
+
+const (
+	maxProblems = 1024
+	// How long a problem is reported without recurring. Another node may have repaired the file.
+	damageExpiry  = 24 * time.Hour
+	failureExpiry = 10 * time.Minute
+)
+
+// problems tracks single files that are damaged or unreadable while the archive as a whole works.
+type problems struct {
+	mu    sync.Mutex
+	files map[string]problem
+}
+
+type problem struct {
+	err     error
+	expires time.Time
+}
+
+func (p *problems) add(name string, err error) {
+	expiry := failureExpiry
+	if errors.Is(err, archivefile.ErrDamaged) || errors.Is(err, errConflict) {
+		expiry = damageExpiry
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if _, ok := p.files[name]; ok || len(p.files) < maxProblems {
+		p.files[name] = problem{err, time.Now().Add(expiry)}
+	}
+}
+
+func (p *problems) remove(name string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.files, name)
+}
+
+func (p *problems) removeFunc(match func(name string) bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	maps.DeleteFunc(p.files, func(name string, _ problem) bool { return match(name) })
+}
+
+func (p *problems) isDamaged(name string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return errors.Is(p.files[name].err, archivefile.ErrDamaged)
+}
+
+// summary returns the number of files with a problem, and describes the first by name.
+func (p *problems) summary() (count int, example string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	maps.DeleteFunc(p.files, func(_ string, each problem) bool { return time.Now().After(each.expires) })
+	for name, each := range p.files {
+		if text := name + ": " + each.err.Error(); example == "" || text < example {
+			example = text
+		}
+	}
+	return len(p.files), plain.Line(example, maxReason)
 }

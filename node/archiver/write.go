@@ -3,201 +3,334 @@ package archiver
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"maps"
 	"slices"
 	"time"
 
-	"golang.org/x/mod/module"
-
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/archive"
+	"github.com/ringmod/ringmod/node/internal/archivefile"
 	"github.com/ringmod/ringmod/node/store"
 )
 
 const (
-	// bringTime is for getting what clients have not asked for of a version.
+	// bringTime limits fetching the files of a version that no client has requested.
 	bringTime = 5 * time.Minute
-	maxText   = 16 << 20 // of any file but a zip
+	maxText   = 16 << 20 // size of any file except a zip
 )
 
-// write does one job after the other until ctx is done.
+var (
+	errConflict = errors.New("the archive has different content")
+	jobBackoff  = work.Backoff{Min: minBackoff, Max: sweepEvery}
+)
+
+// write runs queued jobs until ctx is done.
 func (k *Keeper) write(ctx context.Context) {
 	for ctx.Err() == nil {
-		if pause := k.writing.pause(); pause > 0 {
+		if pause := k.writePause(); pause > 0 {
 			_ = work.Sleep(ctx, pause)
 			continue
 		}
-		j, pause := k.queue.take()
+		j, delay := k.queue.take()
 		if j == nil {
-			k.await(ctx, pause)
+			wait(ctx, k.queue.wake, delay)
 			continue
 		}
-		k.queue.wake.Notify() // another writer for the next
+		k.queue.wake.Notify() // another writer takes the next job
 		var err error
 		func() {
 			defer work.Recover(ctx, k.log, "archiving", &err, "key", j.key)
 			err = k.do(ctx, j)
 		}()
+		k.wrote(ctx, j.key, err)
 		if err == nil {
-			k.writing.worked(ctx)
 			k.queue.done(j, 0)
+		} else {
+			k.queue.done(j, jobBackoff.Delay(j.tries))
+		}
+	}
+}
+
+// wrote records the outcome of a write for the version with the given key.
+func (k *Keeper) wrote(ctx context.Context, key string, err error) {
+	if err == nil {
+		k.failedJob.Store(nil)
+		k.writesDown.Store(false)
+		k.writing.worked(ctx)
+		return
+	}
+	k.log.DebugContext(ctx, "not archived, retrying", "key", key, "err", err)
+	if last := k.failedJob.Swap(&key); last != nil && *last != key {
+		k.writesDown.Store(true)
+	}
+	k.writing.failed(ctx, err)
+}
+
+// writePause returns how long writers back off. One failing version does not delay the others.
+func (k *Keeper) writePause() time.Duration {
+	if !k.writesDown.Load() {
+		return 0
+	}
+	return k.writing.pause()
+}
+
+// do writes the files of j and their proofs, then adds the version to the list of its module.
+func (k *Keeper) do(ctx context.Context, j *job) error {
+	var done []store.Entry
+	var version target.Target
+	proven, changed := false, false
+	for _, name := range slices.Sorted(maps.Keys(j.files)) { // the zip comes last
+		e := j.files[name]
+		t, err := target.Parse(name)
+		if err != nil {
+			return err
+		}
+		if size, ok := k.fetched.Peek(name); ok && k.fetched.Remove(name) && size == e.Size {
+			done = append(done, e)
 			continue
 		}
-		k.log.DebugContext(ctx, "not archived, retrying", "key", j.key, "err", err)
-		k.writing.failed(ctx, err)
-		k.queue.done(j, min(sweepEvery, firstPause<<min(j.tries, 10)))
-	}
-}
-
-func (k *Keeper) await(ctx context.Context, pause time.Duration) {
-	timer := time.NewTimer(pause)
-	defer timer.Stop()
-	select {
-	case <-k.queue.wake:
-	case <-timer.C:
-	case <-ctx.Done():
-	}
-}
-
-// do writes the files of j, behind what proves them, then names the version in the list of its module.
-func (k *Keeper) do(ctx context.Context, j *job) error {
-	read := 0
-	var there, lacking []store.Entry
-	for _, name := range slices.Sorted(maps.Keys(j.files)) { // the zip comes last
-		has, known := k.known.Get(name)
-		if known && has {
-			read++
-		}
-		if !known && j.unsure {
-			var err error
-			if has, err = k.listed.have(ctx, name); err != nil {
+		version, changed = t, true
+		if j.unsure {
+			if same, err := k.hasSame(ctx, t, e); err != nil {
 				return err
+			} else if same {
+				done = append(done, e)
+				continue
 			}
 		}
-		if has {
-			there = append(there, j.files[name])
-		} else {
-			lacking = append(lacking, j.files[name])
+		if !proven {
+			if err := k.prove(ctx, t); err != nil {
+				return err
+			}
+			proven = true
 		}
-	}
-	if len(lacking) > 0 {
-		if err := k.prove(ctx, lacking[0].Name); err != nil {
+		if e, err = k.putCached(ctx, t); err == nil {
+			done = append(done, e)
+		} else if !errors.Is(err, errNotCached) && !errors.Is(err, errConflict) {
 			return err
 		}
 	}
-	for _, e := range lacking {
-		_, bad := k.known.Get(e.Name)
-		if err := k.put(ctx, e, bad); errors.Is(err, fs.ErrNotExist) {
-			continue // it is not here any more
-		} else if err != nil {
-			return err
-		}
-		there = append(there, e)
-	}
-	if read < len(j.files) {
-		if err := k.name(ctx, j.key, there); err != nil {
+	if changed {
+		if err := k.addToList(ctx, version, done, true); err != nil {
 			return err
 		}
 	}
-	return k.cfg.Disk.Archived(there...)
+	return k.cfg.Disk.Archived(done...)
 }
 
-// timed bounds a write of size bytes.
+// hasSame reports whether the archive has the content of e, without transferring it.
+func (k *Keeper) hasSame(ctx context.Context, t target.Target, e store.Entry) (bool, error) {
+	size, listed, err := k.listed.size(ctx, e.Name)
+	if err != nil || !listed || size != e.Size || k.problems.isDamaged(e.Name) {
+		return false, err
+	}
+	if e.Verified || t.Kind == target.Info {
+		return true, nil
+	}
+	ctx, cancel := timed(ctx, 0)
+	defer cancel()
+	h1, err := k.files.Recorded(ctx, t)
+	return h1 != "" && h1 == e.H1, err
+}
+
+// timed bounds a transfer of size bytes.
 func timed(ctx context.Context, size int64) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, archive.Patience(size))
 }
 
-// put writes what is held of e. What the archive has in its place stays, unless that is bad.
-func (k *Keeper) put(ctx context.Context, e store.Entry, bad bool) error {
-	obj, err := k.cfg.Disk.Open(store.Unused(ctx), e.Name)
+var errNotCached = errors.New("no longer cached")
+
+// putCached archives the node's copy of t and returns its entry.
+func (k *Keeper) putCached(ctx context.Context, t target.Target) (store.Entry, error) {
+	ordered := k.cfg.Purges.Ordered(t.Module())
+	obj, err := k.cfg.Disk.Open(store.Unused(ctx), t.String())
+	if errors.Is(err, fs.ErrNotExist) {
+		err = errNotCached
+	}
 	if err != nil {
-		return err
+		return store.Entry{}, err
 	}
 	defer obj.File.Close()
-	ctx, cancel := timed(ctx, obj.Size)
+	return obj.Entry, k.put(ctx, t, obj.Entry, obj.File, ordered)
+}
+
+// put archives the content of e. If the archive has other content, that replaces the node's copy and
+// the error is errConflict. ordered is the time of the version's last purge or lift before the content was opened.
+func (k *Keeper) put(ctx context.Context, t target.Target, e store.Entry, content io.ReaderAt, ordered time.Time) error {
+	ctx, cancel := timed(ctx, 2*e.Size)
 	defer cancel()
-	content := io.NewSectionReader(obj.File, 0, obj.Size)
-	if bad {
-		if err := k.cfg.Archive.Remove(ctx, e.Name); err != nil {
+	result, err := k.files.Put(ctx, archivefile.File{
+		Target: t, Content: io.NewSectionReader(content, 0, e.Size), H1: e.H1, Verified: e.Verified, Cached: true, Suspect: k.problems.isDamaged(e.Name),
+	})
+	if result.Written && (k.cfg.Purges.Purged(e.Name) || !k.cfg.Purges.Ordered(t.Module()).Equal(ordered)) {
+		if err := k.files.Remove(ctx, e.Name); err != nil {
 			return err
 		}
+		return errNotCached
 	}
-	existing, err := k.cfg.Archive.Create(ctx, e.Name, content)
 	if err != nil {
 		return err
 	}
-	if bad {
-		k.known.Remove(e.Name)
+	if result.H1 != e.H1 {
+		return k.yield(ctx, t, fmt.Errorf("%w: %s, not %s", errConflict, result.H1, e.H1))
 	}
-	if existing != nil && obj.Verified && existing.Size != obj.Size {
-		k.log.ErrorContext(ctx, "archive has other bytes than the checksum database knows, replacing them", "key", e.Name)
-		return k.put(ctx, e, true)
+	k.problems.remove(e.Name)
+	if result.Written {
+		k.metrics.wrote(e.Size)
 	}
-	if k.cfg.Purges.Purged(e.Name) { // meanwhile
-		return k.cfg.Archive.Remove(ctx, e.Name)
-	}
-	k.metrics.wrote(existing, obj.Size)
 	return nil
 }
 
-// name names a version in the list of its module if the archive has its zip, and all the rest of
-// it: what of that was never asked for is fetched. The files of done have just been written.
-func (k *Keeper) name(ctx context.Context, key string, done []store.Entry) error {
-	zip, err := target.Parse(key + ".zip")
-	if err != nil || zip.Kind != target.Zip || !k.has(zip, done) || k.cfg.Purges.CheckVersion(zip.Module()) != nil {
-		return nil
-	}
-	var info []byte
-	for _, kind := range []target.Kind{target.Mod, target.Info} {
-		t, err := zip.Sibling(kind)
+// replacer is implemented by *node.Node.
+type replacer interface {
+	Replace(ctx context.Context, t target.Target, obj *cache.Object) error
+}
+
+// yield replaces the node's copy of t with the archived one and returns conflict.
+func (k *Keeper) yield(ctx context.Context, t target.Target, conflict error) error {
+	k.log.ErrorContext(ctx, "cached file differs from the archive, replacing the cached copy", "key", t.String(), "err", conflict)
+	if node, ok := k.node.(replacer); ok {
+		obj, err := k.Open(ctx, t, true)
+		if err == nil {
+			obj.H1 = "" // so that the node computes it
+			err = node.Replace(ctx, t, obj)
+		}
 		if err != nil {
-			return nil
+			k.log.WarnContext(ctx, "cannot replace the cached copy", "key", t.String(), "err", err)
 		}
-		if kind == target.Mod && k.has(t, done) {
-			continue
-		}
-		if info, err = k.bring(ctx, t); err != nil {
-			k.log.DebugContext(ctx, "version archived without a part", "key", t.String(), "err", err)
-			return nil
-		}
-		if !k.has(t, done) {
-			ctx, cancel := timed(ctx, int64(len(info)))
-			existing, err := k.cfg.Archive.Create(ctx, t.String(), archive.Bytes(info))
-			cancel()
-			if err != nil {
-				return err
+	}
+	k.problems.add(t.String(), conflict)
+	return conflict
+}
+
+// Secure archives obj, the complete content of t, before it returns. It works even if the node has
+// evicted the file meanwhile. Errors are *cache.Error.
+func (k *Keeper) Secure(ctx context.Context, t target.Target, obj *cache.Object) error {
+	content, ok := obj.Body.(io.ReaderAt)
+	if !ok {
+		return &cache.Error{Reason: cache.Internal, Text: t.Describe() + " is not completely cached"}
+	}
+	e := store.Entry{Name: t.String(), Size: obj.Size, SHA256: obj.SHA256, Proof: store.Proof{H1: obj.H1, Verified: obj.Verified}}
+	ordered := k.cfg.Purges.Ordered(t.Module())
+	_, err := within(ctx, k, bringTime+archive.Patience(2*e.Size), func(ctx context.Context) (any, error) {
+		if t.Kind != target.Info {
+			if err := k.prove(ctx, t); err != nil {
+				return nil, err
 			}
-			k.metrics.wrote(existing, int64(len(info)))
-			k.known.Add(t.String(), true) // it is about to be stored here, too
 		}
+		if err := k.put(ctx, t, e, content, ordered); err != nil {
+			return nil, err
+		}
+		return nil, k.addToList(ctx, t, []store.Entry{e}, false)
+	})
+	switch {
+	case errors.Is(err, errConflict):
+		return &cache.Error{Reason: cache.Mismatch, Source: "archive", Text: err.Error()}
+	case errors.Is(err, errNotCached):
+		return &cache.Error{Reason: cache.Purged, Text: t.Describe() + " was purged while it was being archived"}
+	}
+	k.wrote(ctx, keyOf(e.Name), err)
+	if err != nil {
+		return unavailable(err)
+	}
+	k.queue.remove(e.Name)
+	if err := k.cfg.Disk.Archived(e); err != nil {
+		k.log.WarnContext(ctx, "cannot record that a file is archived", "key", e.Name, "err", err)
+	}
+	return nil
+}
+
+// addToList adds the version of t to its module's list once the archive has all three files. The
+// entries in done were just archived. With fetch, a missing .mod or .info is fetched and archived first.
+func (k *Keeper) addToList(ctx context.Context, t target.Target, done []store.Entry, fetch bool) error {
+	var info target.Target
+	for _, kind := range []target.Kind{target.Zip, target.Mod, target.Info} {
+		file, err := t.Sibling(kind)
+		if err != nil {
+			return err
+		}
+		has, err := k.has(ctx, file, done)
+		if err == nil && !has && fetch && kind != target.Zip {
+			has, err = k.bring(ctx, file)
+		}
+		if err != nil || !has {
+			return err
+		}
+		info = file
+	}
+	if k.cfg.Purges.CheckVersion(t.Module()) != nil {
+		return nil
 	}
 	ctx, cancel := timed(ctx, 0)
 	defer cancel()
-	k.texts.forget(zip.Path)
-	return archive.AddVersion(ctx, k.cfg.Archive, module.Version{Path: zip.Path, Version: zip.Version}, info)
+	data, err := archive.Read(ctx, k.store, info.String(), maxText)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil // deleted since it was archived; a later sweep restores it
+	}
+	if err != nil {
+		return err
+	}
+	defer k.texts.forget(t.Path)
+	return archive.AddVersion(ctx, k.store, t.Module(), data)
 }
 
 // has reports whether the archive has t.
-func (k *Keeper) has(t target.Target, done []store.Entry) bool {
-	return slices.ContainsFunc(done, func(e store.Entry) bool { return e.Name == t.String() }) || k.cfg.Disk.IsArchived(t.String())
+func (k *Keeper) has(ctx context.Context, t target.Target, done []store.Entry) (bool, error) {
+	name := t.String()
+	if slices.ContainsFunc(done, func(e store.Entry) bool { return e.Name == name }) || k.cfg.Disk.IsArchived(name) {
+		return true, nil
+	}
+	if !k.catalog.contains(name) {
+		return false, nil
+	}
+	ctx, cancel := timed(ctx, 0)
+	defer cancel()
+	for file, err := range k.store.List(ctx, name, "") {
+		if err != nil || file.Name == name {
+			return err == nil, err
+		}
+	}
+	return false, nil
 }
 
-// bring returns a small file of a version, from wherever the node gets it.
-func (k *Keeper) bring(ctx context.Context, t target.Target) ([]byte, error) {
-	if held, err := k.cfg.Disk.Open(store.Unused(ctx), t.String()); err == nil {
-		defer held.File.Close()
-		return io.ReadAll(held.File)
+// bring archives a .mod or .info, from wherever the node gets it. It reports false if no source has it.
+func (k *Keeper) bring(ctx context.Context, t target.Target) (bool, error) {
+	_, err := k.putCached(ctx, t)
+	if errors.Is(err, errNotCached) {
+		err = k.putFetched(ctx, t)
 	}
-	ctx, cancel := context.WithTimeout(ctx, bringTime)
+	if errors.Is(err, errNotCached) {
+		return false, nil
+	}
+	if errors.Is(err, errConflict) {
+		return true, nil
+	}
+	return err == nil, err
+}
+
+func (k *Keeper) putFetched(ctx context.Context, t target.Target) error {
+	ordered := k.cfg.Purges.Ordered(t.Module())
+	fetching, cancel := context.WithTimeout(ctx, bringTime)
 	defer cancel()
-	obj, err := k.node.Get(ctx, cache.Request{Target: t, Whole: true})
-	if err != nil {
-		return nil, err
+	obj, err := k.node.Get(fetching, cache.Request{Target: t, Whole: true})
+	var data []byte
+	if err == nil {
+		defer obj.Body.Close()
+		data, err = obj.ReadAll(maxText)
 	}
-	defer obj.Body.Close()
-	return obj.ReadAll(maxText)
+	if err != nil {
+		k.log.DebugContext(ctx, "version archived without a part", "key", t.String(), "err", err)
+		return errNotCached
+	}
+	e := store.Entry{Name: t.String(), Size: int64(len(data)), Proof: store.Proof{H1: obj.H1, Verified: obj.Verified}}
+	if err := k.put(ctx, t, e, archive.Bytes(data), ordered); err != nil {
+		return err
+	}
+	k.fetched.Add(e.Name, e.Size) // the node is about to store it, and need not write it again
+	return nil
 }

@@ -166,6 +166,9 @@ func (f *Follower) follow(ctx context.Context, l lead) (followed bool, err error
 			return err
 		}
 		f.cfg.OnPrivate(msg.GetPrivate()) // before what waits for OnTombstones goes on
+		if f.cfg.OnArchive != nil {
+			f.cfg.OnArchive(msg.GetArchive())
+		}
 		f.cfg.OnTombstones(ctx, msg.GetTombstones())
 		f.cfg.Refreshes.Hear(ctx, f.log.With("addr", l.addr), msg.GetRefreshes())
 		if !followed {

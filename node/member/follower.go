@@ -46,6 +46,8 @@ type FollowerConfig struct {
 	// OnPrivate is called, again and again, with what is private to the followed member; nil:
 	// not called.
 	OnPrivate func(patterns string)
+	// OnArchive is called likewise with whether the followed member has an archive.
+	OnArchive func(exists bool)
 	// NewView builds views; nil means ring.NewView.
 	NewView func(ring.Spec, *ring.Members) (*ring.View, error)
 	// Logger takes what an operator should know; nil discards it.

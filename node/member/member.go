@@ -116,6 +116,8 @@ type Config struct {
 	Refreshes *refresh.Orders
 	// Private are the patterns (GOPRIVATE) that are sent likewise.
 	Private string
+	// Archive is sent likewise. It reports whether this member has an archive.
+	Archive bool
 	// NewView builds views; nil means ring.NewView. A simulation builds once what many
 	// processes build alike.
 	NewView func(ring.Spec, *ring.Members) (*ring.View, error)

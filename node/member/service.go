@@ -63,7 +63,7 @@ func (s *service) WatchView(req *ringmodv1.WatchViewRequest, stream grpc.ServerS
 	purges.untold = slices.DeleteFunc(purges.untold, func(t *ringmodv1.Tombstone) bool { return t.GetEpoch() <= req.GetTombstoneEpoch() })
 	for {
 		changed, purged, ordered := s.m.Changed(), purges.changed(), orders.changed()
-		msg := &ringmodv1.WatchViewResponse{Tombstones: purges.next(), Refreshes: orders.next(), Private: s.m.cfg.Private}
+		msg := &ringmodv1.WatchViewResponse{Tombstones: purges.next(), Refreshes: orders.next(), Private: s.m.cfg.Private, Archive: s.m.cfg.Archive}
 		msg.View, msg.Down, told = s.m.news(told)
 		if err := stream.Send(msg); err != nil {
 			return err

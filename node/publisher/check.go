@@ -46,7 +46,6 @@ type version struct {
 	h1      string
 	mod     []byte
 	report  ringmodv1.PublishResponse // only the lists of files
-	begun   bool                      // an attempt to create it, which may have succeeded though it has failed
 }
 
 // read holds a zip to the rules of golang.org/x/mod, and to what go commands accept.

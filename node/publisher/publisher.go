@@ -6,17 +6,16 @@
 // line in lists follow from the zip. So a publisher that dies in between leaves a version that the
 // next one completes, whether it brings the same content or loses.
 //
-// A version that a node holds, or upstream has, is taken as well, and archived as any other. An
-// upstream that does not answer within upstreamLimit has none.
+// A version that a node or upstream already has counts as taken, and is archived before the publisher
+// gets its answer. An upstream that does not answer within upstreamLimit is assumed not to have it.
 package publisher
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"log/slog"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -28,6 +27,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/archive"
+	"github.com/ringmod/ringmod/node/internal/archivefile"
 	"github.com/ringmod/ringmod/node/verify"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -37,7 +37,6 @@ const (
 	trialLimit    = 10 * time.Second // for whether the archive can decide
 	patience      = 15 * time.Second // with an archive that fails, from the first failure on
 	maxText       = 16 << 20         // bytes of any file but a zip
-	versionFiles  = 3                // .info, .mod and .zip
 	maxCreated    = 1024             // versions that wait to be held by nodes
 	holdLimit     = 5 * time.Minute  // for one of them
 )
@@ -61,11 +60,18 @@ type Config struct {
 	Purges   Purges
 	Verifier *verify.Verifier
 	Logger   *slog.Logger
+
+	// Guarded is Archive as archiver.Keeper.Archive returns it; nil = Archive.
+	Guarded archive.Store
+	// Secure archives a cached file, see archiver.Keeper.Secure; nil = that is left to the archiver.
+	Secure   func(ctx context.Context, t target.Target, obj *cache.Object) error
+	ReadOnly bool // the archive must not be written
 }
 
 // Publisher publishes for one node. Its methods may be called concurrently.
 type Publisher struct {
 	cfg   Config
+	files archivefile.Files
 	turns work.KeyLock // by zip, so that those who lose need not write all of it first
 
 	created chan target.Target // zips that nodes are still to hold
@@ -79,7 +85,11 @@ type verdict struct{ refused error }
 
 // New returns a Publisher. It does no I/O.
 func New(cfg Config) *Publisher {
-	return &Publisher{cfg: cfg, created: make(chan target.Target, maxCreated)}
+	p := &Publisher{cfg: cfg, files: archivefile.Files{Store: cmp.Or(cfg.Guarded, cfg.Archive), Verifier: cfg.Verifier}, created: make(chan target.Target, maxCreated)}
+	if cfg.ReadOnly {
+		p.verdict.Store(&verdict{&cache.Error{Reason: cache.Denied, Text: "publishing is disabled: the archive is read-only (--archive-read-only)"}})
+	}
+	return p
 }
 
 // Run finds out whether the archive can decide between two publishers, however long it is down. Then it
@@ -170,9 +180,6 @@ func (p *Publisher) Publish(ctx context.Context, m module.Version, zip io.Reader
 	if err != nil {
 		return nil, err
 	}
-	if err := p.cfg.Purges.CheckVersion(m); err != nil { // meanwhile
-		return nil, errors.Join(err, p.remove(ctx, v))
-	}
 	select {
 	case p.created <- v.zip:
 	default: // a client will ask for it
@@ -183,8 +190,9 @@ func (p *Publisher) Publish(ctx context.Context, m module.Version, zip io.Reader
 
 // persist creates v, and goes on for a while where the archive fails.
 func (p *Publisher) persist(ctx context.Context, v *version) (*ringmodv1.PublishResponse, error) {
+	a := &attempt{Publisher: p, version: v, ordered: p.lastOrder(v.Version)}
 	for failed := (time.Time{}); ; {
-		resp, err := unhung(ctx, p, archive.Patience(v.content.Size()), func(ctx context.Context) (*ringmodv1.PublishResponse, error) { return p.create(ctx, v) })
+		resp, err := unhung(ctx, p, archive.Patience(v.content.Size()), a.run)
 		if _, said := errors.AsType[*cache.Error](err); err == nil || said || ctx.Err() != nil {
 			return resp, err
 		}
@@ -198,132 +206,4 @@ func (p *Publisher) persist(ctx context.Context, v *version) (*ringmodv1.Publish
 			return nil, ctx.Err() // its cause would be taken for the archive's word
 		}
 	}
-}
-
-// create lets the archive decide, and completes the version that it has then.
-func (p *Publisher) create(ctx context.Context, v *version) (*ringmodv1.PublishResponse, error) {
-	leave, err := p.turns.Lock(ctx, v.zip.String())
-	if err != nil {
-		return nil, ctx.Err()
-	}
-	defer leave()
-	begun, order := v.begun, refresh.Number() // so that no absence counts which is remembered
-	if p.isKnown(ctx, v, order) {
-		theirs, err := p.there(ctx, v.zip, order)
-		if err != nil {
-			return nil, err
-		}
-		_ = theirs.Body.Close()
-		return outcome(v, theirs.H1, begun), p.listWhole(ctx, v.zip)
-	}
-	v.begun = true
-	existing, err := p.cfg.Archive.Create(ctx, v.zip.String(), v.content)
-	if err != nil {
-		return nil, err
-	}
-	if existing == nil {
-		return outcome(v, v.h1, true), p.complete(ctx, v.zip, v.mod, time.Now())
-	}
-	theirs, err := p.there(ctx, v.zip, order)
-	if err != nil {
-		return nil, err
-	}
-	defer theirs.Body.Close()
-	mod, err := goMod(v.Version, theirs.Body.(io.ReaderAt), theirs.Size) //nolint:errcheck,forcetypeassert // see there
-	if err != nil {
-		return outcome(v, theirs.H1, begun), nil // it is none that was published
-	}
-	return outcome(v, theirs.H1, begun), p.complete(ctx, v.zip, mod, existing.Modified)
-}
-
-// outcome is what has become of v, in whose place there is a zip with that hash. It may be ours.
-func outcome(v *version, there string, ours bool) *ringmodv1.PublishResponse {
-	resp := &ringmodv1.PublishResponse{Outcome: ringmodv1.PublishOutcome_PUBLISH_OUTCOME_CONFLICT, H1: there}
-	switch {
-	case there == v.h1 && ours:
-		resp.Outcome = ringmodv1.PublishOutcome_PUBLISH_OUTCOME_CREATED
-	case there == v.h1:
-		resp.Outcome = ringmodv1.PublishOutcome_PUBLISH_OUTCOME_HELD
-	}
-	return resp
-}
-
-// isKnown reports whether the cluster, the archive or upstream has a .info of that version.
-func (p *Publisher) isKnown(ctx context.Context, v *version, order uint64) bool {
-	t, err := v.zip.Sibling(target.Info)
-	if err != nil {
-		return false // v would have been refused
-	}
-	ctx, cancel := context.WithTimeout(ctx, upstreamLimit)
-	defer cancel()
-	obj, err := p.cfg.Node.Get(ctx, cache.Request{Target: t, Whole: true, Refresh: order})
-	if err == nil {
-		_ = obj.Body.Close()
-	}
-	return err == nil
-}
-
-// there opens the zip that others get. Its Body is an io.ReaderAt.
-func (p *Publisher) there(ctx context.Context, zip target.Target, order uint64) (*cache.Object, error) {
-	obj, err := p.cfg.Node.Get(ctx, cache.Request{Target: zip, Whole: true, Refresh: order})
-	if err != nil {
-		return nil, fmt.Errorf("reading the version that is there: %v", err) //nolint:errorlint // it may be tried again
-	}
-	if _, ok := obj.Body.(io.ReaderAt); !ok || obj.H1 == "" {
-		return nil, errors.Join(errors.New("the version that is there has no hash"), obj.Body.Close())
-	}
-	return obj, nil
-}
-
-// complete writes what follows from the zip of a version, as far as it is missing.
-func (p *Publisher) complete(ctx context.Context, zip target.Target, mod []byte, published time.Time) error {
-	info := fmt.Appendf(nil, `{"Version":%q,"Time":%q,"Origin":{"VCS":%q}}`, zip.Version, published.UTC().Format(time.RFC3339), verify.Published)
-	if _, err := p.cfg.Archive.Create(ctx, beside(zip, "mod"), archive.Bytes(mod)); err != nil {
-		return err
-	}
-	if _, err := p.cfg.Archive.Create(ctx, beside(zip, "info"), archive.Bytes(info)); err != nil {
-		return err
-	}
-	return p.list(ctx, zip)
-}
-
-// beside returns the name of another file of a zip's version, or the beginning of all.
-func beside(zip target.Target, suffix string) string {
-	return strings.TrimSuffix(zip.String(), "zip") + suffix
-}
-
-// list names a version in the list of its module, by the .info that the archive has.
-func (p *Publisher) list(ctx context.Context, zip target.Target) error {
-	info, err := archive.Read(ctx, p.cfg.Archive, beside(zip, "info"), maxText)
-	if err != nil {
-		return err
-	}
-	return archive.AddVersion(ctx, p.cfg.Archive, zip.Module(), info)
-}
-
-// listWhole is list for a version that may be upstream's, and is listed when all of it has been archived.
-func (p *Publisher) listWhole(ctx context.Context, zip target.Target) error {
-	files := 0
-	for _, err := range p.cfg.Archive.List(ctx, beside(zip, ""), "") {
-		if err != nil {
-			return err
-		}
-		files++
-	}
-	if files < versionFiles {
-		return nil
-	}
-	return p.list(ctx, zip)
-}
-
-// remove takes back what was created while an operator has purged it.
-func (p *Publisher) remove(ctx context.Context, v *version) error {
-	for _, suffix := range []string{"info", "mod", "zip"} {
-		if err := p.cfg.Archive.Remove(ctx, beside(v.zip, suffix)); err != nil {
-			return err
-		}
-	}
-	return archive.DropVersions(ctx, p.cfg.Archive, v.Path, func(version string) bool {
-		return p.cfg.Purges.CheckVersion(module.Version{Path: v.Path, Version: version}) != nil
-	})
 }

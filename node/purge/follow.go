@@ -31,6 +31,8 @@ type Follower struct {
 	Refreshes *refresh.Orders
 	// OnPrivate is called with what is private to the node, before Heard; nil: not called.
 	OnPrivate func(patterns string)
+	// OnArchive is called likewise with whether the node has an archive.
+	OnArchive func(exists bool)
 
 	Logger *slog.Logger
 
@@ -80,6 +82,9 @@ func (f *Follower) follow(ctx context.Context, id string) error {
 		if f.OnPrivate != nil {
 			f.OnPrivate(msg.GetPrivate())
 		}
+		if f.OnArchive != nil {
+			f.OnArchive(msg.GetArchive())
+		}
 		f.Take(ctx, msg.GetTombstones())
 		f.Refreshes.Hear(ctx, f.Logger.With("peer", id), msg.GetRefreshes())
 		return nil
@@ -89,7 +94,7 @@ func (f *Follower) follow(ctx context.Context, id string) error {
 // Take applies what a node has told.
 func (f *Follower) Take(ctx context.Context, told []*ringmodv1.Tombstone) {
 	f.Set.expire()
-	news, err := f.Set.Merge(decodeAll(ctx, f.Logger, told)...)
+	news, err := f.Set.learn(f.Told, decodeAll(ctx, f.Logger, told))
 	if err != nil {
 		f.Logger.ErrorContext(ctx, "purges left out", "err", err)
 	}

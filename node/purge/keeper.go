@@ -60,8 +60,14 @@ type Config struct {
 	Held Counter
 	// Archived is the same for the archive, which is one for all nodes. nil = there is none.
 	Archived Counter
-	Metrics  prometheus.Registerer // nil = none
-	Logger   *slog.Logger          // nil = silent
+	// DeleteArchived deletes what new purges cover from the archive, and LiftArchived prepares the
+	// archive for their lift; see archiver.Keeper. nil = there is no archive.
+	DeleteArchived, LiftArchived func(ctx context.Context, purges []Tombstone) error
+	// Stat describes a stored object. With it, a node that missed a purge and learns only of its lift
+	// removes the unverified copies that it stored before. nil = they stay.
+	Stat    func(name string) (store.Entry, error)
+	Metrics prometheus.Registerer // nil = none
+	Logger  *slog.Logger          // nil = silent
 }
 
 // Counter returns versions of which there is an object of that name, or whose name begins with it.
@@ -123,7 +129,7 @@ func (k *Keeper) Wait(ctx context.Context) error {
 
 // learn makes tombstones known here and returns those that are new.
 func (k *Keeper) learn(ctx context.Context, all []Tombstone) (news []Tombstone, err error) {
-	news, err = k.cfg.Set.Merge(all...)
+	news, err = k.cfg.Set.learn(k.cfg.Told, all)
 	k.note(ctx, news)
 	return news, err
 }
@@ -140,6 +146,21 @@ func (k *Keeper) note(ctx context.Context, news []Tombstone) {
 	k.unsaved = true
 	k.mu.Unlock()
 	tellPurged(k.cfg.Told, news)
+}
+
+// learn is Merge. It also calls told for lifts of purges that were not in force here: copies in
+// memory may date from before the purge.
+func (s *Set) learn(told func(purged func(name string) bool), all []Tombstone) (news []Tombstone, err error) {
+	before := s.rules.Load()
+	news, err = s.Merge(all...)
+	var missed []Tombstone
+	for _, t := range news {
+		if t.Lifted && !before.purged(t.Name.Name) {
+			missed = append(missed, Tombstone{Name: t.Name})
+		}
+	}
+	tellPurged(told, missed)
+	return news, err
 }
 
 // tellPurged calls told with the names that are purged by news, if there are any.
@@ -254,7 +275,9 @@ func (k *Keeper) removeAll(ctx context.Context, ended bool) (err error) {
 func (k *Keeper) remove(ctx context.Context, t Tombstone) (err error) {
 	var gone store.Purged
 	switch {
-	case t.Lifted:
+	case t.Lifted && t.Prefix && k.cfg.Stat != nil:
+		gone, err = k.cfg.Disk.Purge(ctx, t.Name.Name, func(name string) bool { return k.predates(name, t) })
+	case t.Lifted && !k.predates(t.Name.Name, t):
 		return nil
 	case t.Prefix:
 		gone, err = k.cfg.Disk.Purge(ctx, t.Name.Name, t.matches)
@@ -267,6 +290,16 @@ func (k *Keeper) remove(ctx context.Context, t Tombstone) (err error) {
 		k.log.InfoContext(ctx, "purged objects removed", "key", t.Name.Name, "objects", gone.Objects, "bytes", gone.Bytes)
 	}
 	return err
+}
+
+// predates reports whether name is an unverified object from before the lift t. Had this node
+// applied the purge, there would be none. A verified object can only ever have the same content.
+func (k *Keeper) predates(name string, t Tombstone) bool {
+	if k.cfg.Stat == nil {
+		return false
+	}
+	e, err := k.cfg.Stat(name)
+	return err == nil && !e.Verified && e.Stored.Before(t.Made)
 }
 
 // shorten takes what is purged out of a list on the disk, for programs that read the folder

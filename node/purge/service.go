@@ -28,6 +28,9 @@ const (
 	answerTime = time.Second // for the way of an answer that took its time
 	heldLimit  = time.Second // for counting what a purge covers
 
+	archiveLimit = 30 * time.Second // for deleting from the archive; the rest continues in the background
+	archiveName  = "the archive"    // in lists of node IDs
+
 	// maxWrites is how often a purge is written anew because another node knows of a later
 	// one of the same name.
 	maxWrites = 3
@@ -126,7 +129,18 @@ func (k *Keeper) Purge(ctx context.Context, names []Name, lift bool, text string
 	if err := k.check(names, lift); err != nil {
 		return nil, err
 	}
+	deadline := time.Now().Add(archiveLimit)
+	if callers, ok := ctx.Deadline(); ok && callers.Add(-answerTime).Before(deadline) {
+		deadline = callers.Add(-answerTime)
+	}
 	ctx = context.WithoutCancel(ctx) // half a purge is of no use
+	archiveCtx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	if lift {
+		if err := k.liftArchived(archiveCtx, names); err != nil {
+			return nil, err
+		}
+	}
 	var archived *ringmodv1.HeldVersions
 	if k.cfg.Archived != nil && !lift { // before any node hears of the purge, and removes something there
 		archived = k.count(ctx, k.cfg.Archived, names)
@@ -148,13 +162,42 @@ func (k *Keeper) Purge(ctx context.Context, names []Name, lift bool, text string
 	if k.cfg.Archived != nil && !lift {
 		resp.Held = withArchive(resp.GetHeld(), archived)
 	}
+	if k.cfg.DeleteArchived != nil && !lift {
+		if err := k.cfg.DeleteArchived(archiveCtx, all); err != nil {
+			k.log.WarnContext(ctx, "purge not confirmed", "member", archiveName, "err", err)
+			resp.Unconfirmed, resp.ArchiveError = append(resp.Unconfirmed, archiveName), CleanText(err.Error())
+		}
+	}
 	return resp, nil
+}
+
+type forceKey struct{}
+
+// WithForce returns a context in which Purge lifts a purge even if its files may remain in the archive.
+func WithForce(ctx context.Context) context.Context { return context.WithValue(ctx, forceKey{}, true) }
+
+// liftArchived makes sure that the lift of names brings no purged files back from the archive.
+func (k *Keeper) liftArchived(ctx context.Context, names []Name) error {
+	if k.cfg.LiftArchived == nil {
+		return nil
+	}
+	var purges []Tombstone
+	for _, n := range names {
+		if t, ok := k.cfg.Set.Get(n); ok && !t.Lifted {
+			purges = append(purges, t)
+		}
+	}
+	if err := k.cfg.LiftArchived(ctx, purges); err != nil && ctx.Value(forceKey{}) == nil {
+		return &cache.Error{Reason: cache.Busy, Err: err, Text: "the purge was not lifted, because the archive may still contain the purged files (" +
+			CleanText(err.Error()) + "): fix the archive and try again, or use --force to serve those files again"}
+	}
+	return nil
 }
 
 // withArchive adds to what nodes held what the archive had; nil: that is not known.
 func withArchive(h *ringmodv1.HeldResponse, archived *ringmodv1.HeldVersions) *ringmodv1.HeldResponse {
 	if archived == nil {
-		h.Unknown = append(h.GetUnknown(), "the archive")
+		h.Unknown = append(h.GetUnknown(), archiveName)
 		return h
 	}
 	sum := union(&ringmodv1.HeldVersions{Versions: h.GetVersions(), More: h.GetMore()}, archived)

@@ -88,5 +88,6 @@ func (d *Disk) Archived(all ...Entry) error {
 	for i, e := range all {
 		writes[i] = &indexWrite{bucket: bucketArchived, name: e.Name, value: seal(bucketArchived, e.Name, binary.LittleEndian.AppendUint32(d.archive.of(&e), today()))}
 	}
+	defer d.crowded.Notify() // they can be evicted now
 	return d.trouble(d.index.submit(writes...))
 }

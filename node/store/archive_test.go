@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 )
 
 func archived(t *testing.T, d *Disk, version string) {
@@ -126,4 +128,70 @@ func TestMarksEnd(t *testing.T) {
 			t.Errorf("a mark of %d days ago counts: %v, want %v", ago, got, want)
 		}
 	}
+}
+
+func TestEvictionWaitsForAWorkingArchiveAndCountsLosses(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const size = 1 << 20
+		hurry := make(chan struct{}, 1)
+		d, err := OpenDisk(DiskConfig{Dir: t.TempDir(), Inspect: inspectContent, Limit: Limit{Bytes: 5 * size}, Archive: "s3://one", Archiving: func() bool {
+			select {
+			case hurry <- struct{}{}:
+			default:
+			}
+			return true
+		}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer d.Close()
+		stop := make(chan struct{})
+		go func() {
+			for {
+				select {
+				case <-hurry:
+					time.Sleep(archiveWait / 2)
+					all, _, _ := d.Unarchived("", 100)
+					_ = d.Archived(all...)
+				case <-stop:
+					return
+				}
+			}
+		}()
+		fill := func(module string) {
+			for i := range 12 {
+				commitVersion(t, d, fmt.Sprintf("%s/@v/v1.%d.0", module, i), size)
+			}
+		}
+		fill("example.com/a")
+		if u := d.Usage(); u.EvictedUnarchived != 0 || u.Evicted[Public].Objects == 0 {
+			t.Errorf("with a working archiver: %d of %d evicted objects were unarchived", u.EvictedUnarchived, u.Evicted[Public].Objects)
+		}
+		stop <- struct{}{}
+		fill("example.com/b")
+		if u := d.Usage(); u.EvictedUnarchived == 0 || u.LastEvictedUnarchived.IsZero() {
+			t.Errorf("with a stuck archiver, no loss is counted: %+v", u)
+		}
+	})
+}
+
+func TestRoomExcludesRecentlyStoredVersions(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const size = 1 << 20
+		d, err := OpenDisk(DiskConfig{Dir: t.TempDir(), Inspect: inspectContent, Limit: Limit{Bytes: 10 * size}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer d.Close()
+		commitVersion(t, d, "example.com/a/@v/v1.0.0", 6*size)
+		if room, _, err := d.Room(t.Context()); err != nil || room > 3*size {
+			t.Errorf("room beside a new version: %d, %v", room, err)
+		}
+		time.Sleep(25 * time.Hour)
+		if room, _, err := d.Room(t.Context()); err != nil || room < 7*size {
+			t.Errorf("room beside an idle version: %d, %v", room, err)
+		}
+	})
 }

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	bolterrors "go.etcd.io/bbolt/errors"
 
@@ -47,6 +48,9 @@ type DiskConfig struct {
 	// Archive is the URL of the archive; "": there is none. What it does not have yet (Archived)
 	// is evicted last, when nothing could be written else, and never if it is Private.
 	Archive string
+	// Archiving is called when unarchived files are in the way of eviction. It asks for them to be
+	// archived now and reports whether that is worth waiting for. It must not block. nil: never.
+	Archiving func() bool
 	// Place tells where objects belong, for Sums and Keys; nil: nowhere. It must always
 	// say the same of a name.
 	Place Place
@@ -96,6 +100,7 @@ type Disk struct {
 	purged     func(name string) bool
 	class      func(name string) Class
 	archive    *marks // nil: there is none
+	archiving  func() bool
 	logger     *slog.Logger
 	lock       *os.File
 	index      *index
@@ -115,6 +120,10 @@ type Disk struct {
 	evicted   [classes]evictedCount
 	unused    atomic.Pointer[unusedTime] // of what was evicted last; nil: nothing was
 	gone      evictedNames
+
+	unarchived     atomic.Int64              // objects evicted before they were archived
+	lastUnarchived atomic.Pointer[time.Time] // when that last happened
+	awaitingSince  time.Time                 // since when writers have waited for the archive; used by evictions only
 
 	names    work.KeyLock // by name: held while its file and entry may disagree
 	removing sync.Mutex   // held while several names are locked
@@ -137,7 +146,7 @@ type Disk struct {
 // written by a newer ringmod.
 func OpenDisk(cfg DiskConfig) (*Disk, error) {
 	d := &Disk{
-		dir: cfg.Dir, inspect: cfg.Inspect, purged: cfg.Purged, logger: cfg.Logger, class: cfg.Class, archive: newMarks(cfg.Archive),
+		dir: cfg.Dir, inspect: cfg.Inspect, purged: cfg.Purged, logger: cfg.Logger, class: cfg.Class, archive: newMarks(cfg.Archive), archiving: cfg.Archiving,
 		dirs: newDirs(filepath.Join(cfg.Dir, "objects")), checked: newCheckedFiles(), small: newSmallFiles(), gone: newEvictedNames(),
 		quarantine: quarantine{dir: filepath.Join(cfg.Dir, "quarantine"), most: maxQuarantineBytes},
 		rebuild:    work.NewSignal(), crowded: work.NewSignal(), flush: work.NewSignal(),

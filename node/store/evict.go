@@ -3,6 +3,8 @@ package store
 import (
 	"cmp"
 	"context"
+	"errors"
+	"math"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -105,7 +107,7 @@ func (d *Disk) evict(ctx context.Context) {
 			continue
 		}
 		bytes, stay, err := d.evictColdest(ctx, need)
-		if ctx.Err() != nil {
+		if ctx.Err() != nil || errors.Is(err, errAwaitingArchive) {
 			return
 		}
 		for _, v := range stay { // others go in their place
@@ -129,8 +131,12 @@ func (d *Disk) evict(ctx context.Context) {
 // but for those that are used meanwhile, and those that stay.
 func (d *Disk) evictColdest(ctx context.Context, need int64) (bytes int64, stay []*version, err error) {
 	chosen := time.Now()
-	all, err := d.coldest(ctx, need)
-	all = d.withoutOwed(ctx, all)
+	all, blocked, err := d.coldest(ctx, need)
+	await := blocked && d.awaitsArchive()
+	if all = d.withoutOwed(ctx, all, await); await && len(all) == 0 {
+		return 0, nil, errAwaitingArchive
+	}
+	d.awaitingSince = time.Time{}
 	for some := range slices.Chunk(all, evictBatch) {
 		some = slices.DeleteFunc(some, func(v *version) bool {
 			used, busy := d.uses.look(v.name)
@@ -145,6 +151,10 @@ func (d *Disk) evictColdest(ctx context.Context, need int64) (bytes int64, stay 
 			}
 			bytes += v.bytes
 			d.noteUnused(v)
+			if v.owed && v.class != Orphaned {
+				d.unarchived.Add(int64(len(v.objects)))
+				d.lastUnarchived.Store(new(time.Now()))
+			}
 			d.evicted[v.class].objects.Add(int64(len(v.objects)))
 			d.evicted[v.class].bytes.Add(v.bytes)
 		}
@@ -200,10 +210,35 @@ func (d *Disk) evictAll(ctx context.Context, names []string) error {
 	return err
 }
 
-// withoutOwed leaves of what the archive is still to get only as much as writers cannot do
-// without: it would be lost.
-func (d *Disk) withoutOwed(ctx context.Context, all []*version) []*version {
+// archiveWait is how long writers wait for the archiver before unarchived public files are evicted.
+// It is shorter than roomWait.
+const archiveWait = 3 * time.Second
+
+var errAwaitingArchive = errors.New("waiting for files to be archived")
+
+// awaitsArchive asks for pending files to be archived, and reports whether eviction should wait for that.
+func (d *Disk) awaitsArchive() bool {
+	if d.archiving == nil || !d.archiving() {
+		return false
+	}
+	if d.budget.short() == 0 {
+		d.awaitingSince = time.Time{}
+		return true
+	}
+	if d.awaitingSince.IsZero() {
+		d.awaitingSince = time.Now()
+		time.AfterFunc(archiveWait, d.crowded.Notify)
+	}
+	return time.Since(d.awaitingSince) < archiveWait
+}
+
+// withoutOwed removes unarchived versions from the candidates for eviction. Unless await is set, it
+// keeps as many as waiting writers need.
+func (d *Disk) withoutOwed(ctx context.Context, all []*version, await bool) []*version {
 	short, objects := d.budget.short(), 0
+	if await {
+		short = 0
+	}
 	all = slices.DeleteFunc(all, func(v *version) bool {
 		if !v.owed || short <= 0 {
 			return v.owed
@@ -220,7 +255,8 @@ func (d *Disk) withoutOwed(ctx context.Context, all []*version) []*version {
 
 // coldest returns versions to evict, the one that is worth least first: need bytes of them, if there
 // are as many. It reads the index, in pages, and remembers little more than it returns.
-func (d *Disk) coldest(ctx context.Context, need int64) (all []*version, err error) {
+// blocked reports that there are unarchived versions, and that the others do not free enough.
+func (d *Disk) coldest(ctx context.Context, need int64) (all []*version, blocked bool, err error) {
 	trim := func() {
 		slices.SortFunc(all, (*version).compare)
 		bytes := int64(0)
@@ -231,32 +267,67 @@ func (d *Disk) coldest(ctx context.Context, need int64) (all []*version, err err
 			}
 		}
 	}
+	most, free, owed := scanPage, int64(0), false
+	err = d.eachVersion(ctx, func(v *version) {
+		owed = owed || v.owed
+		if !d.mayGo(v) {
+			return
+		}
+		if !v.owed {
+			free += v.bytes
+		}
+		if all = append(all, v); len(all) > 2*most {
+			trim()
+			most = max(most, len(all))
+		}
+	})
+	if err != nil {
+		return nil, false, err
+	}
+	trim()
+	return all, owed && free < need, nil
+}
+
+// eachVersion visits the versions in the index, one page at a time.
+func (d *Disk) eachVersion(ctx context.Context, visit func(*version)) error {
 	var last *version // more of it may be on the next page
-	most := scanPage
 	for page, err := range scan(ctx, d.index, bucketObjects, "", d.readVersion) {
 		if err != nil {
-			return nil, err
+			return err
 		}
 		for _, v := range page {
 			if last != nil && last.name == v.name {
 				last.add(v)
 				continue
 			}
-			if d.mayGo(last) {
-				all = append(all, last)
+			if last != nil {
+				visit(last)
 			}
 			last = v
 		}
-		if len(all) > 2*most {
-			trim()
-			most = max(most, len(all))
+	}
+	if last != nil {
+		visit(last)
+	}
+	return nil
+}
+
+// Room returns how many bytes the disk can take without evicting a private version or one that was
+// stored or used within about a day. Each object also takes the overhead that is returned.
+func (d *Disk) Room(ctx context.Context) (bytes, perObject int64, err error) {
+	capacity := d.budget.capacity()
+	if capacity == math.MaxInt64 {
+		return capacity, overhead, nil
+	}
+	idle, recent := int64(0), heatAt(time.Now().Add(-halfLife))
+	err = d.eachVersion(ctx, func(v *version) {
+		if d.mayGo(v) && (v.class == Orphaned || v.class == Public && v.heat < recent) {
+			idle += v.bytes
 		}
-	}
-	if d.mayGo(last) {
-		all = append(all, last)
-	}
-	trim()
-	return all, nil
+	})
+	taken, _ := d.budget.taken()
+	_, hot := d.hot.Usage()
+	return max(int64(spareMark*float64(capacity)), int64(lowMark*float64(capacity))+idle) - taken + hot, overhead, err
 }
 
 // readVersion returns an object as a version for itself.
@@ -286,9 +357,6 @@ func (v *version) add(more *version) {
 
 // mayGo reports whether v is not being written, nor had nowhere else, and adds what only the memory knows of it.
 func (d *Disk) mayGo(v *version) bool {
-	if v == nil {
-		return false
-	}
 	fresh, busy := d.uses.look(v.name)
 	// A clock that was ahead for a while must not make anything last for ever.
 	u := use{v.used, v.heat}.and(fresh)

@@ -292,7 +292,7 @@ func TestUsesOutliveTheProcess(t *testing.T) {
 	if gone < versions/4 {
 		t.Errorf("%d of %d versions are gone", gone, versions)
 	}
-	all, err := d.coldest(t.Context(), 1<<40)
+	all, _, err := d.coldest(t.Context(), 1<<40)
 	if err != nil || len(all) != versions-gone {
 		t.Fatalf("%d versions, %v, want %d", len(all), err, versions-gone)
 	}

@@ -24,6 +24,9 @@ type Usage struct {
 	Hot         int64         // of Taken, copies of what others own, while many ask for them
 	Dead        bool          // it cannot be read
 	Trouble     string        // what is wrong with the disk and what to do about it; "" = nothing
+
+	EvictedUnarchived     int64     // objects that were evicted before they were archived
+	LastEvictedUnarchived time.Time // zero if there were none
 }
 
 // Eviction counts what was evicted of a class.
@@ -66,6 +69,9 @@ func (d *Disk) Usage() Usage {
 	}
 	if last := d.unused.Load(); last != nil {
 		u.LastEvicted, u.Unused = last.at, last.unused
+	}
+	if last := d.lastUnarchived.Load(); last != nil {
+		u.EvictedUnarchived, u.LastEvictedUnarchived = d.unarchived.Load(), *last
 	}
 	u.Taken, u.Reserved = d.budget.taken()
 	_, u.Hot = d.hot.Usage()

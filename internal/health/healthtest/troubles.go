@@ -139,12 +139,32 @@ var troubles = []struct { //nolint:gochecknoglobals // constant
 	}},
 	{"copies-late", func(r *ringmodv1.StatusResponse) { reports(r)[0].ReplicationLag = durationpb.New(12 * time.Minute) }},
 	{"archive-down", func(r *ringmodv1.StatusResponse) {
-		for _, each := range reports(r)[:2] {
+		for _, each := range withArchive(r)[:2] {
 			each.Archive = archive(40, 90<<20, 25*time.Minute)
 			each.Archive.Trouble, each.Archive.TroubleAge = "bucket modules at https://s3.example.com: Access Denied (403 AccessDenied)", durationpb.New(25*time.Minute)
 		}
 	}},
-	{"archive-late", func(r *ringmodv1.StatusResponse) { reports(r)[0].Archive = archive(81000, 9*gib, 26*time.Hour) }},
+	{"archive-differs", func(r *ringmodv1.StatusResponse) { withArchive(r)[1].Archive = nil }},
+	{"archive-damaged", func(r *ringmodv1.StatusResponse) {
+		a := withArchive(r)[0].Archive
+		a.BadFiles, a.BadFile = 1, "example.com/lib/@v/v1.0.0.zip: the archived file is damaged"
+	}},
+	{"archive-evicted", func(r *ringmodv1.StatusResponse) {
+		a := withArchive(r)[0].Archive
+		a.EvictedObjects, a.EvictedAge = 42, durationpb.New(2*time.Hour)
+	}},
+	{"archive-foreign", func(r *ringmodv1.StatusResponse) {
+		withArchive(r)[0].Archive.ForeignFile = "example.com/Team/lib/@v/v1.0.0.zip"
+	}},
+	{"archive-late", func(r *ringmodv1.StatusResponse) { withArchive(r)[0].Archive = archive(81000, 9*gib, 26*time.Hour) }},
+}
+
+// withArchive gives all nodes a healthy archive and returns their reports.
+func withArchive(r *ringmodv1.StatusResponse) []*ringmodv1.MemberReport {
+	for _, each := range reports(r) {
+		each.Archive = &ringmodv1.ArchiveReport{Url: "s3://modules"}
+	}
+	return reports(r)
 }
 
 // archive is one that is behind.

@@ -158,7 +158,7 @@ func (d *Documents) find(ctx context.Context, req cache.Request) (answer, error)
 	if err != nil || !a.stale || a.Fetched.IsZero() || req.Mode == cache.Peek {
 		return a, err
 	}
-	if body := d.withArchived(ctx, req.Target, a.Body); !bytes.Equal(body, a.Body) {
+	if body := d.withArchived(ctx, req.Target, a.Body, nil); !bytes.Equal(body, a.Body) {
 		a.Body = body
 		if ordered := d.Jobs.Orders.Latest(req.Target.Path).Given; ordered.After(a.Fetched) { // or gateways would take it for older
 			a.Fetched = ordered
@@ -257,7 +257,7 @@ func (d *Documents) refreshed(ctx context.Context, t target.Target, old store.Do
 	switch {
 	case cache.ReasonOf(r.err) == cache.NotCached: // no node could ask upstream
 		a, err := d.withoutUpstream(ctx, t, old, nil)
-		if err != nil {
+		if cache.ReasonOf(err) == cache.NotCached {
 			err = r.err // which says why
 		}
 		return a, err
@@ -287,8 +287,13 @@ func (d *Documents) withoutUpstream(ctx context.Context, t target.Target, doc st
 	if reason == cache.Purged {
 		return answer{}, cause
 	}
-	archived := d.archived(ctx, t)
-	if cause != nil && reason.Absent() && archived == nil && (t.Kind != target.List || len(d.versions(ctx, t)) == 0) {
+	var archived []byte
+	archive := d.readArchived(ctx, t, &archived)
+	hasUpstream := cause != nil && reason != cache.NotCached
+	if archive.Err != nil && !d.isGood(doc) { // the versions on this node may be only some of them
+		archive.Insist(ctx, hasUpstream)
+	}
+	if cause != nil && reason.Absent() && archive.Absent(ctx, hasUpstream) && (t.Kind != target.List || len(d.versions(ctx, t)) == 0) {
 		return answer{}, cause
 	}
 	if d.isGood(doc) {
@@ -307,6 +312,8 @@ func (d *Documents) withoutUpstream(ctx context.Context, t target.Target, doc st
 		return answer{store.Document{Body: held}, cache.Disk, true}, nil
 	}
 	switch {
+	case (cause == nil || reason.Absent()) && !archive.Absent(ctx, hasUpstream):
+		return answer{}, archive.Failure()
 	case cause != nil:
 		return answer{}, cause
 	case d.Routes.Upstream.Offline():

@@ -174,7 +174,7 @@ func (d *Documents) askUpstream(ctx context.Context, t target.Target, old store.
 	resp, err := d.Routes.Upstream.Fetch(ctx, t, upstream.Validators{ETag: old.ETag, LastModified: old.LastModified})
 	if t.Kind == target.List && cache.ReasonOf(err).Absent() { // the whole module has vanished
 		if left := d.vanished(ctx, t.Path, old.Body, nil); len(left) > 0 {
-			r.doc = d.keep(ctx, t, store.Document{Body: left, Fetched: asked})
+			r.doc = d.keep(ctx, t, store.Document{Body: d.withArchived(ctx, t, left, old.Body), Fetched: asked})
 			return nil
 		}
 	}
@@ -191,7 +191,7 @@ func (d *Documents) askUpstream(ctx context.Context, t target.Target, old store.
 	if err := verify.Form(t, doc.Body); err != nil {
 		return err
 	}
-	doc.Body = d.withArchived(ctx, t, doc.Body)
+	doc.Body = d.withArchived(ctx, t, doc.Body, old.Body)
 	d.Jobs.Metrics.Supplied(t.Kind, route.FromUpstream)
 	r.doc = d.keep(ctx, t, doc)
 	return nil

@@ -14,6 +14,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/internal/local"
+	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/verify"
 )
@@ -52,27 +53,36 @@ func (d *Documents) fromVersions(ctx context.Context, t target.Target) []byte {
 	return data
 }
 
-// archived returns what the archive has of a list or @latest that can be served, nil without any.
-func (d *Documents) archived(ctx context.Context, t target.Target) []byte {
-	if d.Routes.Archive == nil || t.Kind != target.List && t.Kind != target.Latest {
-		return nil
+// readArchived makes a quick attempt to read the archive's list or @latest into *body.
+func (d *Documents) readArchived(ctx context.Context, t target.Target, body *[]byte) *route.ArchiveRead {
+	if t.Kind != target.List && t.Kind != target.Latest {
+		return &route.ArchiveRead{}
 	}
-	body := d.Routes.Archive.Text(ctx, t, d.Jobs.Orders.Latest(t.Path).Given)
-	if body == nil || verify.Form(t, body) != nil {
-		return nil
-	}
-	if len(bytes.TrimSpace(body)) == 0 { // all versions are pseudo-versions, or purged
-		if latest, err := target.ForModule(t.Path, target.Latest); err != nil || d.archived(ctx, latest) == nil {
-			return nil
+	return d.Routes.ReadArchiveText(ctx, t, func(text []byte) (bool, error) {
+		if verify.Form(t, text) != nil {
+			return false, &route.Damaged{Target: t}
 		}
-	}
-	return body
+		if len(bytes.TrimSpace(text)) == 0 { // all versions are pseudo-versions, or purged
+			latest, err := target.ForModule(t.Path, target.Latest)
+			if err != nil {
+				return false, err
+			}
+			if read := d.readArchived(ctx, latest, new([]byte)); !read.Done {
+				return false, read.Err
+			}
+		}
+		*body = text
+		return true, nil
+	})
 }
 
-// withArchived adds to what upstream says of a list or @latest the versions that only the archive
-// has: those that upstream has lost, and what never was there.
-func (d *Documents) withArchived(ctx context.Context, t target.Target, body []byte) []byte {
-	archived := d.archived(ctx, t)
+// withArchived adds to upstream's list or @latest the versions that only the archive has. If the
+// archive does not answer, the previous document, which included them, stands in for it.
+func (d *Documents) withArchived(ctx context.Context, t target.Target, body, previous []byte) []byte {
+	var archived []byte
+	if read := d.readArchived(ctx, t, &archived); read.Err != nil && len(previous) > 0 && (t.Kind == target.List || isPublished(previous)) {
+		archived = previous
+	}
 	switch {
 	case archived == nil:
 		return body
@@ -109,9 +119,14 @@ func (d *Documents) isPublished(ctx context.Context, t target.Target) bool {
 	if err != nil || t.Kind != target.List && t.Kind != target.Latest {
 		return false
 	}
-	var info struct{ Origin struct{ VCS string } }
-	_ = json.Unmarshal(d.archived(ctx, latest), &info) // no archive, no such module
-	return info.Origin.VCS == verify.Published
+	var info []byte
+	d.readArchived(ctx, latest, &info)
+	return isPublished(info)
+}
+
+func isPublished(info []byte) bool {
+	var parsed struct{ Origin struct{ VCS string } }
+	return json.Unmarshal(info, &parsed) == nil && parsed.Origin.VCS == verify.Published
 }
 
 // isIncompatible reports whether a version leaves lists by the rules, as soon as another has a go.mod.

@@ -219,32 +219,59 @@ func (f *Fills) supplied(ctx context.Context, t target.Target, fl *flight, use f
 	return nil, f.askOutside(ctx, t, use)
 }
 
-// askOutside uses what the archive or upstream gives. An archive that did not answer at once is
-// asked again when upstream fails, too.
+// askOutside gets t from the archive or upstream. It reports absence only if both confirm it.
+// Without a checksum record the archive decides which content is right, so upstream is asked only
+// once the archive is known to have no other.
 func (f *Fills) askOutside(ctx context.Context, t target.Target, use func(*route.Supply) error) error {
 	if upstream.HasBundle(ctx) {
-		f.lookUp(ctx, t)
-		return f.askUpstream(ctx, t, use)
+		return f.askBundle(ctx, t, use)
 	}
 	if !f.Routes.HasSource() {
 		return fault.Offline(t)
 	}
 	f.lookUp(ctx, t)
-	done, trouble := f.Routes.Archived(ctx, t, false, use)
-	if done {
-		return trouble
+	archive := f.Routes.ReadArchive(ctx, t, use)
+	if archive.Done {
+		return archive.Err
+	}
+	h1, allowed := "", true
+	if f.database(t) == nil && !f.Routes.Upstream.Offline() {
+		if archive.Insist(ctx, true) {
+			return archive.Err
+		}
+		if h1, allowed = archive.AllowsUpstream(ctx, f.Files.IsPrivate(t)); !allowed {
+			return archive.Failure()
+		}
 	}
 	err := fault.Offline(t)
 	if !f.Routes.Upstream.Offline() {
-		err = f.askUpstream(ctx, t, use)
+		err = f.askUpstream(ctx, t, h1, use)
 	}
-	if err == nil || trouble == nil || cache.ReasonOf(err).Missing() || ctx.Err() != nil {
+	if err == nil || ctx.Err() != nil || errors.Is(err, fault.ErrDisk) {
 		return err
 	}
-	if done, trouble = f.Routes.Archived(ctx, t, true, use); done || trouble != nil && f.Routes.Upstream.Offline() {
-		return trouble // which is no absence
+	reason := cache.ReasonOf(err)
+	hasUpstream := reason != cache.NotCached
+	switch {
+	case archive.Insist(ctx, hasUpstream):
+		return archive.Err
+	case reason.Absent() && !archive.Absent(ctx, hasUpstream):
+		return archive.Failure()
+	default:
+		return err
 	}
-	return err
+}
+
+// askBundle gets t from an import. Content that differs from the archive's is refused.
+func (f *Fills) askBundle(ctx context.Context, t target.Target, use func(*route.Supply) error) (err error) {
+	f.lookUp(ctx, t)
+	h1 := ""
+	if f.database(t) == nil {
+		if h1, err = f.Routes.ArchivedHash(ctx, t); err != nil {
+			return err
+		}
+	}
+	return f.askUpstream(ctx, t, h1, use)
 }
 
 // lookUp begins to ask the checksum database that covers t.
@@ -257,14 +284,14 @@ func (f *Fills) lookUp(ctx context.Context, t target.Target) {
 	}
 }
 
-// askUpstream uses what upstream gives.
-func (f *Fills) askUpstream(ctx context.Context, t target.Target, use func(*route.Supply) error) error {
+// askUpstream passes upstream's t to use. Unless h1 is empty, the content must have that hash.
+func (f *Fills) askUpstream(ctx context.Context, t target.Target, h1 string, use func(*route.Supply) error) error {
 	resp, err := f.Routes.Upstream.Fetch(ctx, t, upstream.Validators{})
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
-	err = use(&route.Supply{Source: cache.Upstream, Name: resp.Source, Size: resp.Size, Body: resp.Body})
+	err = use(&route.Supply{Source: cache.Upstream, Name: resp.Source, Size: resp.Size, Body: resp.Body, H1: h1})
 	if err == nil {
 		f.Jobs.Metrics.Supplied(t.Kind, route.FromUpstream)
 	}
@@ -282,7 +309,10 @@ func (f *Fills) database(t target.Target) *sumdb.DB {
 // check compares h1 with the checksum database. Where none covers t, it is not
 // verified; a .info has no hash there. One that was brought along must be of a
 // version that the database knows: else lists would have what cannot be had.
-func (f *Fills) check(ctx context.Context, t target.Target, h1 string) (store.Proof, error) {
+func (f *Fills) check(ctx context.Context, t target.Target, s *route.Supply, h1 string) (store.Proof, error) {
+	if err := s.Check(t, h1); err != nil {
+		return store.Proof{}, err
+	}
 	db := f.database(t)
 	if db == nil || t.Kind == target.Info && !upstream.HasBundle(ctx) {
 		return store.Proof{H1: h1}, upstream.CheckBrought(ctx, t, h1)

@@ -222,11 +222,13 @@ func (f *flight) tidy() {
 
 // Drop ends the fills of names that have just been purged.
 func (f *Fills) Drop(purged func(name string) bool) {
+	f.memory.kept.dropFunc(purged)
+	f.Files.Writes.Drop(purged)
 	f.flights.mu.Lock()
 	defer f.flights.mu.Unlock()
 	for key, each := range f.flights.running {
-		if purged(key.name) {
-			each.finish(local.Small{}, f.Purged(key.name))
+		if err := f.Purged(key.name); err != nil && purged(key.name) {
+			each.finish(local.Small{}, err)
 			each.cancel()
 		}
 	}

@@ -56,13 +56,17 @@ func (k *kept) drop(name string, f *flight) {
 }
 
 // dropAll makes room.
-func (k *kept) dropAll() {
+func (k *kept) dropAll() { k.dropFunc(func(string) bool { return true }) }
+
+func (k *kept) dropFunc(match func(name string) bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for _, f := range k.zips {
-		f.leave()
+	for name, f := range k.zips {
+		if match(name) {
+			f.leave()
+			delete(k.zips, name)
+		}
 	}
-	clear(k.zips)
 }
 
 func (k *kept) get(name string) *flight {

@@ -70,7 +70,7 @@ func (f *Fills) smallOf(ctx context.Context, t target.Target, s *route.Supply) (
 	}
 	proof := store.Proof{H1: h1, Verified: true}
 	if s.Object == nil || ProofOf(s.Object) != proof {
-		proof, err = f.check(ctx, t, h1)
+		proof, err = f.check(ctx, t, s, h1)
 	}
 	return local.Small{Data: data, Proof: proof}, err
 }

@@ -320,7 +320,7 @@ func (z *zipFill) prove(ctx context.Context, s *route.Supply) (store.Proof, erro
 	if err != nil {
 		return store.Proof{}, err
 	}
-	return z.fills.check(ctx, z.target, h1)
+	return z.fills.check(ctx, z.target, s, h1)
 }
 
 // survive has the next process store the zip if this one is killed now. A disk that is late must not keep clients.

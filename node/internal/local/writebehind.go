@@ -56,6 +56,7 @@ type WriteBehind struct {
 	waiting context.Context //nolint:containedctx // ended by hurry
 	stirred atomic.Int64    // how often a burst went on without an object
 	came    work.Signal     // an object
+	dropped work.Signal     // the journal contains a purged object
 
 	mu      sync.Mutex
 	pending map[string]write
@@ -74,7 +75,8 @@ type Journaling interface {
 type write struct {
 	store.Draft
 
-	ctx context.Context //nolint:containedctx // of the request, for the log
+	ctx     context.Context //nolint:containedctx // of the request, for the log
+	dropped *atomic.Bool    // set by Drop
 }
 
 // weight is what o takes of the room: one that is larger than all of it takes all.
@@ -85,7 +87,7 @@ func NewWriteBehind(s store.Store, log *slog.Logger) *WriteBehind {
 	log = cmp.Or(log, slog.New(slog.DiscardHandler))
 	waiting, hurry := context.WithCancel(context.Background())
 	return &WriteBehind{
-		store: s, log: log, pending: map[string]write{}, refused: map[string]write{}, hurry: hurry, waiting: waiting, came: work.NewSignal(),
+		store: s, log: log, pending: map[string]write{}, refused: map[string]write{}, hurry: hurry, waiting: waiting, came: work.NewSignal(), dropped: work.NewSignal(),
 		room: semaphore.NewWeighted(writeBehindBytes), spare: semaphore.NewWeighted(unstoredBytes),
 	}
 }
@@ -98,7 +100,7 @@ func (w *WriteBehind) UseJournal(disk Journaling) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, draft := range drafts {
-		if o := (write{draft, context.Background()}); w.room.TryAcquire(o.weight()) {
+		if o := (write{draft, context.Background(), new(atomic.Bool)}); w.room.TryAcquire(o.weight()) {
 			w.pending[o.Name] = o
 			w.queue = append(w.queue, o)
 		}
@@ -113,7 +115,7 @@ func (w *WriteBehind) UseJournal(disk Journaling) {
 // Put takes data, which the caller no longer changes. It waits when too much
 // waits already, and fails only when ctx ends before there is room or after Wait.
 func (w *WriteBehind) Put(ctx context.Context, name string, data []byte, proof store.Proof) error {
-	o := write{store.Draft{Name: name, Data: data, Proof: proof}, context.WithoutCancel(ctx)}
+	o := write{store.Draft{Name: name, Data: data, Proof: proof}, context.WithoutCancel(ctx), new(atomic.Bool)}
 	if err := w.room.Acquire(ctx, o.weight()); err != nil {
 		return fault.Disk(err)
 	}
@@ -157,6 +159,8 @@ func (w *WriteBehind) gather(journal *store.Journal, journaled int) (queue []wri
 		case <-quiet.C:
 			now := w.events()
 			over, seen = now == seen, now
+		case <-w.dropped:
+			over = true
 		case <-latest:
 			over = true
 		case <-w.waiting.Done():
@@ -200,6 +204,20 @@ func (w *WriteBehind) Pending(name string) (data []byte, proof store.Proof, ok b
 	return o.Data, o.Proof, ok
 }
 
+// Drop discards the waiting objects that were purged. Otherwise a quick lift would let them be stored.
+func (w *WriteBehind) Drop(purged func(name string) bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	maps.DeleteFunc(w.refused, func(name string, _ write) bool { return purged(name) })
+	for name, o := range w.pending {
+		if purged(name) {
+			o.dropped.Store(true)
+			delete(w.pending, name)
+			w.dropped.Notify()
+		}
+	}
+}
+
 // Names returns the names of the objects that wait to be stored and begin with prefix.
 func (w *WriteBehind) Names(prefix string) []string {
 	w.mu.Lock()
@@ -220,12 +238,18 @@ func (w *WriteBehind) Wait() {
 
 func (w *WriteBehind) commit(o write) {
 	defer w.room.Release(o.weight())
+	if o.dropped.Load() {
+		return
+	}
 	err := Put(w.store, o.Name, Small{o.Data, o.Proof})
 	if err != nil {
 		NotStored(o.ctx, w.log, o.Name, err)
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if o.dropped.Load() {
+		return
+	}
 	delete(w.pending, o.Name)
 	if err == nil || errors.Is(err, store.ErrPurged) || !w.spare.TryAcquire(o.weight()) {
 		return

@@ -53,20 +53,6 @@ type Peers interface {
 	Answers(ctx context.Context, id string) bool
 }
 
-// Archive is where the cluster keeps everything for good; *archiver.Keeper reads it. It is asked
-// right before upstream.
-type Archive interface {
-	// Open returns what it has of an immutable object, yet to be verified; fs.ErrNotExist where it
-	// has none. Any other error says nothing of that. It does not wait for long, unless the caller is
-	// patient as there is no other source.
-	Open(ctx context.Context, t target.Target, patient bool) (*cache.Object, error)
-	// Refuse says that the bytes that it gave were bad.
-	Refuse(ctx context.Context, t target.Target, cause error)
-	// Text returns its list or @latest of a module, as it was at that time or later; nil where it has
-	// none, or does not say so soon.
-	Text(ctx context.Context, t target.Target, since time.Time) []byte
-}
-
 // usable is an ability of Peers: it tells whether a node is not known to be away.
 type usable interface{ Usable(id string) bool }
 

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/target"
@@ -33,6 +32,15 @@ type Supply struct {
 	Size   int64        // -1 while unknown
 	Body   io.Reader
 	Object *cache.Object // of a node, which verifies what it gives; nil for an upstream
+	H1     string        // the hash that the archive has fixed for the object, or ""
+}
+
+// Check returns an error if the archive has fixed a hash other than h1.
+func (s *Supply) Check(t target.Target, h1 string) error {
+	if s.H1 == "" || s.H1 == h1 {
+		return nil
+	}
+	return &cache.Error{Reason: cache.Mismatch, Source: s.Name, Text: fmt.Sprintf("%s has hash %s, but it was archived with hash %s", t.Describe(), h1, s.H1)}
 }
 
 // OfNode returns the supply that is an object of another node.
@@ -88,41 +96,6 @@ func (r *Routes) Coordinated(ctx context.Context, t target.Target, route []Coord
 		}
 		return r.use(t, fromHome, obj, use)
 	})
-}
-
-// Archived lets use take what the archive has, which is verified as if it came from upstream. done
-// is false where it has nothing that is good; err is then why that is not known, nil where it is.
-func (r *Routes) Archived(ctx context.Context, t target.Target, patient bool, use func(*Supply) error) (done bool, err error) {
-	if r.Archive == nil {
-		return false, nil
-	}
-	obj, err := r.Archive.Open(ctx, t, patient)
-	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil
-	}
-	if err != nil {
-		return false, err
-	}
-	defer obj.Body.Close()
-	said := &saying{Reader: obj.Body}
-	err = use(&Supply{Source: cache.Archive, Name: "archive", Size: obj.Size, Body: said})
-	switch {
-	case err == nil:
-		r.Jobs.Metrics.Supplied(t.Kind, fromArchive)
-		return true, nil
-	case isOurs(ctx, err):
-		return true, err
-	case said.err == nil && isAboutBytes(err):
-		r.Archive.Refuse(ctx, t, err)
-	}
-	return false, err
-}
-
-// isAboutBytes reports whether err says that what was read is bad, and not that it could not be
-// verified.
-func isAboutBytes(err error) bool {
-	e, said := errors.AsType[*cache.Error](err)
-	return said && (e.Reason == cache.Mismatch || e.Reason == cache.Broken && e.Source == "")
 }
 
 // use lets use take obj of a node, and closes it. The error is what the node has

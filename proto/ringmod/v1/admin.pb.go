@@ -877,7 +877,21 @@ type ArchiveReport struct {
 	// Why it fails, one line. Empty: it does not.
 	Trouble string `protobuf:"bytes,5,opt,name=trouble,proto3" json:"trouble,omitempty"`
 	// Time since it fails. Absent: it does not.
-	TroubleAge    *durationpb.Duration `protobuf:"bytes,6,opt,name=trouble_age,json=troubleAge,proto3" json:"trouble_age,omitempty"`
+	TroubleAge *durationpb.Duration `protobuf:"bytes,6,opt,name=trouble_age,json=troubleAge,proto3" json:"trouble_age,omitempty"`
+	// Number of files that are damaged, unreadable or in conflict with a cached copy.
+	BadFiles uint64 `protobuf:"varint,7,opt,name=bad_files,json=badFiles,proto3" json:"bad_files,omitempty"`
+	// Name and error of one of these files.
+	BadFile string `protobuf:"bytes,8,opt,name=bad_file,json=badFile,proto3" json:"bad_file,omitempty"`
+	// Objects that the node has evicted before they were archived, since it started.
+	EvictedObjects uint64 `protobuf:"varint,9,opt,name=evicted_objects,json=evictedObjects,proto3" json:"evicted_objects,omitempty"`
+	// Time since the last such eviction. Absent if there was none.
+	EvictedAge *durationpb.Duration `protobuf:"bytes,10,opt,name=evicted_age,json=evictedAge,proto3" json:"evicted_age,omitempty"`
+	// Name of a file that shows the storage layout of another proxy. Empty if there is none.
+	ForeignFile string `protobuf:"bytes,11,opt,name=foreign_file,json=foreignFile,proto3" json:"foreign_file,omitempty"`
+	// ID in the marker file of a directory archive. Empty if there is none.
+	Id string `protobuf:"bytes,12,opt,name=id,proto3" json:"id,omitempty"`
+	// The node only reads the archive.
+	ReadOnly      bool `protobuf:"varint,13,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -952,6 +966,55 @@ func (x *ArchiveReport) GetTroubleAge() *durationpb.Duration {
 		return x.TroubleAge
 	}
 	return nil
+}
+
+func (x *ArchiveReport) GetBadFiles() uint64 {
+	if x != nil {
+		return x.BadFiles
+	}
+	return 0
+}
+
+func (x *ArchiveReport) GetBadFile() string {
+	if x != nil {
+		return x.BadFile
+	}
+	return ""
+}
+
+func (x *ArchiveReport) GetEvictedObjects() uint64 {
+	if x != nil {
+		return x.EvictedObjects
+	}
+	return 0
+}
+
+func (x *ArchiveReport) GetEvictedAge() *durationpb.Duration {
+	if x != nil {
+		return x.EvictedAge
+	}
+	return nil
+}
+
+func (x *ArchiveReport) GetForeignFile() string {
+	if x != nil {
+		return x.ForeignFile
+	}
+	return ""
+}
+
+func (x *ArchiveReport) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *ArchiveReport) GetReadOnly() bool {
+	if x != nil {
+		return x.ReadOnly
+	}
+	return false
 }
 
 // ClosedPort is a port of another member that cannot be reached.
@@ -2293,7 +2356,9 @@ type PurgeRequest struct {
 	// ask for the objects. Empty: no reason is shown.
 	Text string `protobuf:"bytes,4,opt,name=text,proto3" json:"text,omitempty"`
 	// Take an earlier purge of the same subject back.
-	Lift          bool `protobuf:"varint,5,opt,name=lift,proto3" json:"lift,omitempty"`
+	Lift bool `protobuf:"varint,5,opt,name=lift,proto3" json:"lift,omitempty"`
+	// Lift even if the purged files cannot be deleted from the archive, so that they are served again.
+	Force         bool `protobuf:"varint,6,opt,name=force,proto3" json:"force,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2376,6 +2441,13 @@ func (x *PurgeRequest) GetLift() bool {
 	return false
 }
 
+func (x *PurgeRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
 type isPurgeRequest_Subject interface {
 	isPurgeRequest_Subject()
 }
@@ -2413,7 +2485,9 @@ type PurgeResponse struct {
 	Unconfirmed []string `protobuf:"bytes,3,rep,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
 	// What nodes held of the subject when the purge reached them. Absent: the purge was
 	// lifted.
-	Held          *HeldResponse `protobuf:"bytes,4,opt,name=held,proto3" json:"held,omitempty"`
+	Held *HeldResponse `protobuf:"bytes,4,opt,name=held,proto3" json:"held,omitempty"`
+	// Why the files were not deleted from the archive. If set, unconfirmed ends with "the archive".
+	ArchiveError  string `protobuf:"bytes,5,opt,name=archive_error,json=archiveError,proto3" json:"archive_error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2474,6 +2548,13 @@ func (x *PurgeResponse) GetHeld() *HeldResponse {
 		return x.Held
 	}
 	return nil
+}
+
+func (x *PurgeResponse) GetArchiveError() string {
+	if x != nil {
+		return x.ArchiveError
+	}
+	return ""
 }
 
 // PurgesRequest asks for the list of purges.
@@ -3246,7 +3327,9 @@ type HeldRequest struct {
 	// Answer for the asked node alone, and pass nothing on.
 	Local bool `protobuf:"varint,3,opt,name=local,proto3" json:"local,omitempty"`
 	// Describe all versions of a module. Only with local, and name is MODULE.
-	Describe      bool `protobuf:"varint,4,opt,name=describe,proto3" json:"describe,omitempty"`
+	Describe bool `protobuf:"varint,4,opt,name=describe,proto3" json:"describe,omitempty"`
+	// Include the archive, as a purge would. Not with local.
+	Archive       bool `protobuf:"varint,5,opt,name=archive,proto3" json:"archive,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3309,6 +3392,13 @@ func (x *HeldRequest) GetDescribe() bool {
 	return false
 }
 
+func (x *HeldRequest) GetArchive() bool {
+	if x != nil {
+		return x.Archive
+	}
+	return false
+}
+
 // HeldResponse tells what nodes hold.
 type HeldResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3324,7 +3414,10 @@ type HeldResponse struct {
 	Unknown []string `protobuf:"bytes,4,rep,name=unknown,proto3" json:"unknown,omitempty"`
 	// The versions as this node holds them, in any order and without a limit. Empty: that was not
 	// asked for, or the node is of an older version.
-	Described     []*HeldVersion `protobuf:"bytes,5,rep,name=described,proto3" json:"described,omitempty"`
+	Described []*HeldVersion `protobuf:"bytes,5,rep,name=described,proto3" json:"described,omitempty"`
+	// The versions that were published to the archive and have no other source. Set in a
+	// PurgeResponse, and if the request includes the archive.
+	Published     []string `protobuf:"bytes,6,rep,name=published,proto3" json:"published,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3390,6 +3483,13 @@ func (x *HeldResponse) GetUnknown() []string {
 func (x *HeldResponse) GetDescribed() []*HeldVersion {
 	if x != nil {
 		return x.Described
+	}
+	return nil
+}
+
+func (x *HeldResponse) GetPublished() []string {
+	if x != nil {
+		return x.Published
 	}
 	return nil
 }
@@ -4205,7 +4305,7 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\fclosed_ports\x18\x1a \x03(\v2\x16.ringmod.v1.ClosedPortR\vclosedPorts\x125\n" +
 	"\bgateways\x18\x1b \x03(\v2\x19.ringmod.v1.GatewayReportR\bgateways\x123\n" +
 	"\aarchive\x18\x1c \x01(\v2\x19.ringmod.v1.ArchiveReportR\aarchiveB\x12\n" +
-	"\x10_moved_per_mille\"\xd4\x01\n" +
+	"\x10_moved_per_mille\"\xc1\x03\n" +
 	"\rArchiveReport\x12\x10\n" +
 	"\x03url\x18\x01 \x01(\tR\x03url\x12\x18\n" +
 	"\aobjects\x18\x02 \x01(\x04R\aobjects\x12\x14\n" +
@@ -4213,7 +4313,16 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x03lag\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x03lag\x12\x18\n" +
 	"\atrouble\x18\x05 \x01(\tR\atrouble\x12:\n" +
 	"\vtrouble_age\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\n" +
-	"troubleAge\"\x95\x01\n" +
+	"troubleAge\x12\x1b\n" +
+	"\tbad_files\x18\a \x01(\x04R\bbadFiles\x12\x19\n" +
+	"\bbad_file\x18\b \x01(\tR\abadFile\x12'\n" +
+	"\x0fevicted_objects\x18\t \x01(\x04R\x0eevictedObjects\x12:\n" +
+	"\vevicted_age\x18\n" +
+	" \x01(\v2\x19.google.protobuf.DurationR\n" +
+	"evictedAge\x12!\n" +
+	"\fforeign_file\x18\v \x01(\tR\vforeignFile\x12\x0e\n" +
+	"\x02id\x18\f \x01(\tR\x02id\x12\x1b\n" +
+	"\tread_only\x18\r \x01(\bR\breadOnly\"\x95\x01\n" +
 	"\n" +
 	"ClosedPort\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\tR\x06member\x12\x12\n" +
@@ -4320,21 +4429,23 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x05state\x18\x02 \x01(\x0e2\x17.ringmod.v1.MemberStateR\x05state\x12\x14\n" +
 	"\x05force\x18\x03 \x01(\bR\x05force\">\n" +
 	"\x10SetStateResponse\x12*\n" +
-	"\x06member\x18\x01 \x01(\v2\x12.ringmod.v1.MemberR\x06member\"\xaa\x01\n" +
+	"\x06member\x18\x01 \x01(\v2\x12.ringmod.v1.MemberR\x06member\"\xc0\x01\n" +
 	"\fPurgeRequest\x123\n" +
 	"\x06module\x18\x01 \x01(\v2\x19.ringmod.v1.ModuleVersionH\x00R\x06module\x12\x18\n" +
 	"\x06target\x18\x02 \x01(\tH\x00R\x06target\x12\x18\n" +
 	"\x06prefix\x18\x03 \x01(\tH\x00R\x06prefix\x12\x12\n" +
 	"\x04text\x18\x04 \x01(\tR\x04text\x12\x12\n" +
-	"\x04lift\x18\x05 \x01(\bR\x04liftB\t\n" +
-	"\asubject\"\xb4\x01\n" +
+	"\x04lift\x18\x05 \x01(\bR\x04lift\x12\x14\n" +
+	"\x05force\x18\x06 \x01(\bR\x05forceB\t\n" +
+	"\asubject\"\xd9\x01\n" +
 	"\rPurgeResponse\x125\n" +
 	"\n" +
 	"tombstones\x18\x01 \x03(\v2\x15.ringmod.v1.TombstoneR\n" +
 	"tombstones\x12\x1c\n" +
 	"\tconfirmed\x18\x02 \x03(\tR\tconfirmed\x12 \n" +
 	"\vunconfirmed\x18\x03 \x03(\tR\vunconfirmed\x12,\n" +
-	"\x04held\x18\x04 \x01(\v2\x18.ringmod.v1.HeldResponseR\x04held\"\x0f\n" +
+	"\x04held\x18\x04 \x01(\v2\x18.ringmod.v1.HeldResponseR\x04held\x12#\n" +
+	"\rarchive_error\x18\x05 \x01(\tR\farchiveError\"\x0f\n" +
 	"\rPurgesRequest\"A\n" +
 	"\x0ePurgesResponse\x12/\n" +
 	"\x06purges\x18\x01 \x03(\v2\x17.ringmod.v1.PurgeRecordR\x06purges\"\xc5\x01\n" +
@@ -4397,18 +4508,20 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"closed_age\x18\v \x01(\v2\x19.google.protobuf.DurationR\tclosedAge\x124\n" +
 	"\bused_age\x18\f \x01(\v2\x19.google.protobuf.DurationR\ausedAge\x12\x12\n" +
-	"\x04uses\x18\r \x01(\x01R\x04uses\"g\n" +
+	"\x04uses\x18\r \x01(\x01R\x04uses\"\x81\x01\n" +
 	"\vHeldRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04near\x18\x02 \x01(\bR\x04near\x12\x14\n" +
 	"\x05local\x18\x03 \x01(\bR\x05local\x12\x1a\n" +
-	"\bdescribe\x18\x04 \x01(\bR\bdescribe\"\xa3\x01\n" +
+	"\bdescribe\x18\x04 \x01(\bR\bdescribe\x12\x18\n" +
+	"\aarchive\x18\x05 \x01(\bR\aarchive\"\xc1\x01\n" +
 	"\fHeldResponse\x12\x1a\n" +
 	"\bversions\x18\x01 \x03(\tR\bversions\x12\x12\n" +
 	"\x04more\x18\x02 \x01(\bR\x04more\x12\x12\n" +
 	"\x04near\x18\x03 \x03(\tR\x04near\x12\x18\n" +
 	"\aunknown\x18\x04 \x03(\tR\aunknown\x125\n" +
-	"\tdescribed\x18\x05 \x03(\v2\x17.ringmod.v1.HeldVersionR\tdescribed\":\n" +
+	"\tdescribed\x18\x05 \x03(\v2\x17.ringmod.v1.HeldVersionR\tdescribed\x12\x1c\n" +
+	"\tpublished\x18\x06 \x03(\tR\tpublished\":\n" +
 	"\x0eSetSpecRequest\x12(\n" +
 	"\x04spec\x18\x01 \x01(\v2\x14.ringmod.v1.RingSpecR\x04spec\"Y\n" +
 	"\x0fSetSpecResponse\x12$\n" +
@@ -4585,87 +4698,88 @@ var file_ringmod_v1_admin_proto_depIdxs = []int32{
 	9,  // 20: ringmod.v1.MemberReport.archive:type_name -> ringmod.v1.ArchiveReport
 	51, // 21: ringmod.v1.ArchiveReport.lag:type_name -> google.protobuf.Duration
 	51, // 22: ringmod.v1.ArchiveReport.trouble_age:type_name -> google.protobuf.Duration
-	51, // 23: ringmod.v1.ClosedPort.age:type_name -> google.protobuf.Duration
-	55, // 24: ringmod.v1.HostReport.state:type_name -> ringmod.v1.HostState
-	51, // 25: ringmod.v1.HostReport.held:type_name -> google.protobuf.Duration
-	51, // 26: ringmod.v1.HostReport.last_error_age:type_name -> google.protobuf.Duration
-	51, // 27: ringmod.v1.ChecksumDatabase.trouble_age:type_name -> google.protobuf.Duration
-	51, // 28: ringmod.v1.ChecksumDatabase.unreachable:type_name -> google.protobuf.Duration
-	2,  // 29: ringmod.v1.ExplainRequest.module:type_name -> ringmod.v1.ModuleVersion
-	20, // 30: ringmod.v1.ExplainResponse.objects:type_name -> ringmod.v1.Explanation
-	36, // 31: ringmod.v1.ExplainResponse.findings:type_name -> ringmod.v1.AuditFinding
-	18, // 32: ringmod.v1.ExplainResponse.advice:type_name -> ringmod.v1.Advice
-	16, // 33: ringmod.v1.ExplainResponse.held:type_name -> ringmod.v1.HeldModule
-	17, // 34: ringmod.v1.HeldModule.versions:type_name -> ringmod.v1.HeldVersion
-	51, // 35: ringmod.v1.HeldVersion.used_age:type_name -> google.protobuf.Duration
-	19, // 36: ringmod.v1.Advice.retractions:type_name -> ringmod.v1.Retraction
-	21, // 37: ringmod.v1.Explanation.ranks:type_name -> ringmod.v1.Rank
-	56, // 38: ringmod.v1.Explanation.tombstone:type_name -> ringmod.v1.Tombstone
-	57, // 39: ringmod.v1.Rank.state:type_name -> ringmod.v1.MemberState
-	58, // 40: ringmod.v1.Rank.holding:type_name -> ringmod.v1.Holding
-	59, // 41: ringmod.v1.Rank.last_error:type_name -> ringmod.v1.ErrorDetail
-	51, // 42: ringmod.v1.Rank.last_error_age:type_name -> google.protobuf.Duration
-	51, // 43: ringmod.v1.DrainRequest.stream_timeout:type_name -> google.protobuf.Duration
-	57, // 44: ringmod.v1.DrainResponse.state:type_name -> ringmod.v1.MemberState
-	57, // 45: ringmod.v1.SetStateRequest.state:type_name -> ringmod.v1.MemberState
-	50, // 46: ringmod.v1.SetStateResponse.member:type_name -> ringmod.v1.Member
-	2,  // 47: ringmod.v1.PurgeRequest.module:type_name -> ringmod.v1.ModuleVersion
-	56, // 48: ringmod.v1.PurgeResponse.tombstones:type_name -> ringmod.v1.Tombstone
-	38, // 49: ringmod.v1.PurgeResponse.held:type_name -> ringmod.v1.HeldResponse
-	30, // 50: ringmod.v1.PurgesResponse.purges:type_name -> ringmod.v1.PurgeRecord
-	51, // 51: ringmod.v1.PurgeRecord.age:type_name -> google.protobuf.Duration
-	51, // 52: ringmod.v1.PurgeRecord.left:type_name -> google.protobuf.Duration
-	33, // 53: ringmod.v1.ScrubResponse.findings:type_name -> ringmod.v1.ScrubFinding
-	59, // 54: ringmod.v1.ScrubResponse.error:type_name -> ringmod.v1.ErrorDetail
-	36, // 55: ringmod.v1.AuditResponse.findings:type_name -> ringmod.v1.AuditFinding
-	59, // 56: ringmod.v1.AuditResponse.error:type_name -> ringmod.v1.ErrorDetail
-	2,  // 57: ringmod.v1.AuditFinding.module:type_name -> ringmod.v1.ModuleVersion
-	51, // 58: ringmod.v1.AuditFinding.first_seen_age:type_name -> google.protobuf.Duration
-	51, // 59: ringmod.v1.AuditFinding.looked_age:type_name -> google.protobuf.Duration
-	51, // 60: ringmod.v1.AuditFinding.closed_age:type_name -> google.protobuf.Duration
-	51, // 61: ringmod.v1.AuditFinding.used_age:type_name -> google.protobuf.Duration
-	17, // 62: ringmod.v1.HeldResponse.described:type_name -> ringmod.v1.HeldVersion
-	60, // 63: ringmod.v1.SetSpecRequest.spec:type_name -> ringmod.v1.RingSpec
-	49, // 64: ringmod.v1.SetSpecResponse.view:type_name -> ringmod.v1.View
-	59, // 65: ringmod.v1.ImportResponse.error:type_name -> ringmod.v1.ErrorDetail
-	2,  // 66: ringmod.v1.PublishRequest.module:type_name -> ringmod.v1.ModuleVersion
-	1,  // 67: ringmod.v1.PublishResponse.outcome:type_name -> ringmod.v1.PublishOutcome
-	45, // 68: ringmod.v1.PublishResponse.omitted:type_name -> ringmod.v1.PublishedFile
-	45, // 69: ringmod.v1.PublishResponse.included:type_name -> ringmod.v1.PublishedFile
-	2,  // 70: ringmod.v1.RefreshRequest.module:type_name -> ringmod.v1.ModuleVersion
-	48, // 71: ringmod.v1.RefreshResponse.objects:type_name -> ringmod.v1.Refreshed
-	59, // 72: ringmod.v1.Refreshed.error:type_name -> ringmod.v1.ErrorDetail
-	3,  // 73: ringmod.v1.AdminService.Status:input_type -> ringmod.v1.StatusRequest
-	14, // 74: ringmod.v1.AdminService.Explain:input_type -> ringmod.v1.ExplainRequest
-	22, // 75: ringmod.v1.AdminService.Drain:input_type -> ringmod.v1.DrainRequest
-	24, // 76: ringmod.v1.AdminService.SetState:input_type -> ringmod.v1.SetStateRequest
-	26, // 77: ringmod.v1.AdminService.Purge:input_type -> ringmod.v1.PurgeRequest
-	28, // 78: ringmod.v1.AdminService.Purges:input_type -> ringmod.v1.PurgesRequest
-	31, // 79: ringmod.v1.AdminService.Scrub:input_type -> ringmod.v1.ScrubRequest
-	34, // 80: ringmod.v1.AdminService.Audit:input_type -> ringmod.v1.AuditRequest
-	37, // 81: ringmod.v1.AdminService.Held:input_type -> ringmod.v1.HeldRequest
-	39, // 82: ringmod.v1.AdminService.SetSpec:input_type -> ringmod.v1.SetSpecRequest
-	41, // 83: ringmod.v1.AdminService.Import:input_type -> ringmod.v1.ImportRequest
-	46, // 84: ringmod.v1.AdminService.Refresh:input_type -> ringmod.v1.RefreshRequest
-	43, // 85: ringmod.v1.AdminService.Publish:input_type -> ringmod.v1.PublishRequest
-	4,  // 86: ringmod.v1.AdminService.Status:output_type -> ringmod.v1.StatusResponse
-	15, // 87: ringmod.v1.AdminService.Explain:output_type -> ringmod.v1.ExplainResponse
-	23, // 88: ringmod.v1.AdminService.Drain:output_type -> ringmod.v1.DrainResponse
-	25, // 89: ringmod.v1.AdminService.SetState:output_type -> ringmod.v1.SetStateResponse
-	27, // 90: ringmod.v1.AdminService.Purge:output_type -> ringmod.v1.PurgeResponse
-	29, // 91: ringmod.v1.AdminService.Purges:output_type -> ringmod.v1.PurgesResponse
-	32, // 92: ringmod.v1.AdminService.Scrub:output_type -> ringmod.v1.ScrubResponse
-	35, // 93: ringmod.v1.AdminService.Audit:output_type -> ringmod.v1.AuditResponse
-	38, // 94: ringmod.v1.AdminService.Held:output_type -> ringmod.v1.HeldResponse
-	40, // 95: ringmod.v1.AdminService.SetSpec:output_type -> ringmod.v1.SetSpecResponse
-	42, // 96: ringmod.v1.AdminService.Import:output_type -> ringmod.v1.ImportResponse
-	47, // 97: ringmod.v1.AdminService.Refresh:output_type -> ringmod.v1.RefreshResponse
-	44, // 98: ringmod.v1.AdminService.Publish:output_type -> ringmod.v1.PublishResponse
-	86, // [86:99] is the sub-list for method output_type
-	73, // [73:86] is the sub-list for method input_type
-	73, // [73:73] is the sub-list for extension type_name
-	73, // [73:73] is the sub-list for extension extendee
-	0,  // [0:73] is the sub-list for field type_name
+	51, // 23: ringmod.v1.ArchiveReport.evicted_age:type_name -> google.protobuf.Duration
+	51, // 24: ringmod.v1.ClosedPort.age:type_name -> google.protobuf.Duration
+	55, // 25: ringmod.v1.HostReport.state:type_name -> ringmod.v1.HostState
+	51, // 26: ringmod.v1.HostReport.held:type_name -> google.protobuf.Duration
+	51, // 27: ringmod.v1.HostReport.last_error_age:type_name -> google.protobuf.Duration
+	51, // 28: ringmod.v1.ChecksumDatabase.trouble_age:type_name -> google.protobuf.Duration
+	51, // 29: ringmod.v1.ChecksumDatabase.unreachable:type_name -> google.protobuf.Duration
+	2,  // 30: ringmod.v1.ExplainRequest.module:type_name -> ringmod.v1.ModuleVersion
+	20, // 31: ringmod.v1.ExplainResponse.objects:type_name -> ringmod.v1.Explanation
+	36, // 32: ringmod.v1.ExplainResponse.findings:type_name -> ringmod.v1.AuditFinding
+	18, // 33: ringmod.v1.ExplainResponse.advice:type_name -> ringmod.v1.Advice
+	16, // 34: ringmod.v1.ExplainResponse.held:type_name -> ringmod.v1.HeldModule
+	17, // 35: ringmod.v1.HeldModule.versions:type_name -> ringmod.v1.HeldVersion
+	51, // 36: ringmod.v1.HeldVersion.used_age:type_name -> google.protobuf.Duration
+	19, // 37: ringmod.v1.Advice.retractions:type_name -> ringmod.v1.Retraction
+	21, // 38: ringmod.v1.Explanation.ranks:type_name -> ringmod.v1.Rank
+	56, // 39: ringmod.v1.Explanation.tombstone:type_name -> ringmod.v1.Tombstone
+	57, // 40: ringmod.v1.Rank.state:type_name -> ringmod.v1.MemberState
+	58, // 41: ringmod.v1.Rank.holding:type_name -> ringmod.v1.Holding
+	59, // 42: ringmod.v1.Rank.last_error:type_name -> ringmod.v1.ErrorDetail
+	51, // 43: ringmod.v1.Rank.last_error_age:type_name -> google.protobuf.Duration
+	51, // 44: ringmod.v1.DrainRequest.stream_timeout:type_name -> google.protobuf.Duration
+	57, // 45: ringmod.v1.DrainResponse.state:type_name -> ringmod.v1.MemberState
+	57, // 46: ringmod.v1.SetStateRequest.state:type_name -> ringmod.v1.MemberState
+	50, // 47: ringmod.v1.SetStateResponse.member:type_name -> ringmod.v1.Member
+	2,  // 48: ringmod.v1.PurgeRequest.module:type_name -> ringmod.v1.ModuleVersion
+	56, // 49: ringmod.v1.PurgeResponse.tombstones:type_name -> ringmod.v1.Tombstone
+	38, // 50: ringmod.v1.PurgeResponse.held:type_name -> ringmod.v1.HeldResponse
+	30, // 51: ringmod.v1.PurgesResponse.purges:type_name -> ringmod.v1.PurgeRecord
+	51, // 52: ringmod.v1.PurgeRecord.age:type_name -> google.protobuf.Duration
+	51, // 53: ringmod.v1.PurgeRecord.left:type_name -> google.protobuf.Duration
+	33, // 54: ringmod.v1.ScrubResponse.findings:type_name -> ringmod.v1.ScrubFinding
+	59, // 55: ringmod.v1.ScrubResponse.error:type_name -> ringmod.v1.ErrorDetail
+	36, // 56: ringmod.v1.AuditResponse.findings:type_name -> ringmod.v1.AuditFinding
+	59, // 57: ringmod.v1.AuditResponse.error:type_name -> ringmod.v1.ErrorDetail
+	2,  // 58: ringmod.v1.AuditFinding.module:type_name -> ringmod.v1.ModuleVersion
+	51, // 59: ringmod.v1.AuditFinding.first_seen_age:type_name -> google.protobuf.Duration
+	51, // 60: ringmod.v1.AuditFinding.looked_age:type_name -> google.protobuf.Duration
+	51, // 61: ringmod.v1.AuditFinding.closed_age:type_name -> google.protobuf.Duration
+	51, // 62: ringmod.v1.AuditFinding.used_age:type_name -> google.protobuf.Duration
+	17, // 63: ringmod.v1.HeldResponse.described:type_name -> ringmod.v1.HeldVersion
+	60, // 64: ringmod.v1.SetSpecRequest.spec:type_name -> ringmod.v1.RingSpec
+	49, // 65: ringmod.v1.SetSpecResponse.view:type_name -> ringmod.v1.View
+	59, // 66: ringmod.v1.ImportResponse.error:type_name -> ringmod.v1.ErrorDetail
+	2,  // 67: ringmod.v1.PublishRequest.module:type_name -> ringmod.v1.ModuleVersion
+	1,  // 68: ringmod.v1.PublishResponse.outcome:type_name -> ringmod.v1.PublishOutcome
+	45, // 69: ringmod.v1.PublishResponse.omitted:type_name -> ringmod.v1.PublishedFile
+	45, // 70: ringmod.v1.PublishResponse.included:type_name -> ringmod.v1.PublishedFile
+	2,  // 71: ringmod.v1.RefreshRequest.module:type_name -> ringmod.v1.ModuleVersion
+	48, // 72: ringmod.v1.RefreshResponse.objects:type_name -> ringmod.v1.Refreshed
+	59, // 73: ringmod.v1.Refreshed.error:type_name -> ringmod.v1.ErrorDetail
+	3,  // 74: ringmod.v1.AdminService.Status:input_type -> ringmod.v1.StatusRequest
+	14, // 75: ringmod.v1.AdminService.Explain:input_type -> ringmod.v1.ExplainRequest
+	22, // 76: ringmod.v1.AdminService.Drain:input_type -> ringmod.v1.DrainRequest
+	24, // 77: ringmod.v1.AdminService.SetState:input_type -> ringmod.v1.SetStateRequest
+	26, // 78: ringmod.v1.AdminService.Purge:input_type -> ringmod.v1.PurgeRequest
+	28, // 79: ringmod.v1.AdminService.Purges:input_type -> ringmod.v1.PurgesRequest
+	31, // 80: ringmod.v1.AdminService.Scrub:input_type -> ringmod.v1.ScrubRequest
+	34, // 81: ringmod.v1.AdminService.Audit:input_type -> ringmod.v1.AuditRequest
+	37, // 82: ringmod.v1.AdminService.Held:input_type -> ringmod.v1.HeldRequest
+	39, // 83: ringmod.v1.AdminService.SetSpec:input_type -> ringmod.v1.SetSpecRequest
+	41, // 84: ringmod.v1.AdminService.Import:input_type -> ringmod.v1.ImportRequest
+	46, // 85: ringmod.v1.AdminService.Refresh:input_type -> ringmod.v1.RefreshRequest
+	43, // 86: ringmod.v1.AdminService.Publish:input_type -> ringmod.v1.PublishRequest
+	4,  // 87: ringmod.v1.AdminService.Status:output_type -> ringmod.v1.StatusResponse
+	15, // 88: ringmod.v1.AdminService.Explain:output_type -> ringmod.v1.ExplainResponse
+	23, // 89: ringmod.v1.AdminService.Drain:output_type -> ringmod.v1.DrainResponse
+	25, // 90: ringmod.v1.AdminService.SetState:output_type -> ringmod.v1.SetStateResponse
+	27, // 91: ringmod.v1.AdminService.Purge:output_type -> ringmod.v1.PurgeResponse
+	29, // 92: ringmod.v1.AdminService.Purges:output_type -> ringmod.v1.PurgesResponse
+	32, // 93: ringmod.v1.AdminService.Scrub:output_type -> ringmod.v1.ScrubResponse
+	35, // 94: ringmod.v1.AdminService.Audit:output_type -> ringmod.v1.AuditResponse
+	38, // 95: ringmod.v1.AdminService.Held:output_type -> ringmod.v1.HeldResponse
+	40, // 96: ringmod.v1.AdminService.SetSpec:output_type -> ringmod.v1.SetSpecResponse
+	42, // 97: ringmod.v1.AdminService.Import:output_type -> ringmod.v1.ImportResponse
+	47, // 98: ringmod.v1.AdminService.Refresh:output_type -> ringmod.v1.RefreshResponse
+	44, // 99: ringmod.v1.AdminService.Publish:output_type -> ringmod.v1.PublishResponse
+	87, // [87:100] is the sub-list for method output_type
+	74, // [74:87] is the sub-list for method input_type
+	74, // [74:74] is the sub-list for extension type_name
+	74, // [74:74] is the sub-list for extension extendee
+	0,  // [0:74] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_admin_proto_init() }

@@ -220,6 +220,59 @@ func (FillPhase) EnumDescriptor() ([]byte, []int) {
 	return file_ringmod_v1_cache_proto_rawDescGZIP(), []int{2}
 }
 
+// ArchivePresence is what a node's catalog says about a name in the archive.
+type ArchivePresence int32
+
+const (
+	// Unknown: the node has no archive, has not listed it yet, or runs an older version.
+	ArchivePresence_ARCHIVE_PRESENCE_UNSPECIFIED ArchivePresence = 0
+	// The node has seen the name in the archive or has tried to write it.
+	ArchivePresence_ARCHIVE_PRESENCE_POSSIBLE ArchivePresence = 1
+	// The name was not in the node's last complete listing, and the node has not written it since.
+	ArchivePresence_ARCHIVE_PRESENCE_ABSENT ArchivePresence = 2
+)
+
+// Enum value maps for ArchivePresence.
+var (
+	ArchivePresence_name = map[int32]string{
+		0: "ARCHIVE_PRESENCE_UNSPECIFIED",
+		1: "ARCHIVE_PRESENCE_POSSIBLE",
+		2: "ARCHIVE_PRESENCE_ABSENT",
+	}
+	ArchivePresence_value = map[string]int32{
+		"ARCHIVE_PRESENCE_UNSPECIFIED": 0,
+		"ARCHIVE_PRESENCE_POSSIBLE":    1,
+		"ARCHIVE_PRESENCE_ABSENT":      2,
+	}
+)
+
+func (x ArchivePresence) Enum() *ArchivePresence {
+	p := new(ArchivePresence)
+	*p = x
+	return p
+}
+
+func (x ArchivePresence) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ArchivePresence) Descriptor() protoreflect.EnumDescriptor {
+	return file_ringmod_v1_cache_proto_enumTypes[3].Descriptor()
+}
+
+func (ArchivePresence) Type() protoreflect.EnumType {
+	return &file_ringmod_v1_cache_proto_enumTypes[3]
+}
+
+func (x ArchivePresence) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ArchivePresence.Descriptor instead.
+func (ArchivePresence) EnumDescriptor() ([]byte, []int) {
+	return file_ringmod_v1_cache_proto_rawDescGZIP(), []int{3}
+}
+
 // GetRequest asks for one object.
 type GetRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1225,7 +1278,11 @@ type Holding struct {
 	// run out included. Absent: none since the process started, or forgotten.
 	LastError *ErrorDetail `protobuf:"bytes,5,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`
 	// Time since that failure. Absent: there is none.
-	LastErrorAge  *durationpb.Duration `protobuf:"bytes,6,opt,name=last_error_age,json=lastErrorAge,proto3" json:"last_error_age,omitempty"`
+	LastErrorAge *durationpb.Duration `protobuf:"bytes,6,opt,name=last_error_age,json=lastErrorAge,proto3" json:"last_error_age,omitempty"`
+	// Whether the archive may contain the object, according to this node's catalog.
+	Archive ArchivePresence `protobuf:"varint,7,opt,name=archive,proto3,enum=ringmod.v1.ArchivePresence" json:"archive,omitempty"`
+	// The node has a copy that it has not yet confirmed to be in the archive.
+	Unarchived    bool `protobuf:"varint,8,opt,name=unarchived,proto3" json:"unarchived,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1300,6 +1357,20 @@ func (x *Holding) GetLastErrorAge() *durationpb.Duration {
 		return x.LastErrorAge
 	}
 	return nil
+}
+
+func (x *Holding) GetArchive() ArchivePresence {
+	if x != nil {
+		return x.Archive
+	}
+	return ArchivePresence_ARCHIVE_PRESENCE_UNSPECIFIED
+}
+
+func (x *Holding) GetUnarchived() bool {
+	if x != nil {
+		return x.Unarchived
+	}
+	return false
 }
 
 // Copy describes an object on one node's disk.
@@ -1787,7 +1858,7 @@ const file_ringmod_v1_cache_proto_rawDesc = "" +
 	"\bholdings\x18\x01 \x03(\v2\x13.ringmod.v1.HoldingR\bholdings\x12\x1f\n" +
 	"\vview_digest\x18\x02 \x01(\x06R\n" +
 	"viewDigest\x12\x19\n" +
-	"\bview_seq\x18\x03 \x01(\x04R\aviewSeq\"\x8c\x02\n" +
+	"\bview_seq\x18\x03 \x01(\x04R\aviewSeq\"\xe3\x02\n" +
 	"\aHolding\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12$\n" +
 	"\x04copy\x18\x02 \x01(\v2\x10.ringmod.v1.CopyR\x04copy\x120\n" +
@@ -1795,7 +1866,11 @@ const file_ringmod_v1_cache_proto_rawDesc = "" +
 	"\afilling\x18\x04 \x01(\bR\afilling\x126\n" +
 	"\n" +
 	"last_error\x18\x05 \x01(\v2\x17.ringmod.v1.ErrorDetailR\tlastError\x12?\n" +
-	"\x0elast_error_age\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\flastErrorAge\"\xc6\x03\n" +
+	"\x0elast_error_age\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\flastErrorAge\x125\n" +
+	"\aarchive\x18\a \x01(\x0e2\x1b.ringmod.v1.ArchivePresenceR\aarchive\x12\x1e\n" +
+	"\n" +
+	"unarchived\x18\b \x01(\bR\n" +
+	"unarchived\"\xc6\x03\n" +
 	"\x04Copy\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x04R\x04size\x12\x16\n" +
@@ -1847,7 +1922,11 @@ const file_ringmod_v1_cache_proto_rawDesc = "" +
 	"\x11FILL_PHASE_QUEUED\x10\x01\x12\x16\n" +
 	"\x12FILL_PHASE_WAITING\x10\x02\x12\x18\n" +
 	"\x14FILL_PHASE_RECEIVING\x10\x03\x12\x18\n" +
-	"\x14FILL_PHASE_VERIFYING\x10\x042\x9e\x02\n" +
+	"\x14FILL_PHASE_VERIFYING\x10\x04*o\n" +
+	"\x0fArchivePresence\x12 \n" +
+	"\x1cARCHIVE_PRESENCE_UNSPECIFIED\x10\x00\x12\x1d\n" +
+	"\x19ARCHIVE_PRESENCE_POSSIBLE\x10\x01\x12\x1b\n" +
+	"\x17ARCHIVE_PRESENCE_ABSENT\x10\x022\x9e\x02\n" +
 	"\fCacheService\x128\n" +
 	"\x03Get\x12\x16.ringmod.v1.GetRequest\x1a\x17.ringmod.v1.GetResponse0\x01\x12I\n" +
 	"\bGetSmall\x12\x1b.ringmod.v1.GetSmallRequest\x1a\x1c.ringmod.v1.GetSmallResponse(\x010\x01\x129\n" +
@@ -1866,74 +1945,76 @@ func file_ringmod_v1_cache_proto_rawDescGZIP() []byte {
 	return file_ringmod_v1_cache_proto_rawDescData
 }
 
-var file_ringmod_v1_cache_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_ringmod_v1_cache_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
 var file_ringmod_v1_cache_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_ringmod_v1_cache_proto_goTypes = []any{
 	(Mode)(0),                   // 0: ringmod.v1.Mode
 	(Source)(0),                 // 1: ringmod.v1.Source
 	(FillPhase)(0),              // 2: ringmod.v1.FillPhase
-	(*GetRequest)(nil),          // 3: ringmod.v1.GetRequest
-	(*Freshness)(nil),           // 4: ringmod.v1.Freshness
-	(*GetResponse)(nil),         // 5: ringmod.v1.GetResponse
-	(*GetSmallRequest)(nil),     // 6: ringmod.v1.GetSmallRequest
-	(*GetSmallResponse)(nil),    // 7: ringmod.v1.GetSmallResponse
-	(*Header)(nil),              // 8: ringmod.v1.Header
-	(*Progress)(nil),            // 9: ringmod.v1.Progress
-	(*Chunk)(nil),               // 10: ringmod.v1.Chunk
-	(*Trailer)(nil),             // 11: ringmod.v1.Trailer
-	(*StatRequest)(nil),         // 12: ringmod.v1.StatRequest
-	(*StatResponse)(nil),        // 13: ringmod.v1.StatResponse
-	(*Holding)(nil),             // 14: ringmod.v1.Holding
-	(*Copy)(nil),                // 15: ringmod.v1.Copy
-	(*Negative)(nil),            // 16: ringmod.v1.Negative
-	(*ModuleIndexRequest)(nil),  // 17: ringmod.v1.ModuleIndexRequest
-	(*ModuleIndexResponse)(nil), // 18: ringmod.v1.ModuleIndexResponse
-	(*IndexedVersion)(nil),      // 19: ringmod.v1.IndexedVersion
-	(*durationpb.Duration)(nil), // 20: google.protobuf.Duration
-	(*ErrorDetail)(nil),         // 21: ringmod.v1.ErrorDetail
+	(ArchivePresence)(0),        // 3: ringmod.v1.ArchivePresence
+	(*GetRequest)(nil),          // 4: ringmod.v1.GetRequest
+	(*Freshness)(nil),           // 5: ringmod.v1.Freshness
+	(*GetResponse)(nil),         // 6: ringmod.v1.GetResponse
+	(*GetSmallRequest)(nil),     // 7: ringmod.v1.GetSmallRequest
+	(*GetSmallResponse)(nil),    // 8: ringmod.v1.GetSmallResponse
+	(*Header)(nil),              // 9: ringmod.v1.Header
+	(*Progress)(nil),            // 10: ringmod.v1.Progress
+	(*Chunk)(nil),               // 11: ringmod.v1.Chunk
+	(*Trailer)(nil),             // 12: ringmod.v1.Trailer
+	(*StatRequest)(nil),         // 13: ringmod.v1.StatRequest
+	(*StatResponse)(nil),        // 14: ringmod.v1.StatResponse
+	(*Holding)(nil),             // 15: ringmod.v1.Holding
+	(*Copy)(nil),                // 16: ringmod.v1.Copy
+	(*Negative)(nil),            // 17: ringmod.v1.Negative
+	(*ModuleIndexRequest)(nil),  // 18: ringmod.v1.ModuleIndexRequest
+	(*ModuleIndexResponse)(nil), // 19: ringmod.v1.ModuleIndexResponse
+	(*IndexedVersion)(nil),      // 20: ringmod.v1.IndexedVersion
+	(*durationpb.Duration)(nil), // 21: google.protobuf.Duration
+	(*ErrorDetail)(nil),         // 22: ringmod.v1.ErrorDetail
 }
 var file_ringmod_v1_cache_proto_depIdxs = []int32{
 	0,  // 0: ringmod.v1.GetRequest.mode:type_name -> ringmod.v1.Mode
-	4,  // 1: ringmod.v1.GetRequest.freshness:type_name -> ringmod.v1.Freshness
-	20, // 2: ringmod.v1.Freshness.max_age:type_name -> google.protobuf.Duration
-	8,  // 3: ringmod.v1.GetResponse.header:type_name -> ringmod.v1.Header
-	9,  // 4: ringmod.v1.GetResponse.progress:type_name -> ringmod.v1.Progress
-	10, // 5: ringmod.v1.GetResponse.chunk:type_name -> ringmod.v1.Chunk
-	11, // 6: ringmod.v1.GetResponse.trailer:type_name -> ringmod.v1.Trailer
-	3,  // 7: ringmod.v1.GetSmallRequest.get:type_name -> ringmod.v1.GetRequest
-	8,  // 8: ringmod.v1.GetSmallResponse.header:type_name -> ringmod.v1.Header
-	20, // 9: ringmod.v1.Header.stored_age:type_name -> google.protobuf.Duration
-	20, // 10: ringmod.v1.Header.age:type_name -> google.protobuf.Duration
-	20, // 11: ringmod.v1.Header.ttl:type_name -> google.protobuf.Duration
+	5,  // 1: ringmod.v1.GetRequest.freshness:type_name -> ringmod.v1.Freshness
+	21, // 2: ringmod.v1.Freshness.max_age:type_name -> google.protobuf.Duration
+	9,  // 3: ringmod.v1.GetResponse.header:type_name -> ringmod.v1.Header
+	10, // 4: ringmod.v1.GetResponse.progress:type_name -> ringmod.v1.Progress
+	11, // 5: ringmod.v1.GetResponse.chunk:type_name -> ringmod.v1.Chunk
+	12, // 6: ringmod.v1.GetResponse.trailer:type_name -> ringmod.v1.Trailer
+	4,  // 7: ringmod.v1.GetSmallRequest.get:type_name -> ringmod.v1.GetRequest
+	9,  // 8: ringmod.v1.GetSmallResponse.header:type_name -> ringmod.v1.Header
+	21, // 9: ringmod.v1.Header.stored_age:type_name -> google.protobuf.Duration
+	21, // 10: ringmod.v1.Header.age:type_name -> google.protobuf.Duration
+	21, // 11: ringmod.v1.Header.ttl:type_name -> google.protobuf.Duration
 	1,  // 12: ringmod.v1.Header.source:type_name -> ringmod.v1.Source
 	2,  // 13: ringmod.v1.Progress.phase:type_name -> ringmod.v1.FillPhase
-	14, // 14: ringmod.v1.StatResponse.holdings:type_name -> ringmod.v1.Holding
-	15, // 15: ringmod.v1.Holding.copy:type_name -> ringmod.v1.Copy
-	16, // 16: ringmod.v1.Holding.negative:type_name -> ringmod.v1.Negative
-	21, // 17: ringmod.v1.Holding.last_error:type_name -> ringmod.v1.ErrorDetail
-	20, // 18: ringmod.v1.Holding.last_error_age:type_name -> google.protobuf.Duration
-	20, // 19: ringmod.v1.Copy.stored_age:type_name -> google.protobuf.Duration
-	20, // 20: ringmod.v1.Copy.used_age:type_name -> google.protobuf.Duration
-	20, // 21: ringmod.v1.Copy.checked_age:type_name -> google.protobuf.Duration
-	20, // 22: ringmod.v1.Copy.age:type_name -> google.protobuf.Duration
-	20, // 23: ringmod.v1.Copy.ttl:type_name -> google.protobuf.Duration
-	21, // 24: ringmod.v1.Negative.error:type_name -> ringmod.v1.ErrorDetail
-	20, // 25: ringmod.v1.Negative.age:type_name -> google.protobuf.Duration
-	20, // 26: ringmod.v1.Negative.ttl:type_name -> google.protobuf.Duration
-	19, // 27: ringmod.v1.ModuleIndexResponse.versions:type_name -> ringmod.v1.IndexedVersion
-	3,  // 28: ringmod.v1.CacheService.Get:input_type -> ringmod.v1.GetRequest
-	6,  // 29: ringmod.v1.CacheService.GetSmall:input_type -> ringmod.v1.GetSmallRequest
-	12, // 30: ringmod.v1.CacheService.Stat:input_type -> ringmod.v1.StatRequest
-	17, // 31: ringmod.v1.CacheService.ModuleIndex:input_type -> ringmod.v1.ModuleIndexRequest
-	5,  // 32: ringmod.v1.CacheService.Get:output_type -> ringmod.v1.GetResponse
-	7,  // 33: ringmod.v1.CacheService.GetSmall:output_type -> ringmod.v1.GetSmallResponse
-	13, // 34: ringmod.v1.CacheService.Stat:output_type -> ringmod.v1.StatResponse
-	18, // 35: ringmod.v1.CacheService.ModuleIndex:output_type -> ringmod.v1.ModuleIndexResponse
-	32, // [32:36] is the sub-list for method output_type
-	28, // [28:32] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	15, // 14: ringmod.v1.StatResponse.holdings:type_name -> ringmod.v1.Holding
+	16, // 15: ringmod.v1.Holding.copy:type_name -> ringmod.v1.Copy
+	17, // 16: ringmod.v1.Holding.negative:type_name -> ringmod.v1.Negative
+	22, // 17: ringmod.v1.Holding.last_error:type_name -> ringmod.v1.ErrorDetail
+	21, // 18: ringmod.v1.Holding.last_error_age:type_name -> google.protobuf.Duration
+	3,  // 19: ringmod.v1.Holding.archive:type_name -> ringmod.v1.ArchivePresence
+	21, // 20: ringmod.v1.Copy.stored_age:type_name -> google.protobuf.Duration
+	21, // 21: ringmod.v1.Copy.used_age:type_name -> google.protobuf.Duration
+	21, // 22: ringmod.v1.Copy.checked_age:type_name -> google.protobuf.Duration
+	21, // 23: ringmod.v1.Copy.age:type_name -> google.protobuf.Duration
+	21, // 24: ringmod.v1.Copy.ttl:type_name -> google.protobuf.Duration
+	22, // 25: ringmod.v1.Negative.error:type_name -> ringmod.v1.ErrorDetail
+	21, // 26: ringmod.v1.Negative.age:type_name -> google.protobuf.Duration
+	21, // 27: ringmod.v1.Negative.ttl:type_name -> google.protobuf.Duration
+	20, // 28: ringmod.v1.ModuleIndexResponse.versions:type_name -> ringmod.v1.IndexedVersion
+	4,  // 29: ringmod.v1.CacheService.Get:input_type -> ringmod.v1.GetRequest
+	7,  // 30: ringmod.v1.CacheService.GetSmall:input_type -> ringmod.v1.GetSmallRequest
+	13, // 31: ringmod.v1.CacheService.Stat:input_type -> ringmod.v1.StatRequest
+	18, // 32: ringmod.v1.CacheService.ModuleIndex:input_type -> ringmod.v1.ModuleIndexRequest
+	6,  // 33: ringmod.v1.CacheService.Get:output_type -> ringmod.v1.GetResponse
+	8,  // 34: ringmod.v1.CacheService.GetSmall:output_type -> ringmod.v1.GetSmallResponse
+	14, // 35: ringmod.v1.CacheService.Stat:output_type -> ringmod.v1.StatResponse
+	19, // 36: ringmod.v1.CacheService.ModuleIndex:output_type -> ringmod.v1.ModuleIndexResponse
+	33, // [33:37] is the sub-list for method output_type
+	29, // [29:33] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_cache_proto_init() }
@@ -1956,7 +2037,7 @@ func file_ringmod_v1_cache_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ringmod_v1_cache_proto_rawDesc), len(file_ringmod_v1_cache_proto_rawDesc)),
-			NumEnums:      3,
+			NumEnums:      4,
 			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   1,

@@ -1008,7 +1008,9 @@ type WatchViewResponse struct {
 	Refreshes []*RefreshOrder `protobuf:"bytes,4,rep,name=refreshes,proto3" json:"refreshes,omitempty"`
 	// Patterns of modules, as in GOPRIVATE, that are private to the sender, in each
 	// message: the caller asks no upstream about them by itself. Empty: none.
-	Private       string `protobuf:"bytes,5,opt,name=private,proto3" json:"private,omitempty"`
+	Private string `protobuf:"bytes,5,opt,name=private,proto3" json:"private,omitempty"`
+	// The sender has an archive, so an upstream alone cannot confirm that a module is absent.
+	Archive       bool `protobuf:"varint,6,opt,name=archive,proto3" json:"archive,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1076,6 +1078,13 @@ func (x *WatchViewResponse) GetPrivate() string {
 		return x.Private
 	}
 	return ""
+}
+
+func (x *WatchViewResponse) GetArchive() bool {
+	if x != nil {
+		return x.Archive
+	}
+	return false
 }
 
 // ReportGatewayRequest tells how a gateway does.
@@ -1472,7 +1481,7 @@ const file_ringmod_v1_cluster_proto_rawDesc = "" +
 	"\x04view\x18\x01 \x01(\v2\x10.ringmod.v1.ViewR\x04view\"S\n" +
 	"\x10WatchViewRequest\x12'\n" +
 	"\x0ftombstone_epoch\x18\x01 \x01(\x04R\x0etombstoneEpoch\x12\x16\n" +
-	"\x06caller\x18\x02 \x01(\tR\x06caller\"\xd6\x01\n" +
+	"\x06caller\x18\x02 \x01(\tR\x06caller\"\xf0\x01\n" +
 	"\x11WatchViewResponse\x12$\n" +
 	"\x04view\x18\x01 \x01(\v2\x10.ringmod.v1.ViewR\x04view\x12\x12\n" +
 	"\x04down\x18\x02 \x03(\tR\x04down\x125\n" +
@@ -1480,7 +1489,8 @@ const file_ringmod_v1_cluster_proto_rawDesc = "" +
 	"tombstones\x18\x03 \x03(\v2\x15.ringmod.v1.TombstoneR\n" +
 	"tombstones\x126\n" +
 	"\trefreshes\x18\x04 \x03(\v2\x18.ringmod.v1.RefreshOrderR\trefreshes\x12\x18\n" +
-	"\aprivate\x18\x05 \x01(\tR\aprivate\"I\n" +
+	"\aprivate\x18\x05 \x01(\tR\aprivate\x12\x18\n" +
+	"\aarchive\x18\x06 \x01(\bR\aarchive\"I\n" +
 	"\x14ReportGatewayRequest\x121\n" +
 	"\x06report\x18\x01 \x01(\v2\x19.ringmod.v1.GatewayReportR\x06report\"\x17\n" +
 	"\x15ReportGatewayResponse\"\xe9\x03\n" +

@@ -1,0 +1,88 @@
+package health
+
+import (
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/plain"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+const (
+	archiveFails = 2 * time.Minute // before that needs attention; it is told at once
+	archiveLags  = time.Hour       // before operators are told
+)
+
+func archiveDown(c *cluster) []finding {
+	failing := func(m *ringmodv1.MemberStatus) time.Duration {
+		return m.GetReport().GetArchive().GetTroubleAge().AsDuration()
+	}
+	down := c.members(func(m *ringmodv1.MemberStatus) bool { return failing(m) > 0 })
+	if len(down) == 0 {
+		return nil
+	}
+	found := c.one(down, words{"age": span(most(down, failing)), "error": down[0].GetReport().GetArchive().GetTrouble()})
+	if most(down, failing) < archiveFails {
+		found[0].verdict = ok
+	}
+	return found
+}
+
+func archiveLate(c *cluster) []finding {
+	lag := func(m *ringmodv1.MemberStatus) time.Duration { return m.GetReport().GetArchive().GetLag().AsDuration() }
+	late := c.members(func(m *ringmodv1.MemberStatus) bool { return lag(m) >= archiveLags })
+	size := uint64(0)
+	for _, m := range late {
+		size += m.GetReport().GetArchive().GetBytes()
+	}
+	return c.one(late, words{"age": span(most(late, lag)), "size": plain.Size(size)})
+}
+
+// evictionShown is how long the eviction of unarchived objects is reported.
+const evictionShown = 24 * time.Hour
+
+func archiveOf(m *ringmodv1.MemberStatus) *ringmodv1.ArchiveReport { return m.GetReport().GetArchive() }
+
+// archiveDiffers finds nodes without an archive, or with another directory, among nodes that have one.
+// URLs are not compared: the same archive may be mounted at different paths.
+func archiveDiffers(c *cluster) []finding {
+	var ids []string
+	for _, m := range c.members(isNode, func(m *ringmodv1.MemberStatus) bool { return archiveOf(m) != nil }) {
+		ids = append(ids, archiveOf(m).GetId())
+	}
+	if len(ids) == 0 {
+		return nil
+	}
+	id := usual(slices.DeleteFunc(ids, func(id string) bool { return id == "" }))
+	return c.one(c.members(isNode, func(m *ringmodv1.MemberStatus) bool {
+		return m.GetReport() != nil && (archiveOf(m) == nil || archiveOf(m).GetId() != "" && archiveOf(m).GetId() != id)
+	}), nil)
+}
+
+func archiveDamaged(c *cluster) []finding {
+	return withExample(c, (*ringmodv1.ArchiveReport).GetBadFile)
+}
+
+func archiveForeign(c *cluster) []finding {
+	return withExample(c, (*ringmodv1.ArchiveReport).GetForeignFile)
+}
+
+func withExample(c *cluster, example func(*ringmodv1.ArchiveReport) string) []finding {
+	found := c.members(func(m *ringmodv1.MemberStatus) bool { return example(archiveOf(m)) != "" })
+	if len(found) == 0 {
+		return nil
+	}
+	return c.one(found, words{"example": example(archiveOf(found[0]))})
+}
+
+func archiveEvicted(c *cluster) []finding {
+	count, latest := uint64(0), evictionShown
+	found := c.members(func(m *ringmodv1.MemberStatus) bool {
+		return archiveOf(m).GetEvictedObjects() > 0 && archiveOf(m).GetEvictedAge().AsDuration() < evictionShown
+	})
+	for _, m := range found {
+		count, latest = count+archiveOf(m).GetEvictedObjects(), min(latest, archiveOf(m).GetEvictedAge().AsDuration())
+	}
+	return c.one(found, words{"count": strconv.FormatUint(count, 10), "age": span(latest)})
+}

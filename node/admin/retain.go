@@ -1,0 +1,170 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/wire"
+	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/internal/fault"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// importPatience is how long an import waits without progress for the archive, or for the disk
+// space that archiving frees. After that, each remaining file gets one attempt.
+const importPatience = 2 * time.Minute
+
+var importBackoff = work.Backoff{Min: 200 * time.Millisecond, Max: 5 * time.Second}
+
+// retention makes sure that an import acknowledges only files that stay retrievable. With a
+// writable archive, it waits until each file is archived. Without one, it refuses files that would
+// evict recently stored or used modules.
+type retention struct {
+	secure func(ctx context.Context, t target.Target, obj *cache.Object) error // nil without a writable archive
+
+	limited   bool
+	room      int64 // bytes that this node had available at the start
+	perObject int64
+	share     float64 // of the imported bytes that stays on this node
+
+	mu           sync.Mutex
+	used         float64
+	acknowledged []string
+	stalledSince time.Time
+}
+
+func (i *importer) measureRoom(ctx context.Context) (err error) {
+	if i.cfg.Archive != nil {
+		i.keep.secure = i.cfg.Archive.Secure
+	}
+	if i.keep.secure != nil || i.cfg.Room == nil {
+		return nil
+	}
+	if i.keep.room, i.keep.perObject, err = i.cfg.Room(ctx); err != nil {
+		return fault.Unreadable(err)
+	}
+	i.keep.limited, i.keep.share = true, i.ownShare()
+	return nil
+}
+
+// ownShare returns the fraction of its region's objects that this node stores.
+func (s *service) ownShare() float64 {
+	view := s.cfg.Membership.View()
+	if view == nil {
+		return 1
+	}
+	index, ok := view.Find(s.cfg.Self)
+	if !ok {
+		return 1
+	}
+	self, total := view.Member(index), 0
+	for _, m := range view.Members() {
+		if m.Region == self.Region {
+			total += int(m.Weight)
+		}
+	}
+	return min(1, float64(int(view.Spec().Replicas)*int(self.Weight))/float64(max(1, total)))
+}
+
+// retain calls store, which stores the file of b, under the rules of retention.
+func (i *importer) retain(ctx context.Context, b *brought, store func() (held bool, err error)) (held bool, err error) {
+	cost := float64(b.size+i.keep.perObject) * i.keep.share
+	if !i.keep.charge(cost) {
+		if h, err := i.cfg.Holder.Holding(ctx, b.target); err != nil || h.GetCopy() == nil {
+			return false, &cache.Error{Reason: cache.Busy, Text: "the import does not fit: node " + i.cfg.Self + " had room for " +
+				plain.Size(uint64(max(0, i.keep.room))) + " without evicting recently used modules; raise --disk-limit, add nodes or configure --archive"}
+		}
+		cost = 0
+	}
+	held, err = store()
+	for failures := 0; i.keep.mayRetry(err) && work.Sleep(ctx, importBackoff.Delay(failures)) == nil; failures++ {
+		_, err = store()
+	}
+	if err != nil || held {
+		i.keep.charge(-cost)
+	}
+	if err == nil {
+		i.keep.acknowledge(b.target)
+	}
+	return held, err
+}
+
+func (r *retention) charge(cost float64) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.limited && cost > 0 && r.used+cost > float64(r.room) {
+		return false
+	}
+	r.used += cost
+	return true
+}
+
+// mayRetry reports whether err comes from the archive or a full disk, and the import has not yet waited too long.
+func (r *retention) mayRetry(err error) bool {
+	e, ok := errors.AsType[*cache.Error](err)
+	fromArchive := ok && e.Source == "archive" && (e.Reason == cache.Broken || e.Reason == cache.Slow)
+	if !fromArchive && (r.secure == nil || !errors.Is(err, fault.ErrDisk)) {
+		return false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.stalledSince.IsZero() {
+		r.stalledSince = time.Now()
+	}
+	return time.Since(r.stalledSince) < importPatience
+}
+
+func (r *retention) acknowledge(t target.Target) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.stalledSince = time.Time{}
+	if r.limited {
+		r.acknowledged = append(r.acknowledged, t.String())
+	}
+}
+
+// checkRetained fails an import without an archive if no node has one of its files any more. The
+// estimate in retain does not cover concurrent downloads or the other nodes' disks.
+func (i *importer) checkRetained(ctx context.Context) error {
+	var evicted []string
+	for _, name := range i.keep.acknowledged {
+		if h, err := i.cfg.Holder.Holding(ctx, target.MustParse(name)); err != nil || h.GetCopy() == nil {
+			evicted = append(evicted, name)
+		}
+	}
+	lost := map[string]bool{}
+	for some := range slices.Chunk(evicted, wire.MaxStatTargets) {
+		for _, name := range some {
+			lost[name] = true
+		}
+		answers := askAll(ctx, i.service, i.otherNodes(), func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.StatResponse, error) {
+			return ringmodv1.NewCacheServiceClient(conn).Stat(ctx, &ringmodv1.StatRequest{Targets: some})
+		})
+		for _, answer := range answers {
+			for _, h := range answer.GetHoldings() {
+				if h.GetCopy() != nil {
+					delete(lost, h.GetTarget())
+				}
+			}
+		}
+	}
+	if len(lost) == 0 {
+		return nil
+	}
+	return &cache.Error{Reason: cache.Busy, Text: fmt.Sprintf("the import does not fit: %d imported files, such as %s, were evicted again; "+
+		"raise --disk-limit, add nodes or configure --archive, then repeat the import", len(lost), slices.Min(slices.Collect(maps.Keys(lost))))}
+}
+
+func (s *service) otherNodes() []string {
+	return slices.DeleteFunc(slices.Collect(maps.Keys(s.nodes())), func(id string) bool { return id == s.cfg.Self })
+}

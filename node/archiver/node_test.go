@@ -1,0 +1,512 @@
+package archiver
+
+import (
+	"archive/zip"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node"
+	"github.com/ringmod/ringmod/node/archive"
+	"github.com/ringmod/ringmod/node/archive/archivetest"
+	"github.com/ringmod/ringmod/node/publisher"
+	"github.com/ringmod/ringmod/node/purge"
+	"github.com/ringmod/ringmod/node/store"
+	origin "github.com/ringmod/ringmod/node/upstream"
+	"github.com/ringmod/ringmod/node/verify"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// site is a real node with a directory archive that can fail. Modules below corp.test are private.
+type site struct {
+	t         *testing.T
+	dir, data string // of the archive and the node
+	archive   *archivetest.Moody
+	upstream  *fakeUpstream
+	purges    *purge.Set
+	readOnly  bool
+	peers     []ringmodv1.ArchivePresence
+
+	disk      *store.Disk
+	keeper    *Keeper
+	node      *node.Node
+	publisher *publisher.Publisher
+	stop      func()
+}
+
+// withSite runs test in a synctest bubble.
+func withSite(t *testing.T, test func(s *site)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		s := &site{t: t, dir: t.TempDir(), data: t.TempDir(), upstream: &fakeUpstream{}, purges: purge.NewSet()}
+		place, err := archive.Open(archive.Config{URL: "file://" + s.dir})
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.archive = &archivetest.Moody{Store: place}
+		s.start()
+		defer func() { s.stop() }()
+		test(s)
+	})
+}
+
+type readyPurges struct{ *purge.Set }
+
+func (readyPurges) Wait(context.Context) error { return nil }
+
+func (s *site) start() {
+	var err error
+	if s.disk, err = store.OpenDisk(store.DiskConfig{Dir: s.data, Purged: s.purges.Purged, Archive: "file://" + s.dir}); err != nil {
+		s.t.Fatal(err)
+	}
+	s.keeper = New(Config{
+		Archive: s.archive, Disk: s.disk, Purges: s.purges, Mine: func(target.Target) bool { return true },
+		URL: "file://" + s.dir, ReadOnly: s.readOnly, Catalog: filepath.Join(s.data, "catalog"),
+		Peers: func(context.Context, string) []ringmodv1.ArchivePresence { return s.peers },
+	})
+	s.node = node.New(node.Config{
+		Store: s.keeper.Store(s.disk), Documents: s.disk, Upstream: s.upstream, Archive: s.keeper, Purges: readyPurges{s.purges}, Private: "corp.test",
+	})
+	s.keeper.Use(s.node, func(string) Database { return Database{} })
+	s.publisher = publisher.New(publisher.Config{
+		Archive: s.archive, Guarded: s.keeper.Archive(), Secure: s.keeper.Secure, ReadOnly: s.readOnly,
+		Node: s.node, Purges: s.purges, Verifier: verify.New(1), Logger: slog.New(slog.DiscardHandler),
+	})
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() { _ = s.keeper.Run(ctx) })
+	running.Go(func() { _ = s.node.Run(ctx, 0) })
+	s.stop = func() { cancel(); running.Wait(); _ = s.disk.Close() }
+	synctest.Wait()
+}
+
+// replaceDisk restarts the node with an empty data directory.
+func (s *site) replaceDisk() {
+	s.stop()
+	s.data = s.t.TempDir()
+	s.start()
+}
+
+// fakeUpstream serves the same text for every version of the modules that were set.
+type fakeUpstream struct {
+	texts sync.Map // by module path
+	off   bool
+}
+
+func (u *fakeUpstream) Offline() bool { return u.off }
+
+func (u *fakeUpstream) Fetch(_ context.Context, t target.Target, _ origin.Validators) (*origin.Response, error) {
+	text, ok := u.texts.Load(t.Path)
+	if !ok {
+		return nil, &cache.Error{Reason: cache.NotFound, Source: "upstream"}
+	}
+	data := map[target.Kind][]byte{
+		target.Zip: zipOf(t.Module(), fmt.Sprint(text)), target.Mod: modOf(t.Path, fmt.Sprint(text)),
+		target.Info: fmt.Appendf(nil, `{"Version":%q}`, t.Version), target.List: []byte("v0.1.0\n"),
+	}[t.Kind]
+	return &origin.Response{Body: io.NopCloser(bytes.NewReader(data)), Size: int64(len(data)), Source: "upstream"}, nil
+}
+
+func modOf(path, text string) []byte { return []byte("module " + path + "\n\n// " + text + "\n") }
+
+func zipOf(m module.Version, text string) []byte {
+	var b bytes.Buffer
+	w := zip.NewWriter(&b)
+	f, _ := w.CreateHeader(&zip.FileHeader{Name: m.String() + "/go.mod"})
+	_, _ = f.Write(modOf(m.Path, text))
+	_ = w.Close()
+	return b.Bytes()
+}
+
+var privateLib = module.Version{Path: "corp.test/lib", Version: "v1.0.0"}
+
+const (
+	libFiles = "corp.test/lib/@v/v1.0.0"
+	libZip   = libFiles + ".zip"
+)
+
+func (s *site) get(name string) (string, error) {
+	obj, err := s.node.Get(s.t.Context(), cache.Request{Target: target.MustParse(name), Whole: true})
+	if err != nil {
+		return "", err
+	}
+	defer obj.Body.Close()
+	data, err := io.ReadAll(obj.Body)
+	return string(data), err
+}
+
+func (s *site) wantText(name, text string) {
+	s.t.Helper()
+	if got, err := s.get(name); err != nil || !strings.Contains(got, text) {
+		s.t.Errorf("%s: got %.60q, %v; want content with %q", name, got, err, text)
+	}
+}
+
+func (s *site) wantUnknown(name string) {
+	s.t.Helper()
+	_, err := s.get(name)
+	if e, ok := errors.AsType[*cache.Error](err); !ok || e.Reason.Absent() || e.Source != "archive" {
+		s.t.Errorf("%s: got %v, want a failure of the archive", name, err)
+	}
+}
+
+func (s *site) wantAbsent(name string) {
+	s.t.Helper()
+	if _, err := s.get(name); err == nil || !cache.ReasonOf(err).Absent() {
+		s.t.Errorf("%s: got %v, want absence", name, err)
+	}
+}
+
+func (s *site) publish(text string) (ringmodv1.PublishOutcome, error) {
+	content := zipOf(privateLib, text)
+	resp, err := s.publisher.Publish(s.t.Context(), privateLib, bytes.NewReader(content), int64(len(content)))
+	return resp.GetOutcome(), err
+}
+
+// archiveOnly leaves privateLib with the text "archived" in the archive and nowhere else.
+func (s *site) archiveOnly() {
+	s.t.Helper()
+	if _, err := s.publish("archived"); err != nil {
+		s.t.Fatal(err)
+	}
+	s.replaceDisk()
+}
+
+var errSlowDown = errors.New("503 SlowDown")
+
+func (s *site) outage() { s.archive.Is(func(string, string) error { return errSlowDown }) }
+
+func (s *site) must(err error) {
+	s.t.Helper()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+func (s *site) order(lift bool) []purge.Tombstone {
+	s.t.Helper()
+	names, err := purge.Names(privateLib)
+	s.must(err)
+	tombstones, err := s.purges.Write(names, lift, "")
+	s.must(err)
+	s.node.Drop(s.purges.Purged)
+	return tombstones
+}
+
+var libTargets = []string{libZip, libFiles + ".mod", libFiles + ".info", "corp.test/lib/@v/list", "corp.test/lib/@latest"}
+
+func TestTransientErrorsAreRetried(t *testing.T) {
+	t.Parallel()
+	for _, failure := range []time.Duration{time.Millisecond, 5 * time.Second} {
+		withSite(t, func(s *site) {
+			s.archiveOnly()
+			for _, name := range libTargets {
+				until := time.Now().Add(failure)
+				s.archive.Is(func(string, string) error {
+					if time.Now().Before(until) {
+						return errSlowDown
+					}
+					return nil
+				})
+				s.wantText(name, "")
+				time.Sleep(time.Minute)
+			}
+		})
+	}
+}
+
+func TestOutageIsNotAbsenceAndIsNotRemembered(t *testing.T) {
+	t.Parallel()
+	for _, offline := range []bool{false, true} {
+		withSite(t, func(s *site) {
+			s.upstream.off = offline
+			s.archiveOnly()
+			s.outage()
+			for _, name := range libTargets {
+				s.wantUnknown(name)
+			}
+			s.archive.Is(nil)
+			for _, name := range libTargets {
+				s.wantText(name, "")
+			}
+		})
+	}
+}
+
+func TestOneFailingFileDoesNotMarkTheArchiveDown(t *testing.T) {
+	t.Parallel()
+	withSite(t, func(s *site) {
+		s.archiveOnly()
+		s.archive.Is(func(op, name string) error {
+			if name == libZip || op == "list" {
+				return errSlowDown
+			}
+			return nil
+		})
+		s.wantUnknown(libZip)
+		_, _, _ = s.keeper.Matching(s.t.Context(), "corp.test/", true)
+		if _, err := s.keeper.Open(s.t.Context(), target.MustParse(libFiles+".mod"), false); err != nil {
+			t.Errorf("quick read of another file: %v", err)
+		}
+		if state := s.keeper.State(); state.Trouble != "" || state.BadFiles != 1 {
+			t.Errorf("state is %+v, want one bad file and no outage", state)
+		}
+	})
+}
+
+func TestCatalogsConfirmAbsenceDuringAnOutage(t *testing.T) {
+	t.Parallel()
+	withSite(t, func(s *site) {
+		s.archiveOnly()
+		s.upstream.texts.Store("example.com/m", "public")
+		s.upstream.texts.Store("corp.test/new", "private")
+		s.outage()
+		s.stop()
+		s.start() // the catalog survives
+		time.Sleep(probeEvery)
+		start := time.Now()
+		s.wantText("example.com/m/@v/v1.0.0.zip", "public")
+		s.wantText("corp.test/new/@v/v1.0.0.zip", "private")
+		s.wantAbsent("example.com/m/pkg/@v/list")
+		s.wantAbsent("example.com/m/pkg/@v/v1.0.0.info")
+		if waited := time.Since(start); waited > 0 {
+			t.Errorf("requests waited %v for an archive that is known to be down", waited)
+		}
+		s.wantUnknown(libZip)
+
+		for i, presence := range []ringmodv1.ArchivePresence{ringmodv1.ArchivePresence_ARCHIVE_PRESENCE_POSSIBLE, ringmodv1.ArchivePresence_ARCHIVE_PRESENCE_UNSPECIFIED} {
+			s.peers = []ringmodv1.ArchivePresence{ringmodv1.ArchivePresence_ARCHIVE_PRESENCE_ABSENT, presence}
+			s.wantUnknown(fmt.Sprintf("example.com/other%d/@v/list", i))
+		}
+		s.peers = nil
+		s.replaceDisk() // it has never listed the archive
+		s.wantUnknown("example.com/m/pkg/@v/list")
+		s.wantUnknown("corp.test/new/@v/v1.0.0.zip")
+		s.wantText("example.com/m/@v/v1.0.0.zip", "public")
+	})
+}
+
+func TestArchivedContentWinsOverAMovedTag(t *testing.T) {
+	t.Parallel()
+	withSite(t, func(s *site) {
+		s.archiveOnly()
+		s.upstream.texts.Store(privateLib.Path, "moved")
+		s.outage()
+		s.wantUnknown(libZip)
+		s.archive.Is(func(string, string) error { time.Sleep(2 * quickly); return nil })
+		time.Sleep(time.Minute)
+		s.wantText(libFiles+".mod", "archived")
+		s.archive.Is(nil)
+		time.Sleep(time.Minute)
+	})
+}
+
+func TestCachedCopyThatDiffersIsReplacedAndReported(t *testing.T) {
+	t.Parallel()
+	withSite(t, func(s *site) {
+		s.upstream.texts.Store(privateLib.Path, "cached__")
+		s.wantText(libZip, "cached__")
+		_, err := s.archive.Create(s.t.Context(), libZip, archive.Bytes(zipOf(privateLib, "archived"))) // of the same size
+		s.must(err)
+		time.Sleep(time.Minute)
+		s.wantText(libZip, "archived")
+		if state := s.keeper.State(); state.BadFiles != 1 {
+			t.Errorf("state is %+v, want the conflict", state)
+		}
+	})
+}
+
+func TestDamagedFileIsRepairedOnlyByItsOwnContent(t *testing.T) {
+	t.Parallel()
+	for name, damage := range map[string]func(path string) error{
+		libZip:             func(path string) error { return os.Truncate(path, 100) },
+		libFiles + ".mod":  func(path string) error { return os.Truncate(path, int64(len("module corp.test/lib\n"))) },
+		libFiles + ".zip ": os.Remove,
+	} {
+		name = strings.TrimSpace(name)
+		withSite(t, func(s *site) {
+			s.archiveOnly()
+			s.must(damage(filepath.Join(s.dir, name)))
+			s.wantUnknown(name)
+			if state := s.keeper.State(); state.BadFiles != 1 {
+				t.Errorf("%s: state is %+v, want one bad file", name, state)
+			}
+			if outcome, err := s.publish("other"); outcome != ringmodv1.PublishOutcome_PUBLISH_OUTCOME_CONFLICT {
+				t.Errorf("%s: publishing other content: %v, %v", name, outcome, err)
+			}
+			s.upstream.texts.Store(privateLib.Path, "moved")
+			if got, err := s.get(name); strings.Contains(got, "moved") || cache.ReasonOf(err).Absent() {
+				t.Errorf("%s: with a moved tag: %q, %v", name, got, err)
+			}
+			s.upstream.texts.Clear()
+			_, err := s.publish("archived")
+			s.must(err)
+			s.replaceDisk()
+			s.wantText(name, "archived")
+		})
+	}
+}
+
+func TestUnmountedDirectoryIsUnavailableAcrossRestarts(t *testing.T) {
+	t.Parallel()
+	withSite(t, func(s *site) {
+		s.archiveOnly()
+		s.must(errors.Join(os.Rename(s.dir, s.dir+".away"), os.Mkdir(s.dir, 0o777)))
+		for range 2 {
+			s.wantUnknown(libZip)
+			if outcome, err := s.publish("other"); err == nil {
+				t.Errorf("published to the mount point: %v", outcome)
+			}
+			s.stop()
+			s.start()
+		}
+		s.must(errors.Join(os.RemoveAll(s.dir), os.Rename(s.dir+".away", s.dir)))
+		s.wantText(libZip, "archived")
+	})
+}
+
+func TestReadOnlyArchiveIsNeverWritten(t *testing.T) {
+	t.Parallel()
+	withSite(t, func(s *site) {
+		s.readOnly = true
+		s.archiveOnly()
+		s.archive.Is(func(op, name string) error {
+			if op != "open" && op != "list" {
+				t.Errorf("%s %s", op, name)
+			}
+			return nil
+		})
+		s.upstream.texts.Store("example.com/m", "public")
+		s.wantText("example.com/m/@v/v1.0.0.zip", "public")
+		s.wantText(libZip, "archived")
+		if _, err := s.publish("archived"); cache.ReasonOf(err) != cache.Denied {
+			t.Errorf("publishing: got %v, want a refusal", err)
+		}
+		if err := s.keeper.Purge(s.t.Context(), s.order(false)); !errors.Is(err, errReadOnly) {
+			t.Errorf("purging: got %v, want errReadOnly", err)
+		}
+		time.Sleep(time.Hour)
+	})
+}
+
+func TestRefusedDeleteIsReportedAndRetried(t *testing.T) {
+	t.Parallel()
+	withSite(t, func(s *site) {
+		s.archiveOnly()
+		s.archive.Is(func(op, _ string) error {
+			if op == "remove" {
+				return errors.New("403 AccessDenied")
+			}
+			return nil
+		})
+		tombstones := s.order(false)
+		if s.keeper.Purge(s.t.Context(), tombstones) == nil || s.keeper.Lift(s.t.Context(), tombstones) == nil {
+			t.Error("the purge or its lift succeeded although the files remain")
+		}
+		time.Sleep(time.Minute)
+		if s.keeper.State().Trouble == "" {
+			t.Error("the failing deletion is not reported")
+		}
+		s.archive.Is(nil)
+		time.Sleep(2 * maxBackoff)
+		if _, err := os.Stat(filepath.Join(s.dir, libZip)); err == nil || s.keeper.State().Trouble != "" {
+			t.Errorf("the zip remains, or the state is still %+v", s.keeper.State())
+		}
+	})
+}
+
+func TestQuickLiftBringsNothingBack(t *testing.T) {
+	t.Parallel()
+	withSite(t, func(s *site) {
+		s.archiveOnly()
+		s.wantText(libFiles+".mod", "archived") // it waits in memory for the disk
+		tombstones := s.order(false)
+		s.must(errors.Join(s.keeper.Purge(s.t.Context(), tombstones), s.keeper.Lift(s.t.Context(), tombstones)))
+		s.order(true)
+		time.Sleep(time.Hour)
+		for _, name := range libTargets {
+			s.wantAbsent(name)
+		}
+		if outcome, err := s.publish("second"); outcome != ringmodv1.PublishOutcome_PUBLISH_OUTCOME_CREATED {
+			t.Errorf("publishing again: %v, %v", outcome, err)
+		}
+
+		// A node that knows the purge but not its lift must leave the new content alone.
+		lagging := purge.NewSet()
+		_, err := lagging.Merge(tombstones...)
+		s.must(err)
+		current := s.purges
+		s.purges = lagging
+		s.replaceDisk()
+		time.Sleep(time.Hour)
+		s.purges = current
+		s.replaceDisk()
+		s.wantText(libZip, "second")
+		s.wantText("corp.test/lib/@v/list", "v1.0.0")
+	})
+}
+
+func TestListKeepsArchivedVersionsDuringAnOutage(t *testing.T) {
+	t.Parallel()
+	withSite(t, func(s *site) {
+		s.archiveOnly()
+		s.upstream.texts.Store(privateLib.Path, "upstream")
+		s.wantText("corp.test/lib/@v/list", "v1.0.0")
+		s.outage()
+		time.Sleep(time.Hour)
+		s.wantText("corp.test/lib/@v/list", "v1.0.0")
+	})
+}
+
+func TestLayoutOfAthensIsRecognized(t *testing.T) {
+	t.Parallel()
+	for names, foreign := range map[string]bool{
+		"a.com/Team/@v/v1.0.0.mod":                                            true,
+		"a.com/m/v1.0.0/source.zip":                                           true,
+		"a.com/m/@v/v1.0.0.zip a.com/n/@v/v1.0.0.zip":                         true,
+		"a.com/!team/@v/v1.0.0.zip a.com/!team/@v/list a.com/n/@v/v1.0.0.zip": false,
+		"a.com/m/@v/v1.0.0.mod":                                               false,
+	} {
+		check := layoutCheck{zips: map[string]string{}, lists: map[string]bool{}}
+		for name := range strings.FieldsSeq(names) {
+			check.add(archive.Info{Name: name})
+		}
+		if got := check.foreign(); (got != "") != foreign {
+			t.Errorf("%s: got %q, want foreign = %v", names, got, foreign)
+		}
+	}
+}
+
+// FuzzCatalog checks that any file content loads, and that names added afterwards are saved.
+func FuzzCatalog(f *testing.F) {
+	f.Add([]byte(catalogHeader + "url\n12345678123"))
+	f.Add([]byte(catalogHeader + "other\n12345678"))
+	f.Fuzz(func(t *testing.T, data []byte) {
+		path := filepath.Join(t.TempDir(), "catalog")
+		if err := os.WriteFile(path, data, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		c := loadCatalog(path, "url", slog.New(slog.DiscardHandler))
+		c.addFile(libZip)
+		if err := c.save(); err != nil {
+			t.Fatal(err)
+		}
+		if again := loadCatalog(path, "url", c.log); !again.contains(libZip) || len(again.entries) != len(c.entries) {
+			t.Errorf("reloaded %d of %d entries", len(again.entries), len(c.entries))
+		}
+	})
+}

@@ -1,0 +1,96 @@
+package archiver
+
+import (
+	"context"
+	"path"
+	"strings"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/archive"
+)
+
+// The interval between complete listings grows with the archive, which keeps their cost to one
+// request per 100 seconds and node.
+const (
+	minScanInterval     = 10 * time.Minute
+	maxScanInterval     = 24 * time.Hour
+	scanIntervalPerFile = 100 * time.Millisecond
+	scanTimeout         = 2 * time.Hour
+)
+
+// scans lists the whole archive into the catalog, at startup and then periodically.
+func (k *Keeper) scans(ctx context.Context) {
+	for failures := 0; ctx.Err() == nil; {
+		files, err := k.scan(ctx)
+		delay := min(max(minScanInterval, time.Duration(files)*scanIntervalPerFile), maxScanInterval)
+		if err != nil {
+			k.log.DebugContext(ctx, "cannot list the archive, retrying", "err", err)
+			delay = work.Backoff{Min: time.Second, Max: max(probeEvery, time.Duration(files)*scanIntervalPerFile)}.Delay(failures)
+			failures++
+		} else {
+			failures = 0
+		}
+		_ = work.Sleep(ctx, delay)
+	}
+}
+
+func (k *Keeper) scan(ctx context.Context) (files int, err error) {
+	ctx, cancel := context.WithTimeout(ctx, scanTimeout)
+	defer cancel()
+	defer work.Recover(ctx, k.log, "listing the archive", &err)
+	layout := layoutCheck{zips: map[string]string{}, lists: map[string]bool{}}
+	for file, err := range k.store.List(ctx, "", "") {
+		if err != nil {
+			return files, err
+		}
+		files++
+		layout.add(file)
+	}
+	k.catalog.add(factListed)
+	example := layout.foreign()
+	if old := k.foreign.Swap(&example); example != "" && (old == nil || *old == "") {
+		k.log.WarnContext(ctx, "the archive contains another proxy's storage, which is only partly readable: "+
+			"use an empty prefix as --archive, copy the old files to a directory and run 'ringmod import' on it", "key", example)
+	}
+	return files, nil
+}
+
+// layoutCheck recognizes the storage of Athens: capitals are not escaped, a version may be a
+// directory with source.zip, and no module has a list.
+type layoutCheck struct {
+	example string
+	zips    map[string]string // by module: one of its zips
+	lists   map[string]bool   // by module
+}
+
+// listDelay is how long a zip may be in the archive before any list exists.
+const listDelay = time.Hour
+
+func (l *layoutCheck) add(file archive.Info) {
+	module, rest, ok := strings.Cut(file.Name, "/@v/")
+	switch {
+	case !ok && path.Base(file.Name) == "source.zip", ok && module != strings.ToLower(module):
+		l.example = file.Name
+	case rest == "list":
+		l.lists[module] = true
+	case path.Ext(rest) == ".zip" && time.Since(file.Modified) > listDelay:
+		l.zips[module] = file.Name
+	}
+}
+
+// foreign returns a file that shows a foreign layout, or "". A few modules without a list are
+// normal: a version whose .info could not be fetched is not listed.
+func (l *layoutCheck) foreign() string {
+	example, unlisted := l.example, 0
+	for module, zip := range l.zips {
+		if !l.lists[module] {
+			example = max(example, zip)
+			unlisted++
+		}
+	}
+	if l.example == "" && 2*unlisted > len(l.zips) {
+		return example
+	}
+	return l.example
+}

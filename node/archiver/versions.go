@@ -1,0 +1,84 @@
+package archiver
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/internal/modname"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/verify"
+)
+
+// maxVersions limits the results of Versions and Matching.
+const maxVersions = 1000
+
+// Versions returns the archived versions of n as MODULE@VERSION, or nil if the archive does not answer quickly.
+func (k *Keeper) Versions(ctx context.Context, n modname.Name) []string {
+	prefix := n.Escaped() + "/"
+	if !n.Below {
+		prefix += "@v/"
+	}
+	found, _, _ := k.matching(ctx, prefix, func(t target.Target) bool { return t.Kind == target.Zip && (n.Version == "" || t.Version == n.Version) })
+	return found
+}
+
+// Matching returns the versions that have an archived file with the given name or prefix, and
+// whether there are more.
+func (k *Keeper) Matching(ctx context.Context, name string, prefix bool) (versions []string, more bool, err error) {
+	return k.matching(ctx, name, func(t target.Target) bool { return prefix || t.String() == name })
+}
+
+// Published returns the versions of Matching that were published to the archive and so have no other source.
+func (k *Keeper) Published(ctx context.Context, name string, prefix bool) (published []string) {
+	versions, _, _ := k.Matching(ctx, name, prefix)
+	ctx, cancel := context.WithTimeout(ctx, 3*quickly)
+	defer cancel()
+	var mu sync.Mutex
+	work.Each(ctx, 4*writers, versions, func(version string) {
+		path, number, _ := strings.Cut(version, "@")
+		t, err := target.ForVersion(module.Version{Path: path, Version: number}, target.Info)
+		if err != nil {
+			return
+		}
+		var info struct{ Origin struct{ VCS string } }
+		if json.Unmarshal(k.Text(ctx, t, time.Now()), &info) == nil && info.Origin.VCS == verify.Published {
+			mu.Lock()
+			defer mu.Unlock()
+			published = append(published, version)
+		}
+	})
+	slices.Sort(published)
+	return published
+}
+
+func (k *Keeper) matching(ctx context.Context, prefix string, wanted func(target.Target) bool) (versions []string, more bool, err error) {
+	if why, _ := k.reading.now(); why != "" {
+		return nil, false, unavailable(errDown(why))
+	}
+	versions, err = retry(ctx, k, quickly, quickAttempts, func(ctx context.Context) (found []string, _ error) {
+		for file, err := range k.store.List(ctx, prefix, "") {
+			if err != nil {
+				return nil, err
+			}
+			t, err := target.Parse(file.Name)
+			if err != nil || t.Version == "" || !wanted(t) || slices.Contains(found, t.Module().String()) {
+				continue
+			}
+			if found = append(found, t.Module().String()); len(found) > maxVersions {
+				break
+			}
+		}
+		return found, nil
+	}, nil)
+	if err != nil {
+		return nil, false, unavailable(err)
+	}
+	return versions[:min(len(versions), maxVersions)], len(versions) > maxVersions, nil
+}

@@ -1,0 +1,207 @@
+// Package archivefile writes module files to an archive so that each keeps one content.
+//
+// The first writer of a name wins. A go.mod or zip that no checksum database covers also gets a
+// hash record, written after the file. The record tells a damaged or deleted file from one that
+// never existed, and decides which content may repair it. Files written before records existed get
+// theirs when a node next compares them.
+package archivefile
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"regexp"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/tempfile"
+	"github.com/ringmod/ringmod/node/archive"
+	"github.com/ringmod/ringmod/node/upstream"
+	"github.com/ringmod/ringmod/node/verify"
+)
+
+// ErrDamaged reports an archived file that is invalid, or missing although it has a hash record.
+var ErrDamaged = errors.New("the archived file is damaged")
+
+// Files gives access to the module files of an archive.
+type Files struct {
+	Store    archive.Store
+	Verifier *verify.Verifier
+}
+
+// File is content to be archived.
+type File struct {
+	Target  target.Target
+	Content *io.SectionReader
+	H1      string // empty for a .info
+	// Verified is set if a checksum database confirmed H1. Such content replaces any other.
+	Verified bool
+	// Cached is set if the cluster already serves the content. It may then repair a damaged file
+	// that has no hash record.
+	Cached bool
+	// Suspect is set if the archived file failed verification. Its size then proves nothing.
+	Suspect bool
+}
+
+// Result describes the archived file after Put.
+type Result struct {
+	Written  bool      // this call stored the content
+	Created  bool      // the file had no content before
+	H1       string    // differs from File.H1 if other content won
+	Modified time.Time // of a file that already existed
+}
+
+// Put archives file unless the archive has other valid content for it. After an error the file may
+// or may not be stored; calling Put again is safe.
+func (f Files) Put(ctx context.Context, file File) (Result, error) {
+	needsRecord := file.H1 != "" && !file.Verified
+	recorded := ""
+	if needsRecord {
+		var err error
+		if recorded, err = f.Recorded(ctx, file.Target); err != nil || recorded != "" && recorded != file.H1 {
+			return Result{H1: recorded}, err
+		}
+	}
+	result, err := f.write(ctx, file, file.Verified || recorded != "")
+	if err != nil || !needsRecord || recorded != "" {
+		return result, err
+	}
+	return result, f.record(ctx, file.Target, result.H1)
+}
+
+// write creates or repairs the file. proven says that file is known to be the right content.
+func (f Files) write(ctx context.Context, file File, proven bool) (Result, error) {
+	name := file.Target.String()
+	existing, err := f.Store.Create(ctx, name, file.Content)
+	if err != nil || existing == nil {
+		return Result{Written: err == nil, Created: err == nil && (file.Verified || !proven), H1: file.H1}, err
+	}
+	result := Result{H1: file.H1, Modified: existing.Modified}
+	if file.Verified && !file.Suspect && existing.Size == file.Content.Size() {
+		return result, nil
+	}
+	theirs, err := f.inspect(ctx, file.Target)
+	damaged := errors.Is(err, ErrDamaged)
+	switch {
+	case err != nil && !damaged, damaged && !proven && !file.Cached:
+		return result, err
+	case !damaged && (theirs == file.H1 || !proven):
+		result.H1 = theirs
+		return result, nil
+	}
+	if err := f.Store.Remove(ctx, name); err != nil {
+		return result, fmt.Errorf("replacing damaged %s: %w", name, err)
+	}
+	existing, err = f.Store.Create(ctx, name, file.Content)
+	if err == nil && existing != nil {
+		err = fmt.Errorf("%s was written by another node during its repair", name)
+	}
+	result.Written = err == nil
+	return result, err
+}
+
+// Hash returns the hash that the archive has fixed for a go.mod or zip, or "" if there is none.
+func (f Files) Hash(ctx context.Context, t target.Target) (string, error) {
+	h1, err := f.Recorded(ctx, t)
+	if err == nil && h1 == "" {
+		h1, err = f.inspect(ctx, t)
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		return "", nil
+	}
+	return h1, err
+}
+
+// inspect reads the archived file, checks its form and returns its hash.
+func (f Files) inspect(ctx context.Context, t target.Target) (h1 string, err error) {
+	file, err := f.Store.Open(ctx, t.String())
+	if err != nil {
+		return "", err
+	}
+	defer file.Body.Close()
+	if file.Size > upstream.Limit(t.Kind) {
+		return "", fmt.Errorf("%w: %s has %d bytes", ErrDamaged, t, file.Size)
+	}
+	if t.Kind == target.Zip {
+		h1, err = f.hashZip(ctx, t, file)
+	} else {
+		h1, err = hashText(t, file)
+	}
+	if cache.ReasonOf(err) == cache.Broken {
+		err = fmt.Errorf("%w: %v", ErrDamaged, err) //nolint:errorlint // the reason would blame an upstream
+	}
+	return h1, err
+}
+
+func (f Files) hashZip(ctx context.Context, t target.Target, file *archive.Object) (string, error) {
+	temp, err := tempfile.Create()
+	if err != nil {
+		return "", err
+	}
+	defer func() { _ = temp.Close() }()
+	if _, err := io.CopyN(temp, file.Body, file.Size); err != nil {
+		return "", err
+	}
+	return f.Verifier.Zip(ctx, t.Module(), temp, file.Size)
+}
+
+func hashText(t target.Target, file *archive.Object) (string, error) {
+	data := make([]byte, file.Size)
+	if _, err := io.ReadFull(file.Body, data); err != nil {
+		return "", err
+	}
+	if t.Kind == target.Mod {
+		return verify.Mod(t, data)
+	}
+	return "", verify.Info(t, data)
+}
+
+// A hash record contains the file's go.sum hash and a newline.
+var recordFormat = regexp.MustCompile(`^h1:[A-Za-z0-9+/]{43}=\n$`)
+
+const maxRecord = 1 << 10
+
+func recordName(name string) string { return ".ringmod-sums/" + name + ".h1" }
+
+// Recorded returns the hash record of t, or "" if it has no valid one.
+func (f Files) Recorded(ctx context.Context, t target.Target) (string, error) {
+	if t.Kind != target.Mod && t.Kind != target.Zip {
+		return "", nil
+	}
+	data, err := archive.Read(ctx, f.Store, recordName(t.String()), maxRecord)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return "", nil
+	case err != nil || !recordFormat.Match(data):
+		return "", err
+	}
+	return string(data[:len(data)-1]), nil
+}
+
+func (f Files) record(ctx context.Context, t target.Target, h1 string) error {
+	name, content := recordName(t.String()), []byte(h1+"\n")
+	existing, err := f.Store.Create(ctx, name, archive.Bytes(content))
+	if err != nil || existing == nil {
+		return err
+	}
+	return f.Store.Update(ctx, name, func(old []byte) []byte {
+		if recordFormat.Match(old) {
+			return old
+		}
+		return content
+	})
+}
+
+// Remove deletes a file and its hash record. The record goes first: records cannot be listed, so
+// one that outlived its file would not be found again.
+func (f Files) Remove(ctx context.Context, name string) error {
+	if t, err := target.Parse(name); err == nil && (t.Kind == target.Mod || t.Kind == target.Zip) {
+		if err := f.Store.Remove(ctx, recordName(name)); err != nil {
+			return err
+		}
+	}
+	return f.Store.Remove(ctx, name)
+}

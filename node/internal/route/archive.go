@@ -1,0 +1,193 @@
+package route
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/internal/archivefile"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// Archive is the permanent store of the cluster, read just before upstream. *archiver.Keeper
+// implements it, and Authority as well.
+type Archive interface {
+	// Open returns an immutable object, still to be verified, with its recorded hash in H1 if it has
+	// one. fs.ErrNotExist confirms absence; any other error leaves it unknown. A patient call
+	// waits and retries for longer.
+	Open(ctx context.Context, t target.Target, patient bool) (*cache.Object, error)
+	// Refuse reports that the bytes from Open failed verification.
+	Refuse(ctx context.Context, t target.Target, cause error)
+	// Text returns a list or @latest no older than since, or nil if there is none or the archive
+	// does not answer quickly.
+	Text(ctx context.Context, t target.Target, since time.Time) []byte
+}
+
+// Authority is an Archive that distinguishes absent from unknown for every kind of file.
+type Authority interface {
+	// ReadText is Text with the outcomes of Open.
+	ReadText(ctx context.Context, t target.Target, since time.Time, patient bool) ([]byte, error)
+	// Hash returns the hash that the archive has fixed for a go.mod or zip, or "".
+	Hash(ctx context.Context, t target.Target) (string, error)
+	// Presence consults the catalogs of all nodes, not the archive itself.
+	Presence(ctx context.Context, t target.Target) ringmodv1.ArchivePresence
+	// Annotate adds this node's knowledge of the archive to h.
+	Annotate(t target.Target, h *ringmodv1.Holding)
+}
+
+// ErrArchiveDown is the cause of a read that was skipped because the archive is known to be down.
+var ErrArchiveDown = errors.New("the archive is unavailable")
+
+// Damaged is the error for an archived file that is invalid, or missing despite its hash record.
+type Damaged struct {
+	Target target.Target
+	H1     string // the recorded hash, or ""
+}
+
+func (d *Damaged) Error() string {
+	return d.Target.Describe() + " is damaged or missing in the archive: restore " + d.Target.String() +
+		" from a backup, publish or import the same content again, or purge the version"
+}
+
+// Unwrap returns archivefile.ErrDamaged.
+func (d *Damaged) Unwrap() error { return archivefile.ErrDamaged }
+
+// ArchiveRead is the search for one file in the archive. Its outcome is found, absent or unknown.
+type ArchiveRead struct {
+	// Done is set when the request is settled: the file was found, or Err ends the fill.
+	Done bool
+	// Err is why the outcome is unknown. It is nil if the archive confirmed absence.
+	Err error
+
+	routes   *Routes
+	target   target.Target
+	read     func(ctx context.Context, patient bool) (done bool, err error)
+	insisted bool
+	presence *ringmodv1.ArchivePresence
+}
+
+func (r *Routes) startRead(ctx context.Context, t target.Target, read func(context.Context, bool) (bool, error)) *ArchiveRead {
+	a := &ArchiveRead{routes: r, target: t, read: read}
+	if r.Archive != nil {
+		a.Done, a.Err = read(ctx, false)
+	}
+	return a
+}
+
+// ReadArchive makes a quick attempt to pass the archived t to use.
+func (r *Routes) ReadArchive(ctx context.Context, t target.Target, use func(*Supply) error) *ArchiveRead {
+	return r.startRead(ctx, t, func(ctx context.Context, patient bool) (bool, error) { return r.archived(ctx, t, patient, use) })
+}
+
+// ReadArchiveText makes a quick attempt to pass the archived list or @latest to use, which reports
+// whether the text counts as found.
+func (r *Routes) ReadArchiveText(ctx context.Context, t target.Target, use func([]byte) (bool, error)) *ArchiveRead {
+	return r.startRead(ctx, t, func(ctx context.Context, patient bool) (bool, error) {
+		since := r.Jobs.Orders.Latest(t.Path).Given
+		var data []byte
+		var err error
+		if authority, ok := r.Archive.(Authority); ok {
+			data, err = authority.ReadText(ctx, t, since, patient)
+		} else if data = r.Archive.Text(ctx, t, since); data == nil {
+			err = fs.ErrNotExist
+		}
+		switch {
+		case errors.Is(err, fs.ErrNotExist):
+			return false, nil
+		case err != nil:
+			return false, err
+		}
+		return use(data)
+	})
+}
+
+// Insist repeats a read whose outcome is unknown, patiently, and returns Done. With useCatalogs it
+// does not wait for an archive that is down and, by all catalogs, lacks the file.
+func (a *ArchiveRead) Insist(ctx context.Context, useCatalogs bool) bool {
+	if a.Done || a.Err == nil || a.insisted || a.damage() != nil || errors.Is(a.Err, ErrArchiveDown) && a.Absent(ctx, useCatalogs) {
+		return a.Done
+	}
+	a.insisted = true
+	a.Done, a.Err = a.read(ctx, true)
+	return a.Done
+}
+
+// Absent reports whether the archive, or with useCatalogs every node's catalog, confirms absence.
+func (a *ArchiveRead) Absent(ctx context.Context, useCatalogs bool) bool {
+	return !a.Done && (a.Err == nil || useCatalogs && a.damage() == nil && a.catalogs(ctx) == ringmodv1.ArchivePresence_ARCHIVE_PRESENCE_ABSENT)
+}
+
+// AllowsUpstream reports whether upstream may supply a file that no checksum database covers, and
+// which hash it must then have. A private file needs proof that the archive has no other content;
+// a public one, which is unlikely to change upstream, is refused only if the archive is known to have it.
+func (a *ArchiveRead) AllowsUpstream(ctx context.Context, private bool) (h1 string, ok bool) {
+	if damage := a.damage(); damage != nil {
+		return damage.H1, damage.H1 != "" || !private || a.target.Kind == target.Info
+	}
+	return "", a.Absent(ctx, true) || !private && a.catalogs(ctx) == ringmodv1.ArchivePresence_ARCHIVE_PRESENCE_UNSPECIFIED
+}
+
+// Failure returns Err as an answer for clients, which is never an absence.
+func (a *ArchiveRead) Failure() error {
+	if e, ok := errors.AsType[*cache.Error](a.Err); ok && !e.Reason.Absent() {
+		return a.Err
+	}
+	return &cache.Error{Reason: cache.Broken, Source: "archive", Text: a.Err.Error()}
+}
+
+func (a *ArchiveRead) damage() *Damaged {
+	damage, _ := errors.AsType[*Damaged](a.Err)
+	return damage
+}
+
+func (a *ArchiveRead) catalogs(ctx context.Context) ringmodv1.ArchivePresence {
+	if a.presence == nil {
+		a.presence = new(ringmodv1.ArchivePresence)
+		if authority, ok := a.routes.Archive.(Authority); ok {
+			*a.presence = authority.Presence(ctx, a.target)
+		}
+	}
+	return *a.presence
+}
+
+// ArchivedHash returns the hash that the archive has fixed for t, or "" if any content may be stored.
+func (r *Routes) ArchivedHash(ctx context.Context, t target.Target) (string, error) {
+	if authority, ok := r.Archive.(Authority); ok && t.Kind != target.Info {
+		return authority.Hash(ctx, t)
+	}
+	return "", nil
+}
+
+// archived passes the archived t to use, which verifies it like a file from upstream.
+func (r *Routes) archived(ctx context.Context, t target.Target, patient bool, use func(*Supply) error) (done bool, err error) {
+	obj, err := r.Archive.Open(ctx, t, patient)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	defer obj.Body.Close()
+	body := &saying{Reader: obj.Body}
+	err = use(&Supply{Source: cache.Archive, Name: "archive", Size: obj.Size, Body: body, H1: obj.H1})
+	switch {
+	case err == nil:
+		r.Jobs.Metrics.Supplied(t.Kind, fromArchive)
+		return true, nil
+	case isOurs(ctx, err):
+		return true, err
+	case body.err == nil && isAboutBytes(err):
+		r.Archive.Refuse(ctx, t, err)
+		return false, &Damaged{t, obj.H1}
+	}
+	return false, err
+}
+
+// isAboutBytes reports whether err says that the content is invalid, as opposed to unverifiable.
+func isAboutBytes(err error) bool {
+	e, ok := errors.AsType[*cache.Error](err)
+	return ok && (e.Reason == cache.Mismatch || e.Reason == cache.Broken && e.Source == "")
+}

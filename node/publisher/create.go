@@ -1,0 +1,250 @@
+package publisher
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/refresh"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/archive"
+	"github.com/ringmod/ringmod/node/internal/archivefile"
+	"github.com/ringmod/ringmod/node/verify"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// attempt is the state of one publication across its retries. Errors that are not a *cache.Error are retried.
+type attempt struct {
+	*Publisher
+	*version
+
+	ordered time.Time // of the version's last purge or lift at the start
+	refresh uint64    // makes nodes ignore a remembered absence
+	begun   bool      // an earlier write of the zip may have succeeded although it returned an error
+	created bool
+}
+
+// run creates the version, and removes it again if it was purged meanwhile.
+func (a *attempt) run(ctx context.Context) (*ringmodv1.PublishResponse, error) {
+	leave, err := a.turns.Lock(ctx, a.zip.String())
+	if err != nil {
+		return nil, ctx.Err()
+	}
+	defer leave()
+	a.refresh = refresh.Number()
+	h1 := ""
+	if a.purged() == nil {
+		h1, err = a.create(ctx)
+	}
+	if purged := a.purged(); purged != nil {
+		if err := a.remove(ctx); err != nil {
+			return nil, err
+		}
+		return nil, purged
+	}
+	if err != nil {
+		return nil, err
+	}
+	resp := &ringmodv1.PublishResponse{Outcome: ringmodv1.PublishOutcome_PUBLISH_OUTCOME_CONFLICT, H1: h1}
+	switch {
+	case h1 == a.h1 && a.created:
+		resp.Outcome = ringmodv1.PublishOutcome_PUBLISH_OUTCOME_CREATED
+	case h1 == a.h1:
+		resp.Outcome = ringmodv1.PublishOutcome_PUBLISH_OUTCOME_HELD
+	}
+	return resp, nil
+}
+
+// create lets the archive decide on the content, completes that version and returns its hash.
+func (a *attempt) create(ctx context.Context) (h1 string, err error) {
+	h1, err = a.files.Hash(ctx, a.zip)
+	damaged := errors.Is(err, archivefile.ErrDamaged)
+	if err != nil && !damaged {
+		return "", err
+	}
+	known := a.known(ctx)
+	_, hasInfo := known[target.Info]
+	if _, hasZip := known[target.Zip]; h1 == "" && (hasZip || hasInfo && !damaged) {
+		if h1, err = a.adopt(ctx); h1 != "" || err != nil {
+			return h1, err
+		}
+	}
+	if damaged {
+		return "", &cache.Error{Reason: cache.Denied, Text: "the archive has a damaged zip of this version and no record of its hash: " +
+			"restore " + a.zip.String() + " from a backup, or purge the version, lift the purge and publish again"}
+	}
+	if ours, _ := verify.Mod(a.zip, a.mod); h1 == "" && known[target.Mod] != "" && known[target.Mod] != ours {
+		return "", &cache.Error{Reason: cache.Denied, Text: "this version has already been served with a different go.mod: publish a new version"}
+	}
+	published := time.Now()
+	if h1 == "" || h1 == a.h1 {
+		retried := a.begun
+		a.begun = a.begun || h1 == ""
+		result, err := a.files.Put(ctx, archivefile.File{Target: a.zip, Content: a.content, H1: a.h1})
+		a.created = a.created || result.Created || retried && result.H1 == a.h1
+		if err != nil {
+			return "", err
+		}
+		if h1 = result.H1; !result.Modified.IsZero() {
+			published = result.Modified
+		}
+	}
+	return h1, a.complete(ctx, h1, known, published)
+}
+
+// known returns the files of the version that the cluster, the archive or upstream has, with their hashes.
+func (a *attempt) known(ctx context.Context) map[target.Kind]string {
+	ctx, cancel := context.WithTimeout(ctx, upstreamLimit)
+	defer cancel()
+	var mu sync.Mutex
+	hashes := map[target.Kind]string{}
+	work.Each(ctx, len(kinds), kinds, func(kind target.Kind) {
+		if obj, err := a.get(ctx, kind); err == nil {
+			_ = obj.Body.Close()
+			mu.Lock()
+			defer mu.Unlock()
+			hashes[kind] = obj.H1
+		}
+	})
+	return hashes
+}
+
+var kinds = []target.Kind{target.Zip, target.Mod, target.Info}
+
+func (a *attempt) file(kind target.Kind) target.Target {
+	t, _ := a.zip.Sibling(kind) // valid, because the zip's name is
+	return t
+}
+
+func (a *attempt) get(ctx context.Context, kind target.Kind) (*cache.Object, error) {
+	return a.cfg.Node.Get(ctx, cache.Request{Target: a.file(kind), Whole: true, Refresh: a.refresh})
+}
+
+// adopt archives the version that the cluster or upstream has and returns its hash, or "" if no source has its zip.
+func (a *attempt) adopt(ctx context.Context) (h1 string, err error) {
+	for _, kind := range kinds {
+		hash, err := a.secure(ctx, kind)
+		switch {
+		case errors.Is(err, errAbsent) && kind == target.Zip:
+			return "", nil
+		case err != nil && !errors.Is(err, errAbsent):
+			return "", err
+		case kind == target.Zip:
+			h1 = hash
+		}
+	}
+	return h1, nil
+}
+
+var errAbsent = errors.New("no source has the file")
+
+// secure archives the file that the cluster serves and returns its hash.
+func (a *attempt) secure(ctx context.Context, kind target.Kind) (h1 string, err error) {
+	obj, err := a.get(ctx, kind)
+	if err != nil && cache.ReasonOf(err).Absent() {
+		return "", errAbsent
+	}
+	if err == nil {
+		defer obj.Body.Close()
+		if h1 = obj.H1; a.cfg.Secure != nil {
+			err = a.cfg.Secure(ctx, a.file(kind), obj)
+		}
+	}
+	if err != nil {
+		return "", fmt.Errorf("reading the existing version: %v", err) //nolint:errorlint // without its reason, so that it is retried
+	}
+	return h1, nil
+}
+
+// complete writes the .mod, the .info and the list entry for the archived zip, whose hash is h1.
+func (a *attempt) complete(ctx context.Context, h1 string, known map[target.Kind]string, published time.Time) error {
+	for _, kind := range kinds[1:] {
+		if _, ok := known[kind]; ok && a.cfg.Secure != nil {
+			if _, err := a.secure(ctx, kind); err != nil {
+				return err
+			}
+			continue
+		}
+		file := archivefile.File{Target: a.file(kind), Cached: true}
+		data := fmt.Appendf(nil, `{"Version":%q,"Time":%q,"Origin":{"VCS":%q}}`, a.zip.Version, published.UTC().Format(time.RFC3339), verify.Published)
+		if kind == target.Mod {
+			if data = a.goModOf(ctx, h1); data == nil {
+				return nil // the winner's zip is unreadable or has no go.mod; the conflict stands
+			}
+			file.H1, _ = verify.Mod(file.Target, data) // goMod has checked it
+		}
+		file.Content = archive.Bytes(data)
+		if _, err := a.files.Put(ctx, file); err != nil {
+			return err
+		}
+	}
+	info, err := archive.Read(ctx, a.files.Store, a.file(target.Info).String(), maxText)
+	if err != nil {
+		return err
+	}
+	return archive.AddVersion(ctx, a.files.Store, a.Version, info)
+}
+
+// goModOf returns the go.mod in the zip whose hash is h1, or nil.
+func (a *attempt) goModOf(ctx context.Context, h1 string) []byte {
+	if h1 == a.h1 {
+		return a.mod
+	}
+	theirs, err := a.get(ctx, target.Zip)
+	if err != nil {
+		return nil
+	}
+	defer theirs.Body.Close()
+	content, ok := theirs.Body.(io.ReaderAt)
+	if !ok {
+		return nil
+	}
+	mod, _ := goMod(a.Version, content, theirs.Size)
+	return mod
+}
+
+// lastOrder returns when m was last purged or lifted.
+func (p *Publisher) lastOrder(m module.Version) time.Time {
+	if history, ok := p.cfg.Purges.(interface {
+		Ordered(m module.Version) time.Time
+	}); ok {
+		return history.Ordered(m)
+	}
+	return time.Time{}
+}
+
+// purged returns an error if the version was purged since the attempt began, even if that purge has been lifted.
+func (a *attempt) purged() error {
+	err := a.cfg.Purges.CheckVersion(a.Version)
+	if err == nil && !a.lastOrder(a.Version).Equal(a.ordered) {
+		err = &cache.Error{Reason: cache.Purged, Text: "the version was purged while it was being published"}
+	}
+	return err
+}
+
+// remove deletes a version that was purged while it was being written. Other content, published
+// after a lift, stays.
+func (a *attempt) remove(ctx context.Context) error {
+	if a.cfg.Purges.CheckVersion(a.Version) == nil {
+		h1, err := a.files.Hash(ctx, a.zip)
+		if err != nil && !errors.Is(err, archivefile.ErrDamaged) || h1 != "" && (h1 != a.h1 || !a.begun) {
+			return err
+		}
+	}
+	for _, kind := range slices.Backward(kinds) {
+		if err := a.files.Remove(ctx, a.file(kind).String()); err != nil {
+			return err
+		}
+	}
+	return archive.DropVersions(ctx, a.files.Store, a.Path, func(version string) bool {
+		return version == a.zip.Version || a.cfg.Purges.CheckVersion(module.Version{Path: a.Path, Version: version}) != nil
+	})
+}
