@@ -134,7 +134,8 @@ func TestUncommittedFilesAreReported(t *testing.T) {
 		files, omitted, noted string
 	}{
 		"checkout": {
-			create + commit + edit, Options{},
+			create + commit + edit,
+			Options{},
 			".gitignore LICENSE a.go gen/g.go go.mod new.go", ".DS_Store .env gone.go link.go", "LICENSE a.go gen/g.go new.go",
 		},
 		"include secrets": {create + commit + "touch .env", Options{IncludeSecrets: true}, ".env .gitignore LICENSE a.go go.mod gone.go", "", ".env LICENSE"},

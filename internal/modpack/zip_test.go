@@ -87,7 +87,8 @@ func TestZipsOfCommonArchiversAreAccepted(t *testing.T) {
 		files, omitted, noted string
 	}{
 		"Finder": {
-			"", []string{"lib/", "__MACOSX/._lib", "lib/go.mod", "__MACOSX/lib/._go.mod", "lib/.DS_Store", "lib/._a.go", "lib/e\u0301.txt"},
+			"",
+			[]string{"lib/", "__MACOSX/._lib", "lib/go.mod", "__MACOSX/lib/._go.mod", "lib/.DS_Store", "lib/._a.go", "lib/e\u0301.txt"},
 			"go.mod \u00e9.txt", ".DS_Store ._a.go __MACOSX/._lib __MACOSX/lib/._go.mod", "",
 		},
 		"PowerShell":   {"", []string{`lib\`, `lib\go.mod`, `lib\a\`, `lib\a\a.go`}, "a/a.go go.mod", "", ""},
@@ -96,20 +97,24 @@ func TestZipsOfCommonArchiversAreAccepted(t *testing.T) {
 		"@ in a name":  {"", []string{"job@2/go.mod"}, "go.mod", "", ""},
 		"worktree":     {"", []string{"go.mod", ".git=gitdir: x", "a/.git/config", "a/.git/HEAD", ".hg/x"}, "go.mod", ".git .hg/ a/.git/", ""},
 		"go command rules": {
-			"", []string{"go.mod=" + libGoMod + "go 1.24\n", "link.go->a.go", "v2/go.mod=module x", "v2/a.go", "vendor/modules.txt", "vendor/x/x.go"},
+			"",
+			[]string{"go.mod=" + libGoMod + "go 1.24\n", "link.go->a.go", "v2/go.mod=module x", "v2/a.go", "vendor/modules.txt", "vendor/x/x.go"},
 			"go.mod", "link.go v2/a.go v2/go.mod vendor/modules.txt vendor/x/x.go", "",
 		},
 		"git-ignored files": {
-			"", []string{"lib/go.mod", "lib/.gitignore=.env*\n*.pb.go\n", "lib/.env", "lib/.env.example", "lib/secrets/a.pb.go", "lib/test.pem"},
+			"",
+			[]string{"lib/go.mod", "lib/.gitignore=.env*\n*.pb.go\n", "lib/.env", "lib/.env.example", "lib/secrets/a.pb.go", "lib/test.pem"},
 			".env.example .gitignore go.mod secrets/a.pb.go test.pem", ".env", ".env.example secrets/a.pb.go test.pem",
 		},
 		"committed files": {commit, []string{"go.mod", ".gitignore=.env", ".env", ".DS_Store"}, ".DS_Store .env .gitignore go.mod", "", ""},
 		"module zip": {
-			"", []string{prefix + "go.mod", prefix + ".gitignore=.env", prefix + ".env", prefix + "._a", prefix + "t/.hg/x", prefix + "t/.git/x"},
+			"",
+			[]string{prefix + "go.mod", prefix + ".gitignore=.env", prefix + ".env", prefix + "._a", prefix + "t/.hg/x", prefix + "t/.git/x"},
 			"._a .env .gitignore go.mod t/.hg/x", "t/.git/", "",
 		},
 		"GitHub monorepo": {
-			commit, []string{"repo-1/LICENSE=terms", "repo-1/go.mod=module example.com/repo", "repo-1/lib/go.mod", "repo-1/lib/a.go"},
+			commit,
+			[]string{"repo-1/LICENSE=terms", "repo-1/go.mod=module example.com/repo", "repo-1/lib/go.mod", "repo-1/lib/a.go"},
 			"LICENSE a.go go.mod", "repo-1/go.mod", "LICENSE",
 		},
 		"own license": {commit, []string{"LICENSE", "lib/go.mod", "lib/LICENSE"}, "LICENSE go.mod", "LICENSE", ""},

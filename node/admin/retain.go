@@ -70,10 +70,10 @@ func (s *service) ownShare() float64 {
 	self, total := view.Member(index), 0
 	for _, m := range view.Members() {
 		if m.Region == self.Region {
-			total += int(m.Weight)
+			total += m.Weight
 		}
 	}
-	return min(1, float64(int(view.Spec().Replicas)*int(self.Weight))/float64(max(1, total)))
+	return min(1, float64(view.Spec().Replicas*self.Weight)/float64(max(1, total)))
 }
 
 // retain calls store, which stores the file of b, under the rules of retention.

@@ -128,7 +128,7 @@ func TestProfileAssumesItsRoleOnce(t *testing.T) {
 	}
 }
 
-func TestCredentialProcessOfOneWord(t *testing.T) {
+func TestCredentialProcessOfOneWord(t *testing.T) { //nolint:paralleltest // it sets environment variables
 	shell, err := exec.LookPath("sh")
 	if err != nil {
 		t.Fatal(err)

@@ -189,7 +189,7 @@ func (k *Keeper) delete(ctx context.Context, t purge.Tombstone, ordered bool) er
 	escaped, _, ofModule := strings.Cut(t.Name.Name, "/@v/")
 	path, err := module.UnescapePath(escaped)
 	if !ofModule || err != nil {
-		return nil //nolint:nilerr // t covers whole modules, including their lists
+		return nil // t covers whole modules, including their lists
 	}
 	return archive.DropVersions(ctx, k.store, path, func(version string) bool {
 		return k.cfg.Purges.CheckVersion(module.Version{Path: path, Version: version}) != nil

@@ -59,7 +59,7 @@ func (k *Keeper) Open(ctx context.Context, t target.Target, patient bool) (*cach
 	}
 	if got.file == nil {
 		k.Refuse(ctx, t, errors.New("the file is missing, but its hash record exists"))
-		return nil, &route.Damaged{Target: t, H1: got.h1}
+		return nil, &route.DamagedError{Target: t, H1: got.h1}
 	}
 	k.fetched.Add(t.String(), got.file.Size)
 	return &cache.Object{Size: got.file.Size, H1: got.h1, Source: cache.Archive, Body: got.file.Body}, nil

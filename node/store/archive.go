@@ -82,7 +82,7 @@ func (d *Disk) IsArchived(name string) (is bool) {
 // Archived keeps that the archive has these objects. A disk that takes nothing forgets it.
 func (d *Disk) Archived(all ...Entry) error {
 	if d.archive == nil || d.ReadOnly() != nil {
-		return nil //nolint:nilerr // as said above
+		return nil
 	}
 	writes := make([]*indexWrite, len(all))
 	for i, e := range all {

@@ -60,7 +60,7 @@ func (d *Documents) readArchived(ctx context.Context, t target.Target, body *[]b
 	}
 	return d.Routes.ReadArchiveText(ctx, t, func(text []byte) (bool, error) {
 		if verify.Form(t, text) != nil {
-			return false, &route.Damaged{Target: t}
+			return false, &route.DamagedError{Target: t}
 		}
 		if len(bytes.TrimSpace(text)) == 0 { // all versions are pseudo-versions, or purged
 			latest, err := target.ForModule(t.Path, target.Latest)

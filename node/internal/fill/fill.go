@@ -234,11 +234,12 @@ func (f *Fills) askOutside(ctx context.Context, t target.Target, use func(*route
 	if archive.Done {
 		return archive.Err
 	}
-	h1, allowed := "", true
+	var h1 string
 	if f.database(t) == nil && !f.Routes.Upstream.Offline() {
 		if archive.Insist(ctx, true) {
 			return archive.Err
 		}
+		var allowed bool
 		if h1, allowed = archive.AllowsUpstream(ctx, f.Files.IsPrivate(t)); !allowed {
 			return archive.Failure()
 		}

@@ -41,19 +41,19 @@ type Authority interface {
 // ErrArchiveDown is the cause of a read that was skipped because the archive is known to be down.
 var ErrArchiveDown = errors.New("the archive is unavailable")
 
-// Damaged is the error for an archived file that is invalid, or missing despite its hash record.
-type Damaged struct {
+// DamagedError is the error for an archived file that is invalid, or missing despite its hash record.
+type DamagedError struct {
 	Target target.Target
 	H1     string // the recorded hash, or ""
 }
 
-func (d *Damaged) Error() string {
+func (d *DamagedError) Error() string {
 	return d.Target.Describe() + " is damaged or missing in the archive: restore " + d.Target.String() +
 		" from a backup, publish or import the same content again, or purge the version"
 }
 
 // Unwrap returns archivefile.ErrDamaged.
-func (d *Damaged) Unwrap() error { return archivefile.ErrDamaged }
+func (d *DamagedError) Unwrap() error { return archivefile.ErrDamaged }
 
 // ArchiveRead is the search for one file in the archive. Its outcome is found, absent or unknown.
 type ArchiveRead struct {
@@ -138,8 +138,8 @@ func (a *ArchiveRead) Failure() error {
 	return &cache.Error{Reason: cache.Broken, Source: "archive", Text: a.Err.Error()}
 }
 
-func (a *ArchiveRead) damage() *Damaged {
-	damage, _ := errors.AsType[*Damaged](a.Err)
+func (a *ArchiveRead) damage() *DamagedError {
+	damage, _ := errors.AsType[*DamagedError](a.Err)
 	return damage
 }
 
@@ -181,7 +181,7 @@ func (r *Routes) archived(ctx context.Context, t target.Target, patient bool, us
 		return true, err
 	case body.err == nil && isAboutBytes(err):
 		r.Archive.Refuse(ctx, t, err)
-		return false, &Damaged{t, obj.H1}
+		return false, &DamagedError{t, obj.H1}
 	}
 	return false, err
 }
