@@ -109,4 +109,35 @@
 //     asked behind an upstream that is slow.
 //   - A client is told that there is no such object only if upstream has said so within
 //     the last two minutes.
+//
+// # Plans with an archive
+//
+// TestSeedsWithArchive runs a second kind of plan (drawArchive) on the same cluster. The nodes share
+// an in-memory archive with a file:// URL. CI publishes through the gateways, operators import and
+// purge through the admin service, and upstream deletes versions and moves private tags. Most disks are
+// smaller than the largest import, and half of the plans use readahead. The archive returns errors for
+// one call, one object, one node or everything, responds slowly, loses write responses, refuses
+// deletes, truncates objects, and looks empty like an unmounted directory. A failing seed prints its
+// plan and timeline:
+//
+//	go test ./test/sim -run TestSeedsWithArchive -first 1 -seeds 300
+//
+// A ledger records the contents of upstream and the archive and every response. It must satisfy these
+// invariants, in which "stable" means that all members have reached each other for 90 s:
+//
+//   - A1: An acknowledged publish or import is served, listed and in the archive until it is purged.
+//     Requests may fail only while the cluster is not stable or within 90 s of an archive fault.
+//   - A2: A file has one content until it is purged. The exception is a tag that moves before the
+//     archive has the file, because downloads do not wait for archive writes.
+//   - A3: A 404 or 410 requires a purge, or a report of absence from both upstream and the archive
+//     within the lifetime of negative cache entries. While the archive fails, the catalogs of the
+//     nodes may stand in for it if they are right. A stable cluster serves a published version within 3 s.
+//   - A4: When a purge reports success, the archive no longer has the files. From 3 s later, a stable
+//     cluster does not serve them. After a lift, the old content does not return, or block a publish,
+//     unless upstream or a user supplies it again.
+//   - A5: Whatever the state of the archive, a stable cluster serves the public modules that upstream
+//     has, and returns 404 for the paths that go get probes.
+//
+// The plans omit two faults that a node cannot detect: a truncated private go.mod, and an archive
+// that is unmounted while a node starts with an empty data directory.
 package sim

@@ -50,15 +50,19 @@ func (w *World) boot(m *machine) (*process, error) {
 	if err != nil {
 		return nil, err
 	}
-	p.Process, err = daemon.New(w.t.Context(), &daemon.Options{
+	options := &daemon.Options{
 		Parts: daemon.Parts{Node: m.node(), Gateway: !m.node()}, Cluster: "sim", NodeID: m.id, Region: m.region, Zone: m.zone, Weight: 1,
 		Replicas: w.spec.Replicas, Durability: 1, DataDir: m.disk.dir, Join: w.seeds(m), Sumdbs: []string{w.sums.key},
 		HostRate: polite.DefaultRate, HostRequests: polite.DefaultAtOnce,
-	}, daemon.Machine{
+	}
+	parts := daemon.Machine{
 		Listeners: listeners, Dial: p.data.Dial, OpenDisk: p.openDisk, Upstream: p.source, NewView: w.views.build, Caller: w.caller,
 		Intercept: p.listenIn, Pulls: func(nodes copies.Nodes) copies.Nodes { return metered{nodes, p} }, PullRate: w.rate, Memory: w.memory,
-	}, p.log)
-	if err != nil {
+	}
+	if w.configure != nil {
+		w.configure(p, options, &parts)
+	}
+	if p.Process, err = daemon.New(w.t.Context(), options, parts, p.log); err != nil {
 		return nil, err
 	}
 	ctx, stop := context.WithCancel(w.t.Context())

@@ -3,13 +3,14 @@ package sim
 import (
 	"flag"
 	"fmt"
+	"os"
 	"runtime/debug"
 	"testing"
 	"testing/synctest"
 )
 
 var (
-	seeds = flag.Int("seeds", 0, "how many seeds TestSeeds plays; 0 = 2000, or 25 with -short, or none with -short under the race detector")
+	seeds = flag.Int("seeds", 0, "how many seeds TestSeeds and TestSeedsWithArchive play; 0 = 2000, or a few with -short, or none with -short under the race detector")
 	first = flag.Uint64("first", 1, "the first of them")
 	logs  = flag.Bool("logs", false, "print what the members of a seed that fails have logged")
 )
@@ -17,6 +18,7 @@ var (
 // A world is garbage soon: to collect it less often saves a fifth of the time.
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(400)
+	_ = os.Unsetenv("SSL_CERT_FILE") // each node with an archive would parse it
 	m.Run()
 }
 
@@ -72,13 +74,19 @@ func TestRegressions(t *testing.T) {
 
 func TestSeeds(t *testing.T) {
 	t.Parallel()
+	eachSeed(t, 22, playSeed)
+}
+
+// eachSeed plays the seeds that the flags select; short is their default number with -short.
+func eachSeed(t *testing.T, short int, play func(*testing.T, uint64)) {
+	t.Helper()
 	n := *seeds
 	switch {
 	case n != 0:
 	case testing.Short() && raced:
 		t.Skip("what is drawn at random is for make test-long")
 	case testing.Short():
-		n = 25
+		n = short
 	default:
 		n = 2000
 	}
@@ -86,7 +94,7 @@ func TestSeeds(t *testing.T) {
 		seed := *first + uint64(i)
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
-			playSeed(t, seed)
+			play(t, seed)
 		})
 	}
 }
@@ -107,10 +115,15 @@ func playSeed(t *testing.T, seed uint64) {
 		if more := len(bad) - 20; more > 0 {
 			t.Errorf("  and %d more", more)
 		}
-		for _, id := range w.order {
-			if *logs {
-				t.Logf("log of %s:\n%s", id, w.machines[id].logs)
-			}
-		}
+		printLogs(t, w)
 	})
+}
+
+func printLogs(t *testing.T, w *World) {
+	t.Helper()
+	for _, id := range w.order {
+		if *logs {
+			t.Logf("log of %s:\n%s", id, w.machines[id].logs)
+		}
+	}
 }

@@ -43,6 +43,9 @@ func newSums() (*sums, error) {
 
 // gosum is what the database says of a version. It knows those of tomorrow too.
 func gosum(path, version string) ([]byte, error) {
+	if strings.HasPrefix(path, publicHost+"/") && path != probedPath {
+		return publicSum(module.Version{Path: path, Version: version})
+	}
 	mod, number := place(target.MustParse(path + "/@v/" + version + ".zip"))
 	if mod < 0 || number < 0 {
 		return nil, fs.ErrNotExist

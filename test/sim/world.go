@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/daemon"
 	"github.com/ringmod/ringmod/node/member/membertest"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -63,6 +64,9 @@ type World struct {
 	book    *book
 	start   time.Time
 	clients *clients
+
+	// configure changes the settings of a process before it starts; nil = no changes.
+	configure func(*process, *daemon.Options, *daemon.Machine)
 
 	machines map[string]*machine
 	order    []string // of machines: as they were added

@@ -1,0 +1,377 @@
+package sim
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/internal/target"
+)
+
+// The invariants of plans with an archive; see the package comment.
+const (
+	invariantLoss     = "A1 loss"
+	invariantContents = "A2 two contents"
+	invariantAbsence  = "A3 false 404"
+	invariantPurge    = "A4 purged bytes"
+	invariantPublic   = "A5 public module"
+)
+
+const (
+	// propagation is how long a publish or purge may take to reach the gateways of a stable cluster.
+	propagation = 3 * time.Second
+	// abandoned is how long a node may continue an upload whose caller saw it fail.
+	abandoned = 2 * time.Minute
+)
+
+// violation is a breach of an invariant.
+type violation struct{ invariant, text string }
+
+// checker compares a ledger with the invariants.
+type checker struct {
+	*ledger
+
+	book  *book
+	found []violation
+}
+
+// checkLedger returns the violations of a run that ended with a healthy cluster at end.
+func checkLedger(l *ledger, b *book, end time.Time) []violation {
+	c := &checker{ledger: l, book: b}
+	l.record(func() {
+		for _, d := range l.downloads {
+			c.checkDownload(d)
+		}
+		for _, u := range l.uploads {
+			c.checkUpload(u, end)
+		}
+		for _, r := range l.removals {
+			c.checkRemoval(r, end)
+		}
+		c.checkContents()
+	})
+	slices.SortStableFunc(c.found, func(a, b violation) int { return cmp.Compare(a.invariant, b.invariant) })
+	return c.found
+}
+
+func (c *checker) report(invariant, format string, args ...any) {
+	c.found = append(c.found, violation{invariant, fmt.Sprintf(format, args...)})
+}
+
+func (c *checker) describe(d download) string {
+	return fmt.Sprintf("%s to %s %s got %d for %s [%s]", c.book.at(d.from), c.book.at(d.to), d.gateway, d.status, d.target, d.detail)
+}
+
+func (c *checker) describeUpload(u *upload) string {
+	return fmt.Sprintf("the %s of variant %d from %s to %s", u.command, u.variant, c.book.at(u.from), c.book.at(u.to))
+}
+
+// stable reports whether all members could reach each other and upstream during p, and long enough
+// before it to have heard of every purge.
+func (c *checker) stable(p period) bool {
+	return c.book.always(p.from.Add(-hearing), p.to, func(e epoch) bool {
+		for a := range c.book.w.machines {
+			for b := range c.book.w.machines {
+				if e.known(a) && e.known(b) && (!e.close(a, b) || !e.out[a]) {
+					return false
+				}
+			}
+		}
+		return true
+	})
+}
+
+// removalsOf returns the purges of a file, or those of any version in a list.
+func (c *checker) removalsOf(t target.Target) (all []*removal) {
+	for _, r := range c.removals {
+		if r.version.Path == t.Path && (r.version.Version == t.Version || !t.Kind.Immutable()) {
+			all = append(all, r)
+		}
+	}
+	return all
+}
+
+// mayBePurged reports whether the gateway may have considered the target of d purged.
+func (c *checker) mayBePurged(d download) bool {
+	return slices.ContainsFunc(c.removalsOf(d.target), func(r *removal) bool {
+		return !r.purge.from.After(d.to) && !(r.lifted && r.lift.endedBefore(d.from.Add(-hearing)) && c.stable(d.period))
+	})
+}
+
+// stands reports whether u was acknowledged and no purge up to time at can have removed it.
+func (c *checker) stands(u *upload, at time.Time) bool {
+	return u.acked && !slices.ContainsFunc(c.removalsOf(u.target), func(r *removal) bool {
+		return !r.purge.from.After(at) && !(r.lifted && r.lift.endedBefore(u.from))
+	})
+}
+
+// acknowledged returns the earliest upload that d must find.
+func (c *checker) acknowledged(d download) *upload {
+	for _, u := range c.uploads {
+		same := u.target == d.target || d.target.Kind == target.List && u.target.Path == d.target.Path
+		if same && u.endedBefore(d.from) && c.stands(u, d.to) {
+			return u
+		}
+	}
+	return nil
+}
+
+func (c *checker) checkDownload(d download) {
+	switch {
+	case d.status == http.StatusOK && d.target.Kind.Immutable():
+		c.checkBytes(d)
+	case d.status == http.StatusOK:
+		c.checkList(d)
+	case c.mayBePurged(d):
+	case d.status == http.StatusNotFound || d.status == http.StatusGone:
+		if why := c.notAbsent(d); why != "" {
+			c.report(invariantAbsence, "%s: %s", c.describe(d), why)
+		}
+		c.checkRetrievable(d)
+	default:
+		c.checkRetrievable(d)
+		c.checkPublic(d)
+	}
+}
+
+// healthy reports whether nothing has failed for long enough that d must reflect all earlier uploads.
+func (c *checker) healthy(d download) bool {
+	return c.stable(d.period) && !c.archiveFaults.during(d.from.Add(-hearing), d.to)
+}
+
+// checkRetrievable is A1 for a request that failed.
+func (c *checker) checkRetrievable(d download) {
+	if u := c.acknowledged(d); u != nil && u.endedBefore(d.from.Add(-negative)) && c.healthy(d) {
+		c.report(invariantLoss, "%s: %s was acknowledged", c.describe(d), c.describeUpload(u))
+	}
+}
+
+// checkList is A1 for lists: the go command finds versions through them.
+func (c *checker) checkList(d download) {
+	if d.target.Kind != target.List || !c.healthy(d) {
+		return
+	}
+	for _, u := range c.uploads {
+		if u.target.Path == d.target.Path && u.target.Kind == target.Zip && u.endedBefore(d.from.Add(-negative)) && c.stands(u, d.to) &&
+			c.wholeVersionStands(u.target.Module(), d) && !slices.Contains(d.versions, u.target.Version) {
+			c.report(invariantLoss, "%s: the list lacks %s, but %s was acknowledged", c.describe(d), u.target.Version, c.describeUpload(u))
+		}
+	}
+}
+
+func (c *checker) wholeVersionStands(m module.Version, d download) bool {
+	for _, d.target = range filesOf(m) {
+		if c.acknowledged(d) == nil || c.mayBePurged(d) {
+			return false
+		}
+	}
+	return true
+}
+
+// checkUpload is A1 for the archive, which must hold the file when the run ends, and A4 for a conflict.
+func (c *checker) checkUpload(u *upload, end time.Time) {
+	if s, ok := c.archive.throughout(u.target, end, end); c.stands(u, end) && (!ok || u.exact && s.variant != u.variant) {
+		c.report(invariantLoss, "the archive lacks %s, but %s was acknowledged", u.target, c.describeUpload(u))
+	}
+	if !u.conflict {
+		return
+	}
+	for v := range variant(maxVariants) {
+		if v != u.variant && !c.firstOffer(u.target, v).After(u.to) && c.purgeOf(u.target, v, u.period) == nil {
+			return
+		}
+	}
+	c.report(invariantPurge, "%s: %s was refused, but no other content exists that is not purged", u.target, c.describeUpload(u))
+}
+
+// offers returns the periods during which the cluster could obtain a content from outside.
+func (c *checker) offers(t target.Target, v variant) (all periods) {
+	for _, s := range c.upstream[t.String()] {
+		if s.variant == v {
+			all = append(all, s.period)
+		}
+	}
+	for _, u := range c.uploads {
+		switch {
+		case u.target != t || u.variant != v:
+		case u.acked || u.conflict:
+			all = append(all, u.period)
+		default:
+			all = append(all, period{u.from, u.to.Add(abandoned)})
+		}
+	}
+	if s, seeded := c.archive.throughout(t, c.book.w.start, c.book.w.start); seeded && s.variant == v {
+		all = append(all, period{s.from, s.from})
+	}
+	return all
+}
+
+// firstOffer returns when a content first existed, or a time after the run if it never did.
+func (c *checker) firstOffer(t target.Target, v variant) time.Time {
+	first := c.book.w.start.Add(24 * time.Hour)
+	for _, p := range c.offers(t, v) {
+		if p.from.Before(first) {
+			first = p.from
+		}
+	}
+	return first
+}
+
+// purgeOf returns a purge that was complete before p, after which nobody offered the content again.
+func (c *checker) purgeOf(t target.Target, v variant, p period) *removal {
+	offers := c.offers(t, v)
+	for _, r := range c.removalsOf(t) {
+		if r.complete && r.purge.endedBefore(p.from) && !offers.during(r.purge.from, p.to) {
+			return r
+		}
+	}
+	return nil
+}
+
+// checkBytes is A2 and A4 for a file that was served.
+func (c *checker) checkBytes(d download) {
+	if d.variant == corrupt {
+		c.report(invariantContents, "%s: no author produced these bytes", c.describe(d))
+		return
+	}
+	if !c.stable(d.period) {
+		return
+	}
+	if r := c.purgeOf(d.target, d.variant, period{d.from.Add(-propagation), d.to}); r != nil {
+		c.report(invariantPurge, "%s: variant %d was purged at %s", c.describe(d), d.variant, c.book.at(r.purge.to))
+		return
+	}
+	for _, r := range c.removalsOf(d.target) {
+		if r.complete && !r.forgotten && r.purge.endedBefore(d.from.Add(-propagation)) && (r.lift.from.IsZero() || r.lift.from.After(d.to)) {
+			c.report(invariantPurge, "%s: the purge of %s is in force", c.describe(d), c.book.at(r.purge.to))
+		}
+	}
+}
+
+// checkRemoval is A4 for the archive.
+func (c *checker) checkRemoval(r *removal, end time.Time) {
+	if !r.complete {
+		return
+	}
+	for _, t := range filesOf(r.version) {
+		if _, ok := c.archive.throughout(t, r.purge.from, r.purge.to); ok {
+			c.report(invariantPurge, "the purge of %s reported success at %s, but the archive still had it", t, c.book.at(r.purge.to))
+		} else if s, ok := c.archive.throughout(t, end, end); ok && (r.lift.from.IsZero() && !r.forgotten || c.purgeOf(t, s.variant, period{end, end}) == r) {
+			c.report(invariantPurge, "variant %d of %s was purged at %s and archived again at %s", s.variant, t, c.book.at(r.purge.to), c.book.at(s.from))
+		}
+	}
+}
+
+// notAbsent is A3. It returns why a 404 or 410 is false, or "".
+func (c *checker) notAbsent(d download) string {
+	if u := c.acknowledged(d); u != nil && u.command == "publish" && u.endedBefore(d.from.Add(-propagation)) && c.stable(period{u.from, d.to}) {
+		return c.describeUpload(u) + " was acknowledged"
+	}
+	if !c.confirmed(c.upstreamMisses, d) {
+		return "upstream did not confirm the absence"
+	}
+	if !c.confirmed(c.archiveMisses, d) && !c.absentInOutage(d) {
+		return "the archive did not confirm the absence"
+	}
+	return ""
+}
+
+// confirmed reports whether a source called the target of d absent recently enough to be cached.
+func (c *checker) confirmed(m misses, d download) bool {
+	return slices.ContainsFunc(m[d.target.String()], func(at time.Time) bool { return !at.Before(d.from.Add(-negative)) && !at.After(d.to) })
+}
+
+// absentInOutage reports whether the nodes may have answered for the failing archive from their
+// catalogs, and were right: at some time of a recent fault, the archive did not have the target of d.
+func (c *checker) absentInOutage(d download) bool {
+	since := d.from.Add(-negative)
+	return slices.ContainsFunc(c.archiveFaults, func(fault period) bool {
+		from := slices.MaxFunc([]time.Time{since, fault.from}, time.Time.Compare)
+		to := slices.MinFunc([]time.Time{d.to, cmp.Or(fault.to, d.to).Add(settling)}, time.Time.Compare)
+		_, present := c.archive.throughout(d.target, from, to)
+		return !from.After(to) && !present
+	})
+}
+
+// checkPublic is A5 for a request that failed with neither 404 nor 410.
+func (c *checker) checkPublic(d download) {
+	if isPrivate(d.target.Path) || !c.stable(d.period) || c.upstreamFaults.during(d.from.Add(-settling), d.to) {
+		return
+	}
+	file := d.target
+	if !file.Kind.Immutable() {
+		file = filesOf(module.Version{Path: file.Path, Version: versionOf(0)})[0]
+	}
+	if _, ok := c.upstream.throughout(file, d.from, d.to); ok {
+		c.report(invariantPublic, "%s: upstream has it", c.describe(d))
+	} else if d.target.Path == probedPath {
+		c.report(invariantPublic, "%s: go get needs a 404 for a path that no source has", c.describe(d))
+	}
+}
+
+// sighting is evidence that a file had a content.
+type sighting struct {
+	variant variant
+	at      time.Time
+	text    string
+}
+
+// checkContents is A2.
+func (c *checker) checkContents() {
+	sightings := map[target.Target][]sighting{}
+	var files []target.Target
+	add := func(t target.Target, s sighting) {
+		if sightings[t] == nil {
+			files = append(files, t)
+		}
+		sightings[t] = append(sightings[t], s)
+	}
+	for _, u := range c.uploads {
+		if u.exact {
+			add(u.target, sighting{u.variant, u.to, c.describeUpload(u) + " was acknowledged"})
+		}
+	}
+	for _, d := range c.downloads {
+		if d.status == http.StatusOK && d.target.Kind.Immutable() && d.variant != corrupt {
+			add(d.target, sighting{d.variant, d.to, fmt.Sprintf("%s with variant %d", c.describe(d), d.variant)})
+		}
+	}
+	for _, t := range files {
+		if s, seeded := c.archive.throughout(t, c.book.w.start, c.book.w.start); seeded {
+			add(t, sighting{s.variant, s.from, fmt.Sprintf("the archive had variant %d from the start", s.variant)})
+		}
+		c.checkSightings(t, sightings[t])
+	}
+}
+
+func (c *checker) checkSightings(t target.Target, all []sighting) {
+	slices.SortStableFunc(all, func(a, b sighting) int { return a.at.Compare(b.at) })
+	for i, late := range all {
+		for _, early := range all[:i] {
+			if early.variant != late.variant && !c.mayDiffer(t, early, late) {
+				c.report(invariantContents, "%s: %s, and %s", t, early.text, late.text)
+				return
+			}
+		}
+	}
+}
+
+// mayDiffer reports whether two contents of a file are legitimate: a purge lies between them, or the
+// tag moved before the archive had the file. Downloads do not wait for the archive to be written.
+func (c *checker) mayDiffer(t target.Target, early, late sighting) bool {
+	older, newer := c.firstOffer(t, early.variant), c.firstOffer(t, late.variant)
+	if newer.Before(older) {
+		older, newer = newer, older
+	}
+	if slices.ContainsFunc(c.removalsOf(t), func(r *removal) bool {
+		return r.purge.from.Before(late.at) && (!r.lifted || older.Before(r.lift.to))
+	}) {
+		return true
+	}
+	_, archived := c.archive.throughout(t, newer, newer)
+	return len(c.upstream[t.String()]) > 0 && !archived
+}

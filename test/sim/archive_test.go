@@ -1,0 +1,34 @@
+package sim
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+)
+
+func TestSeedsWithArchive(t *testing.T) {
+	t.Parallel()
+	eachSeed(t, 12, playArchiveSeed)
+}
+
+// playArchiveSeed runs the plan of a seed, and prints it with its timeline if it fails.
+func playArchiveSeed(t *testing.T, seed uint64) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		p := drawArchive(seed)
+		w, found := playArchive(t, p)
+		if len(found) == 0 {
+			return
+		}
+		t.Errorf("%s\ntimeline:\n%s", p, strings.Join(w.events, "\n"))
+		const shown = 4 // of each invariant
+		count := map[string]int{}
+		for _, v := range found {
+			if count[v.invariant]++; count[v.invariant] <= shown {
+				t.Errorf("seed %d: %s: %s", seed, v.invariant, v.text)
+			}
+		}
+		t.Errorf("violations: %v", count)
+		printLogs(t, w.World)
+	})
+}
