@@ -24,7 +24,7 @@ func (c *chaos) misfortunes() []misfortune {
 	ill := func(what string, ill func(*baddisk.Disk)) misfortune {
 		return misfortune{what, func() { c.sicken(what, ill) }}
 	}
-	return []misfortune{
+	return append(c.archiveMisfortunes(), []misfortune{
 		{"kill", c.kill},
 		{"freeze", c.freeze},
 		{"restart", c.restart},
@@ -41,7 +41,7 @@ func (c *chaos) misfortunes() []misfortune {
 		{"upgrade", c.upgrade},
 		{"purge", c.purge},
 		{"purge", c.purge},
-	}
+	}...)
 }
 
 // diskKind is what kind of disk a node has, of which it depends what may happen to that.
@@ -78,6 +78,8 @@ func (c *chaos) begin(site int, kind diskKind) string {
 		b.resize = mountSmall(c.t, b.dir, roomy)
 	}
 	s := c.spec(name, site)
+	s.Flags = append(s.Flags, "--archive", "s3://"+chaosBucket, "--private-upstream", c.doors[site])
+	s.Env = append(c.archive.Environ(), "AWS_ENDPOINT_URL="+c.archive.endpoints[site])
 	if b.dir != "" {
 		if err := os.Symlink(b.dir, c.cluster.DataDir(name)); err != nil {
 			c.t.Fatal(err)

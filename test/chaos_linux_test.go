@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ringmod/ringmod/node/archive/archivetest"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/wan"
@@ -39,6 +40,7 @@ type chaos struct {
 	stock     stock
 	held      library
 	takedowns *takedowns
+	archive   *chaosArchive
 }
 
 // usual is the path between sites that are well.
@@ -80,12 +82,18 @@ func TestChaos(t *testing.T) { //nolint:paralleltest // takes the whole machine
 
 func newChaos(t *testing.T, seed uint64) *chaos {
 	t.Helper()
+	fake := upstreamtest.NewUnstarted(t)
+	// With checksums, public modules must be served while the archive is down.
+	cluster := harness.NewCluster(t, "--sumdb", fake.SumdbKey(), "--private", chaosPrivate)
 	c := &chaos{
 		WAN: wan.New(t, 3, usual, seed), t: t, random: rand.New(rand.NewPCG(seed, 0)),
-		cluster: harness.NewCluster(t), fake: upstreamtest.NewUnstarted(t), berths: make(map[string]*berth), broken: make(map[string]trouble),
+		cluster: cluster, fake: fake, berths: make(map[string]*berth), broken: make(map[string]trouble),
+		archive: &chaosArchive{Server: archivetest.NewServer(t)},
 	}
+	t.Cleanup(c.archive.uploads.Wait) // they log
 	for _, site := range c.Sites {
 		c.doors = append(c.doors, serveAt(t, site, slow(c.fake)))
+		c.archive.endpoints = append(c.archive.endpoints, serveAt(t, site, c.archive))
 	}
 	// Sites take turns, the third is a region of its own.
 	for i, kind := range []diskKind{failing, plain, failing, plain, tiny, plain} {
@@ -93,6 +101,7 @@ func newChaos(t *testing.T, seed uint64) *chaos {
 	}
 	for i := range c.Sites {
 		s := c.spec(fmt.Sprintf("g%d", i+1), i)
+		s.Flags = append(s.Flags, "--auth-file", tokens(t))
 		if i == 0 {
 			s.Env = noSpool
 		}
@@ -127,6 +136,7 @@ func (c *chaos) run(length time.Duration) {
 		watching.Go(func() { lists.watch(stop, rand.New(rand.NewPCG(uint64(i), 1)), c.gateways) })
 		watching.Go(func() { c.takedowns.watch(stop, rand.New(rand.NewPCG(uint64(i), 2)), c.gateways) })
 	}
+	watching.Go(func() { c.watchUploads(stop, rand.New(rand.NewPCG(0, 3))) })
 	start := time.Now()
 	for time.Since(start) < length || c.decks < 2 && len(c.deck) > 0 || c.decks == 0 {
 		c.step()
@@ -138,6 +148,7 @@ func (c *chaos) run(length time.Duration) {
 	}
 	c.settle()
 	c.cluster.WaitConverged()
+	c.archive.uploads.Wait()
 	l.more(t, 500)
 	gone := c.takedowns.settle(t, c.gateways)
 	asked := len(c.fake.Requests())
@@ -147,6 +158,7 @@ func (c *chaos) run(length time.Duration) {
 	l.report(t, "chaos", start, time.Now(), nil)
 	c.judge(lists)
 	c.away(gone, asked)
+	c.checkUploads(gone)
 }
 
 // judge looks at what clients were told, and at what the nodes hold in the end.
