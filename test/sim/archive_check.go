@@ -109,11 +109,11 @@ func (c *checker) stands(u *upload, at time.Time) bool {
 	})
 }
 
-// acknowledged returns the earliest upload that d must find.
+// acknowledged returns the earliest upload that d must find. Lists name only complete versions.
 func (c *checker) acknowledged(d download) *upload {
 	for _, u := range c.uploads {
-		same := u.target == d.target || d.target.Kind == target.List && u.target.Path == d.target.Path
-		if same && u.endedBefore(d.from) && c.stands(u, d.to) {
+		listed := d.target.Kind == target.List && u.target.Path == d.target.Path && c.wholeVersionStands(u.target.Module(), d)
+		if (u.target == d.target || listed) && u.endedBefore(d.from) && c.stands(u, d.to) {
 			return u
 		}
 	}
