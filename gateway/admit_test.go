@@ -74,10 +74,7 @@ func TestTokensReadWhatTheyMay(t *testing.T) {
 	}
 	for _, name := range names("example.com/m") {
 		f.serve(name[1:], []byte("body"), cache.Object{})
-		if r := with(g, "wrong", name); r.StatusCode != http.StatusUnauthorized {
-			t.Errorf("%s with an unknown token: %d, want 401", name, r.StatusCode)
-		}
-		for _, token := range []string{"", teamToken} {
+		for _, token := range []string{"", "wrong", teamToken} {
 			if r := with(g, token, name); r.StatusCode != http.StatusOK || !strings.HasPrefix(r.Header.Get("Cache-Control"), "public, ") {
 				t.Errorf("%s with %q: %d, %v", name, token, r.StatusCode, r.Header)
 			}

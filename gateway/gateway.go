@@ -14,8 +14,8 @@
 //	/-/hooks/push                           for Config.Hooks, by POST
 //	/-/publish/<module>/@v/<version>.zip    for Config.Publish, by PUT; all else is GET or HEAD
 //
-// With Config.Access all but the last three lines check the token: 401 for a missing or unknown
-// one, 403 where it grants no access to the module, and "private" in place of "public" in the answers.
+// With Config.Access all but the last three lines need a token: 401 without a known one, 403
+// where it does not open the module, and "private" in place of "public" in the answers.
 //
 // A path is decoded once, so that "!" and "%21" are the same, and loses the path of
 // Config.PublicURL and slashes at both ends. Query strings mean nothing. A request that still

@@ -36,7 +36,8 @@ func (g *Gateway) index(x *exchange) {
 	mayRead := func(string) bool { return true }
 	if g.cfg.Access != nil {
 		v := g.cfg.Access.Judge(x.r.Context(), x.r.Header, "")
-		if x.reader, x.guarded = v.Name, true; !v.Allowed {
+		// The result depends on the token, so a revoked one must not silently get the anonymous view.
+		if x.reader, x.guarded = v.Name, true; !v.Allowed || v.Unknown {
 			g.unauthorized(x, "the module index", v)
 			return
 		}

@@ -176,6 +176,9 @@ func TestTokensDecideWhatIsInTheIndex(t *testing.T) {
 			return strings.Join(got, " ") == tt.want
 		})
 	}
+	if got, err := fetch(t, "http://token:revoked@"+p.HTTP+"/-/index?include=private"); got.status != http.StatusUnauthorized {
+		t.Errorf("with a revoked token: status %d, %v", got.status, err)
+	}
 }
 
 // TestPkgsiteShowsAPublishedModule has the site of pkg.go.dev read a private module, which no other source has.

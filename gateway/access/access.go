@@ -43,12 +43,12 @@ func Open(file string, log *slog.Logger) (*List, error) {
 type Verdict struct {
 	Name    string // of the token; "" without one that is known
 	Shown   bool   // there was a token
+	Unknown bool   // the token is neither empty nor in the list
 	Allowed bool   // to read the module
 	Open    bool   // no token is needed
 }
 
-// Judge decides about a request for a module, path "" for what names none. An unknown token
-// is refused even where none is needed, so that its owner learns that it was revoked.
+// Judge decides about a request for a module, path "" for what names none.
 func (l *List) Judge(ctx context.Context, h http.Header, path string) Verdict {
 	t := l.file.Now(ctx)
 	v := Verdict{Open: t.anyone.allow(path)}
@@ -60,8 +60,8 @@ func (l *List) Judge(ctx context.Context, h http.Header, path string) Verdict {
 	if r, ok := t.reader(token); ok {
 		v.Name = r.name
 		v.Allowed = v.Open || r.allow(path)
-	} else if token != "" { // CI systems leave secrets empty in jobs of forks
-		v.Allowed = false
+	} else {
+		v.Unknown = token != "" // CI systems leave secrets empty in jobs of forks
 	}
 	return v
 }

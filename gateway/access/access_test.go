@@ -57,21 +57,21 @@ anyone   - *,!git.example.com
 		path                  string
 		none, wrong, team, ci bool // may read it
 	}{
-		{"github.com/pkg/errors", true, false, true, true},
+		{"github.com/pkg/errors", true, true, true, true},
 		{"git.example.com/payments", false, false, true, true},
 		{"git.example.com/payments/v2", false, false, true, true},
 		{"git.example.com/payments-old", false, false, false, true},
 		{"git.example.com/shared", false, false, false, true},
 		{"git.example.com/shared/log", false, false, true, true},
 		{"git.example.com/secret/plan", false, false, false, false},
-		{"", true, false, true, true},
+		{"", true, true, true, true},
 	} {
 		for _, client := range []struct {
 			name string
 			h    http.Header
 			may  bool
-		}{{"", none, tt.none}, {"", wrong, tt.wrong}, {"", basic(""), tt.none}, {"payments", team, tt.team}, {"ci", ci, tt.ci}} {
-			want := access.Verdict{Name: client.name, Shown: len(client.h) > 0, Allowed: client.may, Open: tt.none}
+		}{{"", none, tt.none}, {"", wrong, tt.wrong}, {"payments", team, tt.team}, {"ci", ci, tt.ci}} {
+			want := access.Verdict{Name: client.name, Shown: len(client.h) > 0, Unknown: len(client.h) > 0 && client.name == "", Allowed: client.may, Open: tt.none}
 			if got := l.Judge(t.Context(), client.h, tt.path); got != want {
 				t.Errorf("%q with %v: got %+v, want %+v", tt.path, client.h, got, want)
 			}
