@@ -182,6 +182,7 @@ func (f *Fills) fill(ctx context.Context, t target.Target, fl *flight, o *local.
 			*o, err = f.fillSmall(ctx, t, fl)
 		}
 		if purged := f.Purged(t.String()); purged != nil { // meanwhile
+			f.Files.Writes.Drop(func(name string) bool { return name == t.String() })
 			*o, err = local.Small{}, purged
 		}
 		return err

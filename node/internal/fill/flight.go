@@ -2,6 +2,8 @@ package fill
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -30,6 +32,8 @@ type flights struct {
 	waiting prometheus.Gauge // tells queued
 	mu      sync.Mutex
 	running map[flightKey]*flight
+	// outdated fills still run but take no new followers. A purge must end them too.
+	outdated []*flight
 }
 
 type flightKey struct {
@@ -62,6 +66,7 @@ func (fs *flights) outdate(name string, before time.Time) {
 		key := flightKey{name, direct}
 		if f := fs.running[key]; f != nil && f.began.Before(before) && f.now().source == 0 {
 			delete(fs.running, key)
+			fs.outdated = append(fs.outdated, f)
 		}
 	}
 }
@@ -110,6 +115,7 @@ func (fs *flights) remove(f *flight) {
 	if fs.running[f.flightKey] == f { // else another one runs since this was ended
 		delete(fs.running, f.flightKey)
 	}
+	fs.outdated = slices.DeleteFunc(fs.outdated, func(other *flight) bool { return other == f })
 	f.cancel()
 }
 
@@ -226,8 +232,8 @@ func (f *Fills) Drop(purged func(name string) bool) {
 	f.Files.Writes.Drop(purged)
 	f.flights.mu.Lock()
 	defer f.flights.mu.Unlock()
-	for key, each := range f.flights.running {
-		if err := f.Purged(key.name); err != nil && purged(key.name) {
+	for _, each := range slices.AppendSeq(slices.Clone(f.flights.outdated), maps.Values(f.flights.running)) {
+		if err := f.Purged(each.name); err != nil && purged(each.name) {
 			each.finish(local.Small{}, err)
 			each.cancel()
 		}

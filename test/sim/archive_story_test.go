@@ -1,0 +1,36 @@
+package sim
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/mod/module"
+)
+
+// A publish orders a refresh, after which new requests no longer join the fill that is in progress.
+func TestSlowArchiveReadDoesNotOutlivePurgeAndLift(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := publishedFamily.version(0, 0)
+		gomod := filesOf(m)[1]
+		p := &archivePlan{archived: []module.Version{m}, plan: &plan{replicas: 1, rate: 1, length: time.Nanosecond}}
+		p.enlist(0, false, false)
+		p.enlist(0, true, false)
+		p.enlist(0, true, false)
+		p.acts = []act{{do: func(*World) {
+			w, node, gw := p.world, p.world.machines["n1"], p.world.machines["g1"]
+			time.Sleep(10 * time.Second) // a node without peers waits before it serves
+			w.archive.inject(&archiveFault{kind: faultSlow, prefix: gomod.String(), delay: 8 * time.Second, calls: 2})
+			w.users.Go(func() { w.download(gw, gomod) })
+			time.Sleep(5500 * time.Millisecond) // the archive has read the file, and the response is on its way
+			w.publish(gw, publishedFamily.version(0, 1), 1)
+			w.download(w.machines["g2"], gomod)
+			w.liftPurge(node, w.purgeVersion(node, m))
+		}}}
+		if w, found := playArchive(t, p); len(found) > 0 {
+			t.Errorf("violations %q\n%s", found, strings.Join(w.events, "\n"))
+		}
+	})
+}
