@@ -62,7 +62,7 @@ test-long: $(BIN)/versitygw $(BIN)/pkgsite ## the long suites too; needs no netw
 	@.ci/need gcc gcc libc6-dev
 	@$(need-prometheus)
 	go test -count=1 -pgo=off -timeout 60m -skip '^TestReal' ./...
-	CGO_ENABLED=1 go test -race -count=1 -pgo=off -timeout 60m -run '^TestSeeds$$' ./test/sim -seeds 25
+	CGO_ENABLED=1 go test -race -count=1 -pgo=off -timeout 60m -run '^TestSeeds' ./test/sim -seeds 25
 
 # What differs on Windows: the files of the store, and the folders of upstream.
 WINDOWS ?= ./ring ./internal/sysfile ./internal/atomicfile ./internal/bundle ./internal/reread ./internal/tempfile ./internal/winsvc \

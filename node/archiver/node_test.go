@@ -109,8 +109,11 @@ type fakeUpstream struct {
 
 func (u *fakeUpstream) Offline() bool { return u.off }
 
-func (u *fakeUpstream) Fetch(_ context.Context, t target.Target, _ origin.Validators) (*origin.Response, error) {
+func (u *fakeUpstream) Fetch(ctx context.Context, t target.Target, _ origin.Validators) (*origin.Response, error) {
 	text, ok := u.texts.Load(t.Path)
+	if origin.HasBundle(ctx) {
+		text, ok = "imported", true
+	}
 	if !ok {
 		return nil, &cache.Error{Reason: cache.NotFound, Source: "upstream"}
 	}
@@ -510,3 +513,22 @@ func FuzzCatalog(f *testing.F) {
 		}
 	})
 }
+
+func TestImportThatJoinsAFailingFillUsesItsOwnFile(t *testing.T) {
+	t.Parallel()
+	withSite(t, func(s *site) {
+		s.archive.Is(func(string, string) error { time.Sleep(10 * time.Millisecond); return nil })
+		var client sync.WaitGroup
+		client.Go(func() { s.wantAbsent(libZip) })
+		synctest.Wait()
+		obj, err := s.node.Get(origin.WithBundle(s.t.Context(), anyBundle{}), cache.Request{Target: target.MustParse(libZip), Mode: cache.Coordinate, Whole: true})
+		s.must(err)
+		s.must(obj.Body.Close())
+		client.Wait()
+		s.archive.Is(nil)
+		time.Sleep(time.Minute)
+	})
+}
+
+// anyBundle marks a request as part of an import, whose files fakeUpstream supplies.
+type anyBundle struct{ origin.Source }

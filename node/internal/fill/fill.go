@@ -92,7 +92,9 @@ func (f *Fills) Get(ctx context.Context, req cache.Request) (obj *cache.Object, 
 			spans.Join(ctx, running.span)
 		}
 		obj, err = f.follow(ctx, running, req, started)
-		if errors.Is(err, errUnstored) || errors.Is(err, store.ErrDead) && !f.Routes.HasBetter(req.Target) {
+		// An import has its own source, so the failure of a fill that it only joined is not its answer.
+		joinedInVain := err != nil && !started && upstream.HasBundle(ctx) && cache.ReasonOf(err) != cache.Purged && ctx.Err() == nil
+		if joinedInVain || errors.Is(err, errUnstored) || errors.Is(err, store.ErrDead) && !f.Routes.HasBetter(req.Target) {
 			n++
 		} else if ctx.Err() != nil || !running.spoils(req, err) {
 			break
@@ -371,7 +373,7 @@ func (f *Fills) Unsecured(ctx context.Context, req cache.Request) (*cache.Object
 		return nil, fault.NotCached(req.Target)
 	}
 	obj, err := f.follow(ctx, running, req, false)
-	if errors.Is(err, errUnstored) || running.spoils(req, err) {
+	if errors.Is(err, errUnstored) || running.spoils(req, err) || err != nil && upstream.HasBundle(ctx) {
 		return nil, nil //nolint:nilnil // look once more
 	}
 	if err == nil && !req.Ahead {
