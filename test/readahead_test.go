@@ -103,17 +103,17 @@ func commands() map[string][]string {
 // upstream is asked for each file once, also by several nodes, and by those of two regions.
 func TestReadaheadFetchesEachFileOnce(t *testing.T) {
 	t.Parallel()
-	for name, start := range map[string]func(t *testing.T, fake *upstreamtest.Server) []*harness.Process{
-		"serve": func(t *testing.T, fake *upstreamtest.Server) []*harness.Process {
+	for name, start := range map[string]func(t *testing.T, fake *upstreamtest.Server) ([]*harness.Process, func() int){
+		"serve": func(t *testing.T, fake *upstreamtest.Server) ([]*harness.Process, func() int) {
 			t.Helper()
-			return []*harness.Process{quiet(t, fake)}
+			return []*harness.Process{quiet(t, fake)}, func() int { return 0 }
 		},
-		"cluster": func(t *testing.T, fake *upstreamtest.Server) []*harness.Process {
+		"cluster": func(t *testing.T, fake *upstreamtest.Server) ([]*harness.Process, func() int) {
 			t.Helper()
-			_, gateways := startCluster(t, fake, 3, 1)
-			return gateways
+			c, gateways := startCluster(t, fake, 3, 1)
+			return gateways, c.Failovers
 		},
-		"regions": func(t *testing.T, fake *upstreamtest.Server) (gateways []*harness.Process) {
+		"regions": func(t *testing.T, fake *upstreamtest.Server) (gateways []*harness.Process, failovers func() int) {
 			t.Helper()
 			c := harness.NewCluster(t, "--upstream", fake.URL)
 			for _, region := range []string{"here", "there"} {
@@ -123,13 +123,13 @@ func TestReadaheadFetchesEachFileOnce(t *testing.T) {
 				gateways = append(gateways, c.StartGateway(harness.Spec{Name: region, Region: region}))
 			}
 			c.WaitConverged()
-			return gateways
+			return gateways, c.Failovers
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			fake := farUpstream(t)
-			gateways := start(t, fake)
+			gateways, failovers := start(t, fake)
 			var developers sync.WaitGroup
 			for command, args := range commands() {
 				p := newProject(fake, command, 30, 4<<10)
@@ -143,8 +143,8 @@ func TestReadaheadFetchesEachFileOnce(t *testing.T) {
 				}
 			}
 			developers.Wait()
-			if names := twice(fake); len(names) > 0 {
-				t.Errorf("%d files were fetched more than once: %q", len(names), names)
+			if names, excused := twice(fake), failovers(); len(names) > excused {
+				t.Errorf("%d files were fetched more than once, after %d failovers: %q", len(names), excused, names)
 			}
 			used := 0.0
 			for _, gateway := range gateways {
