@@ -79,12 +79,18 @@ func newer(t *testing.T, suffix string) string {
 	return only(t, dir, suffix)
 }
 
-// result returns the file of the first version whose name ends like that.
-func result(t *testing.T, suffix string) string {
+// needTool skips a test outside make release-test, which supplies the release tool, root and a mount namespace.
+func needTool(t *testing.T) {
 	t.Helper()
 	if *tool == "" {
 		t.Skip("run by make release-test")
 	}
+}
+
+// result returns the file of the first version whose name ends like that.
+func result(t *testing.T, suffix string) string {
+	t.Helper()
+	needTool(t)
 	dir, err := made()
 	if err != nil {
 		t.Fatal(err)

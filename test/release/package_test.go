@@ -23,6 +23,7 @@ type machine struct {
 
 func newMachine(t *testing.T) *machine {
 	t.Helper()
+	needTool(t)
 	dir := t.TempDir()
 	m := &machine{t, filepath.Join(dir, "root")}
 	changes := filepath.Join(dir, "changes")
