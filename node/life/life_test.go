@@ -121,9 +121,10 @@ func TestReady(t *testing.T) {
 		w.start(2, all())
 		c := all()
 		p := w.start(3, c)
-		time.Sleep(10 * time.Second)
-		if err := p.Ready(); err != nil {
-			t.Fatal(err)
+		for deadline := time.Now().Add(2 * time.Minute); p.Ready() != nil; time.Sleep(time.Second) { // gossip is random
+			if time.Now().After(deadline) {
+				w.t.Fatal(p.Ready())
+			}
 		}
 		c.set(func(c *copies) { c.missing = 900 })
 		time.Sleep(time.Minute)
