@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/ringmod/ringmod/node/archive"
 	"github.com/ringmod/ringmod/node/archive/archivetest"
@@ -167,5 +168,20 @@ func TestRefusalsSayWhatToDo(t *testing.T) { //nolint:paralleltest // the server
 				t.Errorf("got %v, want the server, the code and %q", err, cure)
 			}
 		}
+	}
+}
+
+func TestTrialFindsAHastyStoreThatIsSlowToBeginARequest(t *testing.T) { //nolint:paralleltest // it sets the environment
+	hasty := archivetest.NewServer(t)
+	hasty.Hasty = true
+	hasty.Trouble(func(_ *archivetest.Server, _ http.ResponseWriter, r *http.Request) bool {
+		if r.ContentLength > 64<<10 { // the first writer
+			<-time.After(20 * time.Millisecond)
+		}
+		return false
+	})
+	t.Setenv("AWS_ENDPOINT_URL", hasty.URL)
+	if err := archive.TryCreate(t.Context(), open(t, "s3://modules")); !errors.Is(err, archive.ErrOverwrites) {
+		t.Errorf("got %v, want ErrOverwrites", err)
 	}
 }

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/ringmod/ringmod/internal/work"
 )
 
 const (
@@ -23,7 +25,9 @@ const (
 	// trialSize is more than lies in buffers on the way to a store.
 	trialSize = 256 << 10
 	// overtaken is how long a writer waits for another to come before it: some stores have that one wait.
-	overtaken = time.Second
+	overtaken = time.Second + headStart
+	// headStart lets a bucket begin the first writer's request, which may still be in network buffers.
+	headStart = 250 * time.Millisecond
 )
 
 // ErrOverwrites says that a store lets a second writer replace what the first has created.
@@ -88,6 +92,9 @@ func race(ctx context.Context, s Store, name string) error {
 		failed <- err
 	}()
 	<-first.halted
+	if _, remote := s.(*bucket); remote {
+		_ = work.Sleep(ctx, headStart) // if ctx ends, the write below fails
+	}
 	second := create(Bytes([]byte("second")))
 	close(first.resumed)
 	err := cmp.Or(<-failed, second)
