@@ -171,7 +171,7 @@ func TestRefusalsSayWhatToDo(t *testing.T) { //nolint:paralleltest // the server
 	}
 }
 
-func TestTrialFindsAHastyStoreThatIsSlowToBeginARequest(t *testing.T) { //nolint:paralleltest // it sets the environment
+func TestTrialFindsAHastyStoreThatIsSlowToBeginARequest(t *testing.T) {
 	hasty := archivetest.NewServer(t)
 	hasty.Hasty = true
 	hasty.Trouble(func(_ *archivetest.Server, _ http.ResponseWriter, r *http.Request) bool {

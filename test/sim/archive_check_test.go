@@ -54,9 +54,9 @@ func (s script) conflict(at float64, v variant) {
 	u.acked, u.exact, u.conflict = false, false, true
 }
 
-// removed records a complete purge; lift is 0 if it stays in force.
-func (s script) removed(at, lift float64) *removal {
-	r := &removal{version: s.file.Module(), purge: s.span(at, at+1), complete: true}
+// removed records a complete purge at second 20; lift is 0 if it stays in force.
+func (s script) removed(lift float64) *removal {
+	r := &removal{version: s.file.Module(), purge: s.span(20, 21), complete: true}
 	if lift > 0 {
 		r.lift, r.lifted = s.span(lift, lift+1), true
 	}
@@ -88,7 +88,7 @@ func TestArchiveInvariantsDetectViolations(t *testing.T) {
 		{"publish fails to download in an outage", private, func(s script) { s.published(0); s.outage(); s.got(500, 502, 0) }, ""},
 		{"late delete removes the republished version", private, func(s script) {
 			s.published(20.5)
-			s.removed(20, 30)
+			s.removed(30)
 			s.acked("publish", 40, 2)
 			s.has(s.archive, 2, 40, 50)
 		}, invariantLoss},
@@ -101,7 +101,7 @@ func TestArchiveInvariantsDetectViolations(t *testing.T) {
 		}, invariantLoss},
 
 		{"corrupt bytes", private, func(s script) { s.got(500, 200, corrupt) }, invariantContents},
-		{"two publishers win", private, func(s script) { s.published(20.5); s.acked("publish", 10, 2); s.removed(20, 0) }, invariantContents},
+		{"two publishers win", private, func(s script) { s.published(20.5); s.acked("publish", 10, 2); s.removed(0) }, invariantContents},
 		{"moved tag replaces the archived content", private, func(s script) {
 			s.has(s.archive, 0, -1, 0)
 			s.has(s.upstream, 1, 100, 0)
@@ -115,7 +115,7 @@ func TestArchiveInvariantsDetectViolations(t *testing.T) {
 		}, ""},
 		{"republished after a lift", private, func(s script) {
 			s.published(20.5)
-			s.removed(20, 30)
+			s.removed(30)
 			s.acked("publish", 40, 2)
 			s.has(s.archive, 2, 40, 0)
 			s.got(500, 200, 2)
@@ -137,16 +137,16 @@ func TestArchiveInvariantsDetectViolations(t *testing.T) {
 			s.got(500, 404, 0)
 		}, invariantAbsence},
 		{"404 for a public module that was never archived", public, func(s script) { s.outage(); s.lacks(500, s.upstreamMisses); s.got(500, 404, 0) }, ""},
-		{"410 for a purged version", private, func(s script) { s.published(20.5); s.removed(20, 0); s.got(500, 410, 0) }, ""},
-		{"410 long after a lift", private, func(s script) { s.removed(20, 30); s.got(500, 410, 0) }, invariantAbsence},
+		{"410 for a purged version", private, func(s script) { s.published(20.5); s.removed(0); s.got(500, 410, 0) }, ""},
+		{"410 long after a lift", private, func(s script) { s.removed(30); s.got(500, 410, 0) }, invariantAbsence},
 
-		{"purge succeeds without the delete", private, func(s script) { s.published(100); s.removed(20, 0) }, invariantPurge},
-		{"purge reports the refused delete", private, func(s script) { s.published(100); s.removed(20, 0).complete = false }, ""},
-		{"served while purged", public, func(s script) { s.has(s.upstream, 0, 0, 0); s.removed(20, 0); s.got(500, 200, 0) }, invariantPurge},
-		{"fetched again after a lift", public, func(s script) { s.has(s.upstream, 0, 0, 0); s.removed(20, 30); s.got(500, 200, 0) }, ""},
-		{"served after a lift", private, func(s script) { s.published(20.5); s.removed(20, 30); s.got(500, 200, 1) }, invariantPurge},
-		{"archived again after a lift", private, func(s script) { s.published(20.5); s.removed(20, 30); s.has(s.archive, 1, 40, 0) }, invariantPurge},
-		{"purged content blocks a publish", private, func(s script) { s.published(20.5); s.removed(20, 30); s.conflict(40, 2) }, invariantPurge},
+		{"purge succeeds without the delete", private, func(s script) { s.published(100); s.removed(0) }, invariantPurge},
+		{"purge reports the refused delete", private, func(s script) { s.published(100); s.removed(0).complete = false }, ""},
+		{"served while purged", public, func(s script) { s.has(s.upstream, 0, 0, 0); s.removed(0); s.got(500, 200, 0) }, invariantPurge},
+		{"fetched again after a lift", public, func(s script) { s.has(s.upstream, 0, 0, 0); s.removed(30); s.got(500, 200, 0) }, ""},
+		{"served after a lift", private, func(s script) { s.published(20.5); s.removed(30); s.got(500, 200, 1) }, invariantPurge},
+		{"archived again after a lift", private, func(s script) { s.published(20.5); s.removed(30); s.has(s.archive, 1, 40, 0) }, invariantPurge},
+		{"purged content blocks a publish", private, func(s script) { s.published(20.5); s.removed(30); s.conflict(40, 2) }, invariantPurge},
 		{"published content blocks a publish", private, func(s script) { s.published(0); s.conflict(40, 2) }, ""},
 
 		{"public module fails in an outage", public, func(s script) { s.has(s.upstream, 0, 0, 0); s.outage(); s.got(500, 502, 0) }, invariantPublic},

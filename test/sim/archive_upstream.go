@@ -88,17 +88,17 @@ func (v variant) of(t target.Target) variant {
 func (v variant) content(t target.Target) []byte {
 	once := sync.OnceValue(func() []byte {
 		m := upstreamtest.Module{Path: t.Path, Version: t.Version, Time: madeAt}
-		gomod := fmt.Sprintf("module %s\n\ngo 1.16\n\n// %s variant %d\n", t.Path, t.Version, v)
+		gomod := fmt.Appendf(nil, "module %s\n\ngo 1.16\n\n// %s variant %d\n", t.Path, t.Version, v)
 		for _, f := range families {
 			var n int
 			if _, err := fmt.Sscanf(t.Path, f.prefix+"%d", &n); err != nil {
 				continue
 			}
 			if m.Pad = f.zipSize; f == upstreamFamily && n+1 < f.modules {
-				gomod += fmt.Sprintf("require %s%d %s\n", f.prefix, n+1, t.Version)
+				gomod = fmt.Appendf(gomod, "require %s%d %s\n", f.prefix, n+1, t.Version)
 			}
 		}
-		m.Files = map[string]string{"go.mod": gomod}
+		m.Files = map[string]string{"go.mod": string(gomod)}
 		name := t.String()
 		data, err := m.File(name[strings.LastIndexByte(name, '.'):])
 		if err != nil {

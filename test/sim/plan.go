@@ -118,7 +118,7 @@ func draw(seed uint64) *plan {
 }
 
 // enlist adds a member of the region with that number.
-func (p *plan) enlist(region int, gateway, zones bool) planned {
+func (p *plan) enlist(region int, gateway, zones bool) {
 	m := planned{id: "n", role: ring.Node, region: fmt.Sprintf("r%d", region+1)}
 	if gateway {
 		m.id, m.role = "g", ring.Gateway
@@ -128,7 +128,6 @@ func (p *plan) enlist(region int, gateway, zones bool) planned {
 		m.zone = []string{"a", "b"}[len(p.members)%2]
 	}
 	p.members = append(p.members, m)
-	return m
 }
 
 // of returns the ids of the members of a role and region, "" for all.

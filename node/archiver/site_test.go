@@ -1,0 +1,209 @@
+package archiver
+
+import (
+	"archive/zip"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node"
+	"github.com/ringmod/ringmod/node/archive"
+	"github.com/ringmod/ringmod/node/archive/archivetest"
+	"github.com/ringmod/ringmod/node/publisher"
+	"github.com/ringmod/ringmod/node/purge"
+	"github.com/ringmod/ringmod/node/store"
+	origin "github.com/ringmod/ringmod/node/upstream"
+	"github.com/ringmod/ringmod/node/verify"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// site is a real node with a directory archive that can fail. Modules below corp.test are private.
+type site struct {
+	t         *testing.T
+	dir, data string // of the archive and the node
+	archive   *archivetest.Moody
+	upstream  *fakeUpstream
+	purges    *purge.Set
+	readOnly  bool
+	peers     []ringmodv1.ArchivePresence
+
+	disk      *store.Disk
+	keeper    *Keeper
+	node      *node.Node
+	publisher *publisher.Publisher
+	stop      func()
+}
+
+// withSite runs test in a synctest bubble.
+func withSite(t *testing.T, test func(s *site)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		s := &site{t: t, dir: t.TempDir(), data: t.TempDir(), upstream: &fakeUpstream{}, purges: purge.NewSet()}
+		place, err := archive.Open(archive.Config{URL: "file://" + s.dir})
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.archive = &archivetest.Moody{Store: place}
+		s.start()
+		defer func() { s.stop() }()
+		test(s)
+	})
+}
+
+type readyPurges struct{ *purge.Set }
+
+func (readyPurges) Wait(context.Context) error { return nil }
+
+func (s *site) start() {
+	var err error
+	if s.disk, err = store.OpenDisk(store.DiskConfig{Dir: s.data, Purged: s.purges.Purged, Archive: "file://" + s.dir}); err != nil {
+		s.t.Fatal(err)
+	}
+	s.keeper = New(Config{
+		Archive: s.archive, Disk: s.disk, Purges: s.purges, Mine: func(target.Target) bool { return true },
+		URL: "file://" + s.dir, ReadOnly: s.readOnly, Catalog: filepath.Join(s.data, "catalog"),
+		Peers: func(context.Context, string) []ringmodv1.ArchivePresence { return s.peers },
+	})
+	s.node = node.New(node.Config{
+		Store: s.keeper.Store(s.disk), Documents: s.disk, Upstream: s.upstream, Archive: s.keeper, Purges: readyPurges{s.purges}, Private: "corp.test",
+	})
+	s.keeper.Use(s.node, func(string) Database { return Database{} })
+	s.publisher = publisher.New(publisher.Config{
+		Archive: s.archive, Guarded: s.keeper.Archive(), Secure: s.keeper.Secure, ReadOnly: s.readOnly,
+		Node: s.node, Purges: s.purges, Verifier: verify.New(1), Logger: slog.New(slog.DiscardHandler),
+	})
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() { _ = s.keeper.Run(ctx) })
+	running.Go(func() { _ = s.node.Run(ctx, 0) })
+	s.stop = func() { cancel(); running.Wait(); _ = s.disk.Close() }
+	synctest.Wait()
+}
+
+// replaceDisk restarts the node with an empty data directory.
+func (s *site) replaceDisk() {
+	s.stop()
+	s.data = s.t.TempDir()
+	s.start()
+}
+
+// fakeUpstream serves the same text for every version of the modules that were set.
+type fakeUpstream struct {
+	texts sync.Map // by module path
+	off   bool
+}
+
+func (u *fakeUpstream) Offline() bool { return u.off }
+
+func (u *fakeUpstream) Fetch(ctx context.Context, t target.Target, _ origin.Validators) (*origin.Response, error) {
+	text, ok := u.texts.Load(t.Path)
+	if origin.HasBundle(ctx) {
+		text, ok = "imported", true
+	}
+	if !ok {
+		return nil, &cache.Error{Reason: cache.NotFound, Source: "upstream"}
+	}
+	data := map[target.Kind][]byte{
+		target.Zip: zipOf(t.Module(), fmt.Sprint(text)), target.Mod: modOf(t.Path, fmt.Sprint(text)),
+		target.Info: fmt.Appendf(nil, `{"Version":%q}`, t.Version), target.List: []byte("v0.1.0\n"),
+	}[t.Kind]
+	return &origin.Response{Body: io.NopCloser(bytes.NewReader(data)), Size: int64(len(data)), Source: "upstream"}, nil
+}
+
+func modOf(path, text string) []byte { return []byte("module " + path + "\n\n// " + text + "\n") }
+
+func zipOf(m module.Version, text string) []byte {
+	var b bytes.Buffer
+	w := zip.NewWriter(&b)
+	f, _ := w.CreateHeader(&zip.FileHeader{Name: m.String() + "/go.mod"})
+	_, _ = f.Write(modOf(m.Path, text))
+	_ = w.Close()
+	return b.Bytes()
+}
+
+var privateLib = module.Version{Path: "corp.test/lib", Version: "v1.0.0"}
+
+const (
+	libFiles = "corp.test/lib/@v/v1.0.0"
+	libZip   = libFiles + ".zip"
+)
+
+func (s *site) get(name string) (string, error) {
+	obj, err := s.node.Get(s.t.Context(), cache.Request{Target: target.MustParse(name), Whole: true})
+	if err != nil {
+		return "", err
+	}
+	defer obj.Body.Close()
+	data, err := io.ReadAll(obj.Body)
+	return string(data), err
+}
+
+func (s *site) wantText(name, text string) {
+	s.t.Helper()
+	if got, err := s.get(name); err != nil || !strings.Contains(got, text) {
+		s.t.Errorf("%s: got %.60q, %v; want content with %q", name, got, err, text)
+	}
+}
+
+func (s *site) wantUnknown(name string) {
+	s.t.Helper()
+	_, err := s.get(name)
+	if e, ok := errors.AsType[*cache.Error](err); !ok || e.Reason.Absent() || e.Source != "archive" {
+		s.t.Errorf("%s: got %v, want a failure of the archive", name, err)
+	}
+}
+
+func (s *site) wantAbsent(name string) {
+	s.t.Helper()
+	if _, err := s.get(name); err == nil || !cache.ReasonOf(err).Absent() {
+		s.t.Errorf("%s: got %v, want absence", name, err)
+	}
+}
+
+func (s *site) publish(text string) (ringmodv1.PublishOutcome, error) {
+	content := zipOf(privateLib, text)
+	resp, err := s.publisher.Publish(s.t.Context(), privateLib, bytes.NewReader(content), int64(len(content)))
+	return resp.GetOutcome(), err
+}
+
+// archiveOnly leaves privateLib with the text "archived" in the archive and nowhere else.
+func (s *site) archiveOnly() {
+	s.t.Helper()
+	if _, err := s.publish("archived"); err != nil {
+		s.t.Fatal(err)
+	}
+	s.replaceDisk()
+}
+
+var errSlowDown = errors.New("503 SlowDown")
+
+func (s *site) outage() { s.archive.Is(func(string, string) error { return errSlowDown }) }
+
+func (s *site) must(err error) {
+	s.t.Helper()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+func (s *site) order(lift bool) []purge.Tombstone {
+	s.t.Helper()
+	names, err := purge.Names(privateLib)
+	s.must(err)
+	tombstones, err := s.purges.Write(names, lift, "")
+	s.must(err)
+	s.node.Drop(s.purges.Purged)
+	return tombstones
+}
