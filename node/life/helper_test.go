@@ -218,9 +218,23 @@ func (w *world) is(id string, want ring.State, limit time.Duration) time.Duratio
 		if seen == len(w.all) {
 			return time.Since(start)
 		}
-		if time.Since(start) > limit {
+		if waited := time.Since(start); waited > limit && (seen == 0 || waited > limit+gossipRepair) {
 			w.t.Fatalf("%s is %s for %d of %d after %s", id, want, seen, len(w.all), limit)
 		}
 		time.Sleep(10 * time.Millisecond)
+	}
+}
+
+// gossipRepair is how much longer a state may take to reach all members. Gossip picks its targets at
+// random and can miss one, which then learns the state from a later full exchange.
+const gossipRepair = 2 * time.Minute
+
+// awaitReady polls until p is ready, which depends on gossip having reached the others.
+func (w *world) awaitReady(p *proc) {
+	w.t.Helper()
+	for deadline := time.Now().Add(gossipRepair); p.Ready() != nil; time.Sleep(time.Second) {
+		if time.Now().After(deadline) {
+			w.t.Fatalf("not ready: %v", p.Ready())
+		}
 	}
 }

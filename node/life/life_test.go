@@ -27,11 +27,8 @@ func TestFreshCluster(t *testing.T) {
 			took := w.is(fmt.Sprintf("n%d", i+1), ring.Active, 5*time.Second)
 			t.Logf("n%d is active for all after %s", i+1, took)
 		}
-		time.Sleep(5 * time.Second)
-		for id, p := range w.all {
-			if err := p.Ready(); err != nil {
-				t.Errorf("%s: %v, want ready", id, err)
-			}
+		for _, p := range w.all {
+			w.awaitReady(p)
 			p.copies.want(t, true)
 		}
 	})
@@ -121,11 +118,7 @@ func TestReady(t *testing.T) {
 		w.start(2, all())
 		c := all()
 		p := w.start(3, c)
-		for deadline := time.Now().Add(2 * time.Minute); p.Ready() != nil; time.Sleep(time.Second) { // gossip is random
-			if time.Now().After(deadline) {
-				w.t.Fatal(p.Ready())
-			}
-		}
+		w.awaitReady(p)
 		c.set(func(c *copies) { c.missing = 900 })
 		time.Sleep(time.Minute)
 		if err := p.Ready(); err != nil {
@@ -170,7 +163,7 @@ func TestDrain(t *testing.T) {
 		w.start(2, all())
 		c := &copies{known: true, left: 10, streams: 1}
 		p := w.start(3, c)
-		time.Sleep(10 * time.Second)
+		w.awaitReady(p)
 		c.set(func(c *copies) { c.known = false })
 		if err := p.Drain(t.Context(), time.Minute); err != nil {
 			t.Fatal(err)
