@@ -63,8 +63,8 @@ func TestImportOfTenTimesTheDiskLimitLosesNothing(t *testing.T) {
 
 func TestImportWithoutArchiveFailsInsteadOfEvicting(t *testing.T) {
 	t.Parallel()
-	dir, _ := oldStore(t, 20)
-	p := harness.Serve(t, append([]string{"--data-dir", t.TempDir(), "--sumdb", "off"}, smallOffline...)...)
+	dir, _ := oldStore(t, 48)
+	p := harness.Serve(t, append(slices.Clone(smallOffline), "--data-dir", t.TempDir(), "--sumdb", "off", "--disk-limit", "8MiB")...)
 	for range 2 { // a repetition must not push out the first part
 		imports(t, p, dir, 1, "--disk-limit")
 	}

@@ -45,12 +45,13 @@ type budget struct {
 	space func() (space, error) // of the file system
 	evict func()                // asks for eviction; must not block
 
-	mu       sync.Mutex
-	reserved int64          // for objects being written
-	written  int64          // of these bytes, what is on the disk already
-	wanted   int64          // by writers that wait for room
-	barren   bool           // nothing could be evicted when there was need
-	changed  work.Broadcast // there may be more room
+	mu         sync.Mutex
+	reserved   int64          // for objects being written
+	written    int64          // of these bytes, what is on the disk already
+	committing int64          // of the reserved bytes, those that held may already include
+	wanted     int64          // by writers that wait for room
+	barren     bool           // nothing could be evicted when there was need
+	changed    work.Broadcast // there may be more room
 }
 
 func newBudget(limit Limit, held func() int64, space func() (space, error), evict func()) *budget {
@@ -185,6 +186,22 @@ func (b *budget) release(reserved, written int64) {
 	b.changed.Notify()
 }
 
+// commit marks n reserved bytes as being committed, until done is called after their release. They
+// count twice for a moment, which must not start an eviction.
+func (b *budget) commit(n int64) (done func()) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.committing += n
+	return func() {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.committing -= n
+		if held := b.held(); float64(held+b.reserved) > highMark*float64(b.capacityLocked(held)) {
+			b.evict()
+		}
+	}
+}
+
 // evicted says that something was, or that nothing is left to be.
 func (b *budget) evicted(something bool) {
 	b.mu.Lock()
@@ -213,7 +230,7 @@ func (b *budget) excess() int64 {
 	held := b.held()
 	capacity := b.capacityLocked(held)
 	taken := held + b.reserved
-	if float64(taken) <= highMark*float64(capacity) && taken+b.wanted <= capacity {
+	if float64(taken-b.committing) <= highMark*float64(capacity) && taken+b.wanted <= capacity {
 		return 0
 	}
 	return max(0, taken-min(int64(lowMark*float64(capacity)), capacity-b.wanted))

@@ -135,3 +135,22 @@ func TestReserveDoesNotSpin(t *testing.T) {
 		}
 	})
 }
+
+func TestCommitThatCountsTwiceStartsNoEviction(t *testing.T) {
+	t.Parallel()
+	held := int64(600)
+	b := newBudget(Limit{Bytes: 1000}, func() int64 { return held }, func() (space, error) { return space{}, nil }, func() {})
+	if err := b.reserve(200); err != nil {
+		t.Fatal(err)
+	}
+	done := b.commit(200)
+	held += 200 // indexed, and still reserved
+	if excess := b.excess(); excess != 0 {
+		t.Errorf("at 80 %% of the limit, %d bytes are to be evicted", excess)
+	}
+	b.release(200, 0)
+	done()
+	if held = 950; b.excess() == 0 {
+		t.Error("at 95 % of the limit, nothing is to be evicted")
+	}
+}

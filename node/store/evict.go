@@ -327,7 +327,8 @@ func (d *Disk) Room(ctx context.Context) (bytes, perObject int64, err error) {
 	})
 	taken, _ := d.budget.taken()
 	_, hot := d.hot.Usage()
-	return max(int64(spareMark*float64(capacity)), int64(lowMark*float64(capacity))+idle) - taken + hot, overhead, err
+	// Staying below lowMark leaves space for the index to grow.
+	return int64(lowMark*float64(capacity)) + idle - taken + hot, overhead, err
 }
 
 // readVersion returns an object as a version for itself.

@@ -202,6 +202,7 @@ func (p *pending) Commit(proof Proof) (Entry, error) {
 	if p.hot {
 		commit = p.commitHot
 	}
+	defer p.disk.budget.commit(p.reserved)()
 	err := commit(f, r)
 	defer p.release()
 	if err == nil {
