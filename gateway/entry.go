@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
@@ -83,6 +84,21 @@ func (e *entry) newerThan(other *entry) bool {
 		return !e.undated
 	}
 	return e.fetched.After(other.fetched)
+}
+
+// extends reports whether e is a list assembled from cached and archived versions that names all
+// versions of other. It has no date, but may include versions published since.
+func (e *entry) extends(other *entry) bool {
+	if !e.undated || e.target.Kind != target.List {
+		return false
+	}
+	versions := slices.Sorted(target.Versions(e.body))
+	for version := range target.Versions(other.body) {
+		if _, found := slices.BinarySearch(versions, version); !found {
+			return false
+		}
+	}
+	return true
 }
 
 // again returns e as it is served beyond its time.
@@ -178,7 +194,7 @@ func (g *Gateway) newest(req cache.Request, e *entry, o origin, err error) (*ent
 	case e == nil:
 		return nil, o, nil
 	case known == nil || !known.newerThan(e):
-	case known.sha256 == e.sha256:
+	case known.sha256 == e.sha256, e.extends(known):
 		e.fetched, e.undated = known.fetched, known.undated
 	default:
 		e = known.again(now)

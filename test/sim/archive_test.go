@@ -32,3 +32,12 @@ func playArchiveSeed(t *testing.T, seed uint64) {
 		printLogs(t, w.World)
 	})
 }
+
+// In this seed, the gateway remembers a list whose node then loses its disk.
+func TestGatewayListsVersionPublishedAfterItsRememberedList(t *testing.T) {
+	t.Parallel()
+	if testing.Short() && raced {
+		t.Skip("seeds run without the race detector in make test")
+	}
+	playArchiveSeed(t, 7142)
+}
