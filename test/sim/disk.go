@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -245,7 +246,7 @@ type handle struct {
 	*store.Disk
 
 	disk    *disk
-	files   atomic.Int64
+	files   sync.Map // from each open *openFile to the program counters of its opener
 	pending atomic.Int64
 }
 
@@ -285,8 +286,25 @@ func (h *handle) Open(ctx context.Context, name string) (*store.Object, error) {
 }
 
 func (h *handle) open(f store.File) store.File {
-	h.files.Add(1)
-	return &openFile{File: f, disk: h.disk, close: sync.OnceFunc(func() { h.files.Add(-1) })}
+	file := &openFile{File: f, disk: h.disk}
+	file.close = func() { h.files.Delete(file) }
+	callers := make([]uintptr, 8)
+	h.files.Store(file, callers[:runtime.Callers(3, callers)])
+	return file
+}
+
+// openers returns the call stack that opened each file that is still open.
+func (h *handle) openers() (stacks []string) {
+	for _, callers := range h.files.Range {
+		var stack []string
+		for frames, more := runtime.CallersFrames(callers.([]uintptr)), true; more; {
+			var frame runtime.Frame
+			frame, more = frames.Next()
+			stack = append(stack, fmt.Sprintf("%s:%d", filepath.Base(frame.File), frame.Line))
+		}
+		stacks = append(stacks, strings.Join(stack, " < "))
+	}
+	return stacks
 }
 
 type openFile struct {

@@ -181,16 +181,16 @@ func (w *World) stop(m *machine) {
 
 // leaks tells what an ended process has left open (I11).
 func (p *process) leaks() []string {
-	files, pending, spools := int64(0), int64(0), 0.0
+	files, pending, spools := []string(nil), int64(0), 0.0
 	if p.handle != nil {
-		files, pending = p.handle.files.Load(), p.handle.pending.Load()
+		files, pending = p.handle.openers(), p.handle.pending.Load()
 	} else {
 		spools = p.metric("ringmod_cluster_spool_bytes") + p.metric("ringmod_cluster_spools")
 	}
-	if files == 0 && pending == 0 && spools == 0 {
+	if len(files) == 0 && pending == 0 && spools == 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf("I11 %s (boot %d) left %d files, %d pending objects and spools (%.0f) open",
+	return []string{fmt.Sprintf("I11 %s (boot %d) left files %q, %d pending objects and spools (%.0f) open",
 		p.m.id, p.boot, files, pending, spools)}
 }
 

@@ -183,6 +183,7 @@ func (f *flight) change(apply func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	apply()
+	f.tidy()
 	close(f.changed)
 	f.changed = make(chan struct{})
 }
@@ -198,7 +199,6 @@ func (f *flight) finish(o local.Small, err error) {
 		if o.Data != nil {
 			f.proof = o.Proof
 		}
-		f.tidy()
 	})
 }
 

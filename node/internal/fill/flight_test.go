@@ -2,6 +2,8 @@ package fill
 
 import (
 	"errors"
+	"os"
+	"path/filepath"
 	"testing"
 
 	"github.com/ringmod/ringmod/internal/cache"
@@ -34,5 +36,20 @@ func TestFlightEndsOnce(t *testing.T) {
 	}
 	if fs.join(req.Target.String(), true) != next {
 		t.Error("the end of the first flight has taken the second away")
+	}
+}
+
+// A purge ends a flight at once, while its fill may still be committing the zip.
+func TestFileHandedToEndedFlightIsClosed(t *testing.T) {
+	t.Parallel()
+	file, err := os.Create(filepath.Join(t.TempDir(), "zip"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	f := newFlight("a")
+	f.finish(local.Small{}, errors.New("purged"))
+	f.change(func() { f.file = file })
+	if err := file.Close(); !errors.Is(err, os.ErrClosed) {
+		t.Errorf("Close = %v, want %v", err, os.ErrClosed)
 	}
 }
