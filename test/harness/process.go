@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/ringmod/ringmod/internal/wire"
+	"github.com/ringmod/ringmod/test/harness/reserve"
 )
 
 // logTail is how much of each process's log a failed test prints, in bytes.
@@ -92,12 +93,15 @@ func launch(t testing.TB, name string, host Host, env, command []string, files .
 // watch passes the ready line on and waits for the end.
 func (p *Process) watch(stdout io.Reader, ready chan<- string) {
 	lines := bufio.NewScanner(stdout)
+	var listened Process
 	for lines.Scan() {
 		if line, ok := strings.CutPrefix(lines.Text(), "ready "); ok {
+			listened.parse(line)
 			ready <- line
 		}
 	}
 	err := p.cmd.Wait()
+	reserve.Retire(listened.HTTP, listened.GRPC, listened.Gossip, listened.Admin)
 	p.mu.Lock()
 	p.err = err
 	p.mu.Unlock()

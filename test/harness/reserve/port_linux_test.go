@@ -23,8 +23,11 @@ func TestReservedPortIsUsableAndNeverAssignedAgain(t *testing.T) {
 			t.Fatalf("%s was reserved twice", addr)
 		}
 		reserved[listen(addr)] = true
-		if other := listen("127.0.0.1:0"); reserved[other] {
-			t.Fatalf("%s is reserved, but was assigned to a listener", other)
+		other := listen("127.0.0.1:0")
+		if reserved[other] {
+			t.Fatalf("%s is reserved or retired, but was assigned to a listener", other)
 		}
+		Retire(other)
+		reserved[listen(other)] = true
 	}
 }

@@ -18,3 +18,5 @@ func port(t testing.TB) int {
 	defer l.Close()
 	return int(netip.MustParseAddrPort(l.Addr().String()).Port())
 }
+
+func retire(int) {}

@@ -13,3 +13,13 @@ func Address(t testing.TB) string {
 	t.Helper()
 	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), uint16(port(t))).String()
 }
+
+// Retire reserves the loopback addresses of a server that has stopped, until the test binary exits. Its clients
+// keep dialing them, and would otherwise reach the server of another test.
+func Retire(addrs ...string) {
+	for _, text := range addrs {
+		if addr, err := netip.ParseAddrPort(text); err == nil && addr.Addr().IsLoopback() {
+			retire(int(addr.Port()))
+		}
+	}
+}
