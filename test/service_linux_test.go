@@ -34,8 +34,12 @@ func TestRestartedServiceRefusesNoClient(t *testing.T) {
 	if p = start("localhost:0"); p.HTTP == addr {
 		t.Errorf("the service listens on %s though it was given another address", addr)
 	}
-	if conn, err := net.Dial("tcp", addr); err == nil {
-		conn.Close()
-		t.Errorf("%s is open though the service has another address", addr)
-	}
+	// Until it calls exec, a child that another test has forked shares the socket.
+	eventually(t, "the old address is closed", func() bool {
+		conn, err := net.Dial("tcp", addr)
+		if err == nil {
+			conn.Close()
+		}
+		return err != nil
+	})
 }
