@@ -232,13 +232,26 @@ func TestArchiveInTroubleCostsNoDownload(t *testing.T) {
 	close(hang)
 	s.Trouble(nil)
 	waitArchived(t, c, 0)
-	files := s.Files()
+	var names []string
 	for _, m := range mods {
 		for _, kind := range []string{".info", ".mod", ".zip"} {
-			name := "modules/" + strings.Replace(m.Path, "Lib", "!lib", 1) + "/@v/" + m.Version + kind
-			if files[name] != 1 {
-				t.Errorf("%s was written %d times, want once", name, files[name])
+			names = append(names, "modules/"+strings.Replace(m.Path, "Lib", "!lib", 1)+"/@v/"+m.Version+kind)
+		}
+	}
+	// An object that is still being written to a node's disk is not queued yet.
+	within(t, patience, "all files to be in the archive", func() error {
+		files := s.Files()
+		for _, name := range names {
+			if files[name] == 0 {
+				return fmt.Errorf("%s is missing", name)
 			}
+		}
+		return nil
+	})
+	files := s.Files()
+	for _, name := range names {
+		if files[name] != 1 {
+			t.Errorf("%s was written %d times, want once", name, files[name])
 		}
 	}
 }

@@ -131,13 +131,16 @@ func TestAuditListsWhatAProxyHasMovedOrRemoved(t *testing.T) {
 	checkFiles(t, "after the audit", filesOf(t, gateways[0], path, versions...), before)
 	for _, node := range []string{"n1", "n2", "n3"} {
 		p := c.Member(node)
-		status, out, stderr := harness.Run(t, nil, "audit", "--addr", p.GRPC)
-		if node == "n1" {
-			t.Logf("ringmod audit:\n%s%s", out, stderr)
-		}
-		if status != 0 || !strings.Contains(out, "moved") || !strings.Contains(out, "vanished") || !strings.Contains(out, "2 versions have changed") {
-			t.Errorf("audit by way of %s: status %d\n%s%s", node, status, out, stderr)
-		}
+		within(t, patience, "audit by way of "+node, func() error { // it omits nodes that take more than 2 s
+			status, out, stderr := harness.Run(t, nil, "audit", "--addr", p.GRPC)
+			if status != 0 || !strings.Contains(out, "moved") || !strings.Contains(out, "vanished") || !strings.Contains(out, "2 versions have changed") {
+				return fmt.Errorf("status %d\n%s%s", status, out, stderr)
+			}
+			if node == "n1" {
+				t.Logf("ringmod audit:\n%s%s", out, stderr)
+			}
+			return nil
+		})
 	}
 	eventually(t, "two events in the logs", func() bool {
 		events := 0
@@ -159,15 +162,18 @@ func TestAuditListsWhatAProxyHasMovedOrRemoved(t *testing.T) {
 	}
 }
 
-// explained wants "ringmod explain" to say so.
+// explained waits until "ringmod explain", which omits nodes that take more than 2 s, prints all of want.
 func explained(t *testing.T, p *harness.Process, subject string, want ...string) {
 	t.Helper()
-	status, out, stderr := harness.Run(t, nil, "explain", subject, "--addr", p.GRPC)
-	for _, text := range want {
-		if status != 0 || !strings.Contains(out, text) {
-			t.Errorf("explain %s: status %d, want %q in\n%s%s", subject, status, text, out, stderr)
+	within(t, patience, "explain "+subject, func() error {
+		status, out, stderr := harness.Run(t, nil, "explain", subject, "--addr", p.GRPC)
+		for _, text := range want {
+			if status != 0 || !strings.Contains(out, text) {
+				return fmt.Errorf("status %d, want %q in\n%s%s", status, text, out, stderr)
+			}
 		}
-	}
+		return nil
+	})
 }
 
 // TestAuditListsWhatARepositoryHasMovedOrRemoved is the same with version control: nothing is cloned for it, a tag

@@ -55,7 +55,10 @@ func TestTwoCopiesThatDisagree(t *testing.T) {
 		t.Errorf("quarantine of n2 holds %q, %v", data, err)
 	}
 	n2 := c.Member("n2")
-	if n := n2.Metric(`ringmod_scrub_conflicts_total{outcome="replaced"}`); n != 1 || !strings.Contains(n2.Log(), "two copies disagree") {
+	eventually(t, "n2 to log the conflict", func() bool { return strings.Contains(n2.Log(), "two copies disagree") })
+	const replaced = `ringmod_scrub_conflicts_total{outcome="replaced"}`
+	eventually(t, "n2 to count the replacement", func() bool { return n2.Metric(replaced) > 0 })
+	if n := n2.Metric(replaced); n != 1 {
 		t.Errorf("n2 counts %v conflicts in which its copy was replaced", n)
 	}
 	if got := fake.Requests(); len(got) != 0 {

@@ -3,6 +3,7 @@ package test
 import (
 	"crypto/sha256"
 	"encoding/json"
+	"fmt"
 	"os"
 	"testing"
 
@@ -23,22 +24,26 @@ func TestDevServesAndLeavesNothingBehind(t *testing.T) {
 	if got, err := get(t.Context(), p.URL()+"/example.com/m/@v/v1.0.0.zip"); err != nil || got != want {
 		t.Errorf("a zip through the cluster has other bytes than upstream's, or an error: %v", err)
 	}
-	status, stdout, stderr := harness.Run(t, nil, "status", "--json", "--addr", p.GRPC)
-	var view struct {
-		Members []struct{ Up bool }
-	}
-	if err := json.Unmarshal([]byte(stdout), &view); status != 0 || err != nil {
-		t.Fatalf("status --json ended with %d, %v: %s%s", status, err, stdout, stderr)
-	}
-	up := 0
-	for _, member := range view.Members {
-		if member.Up {
-			up++
+	// The ready line waits for the nodes only. Gateways become known by gossip.
+	within(t, patience, "all members to be up", func() error {
+		status, stdout, stderr := harness.Run(t, nil, "status", "--json", "--addr", p.GRPC)
+		var view struct {
+			Members []struct{ Up bool }
 		}
-	}
-	if up != 6 {
-		t.Errorf("members that are up: %d, want 6", up)
-	}
+		if err := json.Unmarshal([]byte(stdout), &view); err != nil {
+			t.Fatalf("status --json ended with %d, %v: %s%s", status, err, stdout, stderr)
+		}
+		up := 0
+		for _, member := range view.Members {
+			if member.Up {
+				up++
+			}
+		}
+		if status != 0 || up != 6 {
+			return fmt.Errorf("exit status %d with %d members up, want 0 and 6: %s%s", status, up, stdout, stderr)
+		}
+		return nil
+	})
 	p.Stop()
 	left, err := os.ReadDir(tmp)
 	if err != nil || len(left) > 0 {

@@ -43,9 +43,7 @@ func TestMoreClientsThanFilesMayBeOpenAreAllAnswered(t *testing.T) {
 		})
 	}
 	all.Wait()
-	if log := p.Log(); !strings.Contains(log, `"files":128`) {
-		t.Errorf("the log does not tell the limit:\n%s", log)
-	}
+	eventually(t, "the file limit to be logged", func() bool { return strings.Contains(p.Log(), `"files":128`) })
 	if status, text := p.Command(t.Context(), "status"); status != 0 {
 		t.Errorf("status: %d %s", status, text)
 	}
