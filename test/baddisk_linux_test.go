@@ -82,10 +82,13 @@ func TestDiskDies(t *testing.T) {
 			wantServing(t, n1, grpc_health_v1.HealthCheckResponse_NOT_SERVING)
 			found := time.Since(began)
 			t.Logf("NOT_SERVING after %v", found)
-			_, status, _ := harness.Run(t, nil, "status", "--addr", c.Member("n2").GRPC)
-			if !strings.Contains(status, "cannot be read (") || !strings.Contains(status, "n1 stores nothing new") {
-				t.Errorf("status does not say what is wrong:\n%s", status)
-			}
+			within(t, patience, "n2 to report the disk of n1", func() error {
+				_, status, _ := harness.Run(t, nil, "status", "--addr", c.Member("n2").GRPC)
+				if !strings.Contains(status, "cannot be read (") || !strings.Contains(status, "n1 stores nothing new") {
+					return fmt.Errorf("status does not say what is wrong:\n%s", status)
+				}
+				return nil
+			})
 			d.Heal()
 			wantServing(t, n1, grpc_health_v1.HealthCheckResponse_SERVING)
 			clients.finish(t)
@@ -93,9 +96,7 @@ func TestDiskDies(t *testing.T) {
 			if answered := clients.answered(began, began.Add(found)); name == "hangs" && answered < 100 {
 				t.Errorf("%d requests were answered before the disk was found to be ill: they waited for it although other nodes have copies", answered)
 			}
-			if got := fake.Requests(); len(got) != 0 {
-				t.Errorf("%d requests to upstream, such as %q", len(got), got[0])
-			}
+			wantNoRefetch(t, c, fake.Requests(), "n1")
 			if got := n1.Metric("ringmod_scrub_repairs_total"); got != 0 {
 				t.Errorf("%v copies were taken for bad", got)
 			}

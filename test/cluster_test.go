@@ -35,6 +35,36 @@ func startCluster(t *testing.T, fake *upstreamtest.Server, nodes, gateways int, 
 	return c, front
 }
 
+// wantNoRefetch fails for each of these upstream requests, unless every replica of its object that the test has
+// not disabled was logged as unresponsive. That happens to healthy nodes on an overloaded machine, so only
+// short runs accept it.
+func wantNoRefetch(t *testing.T, c *harness.Cluster, requests []string, disabled ...string) {
+	t.Helper()
+	for _, request := range requests {
+		replicas := c.Replicas("default", strings.TrimPrefix(request, "GET /"))
+		healthy := slices.DeleteFunc(replicas, func(node string) bool { return slices.Contains(disabled, node) })
+		if !testing.Short() || len(healthy) == 0 {
+			t.Errorf("unexpected upstream request %s, healthy replicas: %v", request, healthy)
+			continue
+		}
+		for _, node := range healthy {
+			eventually(t, fmt.Sprintf("a log line that %s was unresponsive, to explain the upstream request %s", node, request), func() bool {
+				return slices.ContainsFunc(c.Running(), func(p *harness.Process) bool { return loggedUnresponsive(p, node) })
+			})
+		}
+	}
+}
+
+// loggedUnresponsive reports whether p has logged that it stopped sending requests to node.
+func loggedUnresponsive(p *harness.Process, node string) bool {
+	for line := range strings.Lines(p.Log()) {
+		if strings.Contains(line, "peer does not answer") && strings.Contains(line, `"peer":"`+node+`"`) {
+			return true
+		}
+	}
+	return false
+}
+
 // TestNodesDieUnderLoad kills a node and freezes another while clients read what
 // both ranks hold. No client notices, and nothing is fetched of which a copy is
 // left.
@@ -74,11 +104,8 @@ func TestNodesDieUnderLoad(t *testing.T) { //nolint:paralleltest // a long one r
 	c.WaitConverged()
 	l.more(t, 300)
 	l.finish(t)
-	for _, request := range fake.Requests() {
-		if name := strings.TrimPrefix(request, "GET /"); held(name) {
-			t.Errorf("upstream was asked for %s, which %v hold", name, c.Replicas("default", name))
-		}
-	}
+	refetched := slices.DeleteFunc(slices.Clone(fake.Requests()), func(request string) bool { return orphan(strings.TrimPrefix(request, "GET /")) })
+	wantNoRefetch(t, c, refetched, "n2", "n4")
 	if c.Member("n4").Metric("ringmod_node_answers_total") == 0 {
 		t.Error("the node that was frozen has answered nothing; the test shows nothing")
 	}

@@ -38,9 +38,7 @@ func TestCopiesComeBack(t *testing.T) { //nolint:paralleltest // a long one repo
 		t.Errorf("%d upstream requests meanwhile, want none", more)
 	}
 	eventually(t, "n2 to lack nothing", func() bool { return c.Member("n2").Metric("ringmod_antientropy_missing_bytes") == 0 })
-	if got := c.Member("n2").Metric("ringmod_antientropy_pulled_objects_total"); got == 0 {
-		t.Error("nothing was pulled because of a comparison")
-	}
+	eventually(t, "n2 to count an anti-entropy pull", func() bool { return c.Member("n2").Metric("ringmod_antientropy_pulled_objects_total") > 0 })
 }
 
 // TestLostForGood kills a node that does not come back. Once it is forgotten, there are
@@ -84,17 +82,17 @@ func TestLostForGood(t *testing.T) { //nolint:paralleltest // a long one reports
 	}
 	t.Logf("%d of %d objects had lost a copy: all have two again %v after the node was forgotten", lost, len(objects), time.Since(start).Round(100*time.Millisecond))
 	l.finish(t)
-	if more := len(fake.Requests()) - fetched; more > 0 {
-		t.Errorf("%d upstream requests meanwhile, want none", more)
-	}
+	wantNoRefetch(t, c, fake.Requests()[fetched:], "n4")
 	for i := range 3 {
 		n := c.Member(fmt.Sprintf("n%d", i+1))
 		eventually(t, n.Name+" to lack nothing", func() bool { return n.Metric("ringmod_antientropy_missing_bytes") == 0 })
 	}
-	_, out, _ := harness.Run(t, nil, "status", "--addr", c.Member("n1").GRPC)
-	if !strings.Contains(out, "All is well") {
-		t.Errorf("status says\n%s", out)
-	}
+	within(t, patience, "a healthy status", func() error {
+		if _, out, _ := harness.Run(t, nil, "status", "--addr", c.Member("n1").GRPC); !strings.Contains(out, "All is well") {
+			return fmt.Errorf("status says\n%s", out)
+		}
+		return nil
+	})
 }
 
 // waitForCopies waits until each object lies on all its replicas.
