@@ -184,7 +184,9 @@ func TestTroubleInTerminal(t *testing.T) {
 			fake, other := newGoModules(t), newGoModules(t)
 			fake.Fault("example.com/m", test.fault)
 			times := quick
-			times.Header = 2 * time.Second
+			if test.fault.Block != nil { // in the other cases, a late response must not become a 504
+				times.Header = 2 * time.Second
+			}
 			stack := harness.NewStack(t, t.TempDir(), upstream.Config{List: fake.URL, Timeouts: times})
 			host := strings.TrimPrefix(fake.URL, "http://")
 
