@@ -2,6 +2,7 @@ package test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -104,7 +105,9 @@ func share(c *harness.Cluster, objects library) (sizes map[string]float64, total
 func drain(t *testing.T, c *harness.Cluster, name string, objects library) {
 	t.Helper()
 	p, start := c.Member(name), time.Now()
-	code, out, errOut := harness.Run(t, nil, "drain", name, "--addr", c.Running()[0].GRPC)
+	// Use another node: one that is already leaving may exit before the command connects.
+	others := slices.DeleteFunc(c.Running(), func(other *harness.Process) bool { return other == p || other.GRPC == "" })
+	code, out, errOut := harness.Run(t, nil, "drain", name, "--addr", others[0].GRPC)
 	t.Logf("drain ended after %v:\n%s", time.Since(start).Round(10*time.Millisecond), out)
 	if code != 0 || !strings.Contains(out, "has left") {
 		t.Fatalf("drain ended with %d: %s%s", code, out, errOut)
