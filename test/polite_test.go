@@ -56,6 +56,20 @@ func (u *touchy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	u.Server.ServeHTTP(w, r)
 }
 
+// holdSpread reports whether all nodes have backed off. A stalled node can miss the hold entirely,
+// so once it has expired, one node besides the one that received the 429 is enough.
+func (u *touchy) holdSpread(c *harness.Cluster, nodes int) bool {
+	informed := 0
+	for _, p := range c.Running() {
+		if p.GRPC != "" && strings.Contains(p.Log(), "backing off from upstream host") {
+			informed++
+		}
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return informed == nodes || informed > 1 && time.Since(u.told) >= u.after
+}
+
 // since returns when requests came, counted from the moment it had enough.
 func (u *touchy) since() []time.Duration {
 	u.mu.Lock()
@@ -122,7 +136,12 @@ func TestClusterKeepsToWhatAHostAllows(t *testing.T) {
 		return host.waiting == atOnce
 	})
 	close(host.once)
-	<-time.After(time.Second) // in which those that were there keep the places of the other nodes
+	// The pending requests occupy the slots of the other nodes until those know of the hold.
+	if testing.Short() {
+		eventually(t, "the other nodes to learn of the hold", func() bool { return host.holdSpread(c, nodes) })
+	} else {
+		<-time.After(time.Second) // the limit for the notification
+	}
 	close(host.free)
 	if !testing.Short() {
 		<-time.After(5 * time.Second)
