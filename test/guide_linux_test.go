@@ -158,6 +158,32 @@ func (g *guide) asked(name string, want int) {
 	}
 }
 
+// fetchedOnce checks that upstream received one request for the zip of a module, plus at most one for each
+// failover of the running units. It returns the number of requests.
+func (g *guide) fetchedOnce(name string) int {
+	g.t.Helper()
+	got := g.fake.Count("/example.com/" + name + "/@v/v1.0.0.zip")
+	if got != 1 {
+		if spare := g.failovers(); got < 1 || got > 1+spare {
+			g.t.Errorf("upstream received %d requests for %s, want 1 and at most %d more after failovers", got, name, spare)
+		}
+	}
+	return got
+}
+
+// failovers is harness.Cluster.Failovers for the running units.
+func (g *guide) failovers() (n int) {
+	g.t.Helper()
+	for _, machine := range g.machines {
+		for _, p := range machine.Units {
+			if p.Running() {
+				n += int(p.Metric("ringmod_fill_takeovers_total") + p.Metric("ringmod_cluster_failovers_total"))
+			}
+		}
+	}
+	return n
+}
+
 // isWell asks as the page says.
 func (g *guide) isWell() error {
 	if out := g.status(); !strings.Contains(out, " All is well") {

@@ -18,9 +18,9 @@ func TestOffices(t *testing.T) {
 	g.installByHand()
 	g.follow(g.page)
 	g.eventually("all are well", g.isWell)
-	g.newModule()
-	g.cutLine()
-	g.loseNodes()
+	fetches := g.newModule()
+	g.cutLine(fetches)
+	g.loseNodes(fetches)
 	g.loseGateway()
 	g.closePorts()
 }
@@ -37,7 +37,7 @@ func TestOperations(t *testing.T) {
 	g.eventually("all are well", g.isWell)
 	g.at("berlin developer", "go env -w GOPROXY=http://192.0.2.10:8080")
 	g.build("berlin", "first")
-	g.asked("first", 1)
+	g.fetchedOnce("first")
 	g.addSecrets()
 	g.eventually("all are well with private modules", g.isWell)
 	g.build("berlin", "during")
@@ -69,21 +69,22 @@ func (g *guide) addSecrets() {
 }
 
 // newModule has both offices build with what no node holds: it crosses the upstream's line once.
-func (g *guide) newModule() {
+// It returns the number of upstream requests, which later steps must not increase.
+func (g *guide) newModule() (fetches int) {
 	g.build("berlin", "first")
 	g.build("lisbon", "first")
-	g.asked("first", 1)
+	return g.fetchedOnce("first")
 }
 
 // cutLine has both offices go on alone, with what they had and with what is new.
-func (g *guide) cutLine() {
+func (g *guide) cutLine(fetches int) {
 	berlin, lisbon := g.office("berlin"), g.office("lisbon")
 	g.SetBoth(berlin, lisbon, wan.Path{Cut: wan.Everything})
 	for _, office := range []string{"berlin", "lisbon"} {
 		g.build(office, "first")
 		g.build(office, "during")
 	}
-	g.asked("first", 1)
+	g.asked("first", fetches)
 	g.asked("during", 2)
 	g.SetBoth(berlin, lisbon, wan.Path{})
 	g.eventually("all are well after the cut", g.isWell)
@@ -101,10 +102,10 @@ func (g *guide) office(name string) []*wan.Site {
 }
 
 // loseNodes stops the nodes of one office, then those of the other one, and starts them again.
-func (g *guide) loseNodes() {
+func (g *guide) loseNodes(fetches int) {
 	g.stop("lisbon")
 	g.build("lisbon", "first")
-	g.asked("first", 1)
+	g.asked("first", fetches)
 	g.stop("berlin")
 	g.build("lisbon", "alone")
 	g.asked("alone", 1)

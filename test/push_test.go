@@ -129,8 +129,8 @@ func TestPushMakesANewVersionKnown(t *testing.T) {
 		}
 		lacksTag(t, g, "example.com/owner/other")
 	}
-	if n := asked(fake, pushed+"/@v/list") - lists; n != 1 {
-		t.Errorf("upstream was asked %d times for the list after the hook, want once", n)
+	if n, spare := asked(fake, pushed+"/@v/list")-lists, c.Failovers(); n < 1 || n > 1+spare {
+		t.Errorf("upstream received %d requests for the list after the hook, want 1 and at most %d more after failovers", n, spare)
 	}
 
 	tag(pushed, "v1.2.0")
