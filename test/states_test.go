@@ -180,7 +180,13 @@ type around struct {
 func surround(t *testing.T, c cell) around {
 	t.Helper()
 	times := quick
-	times.Header, times.Stall, times.Retry = 2*time.Second, time.Second, 200*time.Millisecond
+	times.Header, times.Stall, times.Retry = patience, patience, 200*time.Millisecond
+	switch { // shorten only the timeout that the state is meant to trigger
+	case c.state.fault.Block != nil:
+		times.Header = 2 * time.Second
+	case c.state.fault.StallAfter != 0:
+		times.Stall = time.Second
+	}
 	a := around{fake: newGoModules(t), origin: newOrigin(t)}
 	a.upstream = upstream.Config{List: a.fake.URL, Timeouts: times}
 	for _, broken := range upstreamtest.Broken(t) {
