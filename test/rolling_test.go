@@ -2,7 +2,7 @@ package test
 
 import (
 	"fmt"
-	"reflect"
+	"slices"
 	"testing"
 	"time"
 
@@ -47,12 +47,27 @@ func upgrade(t *testing.T, nodes int) {
 	l.more(t, 200)
 	l.finish(t)
 	l.report(t, "rolling upgrade", start, time.Now(), nil)
-	if got := fake.Requests(); len(got) > 0 {
-		t.Errorf("upstream requests %q, want none", got)
+	if got, excused := fake.Requests(), stalls(gateways); len(got) > excused {
+		t.Errorf("upstream requests %q, want at most %d, one for each failover from a stalled node", got, excused)
 	}
-	if after := holders(c, objects); !reflect.DeepEqual(after, before) {
-		t.Errorf("objects are on %v, want them where they were, on %v", after, before)
+	for name, after := range holders(c, objects) {
+		// A node that fetched an object in place of a stalled replica has an extra copy.
+		if fake.Count("/"+name) == 0 && !slices.Equal(after, before[name]) {
+			t.Errorf("%s is on %v, want it where it was, on %v", name, after, before[name])
+		}
 	}
+}
+
+// stalls counts failovers from nodes that stopped responding with their connections open. Each may cost
+// an upstream request if the other replica is unavailable. Only short runs, which share the machine, allow any.
+func stalls(gateways []*harness.Process) (n int) {
+	if !testing.Short() {
+		return 0
+	}
+	for _, gateway := range gateways {
+		n += int(gateway.Metric(`ringmod_cluster_failovers_total{reason="silent"}`))
+	}
+	return n
 }
 
 // holders tells where each object lies.

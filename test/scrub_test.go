@@ -62,6 +62,7 @@ func TestScrubRepairsEverything(t *testing.T) {
 	c, gateways := startCluster(t, fake, 3, 2)
 	all := libraryOf(fake, modules(t, fake, "m", count, size))
 	readTogether(t, gateways[0], all)
+	waitForCopies(t, c, all) // the count below also includes extra copies made by failovers
 	eventually(t, "everything to have its copies", func() bool {
 		held, lag := 0, 0.0
 		for _, node := range []string{"n1", "n2", "n3"} {
@@ -101,7 +102,7 @@ func TestScrubRepairsEverything(t *testing.T) {
 			t.Errorf("%s is not repaired: %d bytes, %v", name, len(got), err)
 		}
 	}
-	if got := fake.Requests(); len(got) != 0 {
+	if got := fake.Requests(); len(got) > stalls(gateways) {
 		t.Errorf("%d requests to upstream, such as %q", len(got), got[0])
 	}
 	n1 := c.Member("n1")

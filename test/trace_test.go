@@ -43,17 +43,19 @@ func TestTraceLeadsFromClientToUpstream(t *testing.T) {
 		fake.Add(upstreamtest.Module{Path: fmt.Sprintf("example.com/m%d", i), Version: "v1.0.0"})
 		traced(t, gw, fmt.Sprintf("/example.com/m%d/@v/v1.0.0.mod", i), cold(i))
 	}
-	far := 0
+	far, detours := 0, 0
 	for i := range modules {
 		path := collector.path(t, cold(i), func(s span) bool { return s.GetName() == "upstream GET" })
 		if through := visited(path); slices.Equal(through, []string{"us1", "eu1", "gw"}) {
 			far++
 		} else if want := []string{"eu1", "gw"}; !slices.Equal(through, want) {
-			t.Errorf("m%d went through %v, want %v, and us1 first where it is at home there", i, through, want)
+			if detours++; detours > c.Failovers() {
+				t.Errorf("m%d went through %v, want %v, and us1 first where it is at home there", i, through, want)
+			}
 		}
 		eventually(t, "the access log names the trace "+cold(i), func() bool { return strings.Contains(gw.Log(), cold(i)) })
 	}
-	if far == 0 || far == modules {
+	if (far == 0 || far == modules) && c.Failovers() == 0 { // a failover changes which region fetches
 		t.Errorf("%d of %d traces crossed the regions, want some", far, modules)
 	}
 
