@@ -354,18 +354,27 @@ type tired struct {
 	left   int       // requests until then
 	until  time.Time // it wants to be left alone
 	during int       // requests that came all the same
+
+	noticed chan struct{} // closed when the node has received the 429
 }
 
 func (u *tired) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	u.mu.Lock()
 	u.left--
 	now := u.left == 0
+	rest := time.Until(u.until)
 	if now {
 		u.until = time.Now().Add(time.Second)
-	} else if time.Now().Before(u.until) {
+	} else if rest > 0 {
 		u.during++
 	}
 	u.mu.Unlock()
+	if rest > 0 { // a response that overtook the 429 would free a slot for another legitimate request
+		select {
+		case <-u.noticed:
+		case <-time.After(rest):
+		}
+	}
 	if now {
 		w.Header().Set("Retry-After", "1")
 		http.Error(w, "slow down, please", http.StatusTooManyRequests)
@@ -378,13 +387,26 @@ func (u *tired) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func TestReadaheadHeedsRetryAfter(t *testing.T) {
 	t.Parallel()
 	const atOnce = 12
-	host := &tired{Server: upstreamtest.NewUnstarted(t), left: 50}
+	host := &tired{Server: upstreamtest.NewUnstarted(t), left: 50, noticed: make(chan struct{})}
 	host.Fault("", upstreamtest.Fault{DelayHeader: away})
 	srv := httptest.NewServer(host)
 	t.Cleanup(srv.Close)
 	p := newProject(host.Server, "tired", 40, 4<<10)
 	node := harness.Serve(t, "--data-dir", t.TempDir(), "--upstream", srv.URL, "--sumdb", "off", "--host-requests", strconv.Itoa(atOnce))
-	p.checkout(t, node).Must("mod", "download")
+	g := p.checkout(t, node)
+	var developer sync.WaitGroup
+	defer developer.Wait()
+	developer.Go(func() {
+		if out, err := g.Run("mod", "download"); err != nil {
+			t.Errorf("go mod download: %v\n%s", err, out)
+		}
+	})
+	throttled := fmt.Sprintf(`ringmod_upstream_requests_total{host=%q,status="429"}`, srv.Listener.Addr())
+	eventually(t, "the node receives the 429", func() bool { return node.Metric(throttled) > 0 })
+	close(host.noticed)
+	developer.Wait()
+	host.mu.Lock()
+	defer host.mu.Unlock()
 	if host.until.IsZero() || host.during > atOnce {
 		t.Errorf("%d requests came while the host wanted none, want at most %d", host.during, atOnce)
 	}
