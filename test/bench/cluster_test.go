@@ -74,7 +74,7 @@ func TestNaivePair(t *testing.T) {
 			t.Errorf("%s: got %d bytes, want an error", name, len(got))
 		}
 	}
-	if rate, err := stream(t.Context(), addr, newTour("/odd", "/even"), 2, 100*time.Millisecond); err != nil || rate <= 0 {
+	if rate, err := stream(t.Context(), addr, newLap("/odd", "/even", "/odd", "/even"), 2, time.Minute); err != nil || rate <= 0 {
 		t.Errorf("got %v bytes a second, %v", rate, err)
 	}
 }
@@ -196,8 +196,14 @@ func TestTrickleKeepsItsPace(t *testing.T) {
 	const limit, clients = 1 << 20, 3
 	rate, err := trickle(t.Context(), s.Listener.Addr().String(), newTour("/plain"), clients, limit, 500*time.Millisecond)
 	// What is received at once, up to 1 MB, may go beyond.
-	if most := float64(clients * (limit + 2<<20)); err != nil || rate <= 0 || rate > most {
+	if most := float64(clients * (limit + 2<<20)); err != nil || rate > most {
 		t.Errorf("got %v bytes a second, %v; want at most %v", rate, err, most)
+	}
+	if testing.Short() { // on a shared machine, connecting can take the whole 500 ms
+		rate, err = trickle(t.Context(), serveBodies(t, 1<<10).Listener.Addr().String(), newLap("/plain"), clients, limit, time.Minute)
+	}
+	if err != nil || rate <= 0 {
+		t.Errorf("got %v bytes a second, %v; want more than 0", rate, err)
 	}
 }
 

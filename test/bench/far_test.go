@@ -163,6 +163,13 @@ func TestFleetIsMeteredWhole(t *testing.T) {
 			t.Fatal(err)
 		}
 		f = append(f, p)
+		// Its memory use grows until it has loaded its libraries and sleeps.
+		if err := p.await(t.Context(), func() bool {
+			stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.pid()))
+			return strings.Contains(string(stat), ") S ")
+		}); err != nil {
+			t.Fatal(err)
+		}
 	}
 	runs := 0
 	run := func() error { runs++; return nil }
