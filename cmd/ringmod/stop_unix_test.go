@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"os/signal"
 	"strings"
 	"syscall"
 	"testing"
@@ -61,6 +62,10 @@ func TestSecondSignalEndsFills(t *testing.T) { //nolint:paralleltest // see abov
 		resp.Body.Close()
 		t.Fatalf("got status %d from an upstream that hangs", resp.StatusCode)
 	}
+	// A signal that arrives after run has removed its handler must not kill the test binary.
+	delivered := make(chan os.Signal, 1)
+	signal.Notify(delivered, syscall.SIGTERM)
+	defer signal.Stop(delivered)
 	first()
 	for deadline := time.After(time.Minute); ; {
 		select {
@@ -75,6 +80,7 @@ func TestSecondSignalEndsFills(t *testing.T) { //nolint:paralleltest // see abov
 			if err := syscall.Kill(os.Getpid(), syscall.SIGTERM); err != nil {
 				t.Fatal(err)
 			}
+			<-delivered
 		}
 	}
 }
@@ -86,14 +92,16 @@ func TestInterruptedImportSaysSo(t *testing.T) { //nolint:paralleltest // the si
 		t.Fatal(err)
 	}
 	silent := listen(t, func(l net.Listener) {
-		for {
-			if _, err := l.Accept(); err != nil {
-				return
-			}
-			if err := syscall.Kill(os.Getpid(), syscall.SIGINT); err != nil {
-				t.Error(err)
-			}
+		// Signal only once: a second signal could arrive after run has removed its handler.
+		conn, err := l.Accept()
+		if err != nil {
+			return
 		}
+		defer conn.Close()
+		if err := syscall.Kill(os.Getpid(), syscall.SIGINT); err != nil {
+			t.Error(err)
+		}
+		<-t.Context().Done()
 	})
 	var said bytes.Buffer
 	if status := run(t.Context(), []string{"import", "--addr", silent, folder}, io.Discard, &said); status != 1 || said.String() != "ringmod: interrupted; the same command goes on\n" {
