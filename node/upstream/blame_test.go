@@ -2,8 +2,10 @@ package upstream_test
 
 import (
 	"context"
+	"crypto/tls"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
 	"strings"
@@ -11,9 +13,11 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/memconn"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
@@ -25,7 +29,7 @@ const dead = "127.0.0.1:1"
 func TestFailingRequestsLeaveTheOthersAlone(t *testing.T) {
 	t.Parallel()
 	quickly := quick
-	quickly.Header, quickly.Retry = 200*time.Millisecond, 500*time.Millisecond
+	quickly.Retry = 500 * time.Millisecond
 	for name, fault := range map[string]upstreamtest.Fault{
 		"slow":                {DelayHeader: time.Hour},
 		"reset":               {Drop: true},
@@ -36,17 +40,17 @@ func TestFailingRequestsLeaveTheOthersAlone(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := upstreamtest.New(t, mods...)
-			s.Fault("/bad/", fault)
-			c := client(t, upstream.Config{List: s.URL, Timeouts: quickly})
-			for _, version := range []string{"v1.0.0", "v1.0.1", "v1.0.2", "v1.0.3", "v1.0.4"} {
-				if _, err := read(t, c, "example.com/bad/@v/"+version+".zip"); err == nil || cache.ReasonOf(err).Absent() {
-					t.Fatalf("got %v, want trouble", err)
+			withUpstream(t, "/bad/", fault, func(t *testing.T, s *upstreamtest.Server, dial dialFunc) {
+				c := client(t, upstream.Config{List: s.URL, Dial: dial, Timeouts: quickly})
+				for _, version := range []string{"v1.0.0", "v1.0.1", "v1.0.2", "v1.0.3", "v1.0.4"} {
+					if _, err := read(t, c, "example.com/bad/@v/"+version+".zip"); err == nil || cache.ReasonOf(err).Absent() {
+						t.Fatalf("got %v, want trouble", err)
+					}
 				}
-			}
-			if _, err := read(t, c, mod); err != nil {
-				t.Errorf("another module: %v", err)
-			}
+				if _, err := read(t, c, mod); err != nil {
+					t.Errorf("another module: %v", err)
+				}
+			})
 		})
 	}
 }
@@ -139,41 +143,52 @@ func hostOf(t *testing.T, base string) string {
 // says nothing, as load balancers without a backend do.
 func TestMuteAddressIsTriedOnce(t *testing.T) {
 	t.Parallel()
-	hold := make(chan struct{})
-	t.Cleanup(func() { close(hold) })
-	mute := listenAndHold(t, hold)
-	plain := upstreamtest.New(t, mods...)
-	secure, trusting := upstreamtest.NewTLS(t, mods...)
-	for _, s := range []*upstreamtest.Server{plain, secure} {
-		var muted atomic.Int32
-		dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
-			to := hostOf(t, s.URL)
-			if strings.HasPrefix(addr, "192.0.2.1:") {
-				muted.Add(1)
-				to = mute
+	certified := httptest.NewTLSServer(http.NotFoundHandler()) // only its certificate is used
+	t.Cleanup(certified.Close)
+	for _, scheme := range []string{"http", "https"} {
+		synctest.Test(t, func(t *testing.T) {
+			mute, good := memconn.Listen(1<<16), memconn.Listen(1<<16)
+			defer mute.Close()
+			go func() {
+				for {
+					if _, err := mute.Accept(); err != nil {
+						return
+					}
+				}
+			}()
+			var muted atomic.Int32
+			dial := func(ctx context.Context, _, addr string) (net.Conn, error) {
+				to := good
+				if strings.HasPrefix(addr, "192.0.2.1:") {
+					muted.Add(1)
+					to = mute
+				}
+				conn, err := to.DialContext(ctx)
+				return elsewhere{conn, addr}, err
 			}
-			conn, err := upstreamtest.Dial(ctx, network, to)
-			return elsewhere{conn, addr}, err
-		}
-		times := quick
-		times.Connect, times.TLS = 3*time.Second, 3*time.Second
-		cfg := upstream.Config{
-			List: strings.Replace(s.URL, "127.0.0.1", "example.com", 1), Dial: dial, Timeouts: times,
-			LookupHost: func(context.Context, string) ([]string, error) { return []string{"192.0.2.1", "192.0.2.2"}, nil },
-		}
-		if s == secure {
-			cfg.TLS = tlsConfig(t, trusting)
-		}
-		c := client(t, cfg)
-		for _, name := range []string{mod, zip, list} {
-			if _, err := read(t, c, name); err != nil {
-				t.Errorf("%s: %v", s.URL, err)
+			times := quick
+			times.Connect, times.TLS = 3*time.Second, 3*time.Second
+			cfg := upstream.Config{
+				List: scheme + "://example.com:2", Dial: dial, Timeouts: times,
+				LookupHost: func(context.Context, string) ([]string, error) { return []string{"192.0.2.1", "192.0.2.2"}, nil },
 			}
-			c.Close() // no connection is left for the next one
-		}
-		if got := muted.Load(); got != 1 {
-			t.Errorf("%s: the mute address was tried %d times, want once", s.URL, got)
-		}
+			var l net.Listener = good
+			if scheme == "https" {
+				l = tls.NewListener(good, &tls.Config{Certificates: certified.TLS.Certificates})
+				cfg.TLS = tlsConfig(t, certified.Client())
+			}
+			serveOn(t, l)
+			c := client(t, cfg)
+			for _, name := range []string{mod, zip, list} {
+				if _, err := read(t, c, name); err != nil {
+					t.Errorf("%s: %v", scheme, err)
+				}
+				c.Close() // no connection is left for the next one
+			}
+			if got := muted.Load(); got != 1 {
+				t.Errorf("%s: the mute address was tried %d times, want once", scheme, got)
+			}
+		})
 	}
 }
 

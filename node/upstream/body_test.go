@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
@@ -38,25 +39,27 @@ func TestBodiesResume(t *testing.T) {
 		for _, noRange := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s, no range %v", name, noRange), func(t *testing.T) {
 				t.Parallel()
-				s := upstreamtest.New(t, mods...)
-				want := s.Zip("example.com/a", "v1.0.0")
-				timeouts := upstream.Timeouts{Stall: 200 * time.Millisecond, Retry: 2 * time.Second}
-				c := client(t, upstream.Config{List: s.URL, Timeouts: timeouts, PerHost: 1})
-				for _, at := range []int64{1, 2, 511, 512, 4096, 10_000, int64(len(want)) - 1} {
-					s.Heal()
-					s.Reset()
-					first := breakAt(at)
-					first.Times = 1
-					s.Fault(zip, first)
-					s.Fault(zip, upstreamtest.Fault{NoRange: noRange})
-					got, err := read(t, c, zip)
-					if err != nil || got != string(want) {
-						t.Errorf("broken at %d: %d bytes of %d, %v", at, len(got), len(want), err)
+				synctest.Test(t, func(t *testing.T) {
+					s, dial := inMemory(t)
+					want := s.Zip("example.com/a", "v1.0.0")
+					timeouts := upstream.Timeouts{Stall: 200 * time.Millisecond, Retry: 2 * time.Second}
+					c := client(t, upstream.Config{List: s.URL, Dial: dial, Timeouts: timeouts, PerHost: 1})
+					for _, at := range []int64{1, 2, 511, 512, 4096, 10_000, int64(len(want)) - 1} {
+						s.Heal()
+						s.Reset()
+						first := breakAt(at)
+						first.Times = 1
+						s.Fault(zip, first)
+						s.Fault(zip, upstreamtest.Fault{NoRange: noRange})
+						got, err := read(t, c, zip)
+						if err != nil || got != string(want) {
+							t.Errorf("broken at %d: %d bytes of %d, %v", at, len(got), len(want), err)
+						}
+						if got := len(s.Requests()); got != 2 {
+							t.Errorf("broken at %d: %d requests, want 2", at, got)
+						}
 					}
-					if got := len(s.Requests()); got != 2 {
-						t.Errorf("broken at %d: %d requests, want 2", at, got)
-					}
-				}
+				})
 			})
 		}
 	}
@@ -118,17 +121,19 @@ func TestBodySurvivesManyCuts(t *testing.T) {
 
 func TestResumeOutlastsARestart(t *testing.T) {
 	t.Parallel()
-	s := upstreamtest.New(t, mods...)
-	s.Fault(zip, upstreamtest.Fault{CutAfter: 5000, Times: 1})
-	s.Fault(zip, upstreamtest.Fault{Drop: true, Times: 1})
-	s.Fault(zip, upstreamtest.Fault{Status: 503, Times: 1})
-	got, err := read(t, client(t, upstream.Config{List: s.URL, Timeouts: upstream.Timeouts{Retry: 2 * time.Second}}), zip)
-	if err != nil || got != string(s.Zip("example.com/a", "v1.0.0")) {
-		t.Errorf("%d bytes, %v", len(got), err)
-	}
-	if got := len(s.Requests()); got != 4 {
-		t.Errorf("%d requests, want 4", got)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		s, dial := inMemory(t)
+		s.Fault(zip, upstreamtest.Fault{CutAfter: 5000, Times: 1})
+		s.Fault(zip, upstreamtest.Fault{Drop: true, Times: 1})
+		s.Fault(zip, upstreamtest.Fault{Status: 503, Times: 1})
+		got, err := read(t, client(t, upstream.Config{List: s.URL, Dial: dial, Timeouts: upstream.Timeouts{Retry: 2 * time.Second}}), zip)
+		if err != nil || got != string(s.Zip("example.com/a", "v1.0.0")) {
+			t.Errorf("%d bytes, %v", len(got), err)
+		}
+		if got := len(s.Requests()); got != 4 {
+			t.Errorf("%d requests, want 4", got)
+		}
+	})
 }
 
 func TestCompressedListResumes(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
@@ -189,16 +190,18 @@ func TestContextEndsARequest(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := upstreamtest.New(t, mods...)
-			s.Fault("", fault)
-			c := client(t, upstream.Config{List: s.URL + "|" + s.URL, Timeouts: upstream.Timeouts{Retry: time.Hour}})
-			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-			defer cancel()
-			_, err := readCtx(ctx, t, c, zip)
-			checkError(t, err, cache.Slow, "no answer in the time that the request had")
-			if got := len(s.Requests()); got != 1 {
-				t.Errorf("%d requests, want 1", got)
-			}
+			synctest.Test(t, func(t *testing.T) {
+				s, dial := inMemory(t)
+				s.Fault("", fault)
+				c := client(t, upstream.Config{List: s.URL + "|" + s.URL, Dial: dial, Timeouts: upstream.Timeouts{Retry: time.Hour}})
+				ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+				defer cancel()
+				_, err := readCtx(ctx, t, c, zip)
+				checkError(t, err, cache.Slow, "no answer in the time that the request had")
+				if got := len(s.Requests()); got != 1 {
+					t.Errorf("%d requests, want 1", got)
+				}
+			})
 		})
 	}
 }

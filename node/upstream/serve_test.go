@@ -3,6 +3,7 @@ package upstream_test
 import (
 	"bytes"
 	"compress/gzip"
+	"context"
 	"io"
 	"net"
 	"net/http"
@@ -10,6 +11,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
+
+	"github.com/ringmod/ringmod/internal/memconn"
+	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
 // serve runs h on a loopback port.
@@ -21,6 +26,54 @@ func serve(t *testing.T, h http.HandlerFunc) (base string) {
 		srv.Close()
 	})
 	return srv.URL
+}
+
+// serveOn serves a fake upstream on l until the test ends.
+func serveOn(t *testing.T, l net.Listener) *upstreamtest.Server {
+	t.Helper()
+	s := upstreamtest.NewUnstarted(t, mods...)
+	srv := &http.Server{Handler: s}
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		_ = srv.Serve(l)
+	}()
+	t.Cleanup(func() {
+		s.Release()
+		_ = srv.Close()
+		<-done
+	})
+	return s
+}
+
+// dialFunc is the type of upstream.Config.Dial.
+type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
+
+// inMemory returns a fake upstream and a dialer that connects every address to it. It uses no
+// sockets, so it works in a synctest bubble, where a stalled process cannot trigger a timeout.
+func inMemory(t *testing.T) (*upstreamtest.Server, dialFunc) {
+	t.Helper()
+	l := memconn.Listen(1 << 16)
+	s := serveOn(t, l)
+	s.URL = "http://127.0.0.1:2"
+	return s, func(ctx context.Context, _, _ string) (net.Conn, error) { return l.DialContext(ctx) }
+}
+
+// withUpstream runs test against a fake upstream with fault for paths that contain match. A fault
+// that only a timeout ends runs in virtual time; the others use real sockets.
+func withUpstream(t *testing.T, match string, fault upstreamtest.Fault, test func(*testing.T, *upstreamtest.Server, dialFunc)) {
+	t.Helper()
+	if fault.DelayHeader == 0 && fault.StallAfter == 0 {
+		s := upstreamtest.New(t, mods...)
+		s.Fault(match, fault)
+		test(t, s, upstreamtest.Dial)
+		return
+	}
+	synctest.Test(t, func(t *testing.T) {
+		s, dial := inMemory(t)
+		s.Fault(match, fault)
+		test(t, s, dial)
+	})
 }
 
 func gzipped(t *testing.T, text string) []byte {

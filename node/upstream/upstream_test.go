@@ -214,27 +214,27 @@ func TestStatesOfAnUpstream(t *testing.T) {
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
-			s := upstreamtest.New(t, mods...)
-			s.Fault("", test.fault)
-			timeouts := quick
-			if test.fault.DelayHeader > 0 {
-				timeouts.Header = 300 * time.Millisecond
-			}
-			if test.fault.StallAfter > 0 {
-				timeouts.Stall = 300 * time.Millisecond
-			}
-			if test.requests == 0 { // as many as there is time for
-				timeouts.Retry = 400 * time.Millisecond
-			}
-			c := client(t, upstream.Config{List: s.URL, Timeouts: timeouts})
-			_, err := read(t, c, test.target)
-			e := checkError(t, err, test.reason, test.text)
-			if u, _ := url.Parse(s.URL); e.Source != u.Host {
-				t.Errorf("source %q, want %q", e.Source, u.Host)
-			}
-			if got := len(s.Requests()); test.requests != 0 && got != test.requests || got > 12 {
-				t.Errorf("%d requests, want %d", got, test.requests)
-			}
+			withUpstream(t, "", test.fault, func(t *testing.T, s *upstreamtest.Server, dial dialFunc) {
+				timeouts := quick
+				if test.fault.DelayHeader > 0 {
+					timeouts.Header = 300 * time.Millisecond
+				}
+				if test.fault.StallAfter > 0 {
+					timeouts.Stall = 300 * time.Millisecond
+				}
+				if test.requests == 0 { // as many as there is time for
+					timeouts.Retry = 400 * time.Millisecond
+				}
+				c := client(t, upstream.Config{List: s.URL, Dial: dial, Timeouts: timeouts})
+				_, err := read(t, c, test.target)
+				e := checkError(t, err, test.reason, test.text)
+				if u, _ := url.Parse(s.URL); e.Source != u.Host {
+					t.Errorf("source %q, want %q", e.Source, u.Host)
+				}
+				if got := len(s.Requests()); test.requests != 0 && got != test.requests || got > 12 {
+					t.Errorf("%d requests, want %d", got, test.requests)
+				}
+			})
 		})
 	}
 }
