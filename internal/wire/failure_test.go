@@ -398,13 +398,15 @@ func TestContextAndClose(t *testing.T) {
 	t.Parallel()
 	data := pattern(1000)
 	left := make(chan struct{}, 4)
-	hang := func(_ *ringmodv1.GetRequest, stream getStream) error {
-		_ = play(nil, headerOf(data), chunk(0, data[:500]))(nil, stream)
-		<-stream.Context().Done()
-		left <- struct{}{}
-		return nil
+	hang := func(left chan<- struct{}) func(*ringmodv1.GetRequest, getStream) error {
+		return func(_ *ringmodv1.GetRequest, stream getStream) error {
+			_ = play(nil, headerOf(data), chunk(0, data[:500]))(nil, stream)
+			<-stream.Context().Done()
+			left <- struct{}{}
+			return nil
+		}
 	}
-	cc, _ := serve(t, hang)
+	cc, _ := serve(t, hang(left))
 	t.Run("canceled", func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		obj, err := wire.Get(ctx, cc, zipRequest(t), wire.Options{})
@@ -418,12 +420,17 @@ func TestContextAndClose(t *testing.T) {
 		<-left
 	})
 	t.Run("deadline", func(t *testing.T) {
-		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-		defer cancel()
-		if _, _, err := drain(ctx, cc, zipRequest(t), wire.Options{}); !errors.Is(err, context.DeadlineExceeded) || isPeer(codes.DeadlineExceeded)(err) {
-			t.Errorf("got %v, want context.DeadlineExceeded alone", err)
-		}
-		<-left
+		// In real time the deadline could expire before the handler starts.
+		synctest.Test(t, func(t *testing.T) {
+			left := make(chan struct{}) // unbuffered: the handler sends no status until the client has returned
+			cc, _ := serve(t, hang(left))
+			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+			defer cancel()
+			if _, _, err := drain(ctx, cc, zipRequest(t), wire.Options{}); !errors.Is(err, context.DeadlineExceeded) || isPeer(codes.DeadlineExceeded)(err) {
+				t.Errorf("got %v, want context.DeadlineExceeded alone", err)
+			}
+			<-left
+		})
 	})
 	t.Run("closed while reading", func(t *testing.T) {
 		obj, err := wire.Get(t.Context(), cc, zipRequest(t), wire.Options{})
