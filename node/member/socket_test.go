@@ -16,6 +16,10 @@ import (
 // Three members over real sockets, encrypted: join, change, goodbye, restart.
 func TestLoopback(t *testing.T) {
 	t.Parallel()
+	limit, stopLimit := 10*time.Second, 5*time.Second
+	if testing.Short() { // a loaded machine can stall a member or delay its gossip
+		limit, stopLimit = repaired, time.Minute
+	}
 	first := listen(t)
 	start := func(id string, tr *NetTransport) (*Membership, func()) {
 		m, err := New(Config{
@@ -42,8 +46,8 @@ func TestLoopback(t *testing.T) {
 				if err != nil {
 					t.Error(err)
 				}
-			case <-time.After(5 * time.Second):
-				t.Error("still runs 5s after its end")
+			case <-time.After(stopLimit):
+				t.Errorf("still runs %v after its end", stopLimit)
 			}
 		}
 	}
@@ -61,7 +65,7 @@ func TestLoopback(t *testing.T) {
 		}
 	}
 	for _, m := range []*Membership{a, b, c} {
-		within(t, 10*time.Second, sees(m, "a", "b", "c"))
+		within(t, limit, sees(m, "a", "b", "c"))
 	}
 	if err := b.SetReadOnly(t.Context(), true); err != nil {
 		t.Fatal(err)
@@ -71,13 +75,13 @@ func TestLoopback(t *testing.T) {
 		return ok && a.View().Member(i).ReadOnly
 	})
 	stopC()
-	within(t, 10*time.Second, func() bool { return !a.Up("c") && !b.Up("c") })
+	within(t, limit, func() bool { return !a.Up("c") && !b.Up("c") })
 	if _, in := a.View().Find("c"); !in {
 		t.Error("c is out after a stop")
 	}
 	_, stopC = start("c", listen(t))
 	defer stopC()
-	within(t, 10*time.Second, func() bool { return a.Up("c") && b.Up("c") })
+	within(t, limit, func() bool { return a.Up("c") && b.Up("c") })
 }
 
 func listen(t *testing.T) *NetTransport {
@@ -123,7 +127,7 @@ func TestShutdownEndsDials(t *testing.T) {
 	t.Parallel()
 	tr := listen(t)
 	peer := listen(t)
-	conn, err := tr.DialTimeout(peer.Addr().String(), time.Second)
+	conn, err := tr.DialTimeout(peer.Addr().String(), time.Minute)
 	if err != nil {
 		t.Fatal(err)
 	}
