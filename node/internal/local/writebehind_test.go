@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ringmod/ringmod/node/internal/local"
@@ -43,33 +44,35 @@ func journal(t *testing.T, dir string) (all []byte) {
 // another process with it.
 func TestWhatWaitsIsInTheJournal(t *testing.T) {
 	t.Parallel()
-	dir, next := t.TempDir(), t.TempDir()
-	_, w := open(t, dir)
-	if err := w.Put(t.Context(), name, []byte("module example.com/m\n"), store.Proof{H1: "h1:x"}); err != nil {
-		t.Fatal(err)
-	}
-	var kept []byte
-	for waits := true; waits && !bytes.Contains(kept, []byte(name)); {
-		w.Stir()
-		kept = journal(t, dir)
-		_, _, waits = w.Pending(name)
-		<-time.After(time.Millisecond)
-	}
-	if err := os.Mkdir(filepath.Join(next, "journal"), 0o777); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(filepath.Join(next, "journal", "left"), kept, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	disk, w := open(t, next)
-	if data, proof, ok := w.Pending(name); string(data) != "module example.com/m\n" || proof.H1 != "h1:x" || !ok {
-		t.Errorf("Pending = %q, %v, %t, want what was put", data, proof, ok)
-	}
-	w.Wait()
-	if _, err := disk.Stat(name); err != nil {
-		t.Errorf("it is not stored: %v", err)
-	}
-	if left := journal(t, next); len(left) > 0 {
-		t.Errorf("the journal still has %d bytes", len(left))
-	}
+	synctest.Test(t, func(t *testing.T) {
+		dir, next := t.TempDir(), t.TempDir()
+		_, w := open(t, dir)
+		if err := w.Put(t.Context(), name, []byte("module example.com/m\n"), store.Proof{H1: "h1:x"}); err != nil {
+			t.Fatal(err)
+		}
+		var kept []byte
+		for waits := true; waits && !bytes.Contains(kept, []byte(name)); {
+			w.Stir()
+			kept = journal(t, dir)
+			_, _, waits = w.Pending(name)
+			<-time.After(time.Millisecond)
+		}
+		if err := os.Mkdir(filepath.Join(next, "journal"), 0o777); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(filepath.Join(next, "journal", "left"), kept, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		disk, w := open(t, next)
+		if data, proof, ok := w.Pending(name); string(data) != "module example.com/m\n" || proof.H1 != "h1:x" || !ok {
+			t.Errorf("Pending = %q, %v, %t, want what was put", data, proof, ok)
+		}
+		w.Wait()
+		if _, err := disk.Stat(name); err != nil {
+			t.Errorf("it is not stored: %v", err)
+		}
+		if left := journal(t, next); len(left) > 0 {
+			t.Errorf("the journal still has %d bytes", len(left))
+		}
+	})
 }
