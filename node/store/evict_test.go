@@ -61,15 +61,23 @@ func settled(t testing.TB, d *Disk) {
 // bytesBelow returns what files take, as far as their sizes tell.
 func bytesBelow(t testing.TB, dir string) (sum int64) {
 	t.Helper()
-	_ = filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {
+	sizes := map[string]int64{}
+	_ = filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
 		if err != nil || e.IsDir() || strings.HasPrefix(e.Name(), "gone-") { // on Windows, what was removed and is still read
 			return nil //nolint:nilerr // it goes while we look
 		}
 		if info, err := e.Info(); err == nil {
-			sum += allocated(info)
+			sizes[path] = allocated(info)
 		}
 		return nil
 	})
+	// A walk is not atomic: it can see both an evicted file and the file that took its space.
+	// The files that still exist afterwards were all on the disk at the same time.
+	for path, size := range sizes {
+		if info, err := os.Lstat(path); err == nil {
+			sum += min(size, allocated(info))
+		}
+	}
 	return sum
 }
 
