@@ -13,15 +13,16 @@ import (
 )
 
 // allowedSingleCopies returns how many objects may have only one copy despite --durability 2. On an overloaded
-// machine, a node gives up on a healthy peer and counts the object as not secured. Only short runs accept that.
-func allowedSingleCopies(c *harness.Cluster) (n int) {
+// machine, a node gives up on a healthy peer and counts the object as not secured. Only short runs accept that,
+// for at most a third of the objects.
+func allowedSingleCopies(c *harness.Cluster, objects library) (n int) {
 	if !testing.Short() {
 		return 0
 	}
 	for _, p := range c.Running() {
 		n += int(p.Metric(`ringmod_replication_secured_total{result="alone"}`) + p.Metric(`ringmod_replication_secured_total{result="failed"}`))
 	}
-	return n
+	return min(n, len(objects)/3)
 }
 
 // TestDurabilityTwoStoresTwiceBeforeTheAnswerEnds kills the node that has fetched a module the moment that its client
@@ -44,7 +45,7 @@ func TestDurabilityTwoStoresTwiceBeforeTheAnswerEnds(t *testing.T) {
 	readAll(t, front, objects)
 	wantFetchedOnce(t, c, fake, objects)
 	before := len(fake.Requests())
-	allowed := allowedSingleCopies(c)
+	allowed := allowedSingleCopies(c, objects)
 	c.Member("n1").Kill()
 	var lost []string
 	for name := range objects {
@@ -168,7 +169,7 @@ func TestDurabilityTwoAtASpareRank(t *testing.T) {
 			single = append(single, name)
 		}
 	}
-	if allowed := allowedSingleCopies(c); len(single) > allowed {
+	if allowed := allowedSingleCopies(c, objects); len(single) > allowed {
 		t.Errorf("%q are not at two nodes when their client has them, want at most %d such objects", single, allowed)
 	}
 	c.Restart("n3")

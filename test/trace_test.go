@@ -55,7 +55,7 @@ func TestTraceLeadsFromClientToUpstream(t *testing.T) {
 		}
 		eventually(t, "the access log names the trace "+cold(i), func() bool { return strings.Contains(gw.Log(), cold(i)) })
 	}
-	if (far == 0 || far == modules) && c.Failovers() == 0 { // a failover changes which region fetches
+	if far == 0 || far == modules {
 		t.Errorf("%d of %d traces crossed the regions, want some", far, modules)
 	}
 
