@@ -1,0 +1,59 @@
+package resolve
+
+import (
+	"encoding/json"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/internal/target"
+)
+
+// Add records a file by its escaped name. It ignores names that are not files of a version.
+func (i Inventory) Add(name string) {
+	t, err := target.Parse(name)
+	if err != nil {
+		return
+	}
+	for _, file := range []Files{Info, Mod, Zip} {
+		if file.kind() == t.Kind {
+			i[t.Version] |= file
+		}
+	}
+}
+
+// Target returns the name of one file of a version.
+func (f Files) Target(path, version string) (target.Target, error) {
+	return target.ForVersion(module.Version{Path: path, Version: version}, f.kind())
+}
+
+func (f Files) kind() target.Kind {
+	switch f {
+	case Info:
+		return target.Info
+	case Mod:
+		return target.Mod
+	default:
+		return target.Zip
+	}
+}
+
+// FormatList returns the body of @v/list. It is never nil.
+func FormatList(versions []string) []byte {
+	if len(versions) == 0 {
+		return []byte{}
+	}
+	return []byte(strings.Join(versions, "\n") + "\n")
+}
+
+// MinimalInfo returns a substitute for the .info of a version whose other files are available.
+// "go mod tidy" downloads modules without their .info.
+func MinimalInfo(version string) []byte {
+	committed, _ := module.PseudoVersionTime(version)
+	data, _ := json.Marshal(struct {
+		Version string
+		Time    time.Time `json:",omitzero"`
+	}{version, committed})
+	return data
+}

@@ -1,0 +1,67 @@
+package resolve
+
+import (
+	"cmp"
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
+)
+
+const (
+	minHashDigits = 7  // as in the go command
+	maxOrigins    = 64 // tagged versions whose .info is searched for a commit hash, highest first
+)
+
+// Query returns the available version that a query selects, or "" if there is none. A commit hash, or a
+// version without its +incompatible suffix, always means the same code. "latest" and version prefixes depend on
+// which versions exist, so they are resolved only offline. Branch names are never resolved.
+func (m *Module) Query(query string) string {
+	complete := m.allowed(m.Available.With(Complete))
+	switch {
+	case len(query) >= minHashDigits && strings.Trim(query, "0123456789abcdef") == "":
+		return m.commit(complete, query)
+	case semver.Canonical(query) == query:
+		if slices.Contains(complete, query+"+incompatible") {
+			return query + "+incompatible"
+		}
+	case !m.Offline:
+	case query == "latest":
+		return m.Latest()
+	case semver.IsValid(query) && strings.Count(query, ".") < 2:
+		retracted := m.retracted()
+		return preferred(slices.DeleteFunc(m.List(), func(v string) bool {
+			return !strings.HasPrefix(v, query+".") || semver.Compare(v, query) < 0 || retracted(v)
+		}))
+	}
+	return ""
+}
+
+// commit returns the version of the only commit that matches hash. Like the go command, it prefers the
+// highest tag that is not retracted.
+func (m *Module) commit(versions []string, hash string) string {
+	const short = 12 // digits in a pseudo-version
+	var matches []string
+	commits := map[string]bool{}
+	consider := func(version, commit string) {
+		if len(commit) >= short && (strings.HasPrefix(commit, hash) || strings.HasPrefix(hash, commit)) {
+			matches, commits[commit[:short]] = append(matches, version), true
+		}
+	}
+	for _, v := range m.pseudo(versions) {
+		commit, _ := module.PseudoVersionRev(v)
+		consider(v, commit)
+	}
+	tagged := slices.DeleteFunc(m.tagged(versions), m.retracted())
+	for _, v := range tagged[max(0, len(tagged)-maxOrigins):] {
+		var info struct{ Origin struct{ Hash string } }
+		_ = json.Unmarshal(m.Read(v, Info), &info) // not every source records an origin
+		consider(v, info.Origin.Hash)
+	}
+	if len(commits) != 1 {
+		return ""
+	}
+	return slices.MaxFunc(matches, func(a, b string) int { return cmp.Or(cmp.Compare(min(rank(a), 1), min(rank(b), 1)), compare(a, b)) })
+}
