@@ -21,19 +21,19 @@ func warmCommand() *cobra.Command {
 	w := &bundle.Warmer{Client: &operate.Client{}}
 	cmd := &cobra.Command{
 		Use:   "warm FILE|MODULE@VERSION...",
-		Short: "Fetch modules ahead, so that nobody has to wait for them",
-		Long: "warm has a cluster fetch what it does not hold yet: the modules of a go.mod with everything that\n" +
-			"'go mod download' and 'go build' need of its graph, and what 'go mod tidy' needs by the go.sum beside\n" +
-			"it; those of a go.sum, of vendor/modules.txt, of what 'go list -m all' and 'go mod graph' print, or of a\n" +
-			"list (a line for each 'module version', comments behind #), or single versions. A file is known by what\n" +
-			"is in it; '-' is standard input. What is held is not read again, so that a warm that was interrupted goes\n" +
-			"on where it was.\n\n" +
-			"It asks as a gateway in the region of the member at --addr would. The exit status is 1 when something\n" +
-			"could not be fetched.",
+		Short: "Prefetch modules, so that builds do not wait for upstream",
+		Long: "warm fetches modules and their checksum proofs into the cluster.\n\n" +
+			"For a go.mod, a go.work or their directory, it fetches what 'go build', 'go vet', 'go mod tidy' and\n" +
+			"'go list -m all' need, and the required Go toolchain for each --platform. For PROGRAM@VERSION, it fetches\n" +
+			"what 'go install' needs. For any other MODULE@VERSION and for lists (go.sum, vendor/modules.txt, the output\n" +
+			"of 'go list -m all' or 'go mod graph', or one 'module version' per line), it fetches the named versions\n" +
+			"without their requirements. Files are recognized by content; '-' is standard input.\n\n" +
+			"Requests are routed like those of a gateway in the region of the member at --addr. An interrupted warm\n" +
+			"resumes when you run it again. The exit status is 1 if a required file could not be fetched.",
 		Example: "  ringmod warm go.mod\n" +
 			"  ringmod warm ~/src/*/go.sum --addr node1.example.com:8082\n" +
 			"  go list -m all | ringmod warm -\n" +
-			"  ringmod warm golang.org/x/mod@v0.30.0 golang.org/x/sync@latest",
+			"  ringmod warm golang.org/x/mod@v0.30.0 golang.org/x/tools/cmd/stringer@latest",
 		RunE: interruptible(w.Client, w.Warm),
 	}
 	bindWarm(cmd, w)
@@ -64,6 +64,7 @@ func bindWarm(cmd *cobra.Command, w *bundle.Warmer) {
 	cmd.Args = arguments(1, math.MaxInt, settings.Usagef("name a go.mod, a go.sum, a list, or a module@version"))
 	cmd.Flags().IntVar(&w.Parallel, "parallel", 16, "`files` that are fetched at the same time")
 	cmd.Flags().StringVar(&w.Database, "sumdb", "", "checksum `database` whose proofs go with the modules, GOSUMDB syntax; off: none (default: the one of the cluster)")
+	cmd.Flags().StringSliceVar(&w.Platforms, "platform", nil, "`GOOS/GOARCH` pairs whose Go toolchains are included, comma-separated; none: omit toolchains (default: this machine's)")
 	cmd.Flags().Lookup("json").Usage = "print a line of JSON for each file"
 	cmd.Flags().Lookup("timeout").Usage = "how `long` to wait for the cluster"
 }
@@ -73,11 +74,14 @@ func exportCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "export --output BUNDLE FILE|MODULE@VERSION...",
 		Short: "Pack modules with their checksum proofs, for a network without internet",
-		Long: "export writes what 'ringmod warm' would fetch into a bundle: a tar archive of files under their names in\n" +
-			"the GOPROXY protocol, with the checksum database's proofs. 'ringmod import' stores it in another cluster;\n" +
-			"unpacked it is a folder that GOPROXY=file:// can read. What an earlier bundle has can be left out.\n\n" +
-			"The bundle appears when it is complete. The exit status is 1 when something could not be had; no bundle is written then.",
+		Long: "export writes the files that 'ringmod warm' would fetch into a bundle: a tar archive in the layout of the\n" +
+			"GOPROXY protocol, with checksum proofs. See 'ringmod warm --help' for what each argument includes.\n" +
+			"'ringmod import' stores a bundle in another cluster; unpacked, it can be read with GOPROXY=file://.\n\n" +
+			"Anything that is left out is reported. If a required file cannot be fetched, no bundle is written and the\n" +
+			"exit status is 1.",
 		Example: "  ringmod export --output deps.tar go.mod\n" +
+			"  ringmod export --output deps.tar --platform linux/amd64,darwin/arm64 go.work\n" +
+			"  ringmod export --output tools.tar golang.org/x/tools/cmd/stringer@latest\n" +
 			"  ringmod export --output more.tar --since deps.tar go.mod",
 		RunE: interruptible(x.Client, x.Export),
 	}

@@ -36,11 +36,13 @@ func (x *Exporter) Export(ctx context.Context, args []string, stdin io.Reader) e
 	if x.Output == "" {
 		return settings.Usagef("--output: name the bundle that is to be written")
 	}
-	todo, err := x.wanted(args, stdin)
+	todo, names, err := x.wanted(args, stdin)
 	if err != nil {
 		return err
 	}
-	x.note(x.sums.Notes)
+	for _, name := range todo.Literal {
+		todo.Notef("%s is a list, so requirements and toolchains are not added: for those, name a go.mod, a go.work or PROGRAM@VERSION as an argument", name)
+	}
 	had, err := x.had()
 	if err != nil {
 		return err
@@ -51,11 +53,11 @@ func (x *Exporter) Export(ctx context.Context, args []string, stdin io.Reader) e
 	}
 	defer stop()
 	v := newView(x.Client, "packed")
-	targets, err := x.targets(ctx, nodes, todo, v)
+	targets, err := x.targets(ctx, nodes, todo, names, v)
 	if err != nil {
 		return err
 	}
-	if len(targets) == 0 {
+	if v.total == 0 {
 		return errors.New("no module version is named: there is nothing to pack")
 	}
 	err = atomicfile.Fill(x.Output, 0o644, func(to io.Writer) error {

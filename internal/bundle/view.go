@@ -52,9 +52,9 @@ func (v *view) done(t target.Target, held bool, size int64, err error) {
 	case v.sizes != nil && t.Kind.Sumdb() && (err == nil || together):
 		v.sayDone(t, held, size, err)
 	case err != nil && excused(t, err):
-	case err != nil && !v.isNeeded(t):
+	case err != nil && !v.isNeeded(t, err):
 		v.leftOut++
-		v.say(t.String(), "left out", size, fmt.Errorf("%w; left out, as 'go mod tidy' alone may need it", err))
+		v.say(t.String(), "left out", size, fmt.Errorf("%w; left out, as not every go command needs it", err))
 	case err != nil:
 		v.failed++
 		if !together || v.json {
@@ -106,8 +106,11 @@ func (v *view) need(targets []target.Target, modules []module.Version) {
 	}
 }
 
-func (v *view) isNeeded(t target.Target) bool {
-	return v.needed == nil || v.needed[t.String()] || t.Kind.Sumdb() && v.needed[t.Module().String()]
+// isNeeded reports whether err, a failure to fetch t, fails the command. The .info of a needed
+// version may be absent, but is not left out because of a temporary error.
+func (v *view) isNeeded(t target.Target, err error) bool {
+	return v.needed == nil || v.needed[t.String()] ||
+		(t.Kind.Sumdb() || t.Kind == target.Info && isTemporary(err)) && v.needed[t.Module().String()]
 }
 
 // expect counts a file of a bundle that is yet to be dealt with. Proofs are not counted among the
@@ -203,9 +206,9 @@ func (v *view) say(name, result string, size int64, err error) {
 	}
 }
 
-func (v *view) drawGraph(found int) {
+func (v *view) drawGraph(found func() int) {
 	if v.progress.IsDue() {
-		v.progress.Printf("reading the module graph: %s", operate.Number(found, "version", "versions"))
+		v.progress.Printf("reading the module graph: %s", operate.Number(found(), "version", "versions"))
 	}
 }
 

@@ -4,7 +4,6 @@
 package bundle
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -15,6 +14,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -44,14 +44,15 @@ type Warmer struct {
 
 	Database string // whose proofs go with the modules, in GOSUMDB syntax; "": that of the cluster
 	Parallel int    // files that are fetched at the same time
+	// Platforms are the GOOS/GOARCH pairs whose toolchains are fetched, or "none". Empty: this machine's.
+	Platforms []string
 
-	spec sumdb.Spec    // of Database
-	sums *modlist.List // of the go.sum files beside each go.mod
+	spec sumdb.Spec // of Database
 }
 
 // Warm fetches what args name, see wanted.
 func (w *Warmer) Warm(ctx context.Context, args []string, stdin io.Reader) error {
-	todo, err := w.wanted(args, stdin)
+	todo, names, err := w.wanted(args, stdin)
 	if err != nil {
 		return err
 	}
@@ -61,7 +62,7 @@ func (w *Warmer) Warm(ctx context.Context, args []string, stdin io.Reader) error
 	}
 	defer stop()
 	v := newView(w.Client, "fetched")
-	targets, err := w.targets(ctx, nodes, todo, v)
+	targets, err := w.targets(ctx, nodes, todo, names, v)
 	if err != nil {
 		return err
 	}
@@ -76,31 +77,34 @@ func (w *Warmer) Warm(ctx context.Context, args []string, stdin io.Reader) error
 	return errors.Join(v.end(), err)
 }
 
-// wanted reads what args name, files or module versions, and checks the flags. It tells what
-// it has left out.
-func (w *Warmer) wanted(args []string, stdin io.Reader) (todo *modlist.List, err error) {
+// wanted checks the flags and reads args. It returns the content of files, and the PATH@VERSION arguments.
+func (w *Warmer) wanted(args []string, stdin io.Reader) (todo *modlist.List, names []modname.Name, err error) {
 	if w.Parallel < 1 || w.Parallel > 256 {
-		return nil, settings.Usagef("--parallel %d: want 1 to 256", w.Parallel)
+		return nil, nil, settings.Usagef("--parallel %d: want 1 to 256", w.Parallel)
 	}
 	if w.Database != "" {
 		if w.spec, err = sumdb.ParseSpec(w.Database); err != nil {
-			return nil, settings.Usagef("--sumdb: %w", err)
+			return nil, nil, settings.Usagef("--sumdb: %w", err)
 		}
 	}
-	if todo, err = readList(args, stdin); err == nil {
-		w.sums, err = readSums(args)
+	if len(w.Platforms) == 0 {
+		w.Platforms = []string{runtime.GOOS + "/" + runtime.GOARCH}
 	}
-	if err != nil {
-		return nil, err
+	if err := checkPlatforms(w.Platforms); err != nil {
+		return nil, nil, err
 	}
-	w.note(todo.Notes)
-	return todo, nil
+	if todo, names, err = readList(args, stdin); err == nil {
+		w.printNotes(todo)
+	}
+	return todo, names, err
 }
 
-func (w *Warmer) note(notes []string) {
-	for _, note := range notes {
+// printNotes prints and removes the notes of a list.
+func (w *Warmer) printNotes(todo *modlist.List) {
+	for _, note := range todo.Notes {
 		fmt.Fprintf(w.ErrOut, "ringmod: %s\n", operate.Words(note))
 	}
+	todo.Notes = nil
 }
 
 // spread puts the zips, which are behind, evenly among the small files: those take bandwidth,
@@ -119,37 +123,58 @@ func spread(targets []target.Target) []target.Target {
 	return all
 }
 
-// targets returns the files that are wanted, those of module graphs included.
-func (w *Warmer) targets(ctx context.Context, nodes *cluster.Cluster, todo *modlist.List, v *view) ([]target.Target, error) {
+// expand adds to todo the named modules, module graphs, toolchains and retractions.
+func (w *Warmer) expand(ctx context.Context, nodes objects, todo *modlist.List, names []modname.Name, v *view) error {
 	for _, n := range todo.Queries {
-		m, err := resolve(ctx, nodes, n)
+		m, err := query(ctx, nodes, n)
 		if err != nil {
-			return nil, err
+			return fmt.Errorf("%s: %w", n, err)
 		}
 		todo.Want(m, true)
 	}
-	err := todo.Graph(ctx, w.Parallel, func(ctx context.Context, m module.Version) ([]byte, error) {
-		t, err := target.ForVersion(m, target.Mod)
-		if err != nil {
-			return nil, err
+	arguments := make([]*argument, len(names))
+	for i, n := range names {
+		arguments[i] = &argument{name: n}
+	}
+	work.Each(ctx, w.Parallel, arguments, func(a *argument) { a.locate(ctx, nodes) })
+	for _, a := range arguments {
+		if err := cmp.Or(ctx.Err(), a.addTo(todo, v)); err != nil {
+			return err
 		}
-		return readSmall(ctx, nodes, t)
-	}, func() { v.drawGraph(todo.Len()) })
+	}
+	err := todo.Graph(ctx, w.Parallel, func(ctx context.Context, m module.Version) ([]byte, error) {
+		return readVersion(ctx, nodes, m, target.Mod)
+	}, func() { v.drawGraph(todo.Len) })
+	if err != nil {
+		return err
+	}
+	if err := addToolchains(ctx, nodes, todo, w.Platforms); err != nil {
+		return err
+	}
+	addRetractions(ctx, nodes, todo, w.Parallel)
+	return ctx.Err()
+}
+
+// targets returns all files to fetch.
+func (w *Warmer) targets(ctx context.Context, nodes objects, todo *modlist.List, names []modname.Name, v *view) ([]target.Target, error) {
+	err := w.expand(ctx, nodes, todo, names, v)
+	v.progress.Clear()
+	w.printNotes(todo)
 	if err != nil {
 		return nil, err
 	}
-	needed, err := todo.Targets()
+	required := todo.Required()
+	needed, err := required.Targets()
 	if err != nil {
 		return nil, err
 	}
-	modules := todo.Modules()
-	todo.Include(w.sums)
 	targets, err := todo.Targets()
-	v.total, v.versions = len(targets), todo.Len()
+	v.total += len(targets)
+	v.versions = todo.Len()
 	if !w.spec.Off() {
 		v.total += todo.Len()
 	}
-	v.need(needed, modules)
+	v.need(needed, required.Modules())
 	return targets, err
 }
 
@@ -279,29 +304,40 @@ func databaseOf(self *ringmodv1.MemberStatus) (sumdb.Spec, error) {
 	return spec, nil
 }
 
-// readList reads what the arguments of warm name: files, and module versions.
-func readList(args []string, stdin io.Reader) (*modlist.List, error) {
+// readList reads the files among args, and parses the other arguments as PATH@VERSION.
+func readList(args []string, stdin io.Reader) (*modlist.List, []modname.Name, error) {
 	l := modlist.New()
 	var words []string // of names
+	var packages []modname.Name
 	for _, arg := range args {
 		name, data, err := readListed(arg, stdin)
 		if errors.Is(err, fs.ErrNotExist) {
-			words = append(words, arg)
+			arg = strings.Replace(arg, "/...@", "@", 1)
+			if n, ok := inMajorVersion(arg); ok {
+				packages = append(packages, n)
+			} else {
+				words = append(words, arg)
+			}
 			continue
 		}
 		if err == nil {
 			err = l.Add(name, data)
 		}
 		if _, large := errors.AsType[*textfile.TooLargeError](err); large {
-			return nil, settings.Usagef("%w; for a bundle, use 'ringmod import'", err)
+			return nil, nil, settings.Usagef("%w; for a bundle, use 'ringmod import'", err)
 		}
 		if err != nil {
-			return nil, settings.Usagef("%w", err)
+			return nil, nil, settings.Usagef("%w", err)
 		}
 	}
 	if len(words) == 0 {
-		return l, nil
+		return l, packages, nil
 	}
+	names, err := parseNames(words)
+	return l, append(names, packages...), err
+}
+
+func parseNames(words []string) ([]modname.Name, error) {
 	names, err := modname.ParseAll(words)
 	if text := strings.Join(words, " "); err != nil && text != "" && !strings.Contains(text, "@") {
 		return nil, settings.Usagef("%s: no such file; a module is named module@version", text)
@@ -311,60 +347,50 @@ func readList(args []string, stdin io.Reader) (*modlist.List, error) {
 			return nil, settings.Usagef("%s: no such file, and no version of a module: write MODULE@VERSION, or MODULE@latest", n)
 		}
 		if err == nil {
-			err = l.AddName(n)
+			err = modlist.New().AddName(n)
 		}
 	}
 	if err != nil {
 		return nil, settings.Usagef("%w", err)
 	}
-	return l, nil
+	return names, nil
 }
 
-// readSums reads the go.sum beside each go.mod that args name. It has the modules that 'go mod tidy'
-// reads though no build needs them: those that tests of dependencies import.
-func readSums(args []string) (*modlist.List, error) {
-	l := modlist.New()
-	for _, arg := range args {
-		if info, err := os.Stat(arg); err == nil && info.IsDir() {
-			arg = filepath.Join(arg, "go.mod")
-		}
-		if filepath.Base(arg) != "go.mod" {
-			continue
-		}
-		name := filepath.Join(filepath.Dir(arg), "go.sum")
-		data, err := textfile.List.ReadFile(name)
-		if errors.Is(err, fs.ErrNotExist) {
-			l.Notes = append(l.Notes, arg+" has no go.sum beside it, so that 'go mod tidy' may lack modules: run it here first, and export again")
-			continue
-		}
-		if err == nil && len(bytes.TrimSpace(data)) > 0 {
-			err = l.Add(name, data)
-		}
-		if err != nil {
-			return nil, settings.Usagef("%w", err)
-		}
-	}
-	return l, nil
-}
-
-// readListed reads the file that an argument names; of a folder its go.mod.
+// readListed reads the file that an argument names. For a directory, that is its go.work or else its go.mod.
 func readListed(arg string, stdin io.Reader) (name string, data []byte, err error) {
 	if arg == "-" {
 		data, err = textfile.List.ReadAll("standard input", stdin)
 		return "standard input", data, err
 	}
-	if info, err := os.Stat(arg); err == nil && info.IsDir() {
-		arg = filepath.Join(arg, "go.mod")
-		if _, err := os.Stat(arg); err != nil {
-			return arg, nil, fmt.Errorf("%s is a folder without a go.mod", filepath.Dir(arg))
+	if info, err := os.Stat(arg); err != nil || !info.IsDir() {
+		data, err = textfile.List.ReadFile(arg)
+		return arg, data, err
+	}
+	for _, base := range [...]string{"go.work", "go.mod"} {
+		name = filepath.Join(arg, base)
+		if data, err = textfile.List.ReadFile(name); !errors.Is(err, fs.ErrNotExist) {
+			return name, data, err
 		}
 	}
-	data, err = textfile.List.ReadFile(arg)
-	return arg, data, err
+	return arg, nil, fmt.Errorf("%s is a folder without a go.mod or go.work", arg)
 }
 
-// resolve asks the cluster which version a query stands for.
-func resolve(ctx context.Context, nodes *cluster.Cluster, n modname.Name) (module.Version, error) {
+// isTemporary reports whether err is a failure, as opposed to a final answer such as "not found".
+func isTemporary(err error) bool {
+	return err != nil && slices.Contains([]cache.Reason{cache.Internal, cache.Busy, cache.Broken, cache.Slow}, cache.ReasonOf(err))
+}
+
+// readVersion reads the .info or .mod file of a version.
+func readVersion(ctx context.Context, nodes objects, m module.Version, kind target.Kind) ([]byte, error) {
+	t, err := target.ForVersion(m, kind)
+	if err != nil {
+		return nil, &cache.Error{Reason: cache.Malformed, Err: err}
+	}
+	return readSmall(ctx, nodes, t)
+}
+
+// query asks the cluster which version a query stands for.
+func query(ctx context.Context, nodes objects, n modname.Name) (module.Version, error) {
 	t, err := target.ForModule(n.Path, target.Latest)
 	if n.Version != "latest" {
 		t, err = target.ForVersion(module.Version{Path: n.Path, Version: n.Version}, target.Info)
@@ -378,7 +404,7 @@ func resolve(ctx context.Context, nodes *cluster.Cluster, n modname.Name) (modul
 		err = json.Unmarshal(data, &info)
 	}
 	if err != nil {
-		return module.Version{}, fmt.Errorf("%s: %w", n, err)
+		return module.Version{}, err
 	}
 	return module.Version{Path: n.Path, Version: info.Version}, nil
 }

@@ -27,6 +27,9 @@ func TestReadList(t *testing.T) {
 		{args: "https://github.com/acme/lib/releases/tag/v1.2.3", want: "github.com/acme/lib@v1.2.3"},
 		{args: "go get example.com/a@latest", want: "?example.com/a@latest"},
 		{args: "DIR/list example.com/b@main", want: "example.com/a@v1.0.0 ?example.com/b@main"},
+		{args: "go install example.com/a/cmd/...@v1.0.0", want: "example.com/a/cmd@v1.0.0"},
+		{args: "example.com/a/v2/cmd/x@v2.0.0", want: "?example.com/a/v2/cmd/x@v2.0.0"},
+		{args: "example.com/a/cmd/x@v2.0.0", err: "did you mean"},
 		{args: "-", want: "example.com/in@v1.0.0"},
 		{args: "DIR/app"},
 		{args: "DIR", err: "is a folder without a go.mod"},
@@ -39,7 +42,7 @@ func TestReadList(t *testing.T) {
 		{args: "example.com/a@1.2.3", err: "did you mean example.com/a@v1.2.3?"},
 		{args: "a@v1.0.0", err: "missing dot"},
 	} {
-		l, err := readList(strings.Fields(strings.ReplaceAll(row.args, "DIR", dir)), strings.NewReader("example.com/in v1.0.0"))
+		l, names, err := readList(strings.Fields(strings.ReplaceAll(row.args, "DIR", dir)), strings.NewReader("example.com/in v1.0.0"))
 		if row.err != "" {
 			if usage, ok := errors.AsType[*settings.UsageError](err); !ok || !strings.Contains(usage.Error(), row.err) {
 				t.Errorf("%s: got %v, want %q", row.args, err, row.err)
@@ -54,8 +57,12 @@ func TestReadList(t *testing.T) {
 		for _, m := range l.Modules() {
 			got = append(got, m.String())
 		}
-		for _, n := range l.Queries {
-			got = append(got, "?"+n.String())
+		for _, n := range append(l.Queries, names...) {
+			if n.IsCanonical() {
+				got = append(got, n.String())
+			} else {
+				got = append(got, "?"+n.String())
+			}
 		}
 		if strings.Join(got, " ") != row.want {
 			t.Errorf("%s: got %q, want %q", row.args, got, row.want)

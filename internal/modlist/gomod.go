@@ -1,7 +1,11 @@
 package modlist
 
 import (
+	"bytes"
 	"errors"
+	"fmt"
+	"go/version"
+	"io/fs"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -37,43 +41,130 @@ func isGoMod(lines []line) bool {
 
 const maxGoModErrors = 10 // that are reported
 
-func (l *List) addGoMod(name string, data []byte) error {
+func parseGoMod(name string, data []byte) (*modfile.File, error) {
 	if len(data) > modzip.MaxGoMod {
-		return &textfile.TooLargeError{Name: name, Limit: textfile.Limit{Bytes: modzip.MaxGoMod, Kind: "a go.mod"}}
+		return nil, &textfile.TooLargeError{Name: name, Limit: textfile.Limit{Bytes: modzip.MaxGoMod, Kind: "a go.mod"}}
 	}
 	f, err := modfile.Parse(name, data, nil)
+	return f, firstErrors(err)
+}
+
+func firstErrors(err error) error {
 	if list, ok := errors.AsType[modfile.ErrorList](err); ok {
 		return list[:min(len(list), maxGoModErrors)]
 	}
+	return err
+}
+
+func (l *List) addGoMod(name string, data []byte) error {
+	f, err := parseGoMod(name, data)
 	if err != nil {
 		return err
 	}
 	if len(f.Require) == 0 {
 		l.Notes = append(l.Notes, name+" requires no module")
 	}
-	l.mods = append(l.mods, f)
+	l.builds = append(l.builds, newBuild().addMain(filepath.Dir(name), f))
+	l.toolchains = append(l.toolchains, Toolchain{toolchainName(f.Go, f.Toolchain), name})
+	if filepath.Base(name) != "go.mod" {
+		return nil
+	}
+	return l.addGoSum(name, f)
+}
+
+// addGoSum reads the go.sum beside a go.mod. It has the modules that "go mod tidy" reads although no
+// build needs them: those that tests of dependencies import.
+func (l *List) addGoSum(goMod string, f *modfile.File) error {
+	err := l.addSums(filepath.Join(filepath.Dir(goMod), "go.sum"))
+	if !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if len(f.Require) > 0 {
+		l.Notef("%s has no go.sum, so modules that 'go mod tidy' needs may be missing: run 'go mod tidy' first", goMod)
+	}
 	return nil
 }
 
-// refuseWork says which files a go.work stands for.
-func refuseWork(name string, data []byte) error {
-	f, err := modfile.ParseWork(name, data, nil)
-	if err != nil {
+// addSums adds the versions of a go.sum or go.work.sum as optional.
+func (l *List) addSums(name string) error {
+	data, err := textfile.List.ReadFile(name)
+	if err != nil || len(bytes.TrimSpace(data)) == 0 {
 		return err
 	}
-	text := name + " is a go.work, which names folders and no versions: name"
-	for _, u := range f.Use {
-		path := filepath.FromSlash(u.Path)
-		if !filepath.IsAbs(path) {
-			path = filepath.Join(filepath.Dir(name), path)
-		}
-		text += " " + filepath.Join(path, "go.mod")
+	sums := New()
+	if err := sums.Add(name, data); err != nil {
+		return err
 	}
-	if len(f.Use) == 0 {
-		text = name + " is a go.work, which names no module version, and no folder either"
+	for m, files := range sums.required {
+		l.WantOptional(m, files)
 	}
-	return errors.New(text)
+	return nil
 }
+
+// addWork adds a workspace, and each member on its own, which is how "go mod tidy" loads it.
+func (l *List) addWork(name string, data []byte) error {
+	work, err := modfile.ParseWork(name, data, nil)
+	if err != nil {
+		return firstErrors(err)
+	}
+	if len(work.Use) == 0 {
+		return errors.New(name + " has no use directive: add modules with 'go work use'")
+	}
+	workspace := newBuild()
+	workspace.workspace = true
+	workspace.addReplacements(filepath.Dir(name), work.Replace)
+	l.builds = append(l.builds, workspace)
+	for _, use := range work.Use {
+		dir := relativeTo(filepath.Dir(name), use.Path)
+		goMod := filepath.Join(dir, "go.mod")
+		data, err := textfile.List.ReadFile(goMod)
+		if err != nil {
+			// The cause is not wrapped: callers must not conclude that the go.work itself is missing.
+			return fmt.Errorf("%s:%d: %s: correct the use directive, or run 'go work use -r .'", name, use.Syntax.Start.Line, err.Error())
+		}
+		f, err := parseGoMod(goMod, textfile.Decode(data))
+		if err != nil {
+			return err
+		}
+		workspace.addMain(dir, f)
+		alone := newBuild().addMain(dir, f)
+		alone.optional = true // a member need not build outside its workspace
+		l.builds = append(l.builds, alone)
+		if err := l.addGoSum(goMod, f); err != nil {
+			return err
+		}
+	}
+	l.toolchains = append(l.toolchains, Toolchain{toolchainName(work.Go, work.Toolchain), name})
+	if err := l.addSums(name + ".sum"); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// AddProgram adds what "go install" needs to build the main packages of m, whose go.mod is goMod.
+func (l *List) AddProgram(m module.Version, goMod []byte) {
+	f, err := parseGoMod("go.mod", goMod)
+	switch {
+	case err != nil:
+		l.Notef("the requirements of %s are not included: %v", m, err)
+		return
+	case len(f.Replace)+len(f.Exclude) > 0:
+		l.Notef("the requirements of %s are not included: 'go install' rejects its replace or exclude directives; name the go.mod of a checkout", m)
+		return
+	case f.Go == nil && len(f.Require) == 0:
+		l.Notef("%s declares no requirements: if it imports other modules, name them too", m)
+	}
+	b := newBuild().addMain("", f)
+	b.program = true
+	l.builds = append(l.builds, b)
+	l.programs[m.Path] = true
+	if name := toolchainName(f.Go, nil); version.Compare(name, l.programToolchain.Name) > 0 {
+		l.programToolchain = Toolchain{name, m.String()}
+	}
+}
+
+// IsProgram reports whether AddProgram added a version of the module.
+func (l *List) IsProgram(path string) bool { return l.programs[path] }
 
 // vendored is the line of a module in vendor/modules.txt.
 var vendored = regexp.MustCompile(`^# (\S+)( v\S+)?( => (\S+)( v\S+)?)?$`)

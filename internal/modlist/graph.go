@@ -2,49 +2,129 @@ package modlist
 
 import (
 	"context"
+	"fmt"
+	"maps"
+	"path"
+	"path/filepath"
 
 	"golang.org/x/mod/modfile"
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/semver"
 
 	"github.com/ringmod/ringmod/internal/modgraph"
+	"github.com/ringmod/ringmod/internal/resolve"
+	"github.com/ringmod/ringmod/internal/textfile"
 )
 
 // FetchMod gets the go.mod of a module version. Graph calls it from many goroutines.
 type FetchMod func(ctx context.Context, m module.Version) ([]byte, error)
 
-// Graph adds what go commands need of the modules that each go.mod requires, and reads as many
-// of their go.mod files at a time as parallel says. Since go 1.17 a main module names everything
-// whose zip may be needed; of an older one, the highest version of each module is. Of all others
-// only the go.mod is wanted (go.dev/ref/mod#graph-pruning). What cannot be read is left out:
-// fetching it anyway says why. It calls tell often, from its own goroutine.
-func (l *List) Graph(ctx context.Context, parallel int, fetch FetchMod, tell func()) error {
-	for _, main := range l.mods {
-		w := newWalk(l, main)
-		w.run(ctx, parallel, fetch, tell)
+// build is the root of a module graph: a main module, a workspace or a program.
+type build struct {
+	mains    map[string]bool // paths of the main modules
+	roots    []step
+	replaced []replacements // in order of precedence
+	excluded map[module.Version]bool
+	whole    bool // some main module does not prune its graph
+
+	workspace bool
+	program   bool
+	optional  bool // no file of this graph is required
+}
+
+// replacements maps a module to its replacement. A replacement without a version is a directory.
+type replacements map[module.Version]module.Version
+
+func newBuild() *build {
+	return &build{mains: map[string]bool{}, excluded: map[module.Version]bool{}}
+}
+
+// addMain adds a main module whose go.mod is in dir.
+func (b *build) addMain(dir string, f *modfile.File) *build {
+	whole := f.Go == nil || !modgraph.Prunes(f.Go.Version)
+	b.whole = b.whole || whole
+	if f.Module != nil {
+		b.mains[f.Module.Mod.Path] = true
+	}
+	for _, r := range f.Require {
+		b.roots = append(b.roots, step{r.Mod, whole})
+	}
+	for _, x := range f.Exclude {
+		b.excluded[x.Mod] = true
+	}
+	b.addReplacements(dir, f.Replace)
+	return b
+}
+
+func (b *build) addReplacements(dir string, all []*modfile.Replace) {
+	replaced := replacements{}
+	for _, r := range all {
+		by := r.New
+		if by.Version == "" {
+			by.Path = relativeTo(dir, by.Path)
+		}
+		replaced[r.Old] = by
+	}
+	b.replaced = append(b.replaced, replaced)
+}
+
+// relativeTo resolves a directory that is named in a go.mod or go.work in dir.
+func relativeTo(dir, name string) string {
+	if name = filepath.FromSlash(name); filepath.IsAbs(name) {
+		return name
+	}
+	return filepath.Join(dir, name)
+}
+
+// actual returns m or its replacement.
+func (b *build) actual(m module.Version) module.Version {
+	for _, replaced := range b.replaced {
+		for _, old := range [...]module.Version{m, {Path: m.Path}} {
+			if by, ok := replaced[old]; ok {
+				return by
+			}
+		}
+	}
+	return m
+}
+
+// Graph adds the files that the go command needs for each main module, workspace and program: the
+// go.mod of every version in the graph (go.dev/ref/mod#graph-pruning), the .info of every version in the
+// build list, and the zip of every version that can provide a package. It reads up to parallel go.mod
+// files concurrently and skips those that fail, because fetching them later reports the cause.
+// It calls progress often, from the caller's goroutine.
+func (l *List) Graph(ctx context.Context, parallel int, fetch FetchMod, progress func()) error {
+	read := map[module.Version]modgraph.Mod{}
+	for _, b := range l.builds {
+		w := &walk{build: b, list: l, read: read, selected: map[string]string{}, seen: map[step]bool{}}
+		for _, root := range b.roots {
+			w.reach(root)
+			if !b.workspace {
+				w.want(root.of, resolve.Complete, true)
+			}
+		}
+		var providers map[string]bool
+		for more := true; more; more = len(w.todo) > 0 {
+			w.run(ctx, parallel, fetch, progress)
+			providers = w.providers()
+		}
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if w.whole {
-			for path, version := range w.highest {
-				w.want(module.Version{Path: path, Version: version}, true)
-			}
-		}
+		w.wantBuildList(providers)
 	}
 	return nil
 }
 
-// walk is the way through the graph of one main module. It belongs to one goroutine.
+// walk traverses the graph of one build. It belongs to one goroutine.
 type walk struct {
-	list     *List
-	replaced map[module.Version]module.Version
-	excluded map[module.Version]bool
-	whole    bool // the graph is not pruned
+	*build
 
-	highest map[string]string // version of each module
-	todo    []step
-	seen    map[step]bool
-	read    map[module.Version]modgraph.Mod
+	list     *List
+	selected map[string]string // highest version of each module
+	todo     []step
+	seen     map[step]bool
+	read     map[module.Version]modgraph.Mod // by actual version
 }
 
 // step is a go.mod to be read, as whole or not, see [modgraph.Mod.Next].
@@ -53,56 +133,94 @@ type step struct {
 	whole bool
 }
 
-func newWalk(l *List, main *modfile.File) *walk {
-	w := &walk{
-		list: l, replaced: map[module.Version]module.Version{}, excluded: map[module.Version]bool{},
-		whole: main.Go == nil || !modgraph.Prunes(main.Go.Version), highest: map[string]string{},
-		seen: map[step]bool{}, read: map[module.Version]modgraph.Mod{},
+// want adds m to the graph and lists files of it, or of its replacement.
+func (w *walk) want(m module.Version, files resolve.Files, required bool) {
+	if w.excluded[m] {
+		return
 	}
-	for _, r := range main.Replace {
-		w.replaced[r.Old] = r.New
+	if semver.Compare(m.Version, w.selected[m.Path]) > 0 {
+		w.selected[m.Path] = m.Version
 	}
-	for _, x := range main.Exclude {
-		w.excluded[x.Mod] = true
+	// Members of a workspace may require each other at versions that were never published.
+	required = required && !w.optional && !(w.workspace && w.mains[m.Path])
+	switch m = w.actual(m); {
+	case m.Version == "":
+	case required:
+		w.list.required[m] |= files
+	default:
+		w.list.WantOptional(m, files)
 	}
-	for _, r := range main.Require {
-		w.reach(w.want(r.Mod, true), w.whole)
-	}
-	return w
 }
 
-// want lists what stands for a requirement, and returns that. What has no version is a folder, or
-// excluded.
-func (w *walk) want(m module.Version, zip bool) module.Version {
-	if w.excluded[m] {
-		return module.Version{}
+func (w *walk) reach(s step) {
+	if w.excluded[s.of] || w.seen[s] {
+		return
 	}
-	if semver.Compare(m.Version, w.highest[m.Path]) > 0 {
-		w.highest[m.Path] = m.Version
-	}
-	for _, old := range [...]module.Version{m, {Path: m.Path}} {
-		if by, ok := w.replaced[old]; ok {
-			m = by
-			break
+	w.want(s.of, resolve.Mod, true)
+	w.seen[s] = true
+	w.todo = append(w.todo, s)
+}
+
+// providers returns the paths of the modules that can provide packages, and queues those whose go.mod
+// is still unread. A go.mod names all providers only for the versions that it requires: if a higher
+// version is selected, as is usual in a workspace, that version's requirements are providers too.
+func (w *walk) providers() map[string]bool {
+	providers, expanded := map[string]bool{}, map[string]bool{}
+	var visit func(m module.Version, incomplete bool)
+	visit = func(m module.Version, incomplete bool) {
+		if w.excluded[m] || w.mains[m.Path] {
+			return
+		}
+		providers[m.Path] = true
+		selected := module.Version{Path: m.Path, Version: w.selected[m.Path]}
+		w.reach(step{of: selected})
+		if expanded[m.Path] || selected == m && !incomplete {
+			return
+		}
+		expanded[m.Path] = true
+		mod := w.read[w.actual(selected)]
+		for _, r := range mod.Require {
+			visit(r, !mod.Prunes)
 		}
 	}
-	if m.Version != "" {
-		w.list.Want(m, zip)
+	for _, root := range w.roots {
+		visit(root.of, false)
 	}
-	return m
+	return providers
 }
 
-func (w *walk) reach(m module.Version, whole bool) {
-	if s := (step{m, whole}); m.Version != "" && !w.seen[s] {
-		w.seen[s] = true
-		w.todo = append(w.todo, s)
+// wantBuildList lists the files of the selected versions.
+func (w *walk) wantBuildList(providers map[string]bool) {
+	zips := maps.Clone(providers)
+	if w.workspace || w.program {
+		// The go command looks for a package in each module whose path is a prefix of the import path.
+		// For a single main module, go.sum names these.
+		maps.Copy(providers, w.mains)
+		for provider := range providers {
+			for prefix := path.Dir(provider); prefix != path.Dir(prefix); prefix = path.Dir(prefix) {
+				zips[prefix] = true
+			}
+		}
+	}
+	direct := map[string]bool{}
+	for _, root := range w.roots {
+		direct[root.of.Path] = true
+	}
+	for name, version := range w.selected {
+		switch m := (module.Version{Path: name, Version: version}); {
+		case w.mains[name]:
+		case w.whole || zips[name]:
+			w.want(m, resolve.Complete, direct[name] || w.whole && !w.program)
+		default:
+			w.want(m, resolve.Info|resolve.Mod, false)
+		}
 	}
 }
 
 // run reads breadth first, until nothing is left or ctx ends.
-func (w *walk) run(ctx context.Context, parallel int, fetch FetchMod, tell func()) {
+func (w *walk) run(ctx context.Context, parallel int, fetch FetchMod, progress func()) {
 	answers := make(chan func())
-	for running := 0; running > 0 || len(w.todo) > 0; tell() {
+	for running := 0; running > 0 || len(w.todo) > 0; progress() {
 		if running == parallel || len(w.todo) == 0 {
 			(<-answers)()
 			running--
@@ -110,14 +228,19 @@ func (w *walk) run(ctx context.Context, parallel int, fetch FetchMod, tell func(
 		}
 		next := w.todo[0]
 		w.todo = w.todo[1:]
-		if mod, ok := w.read[next.of]; ok || ctx.Err() != nil {
+		m := w.actual(next.of)
+		if mod, ok := w.read[m]; ok || ctx.Err() != nil {
 			w.take(next, mod)
+			continue
+		}
+		if m.Version == "" {
+			w.take(next, w.readDirectory(m.Path))
 			continue
 		}
 		running++
 		go func() {
 			var mod modgraph.Mod
-			if data, err := fetch(ctx, next.of); err == nil {
+			if data, err := fetch(ctx, m); err == nil {
 				mod, _ = modgraph.Parse(data)
 			}
 			answers <- func() { w.take(next, mod) }
@@ -125,13 +248,25 @@ func (w *walk) run(ctx context.Context, parallel int, fetch FetchMod, tell func(
 	}
 }
 
-// take goes on from a go.mod that was read.
+// readDirectory reads the go.mod of a replacement directory.
+func (w *walk) readDirectory(dir string) (mod modgraph.Mod) {
+	data, err := textfile.List.ReadFile(filepath.Join(dir, "go.mod"))
+	if err == nil {
+		mod, err = modgraph.Parse(textfile.Decode(data))
+	}
+	if err != nil {
+		w.list.Notes = append(w.list.Notes, fmt.Sprintf("the requirements of the replacement %s are not included: %v", dir, err))
+	}
+	return mod
+}
+
+// take continues from a go.mod that was read.
 func (w *walk) take(s step, mod modgraph.Mod) {
-	w.read[s.of] = mod
+	w.read[w.actual(s.of)] = mod
 	for _, r := range mod.Require {
-		w.want(r, false)
+		w.want(r, resolve.Mod, true)
 	}
 	for _, r := range mod.Next(s.whole) {
-		w.reach(w.want(r, false), true)
+		w.reach(step{r, true})
 	}
 }

@@ -101,6 +101,23 @@ func (l *List) addLines(lines []line) error {
 	return nil
 }
 
+// addSumLines reads a go.sum.
+func (l *List) addSumLines(lines []line) error {
+	if err := l.addLines(lines); err != nil {
+		return err
+	}
+	var versions []module.Version
+	for _, line := range lines {
+		if fields := strings.Fields(line.text); len(fields) == 3 {
+			if m := (module.Version{Path: fields[0], Version: strings.TrimSuffix(fields[1], "/go.mod")}); l.required[m] != 0 {
+				versions = append(versions, m)
+			}
+		}
+	}
+	l.wantInfo(versions)
+	return nil
+}
+
 // isBare reports whether a line names a module alone, also in the form "module@".
 func isBare(fields []string) bool {
 	if len(fields) != 1 {

@@ -1,6 +1,6 @@
 // Package modlist finds out which module versions a file stands for.
 //
-// Add knows a file by what is in it, whatever it is called: a go.mod, a go.sum, a
+// Add knows a file by what is in it, whatever it is called: a go.mod, a go.work, a go.sum, a
 // vendor/modules.txt, what "go list -m all", "go mod graph" and "go version -m" print, in JSON
 // as well, and lists that people write, with a module version a line. Graph adds what go
 // commands need besides what a go.mod requires.
@@ -17,10 +17,11 @@ import (
 	"slices"
 	"strings"
 
-	"golang.org/x/mod/modfile"
 	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
 
 	"github.com/ringmod/ringmod/internal/modname"
+	"github.com/ringmod/ringmod/internal/resolve"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/textfile"
 )
@@ -32,28 +33,69 @@ type List struct {
 	// Notes say what was left out of files, a line each, for whoever named them.
 	Notes []string
 
-	zips  map[module.Version]bool // false: only the go.mod is wanted
-	found int                     // versions, those found twice included
-	mods  []*modfile.File         // of main modules, whose graphs are still to be followed
-	file  string                  // that is read
+	// Literal names the lists that were read as they are, without following requirements.
+	Literal []string
+
+	required         map[module.Version]resolve.Files
+	optional         map[module.Version]resolve.Files // may be left out if they cannot be fetched
+	found            int                              // versions, those found twice included
+	builds           []*build                         // whose graphs are still to be followed
+	programs         map[string]bool                  // by module path
+	toolchains       []Toolchain
+	programToolchain Toolchain
+	file             string // that is read
 }
 
 // New returns an empty List.
-func New() *List { return &List{zips: make(map[module.Version]bool)} }
+func New() *List {
+	return &List{required: map[module.Version]resolve.Files{}, optional: map[module.Version]resolve.Files{}, programs: map[string]bool{}}
+}
 
 // Len returns how many versions are listed.
-func (l *List) Len() int { return len(l.zips) }
+func (l *List) Len() int {
+	n := len(l.required)
+	for m := range l.optional {
+		if l.required[m] == 0 {
+			n++
+		}
+	}
+	return n
+}
+
+// Notef adds a note.
+func (l *List) Notef(format string, args ...any) {
+	l.Notes = append(l.Notes, fmt.Sprintf(format, args...))
+}
 
 // Want adds a version, or, without zip, only its go.mod.
 func (l *List) Want(m module.Version, zip bool) {
-	l.zips[m] = l.zips[m] || zip
+	l.required[m] |= resolve.Mod
+	if zip {
+		l.required[m] = resolve.Complete
+	}
 	l.found++
 }
 
-// Include adds the versions of another list.
-func (l *List) Include(other *List) {
-	for m, zip := range other.zips {
-		l.Want(m, zip)
+// WantOptional adds files that may be left out if they cannot be fetched.
+func (l *List) WantOptional(m module.Version, files resolve.Files) { l.optional[m] |= files }
+
+// Required returns the list without its optional files.
+func (l *List) Required() *List {
+	required := New()
+	maps.Copy(required.required, l.required)
+	return required
+}
+
+// wantInfo adds the .info of the highest version of each module, which "go list -m all" reads.
+func (l *List) wantInfo(versions []module.Version) {
+	highest := map[string]string{}
+	for _, m := range versions {
+		if semver.Compare(m.Version, highest[m.Path]) > 0 {
+			highest[m.Path] = m.Version
+		}
+	}
+	for path, version := range highest {
+		l.WantOptional(module.Version{Path: path, Version: version}, resolve.Info)
 	}
 }
 
@@ -92,14 +134,18 @@ func (l *List) Add(name string, data []byte) error {
 		err = l.addVendored(all)
 	case len(lines) == 0:
 	case strings.ContainsAny(lines[0].text[:1], "{["):
+		l.Literal = append(l.Literal, name)
 		err = l.addJSON(data)
-	case isWork(lines):
-		return refuseWork(name, data)
+	case filepath.Base(name) == "go.work" || isWork(lines):
+		return l.addWork(name, data)
 	case strings.EqualFold(filepath.Ext(name), ".mod") || isGoMod(lines):
 		return l.addGoMod(name, data)
 	case isGraph(lines):
 		err = l.addGraph(lines)
+	case strings.HasSuffix(lines[0].text, "=") && strings.Contains(lines[0].text, " h1:"):
+		err = l.addSumLines(lines)
 	default:
+		l.Literal = append(l.Literal, name)
 		err = l.addLines(ofBinary(lines))
 	}
 	if err == nil && l.found == before {
@@ -140,8 +186,9 @@ func (l *List) at(line int, err error) error { return fmt.Errorf("%s:%d: %w", l.
 
 // Modules returns all versions, in a steady order.
 func (l *List) Modules() []module.Version {
-	versions := slices.Collect(maps.Keys(l.zips))
+	versions := slices.AppendSeq(slices.Collect(maps.Keys(l.required)), maps.Keys(l.optional))
 	module.Sort(versions)
+	versions = slices.Compact(versions)
 	return versions
 }
 
@@ -150,14 +197,15 @@ func (l *List) Modules() []module.Version {
 func (l *List) Targets() ([]target.Target, error) {
 	var all, zips []target.Target
 	for _, m := range l.Modules() {
+		files := l.required[m] | l.optional[m]
 		for _, k := range []target.Kind{target.Info, target.Mod, target.Zip} {
 			t, err := target.ForVersion(m, k)
 			switch {
 			case err != nil:
 				return nil, fmt.Errorf("%s: %w", m, err)
-			case k == target.Mod || k == target.Info && l.zips[m]:
+			case k == target.Mod || k == target.Info && files&resolve.Info != 0:
 				all = append(all, t)
-			case k == target.Zip && l.zips[m]:
+			case k == target.Zip && files&resolve.Zip != 0:
 				zips = append(zips, t)
 			}
 		}
