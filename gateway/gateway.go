@@ -254,8 +254,8 @@ func (g *Gateway) route(x *exchange) {
 		x.refuse(http.StatusRequestURITooLong, "the URL is longer than any module's")
 	case path == "/":
 		g.page.serve(x)
-	case path == indexPath && g.cfg.Index != nil:
-		g.index(x)
+	case (path == indexPath || path == privateIndexPath || path == athensIndexPath) && g.cfg.Index != nil:
+		g.index(x, path == privateIndexPath)
 	case path == "/robots.txt":
 		x.kind = kindPage
 		x.text(http.StatusOK, "User-agent: *\nDisallow: /\n", "public, max-age=86400")

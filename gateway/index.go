@@ -13,8 +13,12 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// indexPath is where the module index is. No module can have this name.
-const indexPath = "/-/index"
+// The routes of the module index. No module can have these names.
+const (
+	indexPath        = "/-/index"
+	privateIndexPath = "/-/index/private" // include=private, for clients that append their own query string
+	athensIndexPath  = "/index"
+)
 
 const (
 	maxIndexed  = 2000 // versions of an answer
@@ -26,13 +30,14 @@ type Index func(ctx context.Context, req *ringmodv1.ModuleIndexRequest) (*ringmo
 
 // index answers with versions in the order in which the cluster first had them, as far as the client may
 // read them.
-func (g *Gateway) index(x *exchange) {
+func (g *Gateway) index(x *exchange, private bool) {
 	x.kind = kindIndex
 	req, err := indexRequest(x.r.URL.Query())
 	if err != nil {
 		x.refuse(http.StatusBadRequest, err.Error())
 		return
 	}
+	req.IncludePrivate = req.GetIncludePrivate() || private
 	mayRead := func(string) bool { return true }
 	if g.cfg.Access != nil {
 		v := g.cfg.Access.Judge(x.r.Context(), x.r.Header, "")

@@ -33,3 +33,24 @@ func TestIndexReadsTimesAsProgramsWriteThem(t *testing.T) {
 		}
 	}
 }
+
+func TestIndexRoutesKeepTheQueryOfPollers(t *testing.T) {
+	t.Parallel()
+	var asked *ringmodv1.ModuleIndexRequest
+	g := newGateway(t, gateway.Config{
+		Cache: newFakeCache(t), PublicURL: &url.URL{Scheme: "https", Host: "example.com", Path: "/go"},
+		Index: func(_ context.Context, req *ringmodv1.ModuleIndexRequest) (*ringmodv1.ModuleIndexResponse, error) {
+			asked = req
+			return &ringmodv1.ModuleIndexResponse{}, nil
+		},
+	})
+	for path, private := range map[string]bool{"/-/index": false, "/-/index/private": true, "/index": false} {
+		for _, prefix := range []string{"", "/go"} {
+			asked = nil
+			r := do(g, http.MethodGet, prefix+path+"?limit=10&since=0001-01-01T00%3A00%3A00Z")
+			if _ = body(t, r); r.StatusCode != http.StatusOK || asked.GetLimit() != 10 || asked.GetIncludePrivate() != private {
+				t.Errorf("%s: got %d for %v, want include_private=%v", prefix+path, r.StatusCode, asked, private)
+			}
+		}
+	}
+}

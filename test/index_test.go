@@ -176,8 +176,10 @@ func TestTokensDecideWhatIsInTheIndex(t *testing.T) {
 			return strings.Join(got, " ") == tt.want
 		})
 	}
-	if got, err := fetch(t, "http://token:revoked@"+p.HTTP+"/-/index?include=private"); got.status != http.StatusUnauthorized {
-		t.Errorf("with a revoked token: status %d, %v", got.status, err)
+	for _, route := range []string{"/-/index?include=private", "/-/index/private", "/index"} {
+		if got, err := fetch(t, "http://token:revoked@"+p.HTTP+route); got.status != http.StatusUnauthorized {
+			t.Errorf("with a revoked token: status %d, %v", got.status, err)
+		}
 	}
 }
 
