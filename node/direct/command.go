@@ -126,7 +126,6 @@ func (d *Direct) run(ctx context.Context, t target.Target, args ...string) (*fou
 		return nil, internal("preparing what the go command needs", err)
 	}
 	defer d.leave(ctx, v)
-	began := time.Now()
 	out, text, err := d.execute(ctx, t, v, d.cfg.Go, args...)
 	if errors.Is(err, exec.ErrNotFound) {
 		return nil, &cache.Error{Reason: cache.Broken, Source: source, Err: err, Text: "version control (direct) needs the go command, and there is none here: " +
@@ -135,13 +134,14 @@ func (d *Direct) run(ctx context.Context, t target.Target, args ...string) (*fou
 	if ended, ok := errors.AsType[*cache.Error](err); ok {
 		return nil, ended
 	}
+	tag, text := cutTag(text, t.Path)
 	var f found
 	if decoded := json.Unmarshal(out, &f); err == nil && decoded != nil {
 		return nil, internal("reading what the go command says", decoded)
 	}
 	if err == nil && f.Error == "" || f.Zip != "" { // of go mod download, which may then fail to unpack it
 		d.origins.learn(t.Path, f.origin().URL)
-		d.remember(ctx, t, &f, began)
+		d.remember(ctx, t.Path, tag, f.Version != "" || len(f.Versions) > 0)
 		return &f, nil
 	}
 	if _, failed := errors.AsType[*exec.ExitError](err); !failed && err != nil {
@@ -153,7 +153,11 @@ func (d *Direct) run(ctx context.Context, t target.Target, args ...string) (*fou
 	if strings.Contains(text, noProtocol) {
 		text += "\n" + d.whyNot(ctx, t, v, "https")
 	}
-	return nil, d.classify(ctx, t, v, text)
+	err = d.classify(ctx, t, v, text)
+	if !errors.Is(err, errDiscovery) { // the tag is valid, even if the path is only a package
+		d.remember(ctx, t.Path, tag, false)
+	}
+	return nil, err
 }
 
 // execute runs a program in the sandbox, with what v gives it, and returns what it prints

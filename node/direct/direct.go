@@ -23,8 +23,8 @@
 //   - The host of a repository is asked when package polite lets it be. It is the one that the go
 //     command has named as a module's origin, and before that the first element of the
 //     module's path.
-//   - Where the host in a module's path has led to is remembered, and told to other nodes. While that host does
-//     not answer, the repository is asked there; not in the inner network, unless the module is private.
+//   - The go-import tag served for each path is stored and shared with other nodes. While the host is down, it is
+//     replayed for that path; the repository may be at a private address only if the module is private.
 //   - Every error is a *cache.Error with a line for a developer, without credentials
 //     and without paths of this machine. Absence is only what the go command says in
 //     so many words; what it says otherwise, and we do not know, is trouble.
@@ -118,7 +118,8 @@ type Direct struct {
 	made  bool      // the sandbox
 	swept time.Time // when the size of the clones was looked at last
 
-	origins origins
+	origins   origins
+	confirmed sync.Map // module paths and the guessed places that contain them
 }
 
 // New returns a Direct. It does no I/O.
@@ -287,7 +288,7 @@ func (d *Direct) below(name string) bool {
 	return err == nil && filepath.IsLocal(rel) && rel != "."
 }
 
-// goList runs go list -m with those arguments.
+// goList runs go list -m with those arguments. With -v it logs the go-import tag.
 func (d *Direct) goList(ctx context.Context, t target.Target, args ...string) (*found, error) {
-	return d.run(ctx, t, append([]string{"list", "-m", "-json"}, args...)...)
+	return d.run(ctx, t, append([]string{"list", "-m", "-json", "-v"}, args...)...)
 }

@@ -2,7 +2,6 @@ package direct
 
 import (
 	"context"
-	"strings"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/target"
@@ -17,14 +16,24 @@ func (d *Direct) Place(_ context.Context, req *ringmodv1.PlaceRequest) (*ringmod
 	if _, err := target.ForModule(req.GetPath(), target.List); err != nil {
 		return &ringmodv1.PlaceResponse{}, nil //nolint:nilerr // nothing is known of it
 	}
-	p, _ := d.remembered(req.GetPath())
-	return &ringmodv1.PlaceResponse{Root: p.Root, Url: p.URL, Subdir: p.Subdir}, nil
+	resp := &ringmodv1.PlaceResponse{}
+	if !req.GetConfirmsRoot() { // an older node would apply any root to all paths below it
+		return resp, nil
+	}
+	p := d.longestGuess(req.GetPath())
+	resp.Root, resp.Url, resp.Subdir = p.Root, p.URL, p.Subdir
+	for path := range prefixes(req.GetPath()) {
+		if r, ok := d.loadImport(path); ok {
+			resp.Imports = append(resp.Imports, &ringmodv1.GoImport{Path: path, Prefix: r.Prefix, Vcs: r.VCS, Url: r.URL, Subdir: r.Subdir, Seen: r.Seen})
+		}
+	}
+	return resp, nil
 }
 
-// askOthers returns the place that other nodes remember for a module, and keeps it.
-func (d *Direct) askOthers(ctx context.Context, path string) (best place, ok bool) {
+// askOthers stores the records that other nodes have for path and its parents, where they are newer than the local ones.
+func (d *Direct) askOthers(ctx context.Context, path string) {
 	if d.cfg.Others == nil {
-		return place{}, false
+		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, othersLimit)
 	defer cancel()
@@ -32,18 +41,23 @@ func (d *Direct) askOthers(ctx context.Context, path string) (best place, ok boo
 	answers := make(chan *ringmodv1.PlaceResponse, len(others))
 	for _, conn := range others {
 		go func() {
-			resp, _ := ringmodv1.NewPeerServiceClient(conn).Place(ctx, &ringmodv1.PlaceRequest{Path: path}) // nil, as from an older version
+			resp, _ := ringmodv1.NewPeerServiceClient(conn).Place(ctx, &ringmodv1.PlaceRequest{Path: path, ConfirmsRoot: true}) // nil, as from an older version
 			answers <- resp
 		}()
 	}
 	for range others {
 		p := <-answers
-		if len(p.GetRoot()) > len(best.Root) && strings.HasPrefix(path+"/", p.GetRoot()+"/") && isRemote(p.GetUrl()) {
-			best = place{Root: p.GetRoot(), URL: p.GetUrl(), Subdir: p.GetSubdir()}
+		if len(p.GetRoot()) > len(d.longestGuess(path).Root) && hasPathPrefix(path, p.GetRoot()) && isRemote(p.GetUrl()) {
+			d.writeRecord(ctx, guessesDir, p.GetRoot(), place{Root: p.GetRoot(), URL: p.GetUrl(), Subdir: p.GetSubdir()})
+		}
+		for _, m := range p.GetImports() {
+			if !hasPathPrefix(path, m.GetPath()) || !hasPathPrefix(m.GetPath(), m.GetPrefix()) {
+				continue
+			}
+			if own, ok := d.loadImport(m.GetPath()); !ok || own.Seen < m.GetSeen() {
+				tag := goImport{Prefix: m.GetPrefix(), VCS: m.GetVcs(), URL: m.GetUrl(), Subdir: m.GetSubdir()}
+				d.writeRecord(ctx, importsDir, m.GetPath(), importRecord{goImport: tag, Path: m.GetPath(), Seen: m.GetSeen(), Lost: own.Lost && own.goImport == tag})
+			}
 		}
 	}
-	if best.URL != "" {
-		d.keepPlace(ctx, best)
-	}
-	return best, best.URL != ""
 }

@@ -1,6 +1,7 @@
 package direct
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"errors"
@@ -52,6 +53,7 @@ func (d *Direct) equip(ctx context.Context, t target.Target) (*visit, error) {
 	around := ""
 	if w := wayOf(ctx); w != nil {
 		v.env, around = append(v.env, w.environ()...), w.gitConfig()
+		v.modCache = cmp.Or(w.modCache, v.modCache)
 	}
 	err = errors.Join(err, v.write("gitconfig", around+v.gitConfig(d.cfg.CAFile, string(configured))))
 	if err == nil && v.entry == nil {

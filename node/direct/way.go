@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"html"
 	"io"
 	"net"
 	"net/http"
@@ -26,6 +27,8 @@ type way struct {
 	outer   *url.URL // the operator's own proxy to the repository; nil: there is none
 	server  *http.Server
 	addr    string
+
+	modCache string // replaces the shared module cache if set
 }
 
 type wayKey struct{}
@@ -100,7 +103,7 @@ func (w *way) ServeHTTP(to http.ResponseWriter, r *http.Request) {
 	case r.Method == http.MethodConnect && r.URL.Hostname() != site:
 		w.connect(to, r)
 	case r.Method == http.MethodGet && r.URL.Hostname() == site && r.URL.Query().Get("go-get") == "1":
-		fmt.Fprintf(to, "<meta name=\"go-import\" content=\"%s\">\n", strings.TrimSpace(strings.Join([]string{w.Root, "git", w.URL, w.Subdir}, " ")))
+		fmt.Fprintf(to, "<meta name=\"go-import\" content=\"%s\">\n", html.EscapeString(strings.TrimSpace(strings.Join([]string{w.Root, "git", w.URL, w.Subdir}, " "))))
 	default:
 		http.Error(to, "this host is not asked", http.StatusBadGateway)
 	}

@@ -1305,7 +1305,10 @@ func (x *FollowModuleIndexResponse) GetComplete() bool {
 type PlaceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Path of a module, or of a package in one.
-	Path          string `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	Path string `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	// The caller reads imports, and checks that a root covers the path before using it.
+	// Otherwise the response is empty.
+	ConfirmsRoot  bool `protobuf:"varint,2,opt,name=confirms_root,json=confirmsRoot,proto3" json:"confirms_root,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1347,15 +1350,24 @@ func (x *PlaceRequest) GetPath() string {
 	return ""
 }
 
+func (x *PlaceRequest) GetConfirmsRoot() bool {
+	if x != nil {
+		return x.ConfirmsRoot
+	}
+	return false
+}
+
 // PlaceResponse is where the repository is. Empty: the node does not know.
 type PlaceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// With which the paths of all modules in it begin.
+	// Guessed from a module path by an older release. It may cover unrelated modules.
 	Root string `protobuf:"bytes,1,opt,name=root,proto3" json:"root,omitempty"`
 	// Of the repository, which is one of git.
 	Url string `protobuf:"bytes,2,opt,name=url,proto3" json:"url,omitempty"`
 	// Of root in the repository.
-	Subdir        string `protobuf:"bytes,3,opt,name=subdir,proto3" json:"subdir,omitempty"`
+	Subdir string `protobuf:"bytes,3,opt,name=subdir,proto3" json:"subdir,omitempty"`
+	// The tags that were served for the path and for its parents.
+	Imports       []*GoImport `protobuf:"bytes,4,rep,name=imports,proto3" json:"imports,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1409,6 +1421,104 @@ func (x *PlaceResponse) GetSubdir() string {
 		return x.Subdir
 	}
 	return ""
+}
+
+func (x *PlaceResponse) GetImports() []*GoImport {
+	if x != nil {
+		return x.Imports
+	}
+	return nil
+}
+
+// GoImport is the go-import tag that a vanity host served for one import path.
+type GoImport struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The import path that was requested.
+	Path string `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	// The import prefix in the tag.
+	Prefix string `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	// The version control system, or "mod".
+	Vcs string `protobuf:"bytes,3,opt,name=vcs,proto3" json:"vcs,omitempty"`
+	// The URL of the repository or module proxy.
+	Url string `protobuf:"bytes,4,opt,name=url,proto3" json:"url,omitempty"`
+	// The subdirectory in the tag, if any.
+	Subdir string `protobuf:"bytes,5,opt,name=subdir,proto3" json:"subdir,omitempty"`
+	// When the tag was last served, in Unix microseconds.
+	Seen          int64 `protobuf:"varint,6,opt,name=seen,proto3" json:"seen,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GoImport) Reset() {
+	*x = GoImport{}
+	mi := &file_ringmod_v1_peer_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GoImport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GoImport) ProtoMessage() {}
+
+func (x *GoImport) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_peer_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GoImport.ProtoReflect.Descriptor instead.
+func (*GoImport) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_peer_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *GoImport) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *GoImport) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
+	}
+	return ""
+}
+
+func (x *GoImport) GetVcs() string {
+	if x != nil {
+		return x.Vcs
+	}
+	return ""
+}
+
+func (x *GoImport) GetUrl() string {
+	if x != nil {
+		return x.Url
+	}
+	return ""
+}
+
+func (x *GoImport) GetSubdir() string {
+	if x != nil {
+		return x.Subdir
+	}
+	return ""
+}
+
+func (x *GoImport) GetSeen() int64 {
+	if x != nil {
+		return x.Seen
+	}
+	return 0
 }
 
 var File_ringmod_v1_peer_proto protoreflect.FileDescriptor
@@ -1499,13 +1609,22 @@ const file_ringmod_v1_peer_proto_rawDesc = "" +
 	"\x04sums\x18\x02 \x03(\x06R\x04sums\"o\n" +
 	"\x19FollowModuleIndexResponse\x126\n" +
 	"\bversions\x18\x01 \x03(\v2\x1a.ringmod.v1.IndexedVersionR\bversions\x12\x1a\n" +
-	"\bcomplete\x18\x02 \x01(\bR\bcomplete\"\"\n" +
+	"\bcomplete\x18\x02 \x01(\bR\bcomplete\"G\n" +
 	"\fPlaceRequest\x12\x12\n" +
-	"\x04path\x18\x01 \x01(\tR\x04path\"M\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12#\n" +
+	"\rconfirms_root\x18\x02 \x01(\bR\fconfirmsRoot\"}\n" +
 	"\rPlaceResponse\x12\x12\n" +
 	"\x04root\x18\x01 \x01(\tR\x04root\x12\x10\n" +
 	"\x03url\x18\x02 \x01(\tR\x03url\x12\x16\n" +
-	"\x06subdir\x18\x03 \x01(\tR\x06subdir*t\n" +
+	"\x06subdir\x18\x03 \x01(\tR\x06subdir\x12.\n" +
+	"\aimports\x18\x04 \x03(\v2\x14.ringmod.v1.GoImportR\aimports\"\x86\x01\n" +
+	"\bGoImport\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12\x16\n" +
+	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x12\x10\n" +
+	"\x03vcs\x18\x03 \x01(\tR\x03vcs\x12\x10\n" +
+	"\x03url\x18\x04 \x01(\tR\x03url\x12\x16\n" +
+	"\x06subdir\x18\x05 \x01(\tR\x06subdir\x12\x12\n" +
+	"\x04seen\x18\x06 \x01(\x03R\x04seen*t\n" +
 	"\aOutcome\x12\x17\n" +
 	"\x13OUTCOME_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fOUTCOME_HELD\x10\x01\x12\x12\n" +
@@ -1541,7 +1660,7 @@ func file_ringmod_v1_peer_proto_rawDescGZIP() []byte {
 }
 
 var file_ringmod_v1_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_ringmod_v1_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_ringmod_v1_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_ringmod_v1_peer_proto_goTypes = []any{
 	(Outcome)(0),                      // 0: ringmod.v1.Outcome
 	(HostState)(0),                    // 1: ringmod.v1.HostState
@@ -1565,52 +1684,54 @@ var file_ringmod_v1_peer_proto_goTypes = []any{
 	(*FollowModuleIndexResponse)(nil), // 19: ringmod.v1.FollowModuleIndexResponse
 	(*PlaceRequest)(nil),              // 20: ringmod.v1.PlaceRequest
 	(*PlaceResponse)(nil),             // 21: ringmod.v1.PlaceResponse
-	(*Copy)(nil),                      // 22: ringmod.v1.Copy
-	(*Tombstone)(nil),                 // 23: ringmod.v1.Tombstone
-	(*durationpb.Duration)(nil),       // 24: google.protobuf.Duration
-	(*RefreshOrder)(nil),              // 25: ringmod.v1.RefreshOrder
-	(*ErrorDetail)(nil),               // 26: ringmod.v1.ErrorDetail
-	(*IndexedVersion)(nil),            // 27: ringmod.v1.IndexedVersion
+	(*GoImport)(nil),                  // 22: ringmod.v1.GoImport
+	(*Copy)(nil),                      // 23: ringmod.v1.Copy
+	(*Tombstone)(nil),                 // 24: ringmod.v1.Tombstone
+	(*durationpb.Duration)(nil),       // 25: google.protobuf.Duration
+	(*RefreshOrder)(nil),              // 26: ringmod.v1.RefreshOrder
+	(*ErrorDetail)(nil),               // 27: ringmod.v1.ErrorDetail
+	(*IndexedVersion)(nil),            // 28: ringmod.v1.IndexedVersion
 }
 var file_ringmod_v1_peer_proto_depIdxs = []int32{
-	22, // 0: ringmod.v1.AnnounceRequest.copies:type_name -> ringmod.v1.Copy
+	23, // 0: ringmod.v1.AnnounceRequest.copies:type_name -> ringmod.v1.Copy
 	0,  // 1: ringmod.v1.AnnounceResponse.outcomes:type_name -> ringmod.v1.Outcome
 	4,  // 2: ringmod.v1.DigestsRequest.digests:type_name -> ringmod.v1.PartitionDigest
 	4,  // 3: ringmod.v1.DigestsResponse.digests:type_name -> ringmod.v1.PartitionDigest
 	9,  // 4: ringmod.v1.KeysResponse.keys:type_name -> ringmod.v1.Key
-	22, // 5: ringmod.v1.Key.copy:type_name -> ringmod.v1.Copy
-	23, // 6: ringmod.v1.TombstonesRequest.tombstones:type_name -> ringmod.v1.Tombstone
-	23, // 7: ringmod.v1.TombstonesResponse.tombstones:type_name -> ringmod.v1.Tombstone
-	24, // 8: ringmod.v1.TombstonesResponse.forgotten_age:type_name -> google.protobuf.Duration
+	23, // 5: ringmod.v1.Key.copy:type_name -> ringmod.v1.Copy
+	24, // 6: ringmod.v1.TombstonesRequest.tombstones:type_name -> ringmod.v1.Tombstone
+	24, // 7: ringmod.v1.TombstonesResponse.tombstones:type_name -> ringmod.v1.Tombstone
+	25, // 8: ringmod.v1.TombstonesResponse.forgotten_age:type_name -> google.protobuf.Duration
 	12, // 9: ringmod.v1.TombstonesResponse.held:type_name -> ringmod.v1.HeldVersions
-	25, // 10: ringmod.v1.OutdateRequest.orders:type_name -> ringmod.v1.RefreshOrder
+	26, // 10: ringmod.v1.OutdateRequest.orders:type_name -> ringmod.v1.RefreshOrder
 	1,  // 11: ringmod.v1.HostHold.state:type_name -> ringmod.v1.HostState
-	24, // 12: ringmod.v1.HostHold.left:type_name -> google.protobuf.Duration
-	26, // 13: ringmod.v1.HostHold.error:type_name -> ringmod.v1.ErrorDetail
+	25, // 12: ringmod.v1.HostHold.left:type_name -> google.protobuf.Duration
+	27, // 13: ringmod.v1.HostHold.error:type_name -> ringmod.v1.ErrorDetail
 	15, // 14: ringmod.v1.HostsRequest.holds:type_name -> ringmod.v1.HostHold
 	15, // 15: ringmod.v1.HostsResponse.holds:type_name -> ringmod.v1.HostHold
-	27, // 16: ringmod.v1.FollowModuleIndexResponse.versions:type_name -> ringmod.v1.IndexedVersion
-	2,  // 17: ringmod.v1.PeerService.Announce:input_type -> ringmod.v1.AnnounceRequest
-	5,  // 18: ringmod.v1.PeerService.Digests:input_type -> ringmod.v1.DigestsRequest
-	7,  // 19: ringmod.v1.PeerService.Keys:input_type -> ringmod.v1.KeysRequest
-	10, // 20: ringmod.v1.PeerService.Tombstones:input_type -> ringmod.v1.TombstonesRequest
-	13, // 21: ringmod.v1.PeerService.Outdate:input_type -> ringmod.v1.OutdateRequest
-	16, // 22: ringmod.v1.PeerService.Hosts:input_type -> ringmod.v1.HostsRequest
-	18, // 23: ringmod.v1.PeerService.FollowModuleIndex:input_type -> ringmod.v1.FollowModuleIndexRequest
-	20, // 24: ringmod.v1.PeerService.Place:input_type -> ringmod.v1.PlaceRequest
-	3,  // 25: ringmod.v1.PeerService.Announce:output_type -> ringmod.v1.AnnounceResponse
-	6,  // 26: ringmod.v1.PeerService.Digests:output_type -> ringmod.v1.DigestsResponse
-	8,  // 27: ringmod.v1.PeerService.Keys:output_type -> ringmod.v1.KeysResponse
-	11, // 28: ringmod.v1.PeerService.Tombstones:output_type -> ringmod.v1.TombstonesResponse
-	14, // 29: ringmod.v1.PeerService.Outdate:output_type -> ringmod.v1.OutdateResponse
-	17, // 30: ringmod.v1.PeerService.Hosts:output_type -> ringmod.v1.HostsResponse
-	19, // 31: ringmod.v1.PeerService.FollowModuleIndex:output_type -> ringmod.v1.FollowModuleIndexResponse
-	21, // 32: ringmod.v1.PeerService.Place:output_type -> ringmod.v1.PlaceResponse
-	25, // [25:33] is the sub-list for method output_type
-	17, // [17:25] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	28, // 16: ringmod.v1.FollowModuleIndexResponse.versions:type_name -> ringmod.v1.IndexedVersion
+	22, // 17: ringmod.v1.PlaceResponse.imports:type_name -> ringmod.v1.GoImport
+	2,  // 18: ringmod.v1.PeerService.Announce:input_type -> ringmod.v1.AnnounceRequest
+	5,  // 19: ringmod.v1.PeerService.Digests:input_type -> ringmod.v1.DigestsRequest
+	7,  // 20: ringmod.v1.PeerService.Keys:input_type -> ringmod.v1.KeysRequest
+	10, // 21: ringmod.v1.PeerService.Tombstones:input_type -> ringmod.v1.TombstonesRequest
+	13, // 22: ringmod.v1.PeerService.Outdate:input_type -> ringmod.v1.OutdateRequest
+	16, // 23: ringmod.v1.PeerService.Hosts:input_type -> ringmod.v1.HostsRequest
+	18, // 24: ringmod.v1.PeerService.FollowModuleIndex:input_type -> ringmod.v1.FollowModuleIndexRequest
+	20, // 25: ringmod.v1.PeerService.Place:input_type -> ringmod.v1.PlaceRequest
+	3,  // 26: ringmod.v1.PeerService.Announce:output_type -> ringmod.v1.AnnounceResponse
+	6,  // 27: ringmod.v1.PeerService.Digests:output_type -> ringmod.v1.DigestsResponse
+	8,  // 28: ringmod.v1.PeerService.Keys:output_type -> ringmod.v1.KeysResponse
+	11, // 29: ringmod.v1.PeerService.Tombstones:output_type -> ringmod.v1.TombstonesResponse
+	14, // 30: ringmod.v1.PeerService.Outdate:output_type -> ringmod.v1.OutdateResponse
+	17, // 31: ringmod.v1.PeerService.Hosts:output_type -> ringmod.v1.HostsResponse
+	19, // 32: ringmod.v1.PeerService.FollowModuleIndex:output_type -> ringmod.v1.FollowModuleIndexResponse
+	21, // 33: ringmod.v1.PeerService.Place:output_type -> ringmod.v1.PlaceResponse
+	26, // [26:34] is the sub-list for method output_type
+	18, // [18:26] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_peer_proto_init() }
@@ -1627,7 +1748,7 @@ func file_ringmod_v1_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ringmod_v1_peer_proto_rawDesc), len(file_ringmod_v1_peer_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   20,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

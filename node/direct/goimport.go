@@ -1,0 +1,129 @@
+package direct
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"iter"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/atomicfile"
+)
+
+// maxImports is the number of records above which only modules are added. Clients can request any number of other paths.
+const maxImports = 20000
+
+// goImport is the content of a go-import meta tag.
+type goImport struct {
+	Prefix, VCS, URL, Subdir string
+}
+
+// importRecord is the tag that a vanity host last served for one import path. It says nothing about longer paths:
+// each of them may have its own tag.
+type importRecord struct {
+	goImport
+
+	Path string
+	Seen int64 // Unix time in microseconds
+	Lost bool  `json:",omitempty"` // the host responds, but no longer with a tag
+}
+
+const quoted = `("(?:[^"\\\n]|\\.)*")`
+
+var (
+	// foundTag is how 'go list -v' logs the tag that it selected. SubDir is missing before Go 1.25.
+	foundTag = regexp.MustCompile(`(?m)^get ` + quoted + `: found meta tag \w+\.metaImport\{Prefix:` + quoted + `, VCS:` + quoted +
+		`, RepoRoot:` + quoted + `(?:, SubDir:` + quoted + `)?\} at `)
+	discoveryLog = regexp.MustCompile(`(?m)^get ` + quoted + `: (found meta tag|verifying non-authoritative meta tag).*\n?`)
+)
+
+// cutTag returns the tag that the go command logged for path, or the zero value, and stderr without the discovery log.
+func cutTag(stderr, path string) (tag goImport, rest string) {
+	rest = discoveryLog.ReplaceAllString(stderr, "")
+	fields := foundTag.FindStringSubmatch(stderr)
+	for i, field := range fields {
+		fields[i], _ = strconv.Unquote(field) // "" for a missing SubDir
+	}
+	if fields == nil || fields[1] != path || !hasPathPrefix(path, fields[2]) {
+		return goImport{}, rest
+	}
+	return goImport{Prefix: fields[2], VCS: fields[3], URL: fields[4], Subdir: fields[5]}, rest
+}
+
+func hasPathPrefix(path, prefix string) bool {
+	return prefix != "" && strings.HasPrefix(path+"/", strings.TrimSuffix(prefix, "/")+"/")
+}
+
+// prefixes yields path and its parents, longest first.
+func prefixes(path string) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		for p := path; p != "" && yield(p); {
+			p = p[:max(0, strings.LastIndexByte(p, '/'))]
+		}
+	}
+}
+
+func (d *Direct) recordFile(dir, path string) string {
+	return filepath.Join(d.cfg.Dir, dir, fmt.Sprintf("%x.json", sha256.Sum256([]byte(path))))
+}
+
+func (d *Direct) readRecord(dir, path string, record any) bool {
+	data, err := os.ReadFile(d.recordFile(dir, path))
+	return err == nil && json.Unmarshal(data, record) == nil
+}
+
+func (d *Direct) writeRecord(ctx context.Context, dir, path string, record any) {
+	file := d.recordFile(dir, path)
+	data, err := json.Marshal(record)
+	if err == nil {
+		err = errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), atomicfile.Write(file, data, 0o600))
+	}
+	if err != nil {
+		d.log.WarnContext(ctx, "cannot store the repository location of a module", "module", path, "err", err)
+	}
+}
+
+const importsDir = "imports"
+
+func (d *Direct) loadImport(path string) (r importRecord, ok bool) {
+	ok = d.readRecord(importsDir, path, &r) && r.Path == path
+	return r, ok
+}
+
+// remember stores the tag that the go command accepted for path. The go command has checked that the page of the
+// prefix serves the same tag, so it is stored for the prefix too.
+func (d *Direct) remember(ctx context.Context, path string, tag goImport, isModule bool) {
+	if tag.Prefix == "" || wayOf(ctx) != nil {
+		return
+	}
+	before, known := d.loadImport(tag.Prefix)
+	if !known {
+		if p, ok := d.loadGuess(tag.Prefix); ok {
+			before, known = importRecord{goImport: goImport{URL: p.URL}, Lost: p.Lost}, true
+		}
+	}
+	now := time.Now().UnixMicro()
+	for p := range prefixes(path) {
+		if p != path && p != tag.Prefix {
+			continue
+		}
+		if _, exists := d.loadImport(p); exists || isModule || d.hasRoom() {
+			d.writeRecord(ctx, importsDir, p, importRecord{goImport: tag, Path: p, Seen: now})
+		}
+	}
+	if known && (before.URL != tag.URL || before.Lost) {
+		d.moved(ctx, tag.Prefix, before.URL, tag.URL)
+	}
+}
+
+func (d *Direct) hasRoom() bool {
+	files, _ := os.ReadDir(filepath.Join(d.cfg.Dir, importsDir)) // it may not exist yet
+	return len(files) < maxImports
+}

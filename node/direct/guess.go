@@ -1,0 +1,91 @@
+package direct
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path"
+	"path/filepath"
+
+	"golang.org/x/mod/modfile"
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/upstream"
+)
+
+// guessesDir has the places that older releases derived from module paths. They do not say for which module they
+// were written, and their root may be shorter than the prefix of the tag.
+const guessesDir = "places"
+
+func (d *Direct) loadGuess(root string) (p place, ok bool) {
+	ok = d.readRecord(guessesDir, root, &p) && p.Root == root
+	return p, ok
+}
+
+// confirm returns nil if the repository of a guessed place, which is the way of ctx, contains the module of t.
+func (d *Direct) confirm(ctx context.Context, t target.Target) error {
+	w := *wayOf(ctx)
+	key := [2]any{t.Path, w.place}
+	if _, ok := d.confirmed.Load(key); ok || w.Root == t.Path && d.fetchedFrom(ctx, t.Path, w.URL) {
+		return nil
+	}
+	_, err := d.politely(ctx, t, false, func() (_ *upstream.Response, err error) {
+		// The go command caches versions by module path, so a wrong repository must not reach the shared module cache.
+		if w.modCache, err = os.MkdirTemp(d.visits(), ""); err != nil {
+			return nil, internal("creating a temporary module cache", err)
+		}
+		defer os.RemoveAll(w.modCache)
+		return nil, d.checkDeclared(withWay(ctx, &w), t)
+	})
+	if err == nil {
+		d.confirmed.Store(key, true)
+	}
+	return err
+}
+
+// checkDeclared returns nil if the latest version has a go.mod file that declares the module path of t.
+func (d *Direct) checkDeclared(ctx context.Context, t target.Target) error {
+	f, err := d.goList(ctx, t, "-retracted", t.Path+"@latest")
+	if err != nil {
+		return err
+	}
+	undeclared := &cache.Error{Reason: cache.NotFound, Source: source, Text: "no go.mod file in the repository declares " + t.Path}
+	if data, err := os.ReadFile(f.GoMod); err != nil || modfile.ModulePath(data) != t.Path {
+		return undeclared
+	}
+	if _, major, _ := module.SplitPathVersion(t.Path); major != "" && major[0] == '/' {
+		return nil // the go command requires a go.mod file for these
+	}
+	// For other paths it synthesizes one in any directory.
+	o := f.origin()
+	clone := filepath.Join(wayOf(ctx).modCache, "cache", "vcs", fmt.Sprintf("%x", sha256.Sum256([]byte(cloneKey+o.URL))))
+	if _, _, err := d.execute(ctx, t, &visit{}, "git", "--git-dir", clone, "cat-file", "-e", o.Hash+":"+path.Join(o.Subdir, "go.mod")); err != nil {
+		return undeclared
+	}
+	return nil
+}
+
+// fetchedFrom reports whether the module cache has a version of a module from the repository at url. That is the
+// only evidence for a module without a go.mod file.
+func (d *Direct) fetchedFrom(ctx context.Context, modPath, url string) bool {
+	escaped, err := module.EscapePath(modPath)
+	if err != nil {
+		return false
+	}
+	dir := filepath.Join(d.modCache(ctx, modPath), "cache", "download", escaped, "@v")
+	files, _ := os.ReadDir(dir) // it may not exist
+	for _, file := range files {
+		if filepath.Ext(file.Name()) != ".info" {
+			continue
+		}
+		var f found
+		if data, err := os.ReadFile(filepath.Join(dir, file.Name())); err == nil && json.Unmarshal(data, &f) == nil && f.origin().URL == url {
+			return true
+		}
+	}
+	return false
+}
