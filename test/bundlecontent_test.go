@@ -96,7 +96,9 @@ func TestBundleSupportsWorkspace(t *testing.T) {
 		}
 	}
 	writeTo(dir)
-	bundle, _ := exportFiles(t, verifying(t, fake, t.TempDir()), dir)
+	outside := verifying(t, fake, t.TempDir())
+	runs(t, outside, 0, filepath.Join(dir, "go.work"), "warm", filepath.Join(dir, "a"))
+	bundle, _ := exportFiles(t, outside, dir)
 	g := airGapped(t, fake.SumdbKey(), bundle)
 	writeTo(g.Dir)
 	g.Must("build", "./a", "./b")

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"go/version"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -69,7 +70,23 @@ func (l *List) addGoMod(name string, data []byte) error {
 	if filepath.Base(name) != "go.mod" {
 		return nil
 	}
+	if work := findWork(filepath.Dir(name)); work != "" {
+		l.Notef("%s is read on its own: to include the build list of its workspace, name %s", name, work)
+	}
 	return l.addGoSum(name, f)
+}
+
+// findWork returns the go.work in dir or its nearest parent, or "" if there is none.
+func findWork(dir string) string {
+	for dir, _ = filepath.Abs(dir); ; dir = filepath.Dir(dir) {
+		name := filepath.Join(dir, "go.work")
+		if _, err := os.Stat(name); err == nil {
+			return name
+		}
+		if dir == filepath.Dir(dir) {
+			return ""
+		}
+	}
 }
 
 // addGoSum reads the go.sum beside a go.mod. It has the modules that "go mod tidy" reads although no
