@@ -146,6 +146,9 @@ func (g *Gateway) remembered(name string, now time.Time) *entry {
 // says that the object is too large to be shared.
 func (g *Gateway) fly(ctx context.Context, req cache.Request) (e *entry, o origin, err error) {
 	defer work.Recover(ctx, g.log, "asking the cache", &err)
+	if req.Scope != cache.AllVersions { // memory has only the unrestricted answers
+		return g.load(ctx, req)
+	}
 	// The flight before this one may have ended since memory was looked at.
 	if e := g.remembered(req.Target.String(), time.Now()); e != nil {
 		return e, e.origin(), nil

@@ -21,6 +21,7 @@ type flights struct {
 type flightKey struct {
 	name  string
 	mode  cache.Mode
+	scope cache.Scope
 	order uint64 // to refresh, that it heeds
 }
 
@@ -88,7 +89,7 @@ func (fs *flights) afterTrouble(ctx context.Context, req cache.Request, f *fligh
 func (fs *flights) join(ctx context.Context, req cache.Request) (key flightKey, f *flight, own context.Context) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
-	key = flightKey{req.Target.String(), cache.AllowFill, req.Refresh}
+	key = flightKey{req.Target.String(), cache.AllowFill, req.Scope, req.Refresh}
 	f, joined := fs.running[key]
 	if !joined && req.Mode != cache.AllowFill {
 		key.mode = req.Mode

@@ -72,8 +72,8 @@ import (
 	"github.com/ringmod/ringmod/gateway/publish"
 	"github.com/ringmod/ringmod/gateway/readahead"
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/purged"
 	"github.com/ringmod/ringmod/internal/refresh"
+	"github.com/ringmod/ringmod/internal/resolve"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -180,7 +180,7 @@ func New(cfg Config) (*Gateway, error) {
 	}
 	cfg.Memory = cmp.Or(cfg.Memory, defaultMemory)
 	if cfg.Purges == nil {
-		cfg.Purges = purged.None{}
+		cfg.Purges = resolve.None{}
 	}
 	cfg.Refreshes = cmp.Or(cfg.Refreshes, refresh.New())
 	g := &Gateway{
@@ -288,13 +288,14 @@ func (g *Gateway) object(x *exchange, path string) {
 		name, mode = strings.TrimLeft(rest, "/"), cache.OnlyIfCached
 	} else if noFetch(r.Header["Disable-Module-Fetch"]) {
 		mode = cache.OnlyIfCached
+		x.Header().Set("Vary", "Disable-Module-Fetch")
 	}
 	if !g.admit(x, name) {
 		return
 	}
 	purged := g.cfg.Purges.Check(name)
 	// Only what Parse accepted is in memory, so a hit needs no parsing.
-	if e := g.remembered(name, x.start); e != nil && purged == nil {
+	if e := g.remembered(name, x.start); e != nil && purged == nil && scopeOf(e.target, mode) == cache.AllVersions {
 		x.about(e.target)
 		g.follow(x, mode, true).Answer(e.body, int64(len(e.body)), false)
 		e.serve(x, e.origin())

@@ -5,12 +5,12 @@ import (
 	"io"
 
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/purged"
+	"github.com/ringmod/ringmod/internal/resolve"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
 // Purges tell what operators have removed.
-type Purges interface{ purged.Rules }
+type Purges interface{ resolve.Rules }
 
 // Drop forgets what has just been purged, and lists, @latest and queries that name it.
 // Others stay, so that no client is told anything older than before.
@@ -24,7 +24,7 @@ func (g *Gateway) Drop(purged func(name string) bool) {
 
 // namesPurged reports whether a mutable answer is purged or names a version that is.
 func (g *Gateway) namesPurged(e *entry) bool {
-	left, err := purged.Filter(g.cfg.Purges, e.target, e.body)
+	left, err := resolve.Filter(g.cfg.Purges, e.target, e.body)
 	return err != nil || len(left) < len(e.body) || g.cfg.Purges.Check(e.target.String()) != nil
 }
 
@@ -38,7 +38,7 @@ func (g *Gateway) unpurged(t target.Target, obj *cache.Object) error {
 	if err != nil {
 		return err
 	}
-	left, err := purged.Filter(g.cfg.Purges, t, body)
+	left, err := resolve.Filter(g.cfg.Purges, t, body)
 	if len(left) < len(body) {
 		obj.Size, obj.SHA256 = int64(len(left)), [32]byte{}
 	}

@@ -26,10 +26,13 @@ func (g *Gateway) fetch(x *exchange, mode cache.Mode) {
 		g.supported(x)
 		return
 	}
-	req := cache.Request{Target: x.target, Mode: mode, Whole: needsWhole(x.r), Refresh: g.cfg.Refreshes.Latest(x.target.Path).Number}
+	req := cache.Request{Target: x.target, Mode: mode, Scope: scopeOf(x.target, mode), Whole: needsWhole(x.r), Refresh: g.cfg.Refreshes.Latest(x.target.Path).Number}
 	q := g.follow(x, mode, false)
 	if x.target.Kind != target.Zip {
 		e, how, err := g.flights.do(x.r.Context(), req, g.fly)
+		if x.target.Kind == target.Info && cache.ReasonOf(err) == cache.NotCached {
+			e, how, err = g.substituteInfo(x.r.Context(), req, err)
+		}
 		if err != nil {
 			q.Failed()
 			x.fail(err)

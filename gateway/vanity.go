@@ -156,10 +156,14 @@ func (g *Gateway) look(ctx context.Context, list target.Target, mode cache.Mode)
 	if err := g.cfg.Purges.Check(list.String()); err != nil {
 		return err
 	}
-	if g.remembered(list.String(), time.Now()) != nil {
-		return nil
+	req := cache.Request{Target: list, Mode: mode, Refresh: g.cfg.Refreshes.Latest(list.Path).Number}
+	if mode == cache.OnlyIfCached {
+		if g.mutable.get(list.String()) != nil {
+			return nil
+		}
+		req.Scope = cache.AnyFile
 	}
-	_, _, err := g.flights.do(ctx, cache.Request{Target: list, Mode: mode, Refresh: g.cfg.Refreshes.Latest(list.Path).Number}, g.fly)
+	_, _, err := g.flights.do(ctx, req, g.fly)
 	return err
 }
 

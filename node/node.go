@@ -22,7 +22,7 @@
 //   - With Config.Copier, no caller has all of what a fill brings before a second node
 //     has it, unless there is none that takes it: then it gets it all the same.
 //   - What an operator has purged (Config.Purges) is absent, in lists too, and @latest is
-//     the newest version of the list that is not. The records of checksum databases stay.
+//     resolved without it. The records of checksum databases stay.
 //   - A disk that is full or failing is no reason to fail a caller: what was got is
 //     passed on, a zip from memory, of which Config.Spool bounds the sum. A zip that
 //     does not fit in there at all is Busy. One that had to make room as soon as it was
@@ -44,8 +44,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/purged"
 	"github.com/ringmod/ringmod/internal/refresh"
+	"github.com/ringmod/ringmod/internal/resolve"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/internal/document"
@@ -70,6 +70,8 @@ type Config struct {
 	Archive   Archive // where the cluster keeps everything; nil = there is none
 	Peers     Peers   // the other nodes of the cluster; nil = there are none
 	Purges    Purges  // nil = nothing is purged
+	// Inventories returns the files of a module on other nodes. nil = only this node's count.
+	Inventories document.Inventories
 	// Refreshes are the orders to ask upstream again; nil = there are none but those that
 	// requests tell of.
 	Refreshes *refresh.Orders
@@ -121,6 +123,7 @@ func New(cfg Config) *Node {
 	n.fills = fill.New(filling)
 	n.documents = document.New(document.Config{
 		Store: cfg.Documents, Files: n.files, Jobs: n.jobs, Routes: n.routes, Purges: cfg.Purges, Object: n.object, Log: cfg.Logger,
+		Inventories: cfg.Inventories,
 	})
 	return n
 }
@@ -152,7 +155,7 @@ func (cfg *Config) complete() {
 }
 
 // noPurges is where nothing is purged.
-type noPurges struct{ purged.None }
+type noPurges struct{ resolve.None }
 
 func (noPurges) Wait(context.Context) error { return nil }
 
@@ -202,7 +205,7 @@ func (n *Node) Get(ctx context.Context, req cache.Request) (*cache.Object, error
 	if t.Kind.Immutable() {
 		return n.object(ctx, req)
 	}
-	return n.documents.Get(ctx, req)
+	return n.documents.UnlessPackage(ctx, req, n.documents.Get)
 }
 
 // object answers an immutable object of a module version.
@@ -230,7 +233,7 @@ func (n *Node) object(ctx context.Context, req cache.Request) (*cache.Object, er
 	if req.Mode == cache.Peek {
 		return nil, fault.NotCached(req.Target)
 	}
-	obj, missing := n.fills.Get(ctx, req)
+	obj, missing := n.documents.UnlessPackage(ctx, req, n.fills.Get)
 	if unreadable && cache.ReasonOf(missing) == cache.NotCached {
 		return nil, err
 	}

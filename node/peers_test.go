@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/resolve"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/wire"
 	"github.com/ringmod/ringmod/node"
@@ -455,7 +456,12 @@ func TestOfflineWithPeers(t *testing.T) {
 						obj.Age = time.Hour
 						return obj, nil
 					}
-					n, _ := newNode(t, node.Config{Upstream: up, Peers: peers})
+					n, _ := newNode(t, node.Config{Upstream: up, Peers: peers, Inventories: func(context.Context, string, bool) (resolve.Inventory, bool) {
+						if !test.peek {
+							return nil, true
+						}
+						return resolve.CompleteInventory("v1.0.0"), true
+					}})
 					got, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(name)})
 					if test.peek || test.home {
 						if err != nil || string(got) != body {

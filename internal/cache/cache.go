@@ -33,10 +33,21 @@ const (
 	Peek                     // read the disk only
 )
 
+// Scope restricts a list, @latest or query to cached versions. The values are those of ringmod.v1.Scope.
+type Scope uint8
+
+// The scopes. Any but the first requires the mode OnlyIfCached.
+const (
+	AllVersions  Scope = iota
+	Downloadable       // versions that can be downloaded without a fill
+	AnyFile            // a list succeeds, possibly empty, if any file of the module is cached
+)
+
 // Request asks for one object.
 type Request struct {
 	Target target.Target
 	Mode   Mode
+	Scope  Scope
 	// Whole asks the holder to answer only when the object is complete and
 	// verified, so that size and digest are known and Body can seek. HEAD,
 	// ranges and conditional requests need it.

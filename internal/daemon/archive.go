@@ -7,12 +7,12 @@ import (
 	"io/fs"
 	"path/filepath"
 	"slices"
-	"sync"
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/sumdb/tlog"
+	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/ringmod/ringmod/internal/cache"
@@ -79,25 +79,14 @@ func (p *Process) askCatalogs(ctx context.Context, name string) []ringmodv1.Arch
 	if view == nil {
 		return []ringmodv1.ArchivePresence{ringmodv1.ArchivePresence_ARCHIVE_PRESENCE_UNSPECIFIED}
 	}
-	ctx, cancel := context.WithTimeout(ctx, catalogTimeout)
-	defer cancel()
 	others := slices.DeleteFunc(slices.Clone(view.Members()), func(m ring.Member) bool { return m.ID == p.ID })
-	answers := make([]ringmodv1.ArchivePresence, len(others))
-	var asking sync.WaitGroup
-	for i, m := range others {
-		asking.Go(func() {
-			conn, err := p.conns.Conn(m.ID)
-			if err != nil || !p.conns.Usable(m.ID) {
-				return
-			}
-			resp, err := ringmodv1.NewCacheServiceClient(conn).Stat(ctx, &ringmodv1.StatRequest{Targets: []string{name}})
-			if err == nil && len(resp.GetHoldings()) == 1 {
-				answers[i] = resp.GetHoldings()[0].GetArchive()
-			}
-		})
-	}
-	asking.Wait()
-	return answers
+	return askMembers(ctx, p, others, catalogTimeout, func(ctx context.Context, conn grpc.ClientConnInterface) ringmodv1.ArchivePresence {
+		resp, err := ringmodv1.NewCacheServiceClient(conn).Stat(ctx, &ringmodv1.StatRequest{Targets: []string{name}})
+		if err != nil || len(resp.GetHoldings()) != 1 {
+			return ringmodv1.ArchivePresence_ARCHIVE_PRESENCE_UNSPECIFIED
+		}
+		return resp.GetHoldings()[0].GetArchive()
+	})
 }
 
 // purgeArchive adds the archive to the configuration of purges. Its functions run after openArchive.

@@ -101,7 +101,7 @@ func (p *Process) openNode(ctx context.Context, log *slog.Logger) error {
 	p.node = node.New(node.Config{
 		Store: objects, Documents: copied.Documents(), Upstream: p.outside, Archive: kept, Peers: others, Databases: p.dbs, Writes: writes, Verifier: verifier,
 		Copier: copier, Verified: p.modules.Add, Fills: p.fills, Hot: p.disk.Hot(), Used: p.disk.Used, Purges: purges{p.Purges, p.Purger}, Refreshes: p.orders, Private: p.Private,
-		Readahead: p.Readahead, Usage: p.disk.Usage,
+		Readahead: p.Readahead, Usage: p.disk.Usage, Inventories: p.inventories,
 		Metrics: p.metrics, Logger: p.log,
 	})
 	copied.Use(p.node)

@@ -1,6 +1,7 @@
 package resolve
 
 import (
+	"bytes"
 	"encoding/json"
 	"strings"
 	"time"
@@ -9,6 +10,21 @@ import (
 
 	"github.com/ringmod/ringmod/internal/target"
 )
+
+// FromList returns the module that the body of @v/list describes.
+func FromList(path string, list []byte, read func(version string, file Files) []byte) *Module {
+	m := &Module{Path: path, Read: read, times: map[string]time.Time{}}
+	for line := range bytes.Lines(list) {
+		fields := strings.Fields(string(line))
+		if len(fields) > 0 {
+			m.Listed = append(m.Listed, fields[0])
+		}
+		if len(fields) > 1 {
+			m.times[fields[0]], _ = time.Parse(time.RFC3339, fields[1])
+		}
+	}
+	return m
+}
 
 // Add records a file by its escaped name. It ignores names that are not files of a version.
 func (i Inventory) Add(name string) {

@@ -15,13 +15,20 @@ const (
 	maxOrigins    = 64 // tagged versions whose .info is searched for a commit hash, highest first
 )
 
+// CanQuery reports whether Query could resolve a query, given the right versions.
+func CanQuery(query string) bool { return isHash(query) || query == "latest" || semver.IsValid(query) }
+
+func isHash(query string) bool {
+	return len(query) >= minHashDigits && strings.Trim(query, "0123456789abcdef") == ""
+}
+
 // Query returns the available version that a query selects, or "" if there is none. A commit hash, or a
 // version without its +incompatible suffix, always means the same code. "latest" and version prefixes depend on
 // which versions exist, so they are resolved only offline. Branch names are never resolved.
 func (m *Module) Query(query string) string {
 	complete := m.allowed(m.Available.With(Complete))
 	switch {
-	case len(query) >= minHashDigits && strings.Trim(query, "0123456789abcdef") == "":
+	case isHash(query):
 		return m.commit(complete, query)
 	case semver.Canonical(query) == query:
 		if slices.Contains(complete, query+"+incompatible") {

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/semver"
@@ -26,6 +27,7 @@ type Module struct {
 	// Read returns the Info or Mod file of a version, or nil if it cannot be read.
 	Read func(version string, file Files) []byte
 
+	times  map[string]time.Time // commit times that upstream's list states
 	goMods map[string][]byte
 }
 
@@ -58,7 +60,7 @@ func (m *Module) List() []string {
 func (m *Module) Latest() string {
 	list, pseudo := m.List(), m.pseudo(m.candidates())
 	retracted := m.retracted()
-	return cmp.Or(preferred(m.eligible(slices.DeleteFunc(list, retracted))), youngest(slices.DeleteFunc(pseudo, retracted)))
+	return cmp.Or(preferred(m.eligible(slices.DeleteFunc(list, retracted))), m.youngest(slices.DeleteFunc(pseudo, retracted)))
 }
 
 // Authority returns the version whose go.mod declares the retractions and the deprecation of the module:
@@ -66,19 +68,19 @@ func (m *Module) Latest() string {
 func (m *Module) Authority() string {
 	if m.Offline {
 		known := m.Available.With(Mod)
-		return cmp.Or(preferred(m.eligible(m.tagged(known))), youngest(m.pseudo(known)))
+		return cmp.Or(preferred(m.eligible(m.tagged(known))), m.youngest(m.pseudo(known)))
 	}
-	return cmp.Or(preferred(m.eligible(m.List())), youngest(m.pseudo(m.candidates())))
+	return cmp.Or(preferred(m.eligible(m.List())), m.youngest(m.pseudo(m.candidates())))
 }
 
 // Supersede returns the version that should replace upstream's answer to @latest, or "" to keep that answer.
 // Upstream does not know versions that were published, imported or deleted. It may, however, have skipped
 // a version because it is retracted, so its answer stands unless the retractions can be read.
 func (m *Module) Supersede(upstream string) string {
-	if !Outranks(m.Available.With(Complete), upstream) || m.goMod(m.Authority()) == nil {
+	if m.goMod(m.Authority()) == nil {
 		return ""
 	}
-	if latest := m.Latest(); m.Available.Has(latest, Complete) && Outranks([]string{latest}, upstream) {
+	if latest := m.Latest(); m.Available.Has(latest, Info|Mod) && Outranks([]string{latest}, upstream) {
 		return latest
 	}
 	return ""
@@ -129,15 +131,15 @@ func preferred(versions []string) string {
 }
 
 // youngest returns the pseudo-version of the most recent commit.
-func youngest(versions []string) string {
+func (m *Module) youngest(versions []string) string {
 	if len(versions) == 0 {
 		return ""
 	}
-	return slices.MaxFunc(versions, func(a, b string) int {
-		timeA, _ := module.PseudoVersionTime(a)
-		timeB, _ := module.PseudoVersionTime(b)
-		return cmp.Or(timeA.Compare(timeB), compare(a, b))
-	})
+	timeOf := func(version string) time.Time {
+		committed, _ := module.PseudoVersionTime(version)
+		return cmp.Or(m.times[version], committed)
+	}
+	return slices.MaxFunc(versions, func(a, b string) int { return cmp.Or(timeOf(a).Compare(timeOf(b)), compare(a, b)) })
 }
 
 // compareLatest orders releases above prereleases above pseudo-versions, and then by precedence.
@@ -177,6 +179,17 @@ const (
 
 // Inventory maps versions of one module to their files.
 type Inventory map[string]Files
+
+// CompleteInventory returns an inventory with all files of the given versions.
+func CompleteInventory(versions ...string) Inventory {
+	i := make(Inventory, len(versions))
+	for _, version := range versions {
+		if version != "" {
+			i[version] = Complete
+		}
+	}
+	return i
+}
 
 // Has reports whether a version has all of files.
 func (i Inventory) Has(version string, files Files) bool { return i[version]&files == files }

@@ -140,6 +140,9 @@ func TestQueriesSelectAvailableVersions(t *testing.T) {
 func FuzzOfflineResultsAreAvailable(f *testing.F) {
 	f.Add("v1.0.0 v2.0.0+incompatible "+newer, "v1.0.1", "retract [v1.0.0, v1.0.1]", "v1")
 	f.Fuzz(func(t *testing.T, complete, authority, directives, query string) {
+		if v := resolve.FromList(path, []byte(complete), func(string, resolve.Files) []byte { return nil }).Latest(); !strings.Contains(complete, v) {
+			t.Errorf("selected %q, which is not in the list", v)
+		}
 		m := facts{complete: complete, graphOnly: authority, goMods: map[string]string{authority: directives}, offline: true}.module()
 		for _, v := range []string{m.Latest(), m.Query(query)} {
 			if v != "" && (!m.Available.Has(v, resolve.Complete) || target.VersionOf(resolve.MinimalInfo(v)) != v) {

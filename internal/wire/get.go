@@ -98,7 +98,7 @@ func request(req cache.Request, o Options) *ringmodv1.GetRequest {
 		Freshness: t.GetFreshness(),
 		Target:    req.Target.String(), Whole: req.Whole, Mode: modeOf(req.Mode), Refresh: req.Refresh, Ahead: req.Ahead,
 		Hops:   uint32(min(max(MaxHops-req.Hops, 0), MaxHops)), // the wire counts those that are left
-		Fanout: uint32(max(o.Fanout, 0)), MaxInline: MaxInline,
+		Fanout: uint32(max(o.Fanout, 0)), MaxInline: MaxInline, Scope: ringmodv1.Scope(req.Scope),
 	}
 	if o.Resume != nil {
 		r.Offset, r.WantSha256 = uint64(o.Resume.Offset), o.Resume.SHA256[:]

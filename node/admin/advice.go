@@ -5,15 +5,14 @@ import (
 	"errors"
 	"io"
 	"slices"
-	"strings"
 	"sync"
 
 	"golang.org/x/mod/modfile"
-	"golang.org/x/mod/module"
 	"golang.org/x/mod/semver"
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/resolve"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/wire"
 	"github.com/ringmod/ringmod/internal/work"
@@ -95,15 +94,17 @@ func (s *service) advice(ctx context.Context, v *ring.View, m *ringmodv1.ModuleV
 	if err != nil {
 		return a
 	}
-	if a.Latest = latest(string(versions)); a.GetLatest() == "" {
-		return a
-	}
-	mod, err := target.ForVersion(module.Version{Path: m.GetPath(), Version: a.GetLatest()}, target.Mod)
-	if err != nil || mod.Kind != target.Mod {
-		return a
-	}
-	data, err := s.readHeld(ctx, v, mod)
-	if err != nil || len(data) > 1<<20 { // the syntax tree, needed for comments, is about 35 times as large
+	known := resolve.FromList(m.GetPath(), versions, func(version string, file resolve.Files) []byte {
+		t, err := file.Target(m.GetPath(), version)
+		if err != nil {
+			return nil
+		}
+		data, _ := s.readHeld(ctx, v, t)
+		return data
+	})
+	a.Latest = known.Authority()
+	data := known.Read(a.GetLatest(), resolve.Mod)
+	if data == nil || len(data) > 1<<20 { // the syntax tree, needed for comments, is about 35 times as large
 		return a
 	}
 	f, err := modfile.ParseLax("go.mod", data, nil)
@@ -124,24 +125,8 @@ func (s *service) advice(ctx context.Context, v *ring.View, m *ringmodv1.ModuleV
 
 // concerns tells whether a retraction is about a version; about any for "".
 func concerns(r *modfile.Retract, version string) bool {
-	return version == "" || semver.IsValid(version) && semver.Compare(r.Low, version) <= 0 && semver.Compare(version, r.High) <= 0
+	return version == "" || semver.IsValid(version) && resolve.Covers(r.VersionInterval, version)
 }
-
-// latest returns the version whose go.mod counts: the highest release, else the highest of
-// all, retracted or not (go.dev/ref/mod#go-mod-file-retract).
-func latest(list string) string {
-	best := ""
-	for version := range strings.FieldsSeq(list) {
-		switch {
-		case !semver.IsValid(version):
-		case best == "", isRelease(version) && !isRelease(best), isRelease(version) == isRelease(best) && semver.Compare(version, best) > 0:
-			best = version
-		}
-	}
-	return best
-}
-
-func isRelease(version string) bool { return semver.Prerelease(version) == "" }
 
 var errNotHeld = errors.New("no node that answers holds it")
 

@@ -26,7 +26,7 @@ func (s *service) describeHere(ctx context.Context, path string) (*ringmodv1.Hel
 	}
 	resp := &ringmodv1.HeldResponse{}
 	for version, v := range versions {
-		d := &ringmodv1.HeldVersion{Version: version, NodeIds: []string{s.cfg.Self}, Size: uint64(max(0, v.Size)), Zip: v.Zip}
+		d := &ringmodv1.HeldVersion{Version: version, NodeIds: []string{s.cfg.Self}, Size: uint64(max(0, v.Size)), Zip: v.Zip, Mod: &v.Mod, Info: v.Info}
 		if !v.Used.IsZero() {
 			d.UsedAge = durationpb.New(max(0, time.Since(v.Used)))
 		}

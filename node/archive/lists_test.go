@@ -26,7 +26,7 @@ func add(t *testing.T, s archive.Store, versions ...string) {
 		if v == "v1.9.0" { // has none of its own
 			mod = "module example.com/Lib\n"
 		}
-		for name, text := range map[string]string{".info": string(info(v)), ".mod": mod} {
+		for name, text := range map[string]string{".info": string(info(v)), ".mod": mod, ".zip": "zip"} {
 			if _, err := s.Create(t.Context(), "example.com/!lib/@v/"+v+name, archive.Bytes([]byte(text))); err != nil {
 				t.Fatal(err)
 			}
@@ -99,5 +99,24 @@ func TestRemovedListsComeBackWithTheNextVersion(t *testing.T) {
 		}
 		add(t, s, "v1.1.0")
 		wantLists(t, s, "v1.0.0 v1.1.0 v1.2.0", "v1.2.0")
+	}
+}
+
+func TestListsHonorAnArchivedRetraction(t *testing.T) {
+	t.Parallel()
+	for retracted, list := range map[string]string{"[v1.0.0, v1.0.1]": "v0.2.0 v1.0.0 v1.0.1", "v1.0.0": "v0.2.0"} {
+		s := open(t, "file://"+t.TempDir())
+		add(t, s, "v0.2.0", "v1.0.0")
+		for name, text := range map[string]string{".info": string(info("v1.0.1")), ".mod": "module " + path + "\nretract " + retracted + "\n"} {
+			if _, err := s.Create(t.Context(), "example.com/!lib/@v/v1.0.1"+name, archive.Bytes([]byte(text))); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := archive.DropVersions(t.Context(), s, path, nil); err != nil {
+			t.Fatal(err)
+		}
+		wantLists(t, s, list, "v0.2.0")
+		add(t, s, "v1.0.0")
+		wantLists(t, s, list, "v0.2.0")
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	lru "github.com/hashicorp/golang-lru/v2"
 
+	"github.com/ringmod/ringmod/internal/modname"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/archive"
 )
@@ -38,6 +39,7 @@ func (t *texts) forget(path string) {
 	for _, kind := range []target.Kind{target.List, target.Latest} {
 		if name, err := target.ForModule(path, kind); err == nil {
 			t.Remove(name.String())
+			t.Remove(strings.TrimSuffix(name.String(), "list")) // the listing of its files
 		}
 	}
 }
@@ -66,6 +68,29 @@ func (k *Keeper) ReadText(ctx context.Context, t target.Target, since time.Time,
 		return nil, fs.ErrNotExist
 	}
 	return known.data, nil
+}
+
+// Files returns the names of all files of a module's versions, as archived at since or later.
+func (k *Keeper) Files(ctx context.Context, path string, since time.Time, patient bool) ([]string, error) {
+	prefix, now := modname.Name{Path: path}.Escaped()+"/@v/", time.Now()
+	known, ok := k.texts.Get(prefix)
+	if !ok || now.Sub(known.read) >= textFor || known.read.Before(since) {
+		data, err := read(ctx, k, prefix, patient, func(ctx context.Context) (names []byte, _ error) {
+			for file, err := range k.store.List(ctx, prefix, "") {
+				if err != nil {
+					return nil, err
+				}
+				names = append(names, file.Name+"\n"...)
+			}
+			return names, nil
+		}, nil)
+		if err != nil {
+			return nil, err
+		}
+		known = text{data, now}
+		k.texts.Add(prefix, known)
+	}
+	return strings.Fields(string(known.data)), nil
 }
 
 func (k *Keeper) text(ctx context.Context, name string, patient bool) ([]byte, error) {

@@ -2,7 +2,6 @@ package archiver
 
 import (
 	"context"
-	"encoding/json"
 	"slices"
 	"strings"
 	"sync"
@@ -13,7 +12,7 @@ import (
 	"github.com/ringmod/ringmod/internal/modname"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/verify"
+	"github.com/ringmod/ringmod/node/internal/archivefile"
 )
 
 // maxVersions limits the results of Versions and Matching.
@@ -47,8 +46,7 @@ func (k *Keeper) Published(ctx context.Context, name string, prefix bool) (publi
 		if err != nil {
 			return
 		}
-		var info struct{ Origin struct{ VCS string } }
-		if json.Unmarshal(k.Text(ctx, t, time.Now()), &info) == nil && info.Origin.VCS == verify.Published {
+		if archivefile.IsPublished(k.Text(ctx, t, time.Now())) {
 			mu.Lock()
 			defer mu.Unlock()
 			published = append(published, version)

@@ -10,7 +10,10 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/mod/module"
+
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/resolve"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/archive"
@@ -258,8 +261,11 @@ func (k *Keeper) addToList(ctx context.Context, t target.Target, done []store.En
 		if err == nil && !has && fetch && kind != target.Zip {
 			has, err = k.bring(ctx, file)
 		}
-		if err != nil || !has {
+		if err != nil {
 			return err
+		}
+		if !has {
+			return k.applyRetractions(ctx, t, done)
 		}
 		info = file
 	}
@@ -277,6 +283,34 @@ func (k *Keeper) addToList(ctx context.Context, t target.Target, done []store.En
 	}
 	defer k.texts.forget(t.Path)
 	return archive.AddVersion(ctx, k.store, t.Module(), data)
+}
+
+// applyRetractions updates the list of t's module if the archived go.mod of that incomplete version retracts
+// any version. The go command reads retractions from the latest go.mod without downloading its zip.
+func (k *Keeper) applyRetractions(ctx context.Context, t target.Target, done []store.Entry) error {
+	mod, err := t.Sibling(target.Mod)
+	if err != nil {
+		return err
+	}
+	if has, err := k.has(ctx, mod, done); err != nil || !has {
+		return err
+	}
+	ctx, cancel := timed(ctx, 0)
+	defer cancel()
+	var data []byte
+	if obj, notCached := k.cfg.Disk.Open(store.Unused(ctx), mod.String()); notCached == nil {
+		data, err = io.ReadAll(obj.File)
+		_ = obj.File.Close()
+	} else if data, err = archive.Read(ctx, k.store, mod.String(), maxText); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil || !resolve.Retracts(data) {
+		return err
+	}
+	defer k.texts.forget(t.Path)
+	return archive.DropVersions(ctx, k.store, t.Path, func(version string) bool {
+		return k.cfg.Purges.CheckVersion(module.Version{Path: t.Path, Version: version}) != nil
+	})
 }
 
 // has reports whether the archive has t.

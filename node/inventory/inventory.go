@@ -96,6 +96,8 @@ type Version struct {
 	Size int64     // bytes of its files; 0 = they are on their way to the disk
 	Zip  bool      // it has more than its go.mod and .info
 	Used time.Time // when it was last asked for; zero = never
+	Mod  bool      // its go.mod is cached
+	Info bool      // its .info is cached
 }
 
 // Describe returns all versions of a module of which a file is held.
@@ -112,6 +114,7 @@ func (i *Inventory) Describe(ctx context.Context, path string) (map[string]Versi
 			v.Used, _ = i.disk.Used(name)
 		}
 		v.Size, v.Zip = v.Size+size, v.Zip || t.Kind == target.Zip
+		v.Mod, v.Info = v.Mod || t.Kind == target.Mod, v.Info || t.Kind == target.Info
 		versions[t.Version] = v
 	}
 	for _, name := range i.pending(prefix) {

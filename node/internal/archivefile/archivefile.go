@@ -8,6 +8,7 @@ package archivefile
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -204,4 +205,10 @@ func (f Files) Remove(ctx context.Context, name string) error {
 		}
 	}
 	return f.Store.Remove(ctx, name)
+}
+
+// IsPublished reports whether a .info file belongs to a published version.
+func IsPublished(info []byte) bool {
+	var parsed struct{ Origin struct{ VCS string } }
+	return json.Unmarshal(info, &parsed) == nil && parsed.Origin.VCS == verify.Published
 }

@@ -2,23 +2,19 @@
 //
 // An answer is a document with an age. It is fresh for a minute, then served stale while a
 // refresh takes longer than a moment, and for a week when upstream fails. When there is none,
-// list and @latest are made from the versions that this node holds.
+// or upstream is off or has lost the module, package resolve answers from the available versions.
 package document
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"io/fs"
 	"log/slog"
-	"strings"
 	"sync"
 	"time"
 
-	"golang.org/x/mod/module"
-
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/purged"
+	"github.com/ringmod/ringmod/internal/resolve"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/internal/fault"
@@ -40,7 +36,7 @@ const (
 // Purges tell what operators have removed; a *purge.Keeper does. The store must refuse
 // the same.
 type Purges interface {
-	purged.Rules
+	resolve.Rules
 	// Wait returns when enough is known to serve anything.
 	Wait(ctx context.Context) error
 }
@@ -54,6 +50,8 @@ type Config struct {
 	Purges Purges
 	Object func(ctx context.Context, req cache.Request) (*cache.Object, error) // answers immutable objects
 	Log    *slog.Logger
+
+	Inventories Inventories // nil without other nodes
 }
 
 // Documents are those of one node.
@@ -76,7 +74,7 @@ func New(cfg Config) *Documents {
 	}
 }
 
-// answer is a document as it is served. One without Fetched was made from versions that are held.
+// answer is a document as it is served. One without Fetched was resolved among the available versions.
 type answer struct {
 	store.Document
 
@@ -90,17 +88,18 @@ func (d *Documents) Get(ctx context.Context, req cache.Request) (*cache.Object, 
 	if leftToCaller(req.Target, err) && req.Mode != cache.Coordinate {
 		a, err = d.nextLatest(ctx, req, err)
 	}
-	if reason := cache.ReasonOf(err); req.Target.Kind == target.Latest && req.Mode != cache.Coordinate && req.Mode != cache.Peek &&
-		(err == nil || reason.Absent()) {
-		a, err = d.laterLatest(ctx, req, a, err)
-	}
 	if err != nil {
 		return nil, err
+	}
+	if req.Target.Kind == target.Latest && !a.Fetched.IsZero() && req.Mode != cache.Coordinate && req.Mode != cache.Peek {
+		a = d.supersede(ctx, req, a)
 	}
 	d.Jobs.Metrics.Answered(req.Target.Kind, a.source)
 	obj := d.Files.Object(req.Target, local.Small{Data: a.Body}, a.source)
 	obj.Stale = a.stale
-	if !a.Fetched.IsZero() {
+	if a.Fetched.IsZero() && !a.stale {
+		obj.TTL = askAgain
+	} else if !a.Fetched.IsZero() {
 		obj.Age = max(0, time.Since(a.Fetched))
 		// Then we are to be asked again, as there is something newer soon after.
 		obj.TTL = max(refreshAfter-obj.Age, min(askAgain, FreshFor-obj.Age), 0)
@@ -118,53 +117,17 @@ func (d *Documents) unpurged(ctx context.Context, req cache.Request) (answer, er
 	if err != nil {
 		return answer{}, err
 	}
-	a.Body, err = purged.Filter(d.Purges, t, a.Body)
+	a.Body, err = resolve.Filter(d.Purges, t, a.Body)
 	return a, err
 }
 
-// leftToCaller reports whether err only says that upstream's @latest is purged.
-// The next version may lie in the region that asks, where a coordinator elsewhere does not
-// look, so that it is for the caller to find it.
-func leftToCaller(t target.Target, err error) bool {
-	return t.Kind == target.Latest && cache.ReasonOf(err) == cache.Purged
-}
-
-// nextLatest answers @latest where upstream's is purged: by the newest version of the list
-// that is not, and whose .info can be had. Without one the answer is cause.
-func (d *Documents) nextLatest(ctx context.Context, req cache.Request, cause error) (answer, error) {
-	var err error
-	if req.Target, err = target.ForModule(req.Target.Path, target.List); err != nil {
-		return answer{}, cause
-	}
-	a, err := d.unpurged(ctx, req)
-	versions := strings.Fields(string(a.Body))
-	if err != nil || len(versions) == 0 {
-		return answer{}, cause
-	}
-	req.Whole = true
-	if req.Target, err = target.ForVersion(module.Version{Path: req.Target.Path, Version: newest(versions)}, target.Info); err != nil {
-		return answer{}, cause
-	}
-	info, err := d.Object(ctx, req)
-	if err == nil {
-		a.Body, err = local.ReadAll(info)
-	}
-	return a, err
-}
-
-// find returns the answer. One that is stale may lack what has come to the archive since.
+// find returns the answer, with purged versions.
 func (d *Documents) find(ctx context.Context, req cache.Request) (answer, error) {
 	a, err := d.known(ctx, req)
-	if err != nil || !a.stale || a.Fetched.IsZero() || req.Mode == cache.Peek {
-		return a, err
+	if err == nil && req.Target.Kind == target.List && a.stale && !a.Fetched.IsZero() && req.Mode != cache.Peek {
+		a.Document = d.withAvailable(ctx, req.Target, a.Document)
 	}
-	if body := d.withArchived(ctx, req.Target, a.Body, nil); !bytes.Equal(body, a.Body) {
-		a.Body = body
-		if ordered := d.Jobs.Orders.Latest(req.Target.Path).Given; ordered.After(a.Fetched) { // or gateways would take it for older
-			a.Fetched = ordered
-		}
-	}
-	return a, nil
+	return a, err
 }
 
 // known answers from the disk, by a refresh, or from what is known without upstream.
@@ -175,31 +138,42 @@ func (d *Documents) known(ctx context.Context, req cache.Request) (answer, error
 	age := time.Since(doc.Fetched)
 	mayAsk := route.MayFill(req.Mode) && !d.Routes.Sealed()
 	failed, justNow := d.trouble(t)
+	var offline error
+	if req.Mode != cache.Peek && d.Routes.Upstream.Offline() {
+		// Only a coordinator that has an upstream can confirm that the listed versions can be downloaded.
+		fresh, offline = false, fault.Offline(t)
+	}
 	switch {
+	case req.Scope == cache.Downloadable:
+		return d.withoutUpstream(ctx, req, doc, fault.NotCached(t))
 	case fresh && (age < refreshAfter || !mayAsk || justNow):
 		return answer{doc, cache.Disk, false}, nil
 	case req.Mode == cache.Peek && !have:
 		return answer{}, fault.NotCached(t) // what is made from the versions here is no document
-	case !mayAsk || justNow && age < staleOnError:
-		return d.withoutUpstream(ctx, t, doc, nil)
+	case !mayAsk:
+		return d.withoutUpstream(ctx, req, doc, offline)
+	case justNow && age < staleOnError:
+		return d.withoutUpstream(ctx, req, doc, nil)
 	}
 	if err := d.Jobs.Absence(t); err != nil {
-		return d.withoutUpstream(ctx, t, doc, err)
+		return d.withoutUpstream(ctx, req, doc, err)
 	}
 	r, started, err := d.refresh(ctx, t, doc, req.Mode == cache.Coordinate, d.Routes.Of(req))
 	switch {
 	case fresh && (r == nil || req.Mode != cache.Coordinate): // meanwhile
 		return answer{doc, cache.Disk, false}, nil
 	case err != nil:
-		return d.withoutUpstream(ctx, t, doc, err)
+		return d.withoutUpstream(ctx, req, doc, err)
 	case d.await(ctx, t, r, patience(have, failed, age, req.Mode), req.Mode):
-		return d.refreshed(ctx, t, doc, r, started)
+		return d.refreshed(ctx, req, doc, r, started)
 	case ctx.Err() != nil:
 		return answer{}, ctx.Err()
+	case offline != nil && !doc.Fetched.IsZero():
+		return d.withoutUpstream(ctx, req, doc, offline)
 	case !doc.Fetched.IsZero():
 		return answer{doc, cache.Disk, true}, nil
 	case d.isPublished(ctx, t):
-		return d.withoutUpstream(ctx, t, doc, nil)
+		return d.withoutUpstream(ctx, req, doc, nil)
 	default: // as otherwise it would have ended
 		return answer{}, fault.Unreadable(store.ErrDead)
 	}
@@ -249,21 +223,17 @@ func patience(have, failed bool, age time.Duration, mode cache.Mode) time.Durati
 }
 
 // refreshed answers with what a refresh has brought.
-func (d *Documents) refreshed(ctx context.Context, t target.Target, old store.Document, r *conversation, started bool) (answer, error) {
+func (d *Documents) refreshed(ctx context.Context, req cache.Request, old store.Document, r *conversation, started bool) (answer, error) {
 	source := cache.Inflight
 	if started {
 		source = r.source
 	}
 	switch {
 	case cache.ReasonOf(r.err) == cache.NotCached: // no node could ask upstream
-		a, err := d.withoutUpstream(ctx, t, old, nil)
-		if cache.ReasonOf(err) == cache.NotCached {
-			err = r.err // which says why
-		}
-		return a, err
+		return d.withoutUpstream(ctx, req, d.stored(ctx, req.Target), r.err)
 	case r.err != nil:
-		return d.withoutUpstream(ctx, t, old, r.err)
-	case r.doc.Fetched.IsZero() && d.isGood(old):
+		return d.withoutUpstream(ctx, req, old, r.err)
+	case r.doc.Fetched.IsZero() && r.stale && d.isGood(old):
 		return answer{old, cache.Disk, true}, nil
 	default:
 		return answer{r.doc, source, r.stale}, nil
@@ -273,52 +243,4 @@ func (d *Documents) refreshed(ctx context.Context, t target.Target, old store.Do
 // isGood reports whether doc may be served when there is no newer one.
 func (d *Documents) isGood(doc store.Document) bool {
 	return !doc.Fetched.IsZero() && (d.Routes.Upstream.Offline() || time.Since(doc.Fetched) < staleOnError)
-}
-
-// withoutUpstream answers from what is known: the last good document for a
-// week, then the versions that are held. cause is upstream's failure, nil where
-// upstream was not asked. That upstream says "absent" ends a query and a
-// latest, but not the list of a module whose versions are held: builds go on.
-//
-// The archive, which has versions that neither upstream nor this node has any more, is asked
-// like the versions that are held.
-func (d *Documents) withoutUpstream(ctx context.Context, t target.Target, doc store.Document, cause error) (answer, error) {
-	reason := cache.ReasonOf(cause)
-	if reason == cache.Purged {
-		return answer{}, cause
-	}
-	var archived []byte
-	archive := d.readArchived(ctx, t, &archived)
-	hasUpstream := cause != nil && reason != cache.NotCached
-	if archive.Err != nil && !d.isGood(doc) { // the versions on this node may be only some of them
-		archive.Insist(ctx, hasUpstream)
-	}
-	if cause != nil && reason.Absent() && archive.Absent(ctx, hasUpstream) && (t.Kind != target.List || len(d.versions(ctx, t)) == 0) {
-		return answer{}, cause
-	}
-	if d.isGood(doc) {
-		if t.Kind == target.List {
-			doc.Body = d.withHeld(ctx, t, doc.Body)
-		}
-		return answer{doc, cache.Disk, true}, nil
-	}
-	held := d.fromVersions(ctx, t)
-	switch {
-	case archived != nil && (held == nil || t.Kind == target.Latest && newest([]string{target.VersionOf(held), target.VersionOf(archived)}) == target.VersionOf(archived)):
-		return answer{store.Document{Body: archived}, cache.Archive, true}, nil
-	case archived != nil && t.Kind == target.List:
-		return answer{store.Document{Body: union(held, archived)}, cache.Archive, true}, nil
-	case held != nil:
-		return answer{store.Document{Body: held}, cache.Disk, true}, nil
-	}
-	switch {
-	case (cause == nil || reason.Absent()) && !archive.Absent(ctx, hasUpstream):
-		return answer{}, archive.Failure()
-	case cause != nil:
-		return answer{}, cause
-	case d.Routes.Upstream.Offline():
-		return answer{}, fault.Offline(t)
-	default:
-		return answer{}, fault.NotCached(t)
-	}
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/target"
@@ -47,8 +46,8 @@ func (d *Documents) joined(ctx context.Context, t target.Target, old, doc store.
 	if t.Kind != target.List {
 		return doc
 	}
-	if lines := d.vanished(ctx, t.Path, old.Body, doc.Body); len(lines) > 0 {
-		doc.Body = append(slices.Clip(doc.Body), lines...)
+	if kept := d.vanished(ctx, t.Path, old.Body, doc.Body); len(kept) > 0 {
+		doc.Body = withLines(doc.Body, kept)
 		doc.Fetched = younger(doc.Fetched)
 	}
 	return doc

@@ -99,7 +99,7 @@ func (d *Documents) end(r *conversation, err error, have bool) {
 	if err == nil && !r.stale {
 		d.renew(r.name, r.number)
 	}
-	if r.stale || err != nil && have && !cache.ReasonOf(err).Missing() {
+	if r.stale || err != nil && have && !cache.ReasonOf(err).Absent() {
 		d.troubled[r.name] = time.Now().Add(troubledBackoff)
 	} else {
 		delete(d.troubled, r.name)
@@ -158,7 +158,7 @@ func (d *Documents) ask(ctx context.Context, t target.Target, old store.Document
 	}
 	// The youngest document of the region may be younger than ours.
 	found, bad := d.Routes.Region(ctx, t, func(s *route.Supply) error { return d.take(ctx, t, s, r) })
-	if found && bad == nil && r.doc.Fetched.After(old.Fetched) && d.isGood(r.doc) {
+	if found && bad == nil && !cache.ReasonOf(err).Absent() && r.doc.Fetched.After(old.Fetched) && d.isGood(r.doc) {
 		r.stale = true
 		return nil
 	}
@@ -171,13 +171,11 @@ func (d *Documents) askUpstream(ctx context.Context, t target.Target, old store.
 	}
 	// Upstream may take its time over an answer that was old when it began.
 	asked := time.Now()
-	resp, err := d.Routes.Upstream.Fetch(ctx, t, upstream.Validators{ETag: old.ETag, LastModified: old.LastModified})
-	if t.Kind == target.List && cache.ReasonOf(err).Absent() { // the whole module has vanished
-		if left := d.vanished(ctx, t.Path, old.Body, nil); len(left) > 0 {
-			r.doc = d.keep(ctx, t, store.Document{Body: d.withArchived(ctx, t, left, old.Body), Fetched: asked})
-			return nil
-		}
+	validators := upstream.Validators{ETag: old.ETag, LastModified: old.LastModified}
+	if t.Kind == target.Latest && d.Routes.Archive != nil { // older releases stored an archived version under upstream's validators
+		validators = upstream.Validators{}
 	}
+	resp, err := d.Routes.Upstream.Fetch(ctx, t, validators)
 	if err != nil {
 		return err
 	}
@@ -191,7 +189,9 @@ func (d *Documents) askUpstream(ctx context.Context, t target.Target, old store.
 	if err := verify.Form(t, doc.Body); err != nil {
 		return err
 	}
-	doc.Body = d.withArchived(ctx, t, doc.Body, old.Body)
+	if t.Kind == target.List {
+		doc.Body = d.withArchived(ctx, t, doc.Body, old.Body)
+	}
 	d.Jobs.Metrics.Supplied(t.Kind, route.FromUpstream)
 	r.doc = d.keep(ctx, t, doc)
 	return nil
@@ -225,7 +225,7 @@ func (d *Documents) take(ctx context.Context, t target.Target, s *route.Supply, 
 		return err
 	}
 	r.source, r.stale = s.Source, s.Object.Stale
-	if s.Object.Stale && s.Object.Age == 0 { // made from what that node holds
+	if s.Object.Age == 0 && (s.Object.Stale || s.Object.TTL == askAgain) { // resolved among the available versions
 		r.doc = store.Document{Body: doc.Body}
 		return nil
 	}

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/purged"
 	"github.com/ringmod/ringmod/internal/refresh"
+	"github.com/ringmod/ringmod/internal/resolve"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/jobs"
 	"github.com/ringmod/ringmod/node/internal/local"
@@ -34,7 +34,7 @@ func (refusing) Fetch(context.Context, target.Target, upstream.Validators) (*ups
 	return nil, &cache.Error{Reason: cache.Broken, Text: "connection refused"}
 }
 
-type noPurges struct{ purged.None }
+type noPurges struct{ resolve.None }
 
 func (noPurges) Wait(context.Context) error { return nil }
 
@@ -192,7 +192,7 @@ func TestVersionsNamedWhileUpstreamFailsAreInItsNextList(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, err := local.ReadAll(obj); string(got) != "v1.2.0\nv1.1.0\nv1.0.0\n" {
+		if got, err := local.ReadAll(obj); string(got) != "v1.2.0\nv1.0.0\nv1.1.0\n" {
 			t.Errorf("%q, %v", got, err)
 		}
 	})

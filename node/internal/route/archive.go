@@ -30,6 +30,8 @@ type Archive interface {
 type Authority interface {
 	// ReadText is Text with the outcomes of Open.
 	ReadText(ctx context.Context, t target.Target, since time.Time, patient bool) ([]byte, error)
+	// Files returns the names of all files of a module's versions, as archived at since or later.
+	Files(ctx context.Context, path string, since time.Time, patient bool) ([]string, error)
 	// Hash returns the hash that the archive has fixed for a go.mod or zip, or "".
 	Hash(ctx context.Context, t target.Target) (string, error)
 	// Presence consults the catalogs of all nodes, not the archive itself.
@@ -80,28 +82,6 @@ func (r *Routes) startRead(ctx context.Context, t target.Target, read func(conte
 // ReadArchive makes a quick attempt to pass the archived t to use.
 func (r *Routes) ReadArchive(ctx context.Context, t target.Target, use func(*Supply) error) *ArchiveRead {
 	return r.startRead(ctx, t, func(ctx context.Context, patient bool) (bool, error) { return r.archived(ctx, t, patient, use) })
-}
-
-// ReadArchiveText makes a quick attempt to pass the archived list or @latest to use, which reports
-// whether the text counts as found.
-func (r *Routes) ReadArchiveText(ctx context.Context, t target.Target, use func([]byte) (bool, error)) *ArchiveRead {
-	return r.startRead(ctx, t, func(ctx context.Context, patient bool) (bool, error) {
-		since := r.Jobs.Orders.Latest(t.Path).Given
-		var data []byte
-		var err error
-		if authority, ok := r.Archive.(Authority); ok {
-			data, err = authority.ReadText(ctx, t, since, patient)
-		} else if data = r.Archive.Text(ctx, t, since); data == nil {
-			err = fs.ErrNotExist
-		}
-		switch {
-		case errors.Is(err, fs.ErrNotExist):
-			return false, nil
-		case err != nil:
-			return false, err
-		}
-		return use(data)
-	})
 }
 
 // Insist repeats a read whose outcome is unknown, patiently, and returns Done. With useCatalogs it

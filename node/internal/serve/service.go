@@ -225,6 +225,7 @@ func parseGet(req *ringmodv1.GetRequest) (cache.Request, error) {
 	}
 	return cache.Request{
 		Target: t, Mode: modeOf(req.GetMode()), Hops: wire.MaxHops - int(req.GetHops()), Refresh: req.GetRefresh(), Ahead: req.GetAhead(),
+		Scope: scopeOf(req.GetScope()),
 		// What is being filled has no digest to compare yet.
 		Whole: req.GetWhole() || len(req.GetWantSha256()) > 0,
 	}, nil
@@ -253,5 +254,16 @@ func modeOf(m ringmodv1.Mode) cache.Mode {
 		return cache.Peek
 	default:
 		return cache.OnlyIfCached
+	}
+}
+
+func scopeOf(s ringmodv1.Scope) cache.Scope {
+	switch s {
+	case ringmodv1.Scope_SCOPE_DOWNLOADABLE:
+		return cache.Downloadable
+	case ringmodv1.Scope_SCOPE_ANY_FILE:
+		return cache.AnyFile
+	default:
+		return cache.AllVersions
 	}
 }

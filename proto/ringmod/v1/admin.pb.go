@@ -1682,7 +1682,11 @@ type HeldVersion struct {
 	// Its zip is held, too. False: only its go.mod or .info is, or that is not known.
 	Zip bool `protobuf:"varint,4,opt,name=zip,proto3" json:"zip,omitempty"`
 	// Time since a node was last asked for it. Absent: not known.
-	UsedAge       *durationpb.Duration `protobuf:"bytes,5,opt,name=used_age,json=usedAge,proto3" json:"used_age,omitempty"`
+	UsedAge *durationpb.Duration `protobuf:"bytes,5,opt,name=used_age,json=usedAge,proto3" json:"used_age,omitempty"`
+	// Its go.mod is cached. Set only when one node describes its own files, and not by older nodes.
+	Mod *bool `protobuf:"varint,6,opt,name=mod,proto3,oneof" json:"mod,omitempty"`
+	// Its .info is cached. Meaningful only if mod is present.
+	Info          bool `protobuf:"varint,7,opt,name=info,proto3" json:"info,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1750,6 +1754,20 @@ func (x *HeldVersion) GetUsedAge() *durationpb.Duration {
 		return x.UsedAge
 	}
 	return nil
+}
+
+func (x *HeldVersion) GetMod() bool {
+	if x != nil && x.Mod != nil {
+		return *x.Mod
+	}
+	return false
+}
+
+func (x *HeldVersion) GetInfo() bool {
+	if x != nil {
+		return x.Info
+	}
+	return false
 }
 
 // Advice is what the author of a module says in the go.mod of its latest version.
@@ -4376,13 +4394,16 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"HeldModule\x123\n" +
 	"\bversions\x18\x01 \x03(\v2\x17.ringmod.v1.HeldVersionR\bversions\x12\x18\n" +
 	"\aunknown\x18\x02 \x03(\tR\aunknown\x12\x12\n" +
-	"\x04more\x18\x03 \x01(\bR\x04more\"\x9e\x01\n" +
+	"\x04more\x18\x03 \x01(\bR\x04more\"\xd1\x01\n" +
 	"\vHeldVersion\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x19\n" +
 	"\bnode_ids\x18\x02 \x03(\tR\anodeIds\x12\x12\n" +
 	"\x04size\x18\x03 \x01(\x04R\x04size\x12\x10\n" +
 	"\x03zip\x18\x04 \x01(\bR\x03zip\x124\n" +
-	"\bused_age\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\ausedAge\"\x90\x01\n" +
+	"\bused_age\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\ausedAge\x12\x15\n" +
+	"\x03mod\x18\x06 \x01(\bH\x00R\x03mod\x88\x01\x01\x12\x12\n" +
+	"\x04info\x18\a \x01(\bR\x04infoB\x06\n" +
+	"\x04_mod\"\x90\x01\n" +
 	"\x06Advice\x12\x16\n" +
 	"\x06latest\x18\x01 \x01(\tR\x06latest\x12\x14\n" +
 	"\x05known\x18\x02 \x01(\bR\x05known\x12\x1e\n" +
@@ -4796,6 +4817,7 @@ func file_ringmod_v1_admin_proto_init() {
 		(*ExplainRequest_Module)(nil),
 		(*ExplainRequest_Target)(nil),
 	}
+	file_ringmod_v1_admin_proto_msgTypes[15].OneofWrappers = []any{}
 	file_ringmod_v1_admin_proto_msgTypes[19].OneofWrappers = []any{}
 	file_ringmod_v1_admin_proto_msgTypes[24].OneofWrappers = []any{
 		(*PurgeRequest_Module)(nil),

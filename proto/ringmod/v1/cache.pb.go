@@ -220,6 +220,59 @@ func (FillPhase) EnumDescriptor() ([]byte, []int) {
 	return file_ringmod_v1_cache_proto_rawDescGZIP(), []int{2}
 }
 
+// Scope restricts a list, @latest or query to cached versions.
+type Scope int32
+
+const (
+	// All known versions.
+	Scope_SCOPE_UNSPECIFIED Scope = 0
+	// Versions that can be downloaded from the disks of the cluster.
+	Scope_SCOPE_DOWNLOADABLE Scope = 1
+	// A list succeeds, possibly empty, if any file of the module is cached.
+	Scope_SCOPE_ANY_FILE Scope = 2
+)
+
+// Enum value maps for Scope.
+var (
+	Scope_name = map[int32]string{
+		0: "SCOPE_UNSPECIFIED",
+		1: "SCOPE_DOWNLOADABLE",
+		2: "SCOPE_ANY_FILE",
+	}
+	Scope_value = map[string]int32{
+		"SCOPE_UNSPECIFIED":  0,
+		"SCOPE_DOWNLOADABLE": 1,
+		"SCOPE_ANY_FILE":     2,
+	}
+)
+
+func (x Scope) Enum() *Scope {
+	p := new(Scope)
+	*p = x
+	return p
+}
+
+func (x Scope) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Scope) Descriptor() protoreflect.EnumDescriptor {
+	return file_ringmod_v1_cache_proto_enumTypes[3].Descriptor()
+}
+
+func (Scope) Type() protoreflect.EnumType {
+	return &file_ringmod_v1_cache_proto_enumTypes[3]
+}
+
+func (x Scope) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Scope.Descriptor instead.
+func (Scope) EnumDescriptor() ([]byte, []int) {
+	return file_ringmod_v1_cache_proto_rawDescGZIP(), []int{3}
+}
+
 // ArchivePresence is what a node's catalog says about a name in the archive.
 type ArchivePresence int32
 
@@ -257,11 +310,11 @@ func (x ArchivePresence) String() string {
 }
 
 func (ArchivePresence) Descriptor() protoreflect.EnumDescriptor {
-	return file_ringmod_v1_cache_proto_enumTypes[3].Descriptor()
+	return file_ringmod_v1_cache_proto_enumTypes[4].Descriptor()
 }
 
 func (ArchivePresence) Type() protoreflect.EnumType {
-	return &file_ringmod_v1_cache_proto_enumTypes[3]
+	return &file_ringmod_v1_cache_proto_enumTypes[4]
 }
 
 func (x ArchivePresence) Number() protoreflect.EnumNumber {
@@ -270,7 +323,7 @@ func (x ArchivePresence) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ArchivePresence.Descriptor instead.
 func (ArchivePresence) EnumDescriptor() ([]byte, []int) {
-	return file_ringmod_v1_cache_proto_rawDescGZIP(), []int{3}
+	return file_ringmod_v1_cache_proto_rawDescGZIP(), []int{4}
 }
 
 // GetRequest asks for one object.
@@ -317,7 +370,9 @@ type GetRequest struct {
 	// No client waits for the object yet: the receiver fetches it after all that one
 	// waits for, from module proxies alone, or refuses. Of a zip it sends the header and
 	// no bytes.
-	Ahead         bool `protobuf:"varint,15,opt,name=ahead,proto3" json:"ahead,omitempty"`
+	Ahead bool `protobuf:"varint,15,opt,name=ahead,proto3" json:"ahead,omitempty"`
+	// Which versions a list, @latest or query considers. Only with MODE_ONLY_IF_CACHED. Older nodes ignore it.
+	Scope         Scope `protobuf:"varint,16,opt,name=scope,proto3,enum=ringmod.v1.Scope" json:"scope,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -455,6 +510,13 @@ func (x *GetRequest) GetAhead() bool {
 		return x.Ahead
 	}
 	return false
+}
+
+func (x *GetRequest) GetScope() Scope {
+	if x != nil {
+		return x.Scope
+	}
+	return Scope_SCOPE_UNSPECIFIED
 }
 
 // Freshness bounds the age of a mutable answer: list, latest, queries, the tree
@@ -1774,7 +1836,7 @@ var File_ringmod_v1_cache_proto protoreflect.FileDescriptor
 const file_ringmod_v1_cache_proto_rawDesc = "" +
 	"\n" +
 	"\x16ringmod/v1/cache.proto\x12\n" +
-	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x16ringmod/v1/error.proto\"\xc9\x03\n" +
+	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x16ringmod/v1/error.proto\"\xf2\x03\n" +
 	"\n" +
 	"GetRequest\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12$\n" +
@@ -1796,7 +1858,8 @@ const file_ringmod_v1_cache_proto_rawDesc = "" +
 	"\tfreshness\x18\f \x01(\v2\x15.ringmod.v1.FreshnessR\tfreshness\x12\x16\n" +
 	"\x06fanout\x18\r \x01(\rR\x06fanout\x12\x18\n" +
 	"\arefresh\x18\x0e \x01(\x04R\arefresh\x12\x14\n" +
-	"\x05ahead\x18\x0f \x01(\bR\x05ahead\"`\n" +
+	"\x05ahead\x18\x0f \x01(\bR\x05ahead\x12'\n" +
+	"\x05scope\x18\x10 \x01(\x0e2\x11.ringmod.v1.ScopeR\x05scope\"`\n" +
 	"\tFreshness\x122\n" +
 	"\amax_age\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x06maxAge\x12\x1f\n" +
 	"\vallow_stale\x18\x02 \x01(\bR\n" +
@@ -1922,7 +1985,11 @@ const file_ringmod_v1_cache_proto_rawDesc = "" +
 	"\x11FILL_PHASE_QUEUED\x10\x01\x12\x16\n" +
 	"\x12FILL_PHASE_WAITING\x10\x02\x12\x18\n" +
 	"\x14FILL_PHASE_RECEIVING\x10\x03\x12\x18\n" +
-	"\x14FILL_PHASE_VERIFYING\x10\x04*o\n" +
+	"\x14FILL_PHASE_VERIFYING\x10\x04*J\n" +
+	"\x05Scope\x12\x15\n" +
+	"\x11SCOPE_UNSPECIFIED\x10\x00\x12\x16\n" +
+	"\x12SCOPE_DOWNLOADABLE\x10\x01\x12\x12\n" +
+	"\x0eSCOPE_ANY_FILE\x10\x02*o\n" +
 	"\x0fArchivePresence\x12 \n" +
 	"\x1cARCHIVE_PRESENCE_UNSPECIFIED\x10\x00\x12\x1d\n" +
 	"\x19ARCHIVE_PRESENCE_POSSIBLE\x10\x01\x12\x1b\n" +
@@ -1945,76 +2012,78 @@ func file_ringmod_v1_cache_proto_rawDescGZIP() []byte {
 	return file_ringmod_v1_cache_proto_rawDescData
 }
 
-var file_ringmod_v1_cache_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
+var file_ringmod_v1_cache_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
 var file_ringmod_v1_cache_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_ringmod_v1_cache_proto_goTypes = []any{
 	(Mode)(0),                   // 0: ringmod.v1.Mode
 	(Source)(0),                 // 1: ringmod.v1.Source
 	(FillPhase)(0),              // 2: ringmod.v1.FillPhase
-	(ArchivePresence)(0),        // 3: ringmod.v1.ArchivePresence
-	(*GetRequest)(nil),          // 4: ringmod.v1.GetRequest
-	(*Freshness)(nil),           // 5: ringmod.v1.Freshness
-	(*GetResponse)(nil),         // 6: ringmod.v1.GetResponse
-	(*GetSmallRequest)(nil),     // 7: ringmod.v1.GetSmallRequest
-	(*GetSmallResponse)(nil),    // 8: ringmod.v1.GetSmallResponse
-	(*Header)(nil),              // 9: ringmod.v1.Header
-	(*Progress)(nil),            // 10: ringmod.v1.Progress
-	(*Chunk)(nil),               // 11: ringmod.v1.Chunk
-	(*Trailer)(nil),             // 12: ringmod.v1.Trailer
-	(*StatRequest)(nil),         // 13: ringmod.v1.StatRequest
-	(*StatResponse)(nil),        // 14: ringmod.v1.StatResponse
-	(*Holding)(nil),             // 15: ringmod.v1.Holding
-	(*Copy)(nil),                // 16: ringmod.v1.Copy
-	(*Negative)(nil),            // 17: ringmod.v1.Negative
-	(*ModuleIndexRequest)(nil),  // 18: ringmod.v1.ModuleIndexRequest
-	(*ModuleIndexResponse)(nil), // 19: ringmod.v1.ModuleIndexResponse
-	(*IndexedVersion)(nil),      // 20: ringmod.v1.IndexedVersion
-	(*durationpb.Duration)(nil), // 21: google.protobuf.Duration
-	(*ErrorDetail)(nil),         // 22: ringmod.v1.ErrorDetail
+	(Scope)(0),                  // 3: ringmod.v1.Scope
+	(ArchivePresence)(0),        // 4: ringmod.v1.ArchivePresence
+	(*GetRequest)(nil),          // 5: ringmod.v1.GetRequest
+	(*Freshness)(nil),           // 6: ringmod.v1.Freshness
+	(*GetResponse)(nil),         // 7: ringmod.v1.GetResponse
+	(*GetSmallRequest)(nil),     // 8: ringmod.v1.GetSmallRequest
+	(*GetSmallResponse)(nil),    // 9: ringmod.v1.GetSmallResponse
+	(*Header)(nil),              // 10: ringmod.v1.Header
+	(*Progress)(nil),            // 11: ringmod.v1.Progress
+	(*Chunk)(nil),               // 12: ringmod.v1.Chunk
+	(*Trailer)(nil),             // 13: ringmod.v1.Trailer
+	(*StatRequest)(nil),         // 14: ringmod.v1.StatRequest
+	(*StatResponse)(nil),        // 15: ringmod.v1.StatResponse
+	(*Holding)(nil),             // 16: ringmod.v1.Holding
+	(*Copy)(nil),                // 17: ringmod.v1.Copy
+	(*Negative)(nil),            // 18: ringmod.v1.Negative
+	(*ModuleIndexRequest)(nil),  // 19: ringmod.v1.ModuleIndexRequest
+	(*ModuleIndexResponse)(nil), // 20: ringmod.v1.ModuleIndexResponse
+	(*IndexedVersion)(nil),      // 21: ringmod.v1.IndexedVersion
+	(*durationpb.Duration)(nil), // 22: google.protobuf.Duration
+	(*ErrorDetail)(nil),         // 23: ringmod.v1.ErrorDetail
 }
 var file_ringmod_v1_cache_proto_depIdxs = []int32{
 	0,  // 0: ringmod.v1.GetRequest.mode:type_name -> ringmod.v1.Mode
-	5,  // 1: ringmod.v1.GetRequest.freshness:type_name -> ringmod.v1.Freshness
-	21, // 2: ringmod.v1.Freshness.max_age:type_name -> google.protobuf.Duration
-	9,  // 3: ringmod.v1.GetResponse.header:type_name -> ringmod.v1.Header
-	10, // 4: ringmod.v1.GetResponse.progress:type_name -> ringmod.v1.Progress
-	11, // 5: ringmod.v1.GetResponse.chunk:type_name -> ringmod.v1.Chunk
-	12, // 6: ringmod.v1.GetResponse.trailer:type_name -> ringmod.v1.Trailer
-	4,  // 7: ringmod.v1.GetSmallRequest.get:type_name -> ringmod.v1.GetRequest
-	9,  // 8: ringmod.v1.GetSmallResponse.header:type_name -> ringmod.v1.Header
-	21, // 9: ringmod.v1.Header.stored_age:type_name -> google.protobuf.Duration
-	21, // 10: ringmod.v1.Header.age:type_name -> google.protobuf.Duration
-	21, // 11: ringmod.v1.Header.ttl:type_name -> google.protobuf.Duration
-	1,  // 12: ringmod.v1.Header.source:type_name -> ringmod.v1.Source
-	2,  // 13: ringmod.v1.Progress.phase:type_name -> ringmod.v1.FillPhase
-	15, // 14: ringmod.v1.StatResponse.holdings:type_name -> ringmod.v1.Holding
-	16, // 15: ringmod.v1.Holding.copy:type_name -> ringmod.v1.Copy
-	17, // 16: ringmod.v1.Holding.negative:type_name -> ringmod.v1.Negative
-	22, // 17: ringmod.v1.Holding.last_error:type_name -> ringmod.v1.ErrorDetail
-	21, // 18: ringmod.v1.Holding.last_error_age:type_name -> google.protobuf.Duration
-	3,  // 19: ringmod.v1.Holding.archive:type_name -> ringmod.v1.ArchivePresence
-	21, // 20: ringmod.v1.Copy.stored_age:type_name -> google.protobuf.Duration
-	21, // 21: ringmod.v1.Copy.used_age:type_name -> google.protobuf.Duration
-	21, // 22: ringmod.v1.Copy.checked_age:type_name -> google.protobuf.Duration
-	21, // 23: ringmod.v1.Copy.age:type_name -> google.protobuf.Duration
-	21, // 24: ringmod.v1.Copy.ttl:type_name -> google.protobuf.Duration
-	22, // 25: ringmod.v1.Negative.error:type_name -> ringmod.v1.ErrorDetail
-	21, // 26: ringmod.v1.Negative.age:type_name -> google.protobuf.Duration
-	21, // 27: ringmod.v1.Negative.ttl:type_name -> google.protobuf.Duration
-	20, // 28: ringmod.v1.ModuleIndexResponse.versions:type_name -> ringmod.v1.IndexedVersion
-	4,  // 29: ringmod.v1.CacheService.Get:input_type -> ringmod.v1.GetRequest
-	7,  // 30: ringmod.v1.CacheService.GetSmall:input_type -> ringmod.v1.GetSmallRequest
-	13, // 31: ringmod.v1.CacheService.Stat:input_type -> ringmod.v1.StatRequest
-	18, // 32: ringmod.v1.CacheService.ModuleIndex:input_type -> ringmod.v1.ModuleIndexRequest
-	6,  // 33: ringmod.v1.CacheService.Get:output_type -> ringmod.v1.GetResponse
-	8,  // 34: ringmod.v1.CacheService.GetSmall:output_type -> ringmod.v1.GetSmallResponse
-	14, // 35: ringmod.v1.CacheService.Stat:output_type -> ringmod.v1.StatResponse
-	19, // 36: ringmod.v1.CacheService.ModuleIndex:output_type -> ringmod.v1.ModuleIndexResponse
-	33, // [33:37] is the sub-list for method output_type
-	29, // [29:33] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	6,  // 1: ringmod.v1.GetRequest.freshness:type_name -> ringmod.v1.Freshness
+	3,  // 2: ringmod.v1.GetRequest.scope:type_name -> ringmod.v1.Scope
+	22, // 3: ringmod.v1.Freshness.max_age:type_name -> google.protobuf.Duration
+	10, // 4: ringmod.v1.GetResponse.header:type_name -> ringmod.v1.Header
+	11, // 5: ringmod.v1.GetResponse.progress:type_name -> ringmod.v1.Progress
+	12, // 6: ringmod.v1.GetResponse.chunk:type_name -> ringmod.v1.Chunk
+	13, // 7: ringmod.v1.GetResponse.trailer:type_name -> ringmod.v1.Trailer
+	5,  // 8: ringmod.v1.GetSmallRequest.get:type_name -> ringmod.v1.GetRequest
+	10, // 9: ringmod.v1.GetSmallResponse.header:type_name -> ringmod.v1.Header
+	22, // 10: ringmod.v1.Header.stored_age:type_name -> google.protobuf.Duration
+	22, // 11: ringmod.v1.Header.age:type_name -> google.protobuf.Duration
+	22, // 12: ringmod.v1.Header.ttl:type_name -> google.protobuf.Duration
+	1,  // 13: ringmod.v1.Header.source:type_name -> ringmod.v1.Source
+	2,  // 14: ringmod.v1.Progress.phase:type_name -> ringmod.v1.FillPhase
+	16, // 15: ringmod.v1.StatResponse.holdings:type_name -> ringmod.v1.Holding
+	17, // 16: ringmod.v1.Holding.copy:type_name -> ringmod.v1.Copy
+	18, // 17: ringmod.v1.Holding.negative:type_name -> ringmod.v1.Negative
+	23, // 18: ringmod.v1.Holding.last_error:type_name -> ringmod.v1.ErrorDetail
+	22, // 19: ringmod.v1.Holding.last_error_age:type_name -> google.protobuf.Duration
+	4,  // 20: ringmod.v1.Holding.archive:type_name -> ringmod.v1.ArchivePresence
+	22, // 21: ringmod.v1.Copy.stored_age:type_name -> google.protobuf.Duration
+	22, // 22: ringmod.v1.Copy.used_age:type_name -> google.protobuf.Duration
+	22, // 23: ringmod.v1.Copy.checked_age:type_name -> google.protobuf.Duration
+	22, // 24: ringmod.v1.Copy.age:type_name -> google.protobuf.Duration
+	22, // 25: ringmod.v1.Copy.ttl:type_name -> google.protobuf.Duration
+	23, // 26: ringmod.v1.Negative.error:type_name -> ringmod.v1.ErrorDetail
+	22, // 27: ringmod.v1.Negative.age:type_name -> google.protobuf.Duration
+	22, // 28: ringmod.v1.Negative.ttl:type_name -> google.protobuf.Duration
+	21, // 29: ringmod.v1.ModuleIndexResponse.versions:type_name -> ringmod.v1.IndexedVersion
+	5,  // 30: ringmod.v1.CacheService.Get:input_type -> ringmod.v1.GetRequest
+	8,  // 31: ringmod.v1.CacheService.GetSmall:input_type -> ringmod.v1.GetSmallRequest
+	14, // 32: ringmod.v1.CacheService.Stat:input_type -> ringmod.v1.StatRequest
+	19, // 33: ringmod.v1.CacheService.ModuleIndex:input_type -> ringmod.v1.ModuleIndexRequest
+	7,  // 34: ringmod.v1.CacheService.Get:output_type -> ringmod.v1.GetResponse
+	9,  // 35: ringmod.v1.CacheService.GetSmall:output_type -> ringmod.v1.GetSmallResponse
+	15, // 36: ringmod.v1.CacheService.Stat:output_type -> ringmod.v1.StatResponse
+	20, // 37: ringmod.v1.CacheService.ModuleIndex:output_type -> ringmod.v1.ModuleIndexResponse
+	34, // [34:38] is the sub-list for method output_type
+	30, // [30:34] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_cache_proto_init() }
@@ -2037,7 +2106,7 @@ func file_ringmod_v1_cache_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ringmod_v1_cache_proto_rawDesc), len(file_ringmod_v1_cache_proto_rawDesc)),
-			NumEnums:      4,
+			NumEnums:      5,
 			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   1,

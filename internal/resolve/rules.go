@@ -1,5 +1,4 @@
-// Package purged takes what operators have removed out of answers that name it.
-package purged
+package resolve
 
 import (
 	"golang.org/x/mod/module"
@@ -7,16 +6,15 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// Rules tell what operators have removed. Check returns the [*cache.Error] to answer
-// with in place of a target, CheckVersion of a version of a module, nil where it is not
-// purged; List returns what is left of a list.
+// Rules exclude names and versions, such as purged ones. Check and CheckVersion return the error to
+// respond with, or nil. List removes the excluded versions from the body of a list.
 type Rules interface {
 	Check(name string) error
 	CheckVersion(m module.Version) error
 	List(path string, list []byte) []byte
 }
 
-// None are the rules where nothing is purged.
+// None are rules that exclude nothing.
 type None struct{}
 
 // Check implements Rules.
@@ -28,8 +26,8 @@ func (None) CheckVersion(module.Version) error { return nil }
 // List implements Rules.
 func (None) List(_ string, list []byte) []byte { return list }
 
-// Filter returns what may be said of a body that changes: a list without purged versions, or
-// an @latest or query that stands for no such version, else the error to answer with.
+// Filter applies rules to a finished answer. It removes excluded versions from a list, and returns an
+// error for an @latest or query that names one.
 func Filter(r Rules, t target.Target, body []byte) ([]byte, error) {
 	switch t.Kind {
 	case target.List:

@@ -1,0 +1,143 @@
+package document
+
+import (
+	"context"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/resolve"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/internal/local"
+	"github.com/ringmod/ringmod/node/internal/route"
+	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/verify"
+)
+
+// readTimeout limits all reads of go.mod and .info files for one answer.
+const readTimeout = 10 * time.Second
+
+// Inventories returns the files of a module on the other nodes of this region, or of all regions, and
+// whether every node that is up responded.
+type Inventories func(ctx context.Context, path string, allRegions bool) (_ resolve.Inventory, complete bool)
+
+// facts collects what is known about one module, for the resolver.
+type facts struct {
+	*Documents
+
+	path             string
+	listed           []string
+	cached, archived resolve.Inventory
+}
+
+// factsOf returns the facts that this node has on its disk. list is the body of the module's list.
+func (d *Documents) factsOf(ctx context.Context, path string, list []byte) *facts {
+	f := &facts{Documents: d, path: path, listed: versionsOf(list), cached: resolve.Inventory{}, archived: resolve.Inventory{}}
+	escaped, err := module.EscapePath(path)
+	if err != nil {
+		return f
+	}
+	for _, name := range d.Files.Writes.Names(escaped + "/@v/") { // first, as they move to the store
+		f.cached.Add(name)
+	}
+	err = d.Files.Store.Walk(ctx, escaped+"/@v/", func(e store.Entry) bool {
+		f.cached.Add(e.Name)
+		return true
+	})
+	if err != nil {
+		d.Log.WarnContext(ctx, "cannot list cached versions", "module", path, "err", err)
+	}
+	return f
+}
+
+// askPeers adds the files on other nodes and reports whether all of them responded. Other regions are asked
+// if allRegions is set or the module is known here, so that probes for paths that do not exist stay local.
+func (f *facts) askPeers(ctx context.Context, allRegions bool) bool {
+	if f.Inventories == nil {
+		return true
+	}
+	theirs, complete := f.Inventories(ctx, f.path, allRegions)
+	f.cached.Merge(theirs)
+	if !allRegions && len(f.cached)+len(f.archived)+len(f.listed) > 0 {
+		return f.askPeers(ctx, true)
+	}
+	return complete
+}
+
+// available returns the files that can be served. Gateways substitute a missing .info.
+func (f *facts) available() resolve.Inventory {
+	all := resolve.Inventory{}
+	all.Merge(f.cached)
+	all.Merge(f.archived)
+	for _, version := range all.With(resolve.Mod | resolve.Zip) {
+		all[version] = resolve.Complete
+	}
+	return all
+}
+
+// module returns the resolver's view of the facts. It reads files with the given mode, and only
+// available ones unless fetch is set.
+func (f *facts) module(ctx context.Context, mode cache.Mode, fetch bool) *resolve.Module {
+	deadline := time.Now().Add(readTimeout)
+	return &resolve.Module{
+		Path: f.path, Listed: f.listed, Available: f.available(),
+		Excluded: func(version string) bool {
+			return f.Purges.CheckVersion(module.Version{Path: f.path, Version: version}) != nil
+		},
+		Read: func(version string, file resolve.Files) []byte {
+			ctx, cancel := context.WithDeadline(ctx, deadline)
+			defer cancel()
+			return f.read(ctx, version, file, mode, fetch)
+		},
+	}
+}
+
+// read returns a .info or .mod from the nearest source, or nil.
+func (f *facts) read(ctx context.Context, version string, file resolve.Files, mode cache.Mode, fetch bool) []byte {
+	t, err := file.Target(f.path, version)
+	cached := f.cached.Has(version, file)
+	if err != nil || ctx.Err() != nil {
+		return nil
+	}
+	obj, err := f.Files.Open(ctx, t)
+	if err != nil && cached && f.Routes.Peers != nil {
+		obj, err = f.Routes.Peers.Peek(ctx, t)
+	}
+	if err != nil && f.archived.Has(version, file) {
+		if data := f.Routes.Archive.Text(ctx, t, time.Now()); data != nil && verify.Form(t, data) == nil {
+			return data
+		}
+	}
+	if err != nil && route.MayFill(mode) && (cached || fetch) {
+		obj, err = f.Object(ctx, cache.Request{Target: t, Mode: cache.AllowFill, Whole: true})
+	}
+	if err != nil {
+		return nil
+	}
+	data, err := local.ReadAll(obj)
+	if err != nil {
+		return nil
+	}
+	return data
+}
+
+// infoOf returns the .info of an available version, or nil for any other.
+func infoOf(m *resolve.Module, version string) []byte {
+	if !m.Available.Has(version, resolve.Info) {
+		return nil
+	}
+	if info := m.Read(version, resolve.Info); info != nil {
+		return info
+	}
+	return resolve.MinimalInfo(version)
+}
+
+// storedList returns the stored list of a module, or the zero document.
+func (d *Documents) storedList(ctx context.Context, path string) store.Document {
+	t, err := target.ForModule(path, target.List)
+	if err != nil {
+		return store.Document{}
+	}
+	return d.stored(ctx, t)
+}

@@ -1,0 +1,87 @@
+package document
+
+import (
+	"context"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/resolve"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/internal/fault"
+	"github.com/ringmod/ringmod/node/internal/route"
+	"github.com/ringmod/ringmod/node/store"
+)
+
+// withoutUpstream answers when upstream has supplied no new document. cause is the reason, or nil if
+// upstream was not asked.
+//
+// If upstream is off or no longer has the module, the answer is resolved among the available versions.
+// During an outage the last document is served instead, so that nobody silently gets an older version.
+func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc store.Document, cause error) (answer, error) {
+	t, reason, good := req.Target, cache.ReasonOf(cause), d.isGood(doc)
+	offline, final := reason == cache.NotCached, reason.Absent()
+	failure := cause
+	if failure == nil {
+		failure = fault.NotCached(t)
+	}
+	switch {
+	case reason == cache.Purged, offline && req.Mode == cache.Coordinate: // the caller may have an upstream
+		return answer{}, cause
+	case good && (!final || offline && t.Kind == target.Query):
+		return answer{doc, cache.Disk, true}, nil
+	case t.Kind == target.Query && !resolve.CanQuery(t.Version):
+		return answer{}, failure
+	}
+
+	list := d.storedList(ctx, t.Path)
+	f := d.factsOf(ctx, t.Path, list.Body)
+	archive := &route.ArchiveRead{}
+	if req.Scope != cache.Downloadable { // such requests cannot download from the archive
+		archive = d.Routes.ReadArchiveVersions(ctx, t, true, f.archived)
+	}
+	useCatalogs := cause != nil && !offline
+	if !good {
+		archive.Insist(ctx, useCatalogs)
+	}
+	archiveKnown := archive.Done || archive.Absent(ctx, useCatalogs)
+	if good && !archiveKnown {
+		return answer{doc, cache.Disk, true}, nil
+	}
+	peersKnown := f.askPeers(ctx, offline)
+
+	m := f.module(ctx, req.Mode, false)
+	if m.Offline = final; !final { // all versions that are known to exist
+		m.Listed = m.Available.With(resolve.Info)
+		if d.isGood(list) {
+			m.Listed = append(m.Listed, f.listed...)
+		}
+	}
+	a := answer{source: cache.Disk, stale: !final || !archiveKnown || !peersKnown}
+	if archive.Done {
+		a.source = cache.Archive
+	}
+	switch a.Body = bodyOf(m, t); {
+	case a.Body != nil:
+		return a, nil
+	case req.Scope == cache.AnyFile && len(m.Available) > 0:
+		a.Body = resolve.FormatList(nil)
+		return a, nil
+	case (cause == nil || final) && !archiveKnown:
+		return answer{}, archive.Failure()
+	}
+	return answer{}, failure
+}
+
+// bodyOf returns the resolver's answer to t, or nil if it has none.
+func bodyOf(m *resolve.Module, t target.Target) []byte {
+	switch t.Kind {
+	case target.Latest:
+		return infoOf(m, m.Latest())
+	case target.Query:
+		return infoOf(m, m.Query(t.Version))
+	}
+	// The go command requests @latest, and so finds a pseudo-version, only after an empty list.
+	if versions := m.List(); len(versions) > 0 || m.Latest() != "" {
+		return resolve.FormatList(versions)
+	}
+	return nil
+}

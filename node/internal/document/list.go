@@ -1,0 +1,129 @@
+package document
+
+import (
+	"bytes"
+	"context"
+	"slices"
+	"time"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/resolve"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/store"
+)
+
+const (
+	maxVanished  = 256 // versions that are looked for; any others stay listed
+	vanishedOnce = 8   // concurrent lookups
+)
+
+func versionsOf(list []byte) []string { return slices.Collect(target.Versions(list)) }
+
+// additions returns the available versions that the resolver adds to a list from upstream.
+func additions(list []byte, available resolve.Inventory) []string {
+	listed := resolve.CompleteInventory(versionsOf(list)...)
+	return slices.DeleteFunc((&resolve.Module{Available: available}).List(), func(v string) bool { return listed[v] != 0 })
+}
+
+// withLines appends versions to a list, leaving upstream's lines as they are.
+func withLines(list []byte, versions []string) []byte {
+	if len(versions) > 0 && len(list) > 0 && !bytes.HasSuffix(list, []byte("\n")) {
+		return slices.Concat(list, []byte("\n"), resolve.FormatList(versions))
+	}
+	return append(slices.Clip(list), resolve.FormatList(versions)...)
+}
+
+// withArchived adds archived versions to upstream's list. If the archive does not respond, the
+// previous list, which included them, stands in for it.
+func (d *Documents) withArchived(ctx context.Context, t target.Target, list, previous []byte) []byte {
+	archived := resolve.Inventory{}
+	if d.Routes.ReadArchiveVersions(ctx, t, false, archived).Err != nil {
+		archived = resolve.CompleteInventory(versionsOf(previous)...)
+	}
+	return withLines(list, additions(list, archived))
+}
+
+// withAvailable adds to a stale list the versions that were cached or archived since.
+func (d *Documents) withAvailable(ctx context.Context, t target.Target, doc store.Document) store.Document {
+	f := d.factsOf(ctx, t.Path, nil)
+	d.Routes.ReadArchiveVersions(ctx, t, false, f.archived)
+	added := additions(doc.Body, resolve.CompleteInventory(f.available().With(resolve.Info)...))
+	doc.Body = withLines(doc.Body, added)
+	if ordered := d.Jobs.Orders.Latest(t.Path).Given; len(added) > 0 && ordered.After(doc.Fetched) { // or gateways would take it for older
+		doc.Fetched = ordered
+	}
+	return doc
+}
+
+// Name adds an imported version to the stored list of its module. The version stays listed while its
+// zip is cached, even if upstream does not have it.
+func (d *Documents) Name(ctx context.Context, m module.Version) {
+	t, err := target.ForModule(m.Path, target.List)
+	imported := resolve.CompleteInventory(m.Version)
+	if err != nil || len(additions(nil, imported)) == 0 {
+		return
+	}
+	release, _ := d.naming.Lock(context.WithoutCancel(ctx), m.Path)
+	defer release()
+	if !d.Routes.Upstream.Offline() {
+		_, _ = d.unpurged(ctx, cache.Request{Target: t, Mode: cache.AllowFill}) // stores upstream's list, if it has one
+	}
+	old := d.stored(ctx, t)
+	added := additions(old.Body, imported)
+	if len(added) == 0 {
+		return
+	}
+	doc := store.Document{Fetched: younger(old.Fetched), Body: withLines(old.Body, added)}
+	if old.Fetched.IsZero() { // too old to be served; upstream's next list inherits the version
+		doc.Fetched = time.Now().Add(-2 * staleOnError)
+	}
+	d.keep(ctx, t, doc)
+}
+
+// vanished returns the versions of an older list that are missing from the current one although the
+// region has their zips. Builds can still use them, so they stay listed.
+func (d *Documents) vanished(ctx context.Context, path string, old, now []byte) []string {
+	gone := additions(now, resolve.CompleteInventory(versionsOf(old)...))
+	if len(gone) == 0 {
+		return nil
+	}
+	var looking errgroup.Group
+	looking.SetLimit(vanishedOnce)
+	for i := range min(len(gone), maxVanished) {
+		looking.Go(func() error {
+			defer work.Recover(ctx, d.Log, "looking for a version", nil, "module", path)
+			if !d.hasZip(ctx, module.Version{Path: path, Version: gone[i]}) {
+				gone[i] = ""
+			}
+			return nil
+		})
+	}
+	_ = looking.Wait() // none fails
+	kept := slices.DeleteFunc(gone, func(version string) bool { return version == "" })
+	d.Log.InfoContext(ctx, "versions have vanished from upstream's list", "module", path, "versions", len(gone), "held", len(kept))
+	return kept
+}
+
+// hasZip reports whether a node of the region has the zip of m on its disk.
+func (d *Documents) hasZip(ctx context.Context, m module.Version) bool {
+	zip, err := target.ForVersion(m, target.Zip)
+	if err != nil {
+		return false // an older list may name anything
+	}
+	if d.Files.Has(store.Unused(ctx), zip) {
+		return true
+	}
+	if d.Routes.Peers == nil {
+		return false
+	}
+	obj, err := d.Routes.Peers.Peek(ctx, zip)
+	if err != nil {
+		return false
+	}
+	_ = obj.Body.Close()
+	return true
+}

@@ -1,0 +1,115 @@
+package document
+
+import (
+	"archive/zip"
+	"context"
+	"errors"
+	"io"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/resolve"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/internal/archivefile"
+)
+
+const (
+	packageDelay = 2 * time.Second // that upstream has before a path is checked for being a package
+	maxParents   = 16
+)
+
+// publishedVersion returns the latest archived version of a module if it was published, or else "".
+func (d *Documents) publishedVersion(ctx context.Context, modulePath string) string {
+	latest, err := target.ForModule(modulePath, target.Latest)
+	if err != nil || d.Routes.Archive == nil {
+		return ""
+	}
+	if info := d.Routes.Archive.Text(ctx, latest, d.Jobs.Orders.Latest(modulePath).Given); archivefile.IsPublished(info) {
+		return target.VersionOf(info)
+	}
+	return ""
+}
+
+// isPublished reports whether t is the list or @latest of a published module.
+func (d *Documents) isPublished(ctx context.Context, t target.Target) bool {
+	return t.Kind != target.Query && d.publishedVersion(ctx, t.Path) != ""
+}
+
+// UnlessPackage calls get. If upstream fails or is slow and the path is a package of a published module,
+// it reports that there is no such module. The go command requests every prefix of an import path, and
+// gives up if a longer one fails; the code host of a published module need not be usable.
+func (d *Documents) UnlessPackage(ctx context.Context, req cache.Request, get getter) (*cache.Object, error) {
+	t := req.Target
+	if d.Routes.Archive == nil || req.Mode != cache.AllowFill || req.Hops > 0 || req.Ahead || t.Kind == target.Mod || t.Kind == target.Zip {
+		return get(ctx, req)
+	}
+	getting, cancel := context.WithCancel(ctx)
+	defer cancel() // the bodies of these kinds do not depend on it
+	slow := time.AfterFunc(packageDelay, func() {
+		defer work.Recover(ctx, d.Log, "looking for a published parent module", nil, "module", t.Path)
+		if d.publishedParent(getting, t) != "" {
+			cancel()
+		}
+	})
+	obj, err := get(getting, req)
+	slow.Stop()
+	if err == nil || cache.ReasonOf(err).Absent() || ctx.Err() != nil {
+		return obj, err
+	}
+	if parent := d.publishedParent(ctx, t); parent != "" {
+		return nil, &cache.Error{Reason: cache.NotFound, Text: t.Path + " is not a module, but a directory of the published module " + parent}
+	}
+	if errors.Is(err, context.Canceled) { // the parent was purged meanwhile
+		return get(ctx, req)
+	}
+	return nil, err
+}
+
+// publishedParent returns the published module whose zip has t's path as a directory, or "". A zip never
+// contains another module, so this does not hide nested ones.
+func (d *Documents) publishedParent(ctx context.Context, t target.Target) string {
+	parent := t.Path
+	for range maxParents {
+		if parent = path.Dir(parent); parent == "." {
+			break
+		}
+		latest := d.publishedVersion(ctx, parent)
+		if latest == "" {
+			continue
+		}
+		own, versions := d.Routes.ReadArchiveVersions(ctx, t, false, resolve.Inventory{}), resolve.Inventory{}
+		if !own.Absent(ctx, true) || d.isGood(d.storedList(ctx, t.Path)) {
+			break // the path is, or may be, a module itself
+		}
+		if list, err := target.ForModule(parent, target.List); err == nil {
+			d.Routes.ReadArchiveVersions(ctx, list, false, versions)
+		}
+		dir := t.Path[len(parent):] + "/"
+		if versions.Has(t.Version, resolve.Zip) && d.hasDirectory(ctx, parent, t.Version, dir) || d.hasDirectory(ctx, parent, latest, dir) {
+			return parent
+		}
+	}
+	return ""
+}
+
+func (d *Documents) hasDirectory(ctx context.Context, modulePath, version, dir string) bool {
+	t, err := resolve.Zip.Target(modulePath, version)
+	if err != nil || d.Purges.Check(t.String()) != nil {
+		return false
+	}
+	obj, err := d.Object(ctx, cache.Request{Target: t, Mode: cache.AllowFill, Whole: true})
+	if err != nil {
+		return false
+	}
+	defer obj.Body.Close()
+	content, ok := obj.Body.(io.ReaderAt)
+	if !ok {
+		return false
+	}
+	files, err := zip.NewReader(content, obj.Size)
+	return err == nil && slices.ContainsFunc(files.File, func(f *zip.File) bool { return strings.HasPrefix(f.Name, modulePath+"@"+version+dir) })
+}

@@ -1,0 +1,62 @@
+package route
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"slices"
+
+	"github.com/ringmod/ringmod/internal/resolve"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/verify"
+)
+
+// ReadArchiveVersions makes a quick attempt to add the archived versions of t's module to found. The archive's
+// list has the tagged versions. With all, its files are listed too, for pseudo-versions and single go.mod files.
+func (r *Routes) ReadArchiveVersions(ctx context.Context, t target.Target, all bool, found resolve.Inventory) *ArchiveRead {
+	return r.startRead(ctx, t, func(ctx context.Context, patient bool) (bool, error) {
+		list, err := r.archivedText(ctx, t.Path, target.List, patient)
+		if err != nil {
+			return false, err
+		}
+		found.Merge(resolve.CompleteInventory(slices.Collect(target.Versions(list))...))
+		if list != nil && len(found) == 0 || all && t.Kind == target.Latest {
+			latest, err := r.archivedText(ctx, t.Path, target.Latest, patient)
+			if err != nil {
+				return false, err
+			}
+			found.Merge(resolve.CompleteInventory(target.VersionOf(latest)))
+		}
+		if authority, ok := r.Archive.(Authority); ok && all && (list != nil || r.Upstream.Offline()) {
+			names, err := authority.Files(ctx, t.Path, r.Jobs.Orders.Latest(t.Path).Given, patient)
+			if err != nil && (len(found) == 0 || t.Kind == target.Query) { // otherwise the list suffices
+				return false, err
+			}
+			for _, name := range names {
+				found.Add(name)
+			}
+		}
+		return len(found) > 0, nil
+	})
+}
+
+// archivedText returns the archive's list or @latest of a module, or nil if it has none.
+func (r *Routes) archivedText(ctx context.Context, path string, kind target.Kind, patient bool) (data []byte, err error) {
+	t, err := target.ForModule(path, kind)
+	if err != nil {
+		return nil, err
+	}
+	since := r.Jobs.Orders.Latest(path).Given
+	if authority, ok := r.Archive.(Authority); ok {
+		data, err = authority.ReadText(ctx, t, since, patient)
+	} else {
+		data = r.Archive.Text(ctx, t, since)
+	}
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, nil
+	case err == nil && data != nil && verify.Form(t, data) != nil:
+		return nil, &DamagedError{Target: t}
+	}
+	return data, err
+}
