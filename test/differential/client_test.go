@@ -162,7 +162,7 @@ func (c *client) list(step string, args ...string) {
 // newProject changes to a new main module that imports the given packages.
 func (c *client) newProject(imports []string) {
 	c.goCmd.Dir = c.t.TempDir()
-	c.goCmd.Write("go.mod", "module app\n\ngo 1.21\n")
+	c.goCmd.Write("go.mod", "module app\n"+goDirective)
 	var source strings.Builder
 	for _, name := range imports {
 		fmt.Fprintf(&source, "import _ %q\n", name)

@@ -33,9 +33,9 @@ func TestMain(m *testing.M) {
 
 func TestRingmodSelectsWhatDirectSelects(t *testing.T) {
 	t.Parallel()
-	// +incompatible with (2) and without (3) a go.mod, a go-import subdirectory (4), and
-	// self-retractions that leave a prerelease (5) or no tagged version (6).
-	all := []uint64{2, 3, 4, 5, 6}
+	// +incompatible with (2) and without (9) a go.mod, a go-import subdirectory (4), and
+	// self-retractions that leave an older release (9) or no tagged version (6).
+	all := []uint64{2, 4, 6, 9}
 	if *seeds > 0 || !testing.Short() {
 		all = nil
 		for i := range cmp.Or(*seeds, 20) {

@@ -10,6 +10,9 @@ import (
 	"golang.org/x/mod/semver"
 )
 
+// goDirective predates toolchain downloads, so that bundles need no toolchain.
+const goDirective = "go 1.20\n"
+
 // repository is the generated history of one seed.
 type repository struct {
 	seed    uint64
@@ -172,7 +175,7 @@ func (m *module) retract(versions []string) {
 // commit changes a module and tags it with version, unless that is empty.
 func (g generator) commit(m *module, version string) {
 	source := fmt.Sprintf("package p // commit %d\n", len(g.repo.commits))
-	goMod := "module " + m.path + "\ngo 1.21\n" + m.directives
+	goMod := "module " + m.path + "\n" + goDirective + m.directives
 	if m.requires != nil && !m.noGoMod {
 		source += fmt.Sprintf("import _ %q\n", m.requires.path)
 		goMod += fmt.Sprintf("require %s %s\n", m.requires.path, m.requires.versions[0])
