@@ -124,7 +124,9 @@ func (b *batch) testArchive(t *testing.T) {
 	archive := "file://" + dir
 	online := b.serve(t, "--archive", archive)
 	if len(b.old) > 0 {
-		b.client(t, online.URL()).goCmd.Must(append([]string{"mod", "download"}, b.old...)...)
+		goCmd := b.client(t, online.URL()).goCmd
+		goCmd.Must(append([]string{"mod", "download"}, b.old...)...)
+		b.command(t, online, "import", goCmd.ModCache) // archives the same files without the delay of a download
 		awaitArchive(t, online, dir, b.old)
 	}
 	b.checkLatest(t, "online with an archive", online)
