@@ -97,7 +97,7 @@ const prefixCharacters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ01
 
 func isServed(name string) bool {
 	switch "/" + name {
-	case "/healthz", "/readyz", "/robots.txt", hookPath:
+	case "/healthz", "/readyz", "/robots.txt", hookPath, indexPath, privateIndexPath:
 		return true
 	}
 	_, err := target.Parse(strings.TrimPrefix(name, "cached-only/"))

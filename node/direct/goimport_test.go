@@ -53,7 +53,7 @@ func TestTagWithSubdirectoryDoesNotCoverSiblings(t *testing.T) {
 	wantUnavailable(t, d, "go.example.com/tools/@latest", "go.example.com/binder/@v/list", "go.example.com/@v/list")
 }
 
-func TestShorterPrefixDoesNotAnswerForPathsThatMayHaveTheirOwnTag(t *testing.T) {
+func TestLongerPathKeepsItsOwnTag(t *testing.T) {
 	t.Parallel()
 	s, _ := vanityHost(t)
 	d, _ := newDirect(t, nil, at(s, func(*direct.Config) {}))
@@ -67,7 +67,17 @@ func TestShorterPrefixDoesNotAnswerForPathsThatMayHaveTheirOwnTag(t *testing.T) 
 			t.Errorf("%s: got %q, want %q", path, got, want)
 		}
 	}
-	wantUnavailable(t, d, vanityLib+"/sub/@v/v0.1.0.mod", vanityLib+"/pkg/@v/list", vanityLib+"/v3/@v/list")
+}
+
+func TestTagOfAWholeHostDoesNotCoverOtherPaths(t *testing.T) {
+	t.Parallel()
+	s := polyglotHost(t)
+	s.Answer("go.example.com", metaTag("go.example.com git https://code.example.com/poly.git"))
+	d, _ := newDirect(t, nil, at(s, func(*direct.Config) {}))
+	mustFetch(t, d, "go.example.com/bind/@v/v1.0.0.info")
+	s.Down("go.example.com")
+	mustFetch(t, d, "go.example.com/bind/@v/list")
+	wantUnavailable(t, d, "go.example.com/tools/@v/list")
 }
 
 func TestChangedTagIsNotReplayed(t *testing.T) {

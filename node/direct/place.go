@@ -66,6 +66,13 @@ func (d *Direct) longestGuess(path string) place {
 // locate returns the repository for path, or the zero value if it is uncertain. A guessed place must be confirmed.
 func (d *Direct) locate(path string) (p place, guessed bool) {
 	own, known := d.loadImport(path)
+	// The tag of the nearest parent covers its packages. A prefix that is a whole host does not: the
+	// paths of such a host commonly have tags of their own.
+	for parent := range prefixes(path) {
+		if r, ok := d.loadImport(parent); ok && !known && strings.Contains(r.Prefix, "/") {
+			own, known = r, true
+		}
+	}
 	switch {
 	case !known:
 		p = d.longestGuess(path)

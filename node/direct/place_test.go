@@ -48,8 +48,6 @@ func TestRepositoryIsFoundWhileTheHostInAPathIsDown(t *testing.T) {
 	s, r := vanityHost(t)
 	d, _ := newDirect(t, nil, at(s, func(cfg *direct.Config) { cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), nil)) }))
 	mustFetch(t, d, vanityLib+"/sub/@v/v0.1.0.info")
-	mustFetch(t, d, vanityLib+"/v2/@v/list")
-	_, _ = fetch(t, d, vanityLib+"/pkg/@v/list") // as 'go get' of the package does
 	s.Down("go.example.com")
 	r.Commit(map[string]string{"pkg/a.go": "package a // newer\n"}, "v1.1.0")
 	for name, want := range map[string]string{
@@ -109,7 +107,7 @@ func TestNodeAsksTheOthersWhereARepositoryWas(t *testing.T) {
 	t.Parallel()
 	s, _ := vanityHost(t)
 	knows, _ := newDirect(t, nil, at(s, func(*direct.Config) {}))
-	_, _ = fetch(t, knows, vanityLib+"/pkg/@v/list") // as 'go get' of the package does
+	mustFetch(t, knows, vanityLib+"/@v/v1.0.0.info")
 	s.Down("go.example.com")
 	others := []grpc.ClientConnInterface{toNode{direct.New(direct.Config{Dir: t.TempDir()})}, toNode{knows}}
 	d, _ := newDirect(t, nil, at(s, func(cfg *direct.Config) { cfg.Others = func() []grpc.ClientConnInterface { return others } }))
