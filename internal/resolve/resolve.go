@@ -1,5 +1,5 @@
-// Package resolve decides version lists, @latest and version queries by the rules of the go command
-// (https://go.dev/ref/mod#version-queries). It performs no I/O: callers supply the known facts.
+// Package resolve decides version lists, @latest and version queries by the rules of the go command.
+// It performs no I/O: callers supply the known facts. See https://go.dev/ref/mod#version-queries.
 package resolve
 
 import (
