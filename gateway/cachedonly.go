@@ -37,5 +37,5 @@ func (g *Gateway) substituteInfo(ctx context.Context, req cache.Request, cause e
 	body := resolve.MinimalInfo(info.Version)
 	obj := &cache.Object{Size: int64(len(body)), Unverified: true, Body: io.NopCloser(bytes.NewReader(body))}
 	e, err := readEntry(info, obj, g.isPrivate(info), cache.MaxText)
-	return e, originOf(obj), err
+	return e, sources[cache.Disk], err
 }

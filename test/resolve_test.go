@@ -5,6 +5,8 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -148,6 +150,9 @@ func TestPackageOfPublishedModuleNeedsNoCodeHost(t *testing.T) {
 			p := harness.Serve(t, "--data-dir", t.TempDir(), "--archive", "file://"+t.TempDir(), "--sumdb", "off", "--upstream", fake.URL)
 			author := harness.NewGo(t)
 			author.Write("go.mod", "module example.com/lib\ngo 1.21\n")
+			if err := os.Mkdir(filepath.Join(author.Dir, "sub"), 0o755); err != nil {
+				t.Fatal(err)
+			}
 			author.Write("sub/sub.go", "package sub\n")
 			if status, out, stderr := harness.Run(t, nil, "publish", author.Dir, "example.com/lib@v1.0.0", "--addr", p.GRPC); status != 0 {
 				t.Fatal(status, out, stderr)

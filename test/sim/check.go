@@ -6,6 +6,10 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/internal/target"
 )
 
 // Times that the checks allow for.
@@ -70,6 +74,8 @@ func (b *book) judge(a answer) string {
 		return "I1/I2 broken off after bytes that upstream never sent"
 	case a.astray: // nothing can be put behind what has gone out
 		return ""
+	case a.whole && a.status == 200 && a.cached:
+		return cmp.Or(b.judgePurged(a), b.judgeDownloadable(a), b.judgeTime(a))
 	case a.whole && a.status == 200:
 		return cmp.Or(b.judgePurged(a), b.judgeAge(a), b.judgeTime(a))
 	case a.whole && (a.status == 404 || a.status == 410):
@@ -115,6 +121,18 @@ func (b *book) judgeAge(a answer) string {
 		return "I1 upstream never said this"
 	case superseded && next.Before(a.start.Add(-fresh)):
 		return "I9 not marked stale, but upstream has said something else since " + b.at(next)
+	}
+	return ""
+}
+
+// judgeDownloadable checks that a client that forbids fetching is offered only versions whose zip the cluster has had.
+func (b *book) judgeDownloadable(a answer) string {
+	for _, version := range a.versions {
+		zip, err := target.ForVersion(module.Version{Path: a.target.Path, Version: version}, target.Zip)
+		fetched := slices.ContainsFunc(b.w.out.history(), func(f fetch) bool { return f.target == zip && !f.start.After(a.end) })
+		if err != nil || !fetched && !slices.ContainsFunc(b.nodes, func(m *machine) bool { return m.disk.hasHad(zip.String()) }) {
+			return "I13 offered " + version + ", whose zip no node has had"
+		}
 	}
 	return ""
 }
@@ -259,7 +277,7 @@ func (b *book) backwards() []string {
 	}
 	by := make(map[key][]answer)
 	for _, a := range b.answers {
-		if a.whole && a.status == 200 && !a.target.Kind.Immutable() && !b.maybePurged(a.target, b.w.start, a.end) {
+		if a.whole && a.status == 200 && !a.cached && !a.target.Kind.Immutable() && !b.maybePurged(a.target, b.w.start, a.end) {
 			k := key{a.gateway, a.target.String(), a.boot}
 			by[k] = append(by[k], a)
 		}

@@ -282,6 +282,9 @@ func TestCheckFindsFaults(t *testing.T) {
 			h.lost(-850, -840)
 			h.answered(aList, -800, func(a *answer) { a.state, a.versions = -1, []string{"v1.9.0"} })
 		}, "I1 upstream never said this"},
+		"cached-only list with a version that was never cached": {func(h *history) {
+			h.answered(aList, -800, func(a *answer) { a.cached, a.versions = true, []string{"v1.9.0"} })
+		}, "I13"},
 		"old and marked": {func(h *history) {
 			h.out.published[1] = append(h.out.published[1], h.at(-900))
 			h.answered(aList, -800, func(a *answer) { a.stale = true })

@@ -184,6 +184,14 @@ func (d *disk) heldSince(name string) (at time.Time, held bool, lost int) {
 	return at, held, d.lost[name]
 }
 
+// hasHad reports whether an object is or was on the disk.
+func (d *disk) hasHad(name string) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	_, held := d.held[name]
+	return held || d.lost[name] > 0
+}
+
 func (d *disk) note(name string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

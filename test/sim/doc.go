@@ -96,6 +96,7 @@
 //     may be unknown to some; after a minute it is no excuse for a no.
 //   - I12: at each commit, the files below a data folder take at most the limit and 1 MiB,
 //     which is more than the largest object.
+//   - I13: a client that forbids fetching is offered only versions whose zip the cluster has had.
 //   - I11: the bubble finds goroutines that are left, and nothing is left open: no file
 //     of a store, no pending object, no spool.
 //   - A client gets what it asked for if a rank of its region or a replica of another
