@@ -1,6 +1,7 @@
 package test
 
 import (
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -122,6 +123,9 @@ func TestBundleHasToolchainsOfChosenPlatforms(t *testing.T) {
 		t.Errorf("--platform none: %v", names)
 	}
 	runs(t, outside, 0, "absent/arm", "warm", "--platform", "absent/arm", goMod)
+	fake.Fault("golang.org/toolchain", upstreamtest.Fault{Status: http.StatusBadGateway})
+	runs(t, outside, 0, "go1.99.1", "warm", goMod)
+	runs(t, outside, 1, "go1.99.1", "warm", "--platform", "linux/mips", goMod)
 	runs(t, outside, 2, "--platform", "warm", "--platform", "linux", goMod)
 }
 

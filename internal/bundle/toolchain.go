@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"regexp"
+	"runtime"
 	"slices"
 
 	"github.com/ringmod/ringmod/internal/modlist"
@@ -29,9 +30,14 @@ func checkPlatforms(platforms []string) error {
 }
 
 // addToolchains adds the required toolchains for each platform, and a note for each one that does not exist.
+// Without platforms, it adds this machine's, and any failure is only noted.
 func addToolchains(ctx context.Context, nodes objects, todo *modlist.List, platforms []string) error {
 	if slices.Contains(platforms, noPlatform) {
 		return nil
+	}
+	requested := len(platforms) > 0
+	if !requested {
+		platforms = []string{runtime.GOOS + "/" + runtime.GOARCH}
 	}
 	for _, toolchain := range todo.Toolchains() {
 		if !toolchain.Downloadable() {
@@ -44,7 +50,7 @@ func addToolchains(ctx context.Context, nodes objects, todo *modlist.List, platf
 			switch {
 			case err == nil:
 				todo.Want(m, true)
-			case isTemporary(err):
+			case requested && isTemporary(err):
 				return fmt.Errorf("toolchain %s for %s: %w; try again, or omit toolchains with --platform %s", toolchain.Name, platform, err, noPlatform)
 			default:
 				todo.Notef("toolchain %s for %s, required by %s, is not included: %v", toolchain.Name, platform, toolchain.RequiredBy, err)

@@ -14,7 +14,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -86,9 +85,6 @@ func (w *Warmer) wanted(args []string, stdin io.Reader) (todo *modlist.List, nam
 		if w.spec, err = sumdb.ParseSpec(w.Database); err != nil {
 			return nil, nil, settings.Usagef("--sumdb: %w", err)
 		}
-	}
-	if len(w.Platforms) == 0 {
-		w.Platforms = []string{runtime.GOOS + "/" + runtime.GOARCH}
 	}
 	if err := checkPlatforms(w.Platforms); err != nil {
 		return nil, nil, err

@@ -51,17 +51,13 @@ func (d *Documents) factsOf(ctx context.Context, path string, list []byte) *fact
 	return f
 }
 
-// askPeers adds the files on other nodes and reports whether all of them responded. Other regions are asked
-// if allRegions is set or the module is known here, so that probes for paths that do not exist stay local.
+// askPeers adds the files on other nodes and reports whether all of them responded.
 func (f *facts) askPeers(ctx context.Context, allRegions bool) bool {
 	if f.Inventories == nil {
 		return true
 	}
 	theirs, complete := f.Inventories(ctx, f.path, allRegions)
 	f.cached.Merge(theirs)
-	if !allRegions && len(f.cached)+len(f.archived)+len(f.listed) > 0 {
-		return f.askPeers(ctx, true)
-	}
 	return complete
 }
 

@@ -47,6 +47,10 @@ func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc 
 		return answer{doc, cache.Disk, true}, nil
 	}
 	peersKnown := f.askPeers(ctx, offline)
+	// Probes for paths that do not exist, and archived modules, do not wait for other regions.
+	if !offline && !archive.Done && len(f.cached)+len(f.listed) > 0 {
+		peersKnown = f.askPeers(ctx, true)
+	}
 
 	m := f.module(ctx, req.Mode, false)
 	if m.Offline = final; !final { // all versions that are known to exist

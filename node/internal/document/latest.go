@@ -49,7 +49,7 @@ func (d *Documents) supersede(ctx context.Context, req cache.Request, a answer) 
 	f := d.factsOf(ctx, req.Target.Path, d.storedList(ctx, req.Target.Path).Body)
 	d.Routes.ReadArchiveVersions(ctx, req.Target, false, f.archived)
 	if resolve.Outranks(f.listed, upstream) {
-		f.askPeers(ctx, true)
+		f.askPeers(ctx, false)
 	}
 	if !resolve.Outranks(f.available().With(resolve.Info|resolve.Mod), upstream) {
 		return a
