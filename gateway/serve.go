@@ -30,9 +30,6 @@ func (g *Gateway) fetch(x *exchange, mode cache.Mode) {
 	q := g.follow(x, mode, false)
 	if x.target.Kind != target.Zip {
 		e, how, err := g.flights.do(x.r.Context(), req, g.fly)
-		if x.target.Kind == target.Info && cache.ReasonOf(err) == cache.NotCached {
-			e, how, err = g.substituteInfo(x.r.Context(), req, err)
-		}
 		if err != nil {
 			q.Failed()
 			x.fail(err)

@@ -2,6 +2,7 @@ package test
 
 import (
 	"errors"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -32,7 +33,8 @@ func TestKillTakesNoSmallFile(t *testing.T) {
 	}
 	eventually(t, "all to be on the disk", func() bool { return onDisk(t, dir, names[2:]) })
 	p.Kill()
-	p = harness.Serve(t, "--data-dir", dir, "--upstream", "off", "--sumdb", fake.SumdbKey())
+	fake.Fault("", upstreamtest.Fault{Status: http.StatusBadGateway}) // not --offline, whose lists name only complete versions
+	p = harness.Serve(t, flags...)
 	for _, name := range names {
 		if got, err := fetch(t, p.URL()+"/"+name); err != nil || got.body != want[name] {
 			t.Errorf("%s after the kill: %d %q, %v, want %q", name, got.status, got.body, err, want[name])

@@ -78,9 +78,9 @@ func TestCachedVersionsResolveWithoutUpstream(t *testing.T) {
 	fake := retracting(t)
 	c, gateways := startCluster(t, fake, 3, 1, "--sumdb", "off", "--replicas", "1", "--readahead=false")
 	g := gateways[0]
-	fetchFiles(t, g, "@v/list", "@latest", "@v/v0.3.0.info", "@v/v0.3.0.mod", "@v/v1.0.1.info", "@v/v1.0.1.mod", "@v/v0.1.0.info", "@v/v1.0.0.info")
+	fetchFiles(t, g, "@v/list", "@latest", "@v/v0.3.0.info", "@v/v0.3.0.mod", "@v/v1.0.1.info", "@v/v1.0.1.mod")
 	for _, version := range []string{"v0.1.0", "v0.2.0", "v1.0.0", untagged} {
-		fetchFiles(t, g, "@v/"+version+".mod", "@v/"+version+".zip")
+		fetchFiles(t, g, "@v/"+version+".info", "@v/"+version+".mod", "@v/"+version+".zip")
 	}
 	want := map[string]string{
 		"@v/list": "v0.1.0 v0.2.0 v1.0.0 v1.0.1", "@latest": "v0.2.0", "@v/v0.info": "v0.2.0",

@@ -64,10 +64,13 @@ func filesOf(v *ringmodv1.HeldVersion) (files resolve.Files) {
 	if v.GetZip() {
 		files |= resolve.Zip
 	}
+	if v.Mod == nil { // older nodes report only the zip, which the go command requests last
+		return files | resolve.Info | resolve.Mod
+	}
 	if v.GetInfo() {
 		files |= resolve.Info
 	}
-	if v.Mod == nil || v.GetMod() { // older nodes do not say; the go command requests go.mod first
+	if v.GetMod() {
 		files |= resolve.Mod
 	}
 	return files

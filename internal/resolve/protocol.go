@@ -2,7 +2,6 @@ package resolve
 
 import (
 	"bytes"
-	"encoding/json"
 	"strings"
 	"time"
 
@@ -61,15 +60,4 @@ func FormatList(versions []string) []byte {
 		return []byte{}
 	}
 	return []byte(strings.Join(versions, "\n") + "\n")
-}
-
-// MinimalInfo returns a substitute for the .info of a version whose other files are available.
-// "go mod tidy" downloads modules without their .info.
-func MinimalInfo(version string) []byte {
-	committed, _ := module.PseudoVersionTime(version)
-	data, _ := json.Marshal(struct {
-		Version string
-		Time    time.Time `json:",omitzero"`
-	}{version, committed})
-	return data
 }

@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/ringmod/ringmod/internal/resolve"
-	"github.com/ringmod/ringmod/internal/target"
 )
 
 const (
@@ -145,7 +144,7 @@ func FuzzOfflineResultsAreAvailable(f *testing.F) {
 		}
 		m := facts{complete: complete, graphOnly: authority, goMods: map[string]string{authority: directives}, offline: true}.module()
 		for _, v := range []string{m.Latest(), m.Query(query)} {
-			if v != "" && (!m.Available.Has(v, resolve.Complete) || target.VersionOf(resolve.MinimalInfo(v)) != v) {
+			if v != "" && !m.Available.Has(v, resolve.Complete) {
 				t.Errorf("selected %q, which cannot be served", v)
 			}
 		}

@@ -24,7 +24,7 @@
 //     command has named as a module's origin, and before that the first element of the
 //     module's path.
 //   - The go-import tag served for each path is stored and shared with other nodes. While the host is down, it is
-//     replayed for that path; the repository may be at a private address only if the module is private.
+//     replayed; the repository may be at a private address only if the module is private.
 //   - Every error is a *cache.Error with a line for a developer, without credentials
 //     and without paths of this machine. Absence is only what the go command says in
 //     so many words; what it says otherwise, and we do not know, is trouble.

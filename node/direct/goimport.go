@@ -25,8 +25,7 @@ type goImport struct {
 	Prefix, VCS, URL, Subdir string
 }
 
-// importRecord is the tag that a vanity host last served for one import path. It says nothing about longer paths:
-// each of them may have its own tag.
+// importRecord is the tag that a vanity host last served for one import path. Longer paths may have their own.
 type importRecord struct {
 	goImport
 
@@ -42,11 +41,13 @@ var (
 	foundTag = regexp.MustCompile(`(?m)^get ` + quoted + `: found meta tag \w+\.metaImport\{Prefix:` + quoted + `, VCS:` + quoted +
 		`, RepoRoot:` + quoted + `(?:, SubDir:` + quoted + `)?\} at `)
 	discoveryLog = regexp.MustCompile(`(?m)^get ` + quoted + `: (found meta tag|verifying non-authoritative meta tag).*\n?`)
+	// probeLog is how it logs failed attempts to find the scheme of a repository, up to its own error.
+	probeLog = regexp.MustCompile(`(?ms)^# cd .*?^(go: )`)
 )
 
 // cutTag returns the tag that the go command logged for path, or the zero value, and stderr without the discovery log.
 func cutTag(stderr, path string) (tag goImport, rest string) {
-	rest = discoveryLog.ReplaceAllString(stderr, "")
+	rest = probeLog.ReplaceAllString(discoveryLog.ReplaceAllString(stderr, ""), "$1")
 	fields := foundTag.FindStringSubmatch(stderr)
 	for i, field := range fields {
 		fields[i], _ = strconv.Unquote(field) // "" for a missing SubDir

@@ -28,7 +28,6 @@ type answer struct {
 	status   int    // of HTTP, 0 for none
 	source   string // Cache-Status
 	stale    bool
-	noStore  bool
 	age      time.Duration
 	whole    bool     // the body came to its end
 	wrong    string   // what is not right with a whole body
@@ -36,7 +35,7 @@ type answer struct {
 	state    int      // of a mutable target: see state
 	text     string   // of an answer that is no object
 	held     holders  // at the start; at the end too
-	versions []string // of a list, or of a substitute .info
+	versions []string // of a list
 	err      error    // none came, or not to its end
 }
 

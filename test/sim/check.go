@@ -74,7 +74,7 @@ func (b *book) judge(a answer) string {
 		return "I1/I2 broken off after bytes that upstream never sent"
 	case a.astray: // nothing can be put behind what has gone out
 		return ""
-	case a.whole && a.status == 200 && a.cached:
+	case a.whole && a.status == 200 && a.cached && !a.target.Kind.Immutable():
 		return cmp.Or(b.judgePurged(a), b.judgeDownloadable(a), b.judgeTime(a))
 	case a.whole && a.status == 200:
 		return cmp.Or(b.judgePurged(a), b.judgeAge(a), b.judgeTime(a))

@@ -15,7 +15,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/resolve"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/member/membertest"
 )
@@ -130,7 +129,6 @@ func (c *clients) ask(ctx context.Context, gw *machine, a *answer) ([]byte, erro
 	}
 	defer resp.Body.Close()
 	a.status, a.source = resp.StatusCode, resp.Header.Get("Cache-Status")
-	a.noStore = strings.Contains(resp.Header.Get("Cache-Control"), "no-store")
 	a.stale = strings.Contains(a.source, "fwd=stale")
 	if seconds, err := strconv.Atoi(resp.Header.Get("Age")); err == nil {
 		a.age = time.Duration(seconds) * time.Second
@@ -158,8 +156,6 @@ func (a *answer) judge(body []byte) {
 		}
 	case !a.target.Kind.Immutable():
 		a.state = state(a.target, body)
-	case a.cached && a.noStore && a.target.Kind == target.Info && bytes.Equal(body, resolve.MinimalInfo(a.target.Version)):
-		a.versions = []string{a.target.Version}
 	case a.status == http.StatusPartialContent:
 		a.status = http.StatusOK
 		if !a.part || !bytes.Equal(body, immutableContent(a.target, mod)[partFrom:partTo]) {

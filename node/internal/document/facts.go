@@ -61,14 +61,11 @@ func (f *facts) askPeers(ctx context.Context, allRegions bool) bool {
 	return complete
 }
 
-// available returns the files that can be served. Gateways substitute a missing .info.
+// available returns the files that can be served.
 func (f *facts) available() resolve.Inventory {
 	all := resolve.Inventory{}
 	all.Merge(f.cached)
 	all.Merge(f.archived)
-	for _, version := range all.With(resolve.Mod | resolve.Zip) {
-		all[version] = resolve.Complete
-	}
 	return all
 }
 
@@ -123,10 +120,7 @@ func infoOf(m *resolve.Module, version string) []byte {
 	if !m.Available.Has(version, resolve.Info) {
 		return nil
 	}
-	if info := m.Read(version, resolve.Info); info != nil {
-		return info
-	}
-	return resolve.MinimalInfo(version)
+	return m.Read(version, resolve.Info)
 }
 
 // storedList returns the stored list of a module, or the zero document.

@@ -66,6 +66,8 @@ func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc 
 	switch a.Body = bodyOf(m, t); {
 	case a.Body != nil:
 		return a, nil
+	case m.Available.Has(selected(m, t), resolve.Complete):
+		return answer{}, &cache.Error{Reason: cache.Busy, RetryAfter: askAgain, Text: "cannot read the .info file of the selected version of " + t.Path}
 	case req.Scope == cache.AnyFile && len(m.Available) > 0:
 		a.Body = resolve.FormatList(nil)
 		return a, nil
@@ -77,15 +79,20 @@ func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc 
 
 // bodyOf returns the resolver's answer to t, or nil if it has none.
 func bodyOf(m *resolve.Module, t target.Target) []byte {
-	switch t.Kind {
-	case target.Latest:
-		return infoOf(m, m.Latest())
-	case target.Query:
-		return infoOf(m, m.Query(t.Version))
+	if t.Kind != target.List {
+		return infoOf(m, selected(m, t))
 	}
 	// The go command requests @latest, and so finds a pseudo-version, only after an empty list.
 	if versions := m.List(); len(versions) > 0 || m.Latest() != "" {
 		return resolve.FormatList(versions)
 	}
 	return nil
+}
+
+// selected returns the version that a query or @latest selects, or "".
+func selected(m *resolve.Module, t target.Target) string {
+	if t.Kind == target.Query {
+		return m.Query(t.Version)
+	}
+	return m.Latest()
 }
