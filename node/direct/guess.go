@@ -38,7 +38,7 @@ func (d *Direct) confirm(ctx context.Context, t target.Target) error {
 		if w.modCache, err = os.MkdirTemp(d.visits(), ""); err != nil {
 			return nil, internal("creating a temporary module cache", err)
 		}
-		defer os.RemoveAll(w.modCache)
+		defer func() { _ = os.RemoveAll(w.modCache) }()
 		return nil, d.checkDeclared(withWay(ctx, &w), t)
 	})
 	if err == nil {

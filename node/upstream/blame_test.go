@@ -41,6 +41,7 @@ func TestFailingRequestsLeaveTheOthersAlone(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			withUpstream(t, "/bad/", fault, func(t *testing.T, s *upstreamtest.Server, dial dialFunc) {
+				t.Helper()
 				c := client(t, upstream.Config{List: s.URL, Dial: dial, Timeouts: quickly})
 				for _, version := range []string{"v1.0.0", "v1.0.1", "v1.0.2", "v1.0.3", "v1.0.4"} {
 					if _, err := read(t, c, "example.com/bad/@v/"+version+".zip"); err == nil || cache.ReasonOf(err).Absent() {

@@ -215,6 +215,7 @@ func TestStatesOfAnUpstream(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
 			withUpstream(t, "", test.fault, func(t *testing.T, s *upstreamtest.Server, dial dialFunc) {
+				t.Helper()
 				timeouts := quick
 				if test.fault.DelayHeader > 0 {
 					timeouts.Header = 300 * time.Millisecond
