@@ -92,7 +92,7 @@ func (r *rebuild) module(ctx context.Context) *resolve.Module {
 	present := slices.DeleteFunc(slices.Clone(r.listed), func(version string) bool { return files[version] == 0 })
 	files.Merge(resolve.CompleteInventory(append(present, r.added)...))
 	return &resolve.Module{
-		Path: r.path, Listed: files.With(resolve.Complete), Available: files, Offline: true, Excluded: r.isGone,
+		Path: r.path, Available: files, Offline: true, Excluded: r.isGone,
 		Read: func(version string, file resolve.Files) []byte {
 			t, err := file.Target(r.path, version)
 			if err != nil || version == "" {

@@ -60,7 +60,7 @@ func TestListsAndLatestFollowTheVersions(t *testing.T) {
 		"twice":                        {add: []string{"v1.0.0", "v1.0.0"}, list: "v1.0.0", latest: "v1.0.0"},
 		"release before prerelease":    {add: []string{"v1.0.0", "v1.1.0-rc.1"}, list: "v1.0.0 v1.1.0-rc.1", latest: "v1.0.0"},
 		"pseudo-versions are no lines": {add: []string{pseudo, older}, latest: pseudo},
-		"+incompatible with go.mod":    {add: []string{"v1.0.0", "v2.0.0+incompatible"}, list: "v1.0.0 v2.0.0+incompatible", latest: "v1.0.0"},
+		"+incompatible with go.mod":    {add: []string{"v1.0.0", "v2.0.0+incompatible"}, list: "v1.0.0", latest: "v1.0.0"},
 		"+incompatible without go.mod": {add: []string{"v2.0.0+incompatible", "v1.9.0"}, list: "v1.9.0 v2.0.0+incompatible", latest: "v2.0.0+incompatible"},
 		"latest dropped":               {add: []string{"v1.0.0", "v1.1.0"}, drop: []string{"v1.1.0"}, list: "v1.0.0", latest: "v1.0.0"},
 		"another dropped":              {add: []string{"v1.0.0", "v1.1.0"}, drop: []string{"v1.0.0"}, list: "v1.1.0", latest: "v1.1.0"},
