@@ -70,7 +70,7 @@ type Config struct {
 	Archive   Archive // where the cluster keeps everything; nil = there is none
 	Peers     Peers   // the other nodes of the cluster; nil = there are none
 	Purges    Purges  // nil = nothing is purged
-	// Inventories returns the files of a module on other nodes. nil = only this node's count.
+	// Inventories returns the files of a module on other nodes. If it is nil, an offline node with Peers serves its last list.
 	Inventories document.Inventories
 	// Refreshes are the orders to ask upstream again; nil = there are none but those that
 	// requests tell of.

@@ -51,7 +51,7 @@ type Config struct {
 	Object func(ctx context.Context, req cache.Request) (*cache.Object, error) // answers immutable objects
 	Log    *slog.Logger
 
-	Inventories Inventories // nil without other nodes
+	Inventories Inventories // may be nil
 }
 
 // Documents are those of one node.

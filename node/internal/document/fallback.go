@@ -28,6 +28,8 @@ func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc 
 		return answer{}, cause
 	case good && (!final || offline && t.Kind == target.Query):
 		return answer{doc, cache.Disk, true}, nil
+	case good && offline && d.Routes.Peers != nil && d.Inventories == nil: // the peers' files are unknown
+		return answer{doc, cache.Disk, true}, nil
 	case t.Kind == target.Query && !resolve.CanQuery(t.Version):
 		return answer{}, failure
 	}
