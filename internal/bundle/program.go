@@ -8,7 +8,6 @@ import (
 	"go/parser"
 	"go/token"
 	"io"
-	"os"
 	"path"
 	"slices"
 	"strings"
@@ -21,6 +20,7 @@ import (
 	"github.com/ringmod/ringmod/internal/modlist"
 	"github.com/ringmod/ringmod/internal/modname"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/tempfile"
 )
 
 // packageKind classifies the packages in and below a directory of a module.
@@ -128,11 +128,11 @@ func classify(ctx context.Context, nodes objects, m module.Version, dir string) 
 		return noPackages, fmt.Errorf("%s: %w", t, err)
 	}
 	defer obj.Body.Close()
-	spool, err := os.CreateTemp("", "ringmod-*.zip")
+	spool, err := tempfile.Create()
 	if err != nil {
 		return noPackages, err
 	}
-	defer func() { _, _ = spool.Close(), os.Remove(spool.Name()) }()
+	defer func() { _ = spool.Close() }()
 	size, err := io.Copy(spool, io.LimitReader(obj.Body, modzip.MaxZipFile))
 	if err != nil {
 		return noPackages, fmt.Errorf("%s: %w", t, err)

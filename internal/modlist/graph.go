@@ -2,7 +2,6 @@ package modlist
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"path"
 	"path/filepath"
@@ -255,7 +254,7 @@ func (w *walk) readDirectory(dir string) (mod modgraph.Mod) {
 		mod, err = modgraph.Parse(textfile.Decode(data))
 	}
 	if err != nil {
-		w.list.Notes = append(w.list.Notes, fmt.Sprintf("the requirements of the replacement %s are not included: %v", dir, err))
+		w.list.Notef("the requirements of the replacement %s are not included: %v", dir, err)
 	}
 	return mod
 }

@@ -191,6 +191,11 @@ func (k *Keeper) delete(ctx context.Context, t purge.Tombstone, ordered bool) er
 	if !ofModule || err != nil {
 		return nil // t covers whole modules, including their lists
 	}
+	return k.rebuildList(ctx, path)
+}
+
+// rebuildList rebuilds the list and @latest of a module without its purged versions.
+func (k *Keeper) rebuildList(ctx context.Context, path string) error {
 	return archive.DropVersions(ctx, k.store, path, func(version string) bool {
 		return k.cfg.Purges.CheckVersion(module.Version{Path: path, Version: version}) != nil
 	})

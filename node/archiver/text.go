@@ -34,6 +34,21 @@ func newTexts() *texts {
 	return &texts{kept}
 }
 
+// load returns the text remembered under name if it is recent and was read at since or later. Otherwise it
+// calls read and remembers the result.
+func (t *texts) load(name string, since time.Time, read func() ([]byte, error)) ([]byte, error) {
+	now := time.Now()
+	if known, ok := t.Get(name); ok && now.Sub(known.read) < textFor && !known.read.Before(since) {
+		return known.data, nil
+	}
+	data, err := read()
+	if err != nil {
+		return nil, err
+	}
+	t.Add(name, text{data, now})
+	return data, nil
+}
+
 // forget is for a module of which there is something new.
 func (t *texts) forget(path string) {
 	for _, kind := range []target.Kind{target.List, target.Latest} {
@@ -53,29 +68,27 @@ func (k *Keeper) Text(ctx context.Context, t target.Target, since time.Time) []b
 // ReadText returns a list, an @latest or another small file, as archived at since or later. Its
 // errors are those of Open.
 func (k *Keeper) ReadText(ctx context.Context, t target.Target, since time.Time, patient bool) ([]byte, error) {
-	name, now := t.String(), time.Now()
-	known, ok := k.texts.Get(name)
-	if !ok || now.Sub(known.read) >= textFor || known.read.Before(since) {
-		data, err := k.text(ctx, name, patient)
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return nil, err
-		}
-		if known = (text{data, now}); t.Kind == target.List || t.Kind == target.Latest {
-			k.texts.Add(name, known)
-		}
+	if t.Kind != target.List && t.Kind != target.Latest {
+		return k.text(ctx, t.String(), patient)
 	}
-	if known.data == nil {
+	data, err := k.texts.load(t.String(), since, func() ([]byte, error) {
+		data, err := k.text(ctx, t.String(), patient)
+		if errors.Is(err, fs.ErrNotExist) { // absence is remembered too
+			return nil, nil
+		}
+		return data, err
+	})
+	if err == nil && data == nil {
 		return nil, fs.ErrNotExist
 	}
-	return known.data, nil
+	return data, err
 }
 
 // Files returns the names of all files of a module's versions, as archived at since or later.
 func (k *Keeper) Files(ctx context.Context, path string, since time.Time, patient bool) ([]string, error) {
-	prefix, now := modname.Name{Path: path}.Escaped()+"/@v/", time.Now()
-	known, ok := k.texts.Get(prefix)
-	if !ok || now.Sub(known.read) >= textFor || known.read.Before(since) {
-		data, err := read(ctx, k, prefix, patient, func(ctx context.Context) (names []byte, _ error) {
+	prefix := modname.Name{Path: path}.Escaped() + "/@v/"
+	data, err := k.texts.load(prefix, since, func() ([]byte, error) {
+		return read(ctx, k, prefix, patient, func(ctx context.Context) (names []byte, _ error) {
 			for file, err := range k.store.List(ctx, prefix, "") {
 				if err != nil {
 					return nil, err
@@ -84,13 +97,8 @@ func (k *Keeper) Files(ctx context.Context, path string, since time.Time, patien
 			}
 			return names, nil
 		}, nil)
-		if err != nil {
-			return nil, err
-		}
-		known = text{data, now}
-		k.texts.Add(prefix, known)
-	}
-	return strings.Fields(string(known.data)), nil
+	})
+	return strings.Fields(string(data)), err
 }
 
 func (k *Keeper) text(ctx context.Context, name string, patient bool) ([]byte, error) {

@@ -10,8 +10,6 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/mod/module"
-
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/resolve"
 	"github.com/ringmod/ringmod/internal/target"
@@ -308,9 +306,7 @@ func (k *Keeper) applyRetractions(ctx context.Context, t target.Target, done []s
 		return err
 	}
 	defer k.texts.forget(t.Path)
-	return archive.DropVersions(ctx, k.store, t.Path, func(version string) bool {
-		return k.cfg.Purges.CheckVersion(module.Version{Path: t.Path, Version: version}) != nil
-	})
+	return k.rebuildList(ctx, t.Path)
 }
 
 // has reports whether the archive has t.

@@ -65,10 +65,11 @@ func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc 
 	if archive.Done {
 		a.source = cache.Archive
 	}
-	switch a.Body = bodyOf(m, t); {
+	var selected string
+	switch a.Body, selected = bodyOf(m, t); {
 	case a.Body != nil:
 		return a, nil
-	case m.Available.Has(selected(m, t), resolve.Complete):
+	case m.Available.Has(selected, resolve.Complete):
 		return answer{}, &cache.Error{Reason: cache.Busy, RetryAfter: askAgain, Text: "cannot read the .info file of the selected version of " + t.Path}
 	case req.Scope == cache.AnyFile && len(m.Available) > 0:
 		a.Body = resolve.FormatList(nil)
@@ -79,22 +80,19 @@ func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc 
 	return answer{}, failure
 }
 
-// bodyOf returns the resolver's answer to t, or nil if it has none.
-func bodyOf(m *resolve.Module, t target.Target) []byte {
-	if t.Kind != target.List {
-		return infoOf(m, selected(m, t))
+// bodyOf returns the resolver's answer to t, or nil if it has none, and the version that a query or @latest selects.
+func bodyOf(m *resolve.Module, t target.Target) (body []byte, selected string) {
+	switch t.Kind {
+	case target.List:
+		// The go command requests @latest, and so finds a pseudo-version, only after an empty list.
+		if versions := m.List(); len(versions) > 0 || m.Latest() != "" {
+			return resolve.FormatList(versions), ""
+		}
+		return nil, ""
+	case target.Query:
+		selected = m.Query(t.Version)
+	default:
+		selected = m.Latest()
 	}
-	// The go command requests @latest, and so finds a pseudo-version, only after an empty list.
-	if versions := m.List(); len(versions) > 0 || m.Latest() != "" {
-		return resolve.FormatList(versions)
-	}
-	return nil
-}
-
-// selected returns the version that a query or @latest selects, or "".
-func selected(m *resolve.Module, t target.Target) string {
-	if t.Kind == target.Query {
-		return m.Query(t.Version)
-	}
-	return m.Latest()
+	return infoOf(m, selected), selected
 }

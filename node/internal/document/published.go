@@ -2,8 +2,8 @@ package document
 
 import (
 	"archive/zip"
+	"cmp"
 	"context"
-	"errors"
 	"io"
 	"path"
 	"slices"
@@ -47,26 +47,26 @@ func (d *Documents) UnlessPackage(ctx context.Context, req cache.Request, get ge
 	if d.Routes.Archive == nil || req.Mode != cache.AllowFill || req.Hops > 0 || req.Ahead || t.Kind == target.Mod || t.Kind == target.Zip {
 		return get(ctx, req)
 	}
-	getting, cancel := context.WithCancel(ctx)
-	defer cancel() // the bodies of these kinds do not depend on it
+	getting, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil) // the bodies of these kinds do not depend on it
+	checkParent := func() {
+		if parent := d.publishedParent(getting, t); parent != "" {
+			cancel(&cache.Error{Reason: cache.NotFound, Text: t.Path + " is not a module, but a directory of the published module " + parent})
+		}
+	}
 	slow := time.AfterFunc(packageDelay, func() {
 		defer work.Recover(ctx, d.Log, "looking for a published parent module", nil, "module", t.Path)
-		if d.publishedParent(getting, t) != "" {
-			cancel()
-		}
+		checkParent()
 	})
 	obj, err := get(getting, req)
 	slow.Stop()
 	if err == nil || cache.ReasonOf(err).Absent() || ctx.Err() != nil {
 		return obj, err
 	}
-	if parent := d.publishedParent(ctx, t); parent != "" {
-		return nil, &cache.Error{Reason: cache.NotFound, Text: t.Path + " is not a module, but a directory of the published module " + parent}
+	if getting.Err() == nil {
+		checkParent()
 	}
-	if errors.Is(err, context.Canceled) { // the parent was purged meanwhile
-		return get(ctx, req)
-	}
-	return nil, err
+	return nil, cmp.Or(context.Cause(getting), err)
 }
 
 // publishedParent returns the published module whose zip has t's path as a directory, or "". A zip never
