@@ -91,7 +91,7 @@ linters:
             - pkg: github.com/ringmod/ringmod/gateway
               desc: a node does not know its front door
         internal:
-          files: ["${config-path}/internal/**.go", "!${config-path}/internal/{daemon,operate,bundle}/*.go"]
+          files: ["${config-path}/internal/**.go", "!${config-path}/internal/daemon/*.go"]
           deny:
             - pkg: github.com/ringmod/ringmod/gateway
               desc: internal is what gateway and node share
@@ -103,14 +103,10 @@ linters:
             - pkg: github.com/ringmod/ringmod/cmd
               desc: commands are where things are put together
         whole:
-          files: ["!${config-path}/cmd/**.go", "!${config-path}/test/**.go", "!${config-path}/internal/{daemon,operate,bundle}/*.go"]
+          files: ["!${config-path}/cmd/**.go", "!${config-path}/test/**.go", "!${config-path}/internal/daemon/*.go"]
           deny:
             - pkg: github.com/ringmod/ringmod/internal/daemon
               desc: nothing below the commands knows the whole process
-            - pkg: github.com/ringmod/ringmod/internal/operate
-              desc: operators stand outside of the cluster
-            - pkg: github.com/ringmod/ringmod/internal/bundle
-              desc: bundles are made outside of the cluster
         test:
           files: ["!${config-path}/test/**.go", "!$test"]
           deny:

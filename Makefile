@@ -65,7 +65,7 @@ test-long: $(BIN)/versitygw $(BIN)/pkgsite ## the long suites too; needs no netw
 	CGO_ENABLED=1 go test -race -count=1 -pgo=off -timeout 60m -run '^TestSeeds' ./test/sim -seeds 25
 
 # What differs on Windows: the files of the store, and the folders of upstream.
-WINDOWS ?= ./ring ./internal/sysfile ./internal/atomicfile ./internal/bundle ./internal/reread ./internal/tempfile ./internal/winsvc \
+WINDOWS ?= ./ring ./internal/sysfile ./cmd/ringmod/internal/bundle ./internal/config/reload ./cmd/ringmod/internal/winsvc \
 	./node/store ./node/upstream ./gateway ./gateway/publish
 # They read and write very much, which takes minutes there, and know of no system.
 WINDOWSSKIP = ^(TestUnusedTimeOfWhatGoes|TestFlippedIndex)$$

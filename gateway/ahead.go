@@ -7,8 +7,8 @@ import (
 
 	"github.com/ringmod/ringmod/gateway/readahead"
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/spans"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/telemetry/spans"
 )
 
 // follow tells package readahead of a request. Those that must not cause a fetch, and those for

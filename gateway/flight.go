@@ -7,7 +7,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/spans"
+	"github.com/ringmod/ringmod/internal/telemetry/spans"
 )
 
 // flights coalesces concurrent requests for one target into one request to the Cache. The

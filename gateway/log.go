@@ -12,7 +12,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/spans"
+	"github.com/ringmod/ringmod/internal/telemetry/spans"
 )
 
 // accessLogger returns the logger of cfg with what is the same on each line.

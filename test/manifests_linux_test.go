@@ -18,7 +18,7 @@ import (
 )
 
 // TestManifestsRun starts the pods of each manifest with the Secrets that it needs, those of members made as
-// docs/operations.md says. The pods find each other by the names of the Services, and a developer builds by way of them.
+// docs/deploy/systemd.md says. The pods find each other by the names of the Services, and a developer builds by way of them.
 func TestManifestsRun(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("../deploy/kubernetes/*.yaml")

@@ -168,7 +168,7 @@ func TestMonitoringHasData(t *testing.T) {
 func TestPrometheusTakesWhatDocsSay(t *testing.T) {
 	t.Parallel()
 	harness.NeedPrometheus(t)
-	blocks := regexp.MustCompile("(?ms)^```yaml\n(rule_files: .*?)^```$").FindAllStringSubmatch(readText(t, "../docs/observability.md"), -1)
+	blocks := regexp.MustCompile("(?ms)^```yaml\n(rule_files: .*?)^```$").FindAllStringSubmatch(readText(t, "../docs/operate/monitoring.md"), -1)
 	if len(blocks) == 0 {
 		t.Error("the page has no configuration")
 	}

@@ -10,11 +10,11 @@ import (
 	"github.com/ringmod/ringmod/test/wan"
 )
 
-// TestOffices does what docs/regions.md says at the places where it says so, and then holds the
+// TestOffices does what docs/deploy/multi-region.md says at the places where it says so, and then holds the
 // page to its promises.
 func TestOffices(t *testing.T) {
 	t.Parallel()
-	g := newGuide(t, "regions.md", nil)
+	g := newGuide(t, "deploy/multi-region.md", nil)
 	g.installByHand()
 	g.follow(g.page)
 	g.eventually("all are well", g.isWell)
@@ -25,10 +25,10 @@ func TestOffices(t *testing.T) {
 	g.closePorts()
 }
 
-// TestOperations does what docs/operations.md says of systemd, and builds by way of what it has set up.
+// TestOperations does what docs/deploy/systemd.md says of systemd, and builds by way of what it has set up.
 func TestOperations(t *testing.T) {
 	t.Parallel()
-	g := newGuide(t, "operations.md", []member{
+	g := newGuide(t, "deploy/systemd.md", []member{
 		{"node", "n1", "", "192.0.2.1"}, {"node", "n2", "", "192.0.2.2"}, {"node", "n3", "", "192.0.2.3"}, {"gateway", "ringmod", "", "192.0.2.10"},
 	})
 	certs := regexp.MustCompile(`(?m)^ringmod certs .* # systemd$`).FindString(g.page)
@@ -43,10 +43,10 @@ func TestOperations(t *testing.T) {
 	g.build("berlin", "during")
 }
 
-// installByHand does what docs/operations.md says in place of a package.
+// installByHand does what docs/deploy/systemd.md says in place of a package.
 func (g *guide) installByHand() {
 	g.t.Helper()
-	page, err := os.ReadFile("../docs/operations.md")
+	page, err := os.ReadFile("../docs/deploy/systemd.md")
 	block := regexp.MustCompile("(?s)```sh\n(id -u ringmod .*?)```").FindSubmatch(page)
 	if err != nil || block == nil {
 		g.t.Fatalf("%v: the page has no such commands", err)
@@ -55,10 +55,10 @@ func (g *guide) installByHand() {
 	g.atMembers("all", string(block[1]))
 }
 
-// addSecrets does what docs/private-modules.md says of systemd.
+// addSecrets does what docs/guides/private-modules.md says of systemd.
 func (g *guide) addSecrets() {
 	g.t.Helper()
-	page, err := os.ReadFile("../docs/private-modules.md")
+	page, err := os.ReadFile("../docs/guides/private-modules.md")
 	if err != nil {
 		g.t.Fatal(err)
 	}

@@ -14,11 +14,11 @@ import (
 	"github.com/ringmod/ringmod/test/harness/reserve"
 )
 
-// TestPiecesForReverseProxiesKeepOldURLs runs the proxies of docs/migration.md before a gateway, and asks it as
+// TestPiecesForReverseProxiesKeepOldURLs runs the proxies of docs/deploy/migration.md before a gateway, and asks it as
 // jobs asked the proxy that was there.
 func TestPiecesForReverseProxiesKeepOldURLs(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../docs/migration.md")
+	page, err := os.ReadFile("../docs/deploy/migration.md")
 	if err != nil {
 		t.Fatal(err)
 	}

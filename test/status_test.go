@@ -12,8 +12,8 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/ringmod/ringmod/internal/identity"
-	"github.com/ringmod/ringmod/internal/pemfile"
+	"github.com/ringmod/ringmod/internal/config/pemfile"
+	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/test/harness"

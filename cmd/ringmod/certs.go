@@ -15,11 +15,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ringmod/ringmod/internal/atomicfile"
-	"github.com/ringmod/ringmod/internal/identity"
-	"github.com/ringmod/ringmod/internal/operate"
-	"github.com/ringmod/ringmod/internal/settings"
-	"github.com/ringmod/ringmod/internal/textfile"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
+	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/config/textfile"
+	"github.com/ringmod/ringmod/internal/rpc/identity"
+	"github.com/ringmod/ringmod/internal/sysfile"
 )
 
 // Files of a folder made by certs, beside a pair for each member and operator.
@@ -106,7 +106,7 @@ func (c *certs) make(out io.Writer) error {
 		return err
 	}
 	for _, f := range c.files {
-		if err := atomicfile.Write(c.path(f.name), f.data, f.mode); err != nil {
+		if err := sysfile.WriteAtomic(c.path(f.name), f.data, f.mode); err != nil {
 			return fmt.Errorf("writing %s: %w", c.path(f.name), err)
 		}
 	}
@@ -149,7 +149,7 @@ func (c *certs) folder(of identity.Identity) error {
 		if err != nil {
 			return err
 		}
-		if err := atomicfile.Write(filepath.Join(dir, names[1]), data, 0o640); err != nil {
+		if err := sysfile.WriteAtomic(filepath.Join(dir, names[1]), data, 0o640); err != nil {
 			return fmt.Errorf("writing %s: %w", filepath.Join(dir, names[1]), err)
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/identity"
+	"github.com/ringmod/ringmod/internal/rpc/identity"
 )
 
 // runCerts returns the exit status and what was printed.

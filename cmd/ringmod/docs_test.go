@@ -31,7 +31,7 @@ const repository = "../.."
 func pages(t *testing.T) map[string]string {
 	t.Helper()
 	all := map[string]string{}
-	for _, pattern := range []string{"*.md", "docs/*.md", "docs/design/*.md", "deploy/*.md"} {
+	for _, pattern := range []string{"*.md", "docs/*.md", "docs/*/*.md", "deploy/*.md"} {
 		files, err := filepath.Glob(filepath.Join(repository, pattern))
 		if err != nil {
 			t.Fatal(err)
@@ -76,12 +76,12 @@ func goFiles(t *testing.T, suffix string, visit func(name, text string)) {
 func TestGeneratedTables(t *testing.T) {
 	t.Parallel()
 	for _, table := range []struct{ page, name, text string }{
-		{"docs/configuration.md", "settings", flagTable(true)},
-		{"docs/configuration.md", "command flags", flagTable(false)},
-		{"docs/observability.md", "alerts", alertTable(t)},
-		{"docs/observability.md", "metrics", metricTable(t)},
-		{"docs/troubleshooting.md", "health", healthTable()},
-		{"docs/architecture.md", "packages", packageTable(t)},
+		{"docs/reference/configuration.md", "settings", flagTable(true)},
+		{"docs/reference/configuration.md", "command flags", flagTable(false)},
+		{"docs/operate/monitoring.md", "alerts", alertTable(t)},
+		{"docs/operate/monitoring.md", "metrics", metricTable(t)},
+		{"docs/operate/troubleshooting.md", "health", healthTable()},
+		{"docs/design/architecture.md", "packages", packageTable(t)},
 	} {
 		file := filepath.Join(repository, table.page)
 		page, err := os.ReadFile(file)
@@ -176,7 +176,7 @@ func alertTable(t *testing.T) string {
 	b.WriteString("| alert | | cause | do |\n|---|---|---|---|\n")
 	for _, group := range file.Groups {
 		for _, r := range group.Rules {
-			more := strings.TrimPrefix(r.Annotations["runbook"], "docs/")
+			more := "../" + strings.TrimPrefix(r.Annotations["runbook"], "docs/")
 			b.WriteString("| [" + r.Alert + "](" + more + ") | " + r.Labels["severity"] + " | " + r.Annotations["cause"] + " | " + r.Annotations["cure"] + " |\n")
 		}
 	}
@@ -191,7 +191,7 @@ func metricTable(t *testing.T) string {
 	common := regexp.MustCompile(`"(ringmod_[a-z_]*)" ?\+ ?name`)
 	metric := regexp.MustCompile(`"([a-z0-9_]+)",\s+(?:Help:\s+)?"([A-Z0-9][^"]+\.)"`)
 	goFiles(t, ".go", func(_, text string) {
-		if !strings.Contains(text, `client_golang/prometheus"`) && !strings.Contains(text, `internal/counts"`) || strings.Contains(text, "\t\"testing\"\n") {
+		if !strings.Contains(text, `client_golang/prometheus"`) && !strings.Contains(text, `internal/telemetry/counts"`) || strings.Contains(text, "\t\"testing\"\n") {
 			return
 		}
 		prefix := ""

@@ -5,8 +5,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ringmod/ringmod/internal/doctor"
-	"github.com/ringmod/ringmod/internal/settings"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/doctor"
+	"github.com/ringmod/ringmod/internal/config/settings"
 )
 
 var errBuild = errors.New("a build would fail on this machine: see the lines that begin with FAIL")

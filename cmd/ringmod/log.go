@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/operate"
-	"github.com/ringmod/ringmod/internal/settings"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
+	"github.com/ringmod/ringmod/internal/config/settings"
 )
 
 // logger returns the logger of --log-level and --log-format, and what it writes through. That

@@ -33,10 +33,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/winsvc"
+	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/daemon"
-	"github.com/ringmod/ringmod/internal/operate"
-	"github.com/ringmod/ringmod/internal/settings"
-	"github.com/ringmod/ringmod/internal/winsvc"
 )
 
 func main() {

@@ -6,9 +6,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ringmod/ringmod/internal/modname"
-	"github.com/ringmod/ringmod/internal/operate"
-	"github.com/ringmod/ringmod/internal/settings"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
+	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/modules/modname"
 )
 
 func explainCommand() *cobra.Command {

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/shell"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/shell"
 )
 
 func TestTokensWithoutHTTPSAreALineAtTheStart(t *testing.T) {

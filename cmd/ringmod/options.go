@@ -3,8 +3,8 @@ package main
 import (
 	"github.com/spf13/pflag"
 
+	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/daemon"
-	"github.com/ringmod/ringmod/internal/settings"
 	"github.com/ringmod/ringmod/node/polite"
 	"github.com/ringmod/ringmod/ring"
 )

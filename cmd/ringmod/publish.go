@@ -5,8 +5,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ringmod/ringmod/internal/operate"
-	"github.com/ringmod/ringmod/internal/settings"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
+	"github.com/ringmod/ringmod/internal/config/settings"
 )
 
 func publishCommand() *cobra.Command {

@@ -4,7 +4,7 @@ image:
   repository: ghcr.io/ringmod/ringmod # and ringmod-direct, for nodes that need git and a go command
   tag: "" # default: the version that the chart is for
 
-# Settings of nodes and gateways alike: the flags of docs/configuration.md without their dashes.
+# Settings of nodes and gateways alike: the flags of docs/reference/configuration.md without their dashes.
 settings:
   cluster: ringmod
   upstream: "" # default: that of the go command, which is in the image of the nodes then
@@ -48,7 +48,7 @@ gateway:
 
 # Certificates by which members know each other.
 certificates:
-  # secret: you make the Secrets RELEASE-node and RELEASE-gateway, see docs/operations.md
+  # secret: you make the Secrets RELEASE-node and RELEASE-gateway, see docs/deploy/systemd.md
   # cert-manager: it makes them; RELEASE-node has the gossip key alone
   # none: whatever reaches the pods is believed
   from: secret
@@ -56,10 +56,10 @@ certificates:
 
 # Names of Secrets that you have made.
 secrets:
-  tokens: "" # its key tokens says who may read what, see docs/access.md
-  hooks: "" # its key hooks has the secrets of code hosts, see docs/new-versions.md
-  credentials: "" # credentials.yaml for private modules and the files that it names, see docs/private-modules.md
-  archive: "" # its keys are variables: AWS_ACCESS_KEY_ID and others, see docs/archive-stores.md
+  tokens: "" # its key tokens says who may read what, see docs/guides/access.md
+  hooks: "" # its key hooks has the secrets of code hosts, see docs/guides/webhooks.md
+  credentials: "" # credentials.yaml for private modules and the files that it names, see docs/guides/private-modules.md
+  archive: "" # its keys are variables: AWS_ACCESS_KEY_ID and others, see docs/guides/archive-stores.md
 
 # For developers outside the Kubernetes cluster.
 ingress:

@@ -992,7 +992,7 @@ spec:
         cause: All gateways are down or unscheduled, or Prometheus does not scrape them
           in the job `ringmod`.
         cure: Start a gateway. If one is running, check the targets in Prometheus.
-        runbook: docs/observability.md#prometheus
+        runbook: docs/operate/monitoring.md#prometheus
         summary: No gateway reports metrics, so module downloads are probably failing
       expr: absent(ringmod_http_requests_in_flight{job="ringmod"})
       for: 5m
@@ -1003,7 +1003,7 @@ spec:
         cause: The upstream fails, or the gateway reaches too few nodes.
         cure: '`ringmod status` names what is wrong; the lines `request` in the log
           of the gateway say why, under `err`.'
-        runbook: docs/troubleshooting.md#what-a-developer-reads
+        runbook: docs/operate/troubleshooting.md#what-a-developer-reads
         summary: 'Developers get errors from {{ $labels.instance }}: {{ $value | humanizePercentage
           }} of its answers'
       expr: |
@@ -1017,7 +1017,7 @@ spec:
         cause: The upstream or the checksum database is down, or a firewall, a proxy
           or DNS is in the way.
         cure: Try the host from the machine of a node; give a second one in `--upstream`.
-        runbook: docs/troubleshooting.md#what-ringmod-status-says
+        runbook: docs/operate/troubleshooting.md#what-ringmod-status-says
         summary: '{{ $labels.host }} cannot be reached: modules that are not held yet
           cannot be had'
       expr: |
@@ -1031,7 +1031,7 @@ spec:
       annotations:
         cause: The database, or a proxy on the way to it, gives false answers.
         cure: Find out what lies between the nodes and the database, and pass it by.
-        runbook: docs/troubleshooting.md#what-ringmod-status-says
+        runbook: docs/operate/troubleshooting.md#what-ringmod-status-says
         summary: '{{ $labels.sumdb }} contradicts what it has signed before ({{ $labels.reason
           }}): new modules are refused'
       expr: sum by (sumdb, reason) (increase(ringmod_sumdb_refused_total{reason!="older"}[15m]))
@@ -1043,7 +1043,7 @@ spec:
         cause: Several nodes are down at once.
         cure: Start them again, one that has its data first. `ringmod status` names
           them.
-        runbook: docs/troubleshooting.md#what-ringmod-status-says
+        runbook: docs/operate/troubleshooting.md#what-ringmod-status-says
         summary: Some modules have no copy in reach ({{ $labels.reason }})
       expr: max by (reason) (ringmod_health{reason=~"no-nodes|copies-unreachable"})
         == 1
@@ -1056,7 +1056,7 @@ spec:
           cut.
         cure: Start it again. Where it will not come back, `ringmod forget` it, so that
           others copy what it held.
-        runbook: docs/cluster.md#a-node-is-lost
+        runbook: docs/operate/scaling.md#a-node-is-lost
         summary: '{{ $labels.instance }} does not answer'
       expr: up{job="ringmod"} == 0
       for: 10m
@@ -1067,7 +1067,7 @@ spec:
         cause: The line between the regions is cut, or all nodes there are down.
         cure: Mend the line, or start the nodes. Each region serves what it holds meanwhile,
           and nothing moves.
-        runbook: docs/regions.md#what-you-get
+        runbook: docs/deploy/multi-region.md#what-you-get
         summary: '{{ $labels.instance }} reaches no node of another region'
       expr: max by (instance) (ringmod_health{reason="region-down"}) == 1
       for: 10m
@@ -1078,7 +1078,7 @@ spec:
         cause: Other files fill the file system, or the disk is broken.
         cure: '`ringmod status` says which; free some space, or replace the disk and
           start the node again.'
-        runbook: docs/troubleshooting.md#what-ringmod-status-says
+        runbook: docs/operate/troubleshooting.md#what-ringmod-status-says
         summary: '{{ $labels.instance }} stores nothing new: its disk is full or fails'
       expr: ringmod_disk_read_only == 1 or ringmod_disk_dead == 1
       for: 5m
@@ -1089,7 +1089,7 @@ spec:
         cause: The disk is going bad, and neither another node nor the upstream has
           the same bytes.
         cure: '`ringmod scrub` names the files; replace the disk before it loses more.'
-        runbook: docs/operations.md#integrity
+        runbook: docs/deploy/systemd.md#integrity
         summary: '{{ $labels.instance }} held {{ $value }} files that have rotted, and
           no other copy can be had'
       expr: ringmod_scrub_lost_objects > 0
@@ -1102,7 +1102,7 @@ spec:
           and builds fail.
         cure: Write a new one over the old file, by `ringmod certs --renew` or your
           authority; it is read without a restart.
-        runbook: docs/operations.md#certificates
+        runbook: docs/deploy/systemd.md#certificates
         summary: A certificate of {{ $labels.instance }} ({{ $labels.use }}) ends in
           {{ $value | humanizeDuration }}
       expr: |
@@ -1117,7 +1117,7 @@ spec:
           is not as it should be.
         cure: '`ringmod status` says what it is, what it means for developers, and what
           to do.'
-        runbook: docs/troubleshooting.md#what-ringmod-status-says
+        runbook: docs/operate/troubleshooting.md#what-ringmod-status-says
         summary: 'The cluster is not well: {{ $labels.reason }}'
       expr: |
         max by (reason) (ringmod_health{reason!~"no-nodes|copies-unreachable|region-down|disk-read-only|certificate-.*|sumdb-(down|refused)"}) == 1

@@ -1,4 +1,4 @@
-# Of compose.yaml. docs/observability.md has configurations for other clusters.
+# Of compose.yaml. docs/operate/monitoring.md has configurations for other clusters.
 global: {scrape_interval: 15s}
 rule_files: [alerts.yml]
 scrape_configs:

@@ -1,5 +1,5 @@
 // Package access decides which clients may read which modules, by a file of tokens
-// (--auth-file). docs/access.md describes the file.
+// (--auth-file). docs/guides/access.md describes the file.
 //
 // Whatever names a module is held against the same patterns: lists, @latest, queries, the
 // files of versions, and lookups in a checksum database. What names none (the rest of a
@@ -18,8 +18,8 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/reread"
-	"github.com/ringmod/ringmod/internal/textfile"
+	"github.com/ringmod/ringmod/internal/config/reload"
+	"github.com/ringmod/ringmod/internal/config/textfile"
 )
 
 const (
@@ -28,13 +28,13 @@ const (
 )
 
 // List is a file of tokens. Its methods may be called from any goroutine.
-type List struct{ file *reread.File[*table] }
+type List struct{ file *reload.File[*table] }
 
 // Open reads a file. Its errors are made for its author.
 func Open(file string, log *slog.Logger) (*List, error) {
-	f, err := reread.Open(reread.Config[*table]{
+	f, err := reload.Open(reload.Config[*table]{
 		File: file, Max: maxFile, Every: lookEvery, Logger: log,
-		Parse: func(data []byte) (*table, error) { return parse(data, reread.ReadableByAll(file)) },
+		Parse: func(data []byte) (*table, error) { return parse(data, reload.ReadableByAll(file)) },
 	})
 	return &List{f}, err
 }

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/ringmod/ringmod/internal/patterns"
-	"github.com/ringmod/ringmod/internal/textfile"
+	"github.com/ringmod/ringmod/internal/config/patterns"
+	"github.com/ringmod/ringmod/internal/config/textfile"
 )
 
 const (

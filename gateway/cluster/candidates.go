@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/conns"
+	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/ring"
 )
 

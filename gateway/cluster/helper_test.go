@@ -15,7 +15,7 @@ import (
 
 	"github.com/ringmod/ringmod/gateway/cluster"
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/wire"
+	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
 type inline struct{ *bytes.Reader }

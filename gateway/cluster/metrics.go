@@ -5,7 +5,7 @@ import (
 
 	"github.com/ringmod/ringmod/gateway/internal/spool"
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/counts"
+	"github.com/ringmod/ringmod/internal/telemetry/counts"
 )
 
 // metrics count what a Cluster does.

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/ringmod/ringmod/internal/refresh"
-	"github.com/ringmod/ringmod/internal/wire"
+	"github.com/ringmod/ringmod/internal/rpc/wire"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )

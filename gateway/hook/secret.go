@@ -13,8 +13,8 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/ringmod/ringmod/internal/reread"
-	"github.com/ringmod/ringmod/internal/textfile"
+	"github.com/ringmod/ringmod/internal/config/reload"
+	"github.com/ringmod/ringmod/internal/config/textfile"
 )
 
 const (
@@ -25,12 +25,12 @@ const (
 
 // Secrets are those of a file, read again when it changes: one in a line, several while
 // one takes the place of another; lines that begin with # are left out.
-type Secrets struct{ file *reread.File[[][]byte] }
+type Secrets struct{ file *reload.File[[][]byte] }
 
 // OpenSecrets reads a file. Its errors are made for its author.
 func OpenSecrets(file string, log *slog.Logger) (*Secrets, error) {
 	log = cmp.Or(log, slog.New(slog.DiscardHandler))
-	f, err := reread.Open(reread.Config[[][]byte]{
+	f, err := reload.Open(reload.Config[[][]byte]{
 		File: file, Max: maxSecretFile, Logger: log,
 		Parse: func(data []byte) ([][]byte, error) { return parseSecrets(data, log.With("path", file)) },
 	})

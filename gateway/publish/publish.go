@@ -27,12 +27,12 @@ import (
 	"github.com/ringmod/ringmod/gateway/access"
 	"github.com/ringmod/ringmod/gateway/internal/reply"
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/modname"
-	"github.com/ringmod/ringmod/internal/modpack"
+	"github.com/ringmod/ringmod/internal/modules/modname"
+	"github.com/ringmod/ringmod/internal/modules/modpack"
 	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/sysfile"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/internal/tempfile"
-	"github.com/ringmod/ringmod/internal/wire"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -197,7 +197,7 @@ func (h *Handler) take(w http.ResponseWriter, r *http.Request, t target.Target, 
 	default:
 		return nil, answer{http.StatusServiceUnavailable, "too many versions are being published at a time; try again in 5 s"}
 	}
-	file, err := tempfile.Create()
+	file, err := sysfile.NewTemp()
 	if err != nil {
 		return nil, h.full(r, err)
 	}

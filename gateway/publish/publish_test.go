@@ -24,7 +24,7 @@ import (
 	"github.com/ringmod/ringmod/gateway/access"
 	"github.com/ringmod/ringmod/gateway/publish"
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/memconn"
+	"github.com/ringmod/ringmod/internal/testing/memconn"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

@@ -3,7 +3,7 @@ package readahead
 import (
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/modgraph"
+	"github.com/ringmod/ringmod/internal/modules/modgraph"
 	"github.com/ringmod/ringmod/internal/target"
 )
 

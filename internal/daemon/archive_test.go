@@ -3,8 +3,8 @@ package daemon
 import (
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/ringtest"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/node/peer"
 	"github.com/ringmod/ringmod/ring"
 )

@@ -13,8 +13,8 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/patterns"
-	"github.com/ringmod/ringmod/internal/settings"
+	"github.com/ringmod/ringmod/internal/config/patterns"
+	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/node/sumdb"
 )
 

@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/ringmod/ringmod/internal/settings"
+	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/node/member"
 )
 

@@ -8,9 +8,9 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/internal/conns"
-	"github.com/ringmod/ringmod/internal/identity"
-	"github.com/ringmod/ringmod/internal/settings"
+	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/rpc/conns"
+	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/node/member"
 	"github.com/ringmod/ringmod/node/polite"
 	"github.com/ringmod/ringmod/node/purge"

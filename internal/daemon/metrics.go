@@ -3,7 +3,7 @@ package daemon
 import (
 	"runtime"
 
-	"github.com/ringmod/ringmod/internal/counts"
+	"github.com/ringmod/ringmod/internal/telemetry/counts"
 	"github.com/ringmod/ringmod/node/admin"
 	"github.com/ringmod/ringmod/ring"
 )

@@ -13,9 +13,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/ringmod/ringmod/internal/atomicfile"
-	"github.com/ringmod/ringmod/internal/settings"
-	"github.com/ringmod/ringmod/internal/textfile"
+	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/config/textfile"
+	"github.com/ringmod/ringmod/internal/sysfile"
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
@@ -95,7 +95,7 @@ func (p *Process) saveMirror(now goSettings, m mirror) {
 	for _, file := range files {
 		err := os.MkdirAll(filepath.Dir(file), 0o755)
 		if err == nil {
-			err = atomicfile.Write(file, data, 0o600) // a URL may contain a password
+			err = sysfile.WriteAtomic(file, data, 0o600) // a URL may contain a password
 		}
 		if err != nil {
 			failures = append(failures, err)

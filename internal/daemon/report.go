@@ -12,7 +12,7 @@ import (
 	"github.com/ringmod/ringmod/gateway"
 	"github.com/ringmod/ringmod/gateway/cluster"
 	"github.com/ringmod/ringmod/gateway/report"
-	"github.com/ringmod/ringmod/internal/wire"
+	"github.com/ringmod/ringmod/internal/rpc/wire"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 

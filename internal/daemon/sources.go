@@ -16,11 +16,11 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/internal/netrc"
-	"github.com/ringmod/ringmod/internal/pemfile"
-	"github.com/ringmod/ringmod/internal/settings"
+	"github.com/ringmod/ringmod/internal/config/netrc"
+	"github.com/ringmod/ringmod/internal/config/pemfile"
+	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/config/textfile"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/internal/textfile"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/archive"
 	"github.com/ringmod/ringmod/node/credentials"

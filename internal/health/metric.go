@@ -5,7 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/ringmod/ringmod/internal/counts"
+	"github.com/ringmod/ringmod/internal/telemetry/counts"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -20,7 +20,7 @@ func Metric(known func() *ringmodv1.StatusResponse) prometheus.Collector {
 			wrong[r.GetCode()] = 1
 		}
 		for _, code := range Codes() {
-			tell("ringmod_health", "1 while something is wrong by what this process knows, by reason; docs/troubleshooting.md has them.", wrong[code], "reason", code)
+			tell("ringmod_health", "1 while something is wrong by what this process knows, by reason; docs/operate/troubleshooting.md has them.", wrong[code], "reason", code)
 		}
 	})
 }

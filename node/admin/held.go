@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/internal/modname"
+	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/node/inventory"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )

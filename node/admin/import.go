@@ -14,9 +14,9 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/refresh"
+	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/sysfile"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/internal/tempfile"
-	"github.com/ringmod/ringmod/internal/wire"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/verify"
@@ -203,7 +203,7 @@ func (i *importer) file(ctx context.Context, t target.Target, first *ringmodv1.I
 }
 
 func (i *importer) zip(ctx context.Context, b *brought, in io.Reader) error {
-	file, err := tempfile.Create()
+	file, err := sysfile.NewTemp()
 	if err != nil {
 		return err
 	}

@@ -11,11 +11,11 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/peer"
 
-	"github.com/ringmod/ringmod/internal/identity"
 	"github.com/ringmod/ringmod/internal/plain"
 	"github.com/ringmod/ringmod/internal/refresh"
-	"github.com/ringmod/ringmod/internal/tempfile"
-	"github.com/ringmod/ringmod/internal/wire"
+	"github.com/ringmod/ringmod/internal/rpc/identity"
+	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/sysfile"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -37,7 +37,7 @@ func (s *service) Publish(stream grpc.ClientStreamingServer[ringmodv1.PublishReq
 	if s.cfg.Publisher == nil {
 		return malformed("this is a gateway, which stores nothing: give --addr of a node")
 	}
-	file, err := tempfile.Create()
+	file, err := sysfile.NewTemp()
 	if err != nil {
 		return err
 	}

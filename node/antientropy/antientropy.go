@@ -1,6 +1,6 @@
 // Package antientropy compares what the nodes of a region hold, and brings this node
 // what it lacks: the way for a copy to be found that no announcement has brought.
-// docs/design/copies.md tells how and why.
+// docs/design/replication.md tells how and why.
 //
 // A partition is ours where this node is one of its replicas in View.Next. Its partners
 // there are the other replicas of Next, and those of Current, which hold what a node

@@ -3,7 +3,7 @@ package antientropy
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/ringmod/ringmod/internal/counts"
+	"github.com/ringmod/ringmod/internal/telemetry/counts"
 )
 
 type metrics struct {

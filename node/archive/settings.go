@@ -17,7 +17,7 @@ import (
 	"github.com/minio/minio-go/v7/pkg/encrypt"
 	"gopkg.in/ini.v1"
 
-	"github.com/ringmod/ringmod/internal/textfile"
+	"github.com/ringmod/ringmod/internal/config/textfile"
 )
 
 // settings are those that users of the aws command have: variables come before files.

@@ -13,7 +13,6 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/ringmod/ringmod/internal/atomicfile"
 	"github.com/ringmod/ringmod/internal/sysfile"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
@@ -135,7 +134,7 @@ func (c *catalog) save() error {
 	c.unsaved, c.rewrite = nil, false
 	c.mu.Unlock()
 	if rewrite {
-		return atomicfile.Write(c.path, data, 0o600)
+		return sysfile.WriteAtomic(c.path, data, 0o600)
 	}
 	file, err := sysfile.OpenFile(c.path, os.O_WRONLY|os.O_APPEND, 0)
 	if err != nil {

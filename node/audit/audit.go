@@ -45,8 +45,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/ringmod/ringmod/internal/counts"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/telemetry/counts"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/polite"
 	"github.com/ringmod/ringmod/node/store"

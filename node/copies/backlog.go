@@ -14,7 +14,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/atomicfile"
+	"github.com/ringmod/ringmod/internal/sysfile"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/ring"
@@ -247,7 +247,7 @@ func (b *backlog) write(text []byte) error {
 		if err := os.MkdirAll(filepath.Dir(b.path), 0o777); err != nil {
 			return err
 		}
-		return atomicfile.Write(b.path, text, 0o644)
+		return sysfile.WriteAtomic(b.path, text, 0o644)
 	}
 	if err := os.Remove(b.path); !errors.Is(err, fs.ErrNotExist) {
 		return err

@@ -1,5 +1,5 @@
 // Package copies brings what one node of a region has fetched to the other replicas
-// of its partition, so that it survives the loss of a node; docs/design/copies.md tells how.
+// of its partition, so that it survives the loss of a node; docs/design/replication.md tells how.
 //
 // What is stored through Store and Documents is announced to the replicas, until they say
 // that they hold it. What others announce is pulled from them in that order, then what Pull
@@ -26,8 +26,8 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/internal/wire"
 	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"

@@ -8,7 +8,7 @@ import (
 
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 
-	"github.com/ringmod/ringmod/internal/counts"
+	"github.com/ringmod/ringmod/internal/telemetry/counts"
 )
 
 type metrics struct {

@@ -45,7 +45,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/reread"
+	"github.com/ringmod/ringmod/internal/config/reload"
 )
 
 // Config says where to look.
@@ -72,8 +72,8 @@ type Entry struct {
 // goroutine, also on nil, which knows nothing.
 type Credentials struct {
 	private string
-	entries *reread.File[[]Entry] // nil: there is none
-	git     *reread.File[[]byte]  // likewise
+	entries *reload.File[[]Entry] // nil: there is none
+	git     *reload.File[[]byte]  // likewise
 }
 
 // Open reads the files. Its errors name the file, and a line where they can.
@@ -82,11 +82,11 @@ func Open(cfg Config) (_ *Credentials, err error) {
 	c := &Credentials{private: cfg.Private}
 	if cfg.File != "" {
 		r := &reader{file: cfg.File, private: cfg.Private, log: log, warned: make(map[string]bool)}
-		c.entries, err = reread.Open(reread.Config[[]Entry]{File: cfg.File, Max: maxFile, Parse: r.parse, Logger: log, Always: true})
+		c.entries, err = reload.Open(reload.Config[[]Entry]{File: cfg.File, Max: maxFile, Parse: r.parse, Logger: log, Always: true})
 	}
 	if cfg.GitConfig != "" && err == nil {
 		check := func(data []byte) ([]byte, error) { return data, checkGit(cfg.GitConfig, data) }
-		c.git, err = reread.Open(reread.Config[[]byte]{File: cfg.GitConfig, Max: maxFile, Parse: check, Logger: log})
+		c.git, err = reload.Open(reload.Config[[]byte]{File: cfg.GitConfig, Max: maxFile, Parse: check, Logger: log})
 	}
 	return c, err
 }

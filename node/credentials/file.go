@@ -15,9 +15,9 @@ import (
 	"go.yaml.in/yaml/v3"
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/patterns"
-	"github.com/ringmod/ringmod/internal/reread"
-	"github.com/ringmod/ringmod/internal/yamlfile"
+	"github.com/ringmod/ringmod/internal/config/patterns"
+	"github.com/ringmod/ringmod/internal/config/reload"
+	"github.com/ringmod/ringmod/internal/config/yamlfile"
 )
 
 const (
@@ -63,7 +63,7 @@ func (r *reader) parse(data []byte) ([]Entry, error) {
 			others = append(others, e)
 		}
 	}
-	if r.inline && reread.ReadableByAll(r.file) {
+	if r.inline && reload.ReadableByAll(r.file) {
 		return nil, errors.New("holds secrets and everybody on this machine may read it: chmod o= " + r.file)
 	}
 	return append(entries, others...), nil
@@ -260,11 +260,11 @@ func (r *reader) secretFile(name, file string, value *yaml.Node) (text, path str
 	if !filepath.IsAbs(file) {
 		file = filepath.Join(filepath.Dir(r.file), file)
 	}
-	data, err := reread.Read(file, maxFile)
+	data, err := reload.Read(file, maxFile)
 	if err != nil {
 		return "", "", wrong(value, err.Error())
 	}
-	if name != "known-hosts" && reread.ReadableByAll(file) && !r.warned[file] {
+	if name != "known-hosts" && reload.ReadableByAll(file) && !r.warned[file] {
 		r.warned[file] = true
 		r.log.Warn("everybody on this machine may read a secret", "file", file)
 	}

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/atomicfile"
+	"github.com/ringmod/ringmod/internal/sysfile"
 )
 
 // maxImports is the number of records above which only modules are added. Clients can request any number of other paths.
@@ -84,7 +84,7 @@ func (d *Direct) writeRecord(ctx context.Context, dir, path string, record any) 
 	file := d.recordFile(dir, path)
 	data, err := json.Marshal(record)
 	if err == nil {
-		err = errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), atomicfile.Write(file, data, 0o600))
+		err = errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), sysfile.WriteAtomic(file, data, 0o600))
 	}
 	if err != nil {
 		d.log.WarnContext(ctx, "cannot store the repository location of a module", "module", path, "err", err)

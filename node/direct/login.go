@@ -13,9 +13,9 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/netrc"
+	"github.com/ringmod/ringmod/internal/config/netrc"
+	"github.com/ringmod/ringmod/internal/config/textfile"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/internal/textfile"
 )
 
 // fillLimit is how long a credential helper may take.

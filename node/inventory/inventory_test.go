@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ringmod/ringmod/internal/modname"
+	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/node/inventory"
 	"github.com/ringmod/ringmod/node/store"
 )

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/identity"
+	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/ring"
 )
 

@@ -42,7 +42,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/internal/counts"
+	"github.com/ringmod/ringmod/internal/telemetry/counts"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/antientropy"
 	"github.com/ringmod/ringmod/node/member"

@@ -14,7 +14,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"github.com/ringmod/ringmod/internal/textfile"
+	"github.com/ringmod/ringmod/internal/config/textfile"
 )
 
 // keyring is memberlist's, kept equal to a file.

@@ -13,7 +13,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/ringmod/ringmod/internal/atomicfile"
+	"github.com/ringmod/ringmod/internal/sysfile"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -62,7 +62,7 @@ func (f FileState) Save(s Saved) error {
 	if err != nil {
 		return err
 	}
-	return atomicfile.Write(string(f), append(b, '\n'), 0o600)
+	return sysfile.WriteAtomic(string(f), append(b, '\n'), 0o600)
 }
 
 // keeper saves before it is needed. A caller that only has to know that something is saved

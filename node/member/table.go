@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/identity"
+	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"

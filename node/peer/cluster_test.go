@@ -15,13 +15,13 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/internal/memconn"
-	"github.com/ringmod/ringmod/internal/ringtest"
+	"github.com/ringmod/ringmod/internal/testing/memconn"
+	"github.com/ringmod/ringmod/internal/testing/ringtest"
 
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/conns"
+	"github.com/ringmod/ringmod/internal/rpc/conns"
+	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/internal/wire"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/copies"
 	"github.com/ringmod/ringmod/node/peer"

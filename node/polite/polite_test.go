@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/ringtest"
+	"github.com/ringmod/ringmod/internal/testing/ringtest"
 )
 
 // soon is a budget as requests have it.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/ringmod/ringmod/internal/counts"
+	"github.com/ringmod/ringmod/internal/telemetry/counts"
 )
 
 // Report is how a host does, as one process has seen it.

@@ -7,8 +7,8 @@ import (
 	"io"
 	"io/fs"
 
-	"github.com/ringmod/ringmod/internal/modpack"
-	"github.com/ringmod/ringmod/internal/tempfile"
+	"github.com/ringmod/ringmod/internal/modules/modpack"
+	"github.com/ringmod/ringmod/internal/sysfile"
 	"github.com/ringmod/ringmod/node/verify"
 )
 
@@ -34,7 +34,7 @@ func (v *version) tidy(ctx context.Context, upload io.ReaderAt, size int64) erro
 		v.content, v.done = io.NewSectionReader(upload, 0, size), func() {}
 		return nil
 	}
-	file, err := tempfile.Create()
+	file, err := sysfile.NewTemp()
 	if err != nil {
 		return err
 	}

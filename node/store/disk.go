@@ -18,7 +18,6 @@ import (
 
 	bolterrors "go.etcd.io/bbolt/errors"
 
-	"github.com/ringmod/ringmod/internal/atomicfile"
 	"github.com/ringmod/ringmod/internal/sysfile"
 	"github.com/ringmod/ringmod/internal/work"
 )
@@ -297,7 +296,7 @@ func (d *Disk) checkFormat() error {
 // ReplaceFile makes data the content of the file at path, durably: after a crash it has
 // this content or the one before.
 func ReplaceFile(path string, data []byte) error {
-	if err := atomicfile.Write(path, data, 0o644); err != nil {
+	if err := sysfile.WriteAtomic(path, data, 0o644); err != nil {
 		return err
 	}
 	return sysfile.SyncFolder(filepath.Dir(path))

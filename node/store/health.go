@@ -16,7 +16,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/atomicfile"
 	"github.com/ringmod/ringmod/internal/sysfile"
 	"github.com/ringmod/ringmod/internal/work"
 )
@@ -251,7 +250,7 @@ func (d *Disk) probe() error {
 	rand.Read(data)
 	path := filepath.Join(d.dir, "tmp", "probe")
 	defer sysfile.Remove(path) //nolint:errcheck // else the next start does it
-	err := atomicfile.Write(path, data, 0o600)
+	err := sysfile.WriteAtomic(path, data, 0o600)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // the data directory was emptied by hand; createTemp makes it anew
 	}

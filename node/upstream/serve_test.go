@@ -13,7 +13,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/ringmod/ringmod/internal/memconn"
+	"github.com/ringmod/ringmod/internal/testing/memconn"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 

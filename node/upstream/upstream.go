@@ -45,8 +45,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/netrc"
-	"github.com/ringmod/ringmod/internal/reread"
+	"github.com/ringmod/ringmod/internal/config/netrc"
+	"github.com/ringmod/ringmod/internal/config/reload"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/polite"
 )
@@ -137,7 +137,7 @@ type Client struct {
 	cfg     Config // with what is left out filled in
 	entries []entry
 	private []entry // for private modules
-	netrc   *reread.File[netrc.Machines]
+	netrc   *reload.File[netrc.Machines]
 	http    *http.Client
 	hops    *hops
 

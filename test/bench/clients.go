@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/modgraph"
+	"github.com/ringmod/ringmod/internal/modules/modgraph"
 )
 
 // manyClients is how many go.mod files are downloaded for at the same time.

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/internal/modgraph"
+	"github.com/ringmod/ringmod/internal/modules/modgraph"
 )
 
 // errand is what "go mod download" asks for on behalf of a go.mod, in its order: first

@@ -10,7 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ringmod/ringmod/gateway/cluster"
-	"github.com/ringmod/ringmod/internal/conns"
+	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/node/member"
 )
 

@@ -1,6 +1,6 @@
 //go:build linux
 
-// Package kubernetes installs ringmod on a real Kubernetes, and has it upgraded, grown and shrunk as docs/operations.md
+// Package kubernetes installs ringmod on a real Kubernetes, and has it upgraded, grown and shrunk as docs/deploy/systemd.md
 // says. 'make kubernetes-test' runs it; elsewhere it is skipped.
 package kubernetes
 
@@ -41,7 +41,7 @@ func newOperator(t *testing.T) *operator {
 	if image == nil {
 		t.Skip("run by make kubernetes-test")
 	}
-	page, err := os.ReadFile("../../docs/operations.md")
+	page, err := os.ReadFile("../../docs/deploy/systemd.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -67,10 +67,10 @@ func (m *machine) install(deb string) {
 	m.follow("machine")
 }
 
-// follow runs what docs/install.md says at a place, and returns what was printed.
+// follow runs what docs/deploy/install.md says at a place, and returns what was printed.
 func (m *machine) follow(place string) string {
 	m.t.Helper()
-	page, err := os.ReadFile("../../docs/install.md")
+	page, err := os.ReadFile("../../docs/deploy/install.md")
 	if err != nil {
 		m.t.Fatal(err)
 	}

@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/sysfile"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/internal/tempfile"
 	"github.com/ringmod/ringmod/node/archive"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/verify"
@@ -138,7 +138,7 @@ func (f Files) inspect(ctx context.Context, t target.Target) (h1 string, err err
 }
 
 func (f Files) hashZip(ctx context.Context, t target.Target, file *archive.Object) (string, error) {
-	temp, err := tempfile.Create()
+	temp, err := sysfile.NewTemp()
 	if err != nil {
 		return "", err
 	}

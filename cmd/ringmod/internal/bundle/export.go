@@ -1,0 +1,231 @@
+package bundle
+
+import (
+	"archive/tar"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/ringmod/ringmod/gateway/cluster"
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
+)
+
+// Exporter packs modules.
+type Exporter struct {
+	Warmer
+
+	Output      string   // file of the bundle
+	Since       []string // earlier bundles, whose files are left out
+	WithPrivate bool
+}
+
+// Export writes a bundle of what args name, as Warm takes them. The file appears when it is
+// complete.
+func (x *Exporter) Export(ctx context.Context, args []string, stdin io.Reader) error {
+	if x.Output == "" {
+		return settings.Usagef("--output: name the bundle that is to be written")
+	}
+	todo, names, err := x.wanted(args, stdin)
+	if err != nil {
+		return err
+	}
+	for _, name := range todo.Literal {
+		todo.Notef("%s is a list, so requirements and toolchains are not added: for those, name a go.mod, a go.work or PROGRAM@VERSION as an argument", name)
+	}
+	had, err := x.had()
+	if err != nil {
+		return err
+	}
+	nodes, stop, err := x.join(ctx)
+	if err != nil {
+		return err
+	}
+	defer stop()
+	v := newView(x.Client, "packed")
+	targets, err := x.targets(ctx, nodes, todo, names, v)
+	if err != nil {
+		return err
+	}
+	if v.total == 0 {
+		return errors.New("no module version is named: there is nothing to pack")
+	}
+	err = sysfile.FillAtomic(x.Output, 0o644, func(to io.Writer) error {
+		b := &bundler{tar: tar.NewWriter(to), had: had, since: x.Since, private: x.WithPrivate}
+		if err := x.prove(ctx, &sums{nodes: nodes, spec: x.spec, keep: b.proof, had: b.has}, todo.Modules(), v); err != nil {
+			return err
+		}
+		// What is then packed one after the other, which says what came of it.
+		work.Each(ctx, x.Parallel, targets, func(t target.Target) {
+			if !had[t.String()] {
+				_, _, _ = warm(ctx, nodes, t)
+			}
+		})
+		for _, t := range targets {
+			size, err := b.file(ctx, nodes, t)
+			if ctx.Err() != nil {
+				return ctx.Err()
+			}
+			if b.failed != nil {
+				return b.failed
+			}
+			v.done(t, had[t.String()], size, err)
+		}
+		return errors.Join(v.end(), b.tar.Close())
+	})
+	if _, ours := errors.AsType[*fs.PathError](err); ours {
+		return fmt.Errorf("--output: %w", err)
+	}
+	return err
+}
+
+func (x *Exporter) had() (map[string]bool, error) {
+	had := map[string]bool{}
+	for _, name := range x.Since {
+		opened, err := os.Open(name)
+		if err != nil {
+			return nil, settings.Usagef("--since: %w", err)
+		}
+		err = eachOf(opened, func(f file) error {
+			had[f.String()] = true
+			return nil
+		})
+		_ = opened.Close()
+		if err != nil {
+			return nil, settings.Usagef("--since %s: %w", name, err)
+		}
+	}
+	return had, nil
+}
+
+// bundler writes a bundle.
+type bundler struct {
+	had     map[string]bool
+	since   []string // bundles that have that
+	private bool     // may be packed
+
+	mu     sync.Mutex
+	tar    *tar.Writer
+	failed error // of writing
+}
+
+func (b *bundler) has(t target.Target) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.had[t.String()]
+}
+
+// proof adds what was read of a checksum database, once.
+func (b *bundler) proof(t target.Target, data []byte) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.had[t.String()] || b.failed != nil || !t.Kind.Immutable() {
+		return
+	}
+	b.had[t.String()] = true
+	if b.failed = b.head(t, int64(len(data)), time.Time{}); b.failed == nil {
+		_, b.failed = b.tar.Write(data)
+	}
+}
+
+func (b *bundler) head(t target.Target, size int64, modified time.Time) error {
+	h := &tar.Header{Typeflag: tar.TypeReg, Name: t.String(), Size: size, Mode: 0o644, ModTime: modified, Format: tar.FormatPAX}
+	if len(b.since) > 0 { // the first file tells
+		names := make([]string, len(b.since))
+		for i, name := range b.since {
+			names[i] = filepath.Base(name)
+		}
+		h.PAXRecords, b.since = map[string]string{sinceRecord: strings.Join(names, "/")}, nil
+	}
+	return b.tar.WriteHeader(h)
+}
+
+// sinceRecord has the names of the earlier bundles that a bundle builds on, with slashes between them.
+const sinceRecord = "RINGMOD.since"
+
+var errPrivate = errors.New("the module is private: whoever gets the bundle could read it; say --with-private if that is meant")
+
+// file adds a file of a module. An error is that of the file; failed is set when it is
+// the bundle's.
+func (b *bundler) file(ctx context.Context, nodes *cluster.Cluster, t target.Target) (int64, error) {
+	if b.had[t.String()] {
+		return 0, nil
+	}
+	obj, err := nodes.Get(ctx, cache.Request{Target: t, Mode: cache.AllowFill, Whole: true})
+	if err != nil {
+		return 0, err
+	}
+	defer obj.Body.Close()
+	if obj.Private && !b.private {
+		return 0, errPrivate
+	}
+	if err := b.head(t, obj.Size, obj.ModTime.Truncate(time.Second)); err != nil {
+		b.failed = err
+		return 0, err
+	}
+	// From here on the bundle is of no use when the file breaks off.
+	size, err := io.Copy(b.tar, obj.Body)
+	if err == nil && size != obj.Size {
+		err = io.ErrUnexpectedEOF
+	}
+	if err != nil {
+		b.failed = fmt.Errorf("%s: %w", t, err)
+	}
+	return size, err
+}
+
+var errCutShort = errors.New("the bundle is cut short: get it whole and do it again")
+
+func noBundle(why string) error {
+	return fmt.Errorf("not a bundle of 'ringmod export': %s; unpack other archives, and name the folder", why)
+}
+
+// file is one of a bundle.
+type file struct {
+	target.Target
+
+	size    int64
+	content io.Reader
+	since   []string // earlier bundles that this one builds on, told by its first file
+}
+
+// eachOf calls do for each file of a bundle.
+func eachOf(r io.Reader, do func(file) error) error {
+	archive := tar.NewReader(r)
+	for n := 0; ; n++ {
+		h, err := archive.Next()
+		switch {
+		case errors.Is(err, io.EOF) && n == 0:
+			return errors.New("the bundle is empty")
+		case errors.Is(err, io.EOF):
+			return nil
+		case errors.Is(err, io.ErrUnexpectedEOF) && n > 0:
+			return errCutShort
+		case errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, tar.ErrHeader):
+			return noBundle("it is no tar archive")
+		case err != nil:
+			return err
+		}
+		t, err := target.Parse(h.Name)
+		if err != nil || !t.Kind.Immutable() || h.Typeflag != tar.TypeReg {
+			return noBundle(fmt.Sprintf("it holds %q", h.Name))
+		}
+		f := file{Target: t, size: h.Size, content: archive}
+		if names := h.PAXRecords[sinceRecord]; names != "" {
+			f.since = strings.Split(names, "/")
+		}
+		if err := do(f); err != nil {
+			return err
+		}
+	}
+}

@@ -1,0 +1,106 @@
+package bundle
+
+import (
+	"archive/zip"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"golang.org/x/mod/sumdb/dirhash"
+
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/modfolder"
+	"github.com/ringmod/ringmod/internal/target"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+const goMod = "module example.com/m\n"
+
+// versionIn returns the one version of a new folder, which has its zip and these files beside it.
+func versionIn(t *testing.T, beside map[string]string) *folderVersion {
+	t.Helper()
+	dir := filepath.Join(t.TempDir(), "example.com", "m", "@v")
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	file, err := os.Create(filepath.Join(dir, "v1.0.0.zip"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	z := zip.NewWriter(file)
+	inside, err := z.Create("example.com/m@v1.0.0/go.mod")
+	if err == nil {
+		_, err = io.WriteString(inside, goMod)
+	}
+	for name, text := range beside {
+		err = errors.Join(err, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+	}
+	if err := errors.Join(err, z.Close(), file.Close()); err != nil {
+		t.Fatal(err)
+	}
+	folder, err := modfolder.Open(t.Context(), dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = folder.Close() })
+	var version *folderVersion
+	err = folder.Each(t.Context(), func(found modfolder.Version) error {
+		var err error
+		version, err = newFolderVersion(folder, found)
+		return err
+	}, func(name string, why error) { t.Errorf("%s: %v", name, why) })
+	if err != nil || version == nil {
+		t.Fatalf("%v, %v", version, err)
+	}
+	return version
+}
+
+// A go.mod comes out of the zip where its file is missing or was never written.
+func TestGoModIsTakenFromTheZip(t *testing.T) {
+	t.Parallel()
+	for _, beside := range []map[string]string{nil, {"v1.0.0.mod": ""}} {
+		content, err := versionIn(t, beside).open(target.Mod)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if data, err := io.ReadAll(content); err != nil || string(data) != goMod {
+			t.Errorf("%q, %v", data, err)
+		}
+	}
+}
+
+// What is held is not sent again, but told where the folder has something else.
+func TestOtherContentThanIsHeldIsTold(t *testing.T) {
+	t.Parallel()
+	for _, beside := range []map[string]string{nil, {"v1.0.0.ziphash": "h1:wrong="}} {
+		v := versionIn(t, beside)
+		file, size, err := v.folder.Open(v.Zip)
+		if err != nil {
+			t.Fatal(err)
+		}
+		h1, err := dirhash.HashZip(file.Name(), dirhash.Hash1)
+		if err = errors.Join(err, file.Close()); err != nil {
+			t.Fatal(err)
+		}
+		if err := v.compare(target.Zip, &ringmodv1.Copy{H1: h1, Size: uint64(size) + 1}); err != nil {
+			t.Errorf("packed in another way: %v", err)
+		}
+		if err := v.compare(target.Zip, &ringmodv1.Copy{H1: "h1:other=", Size: uint64(size) + 1}); err == nil || !strings.Contains(err.Error(), "h1:other=, and here it is "+h1) {
+			t.Errorf("other content: %v", err)
+		}
+	}
+}
+
+// What is no bundle is said to be none, with what to do.
+func TestOtherFilesAreNoBundles(t *testing.T) {
+	t.Parallel()
+	for text, want := range map[string]string{
+		"": "the bundle is empty", "PK\x03\x04": "it is no tar archive; unpack", strings.Repeat("PK\x03\x04", 1000): "it is no tar archive; unpack",
+	} {
+		if err := eachOf(strings.NewReader(text), func(file) error { return nil }); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%.10q: %v, want %q", text, err, want)
+		}
+	}
+}

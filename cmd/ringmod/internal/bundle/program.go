@@ -1,0 +1,178 @@
+package bundle
+
+import (
+	"archive/zip"
+	"context"
+	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"io"
+	"path"
+	"slices"
+	"strings"
+
+	"golang.org/x/mod/module"
+	modzip "golang.org/x/mod/zip"
+
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/modlist"
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/modules/modgraph"
+	"github.com/ringmod/ringmod/internal/modules/modname"
+	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/target"
+)
+
+// packageKind classifies the packages in and below a directory of a module.
+type packageKind int
+
+const (
+	noPackages packageKind = iota
+	libraries
+	programs // at least one main package
+)
+
+// argument is a PATH@VERSION argument, resolved to the module that provides PATH.
+type argument struct {
+	name   modname.Name
+	module module.Version
+	kind   packageKind
+	goMod  []byte
+	err    error
+}
+
+// locate finds the module with the longest path that has packages in or below the named path, as
+// "go install" does. If there is none, the result is that for the longest possible module path.
+func (a *argument) locate(ctx context.Context, nodes objects) {
+	first := true
+	for prefix := a.name.Path; prefix != path.Dir(prefix); prefix = path.Dir(prefix) {
+		if !canExist(prefix, a.name.Version) {
+			continue
+		}
+		candidate := argument{name: a.name}
+		candidate.err = candidate.inspect(ctx, nodes, prefix)
+		if first || candidate.kind != noPackages || isTemporary(candidate.err) {
+			*a = candidate
+		}
+		if candidate.kind != noPackages || isTemporary(candidate.err) {
+			return
+		}
+		first = false
+	}
+}
+
+// canExist reports whether a module can have this path and this version or query.
+func canExist(modulePath, version string) bool {
+	if module.CanonicalVersion(version) == "" {
+		return version != "" && module.CheckPath(modulePath) == nil
+	}
+	return module.CanonicalVersion(version) == version && module.Check(modulePath, version) == nil
+}
+
+// inMajorVersion parses a package of a module with a major version suffix, such as
+// example.com/m/v2/cmd/tool@v2.0.0, which is not valid as the name of a module version.
+func inMajorVersion(arg string) (modname.Name, bool) {
+	pkg, version, _ := strings.Cut(arg, "@")
+	if module.CheckImportPath(pkg) != nil || canExist(pkg, version) {
+		return modname.Name{}, false
+	}
+	for prefix := path.Dir(pkg); prefix != path.Dir(prefix); prefix = path.Dir(prefix) {
+		if _, major, _ := module.SplitPathVersion(prefix); major != "" && canExist(prefix, version) {
+			return modname.Name{Path: pkg, Version: version}, true
+		}
+	}
+	return modname.Name{}, false
+}
+
+// inspect reads the named version of the module at modulePath.
+func (a *argument) inspect(ctx context.Context, nodes objects, modulePath string) (err error) {
+	n := modname.Name{Path: modulePath, Version: a.name.Version}
+	if a.module = (module.Version{Path: n.Path, Version: n.Version}); !n.IsCanonical() {
+		if a.module, err = query(ctx, nodes, n); err != nil {
+			return err
+		}
+	}
+	if a.goMod, err = readVersion(ctx, nodes, a.module, target.Mod); err != nil {
+		return err
+	}
+	a.kind, err = classify(ctx, nodes, a.module, strings.TrimPrefix(a.name.Path, modulePath))
+	return err
+}
+
+// addTo adds the module and, for a program, its requirements.
+func (a *argument) addTo(todo *modlist.List, v *view) error {
+	switch {
+	case a.err != nil && a.module.Version == "":
+		return fmt.Errorf("%s: %w", a.name, a.err)
+	case isTemporary(a.err):
+		v.odd(a.name.String(), a.err)
+		return nil
+	}
+	todo.Want(a.module, true) // if it is missing, each of its files is reported
+	if a.kind == programs {
+		todo.AddProgram(a.module, a.goMod)
+	} else if mod, _ := modgraph.Parse(a.goMod); len(mod.Require) > 0 {
+		todo.Notef("%s is not a program, so its requirements are not included: name the go.mod of a project that imports it", a.name)
+	}
+	return nil
+}
+
+// classify reads the zip of a module and classifies one directory. dir is empty or begins with a slash.
+func classify(ctx context.Context, nodes objects, m module.Version, dir string) (packageKind, error) {
+	t, err := target.ForVersion(m, target.Zip)
+	if err != nil {
+		return noPackages, err
+	}
+	obj, err := nodes.Get(ctx, cache.Request{Target: t, Mode: cache.AllowFill})
+	if err != nil {
+		return noPackages, fmt.Errorf("%s: %w", t, err)
+	}
+	defer obj.Body.Close()
+	spool, err := sysfile.NewTemp()
+	if err != nil {
+		return noPackages, err
+	}
+	defer func() { _ = spool.Close() }()
+	size, err := io.Copy(spool, io.LimitReader(obj.Body, modzip.MaxZipFile))
+	if err != nil {
+		return noPackages, fmt.Errorf("%s: %w", t, err)
+	}
+	archive, err := zip.NewReader(spool, size)
+	if err != nil {
+		return noPackages, fmt.Errorf("%s: %w", t, err)
+	}
+	found := noPackages
+	for _, f := range archive.File {
+		if name, ok := strings.CutPrefix(f.Name, m.String()+dir+"/"); ok && isSource(name) {
+			if isMain(f) {
+				return programs, nil
+			}
+			found = libraries
+		}
+	}
+	return found, nil
+}
+
+// isSource reports whether the pattern ./... builds the file.
+func isSource(name string) bool {
+	return strings.HasSuffix(name, ".go") && !strings.HasSuffix(name, "_test.go") &&
+		!slices.ContainsFunc(strings.Split(name, "/"), func(element string) bool {
+			return element == "testdata" || strings.HasPrefix(element, "_") || strings.HasPrefix(element, ".")
+		})
+}
+
+// maxHeader is how far into a source file the package clause is searched.
+const maxHeader = 256 << 10
+
+// isMain reports whether a source file belongs to a main package. Code generators marked "ignore" do not.
+func isMain(f *zip.File) bool {
+	r, err := f.Open()
+	if err != nil {
+		return false
+	}
+	defer r.Close()
+	parsed, err := parser.ParseFile(token.NewFileSet(), f.Name, io.LimitReader(r, maxHeader), parser.PackageClauseOnly|parser.ParseComments)
+	return err == nil && parsed.Name.Name == "main" && !slices.ContainsFunc(parsed.Comments, func(group *ast.CommentGroup) bool {
+		return slices.ContainsFunc(group.List, func(c *ast.Comment) bool { return c.Text == "//go:build ignore" || c.Text == "// +build ignore" })
+	})
+}

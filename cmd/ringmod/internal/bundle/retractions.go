@@ -1,0 +1,70 @@
+package bundle
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync"
+
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/modlist"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/modules/modname"
+	"github.com/ringmod/ringmod/internal/modules/resolve"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
+)
+
+// addRetractions adds the .info and .mod of each module's latest version if that go.mod retracts versions,
+// or if the module is a program: "go install" reads it for a deprecation notice.
+func addRetractions(ctx context.Context, nodes objects, todo *modlist.List, parallel int) {
+	var paths []string
+	for _, m := range todo.Modules() {
+		if m.Path != modlist.ToolchainPath {
+			paths = append(paths, m.Path)
+		}
+	}
+	var mu sync.Mutex // guards todo and unknown
+	var unknown []string
+	work.Each(ctx, parallel, slices.Compact(paths), func(path string) {
+		latest, goMod, err := latestGoMod(ctx, nodes, path)
+		mu.Lock()
+		defer mu.Unlock()
+		switch {
+		case err == nil && (todo.IsProgram(path) || resolve.Retracts(goMod)):
+			todo.WantOptional(latest, resolve.Info|resolve.Mod)
+		case err != nil && !cache.ReasonOf(err).Missing():
+			unknown = append(unknown, path)
+		}
+	})
+	if len(unknown) > 0 && ctx.Err() == nil {
+		slices.Sort(unknown)
+		todo.Notef("retractions are not included for modules whose latest version could not be read: %s", operate.Listed(unknown))
+	}
+}
+
+// latestGoMod returns the version that declares the retractions of a module, and its go.mod.
+func latestGoMod(ctx context.Context, nodes objects, path string) (module.Version, []byte, error) {
+	t, err := target.ForModule(path, target.List)
+	if err != nil {
+		return module.Version{}, nil, err
+	}
+	list, err := readSmall(ctx, nodes, t)
+	if err != nil {
+		return module.Version{}, nil, err
+	}
+	versions := resolve.Module{Path: path, Listed: strings.Fields(string(list)), Read: func(version string, _ resolve.Files) []byte {
+		data, _ := readVersion(ctx, nodes, module.Version{Path: path, Version: version}, target.Mod)
+		return data
+	}}
+	latest := module.Version{Path: path, Version: versions.Authority()}
+	if latest.Version == "" { // the module has no tags
+		if latest, err = query(ctx, nodes, modname.Name{Path: path, Version: "latest"}); err != nil {
+			return latest, nil, err
+		}
+	}
+	goMod, err := readVersion(ctx, nodes, latest, target.Mod)
+	return latest, goMod, err
+}

@@ -1,0 +1,406 @@
+// Package bundle has a cluster fetch modules ahead, and carries them to clusters that cannot:
+// packed in a tar archive of files under their names in the GOPROXY protocol, those of checksum
+// databases first. Unpacked, a bundle is a folder for GOPROXY=file://.
+package bundle
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/modlist"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
+	"github.com/ringmod/ringmod/gateway/cluster"
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/config/textfile"
+	"github.com/ringmod/ringmod/internal/modules/modname"
+	"github.com/ringmod/ringmod/internal/rpc/conns"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/member"
+	"github.com/ringmod/ringmod/node/sumdb"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// Warmer has a cluster fetch modules.
+type Warmer struct {
+	*operate.Client
+
+	Database string // whose proofs go with the modules, in GOSUMDB syntax; "": that of the cluster
+	Parallel int    // files that are fetched at the same time
+	// Platforms are the GOOS/GOARCH pairs whose toolchains are fetched, or "none". Empty: this machine's.
+	Platforms []string
+
+	spec sumdb.Spec // of Database
+}
+
+// Warm fetches what args name, see wanted.
+func (w *Warmer) Warm(ctx context.Context, args []string, stdin io.Reader) error {
+	todo, names, err := w.wanted(args, stdin)
+	if err != nil {
+		return err
+	}
+	nodes, stop, err := w.join(ctx)
+	if err != nil {
+		return err
+	}
+	defer stop()
+	v := newView(w.Client, "fetched")
+	targets, err := w.targets(ctx, nodes, todo, names, v)
+	if err != nil {
+		return err
+	}
+	work.Each(ctx, w.Parallel, spread(targets), func(t target.Target) {
+		held, size, err := warm(ctx, nodes, t)
+		v.done(t, held, size, err)
+	})
+	err = w.prove(ctx, &sums{nodes: nodes, spec: w.spec}, todo.Modules(), v)
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	return errors.Join(v.end(), err)
+}
+
+// wanted checks the flags and reads args. It returns the content of files, and the PATH@VERSION arguments.
+func (w *Warmer) wanted(args []string, stdin io.Reader) (todo *modlist.List, names []modname.Name, err error) {
+	if w.Parallel < 1 || w.Parallel > 256 {
+		return nil, nil, settings.Usagef("--parallel %d: want 1 to 256", w.Parallel)
+	}
+	if w.Database != "" {
+		if w.spec, err = sumdb.ParseSpec(w.Database); err != nil {
+			return nil, nil, settings.Usagef("--sumdb: %w", err)
+		}
+	}
+	if err := checkPlatforms(w.Platforms); err != nil {
+		return nil, nil, err
+	}
+	if todo, names, err = readList(args, stdin); err == nil {
+		w.printNotes(todo)
+	}
+	return todo, names, err
+}
+
+// printNotes prints and removes the notes of a list.
+func (w *Warmer) printNotes(todo *modlist.List) {
+	for _, note := range todo.Notes {
+		fmt.Fprintf(w.ErrOut, "ringmod: %s\n", operate.Words(note))
+	}
+	todo.Notes = nil
+}
+
+// spread puts the zips, which are behind, evenly among the small files: those take bandwidth,
+// and these only the time to upstream and back.
+func spread(targets []target.Target) []target.Target {
+	at := slices.IndexFunc(targets, func(t target.Target) bool { return t.Kind == target.Zip })
+	if at <= 0 {
+		return targets
+	}
+	small, zips := targets[:at], targets[at:]
+	all := make([]target.Target, 0, len(targets))
+	for i, t := range small {
+		all = append(all, t)
+		all = append(all, zips[len(zips)*i/at:len(zips)*(i+1)/at]...)
+	}
+	return all
+}
+
+// expand adds to todo the named modules, module graphs, toolchains and retractions.
+func (w *Warmer) expand(ctx context.Context, nodes objects, todo *modlist.List, names []modname.Name, v *view) error {
+	for _, n := range todo.Queries {
+		m, err := query(ctx, nodes, n)
+		if err != nil {
+			return fmt.Errorf("%s: %w", n, err)
+		}
+		todo.Want(m, true)
+	}
+	arguments := make([]*argument, len(names))
+	for i, n := range names {
+		arguments[i] = &argument{name: n}
+	}
+	work.Each(ctx, w.Parallel, arguments, func(a *argument) { a.locate(ctx, nodes) })
+	for _, a := range arguments {
+		if err := cmp.Or(ctx.Err(), a.addTo(todo, v)); err != nil {
+			return err
+		}
+	}
+	err := todo.Graph(ctx, w.Parallel, func(ctx context.Context, m module.Version) ([]byte, error) {
+		return readVersion(ctx, nodes, m, target.Mod)
+	}, func() { v.drawGraph(todo.Len) })
+	if err != nil {
+		return err
+	}
+	if err := addToolchains(ctx, nodes, todo, w.Platforms); err != nil {
+		return err
+	}
+	addRetractions(ctx, nodes, todo, w.Parallel)
+	return ctx.Err()
+}
+
+// targets returns all files to fetch.
+func (w *Warmer) targets(ctx context.Context, nodes objects, todo *modlist.List, names []modname.Name, v *view) ([]target.Target, error) {
+	err := w.expand(ctx, nodes, todo, names, v)
+	v.progress.Clear()
+	w.printNotes(todo)
+	if err != nil {
+		return nil, err
+	}
+	required := todo.Required()
+	needed, err := required.Targets()
+	if err != nil {
+		return nil, err
+	}
+	targets, err := todo.Targets()
+	v.total += len(targets)
+	v.versions = todo.Len()
+	if !w.spec.Off() {
+		v.total += todo.Len()
+	}
+	v.need(needed, required.Modules())
+	return targets, err
+}
+
+// prove fetches what go commands need to check the files against the checksum
+// database.
+func (w *Warmer) prove(ctx context.Context, s *sums, modules []module.Version, v *view) error {
+	if w.spec.Off() {
+		return nil
+	}
+	var mu sync.Mutex // of records
+	var records []record
+	work.Each(ctx, w.Parallel, modules, func(m module.Version) {
+		t, err := target.ForLookup(w.spec.Name, m)
+		if err != nil {
+			return
+		}
+		had := s.had == nil || s.had(t)
+		r, size, err := s.lookup(ctx, t, m)
+		v.done(t, had, size, err)
+		if err == nil {
+			mu.Lock()
+			defer mu.Unlock()
+			records = append(records, r)
+		}
+	})
+	if err := s.prove(ctx, records); err != nil {
+		return fmt.Errorf("proving the checksums: %w", err)
+	}
+	return nil
+}
+
+func warm(ctx context.Context, nodes *cluster.Cluster, t target.Target) (held bool, size int64, err error) {
+	obj, err := nodes.Get(ctx, cache.Request{Target: t, Mode: cache.AllowFill})
+	if err != nil {
+		return false, 0, err
+	}
+	defer obj.Body.Close()
+	if obj.Source == cache.Disk || obj.Source == cache.Memory { // it need not be read
+		return true, max(0, obj.Size), nil
+	}
+	size, err = io.Copy(io.Discard, obj.Body)
+	return false, size, err
+}
+
+// join finds the cluster of the member at --addr, and asks it as a gateway in that
+// member's region.
+func (w *Warmer) join(ctx context.Context) (nodes *cluster.Cluster, stop func(), err error) {
+	name, region, err := w.where(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	creds, err := w.Credentials()
+	if err != nil {
+		return nil, nil, err
+	}
+	follower, err := member.NewFollower( //nolint:contextcheck // it connects later, with the context of its Run
+		member.FollowerConfig{Cluster: name, From: w.Addrs(), Credentials: creds.Client})
+	if err != nil {
+		return nil, nil, err
+	}
+	others := conns.New(conns.Config{Self: "warm", Region: region, View: follower, Credentials: creds.Client})
+	nodes = cluster.New(cluster.Config{Cluster: name, Region: region, Peers: others, View: follower, Logger: slog.New(slog.DiscardHandler)})
+	running, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	var group errgroup.Group
+	for _, run := range []func(context.Context) error{follower.Run, others.Run, nodes.Run} {
+		group.Go(func() error { return run(running) })
+	}
+	stop = func() {
+		cancel()
+		_ = group.Wait()
+	}
+	patience := time.NewTimer(w.Timeout)
+	defer patience.Stop()
+	select {
+	case <-follower.Joined():
+		return nodes, stop, nil
+	case <-patience.C:
+		err = fmt.Errorf("%s did not tell the members of the cluster within %v; give more time with --timeout", w.Addr, w.Timeout)
+	case <-ctx.Done():
+		err = ctx.Err()
+	}
+	stop()
+	return nil, nil, err
+}
+
+// where asks the member at --addr for the name of its cluster and its region, and for the
+// checksum database where none was given.
+func (w *Warmer) where(ctx context.Context) (name, region string, err error) {
+	conn, err := w.Dial()
+	if err != nil {
+		return "", "", err
+	}
+	defer func() { _ = conn.Close() }()
+	ctx, cancel := context.WithTimeout(ctx, w.Timeout)
+	defer cancel()
+	view, err := ringmodv1.NewClusterServiceClient(conn).GetView(ctx, &ringmodv1.GetViewRequest{})
+	if err != nil {
+		return "", "", conn.Explain(err)
+	}
+	status, err := ringmodv1.NewAdminServiceClient(conn).Status(ctx, &ringmodv1.StatusRequest{Local: true})
+	if err != nil {
+		return "", "", conn.Explain(err)
+	}
+	var self *ringmodv1.MemberStatus
+	for _, m := range status.GetMembers() {
+		self = m
+	}
+	if w.Database == "" {
+		if w.spec, err = databaseOf(self); err == nil && w.spec.Off() {
+			fmt.Fprintln(w.ErrOut, "The cluster has no checksum database: there are no proofs.")
+		}
+	}
+	return view.GetView().GetCluster(), self.GetMember().GetRegion(), err
+}
+
+// databaseOf returns the checksum database that a member verifies by, the zero Spec where it
+// has none.
+func databaseOf(self *ringmodv1.MemberStatus) (sumdb.Spec, error) {
+	all := self.GetReport().GetChecksumDatabases()
+	if len(all) == 0 {
+		return sumdb.Spec{}, nil
+	}
+	spec, err := sumdb.ParseSpec(cmp.Or(all[0].GetKey(), all[0].GetName()))
+	if err != nil {
+		return spec, fmt.Errorf("the cluster has the checksum database %s, whose key this member does not tell: give --sumdb NAME+HASH+KEY", operate.Words(all[0].GetName()))
+	}
+	return spec, nil
+}
+
+// readList reads the files among args, and parses the other arguments as PATH@VERSION.
+func readList(args []string, stdin io.Reader) (*modlist.List, []modname.Name, error) {
+	l := modlist.New()
+	var words []string // of names
+	var packages []modname.Name
+	for _, arg := range args {
+		name, data, err := readListed(arg, stdin)
+		if errors.Is(err, fs.ErrNotExist) {
+			arg = strings.Replace(arg, "/...@", "@", 1)
+			if n, ok := inMajorVersion(arg); ok {
+				packages = append(packages, n)
+			} else {
+				words = append(words, arg)
+			}
+			continue
+		}
+		if err == nil {
+			err = l.Add(name, data)
+		}
+		if _, large := errors.AsType[*textfile.TooLargeError](err); large {
+			return nil, nil, settings.Usagef("%w; for a bundle, use 'ringmod import'", err)
+		}
+		if err != nil {
+			return nil, nil, settings.Usagef("%w", err)
+		}
+	}
+	if len(words) == 0 {
+		return l, packages, nil
+	}
+	names, err := parseNames(words)
+	return l, append(names, packages...), err
+}
+
+func parseNames(words []string) ([]modname.Name, error) {
+	names, err := modname.ParseAll(words)
+	if text := strings.Join(words, " "); err != nil && text != "" && !strings.Contains(text, "@") {
+		return nil, settings.Usagef("%s: no such file; a module is named module@version", text)
+	}
+	for _, n := range names {
+		if n.Version == "" {
+			return nil, settings.Usagef("%s: no such file, and no version of a module: write MODULE@VERSION, or MODULE@latest", n)
+		}
+		if err == nil {
+			err = modlist.New().AddName(n)
+		}
+	}
+	if err != nil {
+		return nil, settings.Usagef("%w", err)
+	}
+	return names, nil
+}
+
+// readListed reads the file that an argument names. For a directory, that is its go.work or else its go.mod.
+func readListed(arg string, stdin io.Reader) (name string, data []byte, err error) {
+	if arg == "-" {
+		data, err = textfile.List.ReadAll("standard input", stdin)
+		return "standard input", data, err
+	}
+	if info, err := os.Stat(arg); err != nil || !info.IsDir() {
+		data, err = textfile.List.ReadFile(arg)
+		return arg, data, err
+	}
+	for _, base := range [...]string{"go.work", "go.mod"} {
+		name = filepath.Join(arg, base)
+		if data, err = textfile.List.ReadFile(name); !errors.Is(err, fs.ErrNotExist) {
+			return name, data, err
+		}
+	}
+	return arg, nil, fmt.Errorf("%s is a folder without a go.mod or go.work", arg)
+}
+
+// isTemporary reports whether err is a failure, as opposed to a final answer such as "not found".
+func isTemporary(err error) bool {
+	return err != nil && slices.Contains([]cache.Reason{cache.Internal, cache.Busy, cache.Broken, cache.Slow}, cache.ReasonOf(err))
+}
+
+// readVersion reads the .info or .mod file of a version.
+func readVersion(ctx context.Context, nodes objects, m module.Version, kind target.Kind) ([]byte, error) {
+	t, err := target.ForVersion(m, kind)
+	if err != nil {
+		return nil, &cache.Error{Reason: cache.Malformed, Err: err}
+	}
+	return readSmall(ctx, nodes, t)
+}
+
+// query asks the cluster which version a query stands for.
+func query(ctx context.Context, nodes objects, n modname.Name) (module.Version, error) {
+	t, err := target.ForModule(n.Path, target.Latest)
+	if n.Version != "latest" {
+		t, err = target.ForVersion(module.Version{Path: n.Path, Version: n.Version}, target.Info)
+	}
+	var data []byte
+	if err == nil {
+		data, err = readSmall(ctx, nodes, t)
+	}
+	var info struct{ Version string }
+	if err == nil {
+		err = json.Unmarshal(data, &info)
+	}
+	if err != nil {
+		return module.Version{}, err
+	}
+	return module.Version{Path: n.Path, Version: info.Version}, nil
+}

@@ -1,0 +1,144 @@
+// Package doctor finds out why a developer's machine does not get modules from a gateway: it
+// reads the settings of the go command, asks the gateways in GOPROXY, and says what to paste.
+//
+// It asks no other host, neither those of "direct" nor public proxies, and changes nothing.
+package doctor
+
+import (
+	"context"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/exec"
+	"strings"
+	"time"
+
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/shell"
+	"github.com/ringmod/ringmod/internal/config/netrc"
+)
+
+// Machine is what a developer's machine says of itself.
+type Machine struct {
+	Go      map[string]string // what 'go env' says
+	Default string            // GOPROXY of a go command that has no settings
+	Getenv  func(string) string
+	Netrc   string // path; it may be missing
+	Dial    func(ctx context.Context, network, addr string) (net.Conn, error)
+	Now     func() time.Time
+	Roots   *x509.CertPool // nil: those of the system
+	Shell   shell.Shell
+}
+
+// This returns the machine that the program runs on, by the go command in PATH.
+func This(ctx context.Context) (*Machine, error) {
+	out, err := goEnv(ctx, os.Environ(), "-json")
+	if err != nil {
+		return nil, err
+	}
+	m := &Machine{Getenv: os.Getenv, Netrc: os.Getenv("NETRC"), Dial: (&net.Dialer{Timeout: patience}).DialContext, Now: time.Now, Shell: shell.Here()}
+	if err := json.Unmarshal(out, &m.Go); err != nil {
+		return nil, fmt.Errorf("'go env -json' cannot be read: %w", err)
+	}
+	if out, err = goEnv(ctx, append(os.Environ(), "GOENV=off", "GOPROXY="), "GOPROXY"); err != nil {
+		return nil, err
+	}
+	m.Default = strings.TrimSpace(string(out))
+	if home, err := os.UserHomeDir(); err == nil && m.Netrc == "" {
+		m.Netrc = netrc.InHome(home)
+	}
+	return m, nil
+}
+
+// goEnv runs 'go env' with an environment.
+func goEnv(ctx context.Context, environ []string, arg string) ([]byte, error) {
+	cmd := exec.CommandContext(ctx, "go", "env", arg)
+	cmd.Env = environ
+	out, err := cmd.Output()
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+		line, _, _ := strings.Cut(strings.TrimSpace(string(exit.Stderr)), "\n")
+		return nil, fmt.Errorf("the go command does not start: %s", line)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("the go command cannot be asked for its settings: %w; install Go, or add its bin folder to PATH", err)
+	}
+	return out, nil
+}
+
+// Verdict is what a finding means for a build.
+type Verdict string
+
+// The verdicts.
+const (
+	OK   Verdict = "ok"
+	Note Verdict = "note" // builds work, but not as they could
+	Fail Verdict = "FAIL" // a build that needs a module would fail
+)
+
+// Finding is one thing that was looked at.
+type Finding struct {
+	Verdict Verdict
+	Subject string // a setting, or what else it is about
+	Text    string
+	Paste   string // a command that mends it; "" where none does
+}
+
+// exam is an examination under way.
+type exam struct {
+	*Machine
+
+	gateways []*gateway
+	found    []Finding
+}
+
+func (x *exam) say(v Verdict, subject, paste, format string, args ...any) {
+	x.found = append(x.found, Finding{v, subject, fmt.Sprintf(format, args...), paste})
+}
+
+// Examine looks at everything, and whether a module can be had, if one is named (PATH or
+// PATH@VERSION).
+func Examine(ctx context.Context, m *Machine, module string) []Finding {
+	x := &exam{Machine: m}
+	x.proxies(ctx)
+	x.private()
+	x.checksums()
+	x.flags()
+	x.netrc()
+	if module != "" {
+		x.module(ctx, module)
+	}
+	return x.found
+}
+
+// Print writes a line for each finding, and below it what to paste. It returns whether a
+// build would fail.
+func Print(out io.Writer, found []Finding) (failing bool) {
+	for _, f := range found {
+		fmt.Fprintf(out, "%-4s  %s: %s\n", f.Verdict, f.Subject, f.Text)
+		if f.Paste != "" {
+			fmt.Fprintf(out, "          %s\n", f.Paste)
+		}
+		failing = failing || f.Verdict == Fail
+	}
+	return failing
+}
+
+// set returns the command that gives the go command a setting. A variable of the shell hides
+// what 'go env -w' writes.
+func (m *Machine) set(name, value string) string {
+	if m.Getenv(name) != "" {
+		return m.Shell.Export(name + "=" + value)
+	}
+	return m.Shell.GoEnv(name + "=" + value)
+}
+
+// unset returns the command that gives a setting its default.
+func (m *Machine) unset(name string) string {
+	if m.Getenv(name) != "" {
+		return m.Shell.Unset(name)
+	}
+	return "go env -u " + name
+}

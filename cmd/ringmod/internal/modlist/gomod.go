@@ -1,0 +1,228 @@
+package modlist
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"go/version"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"golang.org/x/mod/modfile"
+	"golang.org/x/mod/module"
+	modzip "golang.org/x/mod/zip"
+
+	"github.com/ringmod/ringmod/internal/config/textfile"
+)
+
+var (
+	// directive begins a line of a go.mod.
+	directive = regexp.MustCompile(`^(module|require|replace|exclude|retract|godebug|tool|ignore|toolchain)(\s+\S+|\s*\()|^go\s+[0-9]`)
+	// use begins a line of a go.work alone.
+	use = regexp.MustCompile(`^use(\s+\S+|\s*\()`)
+)
+
+func isWork(lines []line) bool {
+	return directive.MatchString(lines[0].text) && slices.ContainsFunc(lines, func(l line) bool { return use.MatchString(l.text) }) ||
+		use.MatchString(lines[0].text)
+}
+
+// isGoMod reports whether lines are those of a go.mod. "module version" may also be the title
+// of a list.
+func isGoMod(lines []line) bool {
+	if isTitle(strings.Fields(lines[0].text)) && len(lines) > 1 {
+		lines = lines[1:]
+	}
+	return directive.MatchString(lines[0].text)
+}
+
+const maxGoModErrors = 10 // that are reported
+
+func parseGoMod(name string, data []byte) (*modfile.File, error) {
+	if len(data) > modzip.MaxGoMod {
+		return nil, &textfile.TooLargeError{Name: name, Limit: textfile.Limit{Bytes: modzip.MaxGoMod, Kind: "a go.mod"}}
+	}
+	f, err := modfile.Parse(name, data, nil)
+	return f, firstErrors(err)
+}
+
+func firstErrors(err error) error {
+	if list, ok := errors.AsType[modfile.ErrorList](err); ok {
+		return list[:min(len(list), maxGoModErrors)]
+	}
+	return err
+}
+
+func (l *List) addGoMod(name string, data []byte) error {
+	f, err := parseGoMod(name, data)
+	if err != nil {
+		return err
+	}
+	if len(f.Require) == 0 {
+		l.Notes = append(l.Notes, name+" requires no module")
+	}
+	l.builds = append(l.builds, newBuild().addMain(filepath.Dir(name), f))
+	l.toolchains = append(l.toolchains, Toolchain{toolchainName(f.Go, f.Toolchain), name})
+	if filepath.Base(name) != "go.mod" {
+		return nil
+	}
+	if work := findWork(filepath.Dir(name)); work != "" {
+		l.Notef("%s is read on its own: to include the build list of its workspace, name %s", name, work)
+	}
+	return l.addGoSum(name, f)
+}
+
+// findWork returns the go.work in dir or its nearest parent, or "" if there is none.
+func findWork(dir string) string {
+	for dir, _ = filepath.Abs(dir); ; dir = filepath.Dir(dir) {
+		name := filepath.Join(dir, "go.work")
+		if _, err := os.Stat(name); err == nil {
+			return name
+		}
+		if dir == filepath.Dir(dir) {
+			return ""
+		}
+	}
+}
+
+// addGoSum reads the go.sum beside a go.mod. It has the modules that "go mod tidy" reads although no
+// build needs them: those that tests of dependencies import.
+func (l *List) addGoSum(goMod string, f *modfile.File) error {
+	err := l.addSums(filepath.Join(filepath.Dir(goMod), "go.sum"))
+	if !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if len(f.Require) > 0 {
+		l.Notef("%s has no go.sum, so modules that 'go mod tidy' needs may be missing: run 'go mod tidy' first", goMod)
+	}
+	return nil
+}
+
+// addSums adds the versions of a go.sum or go.work.sum as optional.
+func (l *List) addSums(name string) error {
+	data, err := textfile.List.ReadFile(name)
+	if err != nil || len(bytes.TrimSpace(data)) == 0 {
+		return err
+	}
+	sums := New()
+	if err := sums.Add(name, data); err != nil {
+		return err
+	}
+	for m, files := range sums.required {
+		l.WantOptional(m, files)
+	}
+	return nil
+}
+
+// addWork adds a workspace, and each member on its own, which is how "go mod tidy" loads it.
+func (l *List) addWork(name string, data []byte) error {
+	work, err := modfile.ParseWork(name, data, nil)
+	if err != nil {
+		return firstErrors(err)
+	}
+	if len(work.Use) == 0 {
+		return errors.New(name + " has no use directive: add modules with 'go work use'")
+	}
+	workspace := newBuild()
+	workspace.workspace = true
+	workspace.addReplacements(filepath.Dir(name), work.Replace)
+	l.builds = append(l.builds, workspace)
+	for _, use := range work.Use {
+		dir := relativeTo(filepath.Dir(name), use.Path)
+		goMod := filepath.Join(dir, "go.mod")
+		data, err := textfile.List.ReadFile(goMod)
+		if err != nil {
+			// The cause is not wrapped: callers must not conclude that the go.work itself is missing.
+			return fmt.Errorf("%s:%d: %s: correct the use directive, or run 'go work use -r .'", name, use.Syntax.Start.Line, err.Error())
+		}
+		f, err := parseGoMod(goMod, textfile.Decode(data))
+		if err != nil {
+			return err
+		}
+		workspace.addMain(dir, f)
+		alone := newBuild().addMain(dir, f)
+		alone.optional = true // a member need not build outside its workspace
+		l.builds = append(l.builds, alone)
+		if err := l.addGoSum(goMod, f); err != nil {
+			return err
+		}
+	}
+	l.toolchains = append(l.toolchains, Toolchain{toolchainName(work.Go, work.Toolchain), name})
+	if err := l.addSums(name + ".sum"); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// AddProgram adds what "go install" needs to build the main packages of m, whose go.mod is goMod.
+func (l *List) AddProgram(m module.Version, goMod []byte) {
+	f, err := parseGoMod("go.mod", goMod)
+	switch {
+	case err != nil:
+		l.Notef("the requirements of %s are not included: %v", m, err)
+		return
+	case len(f.Replace)+len(f.Exclude) > 0:
+		l.Notef("the requirements of %s are not included: 'go install' rejects its replace or exclude directives; name the go.mod of a checkout", m)
+		return
+	case f.Go == nil && len(f.Require) == 0:
+		l.Notef("%s declares no requirements: if it imports other modules, name them too", m)
+	}
+	b := newBuild().addMain("", f)
+	b.program = true
+	l.builds = append(l.builds, b)
+	l.programs[m.Path] = true
+	if name := toolchainName(f.Go, nil); version.Compare(name, l.programToolchain.Name) > 0 {
+		l.programToolchain = Toolchain{name, m.String()}
+	}
+}
+
+// IsProgram reports whether AddProgram added a version of the module.
+func (l *List) IsProgram(path string) bool { return l.programs[path] }
+
+// vendored is the line of a module in vendor/modules.txt.
+var vendored = regexp.MustCompile(`^# (\S+)( v\S+)?( => (\S+)( v\S+)?)?$`)
+
+// isVendored reports whether lines are those of a vendor/modules.txt, where versions stand
+// behind # and packages alone. In a list, a module behind # is one that was taken out.
+func isVendored(lines []line) bool {
+	modules, marks, packages := 0, 0, 0
+	for _, line := range lines {
+		switch {
+		case strings.HasPrefix(line.raw, "## explicit"), strings.HasPrefix(line.raw, "## workspace"), strings.HasPrefix(line.raw, "## go "):
+			marks++
+		case vendored.MatchString(line.raw) && strings.Contains(line.raw, " v"):
+			modules++
+		case line.text == "":
+		case strings.ContainsAny(line.text, " \t@,"):
+			return false
+		default:
+			packages++
+		}
+	}
+	return modules > 0 && marks+packages > 0
+}
+
+func (l *List) addVendored(lines []line) error {
+	for _, line := range lines {
+		found := vendored.FindStringSubmatch(line.raw)
+		if found == nil || strings.HasPrefix(line.raw, "##") {
+			continue
+		}
+		if found[3] != "" {
+			found = found[3:]
+		}
+		m := module.Version{Path: found[1], Version: strings.TrimSpace(found[2])}
+		if m.Version == "" { // a folder
+			continue
+		}
+		if !isCanonical(m) {
+			return l.at(line.n, errors.New(m.String()+" is no module version: make the file anew with 'go mod vendor'"))
+		}
+		l.Want(m, true)
+	}
+	return nil
+}

@@ -1,0 +1,271 @@
+package modlist
+
+import (
+	"context"
+	"maps"
+	"path"
+	"path/filepath"
+
+	"golang.org/x/mod/modfile"
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
+
+	"github.com/ringmod/ringmod/internal/config/textfile"
+	"github.com/ringmod/ringmod/internal/modules/modgraph"
+	"github.com/ringmod/ringmod/internal/modules/resolve"
+)
+
+// FetchMod gets the go.mod of a module version. Graph calls it from many goroutines.
+type FetchMod func(ctx context.Context, m module.Version) ([]byte, error)
+
+// build is the root of a module graph: a main module, a workspace or a program.
+type build struct {
+	mains    map[string]bool // paths of the main modules
+	roots    []step
+	replaced []replacements // in order of precedence
+	excluded map[module.Version]bool
+	whole    bool // some main module does not prune its graph
+
+	workspace bool
+	program   bool
+	optional  bool // no file of this graph is required
+}
+
+// replacements maps a module to its replacement. A replacement without a version is a directory.
+type replacements map[module.Version]module.Version
+
+func newBuild() *build {
+	return &build{mains: map[string]bool{}, excluded: map[module.Version]bool{}}
+}
+
+// addMain adds a main module whose go.mod is in dir.
+func (b *build) addMain(dir string, f *modfile.File) *build {
+	whole := f.Go == nil || !modgraph.Prunes(f.Go.Version)
+	b.whole = b.whole || whole
+	if f.Module != nil {
+		b.mains[f.Module.Mod.Path] = true
+	}
+	for _, r := range f.Require {
+		b.roots = append(b.roots, step{r.Mod, whole})
+	}
+	for _, x := range f.Exclude {
+		b.excluded[x.Mod] = true
+	}
+	b.addReplacements(dir, f.Replace)
+	return b
+}
+
+func (b *build) addReplacements(dir string, all []*modfile.Replace) {
+	replaced := replacements{}
+	for _, r := range all {
+		by := r.New
+		if by.Version == "" {
+			by.Path = relativeTo(dir, by.Path)
+		}
+		replaced[r.Old] = by
+	}
+	b.replaced = append(b.replaced, replaced)
+}
+
+// relativeTo resolves a directory that is named in a go.mod or go.work in dir.
+func relativeTo(dir, name string) string {
+	if name = filepath.FromSlash(name); filepath.IsAbs(name) {
+		return name
+	}
+	return filepath.Join(dir, name)
+}
+
+// actual returns m or its replacement.
+func (b *build) actual(m module.Version) module.Version {
+	for _, replaced := range b.replaced {
+		for _, old := range [...]module.Version{m, {Path: m.Path}} {
+			if by, ok := replaced[old]; ok {
+				return by
+			}
+		}
+	}
+	return m
+}
+
+// Graph adds the files that the go command needs for each main module, workspace and program: the
+// go.mod of every version in the graph (go.dev/ref/mod#graph-pruning), the .info of every version in the
+// build list, and the zip of every version that can provide a package. It reads up to parallel go.mod
+// files concurrently and skips those that fail, because fetching them later reports the cause.
+// It calls progress often, from the caller's goroutine.
+func (l *List) Graph(ctx context.Context, parallel int, fetch FetchMod, progress func()) error {
+	read := map[module.Version]modgraph.Mod{}
+	for _, b := range l.builds {
+		w := &walk{build: b, list: l, read: read, selected: map[string]string{}, seen: map[step]bool{}}
+		for _, root := range b.roots {
+			w.reach(root)
+			if !b.workspace {
+				w.want(root.of, resolve.Complete, true)
+			}
+		}
+		var providers map[string]bool
+		for more := true; more; more = len(w.todo) > 0 {
+			w.run(ctx, parallel, fetch, progress)
+			providers = w.providers()
+		}
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		w.wantBuildList(providers)
+	}
+	return nil
+}
+
+// walk traverses the graph of one build. It belongs to one goroutine.
+type walk struct {
+	*build
+
+	list     *List
+	selected map[string]string // highest version of each module
+	todo     []step
+	seen     map[step]bool
+	read     map[module.Version]modgraph.Mod // by actual version
+}
+
+// step is a go.mod to be read, as whole or not, see [modgraph.Mod.Next].
+type step struct {
+	of    module.Version
+	whole bool
+}
+
+// want adds m to the graph and lists files of it, or of its replacement.
+func (w *walk) want(m module.Version, files resolve.Files, required bool) {
+	if w.excluded[m] {
+		return
+	}
+	if semver.Compare(m.Version, w.selected[m.Path]) > 0 {
+		w.selected[m.Path] = m.Version
+	}
+	// Members of a workspace may require each other at versions that were never published.
+	required = required && !w.optional && !(w.workspace && w.mains[m.Path])
+	switch m = w.actual(m); {
+	case m.Version == "":
+	case required:
+		w.list.required[m] |= files
+	default:
+		w.list.WantOptional(m, files)
+	}
+}
+
+func (w *walk) reach(s step) {
+	if w.excluded[s.of] || w.seen[s] {
+		return
+	}
+	w.want(s.of, resolve.Mod, true)
+	w.seen[s] = true
+	w.todo = append(w.todo, s)
+}
+
+// providers returns the paths of the modules that can provide packages, and queues those whose go.mod
+// is still unread. A go.mod names all providers only for the versions that it requires: if a higher
+// version is selected, as is usual in a workspace, that version's requirements are providers too.
+func (w *walk) providers() map[string]bool {
+	providers, expanded := map[string]bool{}, map[string]bool{}
+	var visit func(m module.Version, incomplete bool)
+	visit = func(m module.Version, incomplete bool) {
+		if w.excluded[m] || w.mains[m.Path] {
+			return
+		}
+		providers[m.Path] = true
+		selected := module.Version{Path: m.Path, Version: w.selected[m.Path]}
+		w.reach(step{of: selected})
+		if expanded[m.Path] || selected == m && !incomplete {
+			return
+		}
+		expanded[m.Path] = true
+		mod := w.read[w.actual(selected)]
+		for _, r := range mod.Require {
+			visit(r, !mod.Prunes)
+		}
+	}
+	for _, root := range w.roots {
+		visit(root.of, false)
+	}
+	return providers
+}
+
+// wantBuildList lists the files of the selected versions.
+func (w *walk) wantBuildList(providers map[string]bool) {
+	zips := maps.Clone(providers)
+	if w.workspace || w.program {
+		// The go command looks for a package in each module whose path is a prefix of the import path.
+		// For a single main module, go.sum names these.
+		maps.Copy(providers, w.mains)
+		for provider := range providers {
+			for prefix := path.Dir(provider); prefix != path.Dir(prefix); prefix = path.Dir(prefix) {
+				zips[prefix] = true
+			}
+		}
+	}
+	direct := map[string]bool{}
+	for _, root := range w.roots {
+		direct[root.of.Path] = true
+	}
+	for name, version := range w.selected {
+		switch m := (module.Version{Path: name, Version: version}); {
+		case w.mains[name]:
+		case w.whole || zips[name]:
+			w.want(m, resolve.Complete, direct[name] || w.whole && !w.program)
+		default:
+			w.want(m, resolve.Info|resolve.Mod, false)
+		}
+	}
+}
+
+// run reads breadth first, until nothing is left or ctx ends.
+func (w *walk) run(ctx context.Context, parallel int, fetch FetchMod, progress func()) {
+	answers := make(chan func())
+	for running := 0; running > 0 || len(w.todo) > 0; progress() {
+		if running == parallel || len(w.todo) == 0 {
+			(<-answers)()
+			running--
+			continue
+		}
+		next := w.todo[0]
+		w.todo = w.todo[1:]
+		m := w.actual(next.of)
+		if mod, ok := w.read[m]; ok || ctx.Err() != nil {
+			w.take(next, mod)
+			continue
+		}
+		if m.Version == "" {
+			w.take(next, w.readDirectory(m.Path))
+			continue
+		}
+		running++
+		go func() {
+			var mod modgraph.Mod
+			if data, err := fetch(ctx, m); err == nil {
+				mod, _ = modgraph.Parse(data)
+			}
+			answers <- func() { w.take(next, mod) }
+		}()
+	}
+}
+
+// readDirectory reads the go.mod of a replacement directory.
+func (w *walk) readDirectory(dir string) (mod modgraph.Mod) {
+	data, err := textfile.List.ReadFile(filepath.Join(dir, "go.mod"))
+	if err == nil {
+		mod, err = modgraph.Parse(textfile.Decode(data))
+	}
+	if err != nil {
+		w.list.Notef("the requirements of the replacement %s are not included: %v", dir, err)
+	}
+	return mod
+}
+
+// take continues from a go.mod that was read.
+func (w *walk) take(s step, mod modgraph.Mod) {
+	w.read[w.actual(s.of)] = mod
+	for _, r := range mod.Require {
+		w.want(r, resolve.Mod, true)
+	}
+	for _, r := range mod.Next(s.whole) {
+		w.reach(step{r, true})
+	}
+}

@@ -1,0 +1,214 @@
+// Package modlist finds out which module versions a file stands for.
+//
+// Add knows a file by what is in it, whatever it is called: a go.mod, a go.work, a go.sum, a
+// vendor/modules.txt, what "go list -m all", "go mod graph" and "go version -m" print, in JSON
+// as well, and lists that people write, with a module version a line. Graph adds what go
+// commands need besides what a go.mod requires.
+//
+// Errors name the file, the line and the cure.
+package modlist
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
+
+	"github.com/ringmod/ringmod/internal/config/textfile"
+	"github.com/ringmod/ringmod/internal/modules/modname"
+	"github.com/ringmod/ringmod/internal/modules/resolve"
+	"github.com/ringmod/ringmod/internal/target"
+)
+
+// List is what is wanted of modules.
+type List struct {
+	// Queries name versions that only upstream knows, such as latest.
+	Queries []modname.Name
+	// Notes say what was left out of files, a line each, for whoever named them.
+	Notes []string
+
+	// Literal names the lists that were read as they are, without following requirements.
+	Literal []string
+
+	required         map[module.Version]resolve.Files
+	optional         map[module.Version]resolve.Files // may be left out if they cannot be fetched
+	found            int                              // versions, those found twice included
+	builds           []*build                         // whose graphs are still to be followed
+	programs         map[string]bool                  // by module path
+	toolchains       []Toolchain
+	programToolchain Toolchain
+	file             string // that is read
+}
+
+// New returns an empty List.
+func New() *List {
+	return &List{required: map[module.Version]resolve.Files{}, optional: map[module.Version]resolve.Files{}, programs: map[string]bool{}}
+}
+
+// Len returns how many versions are listed.
+func (l *List) Len() int {
+	n := len(l.required)
+	for m := range l.optional {
+		if l.required[m] == 0 {
+			n++
+		}
+	}
+	return n
+}
+
+// Notef adds a note.
+func (l *List) Notef(format string, args ...any) {
+	l.Notes = append(l.Notes, fmt.Sprintf(format, args...))
+}
+
+// Want adds a version, or, without zip, only its go.mod.
+func (l *List) Want(m module.Version, zip bool) {
+	l.required[m] |= resolve.Mod
+	if zip {
+		l.required[m] = resolve.Complete
+	}
+	l.found++
+}
+
+// WantOptional adds files that may be left out if they cannot be fetched.
+func (l *List) WantOptional(m module.Version, files resolve.Files) { l.optional[m] |= files }
+
+// Required returns the list without its optional files.
+func (l *List) Required() *List {
+	required := New()
+	maps.Copy(required.required, l.required)
+	return required
+}
+
+// wantInfo adds the .info of the highest version of each module, which "go list -m all" reads.
+func (l *List) wantInfo(versions []module.Version) {
+	highest := map[string]string{}
+	for _, m := range versions {
+		if semver.Compare(m.Version, highest[m.Path]) > 0 {
+			highest[m.Path] = m.Version
+		}
+	}
+	for path, version := range highest {
+		l.WantOptional(module.Version{Path: path, Version: version}, resolve.Info)
+	}
+}
+
+// AddName adds what a name stands for, which must have a version.
+func (l *List) AddName(n modname.Name) error {
+	switch {
+	case n.Below || n.Version == "":
+		return fmt.Errorf("%s has no version: write MODULE@VERSION, or MODULE@latest", n)
+	case n.IsCanonical():
+		l.Want(module.Version{Path: n.Path, Version: n.Version}, true)
+	case module.CanonicalVersion(n.Version) != "":
+		return n.Canonical()
+	default:
+		l.Queries = append(l.Queries, modname.Name{Path: n.Path, Version: n.Version})
+		l.found++
+	}
+	return nil
+}
+
+// Add reads a file of that name. One without any version is an error, unless it is a go.mod.
+func (l *List) Add(name string, data []byte) error {
+	data = textfile.Decode(data)
+	if bytes.IndexByte(data, 0) >= 0 {
+		return fmt.Errorf("%s is no text: name a go.mod, a go.sum or a list", name)
+	}
+	if err := checkSize(name, data); err != nil {
+		return err
+	}
+	l.file = name
+	all := split(string(data))
+	lines := slices.DeleteFunc(slices.Clone(all), func(l line) bool { return l.text == "" })
+	before := l.found
+	var err error
+	switch {
+	case isVendored(all):
+		err = l.addVendored(all)
+	case len(lines) == 0:
+	case strings.ContainsAny(lines[0].text[:1], "{["):
+		l.Literal = append(l.Literal, name)
+		err = l.addJSON(data)
+	case filepath.Base(name) == "go.work" || isWork(lines):
+		return l.addWork(name, data)
+	case strings.EqualFold(filepath.Ext(name), ".mod") || isGoMod(lines):
+		return l.addGoMod(name, data)
+	case isGraph(lines):
+		err = l.addGraph(lines)
+	case strings.HasSuffix(lines[0].text, "=") && strings.Contains(lines[0].text, " h1:"):
+		err = l.addSumLines(lines)
+	default:
+		l.Literal = append(l.Literal, name)
+		err = l.addLines(ofBinary(lines))
+	}
+	if err == nil && l.found == before {
+		return errors.New(name + ": it names no module version: a list has lines such as \"golang.org/x/mod v0.30.0\"")
+	}
+	return err
+}
+
+// Limits that bound the memory for parsing a file.
+const (
+	maxLines      = 1_000_000
+	maxLineSize   = 1 << 20
+	maxJSONValues = 2_000_000
+)
+
+// checkSize refuses text with too many lines or JSON values, or with a line that is too long and not JSON.
+func checkSize(name string, data []byte) error {
+	if bytes.Count(data, []byte("\n")) > maxLines {
+		return fmt.Errorf("%s has more than %d lines: split it into several files", name, maxLines)
+	}
+	if text := bytes.TrimSpace(data); bytes.HasPrefix(text, []byte("{")) || bytes.HasPrefix(text, []byte("[")) {
+		if bytes.Count(text, []byte(","))+bytes.Count(text, []byte("["))+bytes.Count(text, []byte("{")) > maxJSONValues {
+			return fmt.Errorf("%s has more than %d JSON values: split it into several files", name, maxJSONValues)
+		}
+		return nil
+	}
+	number := 0
+	for line := range bytes.Lines(data) {
+		if number++; len(line) > maxLineSize {
+			return fmt.Errorf("%s:%d: the line is longer than 1 MiB: write one module version per line", name, number)
+		}
+	}
+	return nil
+}
+
+// at returns an error about a line of the file that is read.
+func (l *List) at(line int, err error) error { return fmt.Errorf("%s:%d: %w", l.file, line, err) }
+
+// Modules returns all versions, in a steady order.
+func (l *List) Modules() []module.Version {
+	versions := slices.AppendSeq(slices.Collect(maps.Keys(l.required)), maps.Keys(l.optional))
+	module.Sort(versions)
+	versions = slices.Compact(versions)
+	return versions
+}
+
+// Targets returns the files that are to be fetched: .info and .mod first, as go commands ask
+// for them first.
+func (l *List) Targets() ([]target.Target, error) {
+	var all, zips []target.Target
+	for _, m := range l.Modules() {
+		files := l.required[m] | l.optional[m]
+		for _, k := range []target.Kind{target.Info, target.Mod, target.Zip} {
+			t, err := target.ForVersion(m, k)
+			switch {
+			case err != nil:
+				return nil, fmt.Errorf("%s: %w", m, err)
+			case k == target.Mod || k == target.Info && files&resolve.Info != 0:
+				all = append(all, t)
+			case k == target.Zip && files&resolve.Zip != 0:
+				zips = append(zips, t)
+			}
+		}
+	}
+	return append(all, zips...), nil
+}

@@ -1,0 +1,204 @@
+// Package operate asks a running cluster what operators want to know of it, has it do what
+// they order, and prints the answers.
+package operate
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/rpc/identity"
+	"github.com/ringmod/ringmod/internal/rpc/wire"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// Client asks a cluster through one of its members.
+type Client struct {
+	Addr                      string // host:port of a member's gRPC services, or several with commas between
+	PeerCert, PeerKey, PeerCA string // files; empty: neither encrypted nor authenticated
+	Timeout                   time.Duration
+	JSON                      bool // prints for programs
+
+	Out    io.Writer // takes the answers
+	ErrOut io.Writer // takes the progress, where it is a terminal
+}
+
+// Check finds mistakes in the settings of a client.
+func (c *Client) Check() error {
+	if err := c.checkAddrs(); err != nil {
+		return err
+	}
+	if c.Timeout <= 0 {
+		return settings.Usagef("--timeout %v is no time at all", c.Timeout)
+	}
+	if _, err := identity.CheckFiles(c.PeerCert, c.PeerKey, c.PeerCA); err != nil {
+		return settings.Usagef("%w", err)
+	}
+	return nil
+}
+
+// Credentials returns those of the flags, nil for none: their methods work on nil.
+func (c *Client) Credentials() (*identity.Credentials, error) {
+	if c.PeerCert == "" {
+		return nil, nil //nolint:nilnil // see above
+	}
+	creds, err := identity.Open(identity.Config{Cert: c.PeerCert, Key: c.PeerKey, CA: c.PeerCA})
+	if err != nil {
+		return nil, settings.Usagef("--peer-cert, --peer-key, --peer-ca: %w", err)
+	}
+	return creds, nil
+}
+
+// Conn is a connection to the member that listens at a client's address.
+type Conn struct {
+	*grpc.ClientConn
+
+	client *Client
+	failed atomic.Pointer[error] // why no connection could be made: gRPC has only words for it
+}
+
+// Dial prepares a connection; the first call makes it.
+func (c *Client) Dial() (*Conn, error) {
+	creds, err := c.Credentials()
+	if err != nil {
+		return nil, err
+	}
+	conn := &Conn{client: c}
+	dial := func(ctx context.Context, addr string) (net.Conn, error) {
+		made, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+		conn.failed.Store(&err)
+		return made, err
+	}
+	conn.ClientConn, err = c.connect(dial, append(wire.DialOptions(new(wire.Pool), wire.Near), grpc.WithTransportCredentials(creds.Client("", 0)))...)
+	return conn, err
+}
+
+// Explain says in one line what went wrong with a call and what to do about it.
+func (c *Conn) Explain(err error) error {
+	err = wire.FromStatus(err, "")
+	if told, ok := errors.AsType[*cache.Error](err); ok {
+		return errors.New(told.Text)
+	}
+	trouble, ok := errors.AsType[*wire.PeerError](err)
+	if !ok {
+		return err
+	}
+	addr, said := c.client.Addr, Words(status.Convert(trouble.Err).Message())
+	unreached := c.failed.Load()
+	switch {
+	case unreached != nil && *unreached != nil:
+		return fmt.Errorf("no answer from %s: %w; is a ringmod node listening there? give --addr", addr, *unreached)
+	case trouble.Code == codes.Unavailable && c.client.PeerCert == "":
+		return fmt.Errorf("no answer from %s, which closes the connection: is a ringmod node listening there? give --addr; a cluster with certificates wants --peer-cert, --peer-key and --peer-ca", addr)
+	case trouble.Code == codes.Unavailable:
+		return fmt.Errorf("no answer from %s: %s; is a ringmod node listening there? give --addr", addr, said)
+	case trouble.Code == codes.DeadlineExceeded:
+		return fmt.Errorf("no answer from %s within %v: is a ringmod node listening there? give --addr, or more time with --timeout", addr, c.client.Timeout)
+	case trouble.Code == codes.Unimplemented:
+		return fmt.Errorf("%s is no ringmod member, or one of another version: %w; give --addr", addr, errUnknown)
+	default:
+		return fmt.Errorf("%s says: %s", addr, said)
+	}
+}
+
+// method is one of AdminServiceClient.
+type method[Req, Resp any] func(ringmodv1.AdminServiceClient, context.Context, Req, ...grpc.CallOption) (Resp, error)
+
+func ask[Req, Resp any](ctx context.Context, c *Client, call method[Req, Resp], req Req) (resp Resp, err error) {
+	conn, err := c.Dial()
+	if err != nil {
+		return resp, err
+	}
+	defer func() { _ = conn.Close() }()
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	if resp, err = call(ringmodv1.NewAdminServiceClient(conn), ctx, req); err != nil {
+		err = conn.Explain(err)
+	}
+	return resp, err
+}
+
+var (
+	errSilence = errors.New("no sign of life")
+	errUnknown = errors.New("it does not know this question")
+)
+
+// watch calls a member that answers with a stream, and shows each message. There must be one
+// within the client's timeout.
+func watch[Req, R any](ctx context.Context, c *Client, call method[Req, grpc.ServerStreamingClient[R]], req Req, show func(*R) error) error {
+	conn, err := c.Dial()
+	if err != nil {
+		return err
+	}
+	defer func() { _ = conn.Close() }()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	silence := time.AfterFunc(c.Timeout, func() { cancel(errSilence) })
+	defer silence.Stop()
+	stream, err := call(ringmodv1.NewAdminServiceClient(conn), ctx, req)
+	for err == nil {
+		var r *R
+		if r, err = stream.Recv(); err != nil {
+			break
+		}
+		silence.Reset(c.Timeout)
+		if err := show(r); err != nil {
+			return err
+		}
+	}
+	switch {
+	case errors.Is(err, io.EOF):
+		return nil
+	case errors.Is(context.Cause(ctx), errSilence):
+		return fmt.Errorf("no sign of life from %s within %v; give more time with --timeout", c.Addr, c.Timeout)
+	default:
+		return conn.Explain(err)
+	}
+}
+
+// marshal returns m as JSON with the names of the fields in the .proto files. protojson
+// varies its spaces on purpose.
+func marshal(m proto.Message) ([]byte, error) {
+	return protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true}.Marshal(m)
+}
+
+func printJSONLine(out io.Writer, m proto.Message) error {
+	line, err := marshal(m)
+	if err == nil {
+		_, err = fmt.Fprintf(out, "%s\n", line)
+	}
+	return err
+}
+
+// print writes an answer as JSON, or as show does for people.
+func (c *Client) print(m proto.Message, show func()) error {
+	if !c.JSON {
+		show()
+		return nil
+	}
+	compact, err := marshal(m)
+	if err != nil {
+		return err
+	}
+	var b bytes.Buffer
+	if err := json.Indent(&b, compact, "", "  "); err != nil {
+		return err
+	}
+	b.WriteByte('\n')
+	_, err = c.Out.Write(b.Bytes())
+	return err
+}

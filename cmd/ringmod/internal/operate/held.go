@@ -1,0 +1,90 @@
+package operate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/modules/modname"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// maxShown is how many versions are named where there are many.
+const maxShown = 5
+
+// covered says which held versions a purge covers. h is nil where the member that was asked does
+// not know: it is of an older version.
+func covered(n modname.Name, h *ringmodv1.HeldResponse) string {
+	versions := wordsOf(h.GetVersions())
+	switch {
+	case h == nil:
+		return fmt.Sprintf("Which held versions %s covers is not known: the member that was asked is of an older version.", n)
+	case len(versions) == 0:
+		return notHeld(n, h)
+	}
+	count := Number(len(versions), "held version", "held versions")
+	if h.GetMore() {
+		count = "more than " + count
+	}
+	if more := len(versions) - maxShown; more > 0 {
+		versions = append(versions[:maxShown], Number(more, "other", "others"))
+	}
+	if len(versions) > 1 || versions[0] != n.String() {
+		count += ": " + listed(versions)
+	}
+	if len(h.GetUnknown()) > 0 {
+		count += "; not known of " + listed(wordsOf(h.GetUnknown()))
+	}
+	return fmt.Sprintf("%s covers %s.", n, count)
+}
+
+// notHeld says that nothing is held of n, as far as that is known, and what else is.
+func notHeld(n modname.Name, h *ringmodv1.HeldResponse) string {
+	if len(h.GetUnknown()) > 0 {
+		return fmt.Sprintf("What is held of %s is not known of %s; no other node holds a version of it.", n, listed(wordsOf(h.GetUnknown()))) + like(h.GetNear())
+	}
+	if n.Version != "" {
+		return fmt.Sprintf("%s is not held.", n) + like(h.GetNear())
+	}
+	return fmt.Sprintf("No version of %s is held.", n) + like(h.GetNear())
+}
+
+// like names what is held and may have been meant.
+func like(near []string) string {
+	if len(near) == 0 {
+		return ""
+	}
+	text := " Held are: " + strings.Join(wordsOf(near), ", ")
+	if !strings.HasSuffix(text, "...") {
+		text += "."
+	}
+	return text
+}
+
+// held asks what nodes hold of n. A member of an older version does not know: nil.
+func (c *Client) held(ctx context.Context, n modname.Name) (*ringmodv1.HeldResponse, error) {
+	h, err := ask(ctx, c, ringmodv1.AdminServiceClient.Held, &ringmodv1.HeldRequest{Name: n.String(), Near: true})
+	if errors.Is(err, errUnknown) {
+		return nil, nil //nolint:nilnil // as said above
+	}
+	return h, err
+}
+
+func versionOf(n modname.Name) *ringmodv1.ModuleVersion {
+	return &ringmodv1.ModuleVersion{Path: n.Path, Version: n.Version}
+}
+
+// OneModule reads the one name that a command is about, which may be in several words. command
+// is how that is called.
+func OneModule(command string, args []string) (modname.Name, error) {
+	names, err := modname.ParseAll(args)
+	if err != nil {
+		return modname.Name{}, err
+	}
+	if len(names) > 1 {
+		return modname.Name{}, settings.Usagef("%s and %s are two: name one module: ringmod %s", names[0], names[1], command)
+	}
+	return names[0], nil
+}

@@ -1,0 +1,159 @@
+package operate
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/ringmod/ringmod/internal/modules/modname"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+func purgeOf(args ...string) (*ringmodv1.PurgeRequest, error) {
+	n, err := Purgeable("purge", args)
+	if err != nil {
+		return nil, err
+	}
+	return purgeRequest(n, "why", true)
+}
+
+func TestPurgeIsOfWhatWasMeant(t *testing.T) {
+	t.Parallel()
+	for arg, want := range map[string]string{
+		"example.com/M@v1.0.0":          "example.com/M v1.0.0",
+		"example.com/M v1.0.0":          "example.com/M v1.0.0",
+		"example.com/M":                 "example.com/M ",
+		" example.com/M ":               "example.com/M ",
+		"/example.com/!m/@v/v1.0.0.zip": "example.com/!m/@v/v1.0.0.zip",
+		"http://127.0.0.1:8080/example.com/!m/@v/v1.0.0-rc.1.mod": "example.com/!m/@v/v1.0.0-rc.1.mod",
+		"https://gitlab.example.com/my.group/lib":                 "gitlab.example.com/my.group/lib ",
+		"example.com/M/...":  "example.com/!m/*",
+		"localhost/...":      "localhost/*",
+		"localhost/Team/...": "localhost/!team/*",
+	} {
+		req, err := purgeOf(arg)
+		if err != nil {
+			t.Errorf("%s: %v", arg, err)
+			continue
+		}
+		var got string
+		switch s := req.GetSubject().(type) {
+		case *ringmodv1.PurgeRequest_Module:
+			got = s.Module.GetPath() + " " + s.Module.GetVersion()
+		case *ringmodv1.PurgeRequest_Target:
+			got = s.Target
+		case *ringmodv1.PurgeRequest_Prefix:
+			got = s.Prefix + "*"
+		}
+		if got != want || req.GetText() != "why" || !req.GetLift() {
+			t.Errorf("%s: got %q of %v, want %q", arg, got, req, want)
+		}
+	}
+}
+
+// A purge is never wider than what was meant, above all where a variable has no value.
+func TestPurgeRefusesWhatIsUnclear(t *testing.T) {
+	t.Parallel()
+	for args, want := range map[string]string{
+		"":                                   "empty",
+		"example.com/m@":                     "leave out the @",
+		"example.com/m ":                     "leave out the space",
+		"example.com/m|":                     "empty",
+		"|v1.0.0":                            "empty",
+		"example.com/m|example.com/n":        "name one module",
+		"nodot":                              "missing dot",
+		"example.com/m@main":                 "canonical version",
+		"example.com/m@latest":               "canonical version",
+		"example.com/m@v1.2":                 "did you mean example.com/m@v1.2.0?",
+		"example.com/m@1.2.3":                "did you mean example.com/m@v1.2.3?",
+		"example.com/m@v2.0.0":               "should be v0 or v1",
+		"example.com/m@v1.0.0/...":           "one module",
+		"example.com//...":                   "empty",
+		"/...":                               "",
+		"sumdb/sum.golang.org/latest":        "checksum database",
+		"sumdb/sum.golang.org/...":           "",
+		"http://127.0.0.1/a.b/c/@v/v1.x.zip": "canonical",
+	} {
+		if req, err := purgeOf(strings.Split(args, "|")...); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "\n") {
+			t.Errorf("%q: got %v, %v, want an error with %q", args, req, err, want)
+		}
+	}
+	if _, err := purgeRequest(modname.Name{Path: "example.com/m"}, strings.Repeat("x", 513), false); err == nil {
+		t.Error("a long reason is taken")
+	}
+}
+
+func TestPrintPurge(t *testing.T) {
+	t.Parallel()
+	answer := &ringmodv1.PurgeResponse{
+		Tombstones: []*ringmodv1.Tombstone{{Name: "a.b/c/@v/", Prefix: true}, {Name: "a.b/c/@latest"}}, Confirmed: []string{"n1", "n2"},
+	}
+	for _, test := range []struct {
+		unconfirmed []string
+		lift        bool
+		want        []string
+	}{
+		{nil, false, []string{"a.b/c is purged.", "  a.b/c/@v/*\n", "  a.b/c/@latest\n", "Confirmed by n1 and n2.\n"}},
+		{[]string{"n3"}, false, []string{"NOT CONFIRMED by n3.", "copies remain"}},
+		{nil, true, []string{"a.b/c is no longer purged.", "are fetched"}},
+		{[]string{"n3"}, true, []string{"NOT CONFIRMED by n3.", "keep refusing"}},
+	} {
+		answer.Unconfirmed = test.unconfirmed
+		var out strings.Builder
+		printPurge(&out, modname.Name{Path: "a.b/c"}, test.lift, answer)
+		for _, want := range test.want {
+			if !strings.Contains(out.String(), want) {
+				t.Errorf("lift %v, not by %v: %q is not in\n%s", test.lift, test.unconfirmed, want, &out)
+			}
+		}
+	}
+}
+
+func TestExplainPurged(t *testing.T) {
+	t.Parallel()
+	var out strings.Builder
+	printExplain(&out, modname.Name{Path: "a.b/c", Version: "v1.0.0"}, &ringmodv1.ExplainResponse{Objects: []*ringmodv1.Explanation{
+		{Target: "a.b/c/@v/v1.0.0.zip", Tombstone: &ringmodv1.Tombstone{Name: "a.b/", Prefix: true, Text: "leaked", Age: durationpb.New(3 * time.Minute)}},
+	}})
+	if want := "PURGED by an operator 3m ago, with all that begins with a.b/, with the reason: leaked; held by no node"; !strings.Contains(out.String(), want) {
+		t.Errorf("%q is not in\n%s", want, &out)
+	}
+}
+
+// What a purge covers is said first, and never "none" while it is not known.
+func TestPurgeSaysWhatItCovers(t *testing.T) {
+	t.Parallel()
+	many := make([]string, 8)
+	for i := range many {
+		many[i] = fmt.Sprintf("a.b/c@v1.%d.0", i)
+	}
+	for _, row := range []struct {
+		name string
+		held *ringmodv1.HeldResponse
+		want string
+	}{
+		{"a.b/c", &ringmodv1.HeldResponse{Versions: many[:2]}, "a.b/c covers 2 held versions: a.b/c@v1.0.0 and a.b/c@v1.1.0."},
+		{"a.b/c@v1.0.0", &ringmodv1.HeldResponse{Versions: many[:1]}, "a.b/c@v1.0.0 covers 1 held version."},
+		{"a.b/...", &ringmodv1.HeldResponse{Versions: many, More: true}, "a.b/... covers more than 8 held versions: a.b/c@v1.0.0, a.b/c@v1.1.0, a.b/c@v1.2.0, a.b/c@v1.3.0, a.b/c@v1.4.0 and 3 others."},
+		{"a.b/c", &ringmodv1.HeldResponse{Versions: many[:2], Unknown: []string{"n2"}}, "a.b/c covers 2 held versions: a.b/c@v1.0.0 and a.b/c@v1.1.0; not known of n2."},
+		{"a.b/c", &ringmodv1.HeldResponse{}, "No version of a.b/c is held."},
+		{"a.b/c", &ringmodv1.HeldResponse{Near: []string{"a.b/C", "a.b/c.git"}}, "No version of a.b/c is held. Held are: a.b/C, a.b/c.git."},
+		{"a.b/c/...", &ringmodv1.HeldResponse{Near: []string{"a.b/C/..."}}, "No version of a.b/c/... is held. Held are: a.b/C/..."},
+		{"a.b/c@v1.9.0", &ringmodv1.HeldResponse{Near: many[:1]}, "a.b/c@v1.9.0 is not held. Held are: a.b/c@v1.0.0."},
+		{"a.b/c", &ringmodv1.HeldResponse{Unknown: []string{"n1", "n2"}}, "What is held of a.b/c is not known of n1 and n2; no other node holds a version of it."},
+		{"a.b/c", nil, "Which held versions a.b/c covers is not known: the member that was asked is of an older version."},
+	} {
+		n, err := modname.Parse(row.name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var out strings.Builder
+		printPurge(&out, n, false, &ringmodv1.PurgeResponse{Held: row.held})
+		if first, _, _ := strings.Cut(out.String(), "\n"); first != row.want {
+			t.Errorf("got  %q\nwant %q", first, row.want)
+		}
+	}
+}

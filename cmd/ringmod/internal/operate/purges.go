@@ -1,0 +1,85 @@
+package operate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/ringmod/ringmod/internal/modules/modname"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// Purges lists what is purged; with a name in args, what of that is.
+func (c *Client) Purges(ctx context.Context, args []string) error {
+	var about modname.Name
+	if len(args) > 0 {
+		var err error
+		if about, err = OneModule("purge --list [MODULE]", args); err != nil {
+			return err
+		}
+	}
+	all := &ringmodv1.PurgesResponse{}
+	err := watch(ctx, c, ringmodv1.AdminServiceClient.Purges, &ringmodv1.PurgesRequest{}, func(r *ringmodv1.PurgesResponse) error {
+		all.Purges = append(all.Purges, r.GetPurges()...)
+		return nil
+	})
+	if errors.Is(err, errUnknown) {
+		return fmt.Errorf("%s is of an older version, which does not list purges, or no ringmod node: give --addr of another one; 'ringmod explain MODULE' tells of one module", c.Addr)
+	}
+	if err != nil {
+		return err
+	}
+	all.Purges = slices.DeleteFunc(all.GetPurges(), func(p *ringmodv1.PurgeRecord) bool { return !concerns(p.GetName(), about) })
+	return c.print(all, func() { printPurges(c.Out, about, all.GetPurges()) })
+}
+
+// concerns tells whether the purge of that name is about n, a part of it, or more than it. All are
+// about the zero Name.
+func concerns(purged string, n modname.Name) bool {
+	p, err := modname.Parse(purged)
+	if n.Path == "" || err != nil {
+		return true // nothing is left out for its name alone
+	}
+	within := func(path string, of modname.Name) bool {
+		return path == of.Path || of.Below && strings.HasPrefix(path, of.Path+"/")
+	}
+	return (within(n.Path, p) || within(p.Path, n)) && (p.Version == "" || n.Version == "" || p.Version == n.Version)
+}
+
+func printPurges(out io.Writer, about modname.Name, all []*ringmodv1.PurgeRecord) {
+	t := newTable("PURGED", "STATE", "ORDERED", "BY", "REASON")
+	inForce, lifted, ended := 0, 0, 0
+	for _, p := range all {
+		state := "for " + age(p.GetLeft()) + " more"
+		switch {
+		case p.GetLifted():
+			state = "LIFTED"
+			lifted++
+		case p.GetLeft() == nil:
+			ended++
+			continue
+		default:
+			inForce++
+		}
+		t.Row(p.GetName(), state, age(p.GetAge())+" ago", p.GetOperator(), p.GetText())
+	}
+	if len(*t) > 1 {
+		t.Print(out, "")
+		fmt.Fprintln(out)
+	}
+	of := ""
+	if about.Path != "" {
+		of = " about " + about.String()
+	}
+	sum := Number(inForce, "purge"+of+" is in force", "purges"+of+" are in force")
+	if lifted > 0 {
+		sum += fmt.Sprintf(", %d lifted within 30 days", lifted)
+	}
+	if ended > 0 {
+		sum += fmt.Sprintf(", %d ended after 30 days (see --json)", ended)
+	}
+	fmt.Fprintln(out, sum+".")
+}

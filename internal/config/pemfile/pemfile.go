@@ -1,0 +1,207 @@
+// Package pemfile reads certificates and private keys in PEM as editors, shells, YAML files
+// and authorities save them.
+//
+// A byte-order mark, UTF-16, indentation, line ends that were lost and files joined without
+// one make no difference, nor does the order of the certificates. A file of which a part
+// would not count is refused. Errors are one line that names the file, and where another
+// program makes the right form of it, the command.
+package pemfile
+
+import (
+	"bytes"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/asn1"
+	"encoding/base64"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/ringmod/ringmod/internal/config/textfile"
+)
+
+const keySuffix = "PRIVATE KEY" // of the kinds of private keys
+
+// file is what a file holds.
+type file struct {
+	name  string
+	certs [][]byte // DER
+	key   *block   // the first one; nil: none
+	other string   // the kind of a block that is neither
+}
+
+// Certificates returns the certificates in data, which is what the file name holds.
+func Certificates(name string, data []byte) ([]*x509.Certificate, error) {
+	f, err := read(name, data)
+	if err != nil {
+		return nil, err
+	}
+	if len(f.certs) == 0 {
+		return nil, f.lacks("certificate")
+	}
+	all := make([]*x509.Certificate, len(f.certs))
+	for i, der := range f.certs {
+		if all[i], err = x509.ParseCertificate(der); err != nil {
+			return nil, fmt.Errorf("%s: certificate %d in it: %w", name, i+1, err)
+		}
+	}
+	return all, nil
+}
+
+// Pair returns the certificate that belongs to a key, followed by those that lead to its
+// authority. The names are those of the files that hold cert and key, for errors.
+func Pair(certName string, cert []byte, keyName string, key []byte) (tls.Certificate, error) {
+	certs, err := read(certName, cert)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	keys, err := read(keyName, key)
+	switch {
+	case err != nil:
+		return tls.Certificate{}, err
+	case len(certs.certs) == 0 && certs.key != nil && keys.key == nil && len(keys.certs) > 0:
+		return tls.Certificate{}, fmt.Errorf("%s holds the key and %s the certificate: swap the two", certName, keyName)
+	case len(certs.certs) == 0:
+		return tls.Certificate{}, certs.lacks("certificate")
+	case keys.key == nil:
+		return tls.Certificate{}, keys.lacks("private key")
+	case keys.key.encrypted:
+		return tls.Certificate{}, fmt.Errorf("%s is encrypted: openssl pkey -in %s -out NEW.pem", keyName, keyName)
+	case keys.key.kind == "OPENSSH PRIVATE KEY":
+		return tls.Certificate{}, fmt.Errorf("%s is a key for logins by SSH: give the one that the certificate was requested with", keyName)
+	}
+	return match(certs, keys)
+}
+
+// match finds the certificate of the key, wherever in the file it stands.
+func match(certs, keys *file) (tls.Certificate, error) {
+	key := encode("PRIVATE KEY", keys.key.data)
+	var failure error
+	for i, leaf := range certs.certs {
+		pair, err := tls.X509KeyPair(encode("CERTIFICATE", leaf), key)
+		if err == nil {
+			pair.Certificate = chain(pair.Leaf, slices.Delete(slices.Clone(certs.certs), i, i+1))
+			return pair, nil
+		}
+		if failure == nil {
+			failure = errors.New(strings.TrimPrefix(err.Error(), "tls: "))
+		}
+	}
+	return tls.Certificate{}, fmt.Errorf("%s and %s do not go together: %w", certs.name, keys.name, failure)
+}
+
+// chain returns leaf and others, each before the one that signed it as far as they are
+// such, as TLS 1.2 wants them.
+func chain(leaf *x509.Certificate, others [][]byte) [][]byte {
+	all := [][]byte{leaf.Raw}
+	others = slices.DeleteFunc(others, func(der []byte) bool { return bytes.Equal(der, leaf.Raw) })
+	for last := leaf; last != nil; {
+		var next *x509.Certificate
+		for i, der := range others {
+			signer, err := x509.ParseCertificate(der)
+			if err == nil && last.CheckSignatureFrom(signer) == nil {
+				next, others = signer, slices.Delete(others, i, i+1)
+				all = append(all, der)
+				break
+			}
+		}
+		last = next
+	}
+	return append(all, others...)
+}
+
+func encode(kind string, der []byte) []byte {
+	return pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})
+}
+
+// read sorts what a file holds.
+func read(name string, data []byte) (*file, error) {
+	text := textfile.Decode(data)
+	if inner, err := base64.StdEncoding.DecodeString(string(bytes.TrimSpace(text))); err == nil && marks.Match(inner) {
+		text = textfile.Decode(inner) // as Kubernetes prints what is in a Secret
+	}
+	blocks, err := blocksOf(text)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+	if len(blocks) == 0 {
+		return nil, fmt.Errorf("%s %w", name, foreign(name, data))
+	}
+	f := &file{name: name}
+	for _, b := range blocks {
+		switch b.kind {
+		case "CERTIFICATE", "X509 CERTIFICATE", "X.509 CERTIFICATE":
+			f.certs = append(f.certs, b.data)
+		case "TRUSTED CERTIFICATE":
+			return nil, fmt.Errorf("%s holds a certificate in a form of OpenSSL's own: openssl x509 -in %s -out NEW.pem", name, name)
+		case "PKCS7", "CMS":
+			return nil, fmt.Errorf("%s holds certificates as PKCS#7: openssl pkcs7 -print_certs -in %s -out NEW.pem", name, name)
+		default:
+			if strings.HasSuffix(b.kind, keySuffix) && f.key == nil {
+				f.key = &b
+			} else {
+				f.other = b.kind
+			}
+		}
+	}
+	return f, nil
+}
+
+// lacks says what a file holds in place of what.
+func (f *file) lacks(what string) error {
+	instead := strings.ToLower(f.other)
+	switch {
+	case f.key != nil:
+		instead = "private key"
+	case len(f.certs) > 0:
+		instead = "certificate"
+	case f.other == "CERTIFICATE REQUEST", f.other == "NEW CERTIFICATE REQUEST":
+		instead = "request for a certificate, which an authority has to sign first"
+	}
+	return fmt.Errorf("%s holds no %s but a %s", f.name, what, instead)
+}
+
+// foreign says what a file without any PEM is, and which command makes PEM of it.
+func foreign(name string, data []byte) error {
+	if len(bytes.TrimSpace(data)) == 0 {
+		return errors.New("is empty")
+	}
+	if what, command := formOf(data); what != "" {
+		return fmt.Errorf("is no PEM but %s: %s", what, strings.ReplaceAll(command, "FILE", name))
+	}
+	der, err := base64.StdEncoding.DecodeString(strings.Join(strings.Fields(string(data)), ""))
+	if what, _ := formOf(der); err == nil && what != "" {
+		return errors.New("lacks the lines around its base64: -----BEGIN CERTIFICATE----- and -----END CERTIFICATE-----, for a key with PRIVATE KEY in them")
+	}
+	return errors.New("holds no certificate or key in PEM form, which begins with a line such as -----BEGIN CERTIFICATE-----")
+}
+
+// formOf tells in which form data keeps certificates or keys, "" for none that is known,
+// and the command that makes PEM of FILE.
+func formOf(data []byte) (what, command string) {
+	if bytes.HasPrefix(data, []byte("\xfe\xed\xfe\xed")) {
+		return "a Java keystore", "keytool -importkeystore -srckeystore FILE -destkeystore NEW.p12 -deststoretype PKCS12, then openssl pkcs12 -in NEW.p12 -nodes -out NEW.pem"
+	}
+	var outer asn1.RawValue
+	_, err := asn1.Unmarshal(data, &outer)
+	inner := outer.Bytes
+	if streamed, ok := bytes.CutPrefix(data, []byte{0x30, 0x80}); ok { // of no length, as some programs write it
+		inner = streamed
+	} else if err != nil || outer.Tag != asn1.TagSequence {
+		return "", ""
+	}
+	_, notCert := x509.ParseCertificate(data)
+	switch {
+	case bytes.HasPrefix(inner, []byte{asn1.TagInteger, 1, 3}):
+		return "PKCS#12", "openssl pkcs12 -in FILE -nodes -out NEW.pem"
+	case bytes.HasPrefix(inner, []byte{asn1.TagOID}):
+		return "PKCS#7", "openssl pkcs7 -inform DER -print_certs -in FILE -out NEW.pem"
+	case notCert == nil:
+		return "a certificate as DER", "openssl x509 -inform DER -in FILE -out NEW.pem"
+	case bytes.HasPrefix(inner, []byte{asn1.TagInteger}), bytes.HasPrefix(inner, []byte{0x30}):
+		return "a key as DER", "openssl pkey -inform DER -in FILE -out NEW.pem"
+	}
+	return "", ""
+}

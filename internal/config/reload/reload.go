@@ -1,0 +1,117 @@
+// Package reload keeps what a file of settings says, and reads it again when the file has
+// changed, without a restart. While the file cannot be read or
+// understood, what it said last stays in use and the log says why, once.
+package reload
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/config/textfile"
+)
+
+// Config says what to read.
+type Config[T any] struct {
+	File string
+	Max  int64 // bytes; a larger file is refused
+	// Parse returns what the text means, which is UTF-8 with \n at the end of lines however
+	// the file was saved. Its errors are made for the file's author and hold no secret.
+	Parse  func([]byte) (T, error)
+	Every  time.Duration // how often to look at most; 0 = at each use
+	Logger *slog.Logger  // nil = silent
+	// Optional files may be missing at first, and say nothing (the zero T) until they appear.
+	Optional bool
+	// Always has Parse called at each look, as the text names other files.
+	Always bool
+}
+
+// File is a file and what it says. Its methods may be called from any goroutine.
+type File[T any] struct {
+	cfg     Config[T]
+	opened  time.Time
+	value   atomic.Pointer[T]
+	looked  atomic.Int64 // nanoseconds after opened
+	mu      sync.Mutex   // guards what follows, and is held to replace value
+	seen    os.FileInfo  // of value
+	failure string       // that was logged
+}
+
+// Open reads the file for the first time. Its errors name the file.
+func Open[T any](cfg Config[T]) (*File[T], error) {
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	f := &File[T]{cfg: cfg, opened: time.Now()}
+	return f, f.read()
+}
+
+// Now returns what the file says; the zero T for nil. It must have been opened without an error.
+func (f *File[T]) Now(ctx context.Context) (value T) {
+	if f == nil {
+		return value
+	}
+	now := time.Since(f.opened)
+	if last := f.looked.Load(); now-time.Duration(last) >= f.cfg.Every && f.looked.CompareAndSwap(last, int64(now)) || f.cfg.Every == 0 {
+		f.look(ctx)
+	}
+	return *f.value.Load()
+}
+
+func (f *File[T]) look(ctx context.Context) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	err := f.read()
+	switch {
+	case err == nil && f.failure != "":
+		f.failure = ""
+		f.cfg.Logger.InfoContext(ctx, "a file is good again", "path", f.cfg.File)
+	case err != nil && err.Error() != f.failure:
+		f.failure = err.Error()
+		f.cfg.Logger.ErrorContext(ctx, "a file has become unusable, what it said before stays in use", "path", f.cfg.File, "err", err)
+	}
+}
+
+// read reads the file unless it is the one that was read.
+func (f *File[T]) read() error {
+	info, err := os.Stat(f.cfg.File)
+	if f.cfg.Optional && f.seen == nil && errors.Is(err, fs.ErrNotExist) {
+		f.value.Store(new(T))
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if f.seen != nil && !f.cfg.Always && os.SameFile(info, f.seen) && info.Size() == f.seen.Size() && info.ModTime().Equal(f.seen.ModTime()) {
+		return nil
+	}
+	data, err := Read(f.cfg.File, f.cfg.Max)
+	if err != nil {
+		return err
+	}
+	value, err := f.cfg.Parse(data)
+	if err != nil {
+		return fmt.Errorf("%s: %w", f.cfg.File, err)
+	}
+	f.value.Store(&value)
+	f.seen = info
+	return nil
+}
+
+// Read returns the text of a file of at most limit bytes, as Config.Parse gets it.
+func Read(name string, limit int64) ([]byte, error) {
+	data, err := textfile.Limit{Bytes: limit, Kind: "this kind of file"}.ReadFile(name)
+	return textfile.Decode(data), err
+}
+
+// ReadableByAll reports whether every account of the machine may read the file.
+func ReadableByAll(name string) bool {
+	info, err := os.Stat(name)
+	return err == nil && runtime.GOOS != "windows" && info.Mode()&0o004 != 0
+}

@@ -1,0 +1,117 @@
+package reload_test
+
+import (
+	"bytes"
+	"errors"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/config/reload"
+)
+
+func parse(data []byte) (string, error) {
+	if bytes.Contains(data, []byte("bad")) {
+		return "", errors.New("line 1 is bad")
+	}
+	return string(data), nil
+}
+
+// write replaces a file as editors and orchestrators do, with a time of its own.
+func write(t *testing.T, file, text string, at int) {
+	t.Helper()
+	next := file + ".next"
+	if err := os.WriteFile(next, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	when := time.Unix(1_700_000_000+int64(at), 0)
+	if err := errors.Join(os.Chtimes(next, when, when), os.Rename(next, file)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestFile(t *testing.T) {
+	t.Parallel()
+	file := filepath.Join(t.TempDir(), "settings")
+	write(t, file, "one", 0)
+	var log bytes.Buffer
+	f, err := reload.Open(reload.Config[string]{File: file, Max: 10, Parse: parse, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, step := range []struct {
+		text, want string
+		logged     string // in all
+	}{
+		{"one", "one", ""},
+		{"two", "two", ""},
+		{"bad", "two", "line 1 is bad"},
+		{"ten bytes.", "ten bytes.", "good again"},
+		{"eleven byte", "ten bytes.", "10 bytes"},
+	} {
+		write(t, file, step.text, i)
+		for range 2 {
+			if got := f.Now(t.Context()); got != step.want {
+				t.Errorf("%q: got %q, want %q", step.text, got, step.want)
+			}
+		}
+		if got := log.String(); !strings.Contains(got, step.logged) || strings.Count(got, "level=ERROR") > 2 {
+			t.Errorf("%q: logged %q, want %q once", step.text, got, step.logged)
+		}
+	}
+	if err := os.Remove(file); err != nil {
+		t.Fatal(err)
+	}
+	if got := f.Now(t.Context()); got != "ten bytes." {
+		t.Errorf("removed: got %q", got)
+	}
+}
+
+func TestOpenTellsWhatIsWrong(t *testing.T) {
+	t.Parallel()
+	file := filepath.Join(t.TempDir(), "settings")
+	if _, err := reload.Open(reload.Config[string]{File: file, Max: 10, Parse: parse}); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("missing: %v", err)
+	}
+	write(t, file, "bad", 0)
+	if _, err := reload.Open(reload.Config[string]{File: file, Max: 10, Parse: parse}); err == nil || err.Error() != file+": line 1 is bad" {
+		t.Errorf("bad: %v", err)
+	}
+}
+
+func TestOneTextInEveryFormIsTheSameText(t *testing.T) {
+	t.Parallel()
+	for name, saved := range map[string]string{
+		"with a byte-order mark": "\ufeffa b\nc\n",
+		"by Windows":             "a b\r\nc\r\n",
+		"by PowerShell":          "\xff\xfea\x00 \x00b\x00\r\x00\n\x00c\x00\r\x00\n\x00",
+	} {
+		file := filepath.Join(t.TempDir(), "settings")
+		write(t, file, saved, 0)
+		f, err := reload.Open(reload.Config[string]{File: file, Max: 100, Parse: parse})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := f.Now(t.Context()); got != "a b\nc\n" {
+			t.Errorf("saved %s: got %q", name, got)
+		}
+	}
+}
+
+// Who asks often does not have the file looked at each time.
+func TestEvery(t *testing.T) {
+	t.Parallel()
+	file := filepath.Join(t.TempDir(), "settings")
+	write(t, file, "one", 0)
+	f, err := reload.Open(reload.Config[string]{File: file, Max: 10, Parse: parse, Every: time.Hour})
+	if err != nil {
+		t.Fatal(err)
+	}
+	write(t, file, "two", 1)
+	if got := f.Now(t.Context()); got != "one" {
+		t.Errorf("got %q, want what it said less than an hour ago", got)
+	}
+}

@@ -1,0 +1,172 @@
+// Package settings fills the flags of a command from the command line, from RINGMOD_*
+// variables and from a YAML file, in this order of precedence.
+//
+// One reading serves all three: white space around a value and one pair of quotes are no
+// part of it, an empty value in the environment or the file is a setting that is not
+// there, and a list is written with commas, white space or as a YAML list. What cannot be
+// understood is refused with the place it came from.
+package settings
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+	"go.yaml.in/yaml/v3"
+
+	"github.com/ringmod/ringmod/internal/config/textfile"
+	"github.com/ringmod/ringmod/internal/config/yamlfile"
+)
+
+// Origins tell where settings came from that the command line did not give.
+type Origins struct {
+	// Unknown are the variables that begin like ours and are no setting of any command, each
+	// with the one that may have been meant.
+	Unknown []string
+
+	places map[string]string // by flag
+}
+
+// Complete gives flags that the command line left out the values of environ (NAME=value)
+// and those that are not there either the ones of the file that --config names, and then those of
+// variables such as RINGMOD_DEFAULT_HTTP_ADDR. others are the flags of the program's other commands,
+// whose settings are passed over.
+func Complete(flags *pflag.FlagSet, others []string, environ []string) (*Origins, error) {
+	o := &Origins{places: make(map[string]string)}
+	if err := o.fromEnvironment(flags, others, environ, prefix); err != nil {
+		return o, err
+	}
+	if config := flags.Lookup("config"); config != nil {
+		if file := cmp.Or(config.Value.String(), defaultFile(environ)); file != "" {
+			if err := o.fromFile(flags, others, file); err != nil {
+				return o, fmt.Errorf("configuration file %s: %w", file, err)
+			}
+		}
+	}
+	return o, o.fromEnvironment(flags, others, environ, defaultPrefix)
+}
+
+// set gives a flag a value that is not empty.
+func (o *Origins) set(f *pflag.Flag, text, place string) error {
+	if list, ok := f.Value.(pflag.SliceValue); ok {
+		if err := list.Replace(strings.Split(text, ",")); err != nil {
+			return err
+		}
+	} else if err := f.Value.Set(text); err != nil {
+		if t := f.Value.Type(); t == "string" || t == "path" { // it may be a secret in the wrong place
+			return err
+		}
+		return fmt.Errorf("%q: %w", text, err)
+	}
+	f.Changed = true
+	o.places[f.Name] = place
+	return nil
+}
+
+var flagNames = regexp.MustCompile(`--[a-z][a-z0-9-]*`)
+
+// Explain adds to an error that names flags where their values came from.
+func (o *Origins) Explain(err error) error {
+	if err == nil || o == nil {
+		return err
+	}
+	var places []string
+	seen := make(map[string]bool)
+	for _, name := range flagNames.FindAllString(err.Error(), -1) {
+		if place := o.places[name[2:]]; place != "" && !seen[name] {
+			seen[name] = true
+			places = append(places, name+" comes from "+place)
+		}
+	}
+	if len(places) == 0 {
+		return err
+	}
+	return fmt.Errorf("%w (%s)", err, strings.Join(places, ", "))
+}
+
+var errEmpty = errors.New("it is empty: leave it out for the default")
+
+// UsageError is a mistake in how the program was called: in its flags, its environment or
+// its configuration file.
+type UsageError struct{ err error }
+
+func (e *UsageError) Error() string { return e.err.Error() }
+func (e *UsageError) Unwrap() error { return e.err }
+
+// Usagef returns a *UsageError.
+func Usagef(format string, args ...any) error { return &UsageError{fmt.Errorf(format, args...)} }
+
+func (o *Origins) fromFile(flags *pflag.FlagSet, others []string, file string) error {
+	data, err := textfile.Config.ReadFile(file)
+	if err != nil {
+		return err
+	}
+	keys, err := yamlfile.Keys(data)
+	if err != nil {
+		return err
+	}
+	for i := 0; i+1 < len(keys); i += 2 {
+		if err := o.fromKey(flags, others, keys[i], keys[i+1], file); err != nil {
+			return fmt.Errorf("line %d: %w", keys[i].Line, err)
+		}
+	}
+	return nil
+}
+
+func (o *Origins) fromKey(flags *pflag.FlagSet, others []string, key, content *yaml.Node, file string) error {
+	f := flags.Lookup(key.Value)
+	if f == nil || f.Name == "config" || f.Name == "help" {
+		if f == nil && slices.Contains(others, key.Value) {
+			return nil
+		}
+		return unknownKey(append(Names(flags), others...), key.Value)
+	}
+	text, err := scalar(content)
+	if err != nil {
+		return fmt.Errorf("%s: %w", key.Value, err)
+	}
+	if f.Changed || Clean(text) == "" {
+		return nil
+	}
+	if err := o.set(f, text, fmt.Sprintf("%s, line %d", file, key.Line)); err != nil {
+		return fmt.Errorf("%s: %w", key.Value, err)
+	}
+	return nil
+}
+
+func unknownKey(names []string, key string) error {
+	names = slices.DeleteFunc(names, func(name string) bool { return name == "config" })
+	if flag := Near(strings.TrimPrefix(strings.ToUpper(key), prefix), names); flag != "" {
+		return fmt.Errorf("unknown key %q%s", key, Meant(flag))
+	}
+	return fmt.Errorf("unknown key %q; the keys are the names of the flags, without the dashes in front", key)
+}
+
+// scalar returns a value as text, those of a list in a line each.
+func scalar(node *yaml.Node) (string, error) {
+	if node.Kind == yaml.AliasNode {
+		node = node.Alias
+	}
+	switch {
+	case node.Tag == "!!null":
+		return "", nil
+	case node.Kind == yaml.ScalarNode:
+		return node.Value, nil
+	case node.Kind != yaml.SequenceNode:
+		return "", errors.New("want a value or a list of values")
+	}
+	items := make([]string, len(node.Content))
+	for i, item := range node.Content {
+		if item.Kind != yaml.ScalarNode {
+			return "", errors.New("a list holds plain values only")
+		}
+		if item.Tag != "!!null" {
+			items[i] = item.Value
+		}
+	}
+	return strings.Join(items, "\n"), nil
+}

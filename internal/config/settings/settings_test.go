@@ -1,0 +1,365 @@
+package settings_test
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+	"unicode/utf16"
+
+	"github.com/spf13/pflag"
+
+	"github.com/ringmod/ringmod/internal/config/settings"
+)
+
+// typed are flags of every kind.
+type typed struct {
+	*pflag.FlagSet
+
+	region, auth, upstream, reason, config string
+	replicas                               int
+	rate                                   float64
+	offline                                bool
+	timeout                                time.Duration
+	join, sumdb, since                     []string
+}
+
+func newTyped() *typed {
+	f := &typed{FlagSet: pflag.NewFlagSet("test", pflag.ContinueOnError), sumdb: []string{"sum.golang.org"}}
+	f.StringVar(&f.region, "region", "default", "")
+	f.Var(settings.Path(&f.auth), "auth-file", "")
+	f.Var(settings.Lines(&f.upstream), "upstream", "")
+	f.Var(settings.Text(&f.reason), "reason", "")
+	f.Var(settings.Path(&f.config), "config", "")
+	f.IntVar(&f.replicas, "replicas", 2, "")
+	f.Float64Var(&f.rate, "host-rate", 500, "")
+	f.BoolVar(&f.offline, "offline", false, "")
+	f.DurationVar(&f.timeout, "timeout", 10*time.Second, "")
+	f.Var(settings.Words(&f.join), "join", "")
+	f.Var(settings.Items(&f.sumdb), "sumdb", "")
+	f.StringArrayVar(&f.since, "since", nil, "")
+	settings.Lenient(f.FlagSet)
+	return f
+}
+
+// got returns the value of a flag as text.
+func (f *typed) got(name string) string { return f.Lookup(name).Value.String() }
+
+// write makes a configuration file.
+func write(t *testing.T, text string) string {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "ringmod.yaml")
+	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return file
+}
+
+// ways are the ways in. Each gives flag the value text.
+var ways = map[string]func(t *testing.T, f *typed, flag, text string) error{ //nolint:gochecknoglobals // a table
+	"flag": func(_ *testing.T, f *typed, flag, text string) error {
+		return f.Parse([]string{"--" + flag + "=" + text})
+	},
+	"variable": func(_ *testing.T, f *typed, flag, text string) error {
+		_, err := settings.Complete(f.FlagSet, nil, []string{settings.Variable(flag) + "=" + text})
+		return err
+	},
+	"file": func(t *testing.T, f *typed, flag, text string) error {
+		t.Helper()
+		quoted := `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`, "\r", `\r`, "\t", `\t`).Replace(text) + `"`
+		f.config = write(t, flag+": "+quoted+"\n")
+		_, err := settings.Complete(f.FlagSet, nil, nil)
+		return err
+	},
+}
+
+func TestOneValueMeansTheSameInEveryForm(t *testing.T) {
+	t.Parallel()
+	home, err := os.UserHomeDir()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, test := range []struct {
+		flag, want string
+		forms      []string
+	}{
+		{"region", "eu", []string{"eu", " eu", "eu ", "eu\r", "eu\n", `"eu"`, "'eu'", ` "eu" `, "“eu”", "eu\u00a0", "\ufeffeu"}},
+		{"replicas", "3", []string{"3", " 3 ", `"3"`, "3\r"}},
+		{"host-rate", "0.5", []string{"0.5", "'0.5'", "0.5\n"}},
+		{"offline", "true", []string{"true", "True", "yes", "YES", "on", "y", "1", `"true "`}},
+		{"offline", "false", []string{"false", "no", "No", "off", "n", "0", " no\r"}},
+		{"timeout", "1m0s", []string{"60s", "60", `"60"`, "60 s", "1m", "1 min", "1min", "1 minute", "60 seconds", "60sec"}},
+		{"timeout", "1h30m0s", []string{"1h30m", "1 h 30 min", "1hour 30minutes", "90m", "5400"}},
+		{"auth-file", "/etc/tokens", []string{"/etc/tokens", "/etc/tokens ", `"/etc/tokens"`, "/etc/tokens\r"}},
+		{"auth-file", filepath.Join(home, "tokens"), []string{"~/tokens", `"~/tokens"`, " ~/tokens\n", `~\tokens`}},
+		{"join", "[a:1,b:2]", []string{"a:1,b:2", "a:1, b:2", "a:1 b:2", "a:1\nb:2\n", "a:1;b:2", `"a:1","b:2"`, `"a:1, b:2"`, "a:1,,b:2,", "a:1\r\nb:2\r\n"}},
+		{"sumdb", "[off]", []string{"off", " off", `"off"`, "off\r"}},
+		{"sumdb", "[sum.golang.org https://a.test/x,b+1+k]", []string{"sum.golang.org https://a.test/x,b+1+k", "sum.golang.org https://a.test/x\nb+1+k\n"}},
+		{"upstream", "https://a.test,direct", []string{"https://a.test,direct", "https://a.test\ndirect\n", `"https://a.test,direct"`, "https://a.test\r\ndirect"}},
+	} {
+		for _, form := range test.forms {
+			for way, give := range ways {
+				f := newTyped()
+				if err := give(t, f, test.flag, form); err != nil || f.got(test.flag) != test.want {
+					t.Errorf("--%s %q by %s: got %q, %v, want %q", test.flag, form, way, f.got(test.flag), err, test.want)
+				}
+			}
+		}
+	}
+}
+
+func TestWordsForPeopleStayAsTheyAre(t *testing.T) {
+	t.Parallel()
+	for _, text := range []string{`"do not use"`, " a\nb ", ""} {
+		f := newTyped()
+		if err := f.Parse([]string{"--reason", text}); err != nil || f.reason != text {
+			t.Errorf("%q: got %q, %v", text, f.reason, err)
+		}
+	}
+}
+
+func TestEmptyMeansNotSet(t *testing.T) {
+	t.Parallel()
+	for _, flag := range []string{"region", "auth-file", "upstream", "replicas", "host-rate", "offline", "timeout", "join", "sumdb", "since"} {
+		want := newTyped().got(flag)
+		for _, empty := range []string{"", " ", `""`, "''", "\r", "\n"} {
+			f := newTyped()
+			if _, err := settings.Complete(f.FlagSet, nil, []string{settings.Variable(flag) + "=" + empty}); err != nil || f.got(flag) != want || f.Changed(flag) {
+				t.Errorf("%s=%q: got %q, %v, want the default %q", settings.Variable(flag), empty, f.got(flag), err, want)
+			}
+		}
+		for _, empty := range []string{"", "~", "null", `""`, "[]", "# nothing", `[""]`} {
+			f := newTyped()
+			f.config = write(t, flag+": "+empty+"\n")
+			if _, err := settings.Complete(f.FlagSet, nil, nil); err != nil || f.got(flag) != want || f.Changed(flag) {
+				t.Errorf("%s: %s: got %q, %v, want the default %q", flag, empty, f.got(flag), err, want)
+			}
+		}
+	}
+}
+
+// An empty variable hides nothing that the file says.
+func TestPrecedence(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		args, env []string
+		want      string
+	}{
+		{nil, nil, "file"},
+		{nil, []string{"RINGMOD_REGION="}, "file"},
+		{nil, []string{"RINGMOD_REGION=variable"}, "variable"},
+		{[]string{"--region=flag"}, []string{"RINGMOD_REGION=variable"}, "flag"},
+		{nil, []string{"RINGMOD_DEFAULT_REGION=unit"}, "file"},
+	} {
+		f := newTyped()
+		f.config = write(t, "region: file\n")
+		if err := f.Parse(test.args); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := settings.Complete(f.FlagSet, nil, test.env); err != nil || f.region != test.want {
+			t.Errorf("%q, %q: got %q, %v, want %q", test.args, test.env, f.region, err, test.want)
+		}
+	}
+}
+
+func TestDefaultsCountWhereNothingElseIsSaid(t *testing.T) {
+	t.Parallel()
+	file := write(t, "replicas: 3\n")
+	for _, test := range []struct{ config, replicas string }{{file, "3"}, {file + ".missing", "2"}} {
+		f := newTyped()
+		from, err := settings.Complete(f.FlagSet, []string{"data-dir"}, []string{
+			"RINGMOD_DEFAULT_CONFIG=" + test.config, "RINGMOD_DEFAULT_REGION=unit", "RINGMOD_DEFAULT_DATA_DIR=/x", "RINGMOD_DEFAULT_NAME=x",
+		})
+		if err != nil || f.region != "unit" || f.got("replicas") != test.replicas {
+			t.Errorf("%s: region %q, replicas %s, %v", test.config, f.region, f.got("replicas"), err)
+		}
+		if want := []string{"RINGMOD_DEFAULT_NAME"}; !slices.Equal(from.Unknown, want) {
+			t.Errorf("got %q, want %q to be noted", from.Unknown, want)
+		}
+	}
+	_, err := settings.Complete(newTyped().FlagSet, nil, []string{"RINGMOD_DEFAULT_REGIN=eu"})
+	if err == nil || !strings.Contains(err.Error(), "did you mean RINGMOD_DEFAULT_REGION?") {
+		t.Errorf("a misspelt default: %v", err)
+	}
+}
+
+func TestFilesInEveryForm(t *testing.T) {
+	t.Parallel()
+	var wide []byte
+	for _, unit := range utf16.Encode([]rune("\ufeffjoin: a:1, b:2\r\nreplicas: 3\r\n")) {
+		wide = append(wide, byte(unit), byte(unit>>8))
+	}
+	for name, text := range map[string]string{
+		"a list of YAML":          "join: [a:1, b:2]\nreplicas: 3\n",
+		"a list in lines":         "join:\n- a:1\n- b:2\nreplicas: 3\n",
+		"a block":                 "join: |\n  a:1\n  b:2\nreplicas: 3\n",
+		"a folded block":          "join: >\n  a:1\n  b:2\nreplicas: 3\n",
+		"JSON":                    `{"join": ["a:1", "b:2"], "replicas": "3"}`,
+		"a mark and Windows":      "\ufeffjoin: a:1 b:2\r\nreplicas: 3\r\n",
+		"UTF-16":                  string(wide),
+		"old Mac line ends":       "join: a:1 b:2\rreplicas: 3\r",
+		"document marks":          "---\njoin: a:1,b:2\nreplicas: 3\n---\n",
+		"an alias":                "join: a:1,b:2\nreplicas: &n 3\nhost-rate: *n\n",
+		"a key of other commands": "join: a:1,b:2\nreplicas: 3\nhttp-addr: :8080\n",
+		"no final newline":        "join: a:1,b:2\nreplicas: 3 # as ever",
+	} {
+		f := newTyped()
+		f.config = write(t, text)
+		if _, err := settings.Complete(f.FlagSet, []string{"http-addr"}, nil); err != nil || f.got("join") != "[a:1,b:2]" || f.replicas != 3 {
+			t.Errorf("%s: got %s and %d, %v", name, f.got("join"), f.replicas, err)
+		}
+	}
+}
+
+// Place, cause and cure are in one line.
+func TestMistakesAreNamed(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct{ env, file, want string }{
+		{env: "RINGMOD_AUTH_FILES=x", want: "RINGMOD_AUTH_FILES is no setting: did you mean RINGMOD_AUTH_FILE?"},
+		{env: "RINGMOD_UPSTREM=x", want: "did you mean RINGMOD_UPSTREAM?"},
+		{env: "RINGMOD_JION=x", want: "did you mean RINGMOD_JOIN?"},
+		{env: "ringmod_auth_file=x", want: "did you mean RINGMOD_AUTH_FILE?"},
+		{env: "RINGMOD_AUTH-FILE=x", want: "did you mean RINGMOD_AUTH_FILE?"},
+		{env: "RINGMOD_OFFLINE=perhaps", want: `RINGMOD_OFFLINE: "perhaps": write true or false`},
+		{env: "RINGMOD_REPLICAS=two", want: `RINGMOD_REPLICAS: "two": want a number`},
+		{env: "RINGMOD_REPLICAS=0.5", want: `RINGMOD_REPLICAS: "0.5": want a whole number`},
+		{env: "RINGMOD_TIMEOUT=soon", want: "want a time such as 60s"},
+		{env: "RINGMOD_REGION=eu\nus", want: "RINGMOD_REGION: it takes one value"},
+		{env: "RINGMOD_AUTH_FILE=$HOME/tokens", want: "write the whole path"},
+		{env: "RINGMOD_AUTH_FILE=%APPDATA%\\tokens", want: "write the whole path"},
+		{env: "RINGMOD_AUTH_FILE=~me/tokens", want: "write the whole path"},
+		{file: "region: eu\nhtp-rate: 5\nhost-rte: 5\n", want: `line 2: unknown key "htp-rate"`},
+		{file: "host_rate: 5\n", want: `line 1: unknown key "host_rate": did you mean host-rate?`},
+		{file: "RINGMOD_HOST_RATE: 5\n", want: "did you mean host-rate?"},
+		{file: "rate: 5\n", want: `unknown key "rate": did you mean host-rate?`},
+		{file: "data-dri: /x\n", want: `unknown key "data-dri": did you mean data-dir?`}, // of another command
+		{file: "config: x\n", want: `unknown key "config"; the keys are the names of the flags`},
+		{file: "region: eu\nregion: us\n", want: "line 2: the same key as in line 1"},
+		{file: "region: [eu, us]\n", want: "line 1: region: it takes one value"},
+		{file: "region: {eu: us}\n", want: "line 1: region: want a value or a list of values"},
+		{file: "offline: perhaps\n", want: `line 1: offline: "perhaps": write true or false`},
+		{file: "region=eu\n", want: "line 1: write KEY: VALUE"},
+		{file: "region:eu\n", want: "line 1: write KEY: VALUE"},
+		{file: "region: eu\nupstream:https://a.test\n", want: "write KEY: VALUE"},
+		{file: "join:\n\t- a:1\n", want: "line 2 begins with a tab"},
+		{file: "region: eu # f\xfcr alle\n", want: "line 1 is not UTF-8"},
+		{file: "region: eu\n---\noffline: true\n", want: "second document"},
+		{file: "- region\n", want: "write KEY: VALUE"},
+	} {
+		f := newTyped()
+		var environ []string
+		if f.config = ""; test.file != "" {
+			f.config = write(t, test.file)
+		} else {
+			environ = []string{test.env}
+		}
+		if _, err := settings.Complete(f.FlagSet, []string{"data-dir"}, environ); err == nil || !strings.Contains(err.Error(), test.want) || strings.Contains(err.Error(), "\n") {
+			t.Errorf("%q: got %v, want one line with %q", test.env+test.file, err, test.want)
+		}
+	}
+}
+
+func TestVariablesOfOthersPass(t *testing.T) {
+	t.Parallel()
+	kubernetes := []string{
+		"RINGMOD_PORT=tcp://10.0.0.1:8080", "RINGMOD_SERVICE_HOST=10.0.0.1", "RINGMOD_SERVICE_PORT=8080", "RINGMOD_SERVICE_PORT_HTTP=8080", "RINGMOD_PORT_8080_TCP=tcp://10.0.0.1:8080",
+		"RINGMOD_PORT_8080_TCP_PROTO=tcp", "RINGMOD_PORT_8080_TCP_PORT=8080", "RINGMOD_PORT_8080_TCP_ADDR=10.0.0.1", "RINGMOD_GATEWAY_SERVICE_HOST=10.0.0.1", "RINGMOD_GATEWAY_PORT=tcp://10.0.0.1:8080",
+	}
+	f := newTyped()
+	environ := slices.Concat(kubernetes, []string{"PATH=/bin", "RINGMOD_DATA_DIR=/x", "RINGMOD_IMAGE=ringmod:1", "RINGMOD_DATADIR=/x", "RINGMOD_AUTH_FILES="})
+	from, err := settings.Complete(f.FlagSet, []string{"data-dir"}, environ)
+	want := []string{"RINGMOD_DATADIR: did you mean RINGMOD_DATA_DIR?", "RINGMOD_IMAGE"}
+	if err != nil || !slices.Equal(from.Unknown, want) {
+		t.Errorf("got %q, %v, want %q to be noted", from.Unknown, err, want)
+	}
+}
+
+func TestErrorsTellWhereAValueComesFrom(t *testing.T) {
+	t.Parallel()
+	f := newTyped()
+	f.config = write(t, "replicas: 3\nregion: eu west\n")
+	if err := f.Parse([]string{"--timeout=1s"}); err != nil {
+		t.Fatal(err)
+	}
+	from, err := settings.Complete(f.FlagSet, nil, []string{"RINGMOD_OFFLINE=true"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for text, want := range map[string]string{
+		"--region is bad":             "--region is bad (--region comes from " + f.config + ", line 2)",
+		"--offline, --timeout: bad":   "--offline, --timeout: bad (--offline comes from RINGMOD_OFFLINE)",
+		"--timeout is bad, --timeout": "--timeout is bad, --timeout",
+	} {
+		if got := from.Explain(&os.PathError{Op: "", Path: "", Err: textError(text)}); !strings.Contains(got.Error(), want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+	if from.Explain(nil) != nil {
+		t.Error("no error became one")
+	}
+}
+
+type textError string
+
+func (e textError) Error() string { return string(e) }
+
+// Data that was stored under a name with a ~ or quotes in it is found again.
+func TestPathThatExistsAsItIsWritten(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{`"cache"`, "cache ", "$HOME", "~cache"} {
+		dir := filepath.Join(t.TempDir(), name)
+		if err := os.Mkdir(dir, 0o755); err != nil {
+			t.Fatal(err)
+		}
+		var path string
+		if err := settings.Path(&path).Set(dir); err != nil || path != dir {
+			t.Errorf("%q: got %q, %v", dir, path, err)
+		}
+	}
+}
+
+// Whatever a file holds, it is read or refused in one line that names no secret.
+func FuzzComplete(f *testing.F) {
+	for _, seed := range []string{"region: eu\n", "join: [a:1, b:2]\n", "a: &a [*a]\n", "---\n---\n", "<<: {region: eu}\n", "\xff\xfer\x00", "? [a]\n: b\n", "region: !!binary eA==\n", "%YAML 1.1\n---\nregion: eu"} {
+		f.Add(seed, " eu ")
+	}
+	dir := f.TempDir()
+	f.Fuzz(func(t *testing.T, text, value string) {
+		flags := newTyped()
+		file, err := os.CreateTemp(dir, "*.yaml")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer os.Remove(file.Name())
+		defer file.Close()
+		if _, err := file.WriteString(text); err != nil {
+			t.Fatal(err)
+		}
+		flags.config = file.Name()
+		if _, err := settings.Complete(flags.FlagSet, nil, []string{"RINGMOD_REGION=" + value, "RINGMOD_JOIN=" + value, "RINGMOD_TIMEOUT=" + value}); err != nil && strings.TrimSpace(err.Error()) == "" {
+			t.Errorf("%q, %q: an error without text", text, value)
+		}
+		if got := settings.Clean(value); settings.Clean(got) != got && !strings.ContainsAny(got, "\"'`“”„«»") {
+			t.Errorf("%q is clean as %q, and that as %q", value, got, settings.Clean(got))
+		}
+	})
+}
+
+// cmd and PowerShell hand over what other shells replace.
+func TestPatternsOfFilesAreReplacedAsShellsDoIt(t *testing.T) {
+	home := t.TempDir()
+	t.Setenv("HOME", home)
+	t.Setenv("USERPROFILE", home)
+	a, b := filepath.Join(home, "a [1].tar"), filepath.Join(home, "b.tar")
+	for _, file := range []string{a, b} {
+		if err := os.WriteFile(file, nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	got := settings.Files([]string{"-", "~/*.tar", a, "~", filepath.Join(home, "*.zip"), "golang.org/x/mod@latest"})
+	if want := []string{"-", a, b, a, home, filepath.Join(home, "*.zip"), "golang.org/x/mod@latest"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

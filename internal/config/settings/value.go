@@ -1,0 +1,274 @@
+package settings
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/spf13/pflag"
+
+	"github.com/ringmod/ringmod/internal/config/textfile"
+)
+
+// Lenient makes flags of pflag's types read their values as people write them; those of
+// this package's types do so by themselves. Lists of pflag's are taken as they are.
+func Lenient(flags *pflag.FlagSet) {
+	flags.VisitAll(func(f *pflag.Flag) {
+		if read := readers[f.Value.Type()]; read != nil {
+			f.Value = &value{f.Value, read}
+		}
+	})
+}
+
+// value cleans what it hands to the value below it.
+type value struct {
+	pflag.Value
+
+	read func(text string) (string, error)
+}
+
+func (v *value) Set(raw string) error {
+	text := Clean(raw)
+	if text == "" && v.Type() != "string" {
+		return errEmpty
+	}
+	text, err := v.read(text)
+	if err != nil {
+		return err
+	}
+	return v.Value.Set(text)
+}
+
+// readers turn a clean value into what pflag's types take.
+var readers = map[string]func(string) (string, error){ //nolint:gochecknoglobals // a table that never changes
+	"string":   word,
+	"bool":     truth,
+	"int":      whole,
+	"float64":  number,
+	"duration": duration,
+}
+
+// Clean returns text without the white space and the one pair of quotes around it, as env
+// files and copied text leave them.
+func Clean(text string) string { return trim(textfile.Unquote(trim(text))) }
+
+// trim removes white space and invisible characters, such as a byte-order mark.
+func trim(text string) string {
+	return strings.TrimFunc(text, func(r rune) bool { return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) })
+}
+
+var errOneValue = errors.New("it takes one value")
+
+func word(text string) (string, error) {
+	if strings.ContainsFunc(text, unicode.IsControl) {
+		return "", errOneValue
+	}
+	return text, nil
+}
+
+func truth(text string) (string, error) {
+	switch strings.ToLower(text) {
+	case "true", "yes", "on", "y", "t", "1":
+		return "true", nil
+	case "false", "no", "off", "n", "f", "0":
+		return "false", nil
+	default:
+		return "", errors.New("write true or false")
+	}
+}
+
+func whole(text string) (string, error) {
+	if text, err := number(text); err != nil {
+		return text, err
+	}
+	if _, err := strconv.Atoi(text); err != nil {
+		return "", errors.New("want a whole number")
+	}
+	return text, nil
+}
+
+func number(text string) (string, error) {
+	if _, err := strconv.ParseFloat(text, 64); err != nil {
+		return "", errors.New("want a number")
+	}
+	return text, nil
+}
+
+// longUnits are the units of time as people write them and time.ParseDuration does not.
+var longUnits = regexp.MustCompile(`(?i)(\d)(?:(s)(?:econds?|ecs?)|(m)(?:inutes?|ins?)|(h)(?:ours?|rs?))`)
+
+// duration takes what time.ParseDuration does, and seconds without a unit.
+func duration(text string) (string, error) {
+	if _, err := time.ParseDuration(text); err == nil {
+		return text, nil
+	}
+	short := longUnits.ReplaceAllString(strings.ReplaceAll(text, " ", ""), "$1$2$3$4")
+	if _, err := strconv.ParseFloat(short, 64); err == nil {
+		short += "s"
+	}
+	short = strings.ToLower(short)
+	if _, err := time.ParseDuration(short); err != nil {
+		return "", errors.New("want a time such as 60s or 1m30s")
+	}
+	return short, nil
+}
+
+// text is a flag of one text, a pflag.Value.
+type text struct {
+	to   *string
+	kind string
+	read func(raw string) (string, error)
+}
+
+func (t *text) String() string {
+	if t.to == nil {
+		return ""
+	}
+	return *t.to
+}
+
+func (t *text) Type() string { return t.kind }
+
+func (t *text) Set(raw string) error {
+	clean, err := t.read(raw)
+	if err == nil {
+		*t.to = clean
+	}
+	return err
+}
+
+// Text returns a flag of words for people, which are taken as they are.
+func Text(to *string) pflag.Value {
+	return &text{to, "text", func(raw string) (string, error) { return raw, nil }}
+}
+
+// Lines returns a flag of one text with commas in it, which may be written in several lines.
+func Lines(to *string) pflag.Value {
+	return &text{to, "lines", func(raw string) (string, error) { return strings.Join(split(raw, isLineEnd), ","), nil }}
+}
+
+// Path returns a flag that names a file or folder: "~/" is the home folder.
+func Path(to *string) pflag.Value { return &text{to, "path", path} }
+
+// Switch returns a flag that is written on or off.
+func Switch(to *bool) pflag.Value { return (*toggle)(to) }
+
+type toggle bool
+
+func (t *toggle) String() string {
+	if t != nil && bool(*t) {
+		return "on"
+	}
+	return "off"
+}
+
+func (t *toggle) Type() string { return "switch" }
+
+func (t *toggle) Set(raw string) error {
+	text, err := truth(Clean(raw))
+	if err != nil {
+		return errors.New("write on or off")
+	}
+	*t = text == "true"
+	return nil
+}
+
+// variable is what only a shell would replace.
+var variable = regexp.MustCompile(`\$\{?[A-Za-z_]|%[A-Za-z_]+%|^~[^/\\]`)
+
+// path reads a path. One that exists just as it is written is that one: data may have been
+// stored there.
+func path(raw string) (string, error) {
+	if _, err := os.Lstat(raw); err == nil && raw != "" {
+		return raw, nil
+	}
+	text, err := word(Clean(raw))
+	if err != nil {
+		return "", err
+	}
+	if variable.MatchString(text) {
+		return "", errors.New("variables and ~USER are for a shell: write the whole path")
+	}
+	if rest, ok := strings.CutPrefix(text, "~"); ok {
+		home, err := os.UserHomeDir()
+		return filepath.Join(home, strings.TrimLeft(rest, `/\`)), err
+	}
+	return text, nil
+}
+
+// Files does with arguments that name files what cmd and PowerShell leave to programs: it puts the home folder in place
+// of ~, and what there is in place of patterns.
+func Files(args []string) []string {
+	var names []string
+	for _, arg := range args {
+		if strings.HasPrefix(arg, "~") {
+			if name, err := path(arg); err == nil {
+				arg = name
+			}
+		}
+		found := []string{arg}
+		if strings.ContainsAny(arg, "*?") {
+			if there, err := filepath.Glob(arg); err == nil && len(there) > 0 {
+				found = there
+			}
+		}
+		names = append(names, found...)
+	}
+	return names
+}
+
+func isLineEnd(r rune) bool { return r == '\n' || r == '\r' }
+
+// list is a repeatable flag whose values may also be written as one.
+type list struct {
+	to    *[]string
+	parts func(r rune) bool
+	given bool
+}
+
+// Words returns a repeatable flag of values that hold no white space: that parts them, too.
+func Words(to *[]string) pflag.Value {
+	return &list{to: to, parts: func(r rune) bool { return isPart(r) || unicode.IsSpace(r) }}
+}
+
+// Items returns a repeatable flag of values with commas, semicolons or line ends between them.
+func Items(to *[]string) pflag.Value { return &list{to: to, parts: isPart} }
+
+func isPart(r rune) bool { return r == ',' || r == ';' || isLineEnd(r) }
+
+func (l *list) String() string {
+	if l.to == nil || len(*l.to) == 0 {
+		return ""
+	}
+	return "[" + strings.Join(*l.to, ",") + "]"
+}
+
+func (l *list) Type() string { return "list" }
+
+// Set adds values. The first call replaces the default.
+func (l *list) Set(raw string) error {
+	more := split(raw, l.parts)
+	if len(more) == 0 {
+		return errEmpty
+	}
+	if !l.given {
+		*l.to, l.given = nil, true
+	}
+	*l.to = append(*l.to, more...)
+	return nil
+}
+
+// split returns the clean parts of a text that are not empty.
+func split(text string, parts func(r rune) bool) []string {
+	items := strings.FieldsFunc(Clean(text), parts)
+	for i, item := range items {
+		items[i] = Clean(item)
+	}
+	return slices.DeleteFunc(items, func(item string) bool { return item == "" })
+}

@@ -1,0 +1,80 @@
+package textfile_test
+
+import (
+	"bytes"
+	"testing"
+	"unicode/utf16"
+
+	"github.com/ringmod/ringmod/internal/config/textfile"
+)
+
+// wide returns text as UTF-16 in one of the two byte orders.
+func wide(text string, big bool) string {
+	var b []byte
+	for _, unit := range utf16.Encode([]rune(text)) {
+		if big {
+			b = append(b, byte(unit>>8), byte(unit))
+		} else {
+			b = append(b, byte(unit), byte(unit>>8))
+		}
+	}
+	return string(b)
+}
+
+func TestOneTextInEveryFormIsTheSameText(t *testing.T) {
+	t.Parallel()
+	const want = "# für alle\nci  s3cret\n\n"
+	for name, saved := range map[string]string{
+		"as it is":                       want,
+		"UTF-8 with a mark":              "\ufeff" + want,
+		"Windows line ends":              "# für alle\r\nci  s3cret\r\n\r\n",
+		"old Mac line ends":              "# für alle\rci  s3cret\r\r",
+		"two kinds of line ends":         "# für alle\r\nci  s3cret\n\r\n",
+		"UTF-16, little endian":          wide("\ufeff"+want, false),
+		"UTF-16, big endian":             wide("\ufeff"+want, true),
+		"UTF-16, little endian, no mark": wide(want, false),
+		"UTF-16, big endian, no mark":    wide(want, true),
+		"UTF-16 with Windows line ends":  wide("\ufeff# für alle\r\nci  s3cret\r\n\r\n", false),
+	} {
+		if got := string(textfile.Decode([]byte(saved))); got != want {
+			t.Errorf("%s: got %q, want %q", name, got, want)
+		}
+	}
+}
+
+func TestBytesThatAreNoUTF8Stay(t *testing.T) {
+	t.Parallel()
+	for _, saved := range []string{"", "x", "\xff", "# f\xfcr alle\nci s3cret\n"} {
+		if got := string(textfile.Decode([]byte(saved))); got != saved {
+			t.Errorf("got %q, want %q", got, saved)
+		}
+	}
+}
+
+func TestUnquoteTakesOffOnePair(t *testing.T) {
+	t.Parallel()
+	for text, want := range map[string]string{
+		"": "", "a": "a", `"a b"`: "a b", `'a'`: "a", "`a`": "a", `""`: "", `'"a"'`: `"a"`, "“a”": "a", "„a“": "a",
+		`"`: `"`, `"a`: `"a`, `a"`: `a"`, `"a'`: `"a'`, `"a","b"`: `"a","b"`, ` "a"`: ` "a"`,
+	} {
+		if got := textfile.Unquote(text); got != want {
+			t.Errorf("%q: got %q, want %q", text, got, want)
+		}
+	}
+}
+
+// What was decoded is decoded: a second reader of the same text changes nothing.
+func FuzzDecode(f *testing.F) {
+	for _, seed := range []string{"", "a\r\nb", "\ufeffa", wide("\ufeffa\r\n", false), wide("a", true), "\xff\xfe", "\xfe\xff\x00"} {
+		f.Add([]byte(seed))
+	}
+	f.Fuzz(func(t *testing.T, data []byte) {
+		text := textfile.Decode(bytes.Clone(data))
+		if bytes.IndexByte(text, '\r') >= 0 {
+			t.Errorf("%q: %q has a carriage return", data, text)
+		}
+		if len(data) > 0 && data[0] != 0 && bytes.IndexByte(data, 0) < 0 && data[0] < 0x80 && !bytes.Equal(textfile.Decode(text), text) {
+			t.Errorf("%q: %q is not the same when it is decoded again", data, text)
+		}
+	})
+}

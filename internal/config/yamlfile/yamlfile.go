@@ -1,0 +1,132 @@
+// Package yamlfile reads YAML files that people write: one document of keys and values.
+//
+// Its errors name the line and what to do about it. They hold nothing of the file, which
+// may have secrets in it.
+package yamlfile
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"unicode"
+	"unicode/utf8"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/ringmod/ringmod/internal/config/textfile"
+)
+
+// Keys returns the keys and values of a document in turn, none where there are only
+// comments.
+func Keys(data []byte) ([]*yaml.Node, error) {
+	data = textfile.Decode(data)
+	docs := yaml.NewDecoder(bytes.NewReader(bytes.ReplaceAll(data, []byte("\u00a0"), []byte(" "))))
+	var doc, more yaml.Node
+	switch err := docs.Decode(&doc); {
+	case errors.Is(err, io.EOF):
+		return nil, nil
+	case err != nil:
+		return nil, syntax(data, err)
+	}
+	root := doc.Content[0]
+	switch err := docs.Decode(&more); {
+	case err != nil && !errors.Is(err, io.EOF):
+		return nil, syntax(data, err)
+	case err == nil && !isNull(more.Content[0]): // a file may end with ---
+		return nil, fmt.Errorf("line %d: a second document begins behind ---: write all into one", more.Line)
+	case isNull(root):
+		return nil, nil
+	case root.Kind != yaml.MappingNode:
+		return nil, fmt.Errorf("line %d: %w", root.Line, errForm)
+	}
+	for _, node := range root.Content {
+		if escaped.MatchString(node.Value) {
+			return nil, fmt.Errorf("line %d: %w", node.Line, errBackslash)
+		}
+	}
+	if err := unique(root.Content); err != nil {
+		return nil, err
+	}
+	return root.Content, nil
+}
+
+func isNull(node *yaml.Node) bool { return node.Tag == "!!null" }
+
+func unique(keys []*yaml.Node) error {
+	lines := make(map[string]int)
+	for i := 0; i < len(keys); i += 2 {
+		if line := lines[keys[i].Value]; line > 0 {
+			return fmt.Errorf("line %d: the same key as in line %d", keys[i].Line, line)
+		}
+		lines[keys[i].Value] = keys[i].Line
+	}
+	return nil
+}
+
+var (
+	errForm      = errors.New("write KEY: VALUE, with a space behind the colon; what begins with *, &, !, @, % or ` wants quotes")
+	errBackslash = errors.New(`within double quotes a \ means something else: write 'C:\FOLDER' in single ones`)
+
+	place = regexp.MustCompile(`line \d+`)
+	tab   = regexp.MustCompile(`^ *\t\s*[^\s#]`)
+	key   = regexp.MustCompile(`^( *)[A-Za-z][\w-]*:(?:\s+([^\s#&|>]?)|$)`)
+	// folder is a path of Windows in double quotes, and escaped what YAML makes of one: a tab of the \t in "C:\temp".
+	folder  = regexp.MustCompile(`^[^#]*"(?:[^"]*[A-Za-z]:|\\)\\[^\\]`)
+	escaped = regexp.MustCompile(`^(?:file:/*)?[A-Za-z]:[\pC\p{Zl}\p{Zp}]`)
+	equals  = regexp.MustCompile(`^\s*[A-Za-z][\w-]*(=|:\S)`)
+)
+
+// syntax says in which line a file is no YAML, and why.
+func syntax(data []byte, err error) error {
+	n := 0
+	for line := range bytes.Lines(data) {
+		n++
+		switch {
+		case !utf8.Valid(line):
+			return fmt.Errorf("line %d is not UTF-8: save the file in that encoding", n)
+		case bytes.ContainsFunc(bytes.TrimSuffix(line, []byte("\n")), func(r rune) bool { return unicode.IsControl(r) && r != '\t' }):
+			return fmt.Errorf("line %d has a control character", n)
+		case tab.Match(line):
+			return fmt.Errorf("line %d begins with a tab: YAML takes spaces only", n)
+		case bytes.HasPrefix(line, []byte("```")):
+			return fmt.Errorf("line %d belongs to the page that this was copied from: take it out", n)
+		case folder.Match(line):
+			return fmt.Errorf("line %d: %w", n, errBackslash)
+		case equals.Match(line):
+			return fmt.Errorf("line %d: %w", n, errForm)
+		}
+	}
+	if n := astray(data); n > 0 {
+		return fmt.Errorf("line %d: begin it in the same column as the keys before", n)
+	}
+	if at := place.FindString(err.Error()); at != "" {
+		return fmt.Errorf("%s: %w", at, errForm)
+	}
+	return errForm
+}
+
+// astray returns the first line whose key begins to the right of one that has a value, or to the left of the first one.
+// It is what a line becomes whose # gives way to a space.
+func astray(data []byte) int {
+	n, first, above := 0, -1, -1 // columns; above is that of a key with a value
+	for line := range bytes.Lines(data) {
+		n++
+		m := key.FindSubmatch(line)
+		if m == nil {
+			continue
+		}
+		column := len(m[1])
+		if above >= 0 && column > above || column < first {
+			return n
+		}
+		if above = -1; len(m[2]) > 0 {
+			above = column
+		}
+		if first < 0 {
+			first = column
+		}
+	}
+	return 0
+}

@@ -1,0 +1,59 @@
+package modname_test
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/internal/modules/modname"
+)
+
+// Whatever is taken has one spelling, which is taken for the same; each spelling that is
+// proposed is taken; and a text that ends where a version should follow never stands for a
+// whole module.
+func FuzzParse(f *testing.F) {
+	for _, seed := range []string{
+		"github.com/acme/lib@v1.2.3", "https://github.com/acme/lib/releases/tag/sub%2Fv2.0.0", "git@github.com:acme/lib.git", "github.com/acme/...",
+		"http://[::1]:8080/-/m/example.com/a@v1.0.0", "github.com/BurntSushi/toml/@v/list", "sumdb/sum.golang.org/latest", "x/mod", "a.b/c@1.2.3",
+		"https://gitlab.example.com/g/l/-/tree/main?ref=v1.0.0#x", "gopkg.in/yaml@v2.4.0", "<“a.b/!c”>", "a.b/c/v1.2.3", "/go/pkg/mod/cache/download/a.b/@v/v1.0.0.zip",
+	} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		n, err := modname.Parse(text)
+		if err != nil {
+			checkError(t, text, err)
+		} else {
+			checkName(t, text, n)
+		}
+		if n, err := modname.Parse(text + "@"); err == nil && n.Version == "" && n.Target == "" && !strings.ContainsAny(text, "#?") {
+			t.Errorf("%q is taken for all of %s", text+"@", n)
+		}
+		_, _ = modname.ParseAll(strings.Split(text, " "))
+	})
+}
+
+func checkName(t *testing.T, text string, n modname.Name) {
+	t.Helper()
+	if again, err := modname.Parse(n.String()); err != nil || again != n {
+		t.Errorf("%q is taken for %+v, whose spelling %q for %+v, %v", text, n, n, again, err)
+	}
+	if !n.Below && n.Path != "" && module.CheckPath(n.Path) != nil {
+		t.Errorf("%q is taken for %+v", text, n)
+	}
+}
+
+func checkError(t *testing.T, text string, err error) {
+	t.Helper()
+	bad, ok := errors.AsType[*modname.Error](err)
+	if !ok || strings.Contains(err.Error(), "\n") {
+		t.Fatalf("%q: %v", text, err)
+	}
+	for _, instead := range bad.Instead {
+		if n, err := modname.Parse(instead); err != nil || n.String() != instead {
+			t.Errorf("%q: %q is proposed, which is taken for %q, %v", text, instead, n, err)
+		}
+	}
+}

@@ -1,0 +1,56 @@
+package resolve
+
+import (
+	"slices"
+
+	"golang.org/x/mod/modfile"
+	"golang.org/x/mod/semver"
+
+	"github.com/ringmod/ringmod/internal/modules/gomod"
+)
+
+// Retracts reports whether a go.mod retracts any version.
+func Retracts(goMod []byte) bool { return len(retractions(goMod)) > 0 }
+
+// Covers reports whether a retraction includes a version.
+func Covers(r modfile.VersionInterval, version string) bool {
+	return semver.Compare(r.Low, version) <= 0 && semver.Compare(version, r.High) <= 0
+}
+
+// retractions returns none for an invalid go.mod, which is how the go command treats it when selecting versions.
+func retractions(goMod []byte) (all []modfile.VersionInterval) {
+	err := gomod.Scan(goMod, func(f *modfile.File) {
+		for _, r := range f.Retract {
+			all = append(all, r.VersionInterval)
+		}
+	})
+	if err != nil {
+		return nil
+	}
+	return all
+}
+
+// retracted returns a function that reports whether a version is known to be retracted.
+func (m *Module) retracted() func(version string) bool {
+	all := retractions(m.goMod(m.Authority()))
+	return func(version string) bool {
+		return slices.ContainsFunc(all, func(r modfile.VersionInterval) bool { return Covers(r, version) })
+	}
+}
+
+// hasGoMod reports whether the author of a version wrote a go.mod, assuming so if it cannot be read.
+func (m *Module) hasGoMod(version string) bool {
+	return string(m.goMod(version)) != "module "+modfile.AutoQuote(m.Path)+"\n"
+}
+
+func (m *Module) goMod(version string) []byte {
+	data, ok := m.goMods[version]
+	if !ok && version != "" {
+		if m.goMods == nil {
+			m.goMods = map[string][]byte{}
+		}
+		data = m.Read(version, Mod)
+		m.goMods[version] = data
+	}
+	return data
+}

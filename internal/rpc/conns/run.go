@@ -1,0 +1,185 @@
+package conns
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	health "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/status"
+
+	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/work"
+)
+
+const (
+	sweepEvery = time.Second
+	// answerLimit is how long Answers waits for a peer that gives other signs of life.
+	answerLimit = wire.Silence / 2
+
+	// A probe of a peer that is stopped waits at its door, and so is answered in
+	// the moment in which the peer goes on.
+	probeLimit = maxPause
+)
+
+// Run looks after the peers until ctx is done, then closes all connections, which
+// breaks the calls that are left, and returns nil. Get and Conn work before Run,
+// and no longer after it.
+func (s *Set) Run(ctx context.Context) error {
+	var watchers sync.WaitGroup
+	defer s.shut()
+	defer watchers.Wait()
+	tick := time.NewTicker(sweepEvery)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-s.wake:
+		case <-tick.C:
+			s.sweep()
+		}
+		s.watchAll(ctx, &watchers)
+	}
+}
+
+func (s *Set) shut() {
+	s.mu.Lock()
+	s.closed = true
+	for _, p := range s.peers {
+		s.retire(p)
+	}
+	all := s.retired
+	s.retired = nil
+	s.mu.Unlock()
+	for _, p := range all {
+		p.close()
+	}
+	s.running.Wait()
+}
+
+// sweep retires the peers that the view no longer has as they were, and closes those
+// that are retired and idle.
+func (s *Set) sweep() {
+	s.mu.Lock()
+	for id, p := range s.peers {
+		if m, ok := s.cfg.View.Member(id); !ok || p.life != lifeOf(m) {
+			s.retire(p)
+			continue
+		}
+		p.knock()
+	}
+	var idle []*peer
+	s.retired = slices.DeleteFunc(s.retired, func(p *peer) bool {
+		if p.idle() {
+			idle = append(idle, p)
+			return true
+		}
+		return false
+	})
+	s.mu.Unlock()
+	for _, p := range idle {
+		p.close()
+	}
+}
+
+// watchAll starts watching the peers that are in doubt, or whose breaker is open.
+func (s *Set) watchAll(ctx context.Context, watchers *sync.WaitGroup) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, p := range s.peers {
+		if p.stopWatch != nil || !p.doubtful.Load() && !p.breaker.isOpen() {
+			continue
+		}
+		watching, stop := context.WithCancel(ctx)
+		p.stopWatch = stop
+		watchers.Go(func() {
+			s.watch(watching, p)
+			stop()
+			s.mu.Lock()
+			p.stopWatch = nil
+			s.mu.Unlock()
+		})
+	}
+}
+
+// watch asks a peer for its health: once where there is doubt, until it answers
+// where the breaker is open.
+func (s *Set) watch(ctx context.Context, p *peer) {
+	if !p.breaker.isOpen() && !p.inquire(ctx) {
+		return
+	}
+	wait := p.breaker.wait()
+	for work.Sleep(ctx, wait) == nil && p.breaker.isOpen() {
+		start := time.Now()
+		if p.healthy(ctx, probeLimit) == nil {
+			if p.breaker.answered() {
+				p.closed()
+			}
+			return
+		}
+		wait = p.breaker.wait() - time.Since(start)
+	}
+}
+
+// inquire clears a doubt, and reports whether that opened the breaker. Silence does; an
+// error is as good as that of a call.
+func (p *peer) inquire(ctx context.Context) bool {
+	p.doubtful.Store(false)
+	epoch := p.breaker.now()
+	err := p.healthy(ctx, wire.Silence)
+	if err == nil || ctx.Err() != nil {
+		return false
+	}
+	var bad bool
+	if status.Code(err) == codes.DeadlineExceeded {
+		bad = p.breaker.trip()
+	} else {
+		bad = p.breaker.failure(epoch, false)
+	}
+	if bad {
+		p.opened(err)
+	}
+	return bad
+}
+
+// healthy asks the peer how it is. A server without a health service is well
+// enough.
+func (p *peer) healthy(ctx context.Context, limit time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	p.pulse.checks.Add(1)
+	defer p.pulse.checks.Add(-1)
+	p.await()
+	over, _ := least(&p.links)
+	r, err := health.NewHealthClient(over).Check(ctx, &health.HealthCheckRequest{}, grpc.WaitForReady(true))
+	if status.Code(err) == codes.Unimplemented {
+		r, err = &health.HealthCheckResponse{Status: health.HealthCheckResponse_SERVING}, nil
+	}
+	if err == nil && r.GetStatus() != health.HealthCheckResponse_SERVING {
+		err = fmt.Errorf("its health is %v", r.GetStatus())
+	}
+	result := resultOK
+	if err != nil {
+		result = resultFailed
+	}
+	p.set.probes.WithLabelValues(result).Inc()
+	return err
+}
+
+func (p *peer) opened(err error) {
+	p.set.log.Warn("peer does not answer, asking others", "peer", p.id, "err", err)
+	p.set.wake.Notify()
+}
+
+func (p *peer) closed() { p.set.log.Info("peer answers again", "peer", p.id) }
+
+// suspect lets Run ask the peer for its health, now.
+func (p *peer) suspect() {
+	p.doubtful.Store(true)
+	p.set.wake.Notify()
+}

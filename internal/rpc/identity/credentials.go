@@ -1,0 +1,282 @@
+package identity
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/ringmod/ringmod/internal/config/pemfile"
+	"github.com/ringmod/ringmod/internal/config/reload"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// warnBefore is how long before the own certificate expires that is announced, or a tenth of its life.
+const warnBefore = 30 * 24 * time.Hour
+
+// Config names the files of a process.
+type Config struct {
+	Cert string // PEM: the own certificate, then those between it and the CA
+	Key  string // PEM: its private key
+	CA   string // PEM: the certificates that all others must lead to
+
+	// Self is what the own certificate must say. Empty fields may say anything.
+	Self   Identity
+	Logger *slog.Logger // nil = silent
+}
+
+// Credentials are the certificates of a process and what it makes of them. All
+// methods may be called at any time from any goroutine, also on nil.
+type Credentials struct {
+	cfg    Config
+	log    *slog.Logger
+	files  *reload.Files
+	now    atomic.Pointer[material]
+	noes   limiter // for handshakes that fail
+	warned string  // of the end of the certificate, by Run
+}
+
+// material is what the files held when they were read last and were good.
+type material struct {
+	cert      tls.Certificate // with Leaf
+	roots     *x509.CertPool
+	self      Identity
+	ends      time.Time // the first of the own certificate and those between it and the authority
+	authority time.Time // likewise, the authority that it leads to
+}
+
+// Open reads the files. Its errors name the file and the remedy.
+func Open(cfg Config) (*Credentials, error) {
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	c := &Credentials{cfg: cfg, log: cfg.Logger}
+	c.files = &reload.Files{
+		Names: []string{cfg.Cert, cfg.Key, cfg.CA}, Use: c.use,
+		Unread: func(_ int, err error) error { return fmt.Errorf("certificates between members: %w", err) },
+	}
+	return c, c.Reload()
+}
+
+// Self returns the identity in the own certificate.
+func (c *Credentials) Self() Identity {
+	if c == nil {
+		return Identity{}
+	}
+	return c.now.Load().self
+}
+
+// Expires returns when the own certificate ends.
+func (c *Credentials) Expires() time.Time {
+	if c == nil {
+		return time.Time{}
+	}
+	return c.now.Load().cert.Leaf.NotAfter
+}
+
+// Status tells when the certificates end that are in use: the own one, and of those in the CA
+// file the one that it leads to.
+func (c *Credentials) Status() []*ringmodv1.CertificateStatus {
+	if c == nil {
+		return nil
+	}
+	now := c.now.Load()
+	return []*ringmodv1.CertificateStatus{
+		{Use: "member", File: c.cfg.Cert, NotAfter: timestamppb.New(now.ends), NotBefore: timestamppb.New(now.cert.Leaf.NotBefore)},
+		{Use: "authority", File: c.cfg.CA, NotAfter: timestamppb.New(now.authority)},
+	}
+}
+
+// Run reads the files again every 5 s until ctx is done, and says what is new.
+func (c *Credentials) Run(ctx context.Context) error {
+	if c == nil {
+		<-ctx.Done()
+		return nil
+	}
+	c.warn(ctx)
+	c.files.Watch(ctx, func(changed bool, err error) {
+		if err != nil {
+			c.log.ErrorContext(ctx, "cannot reload the certificates, keeping those before", "err", err)
+		}
+		if changed {
+			now := c.now.Load()
+			c.log.InfoContext(ctx, "certificates were reloaded", "file", c.cfg.Cert, "identity", now.self.URI(),
+				"expires", now.cert.Leaf.NotAfter)
+		}
+		c.warn(ctx)
+	})
+	return nil
+}
+
+// warn announces the end of the own certificate, once ahead of time and once when it
+// has come.
+func (c *Credentials) warn(ctx context.Context) {
+	leaf := c.now.Load().cert.Leaf
+	early := min(warnBefore, leaf.NotAfter.Sub(leaf.NotBefore)/10)
+	left := time.Until(leaf.NotAfter)
+	if left > early {
+		return
+	}
+	level, msg := slog.LevelWarn, "certificate expires soon, replace the file and it will be read"
+	if left <= 0 {
+		level, msg = slog.LevelError, "certificate has expired, replace the file and it will be read"
+	}
+	if said := msg + stamp(leaf.NotAfter); said != c.warned {
+		c.warned = said
+		c.log.Log(ctx, level, msg, "file", c.cfg.Cert, "expires", leaf.NotAfter) //nolint:sloglint // two constants
+	}
+}
+
+// Reload reads the files at once. On an error those before stay in use.
+func (c *Credentials) Reload() error {
+	if c == nil {
+		return nil
+	}
+	_, err := c.files.Reload()
+	return err
+}
+
+func (c *Credentials) use(files [][]byte) error {
+	m, err := c.parse(files)
+	if err == nil {
+		c.now.Store(m)
+	}
+	return err
+}
+
+// parse holds the files to what others will hold them to.
+func (c *Credentials) parse(files [][]byte) (*material, error) {
+	m := &material{}
+	var err error
+	if m.roots, err = parseCA(c.cfg.CA, files[2]); err != nil {
+		return nil, err
+	}
+	if m.cert, err = pemfile.Pair(c.cfg.Cert, files[0], c.cfg.Key, files[1]); err != nil {
+		return nil, err
+	}
+	chain := []*x509.Certificate{m.cert.Leaf}
+	for _, der := range m.cert.Certificate[1:] {
+		between, err := x509.ParseCertificate(der)
+		if err != nil {
+			return nil, fmt.Errorf("certificate %s: %w", c.cfg.Cert, err)
+		}
+		chain = append(chain, between)
+	}
+	if m.self, err = m.identify(chain, x509.ExtKeyUsageClientAuth); err == nil && m.self.Role != Operator {
+		_, err = m.identify(chain, x509.ExtKeyUsageServerAuth)
+	}
+	if err == nil {
+		err = m.self.matches(c.cfg.Self)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("certificate %s with CA %s: %w", c.cfg.Cert, c.cfg.CA, err)
+	}
+	m.date(chain)
+	return m, nil
+}
+
+// date notes until when chain, which is valid, will be: by the way that lasts longest.
+func (m *material) date(chain []*x509.Certificate) {
+	ways, _ := m.verify(chain, x509.ExtKeyUsageClientAuth)
+	last := time.Time{}
+	for _, way := range ways {
+		if end := firstEnd(way); end.After(last) {
+			root := len(way) - 1
+			last, m.ends, m.authority = end, firstEnd(way[:root]), way[root].NotAfter
+		}
+	}
+}
+
+func firstEnd(certs []*x509.Certificate) time.Time {
+	return slices.MinFunc(certs, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }).NotAfter
+}
+
+func parseCA(name string, b []byte) (*x509.CertPool, error) {
+	found, err := pemfile.Certificates(name, b)
+	if err != nil {
+		return nil, err
+	}
+	roots := x509.NewCertPool()
+	for _, cert := range found {
+		if !cert.IsCA {
+			return nil, fmt.Errorf("%s: the certificate of %q in it is none of a CA", name, cert.Subject.CommonName)
+		}
+		roots.AddCert(cert)
+	}
+	return roots, nil
+}
+
+// identify returns the identity in a chain of certificates that is valid.
+func (m *material) identify(chain []*x509.Certificate, usage x509.ExtKeyUsage) (Identity, error) {
+	leaf := chain[0]
+	id, err := Of(leaf)
+	if err != nil {
+		return Identity{}, err
+	}
+	if leaf.IsCA {
+		return Identity{}, fmt.Errorf("the certificate of %s is one of a CA", id)
+	}
+	if _, err := m.verify(chain, usage); err != nil {
+		return Identity{}, explain(id, leaf, err)
+	}
+	return id, nil
+}
+
+// verify returns the ways from the first certificate to an authority.
+func (m *material) verify(chain []*x509.Certificate, usage x509.ExtKeyUsage) ([][]*x509.Certificate, error) {
+	options := x509.VerifyOptions{Roots: m.roots, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{usage}}
+	for _, between := range chain[1:] {
+		options.Intermediates.AddCert(between)
+	}
+	return chain[0].Verify(options)
+}
+
+// explain says what a certificate's owner can do about it.
+func explain(id Identity, leaf *x509.Certificate, err error) error {
+	now := time.Now()
+	invalid, _ := errors.AsType[x509.CertificateInvalidError](err)
+	switch {
+	case now.After(leaf.NotAfter):
+		return fmt.Errorf("the certificate of %s expired at %s and it is %s: make a new one, or set the clock",
+			id, stamp(leaf.NotAfter), stamp(now))
+	case now.Before(leaf.NotBefore):
+		return fmt.Errorf("the certificate of %s is not valid before %s and it is %s: set the clock",
+			id, stamp(leaf.NotBefore), stamp(now))
+	case invalid.Cert != nil && invalid.Reason == x509.IncompatibleUsage:
+		return fmt.Errorf("the certificate of %s is not for both clients and servers: make one that has both extended key usages", id)
+	}
+	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
+		return fmt.Errorf("the certificate of %s was not made by our CA (its issuer is %q)", id, leaf.Issuer)
+	}
+	return fmt.Errorf("the certificate of %s: %w", id, err)
+}
+
+func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+
+// matches tells what differs from want, whose empty fields ask for nothing.
+func (i Identity) matches(want Identity) error {
+	switch {
+	case want.Cluster != "" && i.Cluster != want.Cluster:
+		return fmt.Errorf("%s is of cluster %s, not %s", i, i.Cluster, want.Cluster)
+	case want.Role != "" && i.Role != want.Role, want.ID != "" && i.ID != want.ID:
+		return fmt.Errorf("it names %s, not %s", i, want.wanted())
+	}
+	return nil
+}
+
+// wanted is String for a name with gaps.
+func (i Identity) wanted() string {
+	switch {
+	case i.Role == "":
+		return i.ID
+	case i.ID == "":
+		return "a " + string(i.Role)
+	}
+	return i.String()
+}

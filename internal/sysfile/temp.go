@@ -1,0 +1,39 @@
+package sysfile
+
+import (
+	"fmt"
+	"os"
+)
+
+// Temp is a temporary file that Close removes. On systems with /proc it has no directory entry,
+// so a killed process leaves nothing behind.
+type Temp struct {
+	*os.File
+
+	name string
+}
+
+// NewTemp creates an empty file in the system's temporary directory.
+func NewTemp() (*Temp, error) {
+	file, err := os.CreateTemp("", "ringmod-*")
+	if err != nil {
+		return nil, err
+	}
+	f := &Temp{file, fmt.Sprintf("/proc/self/fd/%d", file.Fd())}
+	if _, err := os.Stat(f.name); err != nil || os.Remove(file.Name()) != nil {
+		f.name = file.Name()
+	}
+	return f, nil
+}
+
+// Name returns a name by which this process can open the file once more until it is closed.
+func (f *Temp) Name() string { return f.name }
+
+// Close implements io.Closer.
+func (f *Temp) Close() error {
+	err := f.File.Close()
+	if f.name == f.File.Name() {
+		_ = os.Remove(f.name)
+	}
+	return err
+}
