@@ -6,6 +6,8 @@ import (
 	"io/fs"
 	"slices"
 	"time"
+
+	"github.com/ringmod/ringmod/internal/target"
 )
 
 // Reason is the identity of a failure: it alone decides status, caching and blame.
@@ -61,8 +63,37 @@ type Error struct {
 	Text string
 	// RetryAfter is when asking again makes sense; 0 where that is not known.
 	RetryAfter time.Duration
+	// MissingProof is set if a file was refused because its checksum could not be verified.
+	MissingProof MissingProof
 	// Err is the cause, for logs and errors.Is; may be nil.
 	Err error
+}
+
+// MissingProof describes the data of a checksum database that a verification lacked.
+type MissingProof struct {
+	Database string
+	Part     ProofPart
+}
+
+// ProofPart is a part of a checksum proof. Its values are those of ringmodv1.ProofPart.
+type ProofPart int
+
+// The zero ProofPart means that nothing is missing.
+const (
+	ProofTree           ProofPart = iota + 1 // a tile or the tree head was not supplied
+	ProofRecord                              // the version's record was not supplied
+	ProofUnknownVersion                      // the database has no record of the version
+)
+
+// MissingFile returns the MissingProof for a checksum database file that was not supplied.
+func MissingFile(t target.Target) MissingProof {
+	switch {
+	case t.Kind == target.SumdbLookup:
+		return MissingProof{t.DB, ProofRecord}
+	case t.Kind.Sumdb():
+		return MissingProof{t.DB, ProofTree}
+	}
+	return MissingProof{}
 }
 
 func (e *Error) Error() string {

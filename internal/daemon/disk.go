@@ -6,9 +6,10 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"strings"
 	"syscall"
 	"time"
+
+	"github.com/ringmod/ringmod/node/store"
 )
 
 // outAfter is how long a node with a disk that cannot be read waits for it to come back. By
@@ -29,7 +30,7 @@ func folderError(err error) error {
 	switch {
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
 		return fmt.Errorf("--data-dir: %w: the user of this process must be able to write there", err)
-	case strings.HasSuffix(err.Error(), "in use by another process"):
+	case errors.Is(err, store.ErrInUse):
 		return fmt.Errorf("--data-dir: %w: stop that, or give another folder", err)
 	default:
 		return fmt.Errorf("--data-dir: %w", err)

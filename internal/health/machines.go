@@ -25,7 +25,10 @@ const (
 func diskReadOnly(c *cluster) (found []finding) {
 	var unsaid []*ringmodv1.MemberStatus
 	for _, m := range c.members(isNode, isReadOnly) {
-		what, do, _ := strings.Cut(m.GetReport().GetDiskTrouble(), ": ")
+		what, do := m.GetReport().GetDiskProblem(), m.GetReport().GetDiskFix()
+		if what == "" { // older nodes send both in one field
+			what, do, _ = strings.Cut(m.GetReport().GetDiskTrouble(), ": ")
+		}
 		if what == "" {
 			unsaid = append(unsaid, m)
 			continue

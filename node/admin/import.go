@@ -94,7 +94,8 @@ type proofs struct {
 	files map[string][]byte
 }
 
-// NotInBundle begins what is said where a file, whose name follows, is needed and did not come along.
+// NotInBundle starts the error text for a file that an import needs but was not given.
+// Older clients match it; newer ones read ErrorDetail.missing_proof.
 const NotInBundle = "the bundle has no "
 
 func (p *proofs) Fetch(_ context.Context, t target.Target) (*upstream.Response, error) {
@@ -102,7 +103,7 @@ func (p *proofs) Fetch(_ context.Context, t target.Target) (*upstream.Response, 
 	defer p.mu.RUnlock()
 	data, ok := p.files[t.String()]
 	if !ok {
-		return nil, &cache.Error{Reason: cache.NotCached, Source: "bundle", Text: NotInBundle + t.String()}
+		return nil, &cache.Error{Reason: cache.NotCached, Source: "bundle", Text: NotInBundle + t.String(), MissingProof: cache.MissingFile(t)}
 	}
 	return response(io.NopCloser(bytes.NewReader(data)), int64(len(data))), nil
 }

@@ -198,6 +198,7 @@ func (l *Local) Report() *ringmodv1.MemberReport {
 		u := l.Usage()
 		r.DiskLimit, r.DiskUsed, r.DiskFree = uint64(u.Limit), uint64(u.Taken), uint64(u.Free)
 		r.Objects, r.Quarantined, r.DiskTrouble = uint64(u.Objects), uint64(u.Quarantined), wire.Line(u.Trouble)
+		r.DiskProblem, r.DiskFix = wire.Line(u.Problem), wire.Line(u.Fix)
 		r.DiskReadOnly, r.DiskConfigured = u.ReadOnly, uint64(u.Configured)
 		if u.EvictedLately() {
 			r.EvictedUnused = durationpb.New(u.Unused)

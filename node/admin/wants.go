@@ -60,7 +60,7 @@ func (w *wants) Fetch(ctx context.Context, t target.Target) (*upstream.Response,
 type noProofs struct{}
 
 func (noProofs) Fetch(_ context.Context, t target.Target) (*upstream.Response, error) {
-	return nil, &cache.Error{Reason: cache.NotCached, Source: "import", Text: NotInBundle + t.String(), Err: upstream.ErrNotBrought}
+	return nil, &cache.Error{Reason: cache.NotCached, Source: "import", Text: NotInBundle + t.String(), MissingProof: cache.MissingFile(t), Err: upstream.ErrNotBrought}
 }
 
 // ask asks the caller once for all that wait for a file.

@@ -234,8 +234,10 @@ func (d *Disk) open(partition Place) error {
 	return sysfile.SyncFolder(d.dir)
 }
 
+// ErrInUse is wrapped by the error of OpenDisk when another process has locked the directory.
+var ErrInUse = errors.New("in use by another process")
+
 var (
-	errInUse       = errors.New("in use by another process")
 	errNotWritable = errors.New("not writable")
 	errNoDir       = errors.New("not a directory")
 )
@@ -244,7 +246,7 @@ var (
 func explain(err error) error {
 	switch {
 	case errors.Is(err, bolterrors.ErrTimeout):
-		return errInUse
+		return ErrInUse
 	case errors.Is(err, syscall.ENOTDIR):
 		return fmt.Errorf("%w: %w", errNoDir, err)
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
@@ -268,7 +270,7 @@ func (d *Disk) takeLock() error {
 		return fmt.Errorf("locking: %w", err)
 	}
 	if !ok {
-		return errInUse
+		return ErrInUse
 	}
 	return nil
 }

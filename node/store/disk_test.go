@@ -50,8 +50,8 @@ func TestOpenDiskTwice(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	mustCommit(t, d, "a/1", "x")
-	if _, err := OpenDisk(DiskConfig{Dir: d.dir}); !errors.Is(err, errInUse) {
-		t.Errorf("second OpenDisk: %v, want %v", err, errInUse)
+	if _, err := OpenDisk(DiskConfig{Dir: d.dir}); !errors.Is(err, ErrInUse) {
+		t.Errorf("second OpenDisk: %v, want %v", err, ErrInUse)
 	}
 	want(t, d, "a/1", "x")
 	d.Close()

@@ -299,7 +299,7 @@ func TestOthersTakeOurShare(t *testing.T) {
 	}
 	free.Store(total / 50)
 	mustCommit(t, d, "a/2", "x")
-	if got := d.Trouble(); !strings.Contains(got, "others have taken 98 %") || !strings.Contains(got, "--data-dir") {
+	if got := d.Trouble(); !strings.Contains(got, "98%") || !strings.Contains(got, "--data-dir") {
 		t.Errorf("trouble: %q", got)
 	}
 	free.Store(-d.held() - 1)

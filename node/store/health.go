@@ -93,9 +93,18 @@ func (d *Disk) WatchHealth(ctx context.Context, tell func(readOnly, dead error))
 	}
 }
 
-// Trouble says in words for an operator what is wrong with the disk and what to do about
-// it; "" when nothing is.
-func (d *Disk) Trouble() string {
+// Trouble describes a problem with the disk and its fix for an operator, or returns "".
+func (d *Disk) Trouble() string { return joinProblem(d.problem()) }
+
+// joinProblem returns the form that older peers split at the first colon.
+func joinProblem(problem, fix string) string {
+	if problem == "" {
+		return ""
+	}
+	return problem + ": " + fix
+}
+
+func (d *Disk) problem() (problem, fix string) {
 	cause, dead := d.health.look()
 	dir := d.dir
 	if absolute, err := filepath.Abs(dir); err == nil {
@@ -103,18 +112,18 @@ func (d *Disk) Trouble() string {
 	}
 	switch {
 	case dead != nil:
-		return fmt.Sprintf("the disk of %s cannot be read (%v): look at the system's log; the others do without this node", dir, inShort(dead))
+		return fmt.Sprintf("the disk of %s cannot be read (%v)", dir, inShort(dead)), "check the system log; other nodes serve its requests"
 	case isFull(cause):
-		return fmt.Sprintf("the disk of %s is full (%v): free space there; until then nothing is stored", dir, inShort(cause))
+		return fmt.Sprintf("the disk of %s is full (%v)", dir, inShort(cause)), "free space there; until then nothing is stored"
 	case cause != nil:
-		return fmt.Sprintf("the disk of %s fails (%v): look at the system's log; until it recovers nothing is stored", dir, inShort(cause))
+		return fmt.Sprintf("the disk of %s is failing (%v)", dir, inShort(cause)), "check the system log; nothing is stored until it recovers"
 	}
 	s, left, crowded := d.budget.crowded()
 	if !crowded {
-		return ""
+		return "", ""
 	}
-	return fmt.Sprintf("others have taken %.0f %% of the file system of %s and leave the cache %d MiB: free space there, choose another --data-dir or give --disk-limit in bytes",
-		100*float64(s.total()-left)/float64(s.total()), dir, left>>20)
+	return fmt.Sprintf("other files use %.0f%% of the file system of %s, leaving %d MiB for the cache", 100*float64(s.total()-left)/float64(s.total()), dir, left>>20),
+		"free space there, choose another --data-dir or set --disk-limit in bytes"
 }
 
 // inShort leaves out of an error which file it was about.

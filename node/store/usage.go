@@ -23,7 +23,9 @@ type Usage struct {
 	ReadOnly    bool          // nothing new is taken
 	Hot         int64         // of Taken, copies of what others own, while many ask for them
 	Dead        bool          // it cannot be read
-	Trouble     string        // what is wrong with the disk and what to do about it; "" = nothing
+	Trouble     string        // Problem and Fix in one line; empty if the disk is healthy
+	Problem     string        // what is wrong with the disk
+	Fix         string        // what the operator should do
 
 	EvictedUnarchived     int64     // objects that were evicted before they were archived
 	LastEvictedUnarchived time.Time // zero if there were none
@@ -55,7 +57,9 @@ func (u Usage) Spare(size int64) error {
 
 // Usage returns how full the disk is. It costs a few system calls.
 func (d *Disk) Usage() Usage {
-	u := Usage{Quarantined: d.quarantine.files.Load(), ReadOnly: d.ReadOnly() != nil, Dead: d.Dead() != nil, Trouble: d.Trouble()}
+	u := Usage{Quarantined: d.quarantine.files.Load(), ReadOnly: d.ReadOnly() != nil, Dead: d.Dead() != nil}
+	u.Problem, u.Fix = d.problem()
+	u.Trouble = joinProblem(u.Problem, u.Fix)
 	if s, err := d.space(); err == nil {
 		u.Free = s.free
 	}

@@ -193,7 +193,8 @@ func (d *DB) Hashes(ctx context.Context, m module.Version) (zipH1, modH1 string,
 	return first(hashes(text, m.Path, m.Version)), first(hashes(text, m.Path, m.Version+"/go.mod")), nil
 }
 
-// IfPrivate ends what Check says of a version that the database does not know.
+// IfPrivate ends the error text of Check for a version that is not in the database.
+// Older clients match it; newer ones read ErrorDetail.missing_proof.
 const IfPrivate = "; if the module is private, list it with --private"
 
 // Check compares h1, computed from the zip or go.mod (kind) of m, with what the
@@ -212,8 +213,10 @@ func (d *DB) Check(ctx context.Context, m module.Version, kind target.Kind, h1 s
 	}
 	text, err := d.text(ctx, m)
 	if cache.ReasonOf(err).Missing() {
-		return &cache.Error{Reason: cache.Broken, Err: err, Text: fmt.Sprintf(
-			"checksum database %s does not know %s"+IfPrivate, d.name, m)}
+		return &cache.Error{
+			Reason: cache.Broken, Err: err, Text: fmt.Sprintf("checksum database %s does not know %s"+IfPrivate, d.name, m),
+			MissingProof: cache.MissingProof{Database: d.name, Part: cache.ProofUnknownVersion},
+		}
 	}
 	if err != nil || kind == target.Info {
 		return err

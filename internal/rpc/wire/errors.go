@@ -123,6 +123,7 @@ func Detail(e *cache.Error) *ringmodv1.ErrorDetail {
 		text = e.Err.Error()
 	}
 	detail := &ringmodv1.ErrorDetail{Reason: reasons[known(e.Reason)].wire, Source: Line(e.Source), Text: Line(text)}
+	detail.MissingProof, detail.MissingProofDatabase = ringmodv1.ProofPart(e.MissingProof.Part), Line(e.MissingProof.Database)
 	if e.RetryAfter > 0 {
 		detail.RetryAfter = durationpb.New(e.RetryAfter)
 	}
@@ -153,7 +154,7 @@ func FromStatus(err error, node string) error {
 // that this version does not know is Internal.
 func fromDetail(d *ringmodv1.ErrorDetail, code codes.Code, node string) error {
 	e := &cache.Error{Reason: cache.Internal, Source: Line(d.GetSource()), Text: Line(d.GetText()), RetryAfter: duration(d.GetRetryAfter())}
-	e.Source = cmp.Or(e.Source, node)
+	e.Source, e.MissingProof = cmp.Or(e.Source, node), MissingProof(d)
 	for reason, row := range reasons {
 		if row.wire == d.GetReason() {
 			e.Reason = cache.Reason(reason)
@@ -163,6 +164,11 @@ func fromDetail(d *ringmodv1.ErrorDetail, code codes.Code, node string) error {
 		}
 	}
 	return e
+}
+
+// MissingProof returns the part of a checksum proof that d reports as missing, if any.
+func MissingProof(d *ringmodv1.ErrorDetail) cache.MissingProof {
+	return cache.MissingProof{Database: Line(d.GetMissingProofDatabase()), Part: cache.ProofPart(d.GetMissingProof())}
 }
 
 // Line makes text fit for a terminal and for an ErrorDetail.

@@ -632,7 +632,11 @@ type MemberReport struct {
 	// Gateways that have told it within a minute how they do.
 	Gateways []*GatewayReport `protobuf:"bytes,27,rep,name=gateways,proto3" json:"gateways,omitempty"`
 	// How far behind its archive is. Absent: it has none.
-	Archive       *ArchiveReport `protobuf:"bytes,28,opt,name=archive,proto3" json:"archive,omitempty"`
+	Archive *ArchiveReport `protobuf:"bytes,28,opt,name=archive,proto3" json:"archive,omitempty"`
+	// The two parts of disk_trouble: what is wrong, and how to fix it. Older nodes
+	// leave them empty.
+	DiskProblem   string `protobuf:"bytes,29,opt,name=disk_problem,json=diskProblem,proto3" json:"disk_problem,omitempty"`
+	DiskFix       string `protobuf:"bytes,30,opt,name=disk_fix,json=diskFix,proto3" json:"disk_fix,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -861,6 +865,20 @@ func (x *MemberReport) GetArchive() *ArchiveReport {
 		return x.Archive
 	}
 	return nil
+}
+
+func (x *MemberReport) GetDiskProblem() string {
+	if x != nil {
+		return x.DiskProblem
+	}
+	return ""
+}
+
+func (x *MemberReport) GetDiskFix() string {
+	if x != nil {
+		return x.DiskFix
+	}
+	return ""
 }
 
 // ArchiveReport is what a node says of the archive that it writes to.
@@ -4290,7 +4308,7 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x03rtt\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03rtt\x12/\n" +
 	"\x05since\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x05since\x120\n" +
 	"\x06report\x18\x05 \x01(\v2\x18.ringmod.v1.MemberReportR\x06report\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\tR\aversion\"\xb2\t\n" +
+	"\aversion\x18\x06 \x01(\tR\aversion\"\xf0\t\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x121\n" +
 	"\x06uptime\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06uptime\x12\x1d\n" +
@@ -4322,7 +4340,9 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\breplicas\x18\x19 \x01(\rR\breplicas\x129\n" +
 	"\fclosed_ports\x18\x1a \x03(\v2\x16.ringmod.v1.ClosedPortR\vclosedPorts\x125\n" +
 	"\bgateways\x18\x1b \x03(\v2\x19.ringmod.v1.GatewayReportR\bgateways\x123\n" +
-	"\aarchive\x18\x1c \x01(\v2\x19.ringmod.v1.ArchiveReportR\aarchiveB\x12\n" +
+	"\aarchive\x18\x1c \x01(\v2\x19.ringmod.v1.ArchiveReportR\aarchive\x12!\n" +
+	"\fdisk_problem\x18\x1d \x01(\tR\vdiskProblem\x12\x19\n" +
+	"\bdisk_fix\x18\x1e \x01(\tR\adiskFixB\x12\n" +
 	"\x10_moved_per_mille\"\xc1\x03\n" +
 	"\rArchiveReport\x12\x10\n" +
 	"\x03url\x18\x01 \x01(\tR\x03url\x12\x18\n" +

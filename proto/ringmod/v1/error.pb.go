@@ -129,6 +129,63 @@ func (Reason) EnumDescriptor() ([]byte, []int) {
 	return file_ringmod_v1_error_proto_rawDescGZIP(), []int{0}
 }
 
+// ProofPart is a part of the proof that a version is in a checksum database.
+type ProofPart int32
+
+const (
+	// Nothing is missing.
+	ProofPart_PROOF_PART_UNSPECIFIED ProofPart = 0
+	// A tile or the signed tree head was not supplied.
+	ProofPart_PROOF_PART_TREE ProofPart = 1
+	// The version's record was not supplied.
+	ProofPart_PROOF_PART_RECORD ProofPart = 2
+	// The database has no record of the version.
+	ProofPart_PROOF_PART_UNKNOWN_VERSION ProofPart = 3
+)
+
+// Enum value maps for ProofPart.
+var (
+	ProofPart_name = map[int32]string{
+		0: "PROOF_PART_UNSPECIFIED",
+		1: "PROOF_PART_TREE",
+		2: "PROOF_PART_RECORD",
+		3: "PROOF_PART_UNKNOWN_VERSION",
+	}
+	ProofPart_value = map[string]int32{
+		"PROOF_PART_UNSPECIFIED":     0,
+		"PROOF_PART_TREE":            1,
+		"PROOF_PART_RECORD":          2,
+		"PROOF_PART_UNKNOWN_VERSION": 3,
+	}
+)
+
+func (x ProofPart) Enum() *ProofPart {
+	p := new(ProofPart)
+	*p = x
+	return p
+}
+
+func (x ProofPart) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ProofPart) Descriptor() protoreflect.EnumDescriptor {
+	return file_ringmod_v1_error_proto_enumTypes[1].Descriptor()
+}
+
+func (ProofPart) Type() protoreflect.EnumType {
+	return &file_ringmod_v1_error_proto_enumTypes[1]
+}
+
+func (x ProofPart) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ProofPart.Descriptor instead.
+func (ProofPart) EnumDescriptor() ([]byte, []int) {
+	return file_ringmod_v1_error_proto_rawDescGZIP(), []int{1}
+}
+
 // ErrorDetail is the one detail message of a failed call, and describes past
 // failures in answers to operators.
 type ErrorDetail struct {
@@ -148,9 +205,13 @@ type ErrorDetail struct {
 	// Digest of the sender's view. Meaningless while view_seq is 0.
 	ViewDigest uint64 `protobuf:"fixed64,6,opt,name=view_digest,json=viewDigest,proto3" json:"view_digest,omitempty"`
 	// Highest epoch in the sender's view. 0: the sender has no view yet.
-	ViewSeq       uint64 `protobuf:"varint,7,opt,name=view_seq,json=viewSeq,proto3" json:"view_seq,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ViewSeq uint64 `protobuf:"varint,7,opt,name=view_seq,json=viewSeq,proto3" json:"view_seq,omitempty"`
+	// The part of a checksum proof that was missing. Older nodes leave it unset.
+	MissingProof ProofPart `protobuf:"varint,8,opt,name=missing_proof,json=missingProof,proto3,enum=ringmod.v1.ProofPart" json:"missing_proof,omitempty"`
+	// The name of the checksum database that missing_proof refers to.
+	MissingProofDatabase string `protobuf:"bytes,9,opt,name=missing_proof_database,json=missingProofDatabase,proto3" json:"missing_proof_database,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *ErrorDetail) Reset() {
@@ -232,12 +293,26 @@ func (x *ErrorDetail) GetViewSeq() uint64 {
 	return 0
 }
 
+func (x *ErrorDetail) GetMissingProof() ProofPart {
+	if x != nil {
+		return x.MissingProof
+	}
+	return ProofPart_PROOF_PART_UNSPECIFIED
+}
+
+func (x *ErrorDetail) GetMissingProofDatabase() string {
+	if x != nil {
+		return x.MissingProofDatabase
+	}
+	return ""
+}
+
 var File_ringmod_v1_error_proto protoreflect.FileDescriptor
 
 const file_ringmod_v1_error_proto_rawDesc = "" +
 	"\n" +
 	"\x16ringmod/v1/error.proto\x12\n" +
-	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\"\x86\x02\n" +
+	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\"\xf8\x02\n" +
 	"\vErrorDetail\x12*\n" +
 	"\x06reason\x18\x01 \x01(\x0e2\x12.ringmod.v1.ReasonR\x06reason\x12:\n" +
 	"\vretry_after\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\n" +
@@ -247,7 +322,9 @@ const file_ringmod_v1_error_proto_rawDesc = "" +
 	"\x0fupstream_status\x18\x05 \x01(\rR\x0eupstreamStatus\x12\x1f\n" +
 	"\vview_digest\x18\x06 \x01(\x06R\n" +
 	"viewDigest\x12\x19\n" +
-	"\bview_seq\x18\a \x01(\x04R\aviewSeq*\x94\x02\n" +
+	"\bview_seq\x18\a \x01(\x04R\aviewSeq\x12:\n" +
+	"\rmissing_proof\x18\b \x01(\x0e2\x15.ringmod.v1.ProofPartR\fmissingProof\x124\n" +
+	"\x16missing_proof_database\x18\t \x01(\tR\x14missingProofDatabase*\x94\x02\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fREASON_INTERNAL\x10\x01\x12\x14\n" +
@@ -261,7 +338,12 @@ const file_ringmod_v1_error_proto_rawDesc = "" +
 	"\x14REASON_UPSTREAM_SLOW\x10\t\x12\x1c\n" +
 	"\x18REASON_CHECKSUM_MISMATCH\x10\n" +
 	"\x12\x11\n" +
-	"\rREASON_PURGED\x10\vB7Z5github.com/ringmod/ringmod/proto/ringmod/v1;ringmodv1b\x06proto3"
+	"\rREASON_PURGED\x10\v*s\n" +
+	"\tProofPart\x12\x1a\n" +
+	"\x16PROOF_PART_UNSPECIFIED\x10\x00\x12\x13\n" +
+	"\x0fPROOF_PART_TREE\x10\x01\x12\x15\n" +
+	"\x11PROOF_PART_RECORD\x10\x02\x12\x1e\n" +
+	"\x1aPROOF_PART_UNKNOWN_VERSION\x10\x03B7Z5github.com/ringmod/ringmod/proto/ringmod/v1;ringmodv1b\x06proto3"
 
 var (
 	file_ringmod_v1_error_proto_rawDescOnce sync.Once
@@ -275,21 +357,23 @@ func file_ringmod_v1_error_proto_rawDescGZIP() []byte {
 	return file_ringmod_v1_error_proto_rawDescData
 }
 
-var file_ringmod_v1_error_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_ringmod_v1_error_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
 var file_ringmod_v1_error_proto_msgTypes = make([]protoimpl.MessageInfo, 1)
 var file_ringmod_v1_error_proto_goTypes = []any{
 	(Reason)(0),                 // 0: ringmod.v1.Reason
-	(*ErrorDetail)(nil),         // 1: ringmod.v1.ErrorDetail
-	(*durationpb.Duration)(nil), // 2: google.protobuf.Duration
+	(ProofPart)(0),              // 1: ringmod.v1.ProofPart
+	(*ErrorDetail)(nil),         // 2: ringmod.v1.ErrorDetail
+	(*durationpb.Duration)(nil), // 3: google.protobuf.Duration
 }
 var file_ringmod_v1_error_proto_depIdxs = []int32{
 	0, // 0: ringmod.v1.ErrorDetail.reason:type_name -> ringmod.v1.Reason
-	2, // 1: ringmod.v1.ErrorDetail.retry_after:type_name -> google.protobuf.Duration
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	3, // 1: ringmod.v1.ErrorDetail.retry_after:type_name -> google.protobuf.Duration
+	1, // 2: ringmod.v1.ErrorDetail.missing_proof:type_name -> ringmod.v1.ProofPart
+	3, // [3:3] is the sub-list for method output_type
+	3, // [3:3] is the sub-list for method input_type
+	3, // [3:3] is the sub-list for extension type_name
+	3, // [3:3] is the sub-list for extension extendee
+	0, // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_error_proto_init() }
@@ -302,7 +386,7 @@ func file_ringmod_v1_error_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ringmod_v1_error_proto_rawDesc), len(file_ringmod_v1_error_proto_rawDesc)),
-			NumEnums:      1,
+			NumEnums:      2,
 			NumMessages:   1,
 			NumExtensions: 0,
 			NumServices:   0,

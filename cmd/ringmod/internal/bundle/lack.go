@@ -12,6 +12,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/admin"
 	"github.com/ringmod/ringmod/node/sumdb"
@@ -56,15 +58,27 @@ func (l *lack) note(f file) {
 	}
 }
 
-// wanted returns what a file was refused for want of.
+// wanted returns the part of a proof that a refused file lacked.
 func wanted(e *ringmodv1.ErrorDetail) (why missing, ok bool) {
-	if text, ok := strings.CutSuffix(e.GetText(), sumdb.IfPrivate); ok {
-		database, _, _ := strings.Cut(strings.TrimPrefix(text, "checksum database "), " ")
-		return missing{database: database, unknown: true}, true
+	p := wire.MissingProof(e)
+	if p.Part == 0 {
+		p = legacyMissingProof(e.GetText())
 	}
-	name, ok := strings.CutPrefix(e.GetText(), admin.NotInBundle)
-	t, err := target.Parse(name)
-	return missing{database: t.DB, record: t.Kind == target.SumdbLookup}, ok && err == nil && t.Kind.Sumdb()
+	return missing{database: p.Database, record: p.Part == cache.ProofRecord, unknown: p.Part == cache.ProofUnknownVersion}, p.Part != 0
+}
+
+// legacyMissingProof reads the error text of nodes that predate ErrorDetail.missing_proof.
+func legacyMissingProof(text string) cache.MissingProof {
+	if text, ok := strings.CutSuffix(text, sumdb.IfPrivate); ok {
+		database, _, _ := strings.Cut(strings.TrimPrefix(text, "checksum database "), " ")
+		return cache.MissingProof{Database: database, Part: cache.ProofUnknownVersion}
+	}
+	if name, ok := strings.CutPrefix(text, admin.NotInBundle); ok {
+		if t, err := target.Parse(name); err == nil {
+			return cache.MissingFile(t)
+		}
+	}
+	return cache.MissingProof{}
 }
 
 // proof tells whether a file was refused for want of a proof.

@@ -31,7 +31,7 @@ func fakeGateway(token, ready string) http.Handler {
 			http.Error(w, "it wants a token", http.StatusUnauthorized)
 		case path == "/sumdb/sum.golang.org/supported":
 		case path == "/sumdb/sum.golang.org/lookup/corp.test/m@v1.0.0":
-			http.Error(w, "it is private; run: go env -w GONOSUMDB=corp.test", http.StatusForbidden)
+			http.Error(w, "it is private", http.StatusForbidden)
 		case strings.HasSuffix(path, "/@latest"), strings.HasSuffix(path, "/v1.0.0.info"):
 			_, _ = io.WriteString(w, `{"Version":"v1.0.0"}`)
 		case strings.HasSuffix(path, "/v1.0.0.zip"), strings.Contains(path, "/lookup/"):
@@ -134,6 +134,7 @@ func states() []state {
 		{name: "a version that direct may have", env: proxy("http://open.test,direct"), module: "example.com/m@v1.2.0", want: []string{
 			"note  example.com/m@v1.2.0: http://open.test: not found: upstream says so; the go command goes on to the next entry of GOPROXY",
 		}},
+		{name: "a second private host", env: with("GONOSUMDB", "other.test"), module: "corp.test/m@v1.0.0", fails: true, want: []string{"GONOSUMDB=other.test,corp.test"}},
 		{name: "a private module without its setting", module: "corp.test/m@v1.0.0", fails: true, want: []string{"          go env -w GONOSUMDB=corp.test"}},
 		{name: "a module that goes past", env: with("GONOPROXY", "corp.test"), module: "corp.test/m", want: []string{
 			"note  corp.test/m: GONOPROXY (corp.test) has it fetched from its repository, which is not asked here\n          go env -w GONOPROXY=none",

@@ -87,8 +87,12 @@ func (x *exam) verified(ctx context.Context, g *gateway, n modname.Name, version
 	if g.serves && x.Go["GOSUMDB"] != "off" && !module.MatchPrefixPatterns(x.Go["GONOSUMDB"], n.Path) {
 		a, err := x.get(ctx, g, lookup.String())
 		if err == nil && a.status != http.StatusOK {
-			_, paste, _ := strings.Cut(a.text(), "run: ")
-			x.say(Fail, n.String(), paste, "%s has %s, but not its checksum: %s", g, version, a.text())
+			fix, hint := "", ""
+			if a.status == http.StatusForbidden { // gateways refuse to look up private modules
+				host, _, _ := strings.Cut(n.Path, "/")
+				fix, hint = x.set("GONOSUMDB", strings.TrimPrefix(x.Go["GONOSUMDB"]+","+host, ",")), "; if the module is private, add it to GONOSUMDB"
+			}
+			x.say(Fail, n.String(), fix, "%s has %s, but not its checksum: %s%s", g, version, a.text(), hint)
 			return
 		}
 	}
