@@ -6,7 +6,6 @@ import (
 	"errors"
 	"io/fs"
 	"path/filepath"
-	"slices"
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/admin"
@@ -29,32 +29,31 @@ import (
 	"github.com/ringmod/ringmod/node/sumdb"
 	"github.com/ringmod/ringmod/node/verify"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
-	"github.com/ringmod/ringmod/ring"
 )
 
-// openArchive opens that of --archive, if there is one. It hears of what is committed to the store
-// that comes back; kept is what fills read it by.
-func (p *Process) openArchive(objects store.Store, others *peer.Peers, verifier *verify.Verifier) (_ store.Store, kept node.Archive, err error) {
-	if p.Archive == "" {
+// openArchive opens the store that --archive names, if any. Objects committed to the returned store
+// are archived, and fills read the archive through kept.
+func (n *NodeRole) openArchive(objects store.Store, others *peer.Peers, verifier *verify.Verifier) (_ store.Store, kept node.Archive, err error) {
+	if n.Archive == "" {
 		return objects, nil, nil
 	}
-	secure, err := trust(p.log)
+	secure, err := trust(n.log)
 	if err != nil {
 		return nil, nil, err
 	}
-	place, err := archive.Open(archive.Config{URL: p.Archive, TLS: secure, Encryption: p.ArchiveEncryption, KMSKeyID: p.ArchiveKMSKeyID})
+	place, err := archive.Open(archive.Config{URL: n.Archive, TLS: secure, Encryption: n.ArchiveEncryption, KMSKeyID: n.ArchiveKMSKeyID})
 	if err != nil {
 		return nil, nil, settings.Usagef("--archive: %w", err)
 	}
-	place = cmp.Or(p.machine.Archive, place)
-	p.archive = place
-	p.archiver = archiver.New(archiver.Config{
-		Archive: place, Disk: p.disk, Purges: p.Purges, Mine: coordinates(others), Metrics: p.Metrics, Logger: p.log,
-		URL: p.Archive, ReadOnly: p.ArchiveReadOnly, Catalog: filepath.Join(p.DataDir, catalogFile), Verifier: verifier, Peers: p.askCatalogs,
-		Ready: func(ctx context.Context) error { return p.Purger.Wait(ctx) },
+	place = cmp.Or(n.machine.Archive, place)
+	n.archive = place
+	n.archiver = archiver.New(archiver.Config{
+		Archive: place, Disk: n.disk, Purges: n.Purges, Mine: coordinates(others), Metrics: n.Metrics, Logger: n.log,
+		URL: n.Archive, ReadOnly: n.ArchiveReadOnly, Catalog: filepath.Join(n.DataDir, catalogFile), Verifier: verifier, Peers: n.askCatalogs,
+		Ready: func(ctx context.Context) error { return n.Purger.Wait(ctx) },
 	})
-	p.archiving.Store(p.archiver)
-	return p.archiver.Store(objects), p.archiver, nil
+	n.archiving.Store(n.archiver)
+	return n.archiver.Store(objects), n.archiver, nil
 }
 
 // writableArchive returns the URL of the archive that this node writes to, or "".
@@ -66,80 +65,92 @@ func (o *Options) writableArchive() string {
 }
 
 // hurryArchiver is store.DiskConfig.Archiving. The disk opens before the archiver exists.
-func (p *Process) hurryArchiver() bool {
-	keeper := p.archiving.Load()
+func (n *NodeRole) hurryArchiver() bool {
+	keeper := n.archiving.Load()
 	return keeper == nil || keeper.Hurry()
 }
 
 const catalogTimeout = 2 * time.Second
 
 // askCatalogs is archiver.Config.Peers.
-func (p *Process) askCatalogs(ctx context.Context, name string) []ringmodv1.ArchivePresence {
-	view := p.members.View()
+func (n *NodeRole) askCatalogs(ctx context.Context, name string) []ringmodv1.ArchivePresence {
+	view := n.members.View()
 	if view == nil {
 		return []ringmodv1.ArchivePresence{ringmodv1.ArchivePresence_ARCHIVE_PRESENCE_UNSPECIFIED}
 	}
-	others := slices.DeleteFunc(slices.Clone(view.Members()), func(m ring.Member) bool { return m.ID == p.ID })
-	return askMembers(ctx, p, others, catalogTimeout, func(ctx context.Context, conn grpc.ClientConnInterface) ringmodv1.ArchivePresence {
-		resp, err := ringmodv1.NewCacheServiceClient(conn).Stat(ctx, &ringmodv1.StatRequest{Targets: []string{name}})
-		if err != nil || len(resp.GetHoldings()) != 1 {
-			return ringmodv1.ArchivePresence_ARCHIVE_PRESENCE_UNSPECIFIED
+	var others []string
+	for _, m := range view.Members() {
+		if m.ID != n.ID {
+			others = append(others, m.ID)
 		}
-		return resp.GetHoldings()[0].GetArchive()
-	})
+	}
+	var presences []ringmodv1.ArchivePresence
+	for _, r := range fanout.All(ctx, others, fanout.Call[*ringmodv1.StatResponse]{
+		Conns: usableConns{n.conns}, Timeout: catalogTimeout,
+		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.StatResponse, error) {
+			return ringmodv1.NewCacheServiceClient(conn).Stat(ctx, &ringmodv1.StatRequest{Targets: []string{name}})
+		},
+	}) {
+		presence := ringmodv1.ArchivePresence_ARCHIVE_PRESENCE_UNSPECIFIED
+		if holdings := r.Value.GetHoldings(); len(holdings) == 1 {
+			presence = holdings[0].GetArchive()
+		}
+		presences = append(presences, presence)
+	}
+	return presences
 }
 
 // purgeArchive adds the archive to the configuration of purges. Its functions run after openArchive.
-func (p *Process) purgeArchive(cfg purge.Config) purge.Config {
-	if p.Archive == "" {
+func (n *NodeRole) purgeArchive(cfg purge.Config) purge.Config {
+	if n.Archive == "" {
 		return cfg
 	}
 	cfg.Archived = func(ctx context.Context, name string, prefix bool) ([]string, bool, error) {
-		return p.archiver.Matching(ctx, name, prefix)
+		return n.archiver.Matching(ctx, name, prefix)
 	}
-	cfg.DeleteArchived = func(ctx context.Context, all []purge.Tombstone) error { return p.archiver.Purge(ctx, all) }
-	cfg.LiftArchived = func(ctx context.Context, all []purge.Tombstone) error { return p.archiver.Lift(ctx, all) }
+	cfg.DeleteArchived = func(ctx context.Context, all []purge.Tombstone) error { return n.archiver.Purge(ctx, all) }
+	cfg.LiftArchived = func(ctx context.Context, all []purge.Tombstone) error { return n.archiver.Lift(ctx, all) }
 	return cfg
 }
 
-func (p *Process) adminArchive() *admin.Archive {
-	if p.archiver == nil {
+func (n *NodeRole) adminArchive() *admin.Archive {
+	if n.archiver == nil {
 		return nil
 	}
-	a := &admin.Archive{Published: p.archiver.Published}
-	if !p.ArchiveReadOnly {
-		a.Secure = p.archiver.Secure
+	a := &admin.Archive{Published: n.archiver.Published}
+	if !n.ArchiveReadOnly {
+		a.Secure = n.archiver.Secure
 	}
 	return a
 }
 
-func (p *Process) newPublisher(verifier *verify.Verifier) *publisher.Publisher {
-	cfg := publisher.Config{Archive: p.archive, Node: p.node, Purges: p.Purges, Verifier: verifier, ReadOnly: p.ArchiveReadOnly, Logger: p.log}
-	if p.archiver != nil {
-		cfg.Guarded, cfg.Secure = p.archiver.Archive(), p.archiver.Secure
+func (n *NodeRole) newPublisher(verifier *verify.Verifier) *publisher.Publisher {
+	cfg := publisher.Config{Archive: n.archive, Node: n.node, Purges: n.Purges, Verifier: verifier, ReadOnly: n.ArchiveReadOnly, Logger: n.log}
+	if n.archiver != nil {
+		cfg.Guarded, cfg.Secure = n.archiver.Archive(), n.archiver.Secure
 	}
 	return publisher.New(cfg)
 }
 
 // databaseOf returns the checksum database by which a module is verified.
-func (p *Process) databaseOf(path string) archiver.Database {
-	if len(p.dbs) == 0 || module.MatchPrefixPatterns(p.Private, path) {
+func (n *NodeRole) databaseOf(path string) archiver.Database {
+	if len(n.dbs) == 0 || module.MatchPrefixPatterns(n.Private, path) {
 		return archiver.Database{}
 	}
-	return archiver.Database{Name: p.dbs[0].Name(), Key: p.dbs[0].Key()}
+	return archiver.Database{Name: n.dbs[0].Name(), Key: n.dbs[0].Key()}
 }
 
-func (p *Process) archiveReport() func() *ringmodv1.ArchiveReport {
-	if p.archiver == nil {
+func (n *NodeRole) archiveReport() func() *ringmodv1.ArchiveReport {
+	if n.archiver == nil {
 		return nil
 	}
 	return func() *ringmodv1.ArchiveReport {
-		s := p.archiver.State()
+		s := n.archiver.State()
 		r := &ringmodv1.ArchiveReport{
-			Url: p.Archive, Objects: uint64(s.Objects), Bytes: uint64(s.Bytes), Trouble: s.Trouble,
-			BadFiles: uint64(s.BadFiles), BadFile: s.BadFile, ForeignFile: s.ForeignFile, Id: s.ID, ReadOnly: p.ArchiveReadOnly,
+			Url: n.Archive, Objects: uint64(s.Objects), Bytes: uint64(s.Bytes), Trouble: s.Trouble,
+			BadFiles: uint64(s.BadFiles), BadFile: s.BadFile, ForeignFile: s.ForeignFile, Id: s.ID, ReadOnly: n.ArchiveReadOnly,
 		}
-		if u := p.disk.Usage(); u.EvictedUnarchived > 0 {
+		if u := n.disk.Usage(); u.EvictedUnarchived > 0 {
 			r.EvictedObjects, r.EvictedAge = uint64(u.EvictedUnarchived), durationpb.New(time.Since(u.LastEvictedUnarchived))
 		}
 		if s.Oldest > 0 {
@@ -152,21 +163,21 @@ func (p *Process) archiveReport() func() *ringmodv1.ArchiveReport {
 	}
 }
 
-// withArchive adds the archive to the ways to a checksum database.
-func (p *Process) withArchive(remote sumdb.Remote) sumdb.Remote {
-	if p.archiver == nil {
+// withArchive adds the archive as a source of a checksum database's files.
+func (n *NodeRole) withArchive(remote sumdb.Remote) sumdb.Remote {
+	if n.archiver == nil {
 		return remote
 	}
 	given, _ := lru.New[string, bool](givenKept)
-	return archivedDatabase{remote, p.archiver, given}
+	return archivedDatabase{remote, n.archiver, given}
 }
 
-// givenKept is how many files of a checksum database are remembered that the archive has given.
+// givenKept is the number of requested checksum database files that are remembered.
 const givenKept = 4096
 
-// archivedDatabase asks the archive for what never changes, then the checksum database: the archive is
-// near, and there when the database is not. Who asks proves what comes. What is asked for again was not
-// good, or is lost: then the database comes first.
+// archivedDatabase reads immutable files from the archive first, because it is closer and
+// available when the database is not. The caller verifies them. A repeated request means that
+// the file was invalid or lost, so it goes to the database first.
 type archivedDatabase struct {
 	sumdb.Remote
 

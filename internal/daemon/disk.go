@@ -46,14 +46,14 @@ type vital interface {
 // watchDisk lets the other members know what the disk can do, and ends the process when it
 // has been dead for too long. When the disk takes things, there may be some to catch up
 // with.
-func (p *Process) watchDisk(ctx context.Context, catchUp func()) error {
-	err := watchDisk(ctx, p.disk, func(readOnly, dead bool) {
-		p.health.SetServingStatus("", serving(!dead)) // first: the rest may have to wait for the disk
+func (n *NodeRole) watchDisk(ctx context.Context, catchUp func()) error {
+	err := watchDisk(ctx, n.disk, func(readOnly, dead bool) {
+		n.health.SetServingStatus("", serving(!dead)) // first: the rest may have to wait for the disk
 		if dead {
-			p.node.Abandon()
+			n.node.Abandon()
 		}
-		if err := p.Membership.SetReadOnly(ctx, readOnly); err != nil {
-			p.log.ErrorContext(ctx, "members not told of the disk", "err", err)
+		if err := n.Membership.SetReadOnly(ctx, readOnly); err != nil {
+			n.log.ErrorContext(ctx, "members not told of the disk", "err", err)
 		}
 		if !readOnly {
 			catchUp()
@@ -61,7 +61,7 @@ func (p *Process) watchDisk(ctx context.Context, catchUp func()) error {
 	})
 	if err != nil { // an orderly stop may hang with the disk
 		time.AfterFunc(drainTime+2*FillGrace, func() {
-			p.log.ErrorContext(ctx, "ending at once", "err", err)
+			n.log.ErrorContext(ctx, "ending at once", "err", err)
 			os.Exit(1)
 		})
 	}

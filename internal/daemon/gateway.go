@@ -14,6 +14,7 @@ import (
 	"github.com/ringmod/ringmod/gateway/cluster"
 	"github.com/ringmod/ringmod/gateway/hook"
 	"github.com/ringmod/ringmod/gateway/publish"
+	"github.com/ringmod/ringmod/gateway/report"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/refresh"
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
@@ -22,102 +23,152 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-func (p *Process) openGateway() error {
-	nodes := cluster.New(cluster.Config{
-		Cluster: p.Cluster, Region: p.Region, Zone: p.Zone, Peers: reachable{p.conns, p.ID, p.node, p.hot}, Conns: p.conns, View: p.members,
-		Upstream: p.withoutNodes(), Private: p.Private, Pool: p.pool, Metrics: p.Metrics, Logger: p.log,
-	})
-	p.tasks = append(p.tasks, nodes.Run)
-	p.nodesReady = nodes.Ready
-	var objects gateway.Cache = heeding{nodes, p.hosts}
-	if p.node != nil {
-		objects = localFirst{p.node, p.Membership, nodes}
+// gatewayRole is the part of a process that serves the GOPROXY protocol.
+type gatewayRole struct {
+	*base
+
+	local    *NodeRole // nil without a node in this process
+	nodes    *cluster.Cluster
+	server   *http.Server
+	reporter *report.Reporter
+
+	localStatus func() *ringmodv1.StatusResponse
+	health      cachedHealth
+}
+
+func openGateway(b *base, local *NodeRole, localStatus func() *ringmodv1.StatusResponse) (*gatewayRole, error) {
+	g := &gatewayRole{base: b, local: local, localStatus: localStatus}
+	return g, g.build()
+}
+
+func (g *gatewayRole) build() error {
+	peers := reachable{Set: g.conns, self: g.ID}
+	if g.local != nil {
+		peers.node, peers.keys = g.local.node, g.local.hot
 	}
-	hooks, err := p.hooks(nodes)
+	nodes := cluster.New(cluster.Config{
+		Cluster: g.Cluster, Region: g.Region, Zone: g.Zone, Peers: peers, Conns: g.conns, View: g.members,
+		Upstream: g.withoutNodes(), Private: g.Private, Pool: g.pool, Metrics: g.Metrics, Logger: g.log,
+	})
+	g.nodes, g.tasks = nodes, append(g.tasks, nodes.Run)
+	var objects gateway.Cache = heeding{nodes, g.hosts}
+	if g.local != nil {
+		objects = localFirst{g.local.node, g.Membership, nodes}
+	}
+	hooks, err := g.hooks()
 	if err != nil {
 		return err
 	}
-	var readers *access.List // nil: every client may read everything
-	if p.AuthFile != "" {
-		if readers, err = access.Open(p.AuthFile, p.log); err != nil {
+	var readers *access.List // nil without authentication
+	if g.AuthFile != "" {
+		if readers, err = access.Open(g.AuthFile, g.log); err != nil {
 			return settings.Usagef("--auth-file: %w", err)
 		}
 	}
 	var sumdbs []string
-	for _, spec := range p.specs() {
+	for _, spec := range g.specs() {
 		sumdbs = append(sumdbs, spec.Name)
 	}
 	front, err := gateway.New(gateway.Config{
-		Index: p.index(nodes), VanityHosts: p.VanityHosts, Ours: p.isOurs,
-		Cache: objects, Access: readers, Purges: p.Purges, Refreshes: p.orders, Hooks: hooks, Publish: p.publishing(nodes, readers), PublicURL: p.public, Sumdbs: sumdbs, Via: p.via,
-		Region: p.Region, Node: p.ID, Private: p.Private, Readahead: p.Readahead && !p.Offline, Ready: p.canServe, Version: Version(), Regions: p.regions, Health: p.pageHealth, Upstreams: p.outside.Entries(),
-		Memory: p.machine.Memory, Logger: p.access, Metrics: p.Metrics,
+		Index: g.index(), VanityHosts: g.VanityHosts, Ours: g.isOurs,
+		Cache: objects, Access: readers, Purges: g.Purges, Refreshes: g.refreshes, Hooks: hooks, Publish: g.publishing(readers), PublicURL: g.public, Sumdbs: sumdbs, Via: g.via,
+		Region: g.Region, Node: g.ID, Private: g.Private, Readahead: g.Readahead && !g.Offline, Ready: g.ready, Version: Version(), Regions: g.regions, Health: g.pageHealth, Upstreams: g.upstream.Entries(),
+		Memory: g.machine.Memory, Logger: g.accessLog, Metrics: g.Metrics,
 	})
 	if err != nil {
 		return err
 	}
-	p.closers = append(p.closers, front.Close)
-	p.drops = append(p.drops, nodes.Drop, front.Drop)
-	p.reportGateway(front, nodes)
-	p.web = gateway.Server(spans.Handler(p.tracers, front), p.log)
-	if p.https != nil {
-		p.web.TLSConfig = p.https.Config()
-		p.tasks = append(p.tasks, func(ctx context.Context) error { return p.https.Run(ctx, p.log) })
+	g.closers = append(g.closers, front.Close)
+	g.drops = append(g.drops, nodes.Drop, front.Drop)
+	g.report(front)
+	g.server = gateway.Server(spans.Handler(g.tracers, front), g.log)
+	if g.https != nil {
+		g.server.TLSConfig = g.https.Config()
+		g.tasks = append(g.tasks, func(ctx context.Context) error { return g.https.Run(ctx, g.log) })
 	}
 	return nil
 }
 
-// hooks listens to code hosts, if there is a secret. The node in this process passes on
-// what they tell, else any other.
-func (p *Process) hooks(nodes *cluster.Cluster) (http.Handler, error) {
-	if p.HookSecretFile == "" {
+func (g *gatewayRole) serve() error {
+	listener := g.Listeners.HTTP
+	if g.clients > 0 {
+		listener = gateway.Limit(g.server, listener, g.clients)
+	}
+	if g.https != nil {
+		return g.server.ServeTLS(gateway.RefuseHTTP(listener, g.public, g.https.Name), "", "")
+	}
+	return g.server.Serve(listener)
+}
+
+// drain waits for active requests to finish, or until ctx ends.
+func (g *gatewayRole) drain(ctx context.Context) {
+	if listener, ok := g.Listeners.HTTP.(interface{ leave(ctx context.Context) }); ok {
+		listener.leave(ctx)
+	}
+	if err := g.server.Shutdown(ctx); err != nil {
+		g.log.WarnContext(ctx, "closing unfinished streams", "err", err)
+		_ = g.server.Close()
+	}
+}
+
+// ready returns the reason why clients should use another gateway, or nil.
+func (g *gatewayRole) ready() error {
+	if g.stopping.Load() {
+		return errStopping
+	}
+	return g.nodes.Ready()
+}
+
+// hooks returns the webhook handler, or nil without --hook-secret-file.
+func (g *gatewayRole) hooks() (http.Handler, error) {
+	if g.HookSecretFile == "" {
 		return nil, nil //nolint:nilnil // no hooks
 	}
-	secrets, err := hook.OpenSecrets(p.HookSecretFile, p.log)
+	secrets, err := hook.OpenSecrets(g.HookSecretFile, g.log)
 	if err != nil {
 		return nil, settings.Usagef("--hook-secret-file: %w", err)
 	}
-	give := nodes.Refresh
-	if p.operator != nil {
-		give = func(ctx context.Context, s refresh.Subject) error {
-			_, err := p.operator.Refresh(ctx, &ringmodv1.RefreshRequest{Subject: &ringmodv1.RefreshRequest_Prefix{Prefix: s.Path}})
+	relay := g.nodes.Refresh
+	if g.local != nil {
+		relay = func(ctx context.Context, s refresh.Subject) error {
+			_, err := g.local.operator.Refresh(ctx, &ringmodv1.RefreshRequest{Subject: &ringmodv1.RefreshRequest_Prefix{Prefix: s.Path}})
 			return err
 		}
 	}
-	return hook.New(hook.Config{Secrets: secrets, Refresh: give, Logger: p.log}), nil
+	return hook.New(hook.Config{Secrets: secrets, Refresh: relay, Logger: g.log}), nil
 }
 
 // isOurs reports whether a pseudonym in a Via header is that of a member.
-func (p *Process) isOurs(pseudonym string) bool {
-	return slices.ContainsFunc(p.members.View().Members(), func(m ring.Member) bool { return strings.HasPrefix(pseudonym, pseudonymOf(m.ID)) })
+func (g *gatewayRole) isOurs(pseudonym string) bool {
+	return slices.ContainsFunc(g.members.View().Members(), func(m ring.Member) bool { return strings.HasPrefix(pseudonym, pseudonymOf(m.ID)) })
 }
 
-// pseudonymOf is how the pseudonym of a member in Via headers begins.
+// pseudonymOf returns the prefix of a member's pseudonym in Via headers.
 func pseudonymOf(id string) string { return "ringmod-" + id + "-" }
 
-// publishing takes versions from CI. The node in this process creates them, else any other.
-func (p *Process) publishing(nodes *cluster.Cluster, readers *access.List) http.Handler {
-	send := nodes.Publish
-	if p.operator != nil {
+// publishing returns the handler for module uploads.
+func (g *gatewayRole) publishing(readers *access.List) http.Handler {
+	send := g.nodes.Publish
+	if g.local != nil {
 		send = func(ctx context.Context, m module.Version, zip io.ReaderAt, size int64) (*ringmodv1.PublishResponse, error) {
-			return admin.PublishHere(ctx, p.operator, m, zip, size)
+			return admin.PublishHere(ctx, g.local.operator, m, zip, size)
 		}
 	}
-	return publish.New(publish.Config{Access: readers, Send: send, Purges: p.Purges, Logger: p.log})
+	return publish.New(publish.Config{Access: readers, Send: send, Purges: g.Purges, Logger: g.log})
 }
 
-// index has the module index of the node in this process, else of any other.
-func (p *Process) index(nodes *cluster.Cluster) gateway.Index {
-	if p.modules != nil {
-		return p.modules.ModuleIndex
+// index returns the source of the module index.
+func (g *gatewayRole) index() gateway.Index {
+	if g.local != nil {
+		return g.local.modules.ModuleIndex
 	}
-	return nodes.ModuleIndex
+	return g.nodes.ModuleIndex
 }
 
-// regions is what the gateway's page shows of the cluster.
-func (p *Process) regions() []gateway.Region {
+// regions summarizes the cluster for the gateway's page.
+func (g *gatewayRole) regions() []gateway.Region {
 	var all []gateway.Region
-	for _, r := range admin.Regions(p.members.View(), p.members.Up) {
+	for _, r := range admin.Regions(g.members.View(), g.members.Up) {
 		all = append(all, gateway.Region{
 			Name: r.GetRegion(), Nodes: int(r.GetNodes()), Up: int(r.GetNodesUp()), Short: r.GetPartitionsBelowReplicas() > 0,
 		})

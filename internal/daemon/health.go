@@ -5,16 +5,18 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/health"
 	"github.com/ringmod/ringmod/node/admin"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
 
-// known is the cluster by what this process knows, without asking others.
-func (p *Process) known() *ringmodv1.StatusResponse {
+// localStatus describes the cluster without contacting other members.
+func (p *Process) localStatus() *ringmodv1.StatusResponse {
 	view := p.members.View()
 	r := &ringmodv1.StatusResponse{MemberId: p.ID, Regions: admin.Regions(view, p.isUp), View: &ringmodv1.View{
 		Spec: &ringmodv1.RingSpec{Partitions: ring.Partitions, Replicas: uint32(view.Spec().Replicas)}, ViewDigest: view.Digest(), ViewSeq: view.Seq(),
@@ -41,58 +43,56 @@ func (p *Process) known() *ringmodv1.StatusResponse {
 // isUp reports whether a member can be reached; this one always can.
 func (p *Process) isUp(id string) bool { return id == p.ID || p.members.Up(id) }
 
-// report is what this process says of itself.
+// report describes this process.
 func (p *Process) report() *ringmodv1.MemberReport {
-	if p.local != nil {
-		return p.local.Report()
+	if p.NodeRole != nil {
+		return p.NodeRole.reporter.Report()
 	}
 	view := p.members.View()
-	return &ringmodv1.MemberReport{ViewDigest: view.Digest(), ViewSeq: view.Seq(), Gateways: []*ringmodv1.GatewayReport{p.reporter.Now()}}
+	return &ringmodv1.MemberReport{ViewDigest: view.Digest(), ViewSeq: view.Seq(), Gateways: []*ringmodv1.GatewayReport{p.gateway.reporter.Now()}}
 }
 
 const (
-	judgedFor   = 10 * time.Second // so that visitors of the page cost the nodes little
-	askPatience = 3 * time.Second  // the node asks all others for 2 seconds
+	healthTTL      = 10 * time.Second // limits the load that page views put on nodes
+	statusTimeout  = 3 * time.Second  // per node, which itself waits 2 seconds for the others
+	statusAttempts = 2
 )
 
-// judgement is the last one for the page of the gateway.
-type judgement struct {
+// cachedHealth is the cluster's health as last shown on the gateway's page.
+type cachedHealth struct {
 	mu     sync.Mutex
 	at     time.Time
-	health *ringmodv1.Health
+	result *ringmodv1.Health
 }
 
-// pageHealth returns how the cluster does in words for all, as a node knows it that has asked
-// all others, or else by what is known here.
-func (p *Process) pageHealth(ctx context.Context) *ringmodv1.Health {
-	p.judged.mu.Lock()
-	defer p.judged.mu.Unlock()
-	if time.Since(p.judged.at) >= judgedFor {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), askPatience)
-		defer cancel()
-		p.judged.health, p.judged.at = health.JudgeForAll(p.ask(ctx), time.Now()), time.Now()
+// pageHealth returns the cluster's health without details that only operators may see.
+func (g *gatewayRole) pageHealth(ctx context.Context) *ringmodv1.Health {
+	g.health.mu.Lock()
+	defer g.health.mu.Unlock()
+	if time.Since(g.health.at) >= healthTTL {
+		g.health.result, g.health.at = health.JudgeForAll(g.clusterStatus(context.WithoutCancel(ctx)), time.Now()), time.Now()
 	}
-	return p.judged.health
+	return g.health.result
 }
 
-// ask has a node describe the cluster: the one in this process, or the first that answers.
-func (p *Process) ask(ctx context.Context) *ringmodv1.StatusResponse {
-	if p.operator != nil {
-		if r, err := p.operator.Status(ctx, &ringmodv1.StatusRequest{}); err == nil {
-			return r
+// clusterStatus requests the status from the nearest node. If none responds, it returns the local status.
+func (g *gatewayRole) clusterStatus(ctx context.Context) *ringmodv1.StatusResponse {
+	ids := g.otherNodes(true)
+	call := fanout.Call[*ringmodv1.StatusResponse]{
+		Conns: g.conns, Timeout: statusTimeout,
+		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.StatusResponse, error) {
+			return ringmodv1.NewAdminServiceClient(conn).Status(ctx, &ringmodv1.StatusRequest{})
+		},
+	}
+	if g.local != nil {
+		ids, call.Self = []string{g.ID}, g.ID
+		call.Local = func(ctx context.Context) (*ringmodv1.StatusResponse, error) {
+			return g.local.operator.Status(ctx, &ringmodv1.StatusRequest{})
 		}
 	}
-	for _, m := range p.members.View().Members() {
-		if p.operator != nil || !p.conns.Usable(m.ID) {
-			continue
-		}
-		conn, err := p.conns.Conn(m.ID)
-		if err != nil {
-			continue
-		}
-		if r, err := ringmodv1.NewAdminServiceClient(conn).Status(ctx, &ringmodv1.StatusRequest{}); err == nil {
-			return r
-		}
+	status, err := fanout.Any(ctx, ids[:min(len(ids), statusAttempts)], call)
+	if err != nil {
+		return g.localStatus()
 	}
-	return p.known() //nolint:contextcheck // from memory
+	return status
 }

@@ -10,7 +10,6 @@ import (
 
 	"github.com/ringmod/ringmod/gateway/cluster"
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/sumdb"
 	"github.com/ringmod/ringmod/node/upstream"
@@ -40,31 +39,15 @@ type lastResort struct {
 
 // withoutNodes returns what a gateway does when it reaches no node. A node in the
 // same process goes upstream by itself.
-func (p *Process) withoutNodes() cluster.Upstream {
-	if p.Node || p.outside.Offline() {
+func (g *gatewayRole) withoutNodes() cluster.Upstream {
+	if g.Node || g.upstream.Offline() {
 		return nil
 	}
 	specs := make(map[string]sumdb.Spec)
-	for _, spec := range p.specs() {
+	for _, spec := range g.specs() {
 		specs[spec.Name] = spec
 	}
-	return lastResort{p.outside, specs, p.followed.Heard, p.heardPrivate, p.nodesArchive.Load}
-}
-
-// hearPrivate remembers what a node takes for private. Nodes of older versions tell what
-// was typed, which stays as it is where it cannot be read.
-func (p *Process) hearPrivate(told string) {
-	if list, err := patterns.Parse(told); err == nil {
-		told = list
-	}
-	p.nodesPrivate.Store(&told)
-}
-
-func (p *Process) heardPrivate() string {
-	if told := p.nodesPrivate.Load(); told != nil {
-		return *told
-	}
-	return ""
+	return lastResort{g.upstream, specs, g.follower.Heard, g.follower.private, g.follower.archive.Load}
 }
 
 // Get asks upstream. Errors are *cache.Error. The caller closes the body.

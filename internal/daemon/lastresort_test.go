@@ -53,9 +53,9 @@ func TestHearPrivateReadsWhatAnOlderNodeTells(t *testing.T) {
 		"git.example.com,corp":                 "git.example.com,corp",
 		"git.example.com/team/lib,*.a.example": "git.example.com/team/lib,*.a.example",
 	} {
-		var p Process
-		if p.hearPrivate(told); p.heardPrivate() != want {
-			t.Errorf("%q: got %q, want %q", told, p.heardPrivate(), want)
+		var p follower
+		if p.setPrivate(told); p.private() != want {
+			t.Errorf("%q: got %q, want %q", told, p.private(), want)
 		}
 	}
 }

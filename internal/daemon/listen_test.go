@@ -41,7 +41,7 @@ func (l listener) Addr() net.Addr { return &l.addr }
 func TestURLLeavesOutTheUsualPort(t *testing.T) {
 	t.Parallel()
 	for port, want := range map[int]string{80: "http://127.0.0.1", 8080: "http://127.0.0.1:8080"} {
-		p := &Process{Options: &Options{}, Listeners: &Listeners{HTTP: listener{addr: net.TCPAddr{IP: net.IPv6zero, Port: port}}}}
+		p := &base{Options: &Options{}, Listeners: &Listeners{HTTP: listener{addr: net.TCPAddr{IP: net.IPv6zero, Port: port}}}}
 		if got := p.URL(); got != want {
 			t.Errorf("port %d: got %s, want %s", port, got, want)
 		}

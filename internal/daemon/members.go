@@ -4,10 +4,12 @@ import (
 	"context"
 	"log/slog"
 	"path/filepath"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
 
+	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
@@ -16,21 +18,45 @@ import (
 	"github.com/ringmod/ringmod/node/purge"
 )
 
-// membershipFile keeps epoch and last known members in the data folder.
+// membershipFile stores the epoch and the last known members in the data directory.
 const membershipFile = "members.json"
 
-// members is the cluster as this process sees it, by gossip or from a node.
+// members is this process's view of the cluster, from gossip or from a node.
 type members interface {
 	conns.View
 	member.Table
 	member.Observed
 
 	Changed() <-chan struct{}
-	// Run ends with a goodbye to the others.
+	// Run notifies the other members before it returns.
 	Run(ctx context.Context) error
 }
 
-// OpenCertificate opens the certificate of the process, if there is one: nil is none.
+// follower is the cluster-wide state that a gateway without a node receives from nodes.
+type follower struct {
+	*purge.Follower
+
+	archive  atomic.Bool // the nodes have an archive
+	patterns atomic.Pointer[string]
+}
+
+// setPrivate stores the nodes' private module patterns. Older nodes send them as typed; patterns
+// that do not parse are kept unchanged.
+func (f *follower) setPrivate(list string) {
+	if parsed, err := patterns.Parse(list); err == nil {
+		list = parsed
+	}
+	f.patterns.Store(&list)
+}
+
+func (f *follower) private() string {
+	if list := f.patterns.Load(); list != nil {
+		return *list
+	}
+	return ""
+}
+
+// OpenCertificate loads the mTLS certificate of the process. It returns nil if none is configured.
 func (o *Options) OpenCertificate(log *slog.Logger) (*identity.Credentials, error) {
 	if o.PeerCert == "" {
 		return nil, nil //nolint:nilnil // its methods work on nil
@@ -46,76 +72,78 @@ func (o *Options) OpenCertificate(log *slog.Logger) (*identity.Credentials, erro
 	return creds, nil
 }
 
-// meet prepares to find the other members, and to speak to them.
-func (p *Process) meet() (err error) {
-	if !p.Node {
-		p.followed = &purge.Follower{Set: p.Purges, Region: p.Region, Told: p.drop, Self: p.ID, Refreshes: p.orders, Logger: p.log, OnPrivate: p.hearPrivate, OnArchive: p.nodesArchive.Store}
+// openMembership sets up member discovery and the connections to nodes.
+func (b *base) openMembership() (err error) {
+	if !b.Node {
+		f := &follower{}
+		f.Follower = &purge.Follower{Set: b.Purges, Region: b.Region, Told: b.drop, Self: b.ID, Refreshes: b.refreshes, Logger: b.log, OnPrivate: f.setPrivate, OnArchive: f.archive.Store}
+		b.follower = f
 	}
-	if p.Gossips() {
-		p.Membership, err = p.newMembership()
-		p.members = p.Membership
+	if b.Gossips() {
+		b.Membership, err = b.newMembership()
+		b.members = b.Membership
 	} else {
-		p.members, err = member.NewFollower(member.FollowerConfig{
-			Cluster: p.Cluster, From: p.ViewFrom, Credentials: p.creds.Client, OnTombstones: p.followed.Take, OnPrivate: p.hearPrivate, OnArchive: p.nodesArchive.Store, Self: p.ID,
-			Refreshes: p.orders, Logger: p.log,
+		b.members, err = member.NewFollower(member.FollowerConfig{
+			Cluster: b.Cluster, From: b.ViewFrom, Credentials: b.creds.Client, OnTombstones: b.follower.Take, OnPrivate: b.follower.setPrivate, OnArchive: b.follower.archive.Store, Self: b.ID,
+			Refreshes: b.refreshes, Logger: b.log,
 		})
 	}
 	if err != nil {
 		return settings.Usagef("%w", err)
 	}
-	p.Metrics.MustRegister(member.NewCollector(p.members))
-	p.sync = member.NewSyncer(p.members, func(id string) (grpc.ClientConnInterface, error) { return p.conns.Conn(id) }, p.log)
-	p.conns = conns.New(conns.Config{
-		Self: p.ID, Region: p.Region, View: p.members, Credentials: p.creds.Client, Dial: p.machine.Dial, Pool: p.pool,
-		OnView: p.sync.Observe, RTT: p.rtt, Tracers: p.tracers, Metrics: p.Metrics, Logger: p.log,
+	b.Metrics.MustRegister(member.NewCollector(b.members))
+	b.sync = member.NewSyncer(b.members, func(id string) (grpc.ClientConnInterface, error) { return b.conns.Conn(id) }, b.log)
+	b.conns = conns.New(conns.Config{
+		Self: b.ID, Region: b.Region, View: b.members, Credentials: b.creds.Client, Dial: b.machine.Dial, Pool: b.pool,
+		OnView: b.sync.Observe, RTT: b.rtt, Tracers: b.tracers, Metrics: b.Metrics, Logger: b.log,
 	})
-	p.tasks = append(p.tasks, p.conns.Run, p.sync.Run, p.checkRegion)
-	if p.followed != nil && p.Membership != nil {
-		p.followed.View, p.followed.Changed, p.followed.Nodes = p.members.View, p.members.Changed, p.conns
-		p.tasks = append(p.tasks, p.followed.Run)
+	b.tasks = append(b.tasks, b.conns.Run, b.sync.Run, b.checkRegion)
+	if b.follower != nil && b.Membership != nil {
+		b.follower.View, b.follower.Changed, b.follower.Nodes = b.members.View, b.members.Changed, b.conns
+		b.tasks = append(b.tasks, b.follower.Run)
 	}
 	return nil
 }
 
-// rtt is the distance of a member by gossip, 0 where there is none.
-func (p *Process) rtt(id string) time.Duration {
-	if p.Membership == nil {
+// rtt returns the round-trip time to a member as measured by gossip, or 0.
+func (b *base) rtt(id string) time.Duration {
+	if b.Membership == nil {
 		return 0
 	}
-	return p.Membership.RTT(id)
+	return b.Membership.RTT(id)
 }
 
-func (p *Process) newMembership() (*member.Membership, error) {
+func (b *base) newMembership() (*member.Membership, error) {
 	cfg := member.Config{
-		Cluster: p.Cluster, Spec: p.spec(), Transport: p.Listeners.Gossip, Advertise: p.advertise(), KeyFile: p.GossipKeyFile, Seeds: p.Join,
-		Tombstones: p.Purges, Refreshes: p.orders, Private: p.Private, Archive: p.Archive != "" && p.Node, Version: Version(), NewView: p.machine.NewView, Logger: p.log,
+		Cluster: b.Cluster, Spec: b.spec(), Transport: b.Listeners.Gossip, Advertise: b.advertise(), KeyFile: b.GossipKeyFile, Seeds: b.Join,
+		Tombstones: b.Purges, Refreshes: b.refreshes, Private: b.Private, Archive: b.Archive != "" && b.Node, Version: Version(), NewView: b.machine.NewView, Logger: b.log,
 	}
 	addr := ""
-	if p.Node {
-		addr = reach(p.Listeners.GRPC, cfg.Advertise)
-		cfg.State = member.FileState(filepath.Join(p.DataDir, membershipFile))
+	if b.Node {
+		addr = reach(b.Listeners.GRPC, cfg.Advertise)
+		cfg.State = member.FileState(filepath.Join(b.DataDir, membershipFile))
 	}
-	cfg.Entry = p.member(p.ID, addr)
+	cfg.Entry = b.member(b.ID, addr)
 	return member.New(cfg)
 }
 
-// bePolite makes what says when upstream hosts may be asked, by this process as a part of the cluster.
-func (p *Process) bePolite() {
-	share := func() float64 { return polite.ShareOfGateway(p.members.View()) }
-	if p.Node {
-		share = func() float64 { return polite.Share(p.members.View(), p.ID) }
+// limitHosts sets up this process's share of the cluster-wide rate limits for upstream hosts.
+func (b *base) limitHosts() {
+	share := func() float64 { return polite.ShareOfGateway(b.members.View()) }
+	if b.Node {
+		share = func() float64 { return polite.Share(b.members.View(), b.ID) }
 	}
-	p.hosts = polite.New(polite.Config{Rate: p.HostRate, AtOnce: p.HostRequests, Share: share, Logger: p.log})
-	p.hosts.Register(p.Metrics)
+	b.hosts = polite.New(polite.Config{Rate: b.HostRate, AtOnce: b.HostRequests, Share: share, Logger: b.log})
+	b.hosts.Register(b.Metrics)
 }
 
-// AwaitNodes waits until the process takes n nodes for up.
-func (p *Process) AwaitNodes(ctx context.Context, n int) error {
+// AwaitNodes waits until the process sees n nodes up.
+func (b *base) AwaitNodes(ctx context.Context, n int) error {
 	for {
-		changed := p.members.Changed()
+		changed := b.members.Changed()
 		up := 0
-		for _, m := range p.members.View().Members() {
-			if p.members.Up(m.ID) {
+		for _, m := range b.members.View().Members() {
+			if b.members.Up(m.ID) {
 				up++
 			}
 		}
@@ -131,9 +159,9 @@ func (p *Process) AwaitNodes(ctx context.Context, n int) error {
 }
 
 // caller returns the id of the member at the other end of a call.
-func (p *Process) caller(ctx context.Context) string {
-	if p.machine.Caller != nil {
-		return p.machine.Caller(ctx)
+func (b *base) caller(ctx context.Context) string {
+	if b.machine.Caller != nil {
+		return b.machine.Caller(ctx)
 	}
 	id, _ := identity.Caller(ctx)
 	return id.ID

@@ -8,15 +8,15 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// tellFacts tells of this process, its certificates, and the cluster as it sees it.
-func (p *Process) tellFacts(tell counts.Tell) {
+// collectMetrics reports the build, the certificates and the view of the cluster.
+func (b *base) collectMetrics(tell counts.Tell) {
 	tell("ringmod_build_info", "Always 1; names the version of the program and of the Go that built it.", 1, "version", "goversion", Version(), runtime.Version())
-	tell("ringmod_process_info", "Always 1; names the process and its region.", 1, "node", "region", p.ID, p.Region)
-	for _, c := range p.certificates() {
+	tell("ringmod_process_info", "Always 1; names the process and its region.", 1, "node", "region", b.ID, b.Region)
+	for _, c := range b.certificates() {
 		tell("ringmod_certificate_expiry_timestamp_seconds",
 			"When a certificate in use ends, in seconds since 1970: member (--peer-cert), authority (--peer-ca), https (--tls-cert).", float64(c.GetNotAfter().GetSeconds()), "use", c.GetUse())
 	}
-	for _, r := range admin.Regions(p.members.View(), p.members.Up) {
+	for _, r := range admin.Regions(b.members.View(), b.members.Up) {
 		tell("ringmod_partitions_below_replicas",
 			"Partitions of which fewer copies are in reach than there should be, by region.", float64(r.GetPartitionsBelowReplicas()), "region", r.GetRegion())
 		tell("ringmod_partitions_unavailable", "Partitions of which no copy is in reach, by region.", float64(r.GetPartitionsUnavailable()), "region", r.GetRegion())
@@ -26,7 +26,7 @@ func (p *Process) tellFacts(tell counts.Tell) {
 		role   ring.Role
 	}
 	in, up := make(map[group]int), make(map[group]int)
-	for _, m := range p.members.Members() {
+	for _, m := range b.members.Members() {
 		if g := (group{m.Entry.Region, m.Entry.Role}); !m.Entry.State.IsTombstone() {
 			in[g]++
 			if m.Up {

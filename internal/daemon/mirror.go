@@ -25,39 +25,39 @@ type mirror struct{ GOPROXY, GOPRIVATE, GONOPROXY string }
 
 // chooseUpstream sets the list of cfg, without the entries that lead back to this gateway, and
 // which modules bypass it.
-func (p *Process) chooseUpstream(cfg *upstream.Config) (err error) {
-	list, dropped := p.dropSelf(p.Upstream)
+func (b *base) chooseUpstream(cfg *upstream.Config) (err error) {
+	list, dropped := b.dropSelf(b.Upstream)
 	var now goSettings
-	if p.upstreamOfGo || p.privateOfGo {
+	if b.upstreamOfGo || b.privateOfGo {
 		now = currentGoSettings()
 	}
 	var origin mirror
 	switch {
-	case p.upstreamOfGo && len(dropped) == 0:
+	case b.upstreamOfGo && len(dropped) == 0:
 		origin = mirror{list, now.GOPRIVATE, now.GONOPROXY}
-		p.saveMirror(now, origin)
-	case p.upstreamOfGo:
-		if list, origin, err = p.restoreMirror(now, list); err != nil {
+		b.saveMirror(now, origin)
+	case b.upstreamOfGo:
+		if list, origin, err = b.restoreMirror(now, list); err != nil {
 			return err
 		}
 	case len(dropped) > 0 && (list == "" || list == "direct"):
 		return settings.Usagef("--upstream leads back to this gateway (%s) and nowhere else", dropped[0])
 	default:
 		for _, entry := range dropped {
-			p.log.Warn("leaving out an upstream that leads back to this gateway", "upstream", entry)
+			b.log.Warn("leaving out an upstream that leads back to this gateway", "upstream", entry)
 		}
 	}
 	cfg.List = list
-	if p.privateOfGo {
-		bypass, private := unproxied(now, origin), matches(p.Private)
-		cfg.Unproxied = func(path string) bool { return bypass(path) || p.PrivateUpstream != "" && private(path) }
+	if b.privateOfGo {
+		bypass, private := unproxied(now, origin), matches(b.Private)
+		cfg.Unproxied = func(path string) bool { return bypass(path) || b.PrivateUpstream != "" && private(path) }
 	}
 	return nil
 }
 
 // restoreMirror returns the upstream list when GOPROXY names this gateway; rest are its other entries.
-func (p *Process) restoreMirror(now goSettings, rest string) (list string, origin mirror, err error) {
-	for _, file := range p.mirrorFiles(now) {
+func (b *base) restoreMirror(now goSettings, rest string) (list string, origin mirror, err error) {
+	for _, file := range b.mirrorFiles(now) {
 		var saved mirror
 		data, err := textfile.Config.ReadFile(file)
 		if errors.Is(err, fs.ErrNotExist) {
@@ -69,29 +69,29 @@ func (p *Process) restoreMirror(now goSettings, rest string) (list string, origi
 		if err != nil {
 			return "", origin, settings.Usagef("GOPROXY leads back to this gateway, and the previous GOPROXY cannot be read from %s: %w; give --upstream", file, err)
 		}
-		if _, dropped := p.dropSelf(saved.GOPROXY); len(dropped) == 0 && saved.GOPROXY != "" {
-			p.log.Info("GOPROXY leads back to this gateway, using the previous GOPROXY as upstream", "path", file)
+		if _, dropped := b.dropSelf(saved.GOPROXY); len(dropped) == 0 && saved.GOPROXY != "" {
+			b.log.Info("GOPROXY leads back to this gateway, using the previous GOPROXY as upstream", "path", file)
 			return prepend(saved.GOPROXY, rest), saved, nil
 		}
 	}
 	if rest != "" && rest != "direct" {
-		p.log.Warn("leaving out an upstream that leads back to this gateway", "upstream", "GOPROXY")
+		b.log.Warn("leaving out an upstream that leads back to this gateway", "upstream", "GOPROXY")
 		return rest, origin, nil
 	}
 	defaults, err := readGoSettings("GOENV=off", "GOPROXY=")
 	if err != nil {
 		return "", origin, settings.Usagef("GOPROXY leads back to this gateway, and asking the go command for its default failed: %w; give --upstream", err)
 	}
-	p.log.Warn("GOPROXY leads back to this gateway and no previous value is saved, using the go command's default as upstream: give --upstream to use a mirror")
-	list, _ = p.dropSelf(defaults.GOPROXY)
-	return list, mirror{GONOPROXY: p.Private}, nil
+	b.log.Warn("GOPROXY leads back to this gateway and no previous value is saved, using the go command's default as upstream: give --upstream to use a mirror")
+	list, _ = b.dropSelf(defaults.GOPROXY)
+	return list, mirror{GONOPROXY: b.Private}, nil
 }
 
 // saveMirror saves m for the next start. A failure is logged: this start does not need it.
-func (p *Process) saveMirror(now goSettings, m mirror) {
+func (b *base) saveMirror(now goSettings, m mirror) {
 	data, _ := json.Marshal(m)
 	var failures []error
-	files := p.mirrorFiles(now)
+	files := b.mirrorFiles(now)
 	for _, file := range files {
 		err := os.MkdirAll(filepath.Dir(file), 0o755)
 		if err == nil {
@@ -102,17 +102,17 @@ func (p *Process) saveMirror(now goSettings, m mirror) {
 		}
 	}
 	if len(files) > 0 && len(failures) == len(files) && now.GOPROXY != "" {
-		p.log.Warn("cannot save GOPROXY for the next start: give --upstream if GOPROXY will name this gateway", "err", errors.Join(failures...))
+		b.log.Warn("cannot save GOPROXY for the next start: give --upstream if GOPROXY will name this gateway", "err", errors.Join(failures...))
 	}
 }
 
 // mirrorFiles returns where the mirror is saved: in the data directory, and by port next to the go
 // command's own settings, where serve, dev and gateway find each other's.
-func (p *Process) mirrorFiles(now goSettings) (files []string) {
-	if p.Node && p.Gateway {
-		files = append(files, filepath.Join(p.DataDir, "upstream.json"))
+func (b *base) mirrorFiles(now goSettings) (files []string) {
+	if b.Node && b.Gateway {
+		files = append(files, filepath.Join(b.DataDir, "upstream.json"))
 	}
-	_, port, _ := net.SplitHostPort(p.HTTPAddr)
+	_, port, _ := net.SplitHostPort(b.HTTPAddr)
 	if number, _ := strconv.Atoi(port); number == 0 || now.GOPROXY == "" {
 		return files
 	}
@@ -152,23 +152,23 @@ func prepend(saved, rest string) string {
 
 // dropSelf removes the entries of a list that lead to this gateway, at its address or at
 // --public-url. The nodes of 'ringmod dev' have the address of its first gateway.
-func (p *Process) dropSelf(list string) (kept string, dropped []string) {
+func (b *base) dropSelf(list string) (kept string, dropped []string) {
 	var self []netip.AddrPort
-	if p.Listeners.HTTP != nil {
-		if tcp, ok := p.Listeners.HTTP.Addr().(*net.TCPAddr); ok {
+	if b.Listeners.HTTP != nil {
+		if tcp, ok := b.Listeners.HTTP.Addr().(*net.TCPAddr); ok {
 			self = append(self, tcp.AddrPort())
 		}
-	} else if tcp, err := net.ResolveTCPAddr("tcp", p.HTTPAddr); err == nil && tcp.Port != 0 {
+	} else if tcp, err := net.ResolveTCPAddr("tcp", b.HTTPAddr); err == nil && tcp.Port != 0 {
 		if tcp.IP == nil {
 			tcp.IP = net.IPv6unspecified
 		}
 		self = append(self, tcp.AddrPort())
 	}
 	kept, dropped = upstream.DropSelf(list, self)
-	if p.public == nil {
+	if b.public == nil {
 		return kept, dropped
 	}
-	public := strings.TrimSuffix(p.public.String(), "/")
+	public := strings.TrimSuffix(b.public.String(), "/")
 	kept = listEntry.ReplaceAllStringFunc(kept, func(entry string) string {
 		if url := strings.Trim(entry, " /,|"); !strings.EqualFold(url, public) && !strings.EqualFold("https://"+url, public) {
 			return entry

@@ -6,14 +6,17 @@ import (
 	"log/slog"
 	"path/filepath"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/mod/module"
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 	grpchealth "google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/reflection"
 
+	"github.com/ringmod/ringmod/gateway/report"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
@@ -21,6 +24,8 @@ import (
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/admin"
 	"github.com/ringmod/ringmod/node/antientropy"
+	"github.com/ringmod/ringmod/node/archive"
+	"github.com/ringmod/ringmod/node/archiver"
 	"github.com/ringmod/ringmod/node/audit"
 	"github.com/ringmod/ringmod/node/copies"
 	"github.com/ringmod/ringmod/node/hot"
@@ -34,98 +39,132 @@ import (
 	"github.com/ringmod/ringmod/node/purge"
 	"github.com/ringmod/ringmod/node/scrub"
 	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/sumdb"
 	"github.com/ringmod/ringmod/node/verify"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Where the data folder keeps what operators have purged, and what other nodes are still to be
-// told of.
+// Files in the data directory.
 const (
 	tombstonesFile = "tombstones"
 	hintsDir       = "hints"
 	catalogFile    = "archive-catalog"
 )
 
-func (p *Process) openNode(ctx context.Context, log *slog.Logger) error {
-	verifier := verify.New(0) // one for fills and inspections, which share its workers
+// NodeRole is the part of a process that stores modules and serves them over gRPC.
+type NodeRole struct {
+	*base
+
+	Life     *life.Life
+	Purger   *purge.Keeper
+	Scrubber *scrub.Scrubber
+
+	node      *node.Node
+	disk      Disk
+	dbs       []*sumdb.DB
+	finder    node.Finder // nil without version control
+	hot       *hot.Keys
+	audits    *audit.Auditor
+	modules   *modindex.Keeper
+	publisher *publisher.Publisher
+
+	archive   archive.Store                   // nil without --archive
+	archiver  *archiver.Keeper                // nil without --archive
+	archiving atomic.Pointer[archiver.Keeper] // archiver, for the disk's goroutines
+
+	grpc         *grpc.Server
+	health       *grpchealth.Server
+	operator     ringmodv1.AdminServiceServer
+	reporter     *admin.Local
+	localGateway *report.Reporter // nil without a gateway in this process
+	ending       chan struct{}    // closed to end long-lived streams
+}
+
+func openNode(ctx context.Context, b *base, log *slog.Logger) (*NodeRole, error) {
+	n := &NodeRole{base: b, ending: make(chan struct{})}
+	return n, n.build(ctx, log)
+}
+
+func (n *NodeRole) build(ctx context.Context, log *slog.Logger) error {
+	verifier := verify.New(0) // fills and inspections share its workers
 	inspector := node.NewInspector(verifier)
 	orphans := &antientropy.Orphans{}
-	if err := p.checkFolder(); err != nil {
+	if err := n.checkFolder(); err != nil {
 		return err
 	}
-	file := purge.File(filepath.Join(p.DataDir, tombstonesFile))
+	file := purge.File(filepath.Join(n.DataDir, tombstonesFile))
 	purged, err := file.Load(log)
 	if err != nil {
 		return err
 	}
-	p.Purges = purge.Restore(purged)
-	open := p.machine.OpenDisk
+	n.Purges = purge.Restore(purged)
+	open := n.machine.OpenDisk
 	if open == nil {
 		open = func(cfg store.DiskConfig) (Disk, error) { return store.OpenDisk(cfg) }
 	}
-	if p.disk, err = open(store.DiskConfig{
-		Purged: p.Purges.Purged, Dir: p.DataDir, Limit: p.limit, Class: orphans.ClassOf(node.ClassOf(p.Private)), Place: antientropy.Place,
-		Inspect: inspector.Inspect, Archive: p.writableArchive(), Archiving: p.hurryArchiver, Logger: log,
+	if n.disk, err = open(store.DiskConfig{
+		Purged: n.Purges.Purged, Dir: n.DataDir, Limit: n.limit, Class: orphans.ClassOf(node.ClassOf(n.Private)), Place: antientropy.Place,
+		Inspect: inspector.Inspect, Archive: n.writableArchive(), Archiving: n.hurryArchiver, Logger: log,
 	}); err != nil {
 		return folderError(err)
 	}
-	p.closers = append(p.closers, func() { _ = p.disk.Close() })
-	if err := p.identify(ctx, log); err != nil {
+	n.closers = append(n.closers, func() { _ = n.disk.Close() })
+	if err := n.open(ctx, log, n.openDirect); err != nil {
 		return err
 	}
-	held := inventory.New(p.disk)
-	p.Purger = purge.New(p.purgeArchive(purge.Config{
-		Self: p.ID, Set: p.Purges, State: purged, File: file, View: p.members.View, Changed: p.members.Changed, Nodes: p.conns, Disk: p.disk,
-		Seeded: len(p.Join) > 0, Told: p.drop, Held: held.Matching, Stat: p.disk.Stat, Metrics: p.Metrics, Logger: p.log,
+	held := inventory.New(n.disk)
+	n.Purger = purge.New(n.purgeArchive(purge.Config{
+		Self: n.ID, Set: n.Purges, State: purged, File: file, View: n.members.View, Changed: n.members.Changed, Nodes: n.conns, Disk: n.disk,
+		Seeded: len(n.Join) > 0, Told: n.drop, Held: held.Matching, Stat: n.disk.Stat, Metrics: n.Metrics, Logger: n.log,
 	}))
-	copied, compared := p.keepCopies(orphans)
-	others := peer.New(peer.Config{Self: p.ID, Region: p.Region, View: p.members.View, Nodes: p.conns, Logger: p.log})
-	objects, kept, err := p.openArchive(copied.Store(), others, verifier)
+	copied, compared := n.replicate(orphans)
+	others := peer.New(peer.Config{Self: n.ID, Region: n.Region, View: n.members.View, Nodes: n.conns, Logger: n.log})
+	objects, kept, err := n.openArchive(copied.Store(), others, verifier)
 	if err != nil {
 		return err
 	}
-	p.modules = modindex.New(modindex.Config{
-		Self: p.ID, Disk: p.disk, View: p.members.View, Changed: p.members.Changed, Nodes: p.conns, Seeded: len(p.Join) > 0, Private: p.Private, Purged: p.Purges.CheckVersion, Ordered: p.Purges.Ordered,
-		Ending: p.ending, Metrics: p.Metrics, Logger: p.log,
+	n.modules = modindex.New(modindex.Config{
+		Self: n.ID, Disk: n.disk, View: n.members.View, Changed: n.members.Changed, Nodes: n.conns, Seeded: len(n.Join) > 0, Private: n.Private, Purged: n.Purges.CheckVersion, Ordered: n.Purges.Ordered,
+		Ending: n.ending, Metrics: n.Metrics, Logger: n.log,
 	})
-	writes := node.NewWriteBehind(objects, p.log)
+	writes := node.NewWriteBehind(objects, n.log)
 	held.Use(writes.Names)
-	if p.dbs, err = p.databases(others, &node.ChecksumFiles{Store: p.disk, Documents: p.disk, Writes: writes}); err != nil {
+	if n.dbs, err = n.databases(others, &node.ChecksumFiles{Store: n.disk, Documents: n.disk, Writes: writes}); err != nil {
 		return err
 	}
-	inspector.Use(p.dbs, p.Private)
+	inspector.Use(n.dbs, n.Private)
 	var copier node.Copier
-	if p.Durability > 1 {
+	if n.Durability > 1 {
 		copier = copied
 	}
-	p.node = node.New(node.Config{
-		Store: objects, Documents: copied.Documents(), Upstream: p.outside, Archive: kept, Peers: others, Databases: p.dbs, Writes: writes, Verifier: verifier,
-		Copier: copier, Verified: p.modules.Add, Fills: p.fills, Hot: p.disk.Hot(), Used: p.disk.Used, Purges: purges{p.Purges, p.Purger}, Refreshes: p.orders, Private: p.Private,
-		Readahead: p.Readahead, Usage: p.disk.Usage, Inventories: p.inventories,
-		Metrics: p.metrics, Logger: p.log,
+	n.node = node.New(node.Config{
+		Store: objects, Documents: copied.Documents(), Upstream: n.upstream, Archive: kept, Peers: others, Databases: n.dbs, Writes: writes, Verifier: verifier,
+		Copier: copier, Verified: n.modules.Add, Fills: n.fills, Hot: n.disk.Hot(), Used: n.disk.Used, Purges: purges{n.Purges, n.Purger}, Refreshes: n.refreshes, Private: n.Private,
+		Readahead: n.Readahead, Usage: n.disk.Usage, Inventories: n.inventories,
+		Metrics: n.nodeMetrics, Logger: n.log,
 	})
-	copied.Use(p.node)
-	writes.UseJournal(p.disk)
-	if p.archiver != nil {
-		p.archiver.Use(p.node, p.databaseOf)
-		p.tasks = append(p.tasks, p.archiver.Run)
+	copied.Use(n.node)
+	writes.UseJournal(n.disk)
+	if n.archiver != nil {
+		n.archiver.Use(n.node, n.databaseOf)
+		n.tasks = append(n.tasks, n.archiver.Run)
 	}
-	p.publisher = p.newPublisher(verifier)
-	p.tasks = append(p.tasks, p.publisher.Run)
-	p.drops = append(p.drops, p.node.Drop)
-	node.RegisterDisk(p.Metrics, p.disk.Usage)
-	p.Scrubber = scrub.New(scrub.Config{
-		Disk: p.disk, Node: p.node, Copies: others, Nodes: p.conns, Announce: copied.Tell, Metrics: p.Metrics, Logger: p.log,
+	n.publisher = n.newPublisher(verifier)
+	n.tasks = append(n.tasks, n.publisher.Run)
+	n.drops = append(n.drops, n.node.Drop)
+	node.RegisterDisk(n.Metrics, n.disk.Usage)
+	n.Scrubber = scrub.New(scrub.Config{
+		Disk: n.disk, Node: n.node, Copies: others, Nodes: n.conns, Announce: copied.Tell, Metrics: n.Metrics, Logger: n.log,
 	})
-	p.hot = hot.New(hot.Config{Self: p.ID, Region: p.Region, View: p.members.View, Nodes: p.conns, Metrics: p.Metrics, Logger: p.log})
-	p.hot.Use(p.node)
-	p.tasks = append(p.tasks, p.Purger.Run, p.modules.Run, others.Run, p.Scrubber.Run, p.hot.Run, func(ctx context.Context) error { return p.watchDisk(ctx, compared.Wake) },
-		func(ctx context.Context) error { return p.Purges.WatchLifted(ctx, compared.Wake) })
-	p.services(copied, compared, held, p.auditor(others))
+	n.hot = hot.New(hot.Config{Self: n.ID, Region: n.Region, View: n.members.View, Nodes: n.conns, Metrics: n.Metrics, Logger: n.log})
+	n.hot.Use(n.node)
+	n.tasks = append(n.tasks, n.Purger.Run, n.modules.Run, others.Run, n.Scrubber.Run, n.hot.Run, func(ctx context.Context) error { return n.watchDisk(ctx, compared.Wake) },
+		func(ctx context.Context) error { return n.Purges.WatchLifted(ctx, compared.Wake) })
+	n.services(copied, compared, held, n.auditor(others))
 	return nil
 }
 
-// purges are what a node asks: what is purged, and whether that is known yet.
+// purges adds to the set of purges a way to wait until it is up to date.
 type purges struct {
 	*purge.Set
 
@@ -134,43 +173,41 @@ type purges struct {
 
 func (p purges) Wait(ctx context.Context) error { return p.keeper.Wait(ctx) }
 
-// keepCopies sees to it that what the node stores is at other nodes too, and finds what has
-// come to some of them only.
-func (p *Process) keepCopies(orphans *antientropy.Orphans) (*copies.Keeper, *antientropy.Comparer) {
-	var pulls copies.Nodes = p.conns
-	if p.machine.Pulls != nil {
-		pulls = p.machine.Pulls(pulls)
+// replicate sets up replication and anti-entropy.
+func (n *NodeRole) replicate(orphans *antientropy.Orphans) (*copies.Keeper, *antientropy.Comparer) {
+	var pulls copies.Nodes = n.conns
+	if n.machine.Pulls != nil {
+		pulls = n.machine.Pulls(pulls)
 	}
 	copied := copies.New(copies.Config{
-		Self: p.ID, Region: p.Region, View: p.members.View, Nodes: pulls, Store: p.disk, Documents: p.disk, Dir: filepath.Join(p.DataDir, hintsDir),
-		Rate: p.machine.PullRate, Declines: p.declines, OnConflict: p.conflict, OnView: p.sync.Observe, Caller: p.caller, Metrics: p.Metrics, Logger: p.log,
+		Self: n.ID, Region: n.Region, View: n.members.View, Nodes: pulls, Store: n.disk, Documents: n.disk, Dir: filepath.Join(n.DataDir, hintsDir),
+		Rate: n.machine.PullRate, Declines: n.declines, OnConflict: n.conflict, OnView: n.sync.Observe, Caller: n.caller, Metrics: n.Metrics, Logger: n.log,
 	})
 	compared := antientropy.New(antientropy.Config{
-		Self: p.ID, Region: p.Region, View: p.members.View, Changed: p.members.Changed, Nodes: p.conns, Store: p.disk, Pulls: copied, Hints: copied,
-		Orphans: orphans, Declines: p.declines, OnConflict: p.conflict, OnView: p.sync.Observe, Caller: p.caller, Metrics: p.Metrics, Logger: p.log,
+		Self: n.ID, Region: n.Region, View: n.members.View, Changed: n.members.Changed, Nodes: n.conns, Store: n.disk, Pulls: copied, Hints: copied,
+		Orphans: orphans, Declines: n.declines, OnConflict: n.conflict, OnView: n.sync.Observe, Caller: n.caller, Metrics: n.Metrics, Logger: n.log,
 	})
-	p.tasks = append(p.tasks, copied.Run, compared.Run)
+	n.tasks = append(n.tasks, copied.Run, compared.Run)
 	return copied, compared
 }
 
-// declines tells of announced objects that the disk does not want: any while it is
-// read-only, what was purged, and what it has evicted though the other node had it at that
-// time.
-func (p *Process) declines(t target.Target, theirs *ringmodv1.Copy) bool {
-	if p.disk.ReadOnly() != nil || p.Purges.Purged(t.String()) {
+// declines reports whether an announced object should not be replicated here: the disk is
+// read-only, the object is purged, or it was evicted after the other node had stored it.
+func (n *NodeRole) declines(t target.Target, theirs *ringmodv1.Copy) bool {
+	if n.disk.ReadOnly() != nil || n.Purges.Purged(t.String()) {
 		return true
 	}
-	gone := p.disk.Evicted(t.String())
+	gone := n.disk.Evicted(t.String())
 	return !gone.IsZero() && theirs.GetStoredAge().AsDuration() > time.Since(gone)
 }
 
-// conflict has the scrubber, which is made later, decide between two copies.
-func (p *Process) conflict(t target.Target, holder string, theirs *ringmodv1.Copy) {
-	p.Scrubber.Conflict(t, holder, theirs)
+// conflict passes two differing replicas to the scrubber, which is created later.
+func (n *NodeRole) conflict(t target.Target, holder string, theirs *ringmodv1.Copy) {
+	n.Scrubber.Conflict(t, holder, theirs)
 }
 
-// coordinates returns whether this node is the first to ask upstream for a target. So is one that has just
-// started and knows of no node.
+// coordinates returns a function that reports whether this node coordinates the upstream fetch of
+// a target. A node that knows no other node yet does.
 func coordinates(others *peer.Peers) func(t target.Target) bool {
 	return func(t target.Target) bool {
 		first := others.Coordinators(t)
@@ -178,57 +215,57 @@ func coordinates(others *peer.Peers) func(t target.Target) bool {
 	}
 }
 
-// auditor finds out whether upstream still says of versions what it said when they came.
-func (p *Process) auditor(others *peer.Peers) *audit.Auditor {
-	a := audit.New(audit.Config{Disk: p.disk, Upstream: p.outside, Metrics: p.Metrics, Logger: p.log, Mine: coordinates(others)})
-	p.tasks, p.audits = append(p.tasks, a.Run), a
+// auditor sets up the detection of versions that have changed upstream.
+func (n *NodeRole) auditor(others *peer.Peers) *audit.Auditor {
+	a := audit.New(audit.Config{Disk: n.disk, Upstream: n.upstream, Metrics: n.Metrics, Logger: n.log, Mine: coordinates(others)})
+	n.tasks, n.audits = append(n.tasks, a.Run), a
 	return a
 }
 
-// services builds the gRPC server with what a node offers.
-func (p *Process) services(copied *copies.Keeper, compared *antientropy.Comparer, held *inventory.Inventory, audits *audit.Auditor) {
+// services builds the gRPC server.
+func (n *NodeRole) services(copied *copies.Keeper, compared *antientropy.Comparer, held *inventory.Inventory, audits *audit.Auditor) {
 	streams := &admin.Streams{}
 	intercept := []grpc.StreamServerInterceptor{streams.Intercept}
-	if p.machine.Intercept != nil {
-		intercept = append(intercept, p.machine.Intercept)
+	if n.machine.Intercept != nil {
+		intercept = append(intercept, n.machine.Intercept)
 	}
-	p.grpc = grpc.NewServer(slices.Concat(
-		wire.ServerOptions(p.pool), spans.ServerOptions(p.tracers), p.creds.ServerOptions(), []grpc.ServerOption{grpc.ChainStreamInterceptor(intercept...)},
+	n.grpc = grpc.NewServer(slices.Concat(
+		wire.ServerOptions(n.pool), spans.ServerOptions(n.tracers), n.creds.ServerOptions(), []grpc.ServerOption{grpc.ChainStreamInterceptor(intercept...)},
 	)...)
-	p.health = grpchealth.NewServer()
-	p.Life = life.New(life.Config{Membership: p.Membership, Conns: p.conns, Copies: compared, Streams: streams.Running, OnReady: p.tellReady, Metrics: p.Metrics, Logger: p.log})
-	p.tellReady(false)
+	n.health = grpchealth.NewServer()
+	n.Life = life.New(life.Config{Membership: n.Membership, Conns: n.conns, Copies: compared, Streams: streams.Running, OnReady: n.setReady, Metrics: n.Metrics, Logger: n.log})
+	n.setReady(false)
 	visitor := polite.NewKeeper(polite.KeeperConfig{
-		Self: p.ID, Region: p.Region, Hosts: p.hosts, View: p.members.View, Changed: p.members.Changed, Nodes: p.conns, Seeded: len(p.Join) > 0, Logger: p.log,
+		Self: n.ID, Region: n.Region, Hosts: n.hosts, View: n.members.View, Changed: n.members.Changed, Nodes: n.conns, Seeded: len(n.Join) > 0, Logger: n.log,
 	})
-	p.tasks = append(p.tasks, visitor.Run)
-	node.Register(p.grpc, node.ServiceConfig{
-		Cache: p.node, Holder: p.node, Heat: p.hot, Index: p.modules, Metrics: p.metrics, Pool: p.pool, View: p.stamp, OnView: p.sync.Observe, Caller: p.caller,
-		OnDamaged: p.Scrubber.Suspect, Ending: p.ending, Logger: p.log,
+	n.tasks = append(n.tasks, visitor.Run)
+	node.Register(n.grpc, node.ServiceConfig{
+		Cache: n.node, Holder: n.node, Heat: n.hot, Index: n.modules, Metrics: n.nodeMetrics, Pool: n.pool, View: n.stamp, OnView: n.sync.Observe, Caller: n.caller,
+		OnDamaged: n.Scrubber.Suspect, Ending: n.ending, Logger: n.log,
 	})
-	refreshes := &admin.Refreshes{Orders: p.orders, Renewer: p.node, Followers: p.Membership.Watchers}
-	node.RegisterPeer(p.grpc, node.PeerParts{Announcer: copied, Comparer: compared, Purger: p.Purger, Outdater: refreshes, Visitor: visitor, Index: p.modules, Finder: p.finder})
-	member.Register(p.grpc, p.Membership)
-	p.local = &admin.Local{
-		Version: Version(), Started: time.Now(), View: p.members.View, Usage: p.disk.Usage, Fills: p.node.Fills, Streams: streams, Copies: copied,
-		Compared: compared, Moved: p.Life.Moved, Hosts: p.hosts, Databases: p.dbs, Replicas: p.Replicas, Certificates: p.certificates,
-		Gateways: p.gateways, ClosedPorts: p.closedPorts, Upstreams: p.outside.Hosts(),
-		Archive: p.archiveReport(),
+	refreshes := &admin.Refreshes{Orders: n.refreshes, Renewer: n.node, Followers: n.Membership.Watchers}
+	node.RegisterPeer(n.grpc, node.PeerParts{Announcer: copied, Comparer: compared, Purger: n.Purger, Outdater: refreshes, Visitor: visitor, Index: n.modules, Finder: n.finder})
+	member.Register(n.grpc, n.Membership)
+	n.reporter = &admin.Local{
+		Version: Version(), Started: time.Now(), View: n.members.View, Usage: n.disk.Usage, Fills: n.node.Fills, Streams: streams, Copies: copied,
+		Compared: compared, Moved: n.Life.Moved, Hosts: n.hosts, Databases: n.dbs, Replicas: n.Replicas, Certificates: n.certificates,
+		Gateways: n.gateways, ClosedPorts: n.closedPorts, Upstreams: n.upstream.Hosts(),
+		Archive: n.archiveReport(),
 	}
-	var archived func(ctx context.Context, n modname.Name) []string
-	if p.archiver != nil {
-		archived = p.archiver.Versions
+	var archived func(context.Context, modname.Name) []string
+	if n.archiver != nil {
+		archived = n.archiver.Versions
 	}
-	p.operator = admin.Register(p.grpc, admin.Config{
-		Self: p.ID, Membership: p.Membership, Conns: p.conns, Holder: p.node, Leaver: p.Life, Scrubber: p.Scrubber, Auditor: audits, Inventory: held, Archived: archived,
-		Purger: p.Purger, Filler: p.node, Refreshes: refreshes, Publisher: indexing{p.publisher, p.modules}, Ending: p.ending, Logger: p.log,
-		Reporter: p.local, Archive: p.adminArchive(), Room: p.disk.Room,
+	n.operator = admin.Register(n.grpc, admin.Config{
+		Self: n.ID, Membership: n.Membership, Conns: n.conns, Holder: n.node, Leaver: n.Life, Scrubber: n.Scrubber, Auditor: audits, Inventory: held, Archived: archived,
+		Purger: n.Purger, Filler: n.node, Refreshes: refreshes, Publisher: indexing{n.publisher, n.modules}, Ending: n.ending, Logger: n.log,
+		Reporter: n.reporter, Archive: n.adminArchive(), Room: n.disk.Room,
 	})
-	healthpb.RegisterHealthServer(p.grpc, p.health)
-	reflection.Register(p.grpc)
+	healthpb.RegisterHealthServer(n.grpc, n.health)
+	reflection.Register(n.grpc)
 }
 
-// indexing publishes versions, and puts them into the module index.
+// indexing adds published versions to the module index.
 type indexing struct {
 	*publisher.Publisher
 
@@ -244,12 +281,11 @@ func (i indexing) Publish(ctx context.Context, m module.Version, zip io.ReaderAt
 	return resp, err
 }
 
-// readyService is the name under which the health service tells what /readyz does.
-// The health of the whole server, "", is another thing: others must call a node that is
-// up, ready or not.
+// readyService is the gRPC health service that mirrors /readyz. The service "" reports liveness,
+// because members must call a running node even before it is ready.
 const readyService = "ready"
 
-func (p *Process) tellReady(now bool) { p.health.SetServingStatus(readyService, serving(now)) }
+func (n *NodeRole) setReady(now bool) { n.health.SetServingStatus(readyService, serving(now)) }
 
 func serving(now bool) healthpb.HealthCheckResponse_ServingStatus {
 	if now {
@@ -258,8 +294,34 @@ func serving(now bool) healthpb.HealthCheckResponse_ServingStatus {
 	return healthpb.HealthCheckResponse_NOT_SERVING
 }
 
-// stamp tells others which view this member has.
-func (p *Process) stamp() (digest, seq uint64) {
-	v := p.members.View()
+// stamp identifies this member's view in its responses.
+func (n *NodeRole) stamp() (digest, seq uint64) {
+	v := n.members.View()
 	return v.Digest(), v.Seq()
+}
+
+// ready returns the reason why the node is not ready, or nil.
+func (n *NodeRole) ready() error {
+	if err := n.disk.Dead(); err != nil {
+		return err
+	}
+	return n.Life.Ready()
+}
+
+// drain waits for active calls and fills to finish, or until ctx ends.
+func (n *NodeRole) drain(ctx context.Context) {
+	n.health.Shutdown()
+	close(n.ending)
+	abortCalls := context.AfterFunc(ctx, n.grpc.Stop)
+	defer abortCalls()
+	now, cancel := context.WithCancel(ctx)
+	cancel()
+	var fills errgroup.Group
+	fills.Go(func() error {
+		abortFills := context.AfterFunc(ctx, func() { _ = n.node.Run(now, 0) })
+		defer abortFills()
+		return n.node.Run(now, FillGrace)
+	})
+	n.grpc.GracefulStop()
+	_ = fills.Wait()
 }

@@ -2,15 +2,14 @@ package daemon
 
 import (
 	"context"
-	"slices"
-	"sync"
 	"time"
 
 	"google.golang.org/grpc"
 
+	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
+	"github.com/ringmod/ringmod/internal/rpc/conns"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
-	"github.com/ringmod/ringmod/ring"
 )
 
 // Timeouts for a request to other nodes for the files of a module.
@@ -19,45 +18,56 @@ const (
 	clusterInventoryTimeout = 2 * time.Second
 )
 
-// askMembers calls ask concurrently for each member. It returns the zero value for those that are down.
-func askMembers[T any](ctx context.Context, p *Process, members []ring.Member, timeout time.Duration, ask func(context.Context, grpc.ClientConnInterface) T) []T {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	answers := make([]T, len(members))
-	var asking sync.WaitGroup
-	for i, m := range members {
-		if conn, err := p.conns.Conn(m.ID); err == nil && p.conns.Usable(m.ID) {
-			asking.Go(func() { answers[i] = ask(ctx, conn) })
+// usableConns fails immediately for nodes that are known to be down.
+type usableConns struct{ *conns.Set }
+
+// Conn implements fanout.Conns.
+func (c usableConns) Conn(id string) (grpc.ClientConnInterface, error) {
+	if !c.Usable(id) {
+		return nil, fanout.ErrNoNode
+	}
+	return c.Set.Conn(id)
+}
+
+// otherNodes returns the other nodes that are up: those of this region, followed by the rest if
+// allRegions is set.
+func (b *base) otherNodes(allRegions bool) []string {
+	var near, far []string
+	for _, m := range b.members.View().Members() {
+		switch {
+		case m.ID == b.ID || !b.conns.Usable(m.ID):
+		case m.Region == b.Region:
+			near = append(near, m.ID)
+		case allRegions:
+			far = append(far, m.ID)
 		}
 	}
-	asking.Wait()
-	return answers
+	return append(near, far...)
 }
 
 // inventories returns the files of a module on other nodes, and whether all nodes that are up responded.
-func (p *Process) inventories(ctx context.Context, path string, allRegions bool) (resolve.Inventory, bool) {
-	view := p.members.View()
-	if view == nil {
+func (n *NodeRole) inventories(ctx context.Context, path string, allRegions bool) (resolve.Inventory, bool) {
+	if n.members.View() == nil {
 		return nil, false
 	}
-	others := slices.DeleteFunc(slices.Clone(view.Members()), func(m ring.Member) bool {
-		return m.ID == p.ID || !allRegions && m.Region != p.Region || !p.conns.Usable(m.ID)
-	})
 	timeout := regionInventoryTimeout
 	if allRegions {
 		timeout = clusterInventoryTimeout
 	}
-	answers := askMembers(ctx, p, others, timeout, func(ctx context.Context, conn grpc.ClientConnInterface) *ringmodv1.HeldResponse {
-		resp, _ := ringmodv1.NewAdminServiceClient(conn).Held(ctx, &ringmodv1.HeldRequest{Name: path, Local: true, Describe: true})
-		return resp
+	results := fanout.All(ctx, n.otherNodes(allRegions), fanout.Call[*ringmodv1.HeldResponse]{
+		Conns: n.conns, Timeout: timeout,
+		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.HeldResponse, error) {
+			return ringmodv1.NewAdminServiceClient(conn).Held(ctx, &ringmodv1.HeldRequest{Name: path, Local: true, Describe: true})
+		},
 	})
-	all := resolve.Inventory{}
-	for _, resp := range answers {
-		for _, v := range resp.GetDescribed() {
+	all, complete := resolve.Inventory{}, true
+	for _, r := range results {
+		complete = complete && r.Err == nil
+		for _, v := range r.Value.GetDescribed() {
 			all[v.GetVersion()] |= filesOf(v)
 		}
 	}
-	return all, !slices.Contains(answers, nil)
+	return all, complete
 }
 
 func filesOf(v *ringmodv1.HeldVersion) (files resolve.Files) {

@@ -13,22 +13,22 @@ import (
 const regionAfter = 10 * time.Second
 
 // checkRegion warns once when only other regions have nodes: --region may be misspelt.
-func (p *Process) checkRegion(ctx context.Context) error {
+func (b *base) checkRegion(ctx context.Context) error {
 	if work.Sleep(ctx, regionAfter) != nil {
 		return nil //nolint:nilerr // the process ends
 	}
 	var regions []string
-	for _, m := range p.members.View().Members() {
-		if m.ID == p.ID {
+	for _, m := range b.members.View().Members() {
+		if m.ID == b.ID {
 			continue
 		}
-		if m.Region == p.Region {
+		if m.Region == b.Region {
 			return nil
 		}
 		regions = append(regions, m.Region)
 	}
 	if slices.Sort(regions); len(regions) > 0 {
-		p.log.WarnContext(ctx, "no other node is in this region, check --region if there should be", "region", p.Region, "others", strings.Join(slices.Compact(regions), ","))
+		b.log.WarnContext(ctx, "no other node is in this region, check --region if there should be", "region", b.Region, "others", strings.Join(slices.Compact(regions), ","))
 	}
 	return nil
 }

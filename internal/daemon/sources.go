@@ -83,63 +83,63 @@ func (o *Options) checkPoliteness() error {
 	return nil
 }
 
-func (p *Process) upstreamClient() (*upstream.Client, error) {
-	warnOfNetrc(p.log)
-	secure, err := trust(p.log)
+func (b *base) upstreamClient(openDirect func() (*direct.Direct, error)) (*upstream.Client, error) {
+	warnOfNetrc(b.log)
+	secure, err := trust(b.log)
 	if err != nil {
 		return nil, err
 	}
 	cfg := upstream.Config{
-		TLS: secure, Private: p.Private, PrivateList: p.PrivateUpstream, Netrc: netrcFile(), Contact: p.Contact, Version: Version(), Via: p.via,
-		Hosts: p.hosts, PerHost: p.HostRequests, Observer: p.metrics.UpstreamRequest, Logger: p.log,
+		TLS: secure, Private: b.Private, PrivateList: b.PrivateUpstream, Netrc: netrcFile(), Contact: b.Contact, Version: Version(), Via: b.via,
+		Hosts: b.hosts, PerHost: b.HostRequests, Observer: b.nodeMetrics.UpstreamRequest, Logger: b.log,
 	}
-	if err := p.chooseUpstream(&cfg); err != nil {
+	if err := b.chooseUpstream(&cfg); err != nil {
 		return nil, err
 	}
-	p.Sumdbs = slices.Clone(p.Sumdbs) // which the members of 'ringmod dev' share
-	for i, spec := range p.Sumdbs {
+	b.Sumdbs = slices.Clone(b.Sumdbs) // which the members of 'ringmod dev' share
+	for i, spec := range b.Sumdbs {
 		key, url, _ := strings.Cut(spec, " ")
-		if _, dropped := p.dropSelf(url); len(dropped) > 0 { // GOSUMDB names this gateway
-			p.Sumdbs[i] = key
+		if _, dropped := b.dropSelf(url); len(dropped) > 0 { // GOSUMDB names this gateway
+			b.Sumdbs[i] = key
 		}
 	}
-	if p.Node { // a gateway has no disk for clones
-		d, err := p.versionControl()
-		if err != nil {
+	if openDirect != nil {
+		if cfg.Direct, err = openDirect(); err != nil {
 			return nil, err
 		}
-		cfg.Direct, p.finder = d, d
 	}
 	client, err := upstream.New(cfg)
 	if err != nil {
 		return nil, settings.Usagef("--upstream: %w", err)
 	}
-	p.tasks = append(p.tasks, client.Run)
-	p.hosts.UseRobots(client.Robots)
+	b.tasks = append(b.tasks, client.Run)
+	b.hosts.UseRobots(client.Robots)
 	return client, nil
 }
 
-// versionControl makes the way to "direct", in a folder beside the objects.
-func (p *Process) versionControl() (*direct.Direct, error) {
-	dir, err := filepath.Abs(filepath.Join(p.DataDir, "direct"))
+// openDirect sets up fetching from version control, in a subdirectory of the data directory.
+func (n *NodeRole) openDirect() (*direct.Direct, error) {
+	dir, err := filepath.Abs(filepath.Join(n.DataDir, "direct"))
 	if err != nil {
 		return nil, err
 	}
-	opens, err := p.openCredentials(p.log)
+	opens, err := n.openCredentials(n.log)
 	if err != nil {
 		return nil, err
 	}
-	return direct.New(direct.Config{
-		Dir: dir, Env: direct.Environ(), Private: p.Private, Netrc: netrcFile(), Credentials: opens, Hosts: p.hosts,
-		Agent: upstream.UserAgent(Version(), p.Contact), CAFile: cmp.Or(os.Getenv("GIT_SSL_CAINFO"), os.Getenv("SSL_CERT_FILE")), Via: p.via, Logger: p.log,
-		Moved: func(ctx context.Context, root, before, now string) { p.audits.Leads(ctx, root, before, now) }, Others: p.otherNodes,
-	}), nil
+	d := direct.New(direct.Config{
+		Dir: dir, Env: direct.Environ(), Private: n.Private, Netrc: netrcFile(), Credentials: opens, Hosts: n.hosts,
+		Agent: upstream.UserAgent(Version(), n.Contact), CAFile: cmp.Or(os.Getenv("GIT_SSL_CAINFO"), os.Getenv("SSL_CERT_FILE")), Via: n.via, Logger: n.log,
+		Moved: func(ctx context.Context, root, before, now string) { n.audits.Leads(ctx, root, before, now) }, Others: n.otherConns,
+	})
+	n.finder = d
+	return d, nil
 }
 
-// otherNodes are those that can be asked now.
-func (p *Process) otherNodes() (others []grpc.ClientConnInterface) {
-	for _, m := range p.members.View().Members() {
-		if conn, err := p.conns.Conn(m.ID); err == nil && m.ID != p.ID && p.conns.Usable(m.ID) {
+// otherConns returns connections to the other nodes that are up.
+func (n *NodeRole) otherConns() (others []grpc.ClientConnInterface) {
+	for _, id := range n.otherNodes(true) {
+		if conn, err := n.conns.Conn(id); err == nil {
 			others = append(others, conn)
 		}
 	}
@@ -156,19 +156,19 @@ func (o *Options) openCredentials(log *slog.Logger) (*credentials.Credentials, e
 
 // databases opens the checksum databases of --sumdb, which are reached by way of
 // the other nodes where these may know more.
-func (p *Process) databases(others *peer.Peers, files *node.ChecksumFiles) ([]*sumdb.DB, error) {
+func (n *NodeRole) databases(others *peer.Peers, files *node.ChecksumFiles) ([]*sumdb.DB, error) {
 	var dbs []*sumdb.DB
-	for _, spec := range p.specs() {
+	for _, spec := range n.specs() {
 		db, err := sumdb.New(sumdb.Config{
-			Spec: spec, Remote: others.Copies(p.withArchive(remoteDatabase{p.outside, spec})), Members: others.Lookups(), Storage: files, Heads: files,
-			Refused: func(why string) { p.metrics.SumdbRefused(spec.Name, why) }, Brought: upstream.HasProofs, Logger: p.log,
+			Spec: spec, Remote: others.Copies(n.withArchive(remoteDatabase{n.upstream, spec})), Members: others.Lookups(), Storage: files, Heads: files,
+			Refused: func(why string) { n.nodeMetrics.SumdbRefused(spec.Name, why) }, Brought: upstream.HasProofs, Logger: n.log,
 		})
 		if err != nil {
 			return nil, settings.Usagef("--sumdb: %w", err)
 		}
-		p.metrics.SumdbServed(spec.Name, sumdb.Forked, sumdb.Altered, sumdb.Older)
+		n.nodeMetrics.SumdbServed(spec.Name, sumdb.Forked, sumdb.Altered, sumdb.Older)
 		dbs = append(dbs, db)
-		p.tasks = append(p.tasks, db.Run)
+		n.tasks = append(n.tasks, db.Run)
 	}
 	return dbs, nil
 }

@@ -26,31 +26,31 @@ const traceFlush = 3 * time.Second
 // (https://opentelemetry.io/docs/specs/otel/configuration/sdk-environment-variables/); no
 // collector, no traces. What is wrong with the variables is logged, and stops
 // nothing.
-func (p *Process) trace(ctx context.Context) {
+func (b *base) trace(ctx context.Context) {
 	exporter, err := newExporter(ctx, os.Getenv)
 	if err != nil {
-		p.log.WarnContext(ctx, "no traces are sent", "err", err)
+		b.log.WarnContext(ctx, "no traces are sent", "err", err)
 	}
 	if exporter == nil {
 		return
 	}
 	about, err := resource.New(ctx, resource.WithTelemetrySDK(), resource.WithAttributes(
-		semconv.ServiceName("ringmod"), semconv.ServiceVersion(Version()), semconv.ServiceInstanceID(p.ID), attribute.String("ringmod.region", p.Region),
+		semconv.ServiceName("ringmod"), semconv.ServiceVersion(Version()), semconv.ServiceInstanceID(b.ID), attribute.String("ringmod.region", b.Region),
 	), resource.WithFromEnv()) // the last one wins
 	if err != nil {
-		p.log.WarnContext(ctx, "traces lack what OTEL_RESOURCE_ATTRIBUTES says", "err", err)
+		b.log.WarnContext(ctx, "traces lack what OTEL_RESOURCE_ATTRIBUTES says", "err", err)
 	}
 	seldom := rate.Sometimes{Interval: time.Minute}
 	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) {
-		seldom.Do(func() { p.log.WarnContext(ctx, "traces are lost", "err", err) })
+		seldom.Do(func() { b.log.WarnContext(ctx, "traces are lost", "err", err) })
 	}))
 	tracers := sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter), sdktrace.WithResource(about))
-	p.tracers = tracers
-	p.closers = append(p.closers, func() {
+	b.tracers = tracers
+	b.closers = append(b.closers, func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), traceFlush)
 		defer cancel()
 		if err := tracers.Shutdown(ctx); err != nil {
-			p.log.WarnContext(ctx, "the last traces are lost", "err", err)
+			b.log.WarnContext(ctx, "the last traces are lost", "err", err)
 		}
 	})
 }

@@ -77,7 +77,7 @@ func (w *World) scrub() (bad []string) {
 	for _, p := range w.nodesUp("") {
 		all.Go(func() {
 			var text []string
-			err := p.Scrubber.ScrubNow(w.t.Context(), 0, true, func(at scrub.Progress) error {
+			err := p.NodeRole.Scrubber.ScrubNow(w.t.Context(), 0, true, func(at scrub.Progress) error {
 				for _, f := range at.Findings {
 					// What a checksum database has said is got again when it is needed.
 					if !f.Repaired && !strings.HasPrefix(f.Name, "sumdb/") {

@@ -76,7 +76,7 @@ func (w *World) purge(d *takedown) {
 	}
 	w.book.takeDown(d)
 	w.clients.running.Go(func() {
-		resp, err := p.Purger.Purge(context.WithoutCancel(w.t.Context()), d.names(), false, "sim")
+		resp, err := p.NodeRole.Purger.Purge(context.WithoutCancel(w.t.Context()), d.names(), false, "sim")
 		w.book.mu.Lock()
 		defer w.book.mu.Unlock()
 		if err == nil {
@@ -98,7 +98,7 @@ func (w *World) lift(d *takedown) {
 	d.lifted = time.Now()
 	w.book.mu.Unlock()
 	w.clients.running.Go(func() {
-		_, err := p.Purger.Purge(context.WithoutCancel(w.t.Context()), d.names(), true, "sim")
+		_, err := p.NodeRole.Purger.Purge(context.WithoutCancel(w.t.Context()), d.names(), true, "sim")
 		w.book.mu.Lock()
 		defer w.book.mu.Unlock()
 		if err == nil {

@@ -141,7 +141,7 @@ func (d *drawer) leave() {
 	}
 	d.add(at, "drain "+id, func(w *World) {
 		if p := w.machines[id].running; p != nil {
-			if err := p.Life.Drain(w.t.Context(), 0); err != nil {
+			if err := p.NodeRole.Life.Drain(w.t.Context(), 0); err != nil {
 				w.note("%s is not drained: %v", id, err)
 			}
 		}

@@ -231,7 +231,7 @@ func (w *World) watch() {
 		changed = m.life() != was && m.boots.Load() > 0 || changed
 		if p := m.running; p != nil {
 			select {
-			case <-p.Life.Gone():
+			case <-p.NodeRole.Life.Gone():
 				w.note("%s has left", m.id)
 				m.away = true
 				w.stop(m)

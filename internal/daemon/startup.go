@@ -10,21 +10,21 @@ import (
 	"strings"
 )
 
-// tell logs what an operator wants to know of a process that has begun to serve.
-func (p *Process) tell(ctx context.Context) {
+// logStartup logs the effective configuration and warns about likely mistakes.
+func (p *Process) logStartup(ctx context.Context) {
 	p.log.InfoContext(ctx, "serving", "addresses", strings.TrimPrefix(p.Listeners.String(), "ready "), "version", Version())
 	switch from := "--upstream"; {
-	case p.outside.Offline():
+	case p.upstream.Offline():
 		p.log.InfoContext(ctx, "asking no upstream, what is not held is not found")
 	default:
 		if p.upstreamOfGo {
 			from = "go env GOPROXY"
 		}
-		p.log.InfoContext(ctx, "fetching modules from upstream", "upstream", strings.Join(p.outside.Entries(), ","), "from", from)
+		p.log.InfoContext(ctx, "fetching modules from upstream", "upstream", strings.Join(p.upstream.Entries(), ","), "from", from)
 	}
 	if p.Node {
 		whole, _ := filepath.Abs(p.DataDir)
-		used := p.disk.Usage()
+		used := p.NodeRole.disk.Usage()
 		p.log.InfoContext(ctx, "keeping modules on disk", "path", whole, "bytes", used.Limit)
 		if room := used.Free + used.Taken; used.Free > 0 && p.limit.Bytes > room {
 			p.log.WarnContext(ctx, "disk limit is larger than the disk: give --disk-limit less, or a share such as 90%", "path", whole, "bytes", room)
@@ -53,14 +53,14 @@ func (p *Process) tell(ctx context.Context) {
 func (o *Options) isLost() bool { return !o.Node && len(o.Join) == 0 && len(o.ViewFrom) == 0 }
 
 // joinsItself reports whether all of --join is where the process itself gossips.
-func (p *Process) joinsItself() bool {
-	if len(p.Join) == 0 {
+func (b *base) joinsItself() bool {
+	if len(b.Join) == 0 {
 		return false
 	}
-	own := p.Listeners.Gossip.Addr()
-	return !slices.ContainsFunc(p.Join, func(seed string) bool {
+	own := b.Listeners.Gossip.Addr()
+	return !slices.ContainsFunc(b.Join, func(seed string) bool {
 		at, err := netip.ParseAddrPort(strings.Replace(seed, "localhost:", "127.0.0.1:", 1))
-		return err != nil || at.Port() != own.Port() || at.Addr() != own.Addr() && at.Addr() != p.advertise()
+		return err != nil || at.Port() != own.Port() || at.Addr() != own.Addr() && at.Addr() != b.advertise()
 	})
 }
 
@@ -68,35 +68,35 @@ func (o *Options) hasPrivate() bool { return o.Private != "" && o.Private != "no
 
 // GoEnv returns the settings with which the go command on this machine asks the gateway, as
 // arguments of 'go env -w'.
-func (p *Process) GoEnv() []string {
-	env := []string{"GOPROXY=" + p.URL()}
-	if p.hasPrivate() && !p.privateOfGo {
-		env = append(env, "GONOSUMDB="+p.Private)
+func (b *base) GoEnv() []string {
+	env := []string{"GOPROXY=" + b.URL()}
+	if b.hasPrivate() && !b.privateOfGo {
+		env = append(env, "GONOSUMDB="+b.Private)
 	}
 	return env
 }
 
 // URL returns where clients reach the gateway: at --public-url, or where it listens. That is
 // loopback where it listens on all addresses.
-func (p *Process) URL() string {
-	if p.public != nil {
-		return p.public.String()
+func (b *base) URL() string {
+	if b.public != nil {
+		return b.public.String()
 	}
-	host, port, _ := net.SplitHostPort(p.Listeners.HTTP.Addr().String())
+	host, port, _ := net.SplitHostPort(b.Listeners.HTTP.Addr().String())
 	if ip, err := netip.ParseAddr(host); err == nil && ip.IsUnspecified() {
 		host = "127.0.0.1"
 	}
 	scheme, usual := "http", ":80"
-	if p.https != nil {
-		scheme, usual, host = "https", ":443", p.https.Name(host)
+	if b.https != nil {
+		scheme, usual, host = "https", ":443", b.https.Name(host)
 	}
 	return scheme + "://" + strings.TrimSuffix(net.JoinHostPort(host, port), usual)
 }
 
 // Host returns the name of this machine where clients on others reach the gateway, too, and ""
 // where they do not or --public-url says where they do.
-func (p *Process) Host() string {
-	if host, _, _ := net.SplitHostPort(p.Listeners.HTTP.Addr().String()); p.public != nil || IsLoopback(net.JoinHostPort(host, "0")) {
+func (b *base) Host() string {
+	if host, _, _ := net.SplitHostPort(b.Listeners.HTTP.Addr().String()); b.public != nil || IsLoopback(net.JoinHostPort(host, "0")) {
 		return ""
 	}
 	name, _ := os.Hostname()

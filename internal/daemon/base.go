@@ -1,0 +1,91 @@
+package daemon
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"log/slog"
+	"sync/atomic"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/ringmod/ringmod/internal/refresh"
+	"github.com/ringmod/ringmod/internal/rpc/conns"
+	"github.com/ringmod/ringmod/internal/rpc/identity"
+	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/node"
+	"github.com/ringmod/ringmod/node/direct"
+	"github.com/ringmod/ringmod/node/member"
+	"github.com/ringmod/ringmod/node/polite"
+	"github.com/ringmod/ringmod/node/purge"
+)
+
+var errStopping = errors.New("stopping")
+
+// base is the state that the roles of a process share.
+type base struct {
+	*Options
+
+	ID         string // member ID
+	Listeners  *Listeners
+	Metrics    *prometheus.Registry
+	Purges     *purge.Set
+	Membership *member.Membership // nil for a gateway with --view-from
+
+	machine     Machine
+	log         *slog.Logger
+	accessLog   *slog.Logger // without the member ID, which request lines add themselves
+	tracers     trace.TracerProvider
+	nodeMetrics *node.Metrics
+
+	creds     *identity.Credentials // nil without mTLS
+	members   members
+	follower  *follower // nil in a process with a node
+	sync      *member.Syncer
+	conns     *conns.Set
+	pool      *wire.Pool
+	refreshes *refresh.Orders
+
+	hosts    *polite.Hosts
+	upstream Upstream
+	via      string // Via header of upstream requests
+
+	drops    []func(func(name string) bool) // remove purged objects from memory
+	tasks    []func(context.Context) error  // run until the servers have stopped
+	closers  []func()                       // called in reverse order
+	stopping atomic.Bool
+}
+
+// open sets up the member's identity, its view of the cluster and its upstream client.
+// openDirect is nil for a gateway, which has no disk for clones.
+func (b *base) open(ctx context.Context, log *slog.Logger, openDirect func() (*direct.Direct, error)) (err error) {
+	if b.creds, err = b.OpenCertificate(log); err != nil {
+		return err
+	}
+	if b.creds != nil {
+		b.NodeID = b.creds.Self().ID
+		b.tasks = append(b.tasks, b.creds.Run)
+	}
+	if b.ID, err = b.identity(); err != nil {
+		return err
+	}
+	b.log = log.With("node", b.ID)
+	b.trace(ctx)
+	if err := b.openMembership(); err != nil { //nolint:contextcheck // it runs with the context of Run
+		return err
+	}
+	b.limitHosts()
+	b.via = "1.1 " + pseudonymOf(b.ID) + rand.Text()[:8]
+	if b.upstream = b.machine.Upstream; b.upstream == nil {
+		b.upstream, err = b.upstreamClient(openDirect)
+	}
+	return err
+}
+
+// drop removes newly purged objects from memory.
+func (b *base) drop(purged func(name string) bool) {
+	for _, each := range b.drops {
+		each(purged)
+	}
+}
