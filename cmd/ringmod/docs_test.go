@@ -1,17 +1,10 @@
 package main
 
 import (
-	"bufio"
 	"bytes"
-	"context"
-	"fmt"
-	"go/doc"
-	"io"
 	"io/fs"
-	"net/http"
 	"os"
 	"os/exec"
-	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -19,10 +12,6 @@ import (
 	"testing"
 
 	"github.com/spf13/pflag"
-	"go.yaml.in/yaml/v3"
-
-	"github.com/ringmod/ringmod/internal/health"
-	"github.com/ringmod/ringmod/internal/health/healthtest"
 )
 
 const repository = "../.."
@@ -69,212 +58,6 @@ func goFiles(t *testing.T, suffix string, visit func(name, text string)) {
 	if err != nil {
 		t.Fatal(err)
 	}
-}
-
-// TestGeneratedTables holds the tables that are made from the program against it. With
-// WRITE_DOCS=1 it writes them.
-func TestGeneratedTables(t *testing.T) {
-	t.Parallel()
-	for _, table := range []struct{ page, name, text string }{
-		{"docs/reference/configuration.md", "settings", flagTable(true)},
-		{"docs/reference/configuration.md", "command flags", flagTable(false)},
-		{"docs/operate/monitoring.md", "alerts", alertTable(t)},
-		{"docs/operate/monitoring.md", "metrics", metricTable(t)},
-		{"docs/operate/troubleshooting.md", "health", healthTable()},
-		{"docs/design/architecture.md", "packages", packageTable(t)},
-	} {
-		file := filepath.Join(repository, table.page)
-		page, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		before, rest, begins := strings.Cut(string(page), "<!-- generated: "+table.name+" -->\n\n")
-		old, after, ends := strings.Cut(rest, "\n<!-- end -->")
-		switch {
-		case !begins || !ends:
-			t.Errorf("%s has no place for the table of %s", table.page, table.name)
-		case old == table.text:
-		case os.Getenv("WRITE_DOCS") == "":
-			t.Errorf("the %s in %s are not those of the program: run make generate", table.name, table.page)
-		default:
-			text := strings.TrimSuffix(string(page), rest) + table.text + "\n<!-- end -->" + after
-			if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
-				t.Fatal(err)
-			}
-			t.Logf("%s: wrote the %s behind %d bytes", table.page, table.name, len(before))
-		}
-	}
-}
-
-// healthTable lists what 'ringmod status' says in each kind of trouble.
-func healthTable() string {
-	var b strings.Builder
-	b.WriteString("| code | | what is wrong, and what that means | do |\n|---|---|---|---|\n")
-	for _, state := range healthtest.States() {
-		for _, r := range health.Judge(state.Status, healthtest.Now).GetReasons() {
-			verdict := strings.ToLower(strings.TrimPrefix(r.GetVerdict().String(), "HEALTH_VERDICT_"))
-			fmt.Fprintf(&b, "| `%s` | %s | %s<br>%s | %s |\n", r.GetCode(), verdict, r.GetText(), r.GetEffect(), r.GetCure())
-		}
-	}
-	return b.String()
-}
-
-// flagTable lists the flags of the commands that run a process, or of all others.
-func flagTable(process bool) string {
-	type row struct{ flag, usage, commands string }
-	var rows []row
-	for _, cmd := range slices.Backward(rootCommand().Commands()) { // serve is the first one
-		if (cmd.Flags().Lookup("config") != nil) != process {
-			continue
-		}
-		cmd.Flags().VisitAll(func(f *pflag.Flag) {
-			if f.Name == "help" {
-				return
-			}
-			argument, usage := pflag.UnquoteUsage(f)
-			flag := "`--" + f.Name + "`"
-			if argument != "" {
-				flag += " *" + argument + "*"
-			}
-			if name := "RINGMOD_" + strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_")); process {
-				flag += "<br>`" + name + "`"
-			}
-			if d := strings.Trim(f.DefValue, "[]"); d != "" && d != "0" && d != "false" {
-				usage += " (default `" + d + "`)"
-			}
-			usage = strings.ReplaceAll(usage, "|", `\|`)
-			i := slices.IndexFunc(rows, func(r row) bool { return r.flag == flag && r.usage == usage })
-			if i < 0 {
-				i, rows = len(rows), append(rows, row{flag: flag, usage: usage})
-			}
-			rows[i].commands += " " + cmd.Name()
-		})
-	}
-	var b strings.Builder
-	b.WriteString("| setting | of | |\n|---|---|---|\n")
-	for _, r := range rows {
-		b.WriteString("| " + r.flag + " |" + r.commands + " | " + r.usage + " |\n")
-	}
-	return b.String()
-}
-
-// alertTable lists the alert rules with what to do, and where more is told.
-func alertTable(t *testing.T) string {
-	t.Helper()
-	var file struct {
-		Groups []struct {
-			Rules []struct {
-				Alert               string
-				Labels, Annotations map[string]string
-			}
-		}
-	}
-	if err := yaml.Unmarshal([]byte(deployed(t, "prometheus/alerts.yml")), &file); err != nil {
-		t.Fatal(err)
-	}
-	var b strings.Builder
-	b.WriteString("| alert | | cause | do |\n|---|---|---|---|\n")
-	for _, group := range file.Groups {
-		for _, r := range group.Rules {
-			more := "../" + strings.TrimPrefix(r.Annotations["runbook"], "docs/")
-			b.WriteString("| [" + r.Alert + "](" + more + ") | " + r.Labels["severity"] + " | " + r.Annotations["cause"] + " | " + r.Annotations["cure"] + " |\n")
-		}
-	}
-	return b.String()
-}
-
-// metricTable lists the metrics that the source registers. Some files begin their names in
-// one place: "ringmod_x_" + name.
-func metricTable(t *testing.T) string {
-	t.Helper()
-	var rows []string
-	common := regexp.MustCompile(`"(ringmod_[a-z_]*)" ?\+ ?name`)
-	metric := regexp.MustCompile(`"([a-z0-9_]+)",\s+(?:Help:\s+)?"([A-Z0-9][^"]+\.)"`)
-	goFiles(t, ".go", func(_, text string) {
-		if !strings.Contains(text, `client_golang/prometheus"`) && !strings.Contains(text, `internal/telemetry/counts"`) || strings.Contains(text, "\t\"testing\"\n") {
-			return
-		}
-		prefix := ""
-		if m := common.FindStringSubmatch(text); m != nil {
-			prefix = m[1]
-		}
-		for _, m := range metric.FindAllStringSubmatch(text, -1) {
-			name := m[1]
-			if !strings.HasPrefix(name, "ringmod_") {
-				name = prefix + name
-			}
-			rows = append(rows, "| `"+name+"` | "+m[2]+" |\n")
-		}
-	})
-	slices.Sort(rows)
-	return "| metric | |\n|---|---|\n" + strings.Join(slices.Compact(rows), "")
-}
-
-// TestMetricsAreFound holds the table against what a process says at /metrics.
-func TestMetricsAreFound(t *testing.T) {
-	t.Parallel()
-	ctx, stop := context.WithCancel(t.Context())
-	ready, stdout := io.Pipe()
-	ended := make(chan int)
-	go func() {
-		status := run(ctx, []string{
-			"serve", "--http-addr", "127.0.0.1:0", "--grpc-addr", "127.0.0.1:0", "--gossip-addr", "127.0.0.1:0", "--admin-addr", "127.0.0.1:0",
-			"--data-dir", t.TempDir(), "--offline", "--sumdb", "off",
-		}, stdout, io.Discard)
-		stdout.Close()
-		ended <- status
-	}()
-	defer func() {
-		stop()
-		if status := <-ended; status != 0 {
-			t.Errorf("the process ended with %d", status)
-		}
-	}()
-	line, _ := bufio.NewReader(ready).ReadString('\n')
-	_, addr, _ := strings.Cut(strings.TrimSpace(line), "admin=")
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+"/metrics", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	text, err := io.ReadAll(resp.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	table, found := metricTable(t), regexp.MustCompile(`(?m)^# HELP (ringmod_\S+) (.*)$`).FindAllSubmatch(text, -1)
-	for _, m := range found {
-		if row := "| `" + string(m[1]) + "` | " + string(m[2]) + " |\n"; !strings.Contains(table, row) {
-			t.Errorf("the table lacks %s", row)
-		}
-	}
-	if len(found) < 20 {
-		t.Errorf("/metrics has %d metrics of ringmod: %s", len(found), text)
-	}
-}
-
-// packageTable lists the packages with the first sentence of their doc comments.
-func packageTable(t *testing.T) string {
-	t.Helper()
-	var rows []string
-	comment := regexp.MustCompile(`(?m)^((?://.*\n)+)package \w+$`)
-	slashes := regexp.MustCompile(`(?m)^// ?`)
-	goFiles(t, ".go", func(name, text string) {
-		m := comment.FindStringSubmatch(text)
-		if m == nil || strings.HasSuffix(name, "_test.go") || strings.HasSuffix(name, ".pb.go") {
-			return
-		}
-		says := new(doc.Package).Synopsis(slashes.ReplaceAllString(m[1], ""))
-		if rest, ok := strings.CutPrefix(says, "Package "); ok {
-			_, says, _ = strings.Cut(rest, " ")
-		}
-		rows = append(rows, "| `"+path.Dir(name)+"` | "+says+" |\n")
-	})
-	slices.Sort(rows)
-	return "| package | |\n|---|---|\n" + strings.Join(rows, "")
 }
 
 // TestLinks follows each link between pages to its file and heading.

@@ -1,5 +1,8 @@
-# Alert rules for Prometheus. severity page: developers are hurt or modules are at risk, now. severity ticket: in
-# working hours. docs/operate/monitoring.md tells how to use them; runbook is a place in the documentation of ringmod.
+# Prometheus alert rules for ringmod. See docs/operate/monitoring.md.
+#
+# severity page:   builds are failing or modules are at risk.
+# severity ticket: can wait for working hours.
+# runbook:         a path in the ringmod repository.
 
 groups:
   - name: ringmod
@@ -22,10 +25,10 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: 'Developers get errors from {{ $labels.instance }}: {{ $value | humanizePercentage }} of its answers'
-          cause: The upstream fails, or the gateway reaches too few nodes.
-          cure: '`ringmod status` names what is wrong; the lines `request` in the log of the gateway say why, under `err`.'
-          runbook: docs/operate/troubleshooting.md#what-a-developer-reads
+          summary: '{{ $value | humanizePercentage }} of requests to {{ $labels.instance }} fail with a 5xx status'
+          cause: An upstream is failing, or the gateway cannot reach enough nodes.
+          cure: Run `ringmod status`, and check the `err` key of the `request` lines in the gateway log.
+          runbook: docs/operate/troubleshooting.md#502-bad-gateway
 
       - alert: RingmodUpstreamDown
         expr: |
@@ -35,69 +38,69 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: '{{ $labels.host }} cannot be reached: modules that are not held yet cannot be had'
-          cause: The upstream or the checksum database is down, or a firewall, a proxy or DNS is in the way.
-          cure: Try the host from the machine of a node; give a second one in `--upstream`.
-          runbook: docs/operate/troubleshooting.md#what-ringmod-status-says
+          summary: '{{ $labels.host }} is unreachable, so uncached modules cannot be fetched'
+          cause: The upstream or checksum database is down, or a firewall, proxy or DNS problem blocks it.
+          cure: Test the connection from a node. Consider adding a fallback to `--upstream`.
+          runbook: docs/operate/troubleshooting.md#502-bad-gateway
 
       - alert: RingmodChecksumDatabaseRefused
         expr: sum by (sumdb, reason) (increase(ringmod_sumdb_refused_total{reason!="older"}[15m])) > 0
         labels: {severity: page}
         annotations:
-          summary: '{{ $labels.sumdb }} contradicts what it has signed before ({{ $labels.reason }}): new modules are refused'
-          cause: The database, or a proxy on the way to it, gives false answers.
-          cure: Find out what lies between the nodes and the database, and pass it by.
-          runbook: docs/operate/troubleshooting.md#what-ringmod-status-says
+          summary: '{{ $labels.sumdb }} returned inconsistent data ({{ $labels.reason }}), so new modules are rejected'
+          cause: The checksum database, or a proxy in front of it, returns data that fails verification.
+          cure: Check for a proxy between the nodes and the database, and fix or bypass it.
+          runbook: docs/operate/troubleshooting.md#checksum-mismatch
 
       - alert: RingmodCopiesUnreachable
         expr: max by (reason) (ringmod_health{reason=~"no-nodes|copies-unreachable"}) == 1
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: 'Some modules have no copy in reach ({{ $labels.reason }})'
-          cause: Several nodes are down at once.
-          cure: Start them again, one that has its data first. `ringmod status` names them.
-          runbook: docs/operate/troubleshooting.md#what-ringmod-status-says
+          summary: 'Some modules have no reachable replica ({{ $labels.reason }})'
+          cause: Several nodes are down at the same time.
+          cure: Restart the nodes that `ringmod status` lists as down, starting with one whose data is intact.
+          runbook: docs/operate/troubleshooting.md#503-service-unavailable
 
       - alert: RingmodProcessDown
         expr: up{job="ringmod"} == 0
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: '{{ $labels.instance }} does not answer'
-          cause: The process has ended or hangs, its machine is down, or the network is cut.
-          cure: Start it again. Where it will not come back, `ringmod forget` it, so that others copy what it held.
-          runbook: docs/operate/scaling.md#a-node-is-lost
+          summary: '{{ $labels.instance }} is down'
+          cause: The process has exited or hangs, or its machine is down or unreachable.
+          cure: Restart it. If a node is permanently lost, run `ringmod forget` to start re-replication.
+          runbook: docs/operate/scaling.md#replace-a-failed-node
 
       - alert: RingmodRegionDown
         expr: max by (instance) (ringmod_health{reason="region-down"}) == 1
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: '{{ $labels.instance }} reaches no node of another region'
-          cause: The line between the regions is cut, or all nodes there are down.
-          cure: Mend the line, or start the nodes. Each region serves what it holds meanwhile, and nothing moves.
-          runbook: docs/deploy/multi-region.md#what-you-get
+          summary: '{{ $labels.instance }} cannot reach any node in another region'
+          cause: The regions are partitioned, or all nodes in one region are down.
+          cure: Restore the network link or restart the nodes. Each region keeps serving cached modules, and no data moves.
+          runbook: docs/deploy/multi-region.md#failover
 
       - alert: RingmodDiskFails
         expr: ringmod_disk_read_only == 1 or ringmod_disk_dead == 1
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: '{{ $labels.instance }} stores nothing new: its disk is full or fails'
-          cause: Other files fill the file system, or the disk is broken.
-          cure: '`ringmod status` says which; free some space, or replace the disk and start the node again.'
-          runbook: docs/operate/troubleshooting.md#what-ringmod-status-says
+          summary: 'The disk of {{ $labels.instance }} is full or failing, so new modules are not stored'
+          cause: Other files have filled the file system, or the disk is faulty.
+          cure: Run `ringmod status` for the cause. Free disk space, or replace the disk and restart the node.
+          runbook: docs/operate/troubleshooting.md#disk-full-or-failing
 
       - alert: RingmodModulesLost
         expr: ringmod_scrub_lost_objects > 0
         for: 1h
         labels: {severity: ticket}
         annotations:
-          summary: '{{ $labels.instance }} held {{ $value }} files that have rotted, and no other copy can be had'
-          cause: The disk is going bad, and neither another node nor the upstream has the same bytes.
-          cure: '`ringmod scrub` names the files; replace the disk before it loses more.'
-          runbook: docs/deploy/systemd.md#integrity
+          summary: '{{ $labels.instance }} has {{ $value }} corrupt files that cannot be repaired'
+          cause: The disk has corrupted files, and neither another node nor upstream has the original content.
+          cure: Run `ringmod scrub` to list the files, and replace the disk.
+          runbook: docs/operate/integrity.md
 
       - alert: RingmodCertificateEnds
         expr: |
@@ -106,10 +109,10 @@ groups:
         for: 1h
         labels: {severity: ticket}
         annotations:
-          summary: 'A certificate of {{ $labels.instance }} ({{ $labels.use }}) ends in {{ $value | humanizeDuration }}'
-          cause: Nothing has replaced it yet. Once it has ended the process is refused, and builds fail.
-          cure: Write a new one over the old file, by `ringmod certs --renew` or your authority; it is read without a restart.
-          runbook: docs/deploy/systemd.md#certificates
+          summary: 'The {{ $labels.use }} certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}'
+          cause: The certificate has not been renewed. After it expires, connections are rejected and builds fail.
+          cure: Renew it with `ringmod certs --renew` or your CA, and replace the file. No restart is needed.
+          runbook: docs/deploy/certificates.md#rotate-a-certificate
 
       - alert: RingmodDegraded
         expr: |
@@ -117,7 +120,7 @@ groups:
         for: 1h
         labels: {severity: ticket}
         annotations:
-          summary: 'The cluster is not well: {{ $labels.reason }}'
-          cause: Something that mends by itself has not, or a setting, a port or a disk is not as it should be.
-          cure: '`ringmod status` says what it is, what it means for developers, and what to do.'
-          runbook: docs/operate/troubleshooting.md#what-ringmod-status-says
+          summary: 'The cluster has been degraded for an hour ({{ $labels.reason }})'
+          cause: A problem has not cleared automatically, such as a mismatched setting, a blocked port or a small disk.
+          cure: Run `ringmod status` for the cause, impact and fix.
+          runbook: docs/reference/health-codes.md#codes

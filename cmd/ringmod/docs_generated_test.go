@@ -1,0 +1,223 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"go/doc"
+	"io"
+	"maps"
+	"net/http"
+	"os"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/ringmod/ringmod/internal/health"
+	"github.com/ringmod/ringmod/internal/health/healthtest"
+)
+
+// TestGeneratedTables checks that the generated sections of the manual are up to date. With
+// WRITE_DOCS=1, it rewrites them.
+func TestGeneratedTables(t *testing.T) {
+	t.Parallel()
+	for _, section := range []struct{ page, name, text string }{
+		{"docs/reference/configuration.md", "settings", settingsTable()},
+		{"docs/reference/cli.md", "commands", commandReference(t)},
+		{"docs/reference/metrics.md", "metrics", metricTable(t)},
+		{"docs/reference/health-codes.md", "health", healthTable()},
+		{"docs/operate/monitoring.md", "alerts", alertTable(t)},
+		{"docs/design/architecture.md", "packages", packageTables(t)},
+	} {
+		file := filepath.Join(repository, section.page)
+		page, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		marker := "<!-- generated: " + section.name + " -->\n\n"
+		before, rest, begins := strings.Cut(string(page), marker)
+		old, after, ends := strings.Cut(rest, "\n<!-- end -->")
+		switch {
+		case !begins || !ends:
+			t.Errorf("%s has no markers for the %s section", section.page, section.name)
+		case old == section.text:
+		case os.Getenv("WRITE_DOCS") == "":
+			t.Errorf("the %s section of %s is out of date: run make generate", section.name, section.page)
+		default:
+			if err := os.WriteFile(file, []byte(before+marker+section.text+"\n<!-- end -->"+after), 0o644); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+}
+
+// healthTable lists each health code with an example of the output of 'ringmod status'.
+func healthTable() string {
+	var b strings.Builder
+	b.WriteString("| Code | Status | Example and impact | Action |\n|---|---|---|---|\n")
+	for _, state := range healthtest.States() {
+		for _, r := range health.Judge(state.Status, healthtest.Now).GetReasons() {
+			verdict := strings.ToLower(strings.TrimPrefix(r.GetVerdict().String(), "HEALTH_VERDICT_"))
+			fmt.Fprintf(&b, "| `%s` | %s | %s<br>%s | %s |\n", r.GetCode(), verdict, r.GetText(), r.GetEffect(), r.GetCure())
+		}
+	}
+	return b.String()
+}
+
+// alertTable lists the alert rules, each linked to its runbook.
+func alertTable(t *testing.T) string {
+	t.Helper()
+	var file struct {
+		Groups []struct {
+			Rules []struct {
+				Alert               string
+				Labels, Annotations map[string]string
+			}
+		}
+	}
+	if err := yaml.Unmarshal([]byte(deployed(t, "prometheus/alerts.yml")), &file); err != nil {
+		t.Fatal(err)
+	}
+	var b strings.Builder
+	b.WriteString("| Alert | Severity | Cause | Action |\n|---|---|---|---|\n")
+	for _, group := range file.Groups {
+		for _, r := range group.Rules {
+			runbook := "../" + strings.TrimPrefix(r.Annotations["runbook"], "docs/")
+			fmt.Fprintf(&b, "| [%s](%s) | %s | %s | %s |\n", r.Alert, runbook, r.Labels["severity"], r.Annotations["cause"], r.Annotations["cure"])
+		}
+	}
+	return b.String()
+}
+
+// metricTable lists the metrics that the source registers. Some files build their names from
+// a common prefix: "ringmod_x_" + name.
+func metricTable(t *testing.T) string {
+	t.Helper()
+	var rows []string
+	common := regexp.MustCompile(`"(ringmod_[a-z_]*)" ?\+ ?name`)
+	metric := regexp.MustCompile(`"([a-z0-9_]+)",\s+(?:Help:\s+)?"([A-Z0-9][^"]+\.)"`)
+	goFiles(t, ".go", func(_, text string) {
+		if !strings.Contains(text, `client_golang/prometheus"`) && !strings.Contains(text, `internal/telemetry/counts"`) || strings.Contains(text, "\t\"testing\"\n") {
+			return
+		}
+		prefix := ""
+		if m := common.FindStringSubmatch(text); m != nil {
+			prefix = m[1]
+		}
+		for _, m := range metric.FindAllStringSubmatch(text, -1) {
+			name := m[1]
+			if !strings.HasPrefix(name, "ringmod_") {
+				name = prefix + name
+			}
+			rows = append(rows, "| `"+name+"` | "+m[2]+" |\n")
+		}
+	})
+	slices.Sort(rows)
+	return "| Metric | Description |\n|---|---|\n" + strings.Join(slices.Compact(rows), "")
+}
+
+// TestMetricsAreFound checks that the table has every metric that a running process exports.
+func TestMetricsAreFound(t *testing.T) {
+	t.Parallel()
+	ctx, stop := context.WithCancel(t.Context())
+	ready, stdout := io.Pipe()
+	ended := make(chan int)
+	go func() {
+		status := run(ctx, []string{
+			"serve", "--http-addr", "127.0.0.1:0", "--grpc-addr", "127.0.0.1:0", "--gossip-addr", "127.0.0.1:0", "--admin-addr", "127.0.0.1:0",
+			"--data-dir", t.TempDir(), "--offline", "--sumdb", "off",
+		}, stdout, io.Discard)
+		stdout.Close()
+		ended <- status
+	}()
+	defer func() {
+		stop()
+		if status := <-ended; status != 0 {
+			t.Errorf("the process ended with %d", status)
+		}
+	}()
+	line, _ := bufio.NewReader(ready).ReadString('\n')
+	_, addr, _ := strings.Cut(strings.TrimSpace(line), "admin=")
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+"/metrics", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	table, found := metricTable(t), regexp.MustCompile(`(?m)^# HELP (ringmod_\S+) (.*)$`).FindAllSubmatch(text, -1)
+	for _, m := range found {
+		if row := "| `" + string(m[1]) + "` | " + string(m[2]) + " |\n"; !strings.Contains(table, row) {
+			t.Errorf("the table lacks %s", row)
+		}
+	}
+	if len(found) < 20 {
+		t.Errorf("/metrics has %d metrics of ringmod: %s", len(found), text)
+	}
+}
+
+// packageGroups assigns packages to the sections of the architecture page by a regular
+// expression for their directory. The first match counts.
+func packageGroups() []struct{ title, dirs string } {
+	return []struct{ title, dirs string }{
+		{"Testing and tools", `(test|tools|internal/testing)/.*|.*/\w+test`},
+		{"Command", `cmd/.*`},
+		{"Wiring", `internal/daemon(/.*)?`},
+		{"Gateway", `gateway(/.*)?`},
+		{"Node: request handling", `node|node/internal/(document|fault|fill|gate|jobs|local|route|serve)`},
+		{"Node: fetching", `node/(upstream|direct|credentials|polite|sumdb|verify|audit)(/.*)?`},
+		{"Node: storage", `node/(store|scrub|inventory|archive|archiver|publisher|internal/archivefile)(/.*)?`},
+		{"Node: cluster", `node/(member|life|peer|copies|antientropy|hot|purge|modindex|admin)(/.*)?`},
+		{"Shared", `ring|(internal|proto)/.*`},
+	}
+}
+
+// packageTables lists the packages by group, with the first sentence of their doc comments.
+func packageTables(t *testing.T) string {
+	t.Helper()
+	synopses := map[string]string{}
+	comment := regexp.MustCompile(`(?m)^((?://.*\n)+)package \w+$`)
+	slashes := regexp.MustCompile(`(?m)^// ?`)
+	subject := regexp.MustCompile(`^(?:Package|Command) \S+ `)
+	goFiles(t, ".go", func(name, text string) {
+		m := comment.FindStringSubmatch(text)
+		if m == nil || strings.HasSuffix(name, "_test.go") || strings.HasSuffix(name, ".pb.go") {
+			return
+		}
+		synopsis := new(doc.Package).Synopsis(slashes.ReplaceAllString(m[1], ""))
+		synopses[path.Dir(name)] = capitalize(subject.ReplaceAllString(synopsis, ""))
+	})
+	var tables []string
+	for _, group := range packageGroups() {
+		var table strings.Builder
+		fmt.Fprintf(&table, "### %s\n\n| Package | Description |\n|---|---|\n", group.title)
+		dirs := regexp.MustCompile("^(?:" + group.dirs + ")$")
+		for _, dir := range slices.Sorted(maps.Keys(synopses)) {
+			if dirs.MatchString(dir) {
+				fmt.Fprintf(&table, "| `%s` | %s |\n", dir, synopses[dir])
+				delete(synopses, dir)
+			}
+		}
+		tables = append(tables, table.String())
+	}
+	for dir := range synopses {
+		t.Errorf("package %s has no group: add it to packageGroups", dir)
+	}
+	// Test helpers match first, because they are inside the other groups' directories, but are listed last.
+	return strings.Join(slices.Concat(tables[1:], tables[:1]), "\n")
+}
+
+func capitalize(text string) string {
+	return regexp.MustCompile(`^\pL`).ReplaceAllStringFunc(text, strings.ToUpper)
+}
