@@ -1,6 +1,4 @@
-// Package cache is the vocabulary between a gateway and what holds objects (a node, a
-// cluster of nodes): what a request says, what an answer holds and which ways there are to
-// fail.
+// Package cache defines the requests, objects and errors that gateways and nodes exchange.
 package cache
 
 import (
@@ -130,8 +128,8 @@ type Object struct {
 
 // What is wrong with a Body that ReadAll cannot return.
 var (
-	ErrLong   = errors.New("the object is too large to be held in memory")
-	ErrLength = errors.New("the object is not as long as it was said to be")
+	ErrLong   = errors.New("object is too large to buffer in memory")
+	ErrLength = errors.New("object length differs from its declared size")
 )
 
 // ReadAll returns all of o's Body, in one allocation where the size is known. It fails with

@@ -20,7 +20,7 @@ const outAfter = 10 * time.Minute
 // checkFolder refuses a data folder that is none.
 func (o *Options) checkFolder() error {
 	if info, err := os.Stat(o.DataDir); err == nil && !info.IsDir() {
-		return fmt.Errorf("--data-dir %s is a file: give a folder", o.DataDir)
+		return fmt.Errorf("--data-dir %s is a file, not a directory", o.DataDir)
 	}
 	return nil
 }
@@ -29,9 +29,9 @@ func (o *Options) checkFolder() error {
 func folderError(err error) error {
 	switch {
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
-		return fmt.Errorf("--data-dir: %w: the user of this process must be able to write there", err)
+		return fmt.Errorf("--data-dir: %w: the user running ringmod needs write access to it", err)
 	case errors.Is(err, store.ErrInUse):
-		return fmt.Errorf("--data-dir: %w: stop that, or give another folder", err)
+		return fmt.Errorf("--data-dir: %w: stop that process or choose another directory", err)
 	default:
 		return fmt.Errorf("--data-dir: %w", err)
 	}
@@ -53,7 +53,7 @@ func (n *NodeRole) watchDisk(ctx context.Context, catchUp func()) error {
 			n.node.Abandon()
 		}
 		if err := n.Membership.SetReadOnly(ctx, readOnly); err != nil {
-			n.log.ErrorContext(ctx, "members not told of the disk", "err", err)
+			n.log.ErrorContext(ctx, "cannot notify members of the disk state", "err", err)
 		}
 		if !readOnly {
 			catchUp()
@@ -61,7 +61,7 @@ func (n *NodeRole) watchDisk(ctx context.Context, catchUp func()) error {
 	})
 	if err != nil { // an orderly stop may hang with the disk
 		time.AfterFunc(drainTime+2*FillGrace, func() {
-			n.log.ErrorContext(ctx, "ending at once", "err", err)
+			n.log.ErrorContext(ctx, "exiting immediately", "err", err)
 			os.Exit(1)
 		})
 	}
@@ -97,7 +97,7 @@ func watchDisk(ctx context.Context, d vital, tell func(readOnly, dead bool)) err
 type deadError struct{ err error }
 
 func (e *deadError) Error() string {
-	return fmt.Sprintf("--data-dir: %v, for %v: mend or replace the disk, then start the node again", e.err, outAfter)
+	return fmt.Sprintf("--data-dir: %v, for %v: repair or replace the disk, then restart the node", e.err, outAfter)
 }
 
 func (e *deadError) Unwrap() error { return e.err }

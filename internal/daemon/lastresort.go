@@ -54,7 +54,7 @@ func (g *gatewayRole) withoutNodes() cluster.Upstream {
 func (l lastResort) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	resp, err := l.fetch(ctx, req)
 	if cache.ReasonOf(err).Absent() && !req.Target.Kind.Sumdb() && req.Target.Kind != target.Query && l.archive() {
-		return nil, &cache.Error{Reason: cache.Busy, RetryAfter: heardPause, Text: "upstream does not have it, and no node can be reached to read the archive"}
+		return nil, &cache.Error{Reason: cache.Busy, RetryAfter: heardPause, Text: "upstream does not have it, and no node is reachable to read the archive"}
 	}
 	if err != nil {
 		return nil, err
@@ -80,11 +80,11 @@ func (l lastResort) fetch(ctx context.Context, req cache.Request) (*upstream.Res
 	if t.Path != "" && !l.heard() {
 		return nil, &cache.Error{
 			Reason: cache.Busy, RetryAfter: heardPause,
-			Text: "no node can be reached, and none has told this gateway yet what is private or purged",
+			Text: "no node is reachable, and this gateway has not yet received the lists of private and purged modules",
 		}
 	}
 	if module.MatchPrefixPatterns(l.private(), t.Path) {
-		return nil, &cache.Error{Reason: cache.Busy, RetryAfter: heardPause, Text: "the module is private and no node can be reached"}
+		return nil, &cache.Error{Reason: cache.Busy, RetryAfter: heardPause, Text: "the module is private and no node is reachable"}
 	}
 	if !t.Kind.Sumdb() {
 		return l.outside.Fetch(ctx, t, upstream.Validators{})

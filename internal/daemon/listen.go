@@ -43,11 +43,11 @@ func (o *Options) listen(ctx context.Context, log *slog.Logger) (l *Listeners, e
 	}
 	err = l.openGossip(o.GossipAddr, log)
 	if errors.Is(err, errInUse) && o.GossipAnywhere {
-		log.WarnContext(ctx, "the gossip address is in use by another process, taking any port", "addr", o.GossipAddr)
+		log.WarnContext(ctx, "gossip address is in use, choosing a free port", "addr", o.GossipAddr)
 		err = l.openGossip("127.0.0.1:0", log)
 	}
 	if errors.Is(err, errInUse) && o.isLost() {
-		err = fmt.Errorf("%w; a gateway beside a node needs none: name that node with --view-from", err)
+		err = fmt.Errorf("%w; a gateway on the same machine as a node can use --view-from instead of gossip", err)
 	}
 	return l, err
 }
@@ -76,7 +76,7 @@ func (l *Listeners) openGossip(addr string, log *slog.Logger) error {
 func checkAddr(flag, addr string) error {
 	_, port, err := net.SplitHostPort(addr)
 	if _, bad := strconv.ParseUint(port, 10, 16); err != nil || bad != nil {
-		return settings.Usagef("--%s %q is not of the form host:port, with a port of 0 to 65535", flag, addr)
+		return settings.Usagef("--%s %q must be host:port, with a port from 0 to 65535", flag, addr)
 	}
 	return nil
 }
@@ -88,13 +88,13 @@ func listenError(flag, addr string, err error) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, errTaken), strings.Contains(err.Error(), errTaken.Error()): // memberlist keeps the text only
-		return fmt.Errorf("--%s %s %w; stop it or choose another address (port 0: any)", flag, addr, errInUse)
+		return fmt.Errorf("--%s %s %w; stop it or choose another address (port 0 picks a free port)", flag, addr, errInUse)
 	case errors.Is(err, errForeign):
-		return fmt.Errorf("--%s %s is no address of this machine: give one that it has, or :PORT for all", flag, addr)
+		return fmt.Errorf("--%s %s is not an address of this machine: use one of its addresses, or :PORT for all", flag, addr)
 	case errors.Is(err, errKept) && runtime.GOOS == "windows":
-		return fmt.Errorf("--%s %s is a port that Windows keeps for itself: take one that 'netsh int ipv4 show excludedportrange tcp' does not list", flag, addr)
+		return fmt.Errorf("--%s %s is a port reserved by Windows: choose one that 'netsh int ipv4 show excludedportrange tcp' does not list", flag, addr)
 	case errors.Is(err, errKept):
-		return fmt.Errorf("--%s %s is a port for root alone: take one above 1023, or give the process CAP_NET_BIND_SERVICE", flag, addr)
+		return fmt.Errorf("--%s %s is a privileged port: choose one above 1023, or grant the process CAP_NET_BIND_SERVICE", flag, addr)
 	default:
 		return fmt.Errorf("--%s: %w", flag, err)
 	}

@@ -89,7 +89,7 @@ func (r reachable) resume(ctx context.Context, req cache.Request, from *wire.Res
 	if ok && obj.SHA256 == from.SHA256 {
 		_, err = content.Seek(from.Offset, io.SeekStart)
 	} else {
-		err = &cache.Error{Reason: cache.NotCached, Text: "this node has other bytes"}
+		err = &cache.Error{Reason: cache.NotCached, Text: "this node's replica has different content"}
 	}
 	if err != nil {
 		obj.Body.Close()

@@ -10,16 +10,16 @@ import (
 
 // collectMetrics reports the build, the certificates and the view of the cluster.
 func (b *base) collectMetrics(tell counts.Tell) {
-	tell("ringmod_build_info", "Always 1; names the version of the program and of the Go that built it.", 1, "version", "goversion", Version(), runtime.Version())
-	tell("ringmod_process_info", "Always 1; names the process and its region.", 1, "node", "region", b.ID, b.Region)
+	tell("ringmod_build_info", "Always 1. Labels give the ringmod version and the Go version that built it.", 1, "version", "goversion", Version(), runtime.Version())
+	tell("ringmod_process_info", "Always 1. Labels give the member ID and its region.", 1, "node", "region", b.ID, b.Region)
 	for _, c := range b.certificates() {
 		tell("ringmod_certificate_expiry_timestamp_seconds",
-			"When a certificate in use ends, in seconds since 1970: member (--peer-cert), authority (--peer-ca), https (--tls-cert).", float64(c.GetNotAfter().GetSeconds()), "use", c.GetUse())
+			"Expiry time of a loaded certificate in Unix seconds, by use: member (--peer-cert), authority (--peer-ca), https (--tls-cert).", float64(c.GetNotAfter().GetSeconds()), "use", c.GetUse())
 	}
 	for _, r := range admin.Regions(b.members.View(), b.members.Up) {
 		tell("ringmod_partitions_below_replicas",
-			"Partitions of which fewer copies are in reach than there should be, by region.", float64(r.GetPartitionsBelowReplicas()), "region", r.GetRegion())
-		tell("ringmod_partitions_unavailable", "Partitions of which no copy is in reach, by region.", float64(r.GetPartitionsUnavailable()), "region", r.GetRegion())
+			"Partitions with fewer reachable replicas than the replication factor, by region.", float64(r.GetPartitionsBelowReplicas()), "region", r.GetRegion())
+		tell("ringmod_partitions_unavailable", "Partitions with no reachable replica, by region.", float64(r.GetPartitionsUnavailable()), "region", r.GetRegion())
 	}
 	type group struct {
 		region string
@@ -35,7 +35,7 @@ func (b *base) collectMetrics(tell counts.Tell) {
 		}
 	}
 	for g, n := range in {
-		tell("ringmod_region_members", "Members that are in, by region and role.", float64(n), "region", "role", g.region, g.role.String())
-		tell("ringmod_region_members_up", "Members that are in and reachable, by region and role.", float64(up[g]), "region", "role", g.region, g.role.String())
+		tell("ringmod_region_members", "Cluster members, by region and role.", float64(n), "region", "role", g.region, g.role.String())
+		tell("ringmod_region_members_up", "Reachable cluster members, by region and role.", float64(up[g]), "region", "role", g.region, g.role.String())
 	}
 }

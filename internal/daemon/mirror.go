@@ -41,10 +41,10 @@ func (b *base) chooseUpstream(cfg *upstream.Config) (err error) {
 			return err
 		}
 	case len(dropped) > 0 && (list == "" || list == "direct"):
-		return settings.Usagef("--upstream leads back to this gateway (%s) and nowhere else", dropped[0])
+		return settings.Usagef("--upstream points back to this gateway (%s) and names no other proxy", dropped[0])
 	default:
 		for _, entry := range dropped {
-			b.log.Warn("leaving out an upstream that leads back to this gateway", "upstream", entry)
+			b.log.Warn("ignoring an upstream that points back to this gateway", "upstream", entry)
 		}
 	}
 	cfg.List = list
@@ -67,22 +67,22 @@ func (b *base) restoreMirror(now goSettings, rest string) (list string, origin m
 			err = json.Unmarshal(data, &saved)
 		}
 		if err != nil {
-			return "", origin, settings.Usagef("GOPROXY leads back to this gateway, and the previous GOPROXY cannot be read from %s: %w; give --upstream", file, err)
+			return "", origin, settings.Usagef("GOPROXY points back to this gateway, and the previous GOPROXY cannot be read from %s: %w; set --upstream", file, err)
 		}
 		if _, dropped := b.dropSelf(saved.GOPROXY); len(dropped) == 0 && saved.GOPROXY != "" {
-			b.log.Info("GOPROXY leads back to this gateway, using the previous GOPROXY as upstream", "path", file)
+			b.log.Info("GOPROXY points back to this gateway, using the previous GOPROXY as upstream", "path", file)
 			return prepend(saved.GOPROXY, rest), saved, nil
 		}
 	}
 	if rest != "" && rest != "direct" {
-		b.log.Warn("leaving out an upstream that leads back to this gateway", "upstream", "GOPROXY")
+		b.log.Warn("ignoring an upstream that points back to this gateway", "upstream", "GOPROXY")
 		return rest, origin, nil
 	}
 	defaults, err := readGoSettings("GOENV=off", "GOPROXY=")
 	if err != nil {
-		return "", origin, settings.Usagef("GOPROXY leads back to this gateway, and asking the go command for its default failed: %w; give --upstream", err)
+		return "", origin, settings.Usagef("GOPROXY points back to this gateway, and the go command's default cannot be read: %w; set --upstream", err)
 	}
-	b.log.Warn("GOPROXY leads back to this gateway and no previous value is saved, using the go command's default as upstream: give --upstream to use a mirror")
+	b.log.Warn("GOPROXY points back to this gateway and no previous value is saved, using the go command's default as upstream: set --upstream to use a mirror")
 	list, _ = b.dropSelf(defaults.GOPROXY)
 	return list, mirror{GONOPROXY: b.Private}, nil
 }
@@ -102,7 +102,7 @@ func (b *base) saveMirror(now goSettings, m mirror) {
 		}
 	}
 	if len(files) > 0 && len(failures) == len(files) && now.GOPROXY != "" {
-		b.log.Warn("cannot save GOPROXY for the next start: give --upstream if GOPROXY will name this gateway", "err", errors.Join(failures...))
+		b.log.Warn("cannot save GOPROXY for the next start: set --upstream if GOPROXY will name this gateway", "err", errors.Join(failures...))
 	}
 }
 

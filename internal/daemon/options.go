@@ -92,7 +92,7 @@ const DefaultDiskLimit = "90%"
 // without I/O on the network.
 func (o *Options) Resolve() error {
 	if (o.TLSCert == "") != (o.TLSKey == "") {
-		return settings.Usagef("--tls-cert and --tls-key go together")
+		return settings.Usagef("--tls-cert and --tls-key must be set together")
 	}
 	if o.TLSCert != "" {
 		var err error
@@ -115,7 +115,7 @@ func (o *Options) Resolve() error {
 	if o.Node && o.DataDir == "" {
 		dir, err := os.UserCacheDir()
 		if err != nil {
-			return settings.Usagef("no cache folder for this user (%w); give --data-dir", err)
+			return settings.Usagef("cannot find the user's cache directory (%w); set --data-dir", err)
 		}
 		o.DataDir = filepath.Join(dir, "ringmod")
 	}
@@ -128,7 +128,7 @@ func (o *Options) Resolve() error {
 		case err != nil && !o.Node: // its last resort, which it can do without
 			list = "off"
 		case err != nil:
-			return settings.Usagef("asking the go command for GOPROXY: %w; give --upstream", err)
+			return settings.Usagef("cannot read GOPROXY from the go command: %w; set --upstream", err)
 		}
 		o.Upstream, o.upstreamOfGo = list, true
 	}
@@ -156,7 +156,7 @@ func (o *Options) Check() error {
 // checkArchive validates the archive's settings. checkSources has validated its URL.
 func (o *Options) checkArchive() error {
 	if o.ArchiveReadOnly && o.Archive == "" {
-		return settings.Usagef("--archive-read-only needs --archive")
+		return settings.Usagef("--archive-read-only requires --archive")
 	}
 	if o.ArchiveEncryption == "" && o.ArchiveKMSKeyID == "" {
 		return nil
@@ -177,12 +177,12 @@ func (o *Options) checkSecurity() error {
 		return nil
 	}
 	if o.Node && !given && !IsLoopback(o.GRPCAddr) {
-		return settings.Usagef("--grpc-addr %s is reachable from other machines: give --peer-cert, --peer-key and --peer-ca "+
-			"(see 'ringmod certs'), use a loopback address, or say --insecure", o.GRPCAddr)
+		return settings.Usagef("--grpc-addr %s is reachable from other machines: enable mTLS with --peer-cert, --peer-key and --peer-ca "+
+			"(see 'ringmod certs'), use a loopback address, or set --insecure", o.GRPCAddr)
 	}
 	if o.Gossips() && o.GossipKeyFile == "" && !IsLoopback(o.GossipAddr) {
-		return settings.Usagef("--gossip-addr %s is reachable from other machines: give --gossip-key-file "+
-			"(see 'ringmod certs'), use a loopback address, or say --insecure", o.GossipAddr)
+		return settings.Usagef("--gossip-addr %s is reachable from other machines: encrypt gossip with --gossip-key-file "+
+			"(see 'ringmod certs'), use a loopback address, or set --insecure", o.GossipAddr)
 	}
 	return nil
 }
@@ -202,7 +202,7 @@ func (o *Options) checkAdvertise() error {
 	if o.AdvertiseAddr != "" {
 		ip, err := netip.ParseAddr(o.AdvertiseAddr)
 		if err != nil || ip.IsUnspecified() || ip.IsMulticast() {
-			return settings.Usagef("--advertise-addr %q is not an IP that others can reach this machine at", o.AdvertiseAddr)
+			return settings.Usagef("--advertise-addr %q must be an IP address at which other members can reach this machine", o.AdvertiseAddr)
 		}
 		return nil
 	}
@@ -213,7 +213,7 @@ func (o *Options) checkAdvertise() error {
 		host, _, err := net.SplitHostPort(each.addr)
 		ip := net.ParseIP(host)
 		if each.used && err == nil && (host == "" || ip != nil && ip.IsUnspecified()) {
-			return settings.Usagef("--%s %s listens on all addresses: say with --advertise-addr which IP the other members reach", each.flag, each.addr)
+			return settings.Usagef("--%s %s listens on all addresses: set --advertise-addr to the IP address that other members should use", each.flag, each.addr)
 		}
 	}
 	return nil
@@ -230,7 +230,7 @@ func (o *Options) checkSeeds() error {
 		for _, seed := range seeds {
 			host, port, err := net.SplitHostPort(seed)
 			if number, bad := strconv.ParseUint(port, 10, 16); err != nil || host == "" || bad != nil || number == 0 {
-				return settings.Usagef("--%s %q is not of the form host:port, such as %s", flag, seed, map[string]string{"join": "n1.example.com:8083", "view-from": "n1.example.com:8082"}[flag])
+				return settings.Usagef("--%s %q must be host:port, such as %s", flag, seed, map[string]string{"join": "n1.example.com:8083", "view-from": "n1.example.com:8082"}[flag])
 			}
 		}
 	}
@@ -250,7 +250,7 @@ func (o *Options) checkPlacement() error {
 		return settings.Usagef("--durability must be 1 or 2, not %d", o.Durability)
 	}
 	if o.Durability > o.Replicas {
-		return settings.Usagef("--durability %d needs --replicas %d or more, not %d", o.Durability, o.Durability, o.Replicas)
+		return settings.Usagef("--durability %d requires --replicas %d or more, not %d", o.Durability, o.Durability, o.Replicas)
 	}
 	if err := o.member("this", "127.0.0.1:1").Check(); err != nil {
 		return settings.Usagef("--region, --zone, --weight: %w", err)
@@ -294,7 +294,7 @@ func (o *Options) identity() (string, error) {
 	case id != "" && (o.NodeID == "" || o.NodeID == id):
 		return id, nil
 	case id != "" && !o.isAlone():
-		return "", settings.Usagef("the data folder %s belongs to node %q, not %q; give --node-id %s or another --data-dir", o.DataDir, id, o.NodeID, id)
+		return "", settings.Usagef("the data directory %s belongs to node %q, not %q; use --node-id %s or another --data-dir", o.DataDir, id, o.NodeID, id)
 	}
 	if id, err = o.newIdentity(); err != nil {
 		return "", err
@@ -315,7 +315,7 @@ func (o *Options) newIdentity() (string, error) {
 	if id == "" {
 		host, err := os.Hostname()
 		if err != nil {
-			return "", settings.Usagef("no host name (%w); give --node-id", err)
+			return "", settings.Usagef("cannot read the host name (%w); set --node-id", err)
 		}
 		if id = host; !o.Node {
 			id += "-gateway-" + strings.ToLower(rand.Text()[:6])
@@ -331,20 +331,20 @@ func (o *Options) newIdentity() (string, error) {
 // as they were written.
 func (o *Options) Note(ctx context.Context, log *slog.Logger) {
 	if o.Node && len(o.Sumdbs) == 0 {
-		log.WarnContext(ctx, "serving modules unverified, the checksum database is off")
+		log.WarnContext(ctx, "checksum database is off, modules are not verified")
 	}
 	if o.Gateway && o.AuthFile == "" {
-		log.InfoContext(ctx, "serving all modules to every client, there is no token file")
+		log.InfoContext(ctx, "authentication is off, every client can download all modules")
 	}
 	if o.AuthFile != "" && o.https == nil && (o.public == nil || o.public.Scheme != "https") {
-		log.WarnContext(ctx, "the go command sends tokens by HTTPS alone: give --tls-cert and --tls-key, or --public-url where a proxy ends TLS")
+		log.WarnContext(ctx, "the go command sends tokens only over HTTPS: set --tls-cert and --tls-key, or --public-url if a proxy terminates TLS")
 	}
 	if files := maxFiles(); files > 0 && files < fewFiles {
-		log.WarnContext(ctx, "few files may be open, so that clients may have to wait: raise ulimit -n (LimitNOFILE)", "files", files, "clients", o.clients, "fills", o.fills)
+		log.WarnContext(ctx, "open file limit is low and restricts concurrency: raise ulimit -n (LimitNOFILE)", "files", files, "clients", o.clients, "fills", o.fills)
 	}
 	if literal(o.DataDir) {
 		whole, _ := filepath.Abs(o.DataDir)
-		log.WarnContext(ctx, "data folder found under the name as it was typed: move it, and write its whole path", "path", whole)
+		log.WarnContext(ctx, "data directory name contains unexpanded shell syntax: move the directory and use its full path", "path", whole)
 	}
 }
 

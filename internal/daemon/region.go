@@ -28,7 +28,7 @@ func (b *base) checkRegion(ctx context.Context) error {
 		regions = append(regions, m.Region)
 	}
 	if slices.Sort(regions); len(regions) > 0 {
-		b.log.WarnContext(ctx, "no other node is in this region, check --region if there should be", "region", b.Region, "others", strings.Join(slices.Compact(regions), ","))
+		b.log.WarnContext(ctx, "no other node is in this region: check --region", "region", b.Region, "others", strings.Join(slices.Compact(regions), ","))
 	}
 	return nil
 }

@@ -48,7 +48,7 @@ func (o *Options) checkSources() error {
 		return settings.Usagef("--private-upstream: %w", err)
 	}
 	if o.PrivateUpstream != "" && !o.hasPrivate() {
-		return settings.Usagef("--private-upstream is for private modules: say with --private which these are")
+		return settings.Usagef("--private-upstream requires --private, which lists the private modules")
 	}
 	if _, err := archive.Open(archive.Config{URL: o.Archive}); o.Archive != "" && err != nil {
 		return settings.Usagef("--archive: %w", err)
@@ -58,7 +58,7 @@ func (o *Options) checkSources() error {
 	}
 	if slices.ContainsFunc(o.Sumdbs, func(s string) bool { return strings.EqualFold(s, "off") }) {
 		if len(o.Sumdbs) > 1 {
-			return settings.Usagef("--sumdb off stands alone")
+			return settings.Usagef("--sumdb off cannot be combined with other databases")
 		}
 		o.Sumdbs = nil
 	}
@@ -74,11 +74,11 @@ func (o *Options) checkSources() error {
 func (o *Options) checkPoliteness() error {
 	switch {
 	case !(o.HostRate > 0) || o.HostRate > 1e6:
-		return settings.Usagef("--host-rate must be above 0, not %g: to ask no upstream at all there is --offline", o.HostRate)
+		return settings.Usagef("--host-rate must be above 0, not %g: use --offline to disable upstream requests", o.HostRate)
 	case o.HostRequests < 1 || o.HostRequests > 10_000:
 		return settings.Usagef("--host-requests must be from 1 to 10000, not %d", o.HostRequests)
 	case len(o.Contact) > 256 || strings.ContainsFunc(o.Contact, func(r rune) bool { return r <= ' ' || r > '~' || strings.ContainsRune("()<>\\\"", r) }):
-		return settings.Usagef("--contact must be a URL or a mail address of printable ASCII without spaces, brackets and quotes, not %q", o.Contact)
+		return settings.Usagef("--contact must be a URL or email address in printable ASCII without spaces, brackets or quotes, not %q", o.Contact)
 	}
 	return nil
 }
@@ -233,7 +233,7 @@ func warnOfNetrc(log *slog.Logger) {
 		return
 	}
 	if _, err := os.Stat(file); err != nil {
-		log.Warn("NETRC names no file that can be read, so upstreams are sent no login", "path", file, "err", err)
+		log.Warn("cannot read the NETRC file, sending no credentials to upstreams", "path", file, "err", err)
 	}
 }
 
@@ -248,7 +248,7 @@ func trust(log *slog.Logger) (*tls.Config, error) {
 	}
 	data, err := textfile.PEM.ReadFile(name)
 	if err != nil {
-		return nil, settings.Usagef("SSL_CERT_FILE, which names authorities to trust: %w", err)
+		return nil, settings.Usagef("cannot read the CA certificates in SSL_CERT_FILE: %w", err)
 	}
 	if cfg.RootCAs, err = x509.SystemCertPool(); err != nil {
 		cfg.RootCAs = x509.NewCertPool()
@@ -258,7 +258,7 @@ func trust(log *slog.Logger) (*tls.Config, error) {
 		cfg.RootCAs.AddCert(cert)
 	}
 	if err != nil && !cfg.RootCAs.AppendCertsFromPEM(data) { // which leaves out what is bad
-		log.Warn("SSL_CERT_FILE adds no authority to trust", "path", name, "err", err)
+		log.Warn("SSL_CERT_FILE contains no usable CA certificate", "path", name, "err", err)
 	}
 	return cfg, nil
 }

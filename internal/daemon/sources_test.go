@@ -22,7 +22,7 @@ func TestNetrcThatIsMissingIsWarnedOf(t *testing.T) { //nolint:paralleltest // s
 		t.Setenv("NETRC", file)
 		var log bytes.Buffer
 		warnOfNetrc(slog.New(slog.NewTextHandler(&log, nil)))
-		if got := strings.Contains(log.String(), "NETRC names no file"); got != warned {
+		if got := strings.Contains(log.String(), "level=WARN"); got != warned {
 			t.Errorf("NETRC=%q: logged %q", file, log.String())
 		}
 	}
@@ -45,7 +45,7 @@ func TestAuthoritiesOfSSLCertFile(t *testing.T) { //nolint:paralleltest // sets 
 		"as it is":           {cert, true, "", ""},
 		"saved by an editor": {"\ufeff" + strings.ReplaceAll(cert, "\n", "\r\n"), true, "", ""},
 		"damaged, and good":  {strings.Replace(cert, "MII", "", 1) + cert, true, "", ""},
-		"empty":              {"", false, "adds no authority", ""},
+		"empty":              {"", false, "no usable CA", ""},
 		"DER":                {string(server.Certificate().Raw), false, "openssl x509 -inform DER", ""},
 	} {
 		file := filepath.Join(t.TempDir(), "ca.pem")

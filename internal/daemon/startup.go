@@ -15,7 +15,7 @@ func (p *Process) logStartup(ctx context.Context) {
 	p.log.InfoContext(ctx, "serving", "addresses", strings.TrimPrefix(p.Listeners.String(), "ready "), "version", Version())
 	switch from := "--upstream"; {
 	case p.upstream.Offline():
-		p.log.InfoContext(ctx, "asking no upstream, what is not held is not found")
+		p.log.InfoContext(ctx, "running offline, only cached modules are served")
 	default:
 		if p.upstreamOfGo {
 			from = "go env GOPROXY"
@@ -25,27 +25,27 @@ func (p *Process) logStartup(ctx context.Context) {
 	if p.Node {
 		whole, _ := filepath.Abs(p.DataDir)
 		used := p.NodeRole.disk.Usage()
-		p.log.InfoContext(ctx, "keeping modules on disk", "path", whole, "bytes", used.Limit)
+		p.log.InfoContext(ctx, "storing modules on disk", "path", whole, "bytes", used.Limit)
 		if room := used.Free + used.Taken; used.Free > 0 && p.limit.Bytes > room {
-			p.log.WarnContext(ctx, "disk limit is larger than the disk: give --disk-limit less, or a share such as 90%", "path", whole, "bytes", room)
+			p.log.WarnContext(ctx, "disk limit is larger than the disk: lower --disk-limit, or use a percentage such as 90%", "path", whole, "bytes", room)
 		}
 		if len(p.Sumdbs) > 0 {
 			p.log.InfoContext(ctx, "verifying modules", "database", p.specs()[0].Name)
 		}
 	}
 	if p.hasPrivate() {
-		p.log.InfoContext(ctx, "keeping private modules from public upstreams", "modules", p.Private)
+		p.log.InfoContext(ctx, "private modules are not requested from public upstreams", "modules", p.Private)
 	} else {
-		p.log.InfoContext(ctx, "taking all modules for public, none is said to be private")
+		p.log.InfoContext(ctx, "no private modules are configured")
 	}
 	if p.joinsItself() {
-		p.log.WarnContext(ctx, "meeting no other member, --join names this process alone: give the --gossip-addr of another one", "gossip", p.Join[0])
+		p.log.WarnContext(ctx, "--join names only this process: add the --gossip-addr of another member", "gossip", p.Join[0])
 	}
 	if p.isLost() {
-		p.log.WarnContext(ctx, "knowing no node, each answer is from upstream: name nodes with --view-from, or members with --join")
+		p.log.WarnContext(ctx, "no nodes are configured, so nothing is cached: set --view-from or --join")
 	}
 	if p.Gateway {
-		p.log.InfoContext(ctx, "answering the go command", "url", p.URL())
+		p.log.InfoContext(ctx, "serving the GOPROXY protocol", "url", p.URL())
 	}
 }
 

@@ -29,7 +29,7 @@ const traceFlush = 3 * time.Second
 func (b *base) trace(ctx context.Context) {
 	exporter, err := newExporter(ctx, os.Getenv)
 	if err != nil {
-		b.log.WarnContext(ctx, "no traces are sent", "err", err)
+		b.log.WarnContext(ctx, "tracing is disabled", "err", err)
 	}
 	if exporter == nil {
 		return
@@ -38,11 +38,11 @@ func (b *base) trace(ctx context.Context) {
 		semconv.ServiceName("ringmod"), semconv.ServiceVersion(Version()), semconv.ServiceInstanceID(b.ID), attribute.String("ringmod.region", b.Region),
 	), resource.WithFromEnv()) // the last one wins
 	if err != nil {
-		b.log.WarnContext(ctx, "traces lack what OTEL_RESOURCE_ATTRIBUTES says", "err", err)
+		b.log.WarnContext(ctx, "invalid OTEL_RESOURCE_ATTRIBUTES", "err", err)
 	}
 	seldom := rate.Sometimes{Interval: time.Minute}
 	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) {
-		seldom.Do(func() { b.log.WarnContext(ctx, "traces are lost", "err", err) })
+		seldom.Do(func() { b.log.WarnContext(ctx, "cannot export traces", "err", err) })
 	}))
 	tracers := sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter), sdktrace.WithResource(about))
 	b.tracers = tracers
@@ -50,7 +50,7 @@ func (b *base) trace(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), traceFlush)
 		defer cancel()
 		if err := tracers.Shutdown(ctx); err != nil {
-			b.log.WarnContext(ctx, "the last traces are lost", "err", err)
+			b.log.WarnContext(ctx, "cannot flush traces", "err", err)
 		}
 	})
 }
@@ -70,7 +70,7 @@ func newExporter(ctx context.Context, getenv func(string) string) (sdktrace.Span
 		return nil, fmt.Errorf("OTEL_TRACES_EXPORTER is %q; set it to otlp, or to none", kind)
 	}
 	if u, err := url.Parse(endpoint); endpoint != "" && (err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https") {
-		return nil, fmt.Errorf("%s is no http or https URL, such as http://127.0.0.1:4318", name)
+		return nil, fmt.Errorf("%s must be an http or https URL, such as http://127.0.0.1:4318", name)
 	}
 	protocol := cmp.Or(getenv("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL"), getenv("OTEL_EXPORTER_OTLP_PROTOCOL"), "http/protobuf")
 	switch protocol {

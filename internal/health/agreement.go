@@ -30,12 +30,12 @@ func settingsDiffer(c *cluster) []finding {
 	var values []string
 	for _, m := range odd {
 		if own := m.GetReport().GetReplicas(); own > 0 {
-			values = append(values, fmt.Sprintf("%d at %s", own, m.GetMember().GetId()))
+			values = append(values, fmt.Sprintf("%d on %s", own, m.GetMember().GetId()))
 		}
 	}
 	told := ""
 	if len(values) > 0 {
-		told = fmt.Sprintf("%s, %d at the others", strings.Join(values, ", "), n)
+		told = fmt.Sprintf("%s, %d on the others", strings.Join(values, ", "), n)
 	}
 	return c.one(odd, words{"values": told})
 }

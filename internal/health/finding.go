@@ -54,9 +54,9 @@ func (g group) text(public bool) string {
 
 // forms are the words that depend on how many things a sentence is about.
 var forms = map[string][2]string{ //nolint:gochecknoglobals // constant
-	"is": {"is", "are"}, "has": {"has", "have"}, "was": {"was", "were"}, "does": {"does", "do"},
+	"is": {"is", "are"}, "has": {"has", "have"}, "was": {"was", "were"},
 	"it": {"it", "they"}, "them": {"it", "them"}, "its": {"its", "their"},
-	"stores": {"stores", "store"}, "fetches": {"fetches", "fetch"}, "serves": {"serves", "serve"}, "lacks": {"lacks", "lack"}, "hangs": {"hangs", "hang"},
+	"serves": {"serves", "serve"},
 }
 
 var (

@@ -1,10 +1,8 @@
-// Package health judges how a cluster does, from what its members say: ok, degraded or
-// failing, each reason with what it means for developers, and what to do or when it mends by
-// itself.
+// Package health derives a cluster's health (ok, degraded or failing) from its members' reports.
 //
-// All judgements of the product are made here: those of 'ringmod status', of the page of a
-// gateway and of the metric ringmod_health. One cause gives one reason: what follows from
-// another one is not told again.
+// Each reason states the problem, its effect on developers and the fix. 'ringmod status', the
+// gateway's page and the ringmod_health metric all use this package. A problem that is a
+// consequence of another reported problem is omitted.
 package health
 
 import (

@@ -56,7 +56,7 @@ func cacheSqueezed(c *cluster) []finding {
 	})
 	room := plain.Size(worst.GetReport().GetDiskLimit())
 	if may := worst.GetReport().GetDiskConfigured(); may > 0 {
-		room += " of the " + plain.Size(may) + " that it may take"
+		room += " of the configured " + plain.Size(may)
 	}
 	return c.one(all, words{"room": room})
 }
@@ -111,9 +111,9 @@ func (c *cluster) certificates(end func(h holder, left time.Duration) bool) []fi
 	slices.SortStableFunc(ending, func(a, b holder) int { return a.GetNotAfter().AsTime().Compare(b.GetNotAfter().AsTime()) })
 	var who, files, issuers, refused []string
 	for _, h := range ending {
-		by, then := "`ringmod certs --renew`", "members refuse each other"
+		by, then := "`ringmod certs --renew`", "members reject each other's connections"
 		if h.GetUse() == "https" {
-			by, then = "your authority", "the go command refuses the gateway"
+			by, then = "your CA", "the go command rejects the gateway"
 		}
 		who, files, issuers, refused = append(who, h.id), append(files, h.GetFile()), append(issuers, by), append(refused, then)
 	}
@@ -131,13 +131,13 @@ func (c *cluster) certificates(end func(h holder, left time.Duration) bool) []fi
 func certain(w words, n int, over bool, when string) words {
 	switch {
 	case over && n == 1:
-		w["end"] = "ended " + when + " ago"
+		w["end"] = "expired " + when + " ago"
 	case over:
-		w["s"], w["end"] = "s", "end or have ended, the first "+when+" ago"
+		w["s"], w["end"] = "s", "expire or have expired, the first "+when+" ago"
 	case n == 1:
-		w["end"] = "ends in " + when
+		w["end"] = "expires in " + when
 	default:
-		w["s"], w["end"] = "s", "end, the first in "+when
+		w["s"], w["end"] = "s", "expire, the first in "+when
 	}
 	return w
 }

@@ -20,7 +20,7 @@ func Metric(known func() *ringmodv1.StatusResponse) prometheus.Collector {
 			wrong[r.GetCode()] = 1
 		}
 		for _, code := range Codes() {
-			tell("ringmod_health", "1 while something is wrong by what this process knows, by reason; docs/operate/troubleshooting.md has them.", wrong[code], "reason", code)
+			tell("ringmod_health", "1 while this process detects the problem named by reason, otherwise 0. See docs/reference/health-codes.md.", wrong[code], "reason", code)
 		}
 	})
 }

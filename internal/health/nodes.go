@@ -64,9 +64,9 @@ func nodeDown(c *cluster) (found []finding) {
 		}}
 		switch want := int(c.GetView().GetSpec().GetReplicas()); {
 		case len(down) > len(up):
-			f.cure = "Start {them} again; as most nodes of region {region} are down, none is forgotten by itself[: that takes `ringmod forget {first}`]."
+			f.cure = "Restart {them}. While most nodes in region {region} are down, none is forgotten automatically[; to remove one, run `ringmod forget {first}`]."
 		case len(up) < want:
-			f.cure = "Start {them} again, or another node in region {region}, which has too few for " + plain.Number(want, "copy", "copies") + "."
+			f.cure = "Restart {them}, or add a node to region {region}, which has too few for " + plain.Number(want, "replica", "replicas") + "."
 		}
 		found = append(found, f)
 	}
@@ -79,14 +79,14 @@ func (c *cluster) fewerCopies(name string) string {
 	if g.GetPartitionsBelowReplicas() == 0 {
 		return ""
 	}
-	none, have := g.GetPartitionsUnavailable(), "one copy"
+	none, have := g.GetPartitionsUnavailable(), "one reachable replica"
 	if want := min(c.GetView().GetSpec().GetReplicas(), g.GetNodes()); want != 2 || none > 0 {
-		have = fmt.Sprintf("fewer than %d copies", want)
+		have = fmt.Sprintf("fewer than %d reachable replicas", want)
 	}
-	text := fmt.Sprintf(", so %s of %s partitions in region %s have %s in reach",
+	text := fmt.Sprintf(", so %s of %s partitions in region %s have %s",
 		count(g.GetPartitionsBelowReplicas()), count(c.GetView().GetSpec().GetPartitions()), name, have)
 	if none > 0 {
-		text += fmt.Sprintf(", %s of them none", count(none))
+		text += fmt.Sprintf(", and %s of them have none", count(none))
 	}
 	return text
 }
@@ -103,7 +103,7 @@ func tooFewNodes(c *cluster) (found []finding) {
 	for _, name := range c.regions() {
 		if n := len(c.members(isNode, inRegion(name))); n < want && len(gone[name]) > 0 {
 			found = append(found, finding{who: c.group(gone[name]...), words: words{
-				"region": name, "nodes": plain.Number(n, "node", "nodes"), "copies": plain.Number(n, "copy", "copies"), "want": fmt.Sprint(want),
+				"region": name, "nodes": plain.Number(n, "node", "nodes"), "copies": plain.Number(n, "replica", "replicas"), "want": fmt.Sprint(want),
 			}})
 		}
 	}
@@ -126,7 +126,7 @@ func nodeJoining(c *cluster) []finding {
 
 func nodeLeaving(c *cluster) []finding {
 	all := c.members(isNode, isUp, inState(leaving))
-	return c.one(all, words{"moved": moved(all, " and has handed over %d%%")})
+	return c.one(all, words{"moved": moved(all, " and has transferred %d%%")})
 }
 
 // moved says how far one member is.

@@ -8,180 +8,180 @@ const (
 	failing  = ringmodv1.HealthVerdict_HEALTH_VERDICT_FAILING
 )
 
-// reason is one kind of trouble. Its sentences have {words} that a finding fills in, and parts
-// in [brackets] for operators alone, which are left out when one of their words is empty.
+// reason is one kind of problem. Its sentences contain {placeholders} that a finding fills in.
+// Parts in [brackets] are shown only to operators, and only if none of their placeholders is empty.
 type reason struct {
-	code               string // stays the same: alerts and scripts have it
+	code               string // stable: alerts and scripts depend on it
 	verdict            ringmodv1.HealthVerdict
 	text, effect, cure string
 	find               func(*cluster) []finding
-	after              []string // codes of which it is a consequence: it is not told beside them
+	after              []string // codes of causes; the reason is omitted while one of them is reported
 }
 
-// reasons are all kinds of trouble, causes before what follows from them.
+// reasons returns all kinds of problem, with causes before their consequences.
 func reasons() []reason {
 	return []reason{
 		{
 			code: "no-nodes", verdict: failing, find: noNodes,
-			text:   "No node can be reached.",
-			effect: "Public modules come from upstream through the gateways, a few at a time; all others fail.",
-			cure:   "Start a node, or look why the way to the nodes is closed.",
+			text:   "No node is reachable.",
+			effect: "Gateways fetch public modules from upstream with limited concurrency; all other requests fail.",
+			cure:   "Start a node, or check the network between gateways and nodes.",
 		}, {
 			code: "copies-unreachable", verdict: failing, find: copiesUnreachable,
-			text:   "{Who} {is} down, so {lost} of {all} partitions in region {region} have no copy in reach.",
+			text:   "{Who} {is} down, so {lost} of {all} partitions in region {region} have no reachable replica.",
 			effect: "Their modules are fetched again; versions that upstream no longer has fail.",
-			cure:   "Start {them} again[; `ringmod forget {first}` takes out a node that is lost for good].",
+			cure:   "Restart {them}[, or run `ringmod forget {first}` if the node is permanently lost].",
 		}, {
 			code: "region-down", verdict: degraded, find: regionDown,
-			text:   "No node of region {region} can be reached[ from {self}].",
-			effect: "Its gateways ask the nodes of other regions; behind a cut line it goes on by itself.",
-			cure:   "Start its nodes again, or mend the line; until then nothing is forgotten or moved.",
+			text:   "No node in region {region} is reachable[ from {self}].",
+			effect: "Its gateways fail over to other regions. In a network partition, the region keeps serving on its own.",
+			cure:   "Restart its nodes or restore the network link. Until then, no node is removed and no data is moved.",
 		}, {
 			code: "node-down", verdict: degraded, find: nodeDown,
 			text:   "{Who} {has} been down for {age}{copies}.",
-			effect: "Downloads go on from other nodes.",
-			cure:   "The others make new copies {when}[, or now by `ringmod forget {first}`]; nothing moves if {it} {is} back before.",
+			effect: "Other nodes serve downloads.",
+			cure:   "Re-replication starts {when}[, or now with `ringmod forget {first}`]. No data moves if {it} {is} back before then.",
 		}, {
 			code: "too-few-nodes", verdict: degraded, find: tooFewNodes,
-			text:   "Region {region} has {nodes} left since {who} {was} forgotten, so {copies} of each module and not {want}.",
-			effect: "Downloads go on; if one more node is lost, its modules have to be fetched again.",
-			cure:   "Start {them} again, or another node in that region.",
+			text:   "Region {region} has {nodes} left since {who} {was} forgotten, so each module has {copies} instead of {want}.",
+			effect: "Downloads continue. If another node is lost, its modules must be fetched again.",
+			cure:   "Restart {them}, or add a node to that region.",
 		}, {
 			code: "gateway-down", verdict: degraded, find: gatewayDown,
 			text:   "{Who} {has} been down for {age}.",
-			effect: "Developers who use {them} get no answer, unless something leads them to another gateway.",
-			cure:   "Start {them} again, or leave {them}: {it} {is} forgotten {when}[, or now by `ringmod forget {first}`].",
+			effect: "Requests to {them} fail unless clients fail over to another gateway.",
+			cure:   "Restart {them}. Otherwise {it} {is} forgotten {when}[, or now with `ringmod forget {first}`].",
 		}, {
 			code: "upstream-down", verdict: failing, find: upstreamDown,
 			text:   "{Who} cannot be reached[ from {seers}][: {error}].",
-			effect: "Modules that are not held yet fail; all others are served.",
-			cure:   "It is tried again within 30 seconds; if that does not help, look at the way there or give another --upstream.",
+			effect: "Cached modules are still served; others fail.",
+			cure:   "Nodes retry within 30 seconds. If the error persists, check the network or set another --upstream.",
 		}, {
 			code: "upstream-held", verdict: failing, find: upstreamHeld,
-			text:   "{Who} wants a pause[: {error}].",
-			effect: "Modules that are not held yet fail with 503 until then; all others are served.",
-			cure:   "It is asked again in {left}; a lower --host-rate keeps that from happening.",
+			text:   "{Who} is rate limiting requests[: {error}].",
+			effect: "Cached modules are still served; others fail with 503.",
+			cure:   "Requests resume in {left}. Lower --host-rate to stay within the limit.",
 		}, {
 			code: "sumdb-down", verdict: failing, find: sumdbDown, after: []string{"upstream-down"},
 			text:   "{Who} cannot be reached[ from {seers}][: {error}].",
-			effect: "Modules that are not held yet cannot be verified, and fail; all others are served.",
-			cure:   "The next request tries again; if that does not help, look at the way there.",
+			effect: "Cached modules are still served; others cannot be verified and fail.",
+			cure:   "The next request retries. If the error persists, check the network.",
 		}, {
 			code: "sumdb-refused", verdict: failing, find: sumdbRefused,
-			text:   "{Who} was refused {age} ago[ at {seers}][: {error}].",
-			effect: "Modules that are not held yet fail while that goes on; all others are served.",
-			cure:   "Look at what lies between, such as a proxy: something alters what the database has signed.",
+			text:   "{Who} failed verification {age} ago[ at {seers}][: {error}].",
+			effect: "Cached modules are still served; others fail while this continues.",
+			cure:   "Check proxies between the nodes and the database: something is altering its signed responses.",
 		}, {
 			code: "sumdb-behind", verdict: degraded, find: sumdbBehind,
-			text:   "{Who} has been answering with old records for {age}[ at {seers}][: {error}].",
-			effect: "Nothing fails: the newer records that are known count.",
-			cure:   "Look at what lies between, such as a cache that keeps its answers for too long.",
+			text:   "{Who} has been returning stale records for {age}[ at {seers}][: {error}].",
+			effect: "No requests fail: nodes use the newer records that they already have.",
+			cure:   "Check for a cache between the nodes and the database that keeps responses too long.",
 		}, {
 			code: "gateway-without-nodes", verdict: failing, find: gatewayWithoutNodes, after: []string{"no-nodes"},
-			text:   "{Who} {has} no node to ask.",
-			effect: "Developers who use {them} get public modules from upstream, a few at a time; all others fail.",
-			cure:   "See in {its} log why {it} cannot reach the nodes.",
+			text:   "{Who} cannot reach any node.",
+			effect: "Public modules are fetched from upstream with limited concurrency; all other requests to {them} fail.",
+			cure:   "Check {its} log for connection errors.",
 		}, {
 			code: "gateway-errors", verdict: failing, find: gatewayErrors,
 			after:  []string{"no-nodes", "copies-unreachable", "upstream-down", "upstream-held", "sumdb-down", "sumdb-refused", "gateway-without-nodes"},
-			text:   "{Who} answered {failures} of {requests} requests with an error in the last 5 minutes[: {error}].",
+			text:   "{Who} returned errors for {failures} of {requests} requests in the last 5 minutes[: {error}].",
 			effect: "Builds fail.",
-			cure:   "Look up the lines with a status from 500 on in {its} log: they say why.",
+			cure:   "Search {its} log for requests with status 500 or higher.",
 		}, {
 			code: "certificate-ended", verdict: failing, find: certificateEnded,
 			text:   "The certificate{s} of {who} {end}[: {files}].",
-			effect: "{Refused} from then on.",
-			cure:   "Write new ones over the old files[, by {issuer}]; they are read without a restart.",
+			effect: "After expiry, {refused}.",
+			cure:   "Replace the files with new certificates[ from {issuer}]. They are reloaded without a restart.",
 		}, {
 			code: "certificate-ending", verdict: degraded, find: certificateEnding,
 			text:   "The certificate{s} of {who} {end}[: {files}].",
-			effect: "{Refused} from then on; nothing fails before.",
-			cure:   "Write new ones over the old files[, by {issuer}]; they are read without a restart.",
+			effect: "After expiry, {refused}. Nothing fails before then.",
+			cure:   "Replace the files with new certificates[ from {issuer}]. They are reloaded without a restart.",
 		}, {
 			code: "host-down", verdict: degraded, find: hostDown, after: []string{"upstream-down"},
 			text:   "{Who} cannot be reached[ from {seers}][: {error}].",
-			effect: "New versions of the modules there may fail; what is held is served.",
-			cure:   "The next request tries again; if that does not help, look at the way there.",
+			effect: "Cached modules are still served; new versions from there may fail.",
+			cure:   "The next request retries. If the error persists, check the network.",
 		}, {
 			code: "disk-read-only", verdict: degraded, find: diskReadOnly,
-			text:   "{Who} {stores} nothing new[: {error}].",
-			effect: "Downloads go on; what {it} {fetches} for them is not kept there.",
-			cure:   "Free space on the disk, or replace it if it fails; a disk that works again is used within 15 seconds.",
+			text:   "{Who} cannot store new modules[: {error}].",
+			effect: "Downloads continue, but newly fetched modules are not cached there.",
+			cure:   "Free disk space or replace the disk. A recovered disk is used again within 15 seconds.",
 		}, {
 			code: "cache-squeezed", verdict: degraded, find: cacheSqueezed,
-			text:   "Other files leave the cache of {who} {room}.",
-			effect: "Modules are evicted early, and fetched again when they are wanted.",
-			cure:   "Free space there, move --data-dir to a disk of its own, or give --disk-limit in bytes.",
+			text:   "Other files on the disk limit the cache of {who} to {room}.",
+			effect: "Modules are evicted early and must be fetched again.",
+			cure:   "Free disk space, move --data-dir to a dedicated disk, or set --disk-limit in bytes.",
 		}, {
 			code: "evicting-early", verdict: degraded, find: evictingEarly,
-			text:   "{Who} {has} no room for modules that were used {age} ago, and evicted them.",
-			effect: "Modules in use are fetched again and again, which takes longer.",
-			cure:   "Raise --disk-limit, give {them} a larger disk, or add a node.",
+			text:   "{Who} evicted modules that were used only {age} ago.",
+			effect: "Modules in use are fetched repeatedly, which increases latency.",
+			cure:   "Raise --disk-limit, use a larger disk, or add a node.",
 		}, {
 			code: "settings-differ", verdict: degraded, find: settingsDiffer,
-			text:   "{Who} {has} another --replicas than the rest[: {values}].",
-			effect: "The cluster keeps as many copies as most nodes say.",
-			cure:   "Restart {them} with the value of the others; nothing is to be done in the middle of a change.",
+			text:   "{Who} {has} a different --replicas than the other nodes[: {values}].",
+			effect: "The cluster uses the replication factor of the majority.",
+			cure:   "Restart {them} with the same value. No action is needed during a rolling change.",
 		}, {
 			code: "grpc-port-closed", verdict: degraded, find: portClosed("grpc"),
-			text:   "{Who} cannot reach {others} by TCP[ at {addresses}][: {error}].",
-			effect: "Modules are not copied on that way; downloads take another one.",
-			cure:   "Open that port (--grpc-addr) in the firewalls between them.",
+			text:   "{Who} cannot reach {others} over TCP[ at {addresses}][: {error}].",
+			effect: "Replication between them fails; downloads use other nodes.",
+			cure:   "Open the --grpc-addr port in the firewalls between them.",
 		}, {
 			code: "gossip-tcp-closed", verdict: degraded, find: portClosed("gossip-tcp"),
-			text:   "{Who} cannot reach the gossip of {others} by TCP[ at {addresses}][: {error}].",
-			effect: "They learn late of new members, and may disagree on where modules are.",
-			cure:   "Open that port (--gossip-addr) for TCP in the firewalls between them.",
+			text:   "{Who} cannot reach the gossip port of {others} over TCP[ at {addresses}][: {error}].",
+			effect: "Membership changes spread slowly, and nodes may disagree on where modules are stored.",
+			cure:   "Open the --gossip-addr port for TCP in the firewalls between them.",
 		}, {
 			code: "gossip-udp-closed", verdict: degraded, find: portClosed("gossip-udp"),
-			text:   "{Who} cannot reach the gossip of {others} by UDP[ at {addresses}][: {error}].",
-			effect: "The death of a node is noticed late, and downloads wait for it meanwhile.",
-			cure:   "Open that port (--gossip-addr) for UDP in the firewalls between them.",
+			text:   "{Who} cannot reach the gossip port of {others} over UDP[ at {addresses}][: {error}].",
+			effect: "Node failures are detected late, which delays downloads.",
+			cure:   "Open the --gossip-addr port for UDP in the firewalls between them.",
 		}, {
 			code: "member-silent", verdict: degraded, find: memberSilent, after: []string{"grpc-port-closed"},
-			text:   "{Who} {is} up, but did not answer within 2 seconds.",
-			effect: "Downloads from {them} go on from another node after a few seconds.",
-			cure:   "Look at {its} load and log; restart {them} if {it} {hangs}.",
+			text:   "{Who} {is} up, but did not respond within 2 seconds.",
+			effect: "Downloads fail over to another node after a few seconds.",
+			cure:   "Check {its} load and log, and restart {them} if {it} {is} unresponsive.",
 		}, {
 			code: "view-differs", verdict: degraded, find: viewDiffers, after: []string{"gossip-tcp-closed", "gossip-udp-closed"},
-			text:   "{Who} {has} another view of the members[ than {self}].",
-			effect: "Some modules are looked for at the wrong nodes, and may be fetched twice.",
-			cure:   "That ends by itself within seconds; if not, look in {its} log why {it} cannot reach the others.",
+			text:   "{Who} {has} a different view of the cluster's membership[ than {self}].",
+			effect: "Some requests go to the wrong nodes, and modules may be fetched twice.",
+			cure:   "Views normally converge within seconds. If not, check {its} log for connection errors.",
 		}, {
 			code: "clock-differs", verdict: degraded, find: clockDiffers,
 			text:   "The clock of {who} is {difference} {others}.",
-			effect: "Certificates may be refused, and versions seem older or newer than they are.",
-			cure:   "Have {them} set by NTP.",
+			effect: "Certificates may be rejected, and versions appear older or newer than they are.",
+			cure:   "Synchronize the clocks with NTP.",
 		}, {
 			code: "region-of-one", verdict: degraded, find: regionOfOne,
-			text:   "Region {region} has one node[, {first},] and no other; regions are {regions}: is it a misspelt --region?",
-			effect: "What it holds has a single copy, and the region that it should be in lacks a node.",
-			cure:   "Start it again with the right --region, or add a second node to {region}.",
+			text:   "Region {region} has only one node[ ({first})], so its --region may be misspelled; the regions are {regions}.",
+			effect: "Its modules have a single replica, and the intended region lacks a node.",
+			cure:   "Restart it with the correct --region, or add a second node to {region}.",
 		}, {
 			code: "region-without-nodes", verdict: degraded, find: regionWithoutNodes,
 			text:   "{Who} {is} in region {region}, which has no nodes; regions with nodes are {regions}.",
-			effect: "{It} {does} not know which nodes are near, so downloads may take the longer way.",
-			cure:   "Start {them} with the --region of the nearest nodes.",
+			effect: "Downloads may come from distant nodes, which increases latency.",
+			cure:   "Restart {them} with the --region of the nearest nodes.",
 		}, {
 			code: "node-joining", verdict: degraded, find: nodeJoining,
 			text:   "{Who} {is} joining{moved}.",
-			effect: "Nothing fails: the other nodes serve {its} share until {it} {has} it.",
-			cure:   "That ends by itself, {when} at the latest.",
+			effect: "No requests fail: other nodes serve {its} share during rebalancing.",
+			cure:   "No action is needed; joining ends {when} at the latest.",
 		}, {
 			code: "node-leaving", verdict: degraded, find: nodeLeaving,
 			text:   "{Who} {is} leaving{moved}.",
-			effect: "Nothing fails: {it} {serves} until the others have everything.",
-			cure:   "That ends by itself when they have.",
+			effect: "No requests fail: {it} {serves} until other nodes have all {its} modules.",
+			cure:   "No action is needed.",
 		}, {
 			code: "copies-missing", verdict: degraded, find: copiesMissing, after: []string{"grpc-port-closed"},
-			text:   "{Who} {lacks} {size} that other nodes hold.",
-			effect: "Nothing fails: these nodes serve it.",
-			cure:   "That ends by itself: {it} {is} copying.",
+			text:   "{Who} {is} missing {size} of replicas.",
+			effect: "No requests fail: other nodes serve these modules.",
+			cure:   "No action is needed; replication is in progress.",
 		}, {
 			code: "copies-late", verdict: degraded, find: copiesLate, after: []string{"region-down", "node-down", "disk-read-only", "grpc-port-closed", "member-silent"},
-			text:   "What {who} {has} fetched waits for its second copy for {age}.",
-			effect: "Nothing fails; it would have to be fetched again if that node were lost now.",
-			cure:   "That ends by itself when the nodes have less to do; if not, see in {its} log why nothing is copied.",
+			text:   "Modules fetched by {who} have been waiting for replication for {age}.",
+			effect: "No requests fail, but these modules must be fetched again if their only replica is lost.",
+			cure:   "Replication catches up when the load drops. If it does not, check {its} log.",
 		}, {
 			code: "archive-down", verdict: degraded, find: archiveDown,
 			text:   "The archive has failed for {age}[ at {who}][: {error}].",
@@ -209,9 +209,9 @@ func reasons() []reason {
 			cure:   "Use an empty prefix as --archive, copy the old files to a directory and run `ringmod import` on it.",
 		}, {
 			code: "archive-late", verdict: degraded, find: archiveLate, after: []string{"archive-down"},
-			text:   "{Who} {has} {size} still to write to the archive, the oldest of it for {age}.",
-			effect: "Nothing fails; it would have to be fetched again if all nodes were lost now.",
-			cure:   "That ends by itself when the archive keeps up; after --archive was set for the first time, everything held is written.",
+			text:   "{Who} {has} {size} waiting to be archived, the oldest for {age}.",
+			effect: "No requests fail, but these modules must be fetched again if all nodes are lost.",
+			cure:   "Wait for the archive to catch up. After --archive is first set, all cached modules are written.",
 		},
 	}
 }

@@ -105,7 +105,7 @@ func upstreamDown(c *cluster) []finding {
 	others := c.hosts(ringmodv1.HostState_HOST_STATE_OK, (*ringmodv1.HostReport).GetUpstream)
 	isDown := func(s *sight) bool { return slices.Contains(found[0].who.names, s.name) }
 	if len(found) > 0 && !slices.ContainsFunc(c.reports, hasFailed) && slices.ContainsFunc(others, func(s *sight) bool { return !isDown(s) }) {
-		found[0].verdict, found[0].effect = degraded, "Nothing fails: modules come from the other upstreams."
+		found[0].verdict, found[0].effect = degraded, "No requests fail: modules come from the other upstreams."
 	}
 	return found
 }
@@ -177,7 +177,7 @@ func gatewayErrors(c *cluster) (found []finding) {
 				"failures": count(uint32(n)), "requests": count(uint32(g.GetRequests())), "error": g.GetLastError(),
 			}}
 			if age := g.GetLastErrorAge().AsDuration() + g.GetAge().AsDuration(); g.GetLastErrorAge() != nil && age >= failsNow {
-				f.verdict, f.effect = ok, "None has failed for "+span(age)+"."
+				f.verdict, f.effect = ok, "No request has failed for "+span(age)+"."
 			}
 			found = append(found, f)
 		}

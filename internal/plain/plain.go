@@ -1,5 +1,5 @@
-// Package plain writes text for people: lists, counts and sizes, and what others have said, made fit
-// for a terminal, a log and protobuf.
+// Package plain formats lists, counts and sizes, and sanitizes untrusted text for terminals, logs
+// and protobuf.
 package plain
 
 import (

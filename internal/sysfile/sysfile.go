@@ -1,8 +1,7 @@
-// Package sysfile does with files what each system has its own way for: files are renamed, replaced
-// and removed while they are open, locked against other processes, and their names made durable.
+// Package sysfile provides portable file operations: locks, atomic replacement and temporary files.
 //
-// A file that was opened here lets all of that happen, on every system, and goes on being read. On
-// Windows one that was opened by package os does not.
+// A file opened by this package can be renamed, replaced or removed while it is being read, on every
+// system. On Windows, a file opened by package os cannot.
 package sysfile
 
 import "os"

@@ -17,12 +17,12 @@ const (
 
 var (
 	errForm        = errors.New("not of the form <module>/@v/list, <module>/@latest, <module>/@v/<version>.{info,mod,zip} or sumdb/<name>/…")
-	errUnclean     = errors.New("an empty, \".\" or \"..\" element, a backslash or a control character")
-	errLong        = errors.New("longer than a file system takes")
-	errSumdb       = errors.New("not a request to a checksum database (supported, latest, lookup/…, tile/…)")
+	errUnclean     = errors.New("path has an empty, \".\" or \"..\" element, a backslash or a control character")
+	errLong        = errors.New("name is too long for a file system")
+	errSumdb       = errors.New("not a checksum database request (supported, latest, lookup/…, tile/…)")
 	errNotVersion  = errors.New("only canonical versions have this file")
-	errTile        = errors.New("not the path of a tile")
-	errUnescapedAt = errors.New("no version behind @")
+	errTile        = errors.New("invalid tile path")
+	errUnescapedAt = errors.New("no version after @")
 )
 
 // Parse reads an escaped target: a request path, decoded once, without its

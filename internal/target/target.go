@@ -1,17 +1,15 @@
-// Package target parses and prints the names of everything that the GOPROXY
-// protocol can ask for (https://go.dev/ref/mod#goproxy-protocol).
+// Package target parses and formats the names of all objects in the GOPROXY protocol.
 //
-// A target is the escaped request path without its leading slash, for example
+// A target is the escaped request path without its leading slash (see
+// https://go.dev/ref/mod#goproxy-protocol), for example:
 //
 //	github.com/!azure/azure-sdk-for-go/@v/v68.0.0+incompatible.zip
 //	sumdb/sum.golang.org/tile/8/0/x001/234
 //
-// The same string is the path of the URL, the key of the cache and the name of
-// the file below the objects folder. Parse accepts exactly the strings that
-// String prints, so two spellings of one object cannot exist, and whatever
-// Parse accepts is a relative path that stays below the folder it is joined to:
-// no empty, "." or ".." element, no backslash, no control character, no element
-// that is longer than file systems take.
+// The same string is the URL path, the cache key and the file name below the objects directory.
+// Parse accepts exactly the strings that String returns, so each object has one spelling. An
+// accepted name cannot escape the directory that it is joined to: it has no empty, "." or ".."
+// element, no backslash or control character, and no element too long for a file system.
 package target
 
 import (
@@ -155,7 +153,7 @@ type Error struct {
 
 func (e *Error) Error() string {
 	if e.Right != "" {
-		return fmt.Sprintf("malformed target %q: write %s, with ! and a small letter for a capital", e.Target, e.Right)
+		return fmt.Sprintf("malformed target %q: write %s, escaping each uppercase letter as ! and its lowercase form", e.Target, e.Right)
 	}
 	return fmt.Sprintf("malformed target %q: %v", e.Target, e.Err)
 }

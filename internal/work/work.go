@@ -1,5 +1,5 @@
-// Package work has what every background task needs: pauses that end with their context,
-// and panics that end one task instead of the process.
+// Package work provides helpers for background tasks: backoff, cancelable sleeps, bounded
+// concurrency and panic recovery.
 package work
 
 import (
@@ -31,7 +31,7 @@ func Sleep(ctx context.Context, d time.Duration) error {
 }
 
 // ErrLate says that something has taken too long.
-var ErrLate = errors.New("no answer in time")
+var ErrLate = errors.New("timed out waiting for a response")
 
 // Within returns what do returns, or ErrLate when that takes longer than limit: then late gets it when it comes.
 func Within[T any](limit time.Duration, do func() (T, error), late func(T, error)) (T, error) {

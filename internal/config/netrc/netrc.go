@@ -1,4 +1,4 @@
-// Package netrc reads logins from a netrc file, as the go command and curl do.
+// Package netrc reads credentials from a netrc file, as the go command and curl do.
 package netrc
 
 import (

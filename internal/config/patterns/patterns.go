@@ -1,11 +1,10 @@
-// Package patterns reads lists of module patterns as people write them.
+// Package patterns parses and validates lists of module patterns.
 //
-// The syntax is that of GOPRIVATE (module.MatchPrefixPatterns), which passes over in
-// silence what it cannot match: a pattern with a space, a capital or a port in its host
-// names no module, and what it should have kept private or closed is open. So whatever
-// takes patterns from people reads them here first. What is clear is taken, what can
-// match no module path is refused with the right spelling, and a pattern that matches
-// something as it stands keeps its meaning.
+// The syntax is that of GOPRIVATE. module.MatchPrefixPatterns silently ignores a pattern that
+// cannot match, such as one with a space, or with an uppercase letter or a port in its host, which
+// would expose the modules that it was meant to protect. All user-supplied patterns therefore pass
+// through this package. It normalizes unambiguous input, rejects patterns that cannot match with a
+// suggested spelling, and never changes the meaning of a valid pattern.
 package patterns
 
 import (
@@ -45,7 +44,7 @@ func Parse(text string) (string, error) {
 // and so is a comma without a pattern on both sides.
 func Rule(text string) (may, not string, err error) {
 	if gap.MatchString(textfile.Unquote(text)) {
-		return "", "", errors.New("a pattern is missing beside a comma")
+		return "", "", errors.New("empty pattern next to a comma")
 	}
 	var in, out []string
 	for _, word := range split(text) {
@@ -55,7 +54,7 @@ func Rule(text string) (may, not string, err error) {
 		case err != nil && ok:
 			return "", "", fmt.Errorf("%q: write !%s", word, meant)
 		case err != nil && exception:
-			return "", "", fmt.Errorf("behind !: %w", err)
+			return "", "", fmt.Errorf("after !: %w", err)
 		case err != nil:
 			return "", "", err
 		case exception:
@@ -164,7 +163,7 @@ func join(list []string) string {
 // matchable reports whether a pattern can match a module path.
 func matchable(pattern string) bool { return check(pattern) == nil }
 
-// check returns why a pattern can match no module path. It never errs that way; a few
+// check returns why a pattern cannot match any module path. It never errs that way; a few
 // patterns that match nothing pass, such as com[1-9], a name that Windows reserves.
 func check(pattern string) error { return module.CheckPath(sample(pattern)) }
 

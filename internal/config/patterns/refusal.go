@@ -22,15 +22,15 @@ func refusal(text string) error {
 	case text == "off":
 		return fmt.Errorf("%q: write %s for no module", text, none)
 	case strings.HasPrefix(text, "!"):
-		return fmt.Errorf("%q: nothing can be taken out of this list", text)
+		return fmt.Errorf("%q: this list does not support exclusions", text)
 	case strings.Contains(text, "|"):
-		return fmt.Errorf("%q: put a comma between patterns, not |", text)
+		return fmt.Errorf("%q: separate patterns with commas, not |", text)
 	case !strings.ContainsAny(host, ".*?["):
-		return fmt.Errorf("%q: a module path begins with a host, such as %s", text, example(path))
+		return fmt.Errorf("%q: a module path must start with a host, such as %s", text, example(path))
 	case better == "*"+text: // it began with a dot
-		return fmt.Errorf("%q: write %s, and %s as well if that host is meant", text, better, text[1:])
+		return fmt.Errorf("%q: write %s, and %s as well to include that host", text, better, text[1:])
 	case better != "" && name.Version != "":
-		return fmt.Errorf("%q: a pattern is for whole modules, with all versions: write %s", text, better)
+		return fmt.Errorf("%q: patterns cannot name a version: write %s", text, better)
 	case better != "":
 		return fmt.Errorf("%q: write %s", text, better)
 	}
@@ -38,7 +38,7 @@ func refusal(text string) error {
 	if invalid := (*module.InvalidPathError)(nil); errors.As(reason, &invalid) {
 		reason = invalid.Err
 	}
-	return fmt.Errorf("%q can match no module path: %w", text, reason)
+	return fmt.Errorf("%q cannot match any module path: %w", text, reason)
 }
 
 // short returns the part of text that an error repeats. What follows a = may be a token.

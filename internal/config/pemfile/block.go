@@ -43,7 +43,7 @@ func blocksOf(text []byte) (all []block, err error) {
 		}
 		b, ok := decode(m.kind, body)
 		if !ok {
-			return nil, fmt.Errorf("line %d: a %s is cut off or damaged here: copy it again, from its BEGIN line to its END line",
+			return nil, fmt.Errorf("line %d: the %s is truncated or damaged: copy it again, from its BEGIN line to its END line",
 				1+bytes.Count(text[:m.from], []byte("\n")), strings.ToLower(m.kind))
 		}
 		all = append(all, b)

@@ -1,10 +1,8 @@
-// Package pemfile reads certificates and private keys in PEM as editors, shells, YAML files
-// and authorities save them.
+// Package pemfile reads PEM certificates and private keys.
 //
-// A byte-order mark, UTF-16, indentation, line ends that were lost and files joined without
-// one make no difference, nor does the order of the certificates. A file of which a part
-// would not count is refused. Errors are one line that names the file, and where another
-// program makes the right form of it, the command.
+// It tolerates byte order marks, UTF-16, indentation, missing line breaks and any certificate order.
+// It rejects a file of which a part would be ignored. Errors are one line that names the file
+// and, where possible, the command that converts it.
 package pemfile
 
 import (
@@ -44,7 +42,7 @@ func Certificates(name string, data []byte) ([]*x509.Certificate, error) {
 	all := make([]*x509.Certificate, len(f.certs))
 	for i, der := range f.certs {
 		if all[i], err = x509.ParseCertificate(der); err != nil {
-			return nil, fmt.Errorf("%s: certificate %d in it: %w", name, i+1, err)
+			return nil, fmt.Errorf("%s: certificate %d: %w", name, i+1, err)
 		}
 	}
 	return all, nil
@@ -62,15 +60,15 @@ func Pair(certName string, cert []byte, keyName string, key []byte) (tls.Certifi
 	case err != nil:
 		return tls.Certificate{}, err
 	case len(certs.certs) == 0 && certs.key != nil && keys.key == nil && len(keys.certs) > 0:
-		return tls.Certificate{}, fmt.Errorf("%s holds the key and %s the certificate: swap the two", certName, keyName)
+		return tls.Certificate{}, fmt.Errorf("%s contains the key and %s the certificate: swap them", certName, keyName)
 	case len(certs.certs) == 0:
 		return tls.Certificate{}, certs.lacks("certificate")
 	case keys.key == nil:
 		return tls.Certificate{}, keys.lacks("private key")
 	case keys.key.encrypted:
-		return tls.Certificate{}, fmt.Errorf("%s is encrypted: openssl pkey -in %s -out NEW.pem", keyName, keyName)
+		return tls.Certificate{}, fmt.Errorf("%s is encrypted: decrypt it with openssl pkey -in %s -out NEW.pem", keyName, keyName)
 	case keys.key.kind == "OPENSSH PRIVATE KEY":
-		return tls.Certificate{}, fmt.Errorf("%s is a key for logins by SSH: give the one that the certificate was requested with", keyName)
+		return tls.Certificate{}, fmt.Errorf("%s is an SSH key: use the private key that belongs to the certificate", keyName)
 	}
 	return match(certs, keys)
 }
@@ -89,7 +87,7 @@ func match(certs, keys *file) (tls.Certificate, error) {
 			failure = errors.New(strings.TrimPrefix(err.Error(), "tls: "))
 		}
 	}
-	return tls.Certificate{}, fmt.Errorf("%s and %s do not go together: %w", certs.name, keys.name, failure)
+	return tls.Certificate{}, fmt.Errorf("%s and %s do not match: %w", certs.name, keys.name, failure)
 }
 
 // chain returns leaf and others, each before the one that signed it as far as they are
@@ -135,9 +133,9 @@ func read(name string, data []byte) (*file, error) {
 		case "CERTIFICATE", "X509 CERTIFICATE", "X.509 CERTIFICATE":
 			f.certs = append(f.certs, b.data)
 		case "TRUSTED CERTIFICATE":
-			return nil, fmt.Errorf("%s holds a certificate in a form of OpenSSL's own: openssl x509 -in %s -out NEW.pem", name, name)
+			return nil, fmt.Errorf("%s is in OpenSSL's trusted certificate format: convert it with openssl x509 -in %s -out NEW.pem", name, name)
 		case "PKCS7", "CMS":
-			return nil, fmt.Errorf("%s holds certificates as PKCS#7: openssl pkcs7 -print_certs -in %s -out NEW.pem", name, name)
+			return nil, fmt.Errorf("%s is in PKCS#7 format: convert it with openssl pkcs7 -print_certs -in %s -out NEW.pem", name, name)
 		default:
 			if strings.HasSuffix(b.kind, keySuffix) && f.key == nil {
 				f.key = &b
@@ -158,9 +156,9 @@ func (f *file) lacks(what string) error {
 	case len(f.certs) > 0:
 		instead = "certificate"
 	case f.other == "CERTIFICATE REQUEST", f.other == "NEW CERTIFICATE REQUEST":
-		instead = "request for a certificate, which an authority has to sign first"
+		instead = "certificate signing request, which a CA must sign first"
 	}
-	return fmt.Errorf("%s holds no %s but a %s", f.name, what, instead)
+	return fmt.Errorf("%s must contain a %s, but contains a %s", f.name, what, instead)
 }
 
 // foreign says what a file without any PEM is, and which command makes PEM of it.
@@ -169,13 +167,13 @@ func foreign(name string, data []byte) error {
 		return errors.New("is empty")
 	}
 	if what, command := formOf(data); what != "" {
-		return fmt.Errorf("is no PEM but %s: %s", what, strings.ReplaceAll(command, "FILE", name))
+		return fmt.Errorf("is %s, not PEM: convert it with %s", what, strings.ReplaceAll(command, "FILE", name))
 	}
 	der, err := base64.StdEncoding.DecodeString(strings.Join(strings.Fields(string(data)), ""))
 	if what, _ := formOf(der); err == nil && what != "" {
-		return errors.New("lacks the lines around its base64: -----BEGIN CERTIFICATE----- and -----END CERTIFICATE-----, for a key with PRIVATE KEY in them")
+		return errors.New("has no PEM header: enclose the base64 text in -----BEGIN CERTIFICATE----- and -----END CERTIFICATE----- (PRIVATE KEY for a key)")
 	}
-	return errors.New("holds no certificate or key in PEM form, which begins with a line such as -----BEGIN CERTIFICATE-----")
+	return errors.New("contains no PEM certificate or key, which starts with a line such as -----BEGIN CERTIFICATE-----")
 }
 
 // formOf tells in which form data keeps certificates or keys, "" for none that is known,
@@ -199,9 +197,9 @@ func formOf(data []byte) (what, command string) {
 	case bytes.HasPrefix(inner, []byte{asn1.TagOID}):
 		return "PKCS#7", "openssl pkcs7 -inform DER -print_certs -in FILE -out NEW.pem"
 	case notCert == nil:
-		return "a certificate as DER", "openssl x509 -inform DER -in FILE -out NEW.pem"
+		return "a DER certificate", "openssl x509 -inform DER -in FILE -out NEW.pem"
 	case bytes.HasPrefix(inner, []byte{asn1.TagInteger}), bytes.HasPrefix(inner, []byte{0x30}):
-		return "a key as DER", "openssl pkey -inform DER -in FILE -out NEW.pem"
+		return "a DER key", "openssl pkey -inform DER -in FILE -out NEW.pem"
 	}
 	return "", ""
 }

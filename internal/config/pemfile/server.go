@@ -73,7 +73,7 @@ func (s *Server) Valid() (from, to time.Time) {
 }
 
 // Run reads the files again every 5 s until ctx is done. What is new is used for new
-// connections. While the files are unusable or do not go together, what they held before
+// connections. While the files are unusable or do not match, what they held before
 // stays in use; the log says so when that is found twice, since they are replaced one
 // after the other.
 func (s *Server) Run(ctx context.Context, log *slog.Logger) error {
@@ -82,7 +82,7 @@ func (s *Server) Run(ctx context.Context, log *slog.Logger) error {
 			log.InfoContext(ctx, "HTTPS certificate reloaded", "file", s.certFile, "expires", s.now.Load().Leaf.NotAfter)
 		}
 		if err != nil {
-			log.ErrorContext(ctx, "cannot reload the HTTPS certificate, keeping the one before", "err", err)
+			log.ErrorContext(ctx, "cannot reload the HTTPS certificate, keeping the previous one", "err", err)
 		}
 	})
 	return nil

@@ -44,7 +44,7 @@ func TestARenewedCertificateIsTakenWithoutARestart(t *testing.T) {
 			{"one of two files replaced", second.certPEM(), first.keyPEM(t), "first", reload.WatchEvery, 0},
 			{"both replaced", second.certPEM(), second.keyPEM(t), "second", reload.WatchEvery, 0},
 			{"garbage", "garbage", "garbage", "second", time.Minute, 1},
-			{"good again", first.certPEM(), first.keyPEM(t), "first", reload.WatchEvery, 1},
+			{"valid again", first.certPEM(), first.keyPEM(t), "first", reload.WatchEvery, 1},
 		} {
 			write(step.cert, step.key)
 			time.Sleep(step.wait)

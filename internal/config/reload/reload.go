@@ -1,6 +1,7 @@
-// Package reload keeps what a file of settings says, and reads it again when the file has
-// changed, without a restart. While the file cannot be read or
-// understood, what it said last stays in use and the log says why, once.
+// Package reload parses a configuration file again when it changes.
+//
+// While the file is unreadable or invalid, the last valid content stays in use and the error is
+// logged once.
 package reload
 
 import (
@@ -71,10 +72,10 @@ func (f *File[T]) look(ctx context.Context) {
 	switch {
 	case err == nil && f.failure != "":
 		f.failure = ""
-		f.cfg.Logger.InfoContext(ctx, "a file is good again", "path", f.cfg.File)
+		f.cfg.Logger.InfoContext(ctx, "file is valid again", "path", f.cfg.File)
 	case err != nil && err.Error() != f.failure:
 		f.failure = err.Error()
-		f.cfg.Logger.ErrorContext(ctx, "a file has become unusable, what it said before stays in use", "path", f.cfg.File, "err", err)
+		f.cfg.Logger.ErrorContext(ctx, "cannot reload file, keeping its previous content", "path", f.cfg.File, "err", err)
 	}
 }
 

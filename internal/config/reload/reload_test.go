@@ -49,7 +49,7 @@ func TestFile(t *testing.T) {
 		{"one", "one", ""},
 		{"two", "two", ""},
 		{"bad", "two", "line 1 is bad"},
-		{"ten bytes.", "ten bytes.", "good again"},
+		{"ten bytes.", "ten bytes.", "valid again"},
 		{"eleven byte", "ten bytes.", "10 bytes"},
 	} {
 		write(t, file, step.text, i)

@@ -82,7 +82,7 @@ func isOf(flags []string, variable string) bool {
 func (o *Origins) unknown(flags *pflag.FlagSet, others []string, name, start string) error {
 	short := name[len(start):]
 	if flag := Typo(short, Names(flags)); flag != "" {
-		return fmt.Errorf("environment variable %s is no setting%s", name, Meant(named(start, flag)))
+		return fmt.Errorf("unknown environment variable %s%s", name, Meant(named(start, flag)))
 	}
 	if flag := Near(short, append(Names(flags), others...)); flag != "" {
 		name += Meant(named(start, flag))

@@ -1,10 +1,9 @@
-// Package settings fills the flags of a command from the command line, from RINGMOD_*
-// variables and from a YAML file, in this order of precedence.
+// Package settings fills a command's flags from the command line, RINGMOD_* variables and a YAML
+// file, in that order of precedence.
 //
-// One reading serves all three: white space around a value and one pair of quotes are no
-// part of it, an empty value in the environment or the file is a setting that is not
-// there, and a list is written with commas, white space or as a YAML list. What cannot be
-// understood is refused with the place it came from.
+// All three sources use the same syntax: surrounding white space and one pair of quotes are removed,
+// an empty variable or key counts as unset, and lists are separated by commas or white space or
+// written as YAML lists. Errors name the source of the invalid value.
 package settings
 
 import (
@@ -88,7 +87,7 @@ func (o *Origins) Explain(err error) error {
 	return fmt.Errorf("%w (%s)", err, strings.Join(places, ", "))
 }
 
-var errEmpty = errors.New("it is empty: leave it out for the default")
+var errEmpty = errors.New("empty value: omit it to use the default")
 
 // UsageError is a mistake in how the program was called: in its flags, its environment or
 // its configuration file.
@@ -143,7 +142,7 @@ func unknownKey(names []string, key string) error {
 	if flag := Near(strings.TrimPrefix(strings.ToUpper(key), prefix), names); flag != "" {
 		return fmt.Errorf("unknown key %q%s", key, Meant(flag))
 	}
-	return fmt.Errorf("unknown key %q; the keys are the names of the flags, without the dashes in front", key)
+	return fmt.Errorf("unknown key %q; keys are flag names without the leading dashes", key)
 }
 
 // scalar returns a value as text, those of a list in a line each.
@@ -157,12 +156,12 @@ func scalar(node *yaml.Node) (string, error) {
 	case node.Kind == yaml.ScalarNode:
 		return node.Value, nil
 	case node.Kind != yaml.SequenceNode:
-		return "", errors.New("want a value or a list of values")
+		return "", errors.New("must be a value or a list of values")
 	}
 	items := make([]string, len(node.Content))
 	for i, item := range node.Content {
 		if item.Kind != yaml.ScalarNode {
-			return "", errors.New("a list holds plain values only")
+			return "", errors.New("a list must contain only plain values")
 		}
 		if item.Tag != "!!null" {
 			items[i] = item.Value

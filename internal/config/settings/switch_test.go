@@ -8,7 +8,7 @@ import (
 
 func TestSwitchIsOnOrOff(t *testing.T) {
 	t.Parallel()
-	for text, want := range map[string]string{"on": "on", " Off ": "off", "true": "on", `"no"`: "off", "0": "off", "": "write on or off", "maybe": "write on or off"} {
+	for text, want := range map[string]string{"on": "on", " Off ": "off", "true": "on", `"no"`: "off", "0": "off", "": "must be on or off", "maybe": "must be on or off"} {
 		on := text != "on"
 		flag := settings.Switch(&on)
 		err := flag.Set(text)

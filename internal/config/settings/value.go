@@ -63,7 +63,7 @@ func trim(text string) string {
 	return strings.TrimFunc(text, func(r rune) bool { return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) })
 }
 
-var errOneValue = errors.New("it takes one value")
+var errOneValue = errors.New("must be a single value")
 
 func word(text string) (string, error) {
 	if strings.ContainsFunc(text, unicode.IsControl) {
@@ -79,7 +79,7 @@ func truth(text string) (string, error) {
 	case "false", "no", "off", "n", "f", "0":
 		return "false", nil
 	default:
-		return "", errors.New("write true or false")
+		return "", errors.New("must be true or false")
 	}
 }
 
@@ -88,14 +88,14 @@ func whole(text string) (string, error) {
 		return text, err
 	}
 	if _, err := strconv.Atoi(text); err != nil {
-		return "", errors.New("want a whole number")
+		return "", errors.New("must be an integer")
 	}
 	return text, nil
 }
 
 func number(text string) (string, error) {
 	if _, err := strconv.ParseFloat(text, 64); err != nil {
-		return "", errors.New("want a number")
+		return "", errors.New("must be a number")
 	}
 	return text, nil
 }
@@ -114,7 +114,7 @@ func duration(text string) (string, error) {
 	}
 	short = strings.ToLower(short)
 	if _, err := time.ParseDuration(short); err != nil {
-		return "", errors.New("want a time such as 60s or 1m30s")
+		return "", errors.New("must be a duration such as 60s or 1m30s")
 	}
 	return short, nil
 }
@@ -173,7 +173,7 @@ func (t *toggle) Type() string { return "switch" }
 func (t *toggle) Set(raw string) error {
 	text, err := truth(Clean(raw))
 	if err != nil {
-		return errors.New("write on or off")
+		return errors.New("must be on or off")
 	}
 	*t = text == "true"
 	return nil
@@ -193,7 +193,7 @@ func path(raw string) (string, error) {
 		return "", err
 	}
 	if variable.MatchString(text) {
-		return "", errors.New("variables and ~USER are for a shell: write the whole path")
+		return "", errors.New("shell variables and ~USER are not expanded: use the full path")
 	}
 	if rest, ok := strings.CutPrefix(text, "~"); ok {
 		home, err := os.UserHomeDir()

@@ -1,8 +1,7 @@
-// Package textfile reads text as editors, shells and spreadsheets save it.
+// Package textfile reads user-written text files with a size limit.
 //
-// Decode is the one place that knows about byte-order marks, UTF-16 and foreign line
-// ends. Whatever reads a file that people write calls it first, so that one file means
-// the same wherever it was saved.
+// Decode handles byte order marks, UTF-16 and all line endings. Every reader of such a file calls
+// it first, so that a file has the same meaning wherever it was saved.
 package textfile
 
 import (

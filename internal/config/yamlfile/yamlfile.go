@@ -1,7 +1,6 @@
-// Package yamlfile reads YAML files that people write: one document of keys and values.
+// Package yamlfile parses a user-written YAML file that contains one mapping.
 //
-// Its errors name the line and what to do about it. They hold nothing of the file, which
-// may have secrets in it.
+// Errors give the line and the fix. They never quote the file, which may contain secrets.
 package yamlfile
 
 import (
@@ -35,7 +34,7 @@ func Keys(data []byte) ([]*yaml.Node, error) {
 	case err != nil && !errors.Is(err, io.EOF):
 		return nil, syntax(data, err)
 	case err == nil && !isNull(more.Content[0]): // a file may end with ---
-		return nil, fmt.Errorf("line %d: a second document begins behind ---: write all into one", more.Line)
+		return nil, fmt.Errorf("line %d: --- starts a second YAML document: merge them into one", more.Line)
 	case isNull(root):
 		return nil, nil
 	case root.Kind != yaml.MappingNode:
@@ -58,7 +57,7 @@ func unique(keys []*yaml.Node) error {
 	lines := make(map[string]int)
 	for i := 0; i < len(keys); i += 2 {
 		if line := lines[keys[i].Value]; line > 0 {
-			return fmt.Errorf("line %d: the same key as in line %d", keys[i].Line, line)
+			return fmt.Errorf("line %d: duplicate of the key in line %d", keys[i].Line, line)
 		}
 		lines[keys[i].Value] = keys[i].Line
 	}
@@ -66,8 +65,8 @@ func unique(keys []*yaml.Node) error {
 }
 
 var (
-	errForm      = errors.New("write KEY: VALUE, with a space behind the colon; what begins with *, &, !, @, % or ` wants quotes")
-	errBackslash = errors.New(`within double quotes a \ means something else: write 'C:\FOLDER' in single ones`)
+	errForm      = errors.New("expected KEY: VALUE, with a space after the colon; quote values that start with *, &, !, @, % or `")
+	errBackslash = errors.New(`\ is an escape character in double quotes: use single quotes, as in 'C:\DIR'`)
 
 	place = regexp.MustCompile(`line \d+`)
 	tab   = regexp.MustCompile(`^ *\t\s*[^\s#]`)
@@ -89,9 +88,9 @@ func syntax(data []byte, err error) error {
 		case bytes.ContainsFunc(bytes.TrimSuffix(line, []byte("\n")), func(r rune) bool { return unicode.IsControl(r) && r != '\t' }):
 			return fmt.Errorf("line %d has a control character", n)
 		case tab.Match(line):
-			return fmt.Errorf("line %d begins with a tab: YAML takes spaces only", n)
+			return fmt.Errorf("line %d starts with a tab: indent YAML with spaces", n)
 		case bytes.HasPrefix(line, []byte("```")):
-			return fmt.Errorf("line %d belongs to the page that this was copied from: take it out", n)
+			return fmt.Errorf("line %d is Markdown, not YAML: remove it", n)
 		case folder.Match(line):
 			return fmt.Errorf("line %d: %w", n, errBackslash)
 		case equals.Match(line):
@@ -99,7 +98,7 @@ func syntax(data []byte, err error) error {
 		}
 	}
 	if n := astray(data); n > 0 {
-		return fmt.Errorf("line %d: begin it in the same column as the keys before", n)
+		return fmt.Errorf("line %d: wrong indentation: align it with the previous keys", n)
 	}
 	if at := place.FindString(err.Error()); at != "" {
 		return fmt.Errorf("%s: %w", at, errForm)

@@ -1,5 +1,5 @@
-// Package healthtest has a cluster in every kind of trouble that package health knows, for the
-// tests of all that shows it, and for the docs.
+// Package healthtest provides an example cluster status for each health code, for tests and
+// generated documentation.
 package healthtest
 
 import (

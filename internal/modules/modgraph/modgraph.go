@@ -1,5 +1,5 @@
-// Package modgraph knows what go commands take from the go.mod of a dependency: what it
-// requires, and which go.mod files they read next because of it.
+// Package modgraph determines a dependency's requirements and which go.mod files the go command
+// reads next because of them.
 package modgraph
 
 import (

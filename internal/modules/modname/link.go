@@ -43,13 +43,13 @@ func open(text string) (l link, err *Error) {
 	rest, query, _ := strings.Cut(rest, "?")
 	switch {
 	case l.scheme == "file":
-		return l, &Error{Why: "a folder is no module"}
+		return l, &Error{Why: "a directory is not a module path"}
 	case hasFragment && fragment == "":
-		return l, &Error{Why: "nothing behind #", Instead: instead(rest)}
+		return l, &Error{Why: "nothing follows #", Instead: instead(rest)}
 	case numbered.MatchString(fragment), l.scheme != "" && !l.web() && !strings.Contains(fragment, "="): // as npm and pip write it
 		l.version = fragment
 	case hasFragment && l.scheme == "":
-		return l, &Error{Why: "a version stands behind @, not #", Instead: instead(rest)}
+		return l, &Error{Why: "the version must follow @, not #", Instead: instead(rest)}
 	default:
 		l.version, err = hinted(query)
 	}
@@ -126,7 +126,7 @@ func hinted(query string) (string, *Error) {
 		}
 		value, err := url.QueryUnescape(value)
 		if err != nil || value == "" {
-			return "", &Error{Why: "no version behind " + key + "="}
+			return "", &Error{Why: "no version after " + key + "="}
 		}
 		return strings.TrimPrefix(strings.TrimPrefix(value, "GT"), "GB"), nil // Azure DevOps marks tags and branches
 	}
@@ -208,7 +208,7 @@ func (l *link) module(text string) (Name, *Error) {
 	path, version, at := strings.Cut(text, "@")
 	if dir, ok := strings.CutSuffix(text, "/..."); ok {
 		if at {
-			return Name{}, &Error{Why: "a version is that of one module", Instead: append(spellings(path, strings.TrimSuffix(version, "/...")), instead(path+"/...")...)}
+			return Name{}, &Error{Why: "a version requires a single module, not a pattern", Instead: append(spellings(path, strings.TrimSuffix(version, "/...")), instead(path+"/...")...)}
 		}
 		return below(dir)
 	}
@@ -216,12 +216,12 @@ func (l *link) module(text string) (Name, *Error) {
 	case at && path == "":
 		return Name{}, &Error{Why: "no module before @"}
 	case at && version == "":
-		return Name{}, &Error{Why: "no version behind @; for the whole module leave out the @"}
+		return Name{}, &Error{Why: "no version after @; omit the @ for the whole module"}
 	case !at:
 		version = l.version
 	}
 	if dir, folder, ok := strings.Cut(path, "/..."); ok && folder == "" { // packages, as go get takes them
-		return Name{}, &Error{Why: "a version is that of one module", Instead: spellings(dir, version)}
+		return Name{}, &Error{Why: "a version requires a single module, not a pattern", Instead: spellings(dir, version)}
 	}
 	version = strings.TrimPrefix(version, "refs/")
 	version = strings.TrimPrefix(strings.TrimPrefix(version, "tags/"), "heads/")
@@ -243,7 +243,7 @@ func (l *link) mend(err *Error, path, version string) {
 	host := l.elements[0]
 	switch {
 	case sites[host]:
-		err.Why, err.Instead = "a package of Go itself, which is in no module", nil
+		err.Why, err.Instead = "a standard library package is not in a module", nil
 	case l.proxy && (net.ParseIP(host) != nil || !strings.Contains(host, ".")):
 		err.Instead = nil
 	case l.proxy:
@@ -290,9 +290,9 @@ func (l *link) page() (Name, *Error) {
 	case l.scheme == "":
 		return Name{}, errOther
 	case isView && slices.Equal(ref, []string{""}):
-		return Name{}, &Error{Why: fmt.Sprintf("no version behind %q", strings.Join(words, "/"))}
+		return Name{}, &Error{Why: fmt.Sprintf("no version after %q", strings.Join(words, "/"))}
 	case sure && slices.Contains(overviews, words[0]) && (!isView || len(ref) == 0):
-		return Name{}, &Error{Why: "a page about no version", Instead: []string{root}}
+		return Name{}, &Error{Why: "this page does not name a version", Instead: []string{root}}
 	case branch && len(ref) > 0:
 		return branched(root, ref, words[0])
 	default:
@@ -351,7 +351,7 @@ func branched(root string, ref []string, view string) (Name, *Error) {
 	n, err := named(root, ref[0])
 	folder := strings.TrimSuffix(strings.Join(ref[1:], "/"), "/")
 	if err == nil && folder != "" && view == "tree" {
-		return Name{}, &Error{Why: "either a folder, which may be another module, or a branch with a slash, whose commit has to be named", Instead: []string{n.String(), root + "/" + folder}}
+		return Name{}, &Error{Why: "ambiguous: either a directory, which may be another module, or a branch with a slash, for which you must name the commit", Instead: []string{n.String(), root + "/" + folder}}
 	}
 	return n, err
 }

@@ -1,11 +1,9 @@
-// Package modname reads the names of modules as people write them: on a command line, or
-// copied out of a browser, a log, a go.mod or a clone command.
+// Package modname parses module names as users type them or copy them from a browser, a log, a
+// go.mod file or a clone command.
 //
-// What has one meaning is taken. A text that has several, or none, is an *Error with the
-// right spelling where there is one. What is empty is never left out: "m@" is what a script
-// makes of a variable without a value, and does not mean the whole of m.
-//
-// Nearest finds, among the names of what there is, those that may have been meant.
+// Ambiguous or invalid input yields an *Error, with a suggested spelling where there is one. An
+// empty part is always an error: "m@" usually comes from an unset shell variable and does not mean
+// all versions of m. Nearest suggests existing names that are similar to a given one.
 package modname
 
 import (
@@ -66,7 +64,7 @@ func (n Name) Canonical() error {
 	if n.IsCanonical() {
 		return nil
 	}
-	e := &Error{Text: n.String(), Why: n.Version + " stands for a version that may change, and a canonical version is wanted, such as v1.2.3"}
+	e := &Error{Text: n.String(), Why: n.Version + " is a query; use a canonical version, such as v1.2.3"}
 	if whole := module.CanonicalVersion(n.Version); whole != "" {
 		e.Instead = spellings(n.Path, whole)
 	}
@@ -115,7 +113,7 @@ func parse(text string) (Name, *Error) {
 	case text == "":
 		return Name{}, &Error{Why: "the name is empty"}
 	case len(text) > maxText:
-		return Name{}, &Error{Why: "too long for the name of a module"}
+		return Name{}, &Error{Why: "too long for a module path"}
 	}
 	l, err := open(text)
 	if err != nil {
@@ -154,7 +152,7 @@ func named(path, version string) (Name, *Error) {
 	if bad := module.CheckPath(path); bad != nil {
 		why := reason(bad)
 		if host, _, _ := strings.Cut(path, "/"); !strings.Contains(host, ".") {
-			why += ", which is a host"
+			why += ", which must be a host name"
 		}
 		return Name{}, &Error{Why: why, Instead: mendPath(path, version)}
 	}
@@ -215,7 +213,7 @@ func reason(err error) string {
 // plain or in escaped form, and so may the file.
 func request(path, file string) (Name, *Error) {
 	if file == "/@v" {
-		return Name{}, &Error{Why: "no version behind @v"}
+		return Name{}, &Error{Why: "no version after @v"}
 	}
 	if file == "/@v/..." { // all files of all versions
 		return named(path, "")

@@ -30,16 +30,16 @@ func checkVersion(path, version string) *Error {
 	case module.CanonicalVersion(version) == version:
 		return &Error{Why: misfit(path, version), Instead: majors(path, version)}
 	case version != small && numbered.MatchString(version):
-		return &Error{Why: "versions begin with a small v", Instead: spellings(path, small)}
+		return &Error{Why: "versions start with a lowercase v", Instead: spellings(path, small)}
 	case relative[version]:
 		return &Error{Why: version + " depends on the version that a go.mod requires", Instead: spellings(path, "latest")}
 	case bare != version && bare != "":
-		return &Error{Why: fmt.Sprintf("%q is neither a version, a branch nor a commit", version), Instead: spellings(path, bare)}
+		return &Error{Why: fmt.Sprintf("%q is not a version, branch or commit", version), Instead: spellings(path, bare)}
 	case strings.Contains(version, "/"):
 		return slashed(path, version)
 	}
 	if _, err := module.EscapeVersion(version); err != nil || strings.ContainsAny(version, "@ #?%") {
-		return &Error{Why: fmt.Sprintf("%q is neither a version, a branch nor a commit", version)}
+		return &Error{Why: fmt.Sprintf("%q is not a version, branch or commit", version)}
 	}
 	return nil
 }
@@ -60,20 +60,20 @@ func slashed(path, tag string) *Error {
 	folder, version := tag[:i], tag[i+1:]
 	switch {
 	case !isVersion(version):
-		return &Error{Why: "requests for modules cannot name a branch with a slash: name its commit"}
+		return &Error{Why: "a branch name with a slash cannot be requested from a proxy: use its commit hash"}
 	case strings.HasSuffix(path, "/"+folder):
-		return &Error{Why: "the folder belongs to the path", Instead: spellings(path, version)}
+		return &Error{Why: "the directory is part of the module path, not of the version", Instead: spellings(path, version)}
 	default:
-		return &Error{Why: "the folder belongs to the path", Instead: spellings(path+"/"+folder, version)}
+		return &Error{Why: "the directory is part of the module path, not of the version", Instead: spellings(path+"/"+folder, version)}
 	}
 }
 
 // misfit says why a canonical version is none of path.
 func misfit(path, version string) string {
 	if _, major, _ := module.SplitPathVersion(path); major != "" {
-		return "the versions of this path are " + strings.Trim(major, "/.") + ".x.y"
+		return "versions of this path must be " + strings.Trim(major, "/.") + ".x.y"
 	}
-	return fmt.Sprintf("%s should be v0 or v1: from v2 on the path of a module ends in the major version", version)
+	return fmt.Sprintf("%s should be v0 or v1: from v2 on, the module path must end in the major version", version)
 }
 
 // majors returns the modules of which version may be one, where path is none of them.

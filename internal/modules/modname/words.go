@@ -24,12 +24,12 @@ func ParseAll(args []string) ([]Name, error) {
 	for _, arg := range args {
 		words := strings.Fields(unwrap(arg))
 		if len(words) == 0 {
-			return nil, &Error{Text: arg, Why: "an argument is empty, as a variable without a value leaves it"}
+			return nil, &Error{Text: arg, Why: "an argument is empty; check for an unset shell variable"}
 		}
 		texts = join(texts, worded(words))
 	}
 	if len(texts) == 0 {
-		return nil, &Error{Text: strings.Join(args, " "), Why: "no module is named"}
+		return nil, &Error{Text: strings.Join(args, " "), Why: "no module specified"}
 	}
 	names := make([]Name, len(texts))
 	for i, text := range texts {

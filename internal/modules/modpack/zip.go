@@ -159,14 +159,14 @@ func moduleRoot(m module.Version, files []file, top string, isCommit bool) (stri
 	if top == "" && root != "" && !isCommit {
 		// Probably a mistake in the zip command rather than a repository.
 		stray := slices.IndexFunc(files, func(f file) bool { return !strings.HasPrefix(f.path, root) })
-		return "", fmt.Errorf("the zip has %q beside %q, the directory of its go.mod: zip only that directory", files[stray].path, root)
+		return "", fmt.Errorf("the zip has %q outside %q, the directory of its go.mod: zip only that directory", files[stray].path, root)
 	}
 	if dir, ok := declaringDir(m, goMods, top); ok {
 		root = dir
 	}
 	name := strings.TrimSuffix(root, "/")
 	if _, version, _ := strings.Cut(path.Base(name), "@"); semver.IsValid(version) && !namesVersion(name, m) {
-		return "", fmt.Errorf("the zip is that of %s", name)
+		return "", fmt.Errorf("the zip belongs to %s", name)
 	}
 	return root, nil
 }

@@ -1,5 +1,4 @@
-// Package counts makes the metrics of a part of the process, with counters that begin at 0 for all
-// that they are known to count.
+// Package counts registers Prometheus metrics and initializes counters to 0 for known label values.
 package counts
 
 import (

@@ -1,8 +1,8 @@
-// Package spans writes what a request does here into the trace that it belongs to.
+// Package spans records OpenTelemetry spans for requests.
 //
-// It costs next to nothing without tracing: a span is begun only under one that this process
-// has begun for the request (a gateway's HTTP handler, a node's gRPC server), by the provider
-// of that one. Work of no request is never traced by it, and nothing is global.
+// A span starts only under a parent that this process's HTTP handler or gRPC server started, and
+// uses that parent's provider. Background work is therefore never traced, there is no global state,
+// and the cost without tracing is negligible.
 package spans
 
 import (

@@ -1,8 +1,8 @@
-// Package memconn is connections in memory between the servers and clients of a test. It does
-// what google.golang.org/grpc/test/bufconn does, but for the timers which that one starts with
-// every connection and which fire at once: two such timers of one synctest bubble, on two
-// processors, crash the race detector of Go 1.26 (they share its context, see unlockAndRun in
-// runtime/time.go).
+// Package memconn provides in-memory connections for tests.
+//
+// Unlike google.golang.org/grpc/test/bufconn, it starts no timers that fire immediately. Two such
+// timers in one synctest bubble crash the race detector of Go 1.26 when they run on different CPUs
+// (see unlockAndRun in runtime/time.go).
 package memconn
 
 import (

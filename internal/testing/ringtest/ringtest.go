@@ -1,4 +1,4 @@
-// Package ringtest makes the members and views of clusters for tests.
+// Package ringtest builds cluster members and views for tests.
 package ringtest
 
 import (
