@@ -48,7 +48,7 @@ test: ## run the short tests of all packages; needs no network, takes 7 minutes 
 # them, crash the race detector of Go 1.26 (both run in the context of the bubble, see unlockAndRun in
 # runtime/time.go). test/bench has no such two, and loads real servers.
 RACE = CGO_ENABLED=1 go test -race -pgo=off -vet=off -shuffle=on -short -timeout 20m
-PACKAGES = $$(go list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' ./... | awk '!/^[^ ]*\/test / && $(1)(/testing\/synctest/ && !/test\/bench /) {print $$1}')
+PACKAGES = $$(go list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' ./... | awk '!/^[^ ]*\/test\/(chaos|ci|cli|cluster|deploy|proxy|storage) / && $(1)(/testing\/synctest/ && !/test\/bench /) {print $$1}')
 .PHONY: race
 race: ## test all packages but test with the race detector
 	@.ci/need gcc gcc libc6-dev
@@ -83,7 +83,7 @@ e2e: ## the real go command against the real upstream; under CI=true an unreacha
 # which takes two minutes, however short CHAOSTIME is.
 .PHONY: chaos
 chaos: ## random faults on a cluster of real processes for CHAOSTIME, 2m by default; needs root
-	CHAOSTIME=$(CHAOSTIME) CHAOSSEED=$(CHAOSSEED) go test -count=1 -v -timeout 0 -run '^TestChaos$$' ./test
+	CHAOSTIME=$(CHAOSTIME) CHAOSSEED=$(CHAOSSEED) go test -count=1 -v -timeout 0 -run '^TestChaos$$' ./test/chaos
 
 .PHONY: fuzz
 fuzz: ## each fuzz target for FUZZTIME, 30s by default

@@ -6,14 +6,11 @@ package harness
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 )
@@ -21,42 +18,6 @@ import (
 // startTimeout is how long a process may take to print its ready line. It is a
 // deadline for broken builds, not a measurement.
 const startTimeout = 60 * time.Second
-
-var (
-	buildOnce sync.Once //nolint:gochecknoglobals // one build for all tests of a binary
-	binary    string    //nolint:gochecknoglobals // as above
-	errBuild  error     //nolint:gochecknoglobals // as above
-)
-
-// Binary builds ringmod once per test binary and returns its path. It is built
-// without the race detector, so that memory and time are nearly what users see;
-// with the profile too everything would be compiled once more.
-func Binary(t testing.TB) string {
-	t.Helper()
-	buildOnce.Do(func() {
-		dir, err := os.MkdirTemp("", "ringmod-bin-") //nolint:usetesting // outlives the first test
-		if err != nil {
-			errBuild = err
-			return
-		}
-		binary = filepath.Join(dir, "ringmod")
-		out, err := exec.Command("go", "build", "-pgo=off", "-ldflags=-w", "-o", binary, "github.com/ringmod/ringmod/cmd/ringmod").CombinedOutput()
-		if err != nil {
-			errBuild = fmt.Errorf("building ringmod: %w\n%s", err, out)
-		}
-	})
-	if errBuild != nil {
-		t.Fatal(errBuild)
-	}
-	return binary
-}
-
-// RemoveBinary deletes what Binary built; for TestMain.
-func RemoveBinary() {
-	if binary != "" {
-		os.RemoveAll(filepath.Dir(binary))
-	}
-}
 
 // Serve starts "ringmod serve" on free ports and waits for its ready line. The
 // test ends it.

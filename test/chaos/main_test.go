@@ -1,0 +1,11 @@
+// Package chaos injects random faults and admin commands into a cluster of real processes under load, and
+// checks every response. Run it with make chaos. With -short, only the checkers themselves are tested.
+package chaos
+
+import (
+	"testing"
+
+	"github.com/ringmod/ringmod/test/internal/systest"
+)
+
+func TestMain(m *testing.M) { systest.Main(m) }

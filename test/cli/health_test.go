@@ -1,0 +1,85 @@
+package cli
+
+import (
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/internal/systest"
+)
+
+// TestStatusSaysWhatIsWrong takes the upstream and a node from a cluster: the command, its exit
+// status, the page and the metric say so alike, and what to do about it works.
+func TestStatusSaysWhatIsWrong(t *testing.T) {
+	t.Parallel()
+	const upstream = "127.0.0.1:1" // nothing listens there; a port that was free may be another test's by now
+	c := harness.NewCluster(t, "--upstream", "http://"+upstream)
+	for _, name := range []string{"n1", "n2", "n3"} {
+		c.StartNode(harness.Spec{Name: name})
+	}
+	gateway := c.StartGateway(harness.Spec{Name: "g1"})
+	wantStatus(t, c, 0, "\nok        All is well: 4 members are up")
+	systest.Eventually(t, "the page to say so as well", func() bool { // its gateway hears of the last node by itself
+		return strings.Contains(textOf(t, gateway.URL()+"/"), "<h2>All is well</h2>")
+	})
+
+	for _, name := range []string{"a", "b", "c", "d", "e", "f", "g", "h"} {
+		textOf(t, gateway.URL()+"/example.com/"+name+"/@v/list")
+	}
+	wantStatus(t, c, 1, "\nfailing   Upstream "+upstream+" cannot be reached")
+	systest.Eventually(t, "a node to tell of the upstream", func() bool {
+		sum := 0.0
+		for _, name := range []string{"n1", "n2", "n3"} {
+			sum += c.Member(name).Metric(`ringmod_health{reason="upstream-down"}`)
+		}
+		return sum > 0
+	})
+
+	c.Member("n3").Kill()
+	wantStatus(t, c, 1, "\ndegraded  Node n3 has been down", "or now by `ringmod forget n3`")
+	if got := c.Member("n1").Metric(`ringmod_health{reason="node-down"}`); got != 1 {
+		t.Errorf("the metric of node-down is %v", got)
+	}
+	systest.Eventually(t, "the page to tell of the node, and not its name", func() bool {
+		page := textOf(t, gateway.URL()+"/")
+		return strings.Contains(page, "A node has been down") && !strings.Contains(page, "n3")
+	})
+	if status, out, text := harness.Run(t, nil, "forget", "n3", "--addr", c.Member("n1").GRPC); status != 0 {
+		t.Fatalf("forget: %d\n%s%s", status, out, text)
+	}
+	systest.Eventually(t, "n3 to be no trouble any more", func() bool {
+		_, out, _ := harness.Run(t, nil, "status", "--addr", c.Member("n1").GRPC)
+		return !strings.Contains(out, "Node n3")
+	})
+}
+
+// wantStatus waits until 'ringmod status' ends so and says all that, whichever node is asked: the
+// first address leads nowhere.
+func wantStatus(t *testing.T, c *harness.Cluster, exit int, says ...string) {
+	t.Helper()
+	systest.Eventually(t, strings.Join(says, " and "), func() bool {
+		status, out, _ := harness.Run(t, nil, "status", "--addr", "127.0.0.1:1,"+c.Member("n1").GRPC)
+		for _, text := range says {
+			if !strings.Contains(out, text) {
+				return false
+			}
+		}
+		return status == exit
+	})
+}
+
+func textOf(t *testing.T, url string) string {
+	t.Helper()
+	resp, err := http.Get(url)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(body)
+}

@@ -1,0 +1,99 @@
+package cli
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/harness/reserve"
+	"github.com/ringmod/ringmod/test/internal/systest"
+)
+
+// mistake is made at the start. DIR is a folder of the test, and what begins with $ an address of a
+// member that runs.
+type mistake struct {
+	name, args string
+	status     int    // 0: it starts, and logs what is wrong
+	want       string // in the one line of a failed start, or in the log
+}
+
+func mistakes() []mistake {
+	return []mistake{
+		{"port in use", "serve --http-addr $HTTP", 1, "--http-addr $HTTP is in use by another process; stop it or choose another address (port 0: any)"},
+		{"address of another machine", "serve --http-addr 192.0.2.1:8080", 1, "--http-addr 192.0.2.1:8080 is no address of this machine: give one that it has, or :PORT for all"},
+		{"folder in use", "node --data-dir DIR/used", 1, "--data-dir: opening data directory DIR/used: in use by another process: stop that, or give another folder"},
+		{"folder of another node", "node --data-dir DIR/n7 --node-id n8", 2, `the data folder DIR/n7 belongs to node "n7", not "n8"; give --node-id n7 or another --data-dir`},
+		{"folder that is a file", "node --data-dir DIR/file", 1, "--data-dir DIR/file is a file: give a folder"},
+		{"misspelt flag", "node --data-dri DIR/new", 2, "unknown flag --data-dri: did you mean --data-dir?"},
+		{"certificate and key swapped", "serve --tls-cert DIR/key.pem --tls-key DIR/cert.pem", 2, "--tls-cert, --tls-key: DIR/key.pem holds the key and DIR/cert.pem the certificate: swap the two"},
+		{"token file missing", "serve --data-dir DIR/a --auth-file DIR/none", 2, "--auth-file: stat DIR/none: no such file or directory"},
+		{"gossip key missing", "node --data-dir DIR/b --gossip-key-file DIR/none", 2, "--gossip-key-file: open DIR/none: no such file or directory"},
+		{"URL for a seed", "node --join http://$GOSSIP", 2, `--join "http://$GOSSIP" is not of the form host:port, such as n1.example.com:8083`},
+		{"seed without port", "gateway --view-from n1", 2, `--view-from "n1" is not of the form host:port, such as n1.example.com:8082`},
+		{"upstream by FTP", "serve --upstream ftp://mirror.example.com", 2, "ftp"},
+		{"upstream of no private modules", "serve --private none --private-upstream https://mods.example.org", 2, "--private-upstream is for private modules: say with --private which these are"},
+		{"upstream without scheme", "serve --data-dir DIR/c --upstream mirror.example.com", 0, `"upstream":"https://mirror.example.com","from":"--upstream"`},
+		{"disk limit larger than the disk", "node --data-dir DIR/d --disk-limit 900TiB", 0, "disk limit is larger than the disk: give --disk-limit less, or a share such as 90%"},
+		{"joins oneself", "node --data-dir DIR/e --gossip-addr $FREE --join $FREE", 0, "meeting no other member, --join names this process alone: give the --gossip-addr of another one"},
+		{"joins an HTTP port", "node --data-dir DIR/f --join $HTTP", 0, "that is no gossip port: --join takes the one of --gossip-addr, 8083 by default"},
+		{"joins a gRPC port", "node --data-dir DIR/g --join $GRPC", 0, "that is no gossip port: --join takes the one of --gossip-addr, 8083 by default"},
+		{"joins a closed port", "node --data-dir DIR/h --join 127.0.0.1:1", 0, "connection refused: no member gossips there; does it run, and is that its --gossip-addr?"},
+		{"another cluster", "node --data-dir DIR/i --join $GOSSIP --cluster other", 0, "it hung up: --cluster or --gossip-key-file are not the same there"},
+		{"a gossip key that the others lack", "node --data-dir DIR/j --join $GOSSIP --gossip-key-file DIR/gossip.key", 0, "the other end has no gossip key: all members need the same --gossip-key-file"},
+		{"another region", "gateway --join $GOSSIP --region ue", 0, `"msg":"no other node is in this region, check --region if there should be"`},
+		{"gateway without nodes", "gateway", 0, "knowing no node, each answer is from upstream: name nodes with --view-from, or members with --join"},
+		{"gateway beside a node", "gateway --gossip-addr $GOSSIP", 1, "--gossip-addr $GOSSIP is in use by another process; stop it or choose another address (port 0: any); a gateway beside a node needs none: name that node with --view-from"},
+		{"view from a gossip port", "gateway --view-from $GOSSIP", 0, "that is no gRPC port: --view-from takes the one of --grpc-addr, 8082 by default"},
+		{"view from an HTTP port", "gateway --view-from $HTTP", 0, "that is no gRPC port: --view-from takes the one of --grpc-addr, 8082 by default"},
+		{"view from a closed port", "gateway --view-from 127.0.0.1:1", 0, "no node listens there; does it run, and is that its --grpc-addr?"},
+	}
+}
+
+// TestOrdinaryMistakesAreExplained makes them beside a member that runs. What an operator reads
+// names place, cause and cure.
+func TestOrdinaryMistakesAreExplained(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	p := harness.Serve(t, "--data-dir", filepath.Join(dir, "used"), "--node-id", "used", "--offline", "--sumdb", "off")
+	cert, key := systest.Certificate(t)
+	for name, text := range map[string]string{"file": "", "n7/node-id": "n7\n", "gossip.key": "MDEyMzQ1Njc4OWFiY2RlZg==\n", "cert.pem": read(t, cert), "key.pem": read(t, key)} {
+		if err := os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	env := []string{"RINGMOD_UPSTREAM=off", "RINGMOD_SUMDB=off"}
+	for _, name := range []string{"HTTP", "GRPC", "GOSSIP", "ADMIN"} {
+		env = append(env, "RINGMOD_"+name+"_ADDR=127.0.0.1:0")
+	}
+	for _, tt := range mistakes() {
+		t.Run(tt.name, func(t *testing.T) {
+			t.Parallel()
+			at := strings.NewReplacer("DIR", dir, "$HTTP", p.HTTP, "$GRPC", p.GRPC, "$GOSSIP", p.Gossip, "$FREE", reserve.Address(t))
+			args, want := strings.Fields(at.Replace(tt.args)), at.Replace(tt.want)
+			if tt.status == 0 {
+				started := harness.Start(t, env, args...)
+				systest.Eventually(t, "the log says "+want, func() bool { return strings.Contains(started.Log(), want) })
+				return
+			}
+			status, stdout, stderr := harness.Run(t, env, args...)
+			last := stderr[strings.LastIndexByte(strings.TrimSpace(stderr), '\n')+1:]
+			if status != tt.status || !strings.Contains(last, want) || stdout == "" && last != stderr {
+				t.Errorf("exit status %d, %q, want %d and one line with %q", status, stderr, tt.status, want)
+			}
+		})
+	}
+}
+
+func read(t *testing.T, file string) string {
+	t.Helper()
+	data, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(data)
+}

@@ -1,0 +1,57 @@
+package cluster
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/test/internal/systest"
+)
+
+// TestNodesDieUnderLoad kills a node and freezes another while clients read what
+// both ranks hold. No client notices, and nothing is fetched of which a copy is
+// left.
+func TestNodesDieUnderLoad(t *testing.T) { //nolint:paralleltest // a long one reports latencies
+	frozen, mods := 30*time.Second, 120
+	if testing.Short() {
+		t.Parallel()
+		frozen, mods = 3*time.Second, 20
+	}
+	fake := upstreamtest.New(t)
+	c, gateways := systest.StartCluster(t, fake, 5, 2)
+	objects := systest.Place(t, c, fake, systest.AddModules(t, fake, "m", mods, 300<<10))
+	orphan := func(name string) bool { // of which n2 and n4 have the only copies
+		return slices.Equal(slices.Sorted(slices.Values(c.Replicas("default", name))), []string{"n2", "n4"})
+	}
+	held := func(name string) bool { return !orphan(name) }
+	l := systest.StartLoad(t, 20, objects.Any(), gateways...)
+	l.More(t, 300)
+	for _, step := range []struct {
+		name  string
+		do    func()
+		lasts time.Duration
+	}{
+		{"all nodes", func() {}, 0},
+		{"n2 killed", c.Member("n2").Kill, 0},
+		{"n4 frozen too", c.Member("n4").Freeze, frozen},
+		{"n4 thawed", c.Member("n4").Thaw, 0},
+		{"n2 restarted", func() { c.Restart("n2") }, 0},
+	} {
+		start := time.Now()
+		step.do()
+		time.Sleep(step.lasts)
+		l.More(t, 300)
+		l.Report(t, step.name, start, time.Now(), held)
+		l.Report(t, step.name+", objects of n2 and n4 alone", start, time.Now(), orphan)
+	}
+	c.WaitConverged()
+	l.More(t, 300)
+	l.Finish(t)
+	refetched := slices.DeleteFunc(slices.Clone(fake.Requests()), func(request string) bool { return orphan(strings.TrimPrefix(request, "GET /")) })
+	systest.WantNoRefetch(t, c, refetched, "n2", "n4")
+	if c.Member("n4").Metric("ringmod_node_answers_total") == 0 {
+		t.Error("the node that was frozen has answered nothing; the test shows nothing")
+	}
+}

@@ -1,0 +1,188 @@
+package cluster
+
+import (
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/internal/systest"
+)
+
+// allowedSingleCopies returns how many objects may have only one copy despite --durability 2. On an overloaded
+// machine, a node gives up on a healthy peer and counts the object as not secured. Only short runs accept that,
+// for at most a third of the objects.
+func allowedSingleCopies(c *harness.Cluster, objects systest.Objects) (n int) {
+	if !testing.Short() {
+		return 0
+	}
+	for _, p := range c.Running() {
+		n += int(p.Metric(`ringmod_replication_secured_total{result="alone"}`) + p.Metric(`ringmod_replication_secured_total{result="failed"}`))
+	}
+	return min(n, len(objects)/3)
+}
+
+// TestDurabilityTwoStoresTwiceBeforeTheAnswerEnds kills the node that has fetched a module the moment that its client
+// has it: another node has it by then, and upstream is not asked again.
+func TestDurabilityTwoStoresTwiceBeforeTheAnswerEnds(t *testing.T) {
+	t.Parallel()
+	fake := upstreamtest.New(t)
+	c := harness.NewCluster(t, "--upstream", fake.URL)
+	for _, name := range []string{"n1", "n2", "n3"} {
+		c.StartNode(harness.Spec{Name: name, Flags: []string{"--durability", "2"}})
+	}
+	front := c.StartGateway(harness.Spec{Name: "g1", Env: systest.NoSpool})
+	other := c.StartGateway(harness.Spec{Name: "g2", Env: systest.NoSpool})
+	c.WaitConverged()
+	objects := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", 8, 1<<20))
+	maps.DeleteFunc(objects, func(name string, _ [32]byte) bool { return c.Replicas("default", name)[0] != "n1" })
+	if len(objects) == 0 {
+		t.Fatal("n1 owns none of the modules")
+	}
+	systest.ReadAll(t, front, objects)
+	systest.WantFetchedOnce(t, c, fake, objects)
+	before := len(fake.Requests())
+	allowed := allowedSingleCopies(c, objects)
+	c.Member("n1").Kill()
+	var lost []string
+	for name := range objects {
+		if !slices.ContainsFunc(c.Holders(name), func(node string) bool { return node != "n1" }) {
+			lost = append(lost, "GET /"+name)
+		}
+	}
+	if len(lost) > allowed {
+		t.Errorf("no surviving copy for %q, want at most %d such objects", lost, allowed)
+	}
+	systest.ReadAll(t, other, objects)
+	refetched := slices.DeleteFunc(slices.Clone(fake.Requests()[before:]), func(request string) bool { return slices.Contains(lost, request) })
+	systest.WantNoRefetch(t, c, refetched, "n1")
+}
+
+// TestDurabilityTwoWorksWithOneNode fetches while no second node is there: the client gets
+// what it asks for and may see that there is one copy, which gets its second when it can.
+func TestDurabilityTwoWorksWithOneNode(t *testing.T) {
+	t.Parallel()
+	fake := upstreamtest.New(t)
+	c := harness.NewCluster(t, "--upstream", fake.URL)
+	for _, name := range []string{"n1", "n2"} {
+		c.StartNode(harness.Spec{Name: name, Flags: []string{"--durability", "2"}})
+	}
+	front := c.StartGateway(harness.Spec{Name: "g1", Env: systest.NoSpool})
+	c.WaitConverged()
+	c.Member("n2").Kill()
+	objects := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", 1, 300<<10))
+	for name, sum := range objects {
+		start := time.Now()
+		if err := systest.FetchWhole(front, name, sum); err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		t.Logf("%s took %v", name, time.Since(start))
+	}
+	m := systest.AddModules(t, fake, "small", 1, 0)[0]
+	resp, err := front.Client().Get(front.URL() + "/" + m.Path + "/@v/" + m.Version + ".mod")
+	if err != nil {
+		t.Fatal(err)
+	}
+	resp.Body.Close()
+	if got, want := resp.Header.Get("Cache-Status"), `ringmod; fwd=miss; detail="upstream, one copy"`; resp.StatusCode != http.StatusOK || got != want {
+		t.Errorf("%s, Cache-Status %s, want %s", resp.Status, got, want)
+	}
+	n1 := c.Member("n1")
+	if got := n1.Metric(`ringmod_replication_secured_total{result="alone"}`) + n1.Metric(`ringmod_replication_secured_total{result="failed"}`); got != float64(len(objects)+1) {
+		t.Errorf("%v objects are counted as not secured, want %d", got, len(objects)+1)
+	}
+	systest.Eventually(t, "the log tells", func() bool { return strings.Contains(n1.Log(), "stored at this node only") })
+	c.Restart("n2")
+	for name := range objects {
+		systest.Eventually(t, name+" at both nodes", func() bool {
+			return slices.Equal(slices.Sorted(slices.Values(c.Holders(name))), []string{"n1", "n2"})
+		})
+	}
+}
+
+// TestReplicationLagEndsAtZero fetches many modules at once: the lag, as metrics have it, stays
+// below 5 s in long runs and is 0 when all copies are there; status shows it meanwhile.
+func TestReplicationLagEndsAtZero(t *testing.T) {
+	t.Parallel()
+	fake := upstreamtest.New(t)
+	c, gateways := systest.StartCluster(t, fake, 3, 1)
+	lag := func() (longest float64) {
+		for _, p := range c.Running() {
+			if p.GRPC != "" {
+				longest = max(longest, p.Metric("ringmod_replication_lag_seconds"))
+			}
+		}
+		return longest
+	}
+	objects := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", 40, 1<<20))
+	systest.ReadTogether(t, gateways[0], objects)
+	const reportTimeout = 2 * time.Second // after which status omits a node's report
+	start, most, shown, due := time.Now(), 0., false, false
+	systest.Eventually(t, "all copies", func() bool {
+		now := lag()
+		most = max(most, now)
+		if now > 0 && !shown {
+			began := time.Now()
+			_, text, _ := harness.Run(t, nil, "status", "--addr", c.Member("n1").GRPC)
+			shown = strings.Contains(text, "COPIES LAG")
+			// Status must show a lag only if one copy was pending for the whole command.
+			after := lag()
+			took := time.Since(began)
+			due = due || after >= took.Seconds() && took < reportTimeout
+		}
+		for name := range objects {
+			if len(c.Holders(name)) < 2 {
+				return false
+			}
+		}
+		return now == 0
+	})
+	t.Logf("all copies %v after the last answer, longest lag %.1f s, status has shown it: %t", time.Since(start), most, shown)
+	if most > 5 && !testing.Short() {
+		t.Errorf("a lag of %.1f s, want 5 s at most", most)
+	}
+	if due && !shown {
+		t.Error("status has never shown a lag")
+	}
+}
+
+// TestDurabilityTwoAtASpareRank fetches while one of three nodes is away: the two others
+// have everything, and the one that comes back gets its copies from either.
+func TestDurabilityTwoAtASpareRank(t *testing.T) {
+	t.Parallel()
+	fake := upstreamtest.New(t)
+	c := harness.NewCluster(t, "--upstream", fake.URL)
+	for _, name := range []string{"n1", "n2", "n3"} {
+		c.StartNode(harness.Spec{Name: name, Flags: []string{"--durability", "2"}})
+	}
+	front := c.StartGateway(harness.Spec{Name: "g1", Env: systest.NoSpool})
+	c.WaitConverged()
+	c.Member("n3").Kill()
+	objects := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", 4, 300<<10))
+	systest.ReadAll(t, front, objects)
+	var single []string
+	for name := range objects {
+		if len(c.Holders(name)) != 2 {
+			single = append(single, name)
+		}
+	}
+	if allowed := allowedSingleCopies(c, objects); len(single) > allowed {
+		t.Errorf("%q are not at two nodes when their client has them, want at most %d such objects", single, allowed)
+	}
+	c.Restart("n3")
+	for name := range objects {
+		if slices.Contains(c.Replicas("default", name), "n3") {
+			systest.Eventually(t, name+" at n3", func() bool { return slices.Contains(c.Holders(name), "n3") })
+		}
+	}
+	systest.WantFetchedOnce(t, c, fake, objects)
+	for _, request := range fake.Requests() {
+		if _, ok := objects[strings.TrimPrefix(request, "GET /")]; !ok {
+			t.Errorf("unexpected upstream request %s", request)
+		}
+	}
+}

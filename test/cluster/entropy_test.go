@@ -1,0 +1,97 @@
+package cluster
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/internal/systest"
+)
+
+// TestCopiesComeBack takes the disk of a node away. When it is back with an empty one,
+// it gets its copies again by itself, from the others and not from upstream.
+func TestCopiesComeBack(t *testing.T) { //nolint:paralleltest // a long one reports a time
+	mods := 200
+	if testing.Short() {
+		t.Parallel()
+		mods = 30
+	}
+	fake := upstreamtest.New(t)
+	c, gateways := systest.StartCluster(t, fake, 3, 1)
+	objects := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", mods, 200<<10))
+	systest.ReadTogether(t, gateways[0], objects)
+	systest.WaitForCopies(t, c, objects)
+	fetched := len(fake.Requests())
+	c.Member("n2").Kill()
+	if err := os.RemoveAll(c.DataDir("n2")); err != nil {
+		t.Fatal(err)
+	}
+	start := time.Now()
+	c.Restart("n2")
+	systest.WaitForCopies(t, c, objects)
+	t.Logf("%d objects: every copy back %v after the start with an empty disk", len(objects), time.Since(start).Round(100*time.Millisecond))
+	if more := len(fake.Requests()) - fetched; more > 0 {
+		t.Errorf("%d upstream requests meanwhile, want none", more)
+	}
+	systest.Eventually(t, "n2 to lack nothing", func() bool { return c.Member("n2").Metric("ringmod_antientropy_missing_bytes") == 0 })
+	systest.Eventually(t, "n2 to count an anti-entropy pull", func() bool { return c.Member("n2").Metric("ringmod_antientropy_pulled_objects_total") > 0 })
+}
+
+// TestLostForGood kills a node that does not come back. Once it is forgotten, there are
+// two copies of everything again, by themselves, without upstream, and no reader misses
+// anything.
+func TestLostForGood(t *testing.T) { //nolint:paralleltest // a long one reports a time
+	mods := 200
+	if testing.Short() {
+		t.Parallel()
+		mods = 30
+	}
+	fake := upstreamtest.New(t)
+	c, gateways := systest.StartCluster(t, fake, 4, 1)
+	objects := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", mods, 200<<10))
+	systest.ReadTogether(t, gateways[0], objects)
+	systest.WaitForCopies(t, c, objects)
+	fetched := len(fake.Requests())
+	short := func() (n int) {
+		for name := range objects {
+			if len(slices.DeleteFunc(c.Holders(name), func(node string) bool { return node == "n4" })) < 2 {
+				n++
+			}
+		}
+		return n
+	}
+	c.Member("n4").Kill()
+	lost := short()
+	if lost == 0 {
+		t.Fatal("n4 held nothing")
+	}
+	l := systest.StartLoad(t, 5, objects.Any(), gateways...)
+	systest.Eventually(t, "n4 to be forgotten", func() bool {
+		status, _, _ := harness.Run(t, nil, "forget", "n4", "--addr", c.Member("n1").GRPC)
+		return status == 0
+	})
+	start := time.Now()
+	for deadline := start.Add(2 * time.Minute); short() > 0; time.Sleep(100 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("%d of %d objects have one copy, 2 minutes after their node was forgotten", short(), lost)
+		}
+	}
+	t.Logf("%d of %d objects had lost a copy: all have two again %v after the node was forgotten", lost, len(objects), time.Since(start).Round(100*time.Millisecond))
+	l.Finish(t)
+	systest.WantNoRefetch(t, c, fake.Requests()[fetched:], "n4")
+	for i := range 3 {
+		n := c.Member(fmt.Sprintf("n%d", i+1))
+		systest.Eventually(t, n.Name+" to lack nothing", func() bool { return n.Metric("ringmod_antientropy_missing_bytes") == 0 })
+	}
+	systest.Within(t, systest.Timeout, "a healthy status", func() error {
+		if _, out, _ := harness.Run(t, nil, "status", "--addr", c.Member("n1").GRPC); !strings.Contains(out, "All is well") {
+			return fmt.Errorf("status says\n%s", out)
+		}
+		return nil
+	})
+}

@@ -1,0 +1,224 @@
+package cluster
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ringmod/ringmod/gateway/cluster"
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/internal/systest"
+)
+
+// TestFrozenNodes stops one node after the other, as SIGSTOP does, while 32 clients read held files
+// and new ones. All are answered, and upstream is asked once for each file, see checkUpstream. A long run reports how long clients waited, and what that cost.
+func TestFrozenNodes(t *testing.T) { //nolint:paralleltest // under load, nodes that run would look frozen too
+	sizes, freezes, lasts := []int{3, 6}, 10, 4*time.Second
+	if testing.Short() {
+		sizes, freezes, lasts = []int{3}, 2, time.Second
+	}
+	for _, nodes := range sizes {
+		t.Run(fmt.Sprintf("%d nodes", nodes), func(t *testing.T) {
+			f := startFrozen(t, nodes, 300*freezes)
+			began := f.cost()
+			f.during("no freeze", lasts, func() {})
+			calm := f.cost()
+			for i := range freezes {
+				node := f.cluster.Member(fmt.Sprintf("n%d", 1+i%nodes))
+				f.during("frozen", lasts, node.Freeze)
+				f.during("thawed", 1500*time.Millisecond, node.Thaw)
+			}
+			f.load.Finish(t)
+			f.report(t)
+			all, without := f.cost().since(calm), calm.since(began)
+			t.Logf("members asked each other %.3f times per request, without a freeze %.3f times: %+.1f %%",
+				all, without, 100*(all/without-1))
+		})
+	}
+}
+
+// frozen is a cluster with a load, of which nodes are stopped.
+type frozen struct {
+	cluster *harness.Cluster
+	front   *cluster.Cluster // a gateway without memory, else nodes would be asked for little
+	fake    *upstreamtest.Server
+	load    *systest.Load
+	phases  []phase
+}
+
+// phase is a time of a test.
+type phase struct {
+	name     string
+	from, to time.Time
+}
+
+// startFrozen starts nodes, a gateway and the load, with so many new versions.
+func startFrozen(t *testing.T, nodes, versions int) *frozen {
+	t.Helper()
+	f := &frozen{fake: upstreamtest.New(t)}
+	f.cluster, _ = systest.StartCluster(t, f.fake, nodes, 0, "--sumdb", f.fake.SumdbKey())
+	f.front = f.cluster.Fronts(1)[0]
+	held := systest.Place(t, f.cluster, f.fake, systest.AddModules(t, f.fake, "held", 200, 20<<10))
+	large := onlyZips(systest.Place(t, f.cluster, f.fake, systest.AddModules(t, f.fake, "stream", 20, 2<<20)))
+	for _, objects := range []systest.Objects{held, large} { // a node looks closely at what it finds
+		for name, want := range objects {
+			if _, err := f.read(t.Context(), name, want, 0); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	f.fake.Fault("/new", upstreamtest.Fault{DelayHeader: 50 * time.Millisecond})
+	f.load = &systest.Load{}
+	t.Cleanup(func() { f.load.Stopping.Store(true) })
+	f.clients(t, 20, inTurn(held, 1), 0)
+	f.clients(t, 8, inTurn(systest.ObjectsOf(f.fake, systest.AddModules(t, f.fake, "new", versions, 20<<10)), 2), 0)
+	f.clients(t, 4, inTurn(large, 1), 50*time.Millisecond)
+	f.load.More(t, 100)
+	return f
+}
+
+func onlyZips(objects systest.Objects) systest.Objects {
+	for name := range objects {
+		if !strings.HasSuffix(name, ".zip") {
+			delete(objects, name)
+		}
+	}
+	return objects
+}
+
+// inTurn draws one object after the other, each so many times.
+func inTurn(o systest.Objects, times int64) systest.Chooser {
+	names := slices.Sorted(maps.Keys(o))
+	rand.New(rand.NewPCG(1, 0)).Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
+	var drawn atomic.Int64
+	return func(*rand.Rand) (string, [32]byte) {
+		name := names[(drawn.Add(1)-1)/times%int64(len(names))]
+		return name, o[name]
+	}
+}
+
+// clients read objects, with pauses between them and between the parts of each.
+func (f *frozen) clients(t *testing.T, n int, next systest.Chooser, pause time.Duration) {
+	t.Helper()
+	for i := range n {
+		random := rand.New(rand.NewPCG(uint64(i), uint64(n)))
+		f.load.Clients.Go(func() {
+			for !f.load.Stopping.Load() {
+				<-time.After(time.Duration(random.Int64N(int64(400 * time.Millisecond))))
+				name, want := next(random)
+				took, err := f.read(t.Context(), name, want, pause)
+				f.load.Note(name, time.Now().Add(-took), err)
+			}
+		})
+	}
+}
+
+// read reads an object whole, with a pause behind each 128 KiB, and returns how long it had to wait.
+func (f *frozen) read(ctx context.Context, name string, want [32]byte, pause time.Duration) (took time.Duration, err error) {
+	start := time.Now()
+	of, err := target.Parse(name)
+	if err != nil {
+		return 0, err
+	}
+	obj, err := f.front.Get(ctx, cache.Request{Target: of})
+	took = time.Since(start)
+	if err != nil {
+		return took, err
+	}
+	defer obj.Body.Close()
+	hash := sha256.New()
+	for err == nil {
+		start := time.Now()
+		_, err = io.CopyN(hash, obj.Body, 128<<10)
+		took += time.Since(start)
+		<-time.After(pause)
+	}
+	if errors.Is(err, io.EOF) && [32]byte(hash.Sum(nil)) == want {
+		return took, nil
+	}
+	return took, fmt.Errorf("wrong bytes or none: %w", err)
+}
+
+// during does something, and lets the load go on for a while.
+func (f *frozen) during(name string, lasts time.Duration, do func()) {
+	from := time.Now()
+	do()
+	<-time.After(lasts)
+	f.phases = append(f.phases, phase{name, from, time.Now()})
+}
+
+// cost is what members have asked each other, and what clients have asked.
+type cost struct{ members, clients float64 }
+
+func (f *frozen) cost() cost {
+	c := cost{clients: float64(f.load.Count())}
+	for _, metric := range []string{"ringmod_peer_requests_total", "ringmod_peer_probes_total"} {
+		c.members += f.cluster.FrontMetric(metric)
+		for _, p := range f.cluster.Running() {
+			c.members += p.Metric(metric)
+		}
+	}
+	return c
+}
+
+// since returns how often members have asked for each request of a client.
+func (c cost) since(before cost) float64 {
+	return (c.members - before.members) / (c.clients - before.clients)
+}
+
+// report logs what a user would see, and checks how often upstream was asked.
+func (f *frozen) report(t *testing.T) {
+	t.Helper()
+	for _, p := range f.phases {
+		for _, kind := range []string{"held", "stream", "new"} {
+			f.load.Report(t, p.name+", "+kind, p.from, p.to, func(name string) bool { return strings.Contains(name, "/"+kind) })
+		}
+	}
+	f.checkUpstream(t)
+}
+
+// checkUpstream allows one more request for what was on its way when a node was stopped, which may
+// have asked already, or went on, when members may differ for a moment about which one asks.
+func (f *frozen) checkUpstream(t *testing.T) {
+	t.Helper()
+	asked, again := map[string]int{}, 0
+	for _, request := range f.fake.Requests() {
+		if name := strings.TrimPrefix(request, "GET /"); strings.Contains(name, "/@v/") {
+			asked[name]++
+		}
+	}
+	for name, n := range asked {
+		switch {
+		case n == 2 && f.interrupted(name):
+			again++
+		case n > 1 || !strings.Contains(name, "/new"):
+			t.Errorf("upstream was asked %d times for %s", n, name)
+		}
+	}
+	t.Logf("upstream was asked for %d files, for %d of them once more: they were on their way when a node was stopped or went on", len(asked), again)
+}
+
+// interrupted reports whether a node was stopped or went on while clients waited for an object.
+func (f *frozen) interrupted(name string) bool {
+	settling := 100 * time.Millisecond
+	if testing.Short() { // tests of other packages compete for the CPU
+		settling = time.Second
+	}
+	return slices.ContainsFunc(f.load.Requests, func(r systest.Request) bool {
+		return r.Name == name && slices.ContainsFunc(f.phases, func(p phase) bool {
+			return r.Start.Before(p.from.Add(settling)) && r.Start.Add(r.Took).After(p.from)
+		})
+	})
+}

@@ -1,0 +1,155 @@
+package cluster
+
+import (
+	"crypto/rand"
+	"encoding/base64"
+	"maps"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/internal/systest"
+)
+
+// small starts a cluster of two nodes and a gateway around a module that
+// upstream has, and returns a check that it works and that its members know so
+// many nodes.
+func small(t *testing.T, flags ...string) (_ *harness.Cluster, works func(nodes int)) {
+	t.Helper()
+	fake := upstreamtest.New(t)
+	c, gateways := systest.StartCluster(t, fake, 2, 1, flags...)
+	objects, all := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", 3, 10<<10)), c.Running()
+	return c, func(nodes int) {
+		t.Helper()
+		systest.ReadAll(t, gateways[0], objects)
+		for _, p := range all {
+			if err := p.Knows(nodes, nodes); err != nil {
+				t.Errorf("a member of the cluster was disturbed: %v", err)
+			}
+		}
+	}
+}
+
+// stays checks for a while that a node knows no member but itself.
+func stays(t *testing.T, p *harness.Process) {
+	t.Helper()
+	for range 50 {
+		if err := p.Knows(1, 1); err != nil {
+			t.Fatalf("a stranger got in: %v", err)
+		}
+		<-time.After(20 * time.Millisecond)
+	}
+}
+
+func TestNodeOfAnotherClusterStaysOutside(t *testing.T) {
+	t.Parallel()
+	c, works := small(t)
+	stranger := c.StartNode(harness.Spec{Name: "n9", Flags: []string{"--cluster", "other"}})
+	stays(t, stranger)
+	works(2)
+}
+
+func TestNodeWithAnotherGossipKeyStaysOutside(t *testing.T) {
+	t.Parallel()
+	keyFile := func() string {
+		key := make([]byte, 32)
+		_, _ = rand.Read(key)
+		file := filepath.Join(t.TempDir(), "key")
+		if err := os.WriteFile(file, []byte(base64.StdEncoding.EncodeToString(key)+"\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return file
+	}
+	c, works := small(t, "--gossip-key-file", keyFile())
+	stays(t, c.StartNode(harness.Spec{Name: "n8", Flags: []string{"--gossip-key-file", keyFile()}}))
+	stays(t, c.StartNode(harness.Spec{Name: "n9", Flags: []string{"--gossip-key-file", ""}}))
+	works(2)
+}
+
+// TestSecondProcessOfANodeIDEnds starts a second process with the id of another: it goes, and says
+// why.
+func TestSecondProcessOfANodeIDEnds(t *testing.T) {
+	t.Parallel()
+	c, works := small(t)
+	time.Sleep(6 * time.Second) // processes that start at the same time draw lots
+	twin := c.StartNode(harness.Spec{Name: "twin", Flags: []string{"--node-id", "n1"}})
+	if err := twin.Wait(); err == nil || !strings.Contains(twin.Log(), "node id is in use by another process: n1 at ") || !strings.Contains(twin.Log(), "give this one another --node-id") {
+		t.Errorf("the second process of the id ended with %v, want it to say that the id is in use, and what to do", err)
+	}
+	if !c.Member("n1").Running() {
+		t.Error("the first process of the id gave way to the second")
+	}
+	works(2)
+}
+
+// TestNodeWorksWithoutItsSeeds starts a node whose seed has no address: it works alone, says
+// what it misses, and meets others when they come to it.
+func TestNodeWorksWithoutItsSeeds(t *testing.T) {
+	t.Parallel()
+	fake := upstreamtest.New(t)
+	c := harness.NewCluster(t, "--upstream", fake.URL)
+	c.StartNode(harness.Spec{Name: "n1", Flags: []string{"--join", "seed.invalid:8083"}})
+	gateway := c.StartGateway(harness.Spec{Name: "g1", Flags: []string{"--join", "seed.invalid:8083"}})
+	c.WaitConverged()
+	systest.ReadAll(t, gateway, systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", 1, 10<<10)))
+	systest.Eventually(t, "a line about the seed", func() bool {
+		return strings.Contains(c.Member("n1").Log(), "seed cannot be resolved")
+	})
+}
+
+// TestGatewayWaitsForNodes starts a gateway alone: it says that it knows no node,
+// and works when one comes.
+func TestGatewayWaitsForNodes(t *testing.T) {
+	t.Parallel()
+	fake := upstreamtest.New(t)
+	c := harness.NewCluster(t)
+	gateway := c.StartGateway(harness.Spec{Name: "g1", Flags: []string{"--upstream", "off"}})
+	objects := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", 1, 10<<10))
+	for name := range objects {
+		got, err := systest.Fetch(t, gateway.URL()+"/"+name)
+		if err != nil || got.Status != http.StatusServiceUnavailable || !strings.Contains(got.Body, "node") || got.Header.Get("Retry-After") == "" {
+			t.Errorf("without a node: %d %q, %v, want 503 with Retry-After and a text that says so", got.Status, got.Body, err)
+		}
+		if got, want := got.Header.Get("Cache-Control"), "no-store"; got != want {
+			t.Errorf("without a node: Cache-Control %q, want %q", got, want)
+		}
+	}
+	if ready, err := systest.Fetch(t, gateway.URL()+"/readyz"); err != nil || ready.Status != http.StatusServiceUnavailable {
+		t.Errorf("/readyz without a node: %d %q, %v, want 503", ready.Status, ready.Body, err)
+	}
+	c.StartNode(harness.Spec{Name: "n1", Flags: []string{"--upstream", fake.URL}})
+	c.WaitConverged()
+	systest.ReadAll(t, gateway, objects)
+	if ready, err := systest.Fetch(t, gateway.URL()+"/readyz"); err != nil || ready.Status != http.StatusOK {
+		t.Errorf("/readyz with a node: %d %q, %v, want 200", ready.Status, ready.Body, err)
+	}
+}
+
+// TestGatewayWithoutNodesFetchesItself takes the only node away from a gateway that has an upstream: it
+// fetches itself, but nothing that is purged.
+func TestGatewayWithoutNodesFetchesItself(t *testing.T) {
+	t.Parallel()
+	fake := upstreamtest.New(t)
+	c, gateways := systest.StartCluster(t, fake, 1, 1)
+	objects, leaked := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", 2, 10<<10)), slices.Sorted(maps.Keys(systest.ObjectsOf(fake, systest.AddModules(t, fake, "leaked", 1, 10<<10))))
+	if status, _, stderr := harness.Run(t, nil, "purge", "example.com/leaked0@v1.0.0", "--reason", "leaked", "--addr", c.Member("n1").GRPC); status != 0 {
+		t.Fatalf("purge ended with %d: %s", status, stderr)
+	}
+	// Before a node has told it what is purged, a gateway fetches nothing by itself.
+	systest.Within(t, time.Minute, "the gateway to know without the node", func() error {
+		c.Member("n1").Freeze()
+		defer c.Member("n1").Thaw()
+		return purgedAt(gateways[0], "leaked", leaked...)
+	})
+	c.Member("n1").Kill()
+	systest.ReadAll(t, gateways[0], objects)
+	if err := purgedAt(gateways[0], "leaked", leaked...); err != nil {
+		t.Errorf("without a node: %v", err)
+	}
+}

@@ -1,0 +1,178 @@
+package cluster
+
+import (
+	"maps"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/internal/systest"
+	"github.com/ringmod/ringmod/test/wan"
+)
+
+// far is how far regions lie apart in one direction.
+const far = 80 * time.Millisecond
+
+// world adds the steps of the test to a multi-region cluster.
+type world struct{ *systest.Regions }
+
+// crossed counts the bytes of the nodes' services that have crossed a border.
+func (w world) crossed() int64 {
+	var sum int64
+	for _, from := range w.Sites {
+		for _, to := range w.Sites {
+			if from == to {
+				continue
+			}
+			s := w.Stats(from, to)
+			for _, port := range w.Ports {
+				sum += s.Ports[port]
+			}
+		}
+	}
+	return sum
+}
+
+// TestRegionsDoNotWaitForEachOther reads warm, cold, during a cut and after it in a world of
+// three regions.
+func TestRegionsDoNotWaitForEachOther(t *testing.T) { //nolint:paralleltest // a long one compares latencies
+	if testing.Short() {
+		t.Parallel()
+	}
+	w := world{systest.StartRegions(t, 3, wan.Path{Delay: far})}
+	warm := systest.Place(t, w.Cluster, w.Fake, systest.AddModules(t, w.Fake, "warm", 20, 300<<10))
+	w.warm(t, warm)
+	w.cold(t)
+	w.cut(t, warm)
+}
+
+// warm reads what every region holds: no request waits for another region.
+func (w world) warm(t *testing.T, objects systest.Objects) {
+	t.Helper()
+	for i, gateway := range w.Gateways {
+		before := w.crossed()
+		systest.ReadAll(t, gateway, objects)
+		// Pings and probes of health may pass, a zip may not.
+		if got := w.crossed() - before; got > 64<<10 {
+			t.Errorf("%d bytes between nodes and gateways crossed borders during warm reads in %s, want none of the objects", got, systest.RegionName(i))
+		}
+	}
+	if !testing.Short() {
+		w.compareLatencies(t, objects)
+	}
+	if got := w.Fake.Requests(); len(got) > 0 {
+		t.Errorf("warm reads made upstream requests: %q", got)
+	}
+}
+
+// compareLatencies checks that the distance to other regions does not slow down warm reads.
+func (w world) compareLatencies(t *testing.T, objects systest.Objects) {
+	t.Helper()
+	apart := w.measure(t, "apart", objects)
+	w.SetBoth(w.Sites, w.Sites, wan.Path{})
+	near := w.measure(t, "near", objects)
+	w.SetBoth(w.Sites, w.Sites, wan.Path{Delay: far})
+	t.Logf("median of warm reads: %v with %v to other regions, %v without", apart, far, near)
+	if apart > near+far {
+		t.Errorf("warm reads take %v with %v to other regions and %v without, want no difference", apart, far, near)
+	}
+}
+
+// measure reads through a new gateway of the first region, which has nothing in
+// memory, and returns the median of the times.
+func (w world) measure(t *testing.T, name string, objects systest.Objects) time.Duration {
+	t.Helper()
+	gateway := w.Cluster.StartGateway(harness.Spec{Name: name, Region: systest.RegionName(0), Host: w.Sites[0]})
+	defer gateway.Kill()
+	w.Cluster.WaitConverged()
+	sorted := systest.ReadAll(t, gateway, objects)
+	return sorted[len(sorted)/2]
+}
+
+// cold reads in all regions at once what no node holds.
+func (w world) cold(t *testing.T) {
+	t.Helper()
+	objects := systest.ObjectsOf(w.Fake, systest.AddModules(t, w.Fake, "cold", 10, 300<<10))
+	before := w.crossed()
+	var readers sync.WaitGroup
+	for _, gateway := range w.Gateways {
+		readers.Go(func() { systest.ReadTogether(t, gateway, objects) })
+	}
+	readers.Wait()
+	systest.WantFetchedOnce(t, w.Cluster, w.Fake, objects)
+	if got := w.crossed() - before; got < 10*300<<10 {
+		t.Errorf("%d bytes crossed borders for cold reads; the counts of this test show nothing", got)
+	}
+}
+
+// cut takes the first region away from the others for a while, in which both
+// sides serve what they have, and fetch what they have not.
+func (w world) cut(t *testing.T, warm systest.Objects) {
+	t.Helper()
+	here, there := systest.ObjectsOf(w.Fake, systest.AddModules(t, w.Fake, "here", 5, 300<<10)), systest.ObjectsOf(w.Fake, systest.AddModules(t, w.Fake, "there", 5, 300<<10))
+	fresh := []systest.Objects{here, there, there} // by gateway: what is new there
+	both := maps.Clone(here)
+	maps.Copy(both, there)
+	w.Fake.Reset()
+	w.SetBoth(w.Sites[:1], w.Sites[1:], wan.Path{Cut: wan.Everything})
+	start := time.Now()
+	w.everywhere(t, warm, fresh)
+	w.Cluster.Eventually(2*time.Minute, "each side to detect the partition", func(p *harness.Process) error {
+		if strings.HasPrefix(p.Name, systest.RegionName(0)) {
+			return p.Knows(2, 6)
+		}
+		return p.Knows(4, 6)
+	})
+	most := 2 // under load, both nodes of a region may fetch a file
+	if !testing.Short() {
+		most = 1
+		time.Sleep(time.Until(start.Add(40 * time.Second))) // the partition outlasts the connections that cross it
+	}
+	w.everywhere(t, warm, fresh)
+	w.fetched(t, "during the partition", both, warm, most)
+
+	w.SetBoth(w.Sites[:1], w.Sites[1:], wan.Path{Delay: far})
+	healed := time.Now()
+	w.Cluster.Eventually(2*time.Minute, "one view after healing", func(p *harness.Process) error { return p.Knows(6, 6) })
+	w.Cluster.WaitConverged()
+	t.Logf("one view %v after the cut had healed", time.Since(healed))
+	if testing.Short() {
+		// A call whose connection survived reaches its coordinator when the link is restored, and that
+		// one fetches too: one more request for each of the two coordinators of a region.
+		most += 2
+	} else {
+		fresh = []systest.Objects{both, both, both}
+	}
+	w.everywhere(t, warm, fresh)
+	w.fetched(t, "after the partition", both, warm, most)
+}
+
+// fetched checks that upstream received 1 to most requests for each fresh object, and none for the warm ones.
+func (w world) fetched(t *testing.T, when string, fresh, warm systest.Objects, most int) {
+	t.Helper()
+	for name := range fresh {
+		if got := w.Fake.Count("/" + name); got < 1 || got > most {
+			t.Errorf("%s: upstream received %d requests for %s, want 1 to %d", when, got, name, most)
+		}
+	}
+	for name := range warm {
+		if got := w.Fake.Count("/" + name); got > 0 {
+			t.Errorf("%s: upstream received a request for %s, which every region has cached", when, name)
+		}
+	}
+}
+
+// everywhere reads in all regions what they had and what is new there.
+func (w world) everywhere(t *testing.T, warm systest.Objects, fresh []systest.Objects) {
+	t.Helper()
+	var readers sync.WaitGroup
+	for i, gateway := range w.Gateways {
+		readers.Go(func() {
+			systest.ReadTogether(t, gateway, warm)
+			systest.ReadTogether(t, gateway, fresh[i])
+		})
+	}
+	readers.Wait()
+}

@@ -1,0 +1,97 @@
+package cluster
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/internal/systest"
+)
+
+// TestReplicasChangeNodeByNode restarts the nodes of a cluster one by one with --replicas 3, and
+// then with 2 again, while clients read by way of gateways of all kinds what only nodes have, and no
+// upstream can be asked. No client notices, and afterwards all copies are where they belong.
+func TestReplicasChangeNodeByNode(t *testing.T) { //nolint:paralleltest // a long one reports latencies
+	versions, reads, nodes := 300, 500, []string{"n1", "n2", "n3", "n4", "n5", "serve"}
+	if testing.Short() {
+		t.Parallel()
+		versions, reads, nodes = 20, 50, []string{"n1", "n2", "n3", "serve"}
+	}
+	fake := upstreamtest.New(t)
+	c, gateways := systest.StartCluster(t, fake, len(nodes)-1, 1)
+	c.StartServe(harness.Spec{Name: "serve", Env: systest.NoSpool})
+	gateways = append(gateways, c.StartGateway(harness.Spec{Name: "g2", Env: systest.NoSpool, ViewFrom: []string{c.Member("n1").GRPC, c.Member("n2").GRPC}}))
+	c.WaitConverged()
+	objects, fresh := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", versions, 300<<10)), systest.ObjectsOf(fake, systest.AddModules(t, fake, "fresh", 5*versions, 0))
+	first := c.StartGateway(harness.Spec{Name: "first"})
+	systest.ReadTogether(t, first, objects)
+	systest.ReadTogether(t, first, fresh)
+	first.Stop()
+	systest.WaitForCopies(t, c, objects)
+	systest.WaitForCopies(t, c, fresh)
+	fake.Fault("", upstreamtest.Fault{Status: 503})
+	fake.Reset()
+	next := mostlyZips(objects, fresh)
+	l := systest.StartLoad(t, 10, next, gateways...)
+	defer l.Finish(t)
+	own := systest.StartLoad(t, 5, next, c.Member("serve"))
+	for _, replicas := range []int{3, 2} {
+		start := time.Now()
+		for _, name := range nodes {
+			l.More(t, reads)
+			if name == "serve" { // clients go elsewhere while a gateway is down, and are back at once
+				own.Finish(t)
+			}
+			c.Member(name).Stop()
+			l.More(t, reads)
+			p := c.Restart(name, "--replicas", strconv.Itoa(replicas))
+			if name == "serve" {
+				own = systest.StartLoad(t, 5, next, p)
+			}
+			t.Logf("%s was ready %v after its start", name, p.WaitReady(settled).Round(10*time.Millisecond))
+		}
+		c.SetReplicas(replicas)
+		c.WaitConverged()
+		systest.WaitForCopies(t, c, objects)
+		l.More(t, reads)
+		own.More(t, reads)
+		l.Report(t, fmt.Sprint(replicas, " copies"), start, time.Now(), nil)
+		c.Eventually(settled, "all to keep as many copies", func(p *harness.Process) error {
+			if n := p.Metric("ringmod_view_replicas"); int(n) != replicas {
+				return fmt.Errorf("%s keeps %v copies, want %d", p.Name, n, replicas)
+			}
+			return nil
+		})
+	}
+	own.Finish(t)
+	if got := fake.Requests(); len(got) > 0 {
+		t.Errorf("upstream requests %q, want none", got[:min(len(got), 10)])
+	}
+}
+
+// mostlyZips draws what a gateway does not have in memory: zips that are too large for it, and now
+// and then a small file that was never asked for.
+func mostlyZips(large, fresh systest.Objects) systest.Chooser {
+	zips := maps.Clone(large)
+	maps.DeleteFunc(zips, func(name string, _ [32]byte) bool { return !strings.HasSuffix(name, ".zip") })
+	zip, small := zips.Any(), make(chan string, len(fresh))
+	for name := range fresh {
+		small <- name
+	}
+	return func(random *rand.Rand) (string, [32]byte) {
+		if random.IntN(8) == 0 {
+			select {
+			case name := <-small:
+				return name, fresh[name]
+			default:
+			}
+		}
+		return zip(random)
+	}
+}

@@ -1,0 +1,69 @@
+package cluster
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/internal/systest"
+)
+
+// TestRollingUpgrade restarts all nodes one after the other under load, each on
+// other ports than before and as soon as the one before is ready. No client notices,
+// and no object moves.
+func TestRollingUpgrade(t *testing.T) { //nolint:paralleltest // a long one reports latencies
+	if testing.Short() {
+		t.Parallel()
+	}
+	for _, nodes := range []int{3, 6} {
+		if nodes == 3 || !testing.Short() {
+			t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) { upgrade(t, nodes) })
+		}
+	}
+}
+
+func upgrade(t *testing.T, nodes int) {
+	t.Helper()
+	mods := 40 * nodes
+	if testing.Short() {
+		mods = 20
+	}
+	fake := upstreamtest.New(t)
+	c, gateways := systest.StartCluster(t, fake, nodes, 2)
+	objects := systest.Place(t, c, fake, systest.AddModules(t, fake, "m", mods, 300<<10))
+	before := holders(c, objects)
+	l := systest.StartLoad(t, 20, objects.Any(), gateways...)
+	start := time.Now()
+	for i := range nodes {
+		name := fmt.Sprintf("n%d", i+1)
+		l.More(t, 200)
+		c.Member(name).Stop()
+		l.More(t, 200)
+		ready := c.Restart(name).WaitReady(time.Minute)
+		t.Logf("%s was ready %v after its start", name, ready.Round(10*time.Millisecond))
+	}
+	l.More(t, 200)
+	l.Finish(t)
+	l.Report(t, "rolling upgrade", start, time.Now(), nil)
+	if got, excused := fake.Requests(), systest.Stalls(gateways); len(got) > excused {
+		t.Errorf("upstream requests %q, want at most %d, one for each failover from a stalled node", got, excused)
+	}
+	for name, after := range holders(c, objects) {
+		// A node that fetched an object in place of a stalled replica has an extra copy.
+		if fake.Count("/"+name) == 0 && !slices.Equal(after, before[name]) {
+			t.Errorf("%s is on %v, want it where it was, on %v", name, after, before[name])
+		}
+	}
+}
+
+// holders tells where each object lies.
+func holders(c *harness.Cluster, objects systest.Objects) map[string][]string {
+	all := map[string][]string{}
+	for name := range objects {
+		all[name] = c.Holders(name)
+	}
+	return all
+}

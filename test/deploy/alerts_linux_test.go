@@ -1,0 +1,119 @@
+package deploy
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/test/baddisk"
+	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/internal/systest"
+	"github.com/ringmod/ringmod/test/wan"
+)
+
+// TestEachAlertIsBroughtAbout looks for the rules in the tests below.
+func TestEachAlertIsBroughtAbout(t *testing.T) {
+	t.Parallel()
+	tests := readText(t, "alerts_linux_test.go")
+	for _, rule := range regexp.MustCompile(`- alert: (\w+)`).FindAllStringSubmatch(readText(t, rulesFile), -1) {
+		if !strings.Contains(tests, `w.fires("`+rule[1]+`"`) {
+			t.Errorf("no test has %s fire", rule[1])
+		}
+	}
+}
+
+// TestAlertsFire brings about what the alert rules are for, one after the other.
+func TestAlertsFire(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("takes a minute")
+	}
+	harness.NeedPrometheus(t)
+	fake := upstreamtest.New(t)
+	way := httptest.NewServer(fake)
+	t.Cleanup(way.Close)
+	disk := baddisk.New(t)
+	c := harness.NewCluster(t, "--upstream", way.URL, "--sumdb", fake.SumdbKey())
+	c.StartNode(harness.Spec{Name: "n1", Flags: []string{"--data-dir", disk.Dir}})
+	c.StartNode(harness.Spec{Name: "n2"})
+	c.StartNode(harness.Spec{Name: "n3"})
+	gateway := c.StartGateway(harness.Spec{Name: "g1"})
+	c.WaitConverged()
+	w := watch(t, c, nil, fake, gateway)
+	if err := w.use(); err != nil {
+		t.Fatal(err)
+	}
+	w.silent("in a cluster that is well")
+
+	disk.FailWrites(syscall.EIO)
+	w.fires("RingmodDiskFails", "instance", "n1")
+	disk.Heal()
+
+	undo := fake.ForkSumdb(300)
+	w.fires("RingmodChecksumDatabaseRefused", "reason", "forked")
+	undo()
+
+	fake.Fault("example.com/", upstreamtest.Fault{Status: http.StatusInternalServerError})
+	w.fires("RingmodErrors", "instance", "g1")
+	fake.Heal()
+
+	cert, key := systest.CertificateUntil(t, time.Now().AddDate(0, 0, 10))
+	c.StartGateway(harness.Spec{Name: "g2", Flags: []string{"--tls-cert", cert, "--tls-key", key}})
+	w.Scrape()
+	w.fires("RingmodCertificateEnds", "instance", "g2")
+	c.Member("g2").Kill()
+	w.fires("RingmodDegraded", "reason", "gateway-down")
+
+	way.CloseClientConnections()
+	way.Close()
+	w.fires("RingmodUpstreamDown", "host", way.Listener.Addr().String())
+
+	c.Member("n2").Kill()
+	c.Member("n3").Kill()
+	w.fires("RingmodProcessDown", "instance", "n3")
+	w.fires("RingmodCopiesUnreachable", "reason", "copies-unreachable")
+
+	gateway.Kill()
+	w.gateways = nil
+	w.fires("RingmodNoGateway", "job", "ringmod")
+}
+
+// TestAlertOfLostModules lets the only copy of modules rot that upstream does not have any more.
+func TestAlertOfLostModules(t *testing.T) {
+	t.Parallel()
+	harness.NeedPrometheus(t)
+	fake := upstreamtest.New(t)
+	c, gateways := systest.StartCluster(t, fake, 1, 1)
+	w := watch(t, c, nil, fake, gateways...)
+	if err := w.use(); err != nil {
+		t.Fatal(err)
+	}
+	systest.Eventually(t, "the files to be stored", func() bool { return len(systest.StoredObjects(t, c, "n1")) == 3 })
+	fake.Fault("", upstreamtest.Fault{Status: http.StatusNotFound})
+	systest.CorruptAll(t, c, "n1", systest.StoredObjects(t, c, "n1"))
+	status, found := c.Member("n1").Command(t.Context(), "scrub", "--all")
+	t.Logf("scrub ended with %d: %s", status, found)
+	w.fires("RingmodModulesLost", "instance", "n1")
+}
+
+// TestAlertsOfRegions cuts the line between two regions, one of which has the Prometheus.
+func TestAlertsOfRegions(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("takes a minute")
+	}
+	harness.NeedPrometheus(t)
+	world := systest.StartRegions(t, 2, wan.Path{})
+	w := watch(t, world.Cluster, world.Sites[0], world.Fake, world.Gateways...)
+	w.silent("between regions that are well")
+	world.SetBoth(world.Sites[:1], world.Sites[1:], wan.Path{Cut: wan.Everything})
+	w.gateways = world.Gateways[:1]
+	w.fires("RingmodRegionDown", "instance", "r1-n1")
+	world.SetBoth(world.Sites[:1], world.Sites[1:], wan.Path{})
+	w.silent("after the line was mended")
+}

@@ -1,0 +1,220 @@
+package deploy
+
+import (
+	"encoding/pem"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/wan"
+)
+
+// guide is a page of docs/ with all machines that it names at their addresses, a developer in
+// each of two offices, the first of which also operates the cluster, and the upstream.
+type guide struct {
+	*wan.WAN
+
+	t        *testing.T
+	fake     *upstreamtest.Server
+	machines map[string]*harness.Machine
+	members  []member // as the page's table has them
+	page     string
+}
+
+// member is a row of the table of machines.
+type member struct{ role, name, region, addr string }
+
+// guideUpstream is the upstream of the page, which has an address that no machine of it has.
+const guideUpstream = "198.18.0.1"
+
+// newGuide makes the machines of a page. members are nil where the page has a table of them.
+func newGuide(t *testing.T, page string, members []member) *guide {
+	t.Helper()
+	if _, err := exec.LookPath("nft"); err != nil && os.Getenv("CI") != "true" {
+		t.Skipf("%v: install nftables", err)
+	}
+	text, err := os.ReadFile("../../docs/" + page)
+	if err != nil {
+		t.Fatal(err)
+	}
+	g := &guide{t: t, machines: map[string]*harness.Machine{}, members: members, page: string(text)}
+	g.fake = upstreamtest.NewUnstarted(t, officeModules("first", "during", "alone")...)
+	for _, m := range regexp.MustCompile(`(?m)^\| (node|gateway) (\S+) \| (\S+) \| ([0-9.]+) \|$`).FindAllStringSubmatch(g.page, -1) {
+		g.members = append(g.members, member{m[1], m[2], m[3], m[4]})
+	}
+	at := []string{"berlin developer 192.0.2.100", "lisbon developer 198.51.100.100", "upstream upstream " + guideUpstream}
+	var names []string
+	var addrs []netip.Addr
+	for _, m := range g.members {
+		at = append(at, m.name+" "+m.role+" "+m.addr)
+	}
+	for _, line := range at {
+		f := strings.Fields(line)
+		names, addrs = append(names, f[0]+" "+f[1]), append(addrs, netip.MustParseAddr(f[2]))
+	}
+	g.WAN = wan.NewAt(t, addrs, wan.Path{}, 1)
+	files := map[string]string{
+		"hosts":                         "127.0.0.1 localhost\n" + guideUpstream + " mirror.example.com\n",
+		"ssl/certs/ca-certificates.crt": g.serveUpstream(),
+	}
+	for i, site := range g.Sites {
+		g.machines[names[i]] = harness.NewMachine(t, strings.Fields(names[i])[0], site, files,
+			"RINGMOD_SUMDB="+g.fake.SumdbKey(), "GOSUMDB="+g.fake.SumdbKey(), "PROGRAM="+harness.Binary(t))
+	}
+	return g
+}
+
+// serveUpstream serves https://mirror.example.com, and returns its authority.
+func (g *guide) serveUpstream() string {
+	g.t.Helper()
+	l, err := g.Sites[2].ListenOn(g.t.Context(), 443)
+	if err != nil {
+		g.t.Fatal(err)
+	}
+	server := &httptest.Server{Listener: l, Config: &http.Server{Handler: g.fake}}
+	server.StartTLS()
+	g.t.Cleanup(func() {
+		server.CloseClientConnections()
+		server.Close()
+	})
+	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
+}
+
+// follow runs each block of a page where it says.
+func (g *guide) follow(page string) {
+	g.t.Helper()
+	block := regexp.MustCompile("(?ms)^<!-- run by Test\\w+ at (\\w+) -->\n```sh\n(.*?)^```$")
+	for _, m := range block.FindAllStringSubmatch(page, -1) {
+		switch place, text := m[1], m[2]; place {
+		case "admin":
+			g.at("berlin developer", `make() { install -D "$PROGRAM" bin/ringmod; }`+"\nPATH=bin:$PATH\n"+text)
+		case "berlin", "lisbon":
+			g.at(place+" developer", text)
+		default:
+			g.atMembers(place, text)
+		}
+	}
+}
+
+// at runs text on a machine.
+func (g *guide) at(name, text string) string {
+	g.t.Helper()
+	out, err := g.machines[name].Run(text)
+	if err != nil {
+		g.t.Fatalf("%s: %v\n%s\nprinted\n%s", name, err, text, out)
+	}
+	return out
+}
+
+// atMembers runs a block on all machines of a role, or on all. Its first line is that of one of
+// them, which the page has the others change.
+func (g *guide) atMembers(role, text string) {
+	g.t.Helper()
+	for _, m := range g.members {
+		if role != m.role && role != "all" {
+			continue
+		}
+		machine := g.machines[m.name+" "+m.role]
+		for _, dir := range []string{"bin", "deploy", "certs"} {
+			from := filepath.Join(g.machines["berlin developer"].Dir, dir)
+			if dir == "deploy" {
+				from, _ = filepath.Abs("../../deploy")
+			}
+			if err := os.Symlink(from, filepath.Join(machine.Dir, dir)); err != nil && !os.IsExist(err) {
+				g.t.Fatal(err)
+			}
+		}
+		own := regexp.MustCompile(`(?m)^(region=\S+ )?address=.*$`).ReplaceAllString(text, fmt.Sprintf("region=%s address=%s", m.region, m.addr))
+		g.at(m.name+" "+m.role, regexp.MustCompile(`scp certs/\w+/\* \S+:`).ReplaceAllString(own, "cp certs/"+m.name+"/* "))
+	}
+}
+
+// build builds a program that needs this module, as a developer of an office does whose machine
+// has no modules yet.
+func (g *guide) build(office, name string) {
+	g.t.Helper()
+	g.at(office+" developer", fmt.Sprintf(`cd "$(mktemp -d -p .)"
+export GOMODCACHE="$PWD/mod" GOFLAGS=-modcacherw\ -mod=mod GOTOOLCHAIN=local
+printf 'module example.com/work\n\ngo 1.24\n\nrequire example.com/%[1]s v1.0.0\n' >go.mod
+printf 'package main\n\nimport _ "example.com/%[1]s"\n\nfunc main() {}\n' >main.go
+go build -o /dev/null .`, name))
+}
+
+// asked fails the test unless upstream was asked so many times for the zip of a module.
+func (g *guide) asked(name string, want int) {
+	g.t.Helper()
+	if got := g.fake.Count("/example.com/" + name + "/@v/v1.0.0.zip"); got != want {
+		g.t.Errorf("upstream was asked %d times for %s, want %d", got, name, want)
+	}
+}
+
+// fetchedOnce checks that upstream received one request for the zip of a module, plus at most one for each
+// failover of the running units. It returns the number of requests.
+func (g *guide) fetchedOnce(name string) int {
+	g.t.Helper()
+	got := g.fake.Count("/example.com/" + name + "/@v/v1.0.0.zip")
+	if got != 1 {
+		if spare := g.failovers(); got < 1 || got > 1+spare {
+			g.t.Errorf("upstream received %d requests for %s, want 1 and at most %d more after failovers", got, name, spare)
+		}
+	}
+	return got
+}
+
+// failovers is harness.Cluster.Failovers for the running units.
+func (g *guide) failovers() (n int) {
+	g.t.Helper()
+	for _, machine := range g.machines {
+		for _, p := range machine.Units {
+			if p.Running() {
+				n += int(p.Metric("ringmod_fill_takeovers_total") + p.Metric("ringmod_cluster_failovers_total"))
+			}
+		}
+	}
+	return n
+}
+
+// isWell asks as the page says.
+func (g *guide) isWell() error {
+	if out := g.status(); !strings.Contains(out, " All is well") {
+		return fmt.Errorf("status says %s", out)
+	}
+	return nil
+}
+
+func (g *guide) status() string {
+	g.t.Helper()
+	_, look, _ := strings.Cut(g.page, "export RINGMOD_ADDR")
+	look, _, _ = strings.Cut(look, "```")
+	return g.at("berlin developer", "PATH=bin:$PATH\nexport RINGMOD_ADDR"+look)
+}
+
+func (g *guide) eventually(what string, check func() error) {
+	g.t.Helper()
+	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(time.Second) {
+		err := check()
+		if err == nil {
+			return
+		}
+		if time.Now().After(deadline) {
+			g.t.Fatalf("%s: not within 2 minutes: %v", what, err)
+		}
+	}
+}
+
+func officeModules(names ...string) (all []upstreamtest.Module) {
+	for _, name := range names {
+		all = append(all, upstreamtest.Module{Path: "example.com/" + name, Version: "v1.0.0", Files: map[string]string{"a.go": "package " + name + "\n"}})
+	}
+	return all
+}

@@ -1,0 +1,254 @@
+package deploy
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/ringmod/ringmod/node/archive/archivetest"
+)
+
+// TestManifestsRun starts the pods of each manifest with the Secrets that it needs, those of members made as
+// docs/deploy/systemd.md says. The pods find each other by the names of the Services, and a developer builds by way of them.
+func TestManifestsRun(t *testing.T) {
+	t.Parallel()
+	files, err := filepath.Glob("../../deploy/kubernetes/*.yaml")
+	if err != nil || len(files) == 0 {
+		t.Fatal(files, err)
+	}
+	for _, file := range files {
+		t.Run(filepath.Base(file), func(t *testing.T) {
+			t.Parallel()
+			all := readManifest(t, file)
+			d := newDeployment(t, all.containers())
+			d.makeSecrets(all)
+			d.run()
+			for _, c := range d.containers {
+				if c.args[0] == "gateway" {
+					d.at("berlin developer", "go env -w GOPROXY=http://"+c.names[0]+":8080")
+					d.build("berlin", "first")
+				}
+			}
+			d.asked("first", 1)
+		})
+	}
+}
+
+// fakeKubectl writes Secrets into folders, as pods find them.
+const fakeKubectl = `install -D "$PROGRAM" bin/ringmod; PATH=bin:$PATH
+kubectl() {
+	if [ "$*" = "apply -f -" ]; then return; fi
+	[ "$1 $2 $3" = "create secret generic" ]
+	mkdir -p "sources/$4"
+	for arg in "${@:5}"; do
+		case $arg in --from-file=*) cp "${arg#*=}" "sources/$4" ;; esac
+	done
+}
+`
+
+// makeSecrets makes all that the pods of a manifest mount.
+func (d *deployment) makeSecrets(all manifest) {
+	d.t.Helper()
+	script := fakeKubectl
+	for _, line := range regexp.MustCompile(`(?m)^(ringmod certs .* # Kubernetes|secret.*)$`).FindAllString(d.page, -1) {
+		script += line + "\n"
+	}
+	for _, o := range all { // what cert-manager does
+		for _, uri := range o.Spec.URIs {
+			id := strings.Split(strings.TrimPrefix(uri, "spiffe://"), "/")
+			script += fmt.Sprintf("ringmod certs certs --cluster %s --%s %s\n", id[0], id[1], id[2])
+			for from, to := range map[string]string{"ca": "ca.crt", id[1] + "-" + id[2]: "tls.crt", id[1] + "-" + id[2] + "-key": "tls.key"} {
+				script += fmt.Sprintf("install -D certs/%s.pem sources/%s/%s\n", from, o.Spec.SecretName, to)
+			}
+		}
+	}
+	d.at("berlin developer", script)
+	d.makeSource("ringmod-tokens", "tokens", "anyone - *\n")
+	d.makeSource("ringmod-credentials", "credentials.yaml", "git.example.com: {token: 0123456789abcdef}\n")
+	for _, variable := range d.bucket() {
+		name, value, _ := strings.Cut(variable, "=")
+		d.makeSource("ringmod-archive", name, value)
+	}
+}
+
+// bucket serves an S3 server beside the upstream, and returns the variables that lead to it.
+func (d *deployment) bucket() []string {
+	d.t.Helper()
+	l, err := d.Sites[2].ListenOn(d.t.Context(), 9000)
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	s := archivetest.NewServer(d.t)
+	there := &httptest.Server{Listener: l, Config: &http.Server{Handler: s}}
+	there.Start()
+	d.t.Cleanup(there.Close)
+	s.URL = there.URL
+	return s.Environ()
+}
+
+// manifest is a file of deploy/kubernetes.
+type manifest []object
+
+// object is what the tests want to know of anything in it.
+type object struct {
+	Kind     string
+	Metadata struct{ Name string }
+	Spec     struct {
+		Replicas int
+		Selector map[string]any
+		Template struct {
+			Metadata struct{ Labels map[string]string }
+			Spec     podSpec
+		}
+		URIs       []string `yaml:"uris"` // of a Certificate
+		SecretName string   `yaml:"secretName"`
+	}
+}
+
+type podSpec struct {
+	Grace      int `yaml:"terminationGracePeriodSeconds"`
+	Containers []struct {
+		Args []string
+		Env  []struct {
+			Name, Value string
+			ValueFrom   struct {
+				FieldRef struct {
+					FieldPath string `yaml:"fieldPath"`
+				} `yaml:"fieldRef"`
+			} `yaml:"valueFrom"`
+		}
+		EnvFrom []struct {
+			SecretRef struct{ Name string } `yaml:"secretRef"`
+		} `yaml:"envFrom"`
+		Ports []struct {
+			Name string
+			Port int `yaml:"containerPort"`
+		}
+		Lifecycle struct {
+			PreStop struct{ Sleep struct{ Seconds int } } `yaml:"preStop"`
+		}
+		Liveness  probe `yaml:"livenessProbe"`
+		Readiness probe `yaml:"readinessProbe"`
+		Mounts    []struct {
+			Name string
+			Path string `yaml:"mountPath"`
+		} `yaml:"volumeMounts"`
+	}
+	Volumes []struct {
+		Name   string
+		Secret struct {
+			Name string `yaml:"secretName"`
+		}
+		Projected struct {
+			Sources []struct {
+				Secret struct {
+					Name  string
+					Items []struct{ Key, Path string }
+				}
+			}
+		}
+	}
+}
+
+type probe struct {
+	HTTPGet struct{ Path, Port string } `yaml:"httpGet"`
+}
+
+func readManifest(t *testing.T, file string) (all manifest) {
+	t.Helper()
+	for d := yaml.NewDecoder(strings.NewReader(readText(t, file))); ; {
+		var o object
+		err := d.Decode(&o)
+		if errors.Is(err, io.EOF) {
+			return all
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		all = append(all, o)
+	}
+}
+
+// containers returns those of all pods. The names that lead to them are those of the Services that select them.
+func (all manifest) containers() (containers []container) {
+	for _, o := range all {
+		for i := range o.Spec.Replicas {
+			c := o.container(fmt.Sprintf("%s-%d", o.Metadata.Name, i), fmt.Sprintf("192.0.2.%d", len(containers)+1))
+			for _, s := range all {
+				if s.Kind == "Service" && selects(s.Spec.Selector, o.Spec.Template.Metadata.Labels) {
+					c.names = append(c.names, s.Metadata.Name)
+				}
+			}
+			containers = append(containers, c)
+		}
+	}
+	return containers
+}
+
+func selects(selector map[string]any, labels map[string]string) bool {
+	for name, value := range selector {
+		if labels[name] != value {
+			return false
+		}
+	}
+	return len(selector) > 0
+}
+
+// container returns the one of a pod with this name and address.
+func (o object) container(name, addr string) container {
+	spec := o.Spec.Template.Spec
+	one := spec.Containers[0]
+	c := container{name: name, addr: addr, ports: map[string]int{}, probes: []string{one.Liveness.HTTPGet.Path, one.Readiness.HTTPGet.Path}}
+	c.grace = time.Duration(spec.Grace-one.Lifecycle.PreStop.Sleep.Seconds) * time.Second
+	fields := map[string]string{"metadata.name": name, "status.podIP": addr}
+	var expand []string
+	for _, e := range one.Env {
+		value := e.Value + fields[e.ValueFrom.FieldRef.FieldPath]
+		c.env, expand = append(c.env, e.Name+"="+value), append(expand, "$("+e.Name+")", value)
+	}
+	for _, arg := range one.Args {
+		c.args = append(c.args, strings.NewReplacer(expand...).Replace(arg))
+	}
+	for _, p := range one.Ports {
+		c.ports[p.Name] = p.Port
+	}
+	for _, from := range one.EnvFrom {
+		c.envFrom = append(c.envFrom, from.SecretRef.Name)
+	}
+	for _, m := range one.Mounts {
+		if m.Path != "/tmp" {
+			c.mounts = append(c.mounts, spec.mounts(m.Name, m.Path)...)
+		}
+	}
+	return c
+}
+
+// mounts returns what a volume brings to a path.
+func (spec podSpec) mounts(volume, path string) (all []mount) {
+	for _, v := range spec.Volumes {
+		if v.Name != volume {
+			continue
+		}
+		if v.Secret.Name != "" {
+			return []mount{{path: path, source: v.Secret.Name}}
+		}
+		for _, source := range v.Projected.Sources {
+			m := mount{path: path, source: source.Secret.Name}
+			for _, item := range source.Secret.Items {
+				m.files = append(m.files, [2]string{item.Key, item.Path})
+			}
+			all = append(all, m)
+		}
+		return all
+	}
+	return []mount{{path: path}} // a claim
+}

@@ -1,0 +1,219 @@
+package deploy
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/internal/systest"
+)
+
+const (
+	rulesFile     = "../../deploy/prometheus/alerts.yml"
+	dashboardFile = "../../deploy/grafana/ringmod.json"
+)
+
+// watched is a cluster that a Prometheus watches.
+type watched struct {
+	*harness.Prometheus
+
+	t        *testing.T
+	fake     *upstreamtest.Server
+	gateways []*harness.Process
+	asked    int // versions of example.com/used
+}
+
+// watch has a Prometheus watch a cluster by the alert rules without their patience: they fire
+// as soon as a cause is seen.
+func watch(t *testing.T, c *harness.Cluster, host harness.Host, fake *upstreamtest.Server, gateways ...*harness.Process) *watched {
+	t.Helper()
+	rules := regexp.MustCompile(`(?m)^ +for: .*\n`).ReplaceAllString(readText(t, rulesFile), "")
+	return &watched{Prometheus: c.StartPrometheus(host, rules), t: t, fake: fake, gateways: gateways}
+}
+
+// use asks each gateway for a new version, and for the one before.
+func (w *watched) use() (failed error) {
+	w.asked++
+	w.fake.Add(upstreamtest.Module{Path: "example.com/used", Version: fmt.Sprintf("v1.0.%d", w.asked)})
+	for _, gateway := range w.gateways {
+		for _, version := range []int{max(1, w.asked-1), w.asked} {
+			for _, kind := range []string{"info", "mod", "zip"} {
+				failed = errors.Join(failed, answers(gateway, fmt.Sprintf("example.com/used/@v/v1.0.%d.%s", version, kind)))
+			}
+		}
+	}
+	return failed
+}
+
+func answers(gateway *harness.Process, name string) error {
+	resp, err := gateway.Client().Get(gateway.URL() + "/" + name)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return fmt.Errorf("%s: %s", name, resp.Status)
+	}
+	return nil
+}
+
+// yields waits until an expression has results, each a number with these labels.
+func (w *watched) yields(what, expr string, labels ...string) {
+	w.t.Helper()
+	w.Eventually(what+" to have data", func() error {
+		_ = w.use()
+		samples, err := w.Query(expr)
+		if err == nil && len(samples) == 0 {
+			err = errors.New("nothing")
+		}
+		for _, s := range samples {
+			if s.Value[1] == "NaN" {
+				err = fmt.Errorf("no number for %v", s.Labels)
+			}
+			for _, name := range labels {
+				if s.Labels[name] == "" {
+					err = fmt.Errorf("%v, without %s", s.Labels, name)
+				}
+			}
+		}
+		if err != nil {
+			return fmt.Errorf("%s yields %w", expr, err)
+		}
+		return nil
+	})
+}
+
+// silent waits until no alert is active.
+func (w *watched) silent(when string) {
+	w.t.Helper()
+	w.Eventually("no alert "+when, func() error {
+		alerts, err := w.Alerts()
+		if err == nil && len(alerts) > 0 {
+			err = fmt.Errorf("active: %v", alerts)
+		}
+		return err
+	})
+}
+
+// fires waits until an alert fires that has this label, while developers use the cluster.
+func (w *watched) fires(name, label, value string) {
+	w.t.Helper()
+	w.Eventually(name, func() error {
+		_ = w.use()
+		alerts, err := w.Alerts()
+		for _, a := range alerts {
+			if a.Labels["alertname"] == name && a.Labels[label] == value && a.State == "firing" {
+				w.t.Logf("%s: %s", name, a.Annotations["summary"])
+				return nil
+			}
+		}
+		return errors.Join(err, fmt.Errorf("active: %v", alerts))
+	})
+}
+
+func readText(t *testing.T, file string) string {
+	t.Helper()
+	text, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+// TestMonitoringHasData runs each expression of the dashboard, and what each alert rule reads,
+// on a cluster that is used: a misspelt metric, label or value yields nothing. Then it upgrades
+// the cluster, during which no alert lasts longer than a node is away.
+func TestMonitoringHasData(t *testing.T) {
+	t.Parallel()
+	fake := upstreamtest.New(t)
+	c, gateways := systest.StartCluster(t, fake, 3, 2, "--sumdb", fake.SumdbKey())
+	cert, key := systest.Certificate(t)
+	c.StartGateway(harness.Spec{Name: "https", Flags: []string{"--tls-cert", cert, "--tls-key", key}})
+	w := watch(t, c, nil, fake, gateways...)
+	read := regexp.MustCompile(`\b(?:ringmod_[a-z0-9_]+|up\b)(?:\{[^}]*\})?`)
+	for _, series := range read.FindAllString(readText(t, rulesFile), -1) {
+		w.yields("an alert rule", series)
+	}
+	for _, panel := range readDashboard(t).Panels {
+		for _, target := range panel.Targets {
+			for _, series := range read.FindAllString(target.filled(), -1) {
+				w.yields(panel.Title, series)
+			}
+			w.yields(panel.Title, target.filled(), target.labels()...)
+		}
+	}
+	for _, name := range []string{"n1", "n2", "n3"} {
+		w.silent("before " + name + " is upgraded")
+		c.Member(name).Stop()
+		if err := w.use(); err != nil {
+			t.Errorf("while %s is away: %v", name, err)
+		}
+		p := c.Restart(name)
+		w.Scrape()
+		p.WaitReady(systest.Timeout)
+	}
+	w.silent("after the upgrade")
+}
+
+// TestPrometheusTakesWhatDocsSay has Prometheus check the configurations in the page, with the
+// rules. Debian's is built without Kubernetes, so that its pods are taken out.
+func TestPrometheusTakesWhatDocsSay(t *testing.T) {
+	t.Parallel()
+	harness.NeedPrometheus(t)
+	blocks := regexp.MustCompile("(?ms)^```yaml\n(rule_files: .*?)^```$").FindAllStringSubmatch(readText(t, "../../docs/operate/monitoring.md"), -1)
+	if len(blocks) == 0 {
+		t.Error("the page has no configuration")
+	}
+	for _, block := range blocks {
+		dir := t.TempDir()
+		config := regexp.MustCompile(` +kubernetes_sd_configs:\n.*\n`).ReplaceAllString(block[1], "")
+		for name, text := range map[string]string{"prometheus.yml": config, "alerts.yml": readText(t, rulesFile)} {
+			if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if out, err := exec.CommandContext(t.Context(), "promtool", "check", "config", filepath.Join(dir, "prometheus.yml")).CombinedOutput(); err != nil {
+			t.Errorf("%v\n%s\n%s", err, out, config)
+		}
+	}
+}
+
+// dashboard is what a test reads of Grafana's.
+type dashboard struct {
+	Panels []struct {
+		Title   string
+		Targets []panelTarget
+	}
+}
+
+type panelTarget struct{ Expr, LegendFormat string }
+
+func readDashboard(t *testing.T) (d dashboard) {
+	t.Helper()
+	if err := json.Unmarshal([]byte(readText(t, dashboardFile)), &d); err != nil {
+		t.Fatal(err)
+	}
+	return d
+}
+
+// filled is the expression with what Grafana puts in for all regions and nodes.
+func (p panelTarget) filled() string {
+	return strings.NewReplacer("$__rate_interval", "1m", "$node", ".+").Replace(p.Expr)
+}
+
+// labels are those that the legend names.
+func (p panelTarget) labels() (names []string) {
+	for _, m := range regexp.MustCompile(`\{\{(.*?)\}\}`).FindAllStringSubmatch(p.LegendFormat, -1) {
+		names = append(names, m[1])
+	}
+	return names
+}

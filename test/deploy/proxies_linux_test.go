@@ -1,0 +1,107 @@
+package deploy
+
+import (
+	"bytes"
+	"errors"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/harness/reserve"
+	"github.com/ringmod/ringmod/test/internal/systest"
+)
+
+// TestPiecesForReverseProxiesKeepOldURLs runs the proxies of docs/deploy/migration.md before a gateway, and asks it as
+// jobs asked the proxy that was there.
+func TestPiecesForReverseProxiesKeepOldURLs(t *testing.T) {
+	t.Parallel()
+	page, err := os.ReadFile("../../docs/deploy/migration.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, proxy := range []struct {
+		title, program string
+		config         string // around the piece
+		args           []string
+	}{
+		{"nginx", "nginx", "daemon off; pid DIR/pid; events {}\nhttp {\naccess_log off; client_body_temp_path DIR/body; proxy_temp_path DIR/proxy;\n" +
+			"fastcgi_temp_path DIR/f; uwsgi_temp_path DIR/u; scgi_temp_path DIR/s;\nPIECE}\n", []string{"-e", "stderr", "-c"}},
+		{"HAProxy", "haproxy", "PIECE", []string{"-db", "-f"}},
+	} {
+		t.Run(proxy.title, func(t *testing.T) {
+			t.Parallel()
+			program, err := lookForServer(proxy.program)
+			if err != nil && os.Getenv("CI") != "true" {
+				t.Skipf("%v: install %s", err, proxy.program)
+			}
+			tokens, fake := filepath.Join(t.TempDir(), "tokens"), systest.NewSampleUpstream(t)
+			if err := os.WriteFile(tokens, []byte("bob BobsOldApiKey1234567 *\n"), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			gateway := systest.ServeVerifying(t, fake, t.TempDir(), "--auth-file", tokens, "--public-url", "https://tools.example.com/api/go/go")
+			cert, key := systest.Certificate(t)
+			addr, dir := reserve.Address(t), t.TempDir()
+			config := strings.NewReplacer("PIECE", fenced(string(page), proxy.title), "DIR", dir).Replace(proxy.config)
+			config = strings.NewReplacer("listen 443", "listen "+addr, "bind :443", "bind "+addr, "127.0.0.1:8080", gateway.HTTP,
+				"/etc/ssl/tools.pem", cert, "/etc/ssl/tools.key", key, "/etc/ssl/tools.all", joined(t, cert, key)).Replace(config)
+			if err := os.WriteFile(dir+"/config", []byte(config), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			startProxy(t, addr, program, append(proxy.args, dir+"/config")...)
+
+			job := harness.NewGo(t, "GOPROXY=https://bob:BobsOldApiKey1234567@"+addr+"/api/go/go,direct", "GOSUMDB="+fake.SumdbKey(), "GOVCS=*:off", "SSL_CERT_FILE="+cert)
+			job.Write("go.mod", "module example.com/work\n")
+			if out := job.Must("get", "example.com/top"); !strings.Contains(out, "added example.com/old v2.0.0+incompatible") {
+				t.Errorf("got %s", out)
+			}
+		})
+	}
+}
+
+// lookForServer also looks where Debian puts servers, which not every PATH has.
+func lookForServer(name string) (string, error) {
+	if path, err := exec.LookPath(name); err == nil {
+		return path, nil
+	}
+	return exec.LookPath("/usr/sbin/" + name)
+}
+
+// joined writes a certificate and its key into one file.
+func joined(t *testing.T, cert, key string) string {
+	t.Helper()
+	first, err := os.ReadFile(cert)
+	second, again := os.ReadFile(key)
+	name := filepath.Join(t.TempDir(), "all")
+	if err := errors.Join(err, again, os.WriteFile(name, append(first, second...), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	return name
+}
+
+// startProxy runs a server until the test ends, and returns when it listens.
+func startProxy(t *testing.T, addr, program string, args ...string) {
+	t.Helper()
+	var out bytes.Buffer
+	cmd := exec.Command(program, args...)
+	cmd.Stdout, cmd.Stderr = &out, &out
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		_ = cmd.Process.Signal(os.Interrupt)
+		if _ = cmd.Wait(); t.Failed() {
+			t.Logf("%s: %s", program, out.String())
+		}
+	})
+	systest.Eventually(t, program+" listens", func() bool {
+		c, err := net.Dial("tcp", addr)
+		if err == nil {
+			c.Close()
+		}
+		return err == nil
+	})
+}

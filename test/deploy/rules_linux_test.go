@@ -1,0 +1,80 @@
+package deploy
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+
+	"github.com/ringmod/ringmod/test/harness"
+)
+
+// TestUpstreamAlertIsOfWhatHurts has an upstream down for an hour beside the host of a repository: it is a page
+// where developers get errors, in the name of the upstream alone, and a ticket in any case.
+func TestUpstreamAlertIsOfWhatHurts(t *testing.T) {
+	t.Parallel()
+	harness.NeedPrometheus(t)
+	const down = `
+rule_files: [alerts.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'ringmod_upstream_host_state{instance="n1",host="mods.example.org"}', values: '2x90'}
+      - {series: 'ringmod_upstream_requests_total{instance="n1",host="mods.example.org",status="0"}', values: '0+1x90'}
+      - {series: 'ringmod_upstream_host_state{instance="n1",host="git.example.com"}', values: '2x90'}
+      - {series: 'ringmod_health{instance="n1",reason="upstream-down"}', values: '1x90'}
+      - {series: 'ringmod_http_requests_total{instance="g1",kind="zip",status="200"}', values: '0+1000x90'}
+      - {series: 'ringmod_http_requests_in_flight{job="ringmod",instance="g1"}', values: '0x90'}
+`
+	for errors, want := range map[string]string{
+		"0+1x90": `
+          - {labels: '{alertname="RingmodUpstreamDown",host="mods.example.org"}', value: 1}
+          - {labels: '{alertname="RingmodDegraded",reason="upstream-down"}', value: 1}`,
+		"0x90": `
+          - {labels: '{alertname="RingmodDegraded",reason="upstream-down"}', value: 1}`, // another upstream serves
+	} {
+		text := down + `
+      - {series: 'ringmod_http_requests_total{instance="g1",kind="zip",status="502"}', values: '` + errors + `'}
+    promql_expr_test:
+      - expr: count by (alertname, host, reason) (ALERTS{alertstate="firing"})
+        eval_time: 80m
+        exp_samples:` + want + "\n"
+		testRules(t, text)
+	}
+}
+
+func TestAlertPagesOnlyWhenNoGatewayReports(t *testing.T) {
+	t.Parallel()
+	harness.NeedPrometheus(t)
+	testRules(t, `
+rule_files: [alerts.yml]
+tests:
+  - interval: 1m
+    input_series: # g1 disappears after 10 minutes; g2 restarts after 20 and disappears after 33
+      - {series: 'ringmod_http_requests_in_flight{job="ringmod",instance="g1"}', values: '0x10 stale'}
+      - {series: 'ringmod_http_requests_in_flight{job="ringmod",instance="g2"}', values: '0x20 stale _ 0x10 stale'}
+      - {series: 'up{job="ringmod",instance="n1"}', values: '1x60'}
+    promql_expr_test:
+      - expr: max_over_time(ALERTS{alertstate="firing"}[35m])
+        eval_time: 35m
+        exp_samples: []
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{alertname="RingmodNoGateway",severity="page"}', value: 1}
+`)
+}
+
+// testRules runs a promtool unit test against the alert rules.
+func testRules(t *testing.T, text string) {
+	t.Helper()
+	dir := t.TempDir()
+	for file, content := range map[string]string{"test.yml": text, "alerts.yml": readText(t, rulesFile)} {
+		if err := os.WriteFile(filepath.Join(dir, file), []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if out, err := exec.CommandContext(t.Context(), "promtool", "test", "rules", filepath.Join(dir, "test.yml")).CombinedOutput(); err != nil {
+		t.Errorf("%v\n%s\n%s", err, out, text)
+	}
+}

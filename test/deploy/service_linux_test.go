@@ -1,0 +1,46 @@
+package deploy
+
+import (
+	"net"
+	"testing"
+
+	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/internal/systest"
+)
+
+// TestRestartedServiceRefusesNoClient restarts a service under clients that connect anew for each request.
+func TestRestartedServiceRefusesNoClient(t *testing.T) {
+	t.Parallel()
+	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0"})
+	s, data := harness.NewService(t), t.TempDir()
+	start := func(addr string) *harness.Process {
+		return s.Start(nil, harness.Binary(t), "serve", "--http-addr", addr, "--grpc-addr", "127.0.0.1:0", "--gossip-addr", "127.0.0.1:0",
+			"--admin-addr", "127.0.0.1:0", "--data-dir", data, "--upstream", fake.URL, "--sumdb", "off")
+	}
+	const own = "127.0.0.77:0" // no other test takes a port there once it is free
+	p := start(own)
+	addr := p.HTTP
+	clients := harness.AskAnew(t, "http://"+addr+"/example.com/m/@v/v1.0.0.info")
+	for range 3 {
+		clients.More(100)
+		p.Stop()
+		if p = start(own); p.HTTP != addr {
+			t.Errorf("the service listens on %s after a restart, want %s", p.HTTP, addr)
+		}
+	}
+	clients.More(100)
+	clients.End()
+	p.Stop()
+	if p = start("localhost:0"); p.HTTP == addr {
+		t.Errorf("the service listens on %s though it was given another address", addr)
+	}
+	// Until it calls exec, a child that another test has forked shares the socket.
+	systest.Eventually(t, "the old address is closed", func() bool {
+		conn, err := net.Dial("tcp", addr)
+		if err == nil {
+			conn.Close()
+		}
+		return err != nil
+	})
+}

@@ -1,0 +1,100 @@
+package harness
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+)
+
+const mainPackage = "github.com/ringmod/ringmod/cmd/ringmod"
+
+var (
+	buildOnce sync.Once //nolint:gochecknoglobals // one build for all tests of a binary
+	binary    string    //nolint:gochecknoglobals // as above
+	errBuild  error     //nolint:gochecknoglobals // as above
+)
+
+// Binary returns the path of a ringmod binary built from the current source. Test packages share one build.
+// It does not use the race detector, so that memory use and timing are realistic, or the PGO profile,
+// which would recompile every package.
+func Binary(t testing.TB) string {
+	t.Helper()
+	buildOnce.Do(func() {
+		dir, err := os.MkdirTemp("", "ringmod-bin-") //nolint:usetesting // outlives the first test
+		if err != nil {
+			errBuild = err
+			return
+		}
+		binary = filepath.Join(dir, "ringmod")
+		errBuild = errors.Join(buildShared(binary), trackSources())
+	})
+	if errBuild != nil {
+		t.Fatal(errBuild)
+	}
+	return binary
+}
+
+// RemoveBinary deletes this process's copy of the binary. Call it from TestMain.
+func RemoveBinary() {
+	if binary != "" {
+		os.RemoveAll(filepath.Dir(binary))
+	}
+}
+
+// buildShared updates the binary in the user's cache directory and copies it to dest. go build compares build IDs
+// and links only if the file is out of date, so the first package of a run links it and the others reuse it.
+// The lock and the copy isolate concurrent runs from different source trees.
+func buildShared(dest string) error {
+	cache, err := os.UserCacheDir()
+	dir := filepath.Join(cache, "ringmod-test")
+	if err != nil || os.MkdirAll(dir, 0o700) != nil {
+		return build(dest)
+	}
+	lock, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
+		return fmt.Errorf("locking %s: %w", dir, err)
+	}
+	shared := filepath.Join(dir, "ringmod")
+	if err := build(shared); err != nil {
+		return err
+	}
+	// If this process wrote the file, a concurrent fork could inherit the descriptor and make exec fail with ETXTBSY.
+	if out, err := exec.Command("cp", shared, dest).CombinedOutput(); err != nil {
+		return fmt.Errorf("copying ringmod: %w\n%s", err, out)
+	}
+	return nil
+}
+
+func build(dest string) error {
+	if out, err := exec.Command("go", "build", "-pgo=off", "-ldflags=-w", "-o", dest, mainPackage).CombinedOutput(); err != nil {
+		return fmt.Errorf("building ringmod: %w\n%s", err, out)
+	}
+	return nil
+}
+
+// trackSources makes the binary's source an input of the test. go test records the files and directories
+// that a test opens, and would otherwise reuse a cached result after a change to a package that the test does not import.
+func trackSources() error {
+	const format = `{{if and .Module .Module.Main}}{{println .Module.GoMod}}{{println .Dir}}` +
+		`{{range .EmbedFiles}}{{$.Dir}}/{{println .}}{{end}}{{end}}`
+	out, err := exec.Command("go", "list", "-pgo=off", "-deps", "-f", format, mainPackage).Output()
+	if err != nil {
+		return fmt.Errorf("listing the source of ringmod: %w", err)
+	}
+	for line := range strings.Lines(string(out)) {
+		if f, err := os.Open(strings.TrimSuffix(line, "\n")); err == nil {
+			f.Close()
+		}
+	}
+	return nil
+}

@@ -1,0 +1,120 @@
+package systest
+
+import (
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"io/fs"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ringmod/ringmod/test/harness"
+)
+
+// Certificate writes one for loopback, which stands for its own authority, and its key.
+func Certificate(t *testing.T) (cert, key string) {
+	t.Helper()
+	return CertificateUntil(t, time.Now().AddDate(1, 0, 0))
+}
+
+func CertificateUntil(t *testing.T, end time.Time) (cert, key string) {
+	t.Helper()
+	s := httptest.NewUnstartedServer(nil)
+	s.StartTLS()
+	defer s.Close()
+	pair := s.TLS.Certificates[0]
+	secret, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
+	if err != nil {
+		t.Fatal(err)
+	}
+	like := s.Certificate()
+	like.NotAfter = end
+	der, err := x509.CreateCertificate(rand.Reader, like, like, like.PublicKey, pair.PrivateKey)
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	cert, key = filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")
+	for file, block := range map[string]*pem.Block{cert: {Type: "CERTIFICATE", Bytes: der}, key: {Type: "PRIVATE KEY", Bytes: secret}} {
+		if err := os.WriteFile(file, pem.EncodeToMemory(block), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, err := tls.LoadX509KeyPair(cert, key); err != nil {
+		t.Fatal(err)
+	}
+	return cert, key
+}
+
+func FilesBelow(t *testing.T, dir string) []string {
+	t.Helper()
+	var files []string
+	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		if err == nil && !d.IsDir() {
+			files = append(files, path)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return files
+}
+
+const PublishToken = "publisher-Zk3uVq8w"
+
+// TokenFile writes a file for --auth-file in which one token may publish.
+func TokenFile(t *testing.T) string {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "tokens")
+	text := "anyone - *\nci " + PublishToken + " * publish=example.com\nreader reader-Zk3uVq8w-x *\n"
+	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return file
+}
+
+// StoredObjects returns the objects that a node holds on its disk, by target.
+func StoredObjects(t *testing.T, c *harness.Cluster, node string) map[string][]byte {
+	t.Helper()
+	root := filepath.Join(c.DataDir(node), "objects")
+	held := make(map[string][]byte)
+	err := filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
+		if err != nil || !e.Type().IsRegular() || strings.HasSuffix(path, "/list") || e.Name() == "supported" {
+			return err
+		}
+		name, _ := filepath.Rel(root, path)
+		held[filepath.ToSlash(name)], err = os.ReadFile(path)
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return held
+}
+
+// CorruptAll flips a bit in the middle of each of a node's objects, in place.
+func CorruptAll(t *testing.T, c *harness.Cluster, node string, objects map[string][]byte) {
+	t.Helper()
+	for name, data := range objects {
+		f, err := os.OpenFile(filepath.Join(c.DataDir(node), "objects", filepath.FromSlash(name)), os.O_WRONLY, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		at := len(data) / 2
+		if _, err := f.WriteAt([]byte{data[at] ^ 4}, int64(at)); err != nil {
+			t.Fatal(err)
+		}
+		f.Close()
+	}
+}
+
+func Tail(text string, lines int) string {
+	all := strings.Split(text, "\n")
+	return strings.Join(all[max(0, len(all)-lines):], "\n")
+}

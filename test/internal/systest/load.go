@@ -1,0 +1,266 @@
+package systest
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"io"
+	"maps"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/test/harness"
+)
+
+// MaxFailures is how many failed requests a load describes.
+const MaxFailures = 10
+
+// Objects is what upstream has: the digest of each object by target.
+type Objects map[string][32]byte
+
+// AddModules makes so many modules, with zips of about size bytes, that upstream has.
+func AddModules(t *testing.T, fake *upstreamtest.Server, name string, n int, size int64) []upstreamtest.Module {
+	t.Helper()
+	var all []upstreamtest.Module
+	for i := range n {
+		all = append(all, upstreamtest.Module{Path: fmt.Sprintf("example.com/%s%d", name, i), Version: "v1.0.0", Pad: size})
+	}
+	fake.Add(all...)
+	return all
+}
+
+// Place puts modules on all their replicas.
+func Place(t *testing.T, c *harness.Cluster, fake *upstreamtest.Server, all []upstreamtest.Module) Objects {
+	t.Helper()
+	for _, m := range all {
+		c.Place(fake, m)
+	}
+	return ObjectsOf(fake, all)
+}
+
+func ObjectsOf(fake *upstreamtest.Server, all []upstreamtest.Module) Objects {
+	objects := Objects{}
+	for _, m := range all {
+		for name, data := range harness.Files(fake, m) {
+			objects[name] = sha256.Sum256(data)
+		}
+	}
+	return objects
+}
+
+// Load is clients that ask gateways for objects, one after the other without a
+// pause, as the go command would: what fails is not tried again.
+type Load struct {
+	Stopping atomic.Bool
+	Clients  sync.WaitGroup
+
+	mu       sync.Mutex
+	Requests []Request
+	failures []string
+	failed   int
+}
+
+// Request is one that a load has made.
+type Request struct {
+	Name  string
+	Start time.Time
+	Took  time.Duration
+}
+
+// Chooser draws what a client asks for next.
+type Chooser func(*rand.Rand) (name string, want [32]byte)
+
+// Any draws one of the objects.
+func (o Objects) Any() Chooser {
+	names := slices.Sorted(maps.Keys(o))
+	return func(random *rand.Rand) (string, [32]byte) {
+		name := Pick(random, names)
+		return name, o[name]
+	}
+}
+
+func Pick[T any](random *rand.Rand, from []T) T { return from[random.IntN(len(from))] }
+
+// StartLoad lets clients ask until finish, each time another of the gateways. Those of a long run never
+// pause; in short ones the clients of several tests share the machine.
+func StartLoad(t *testing.T, clients int, next Chooser, gateways ...*harness.Process) *Load {
+	t.Helper()
+	l, pause := &Load{}, time.Duration(0)
+	if testing.Short() {
+		pause = 10 * time.Millisecond
+	}
+	for i := range clients {
+		random := rand.New(rand.NewPCG(uint64(i), 0))
+		l.Clients.Go(func() {
+			for !l.Stopping.Load() {
+				name, want := next(random)
+				l.ask(Pick(random, gateways), name, want)
+				time.Sleep(pause)
+			}
+		})
+	}
+	t.Cleanup(func() { l.Stopping.Store(true) })
+	return l
+}
+
+func (l *Load) ask(gateway *harness.Process, name string, want [32]byte) {
+	start := time.Now()
+	l.Note(name, start, FetchWhole(gateway, name, want))
+}
+
+// Note counts a request that has ended.
+func (l *Load) Note(name string, start time.Time, err error) {
+	took := time.Since(start)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.Requests = append(l.Requests, Request{name, start, took})
+	if err == nil {
+		return
+	}
+	l.failed++
+	if len(l.failures) < MaxFailures {
+		l.failures = append(l.failures, fmt.Sprintf("%s %s after %v: %v", start.Format("15:04:05.000"), name, took.Round(time.Millisecond), err))
+	}
+}
+
+// FetchWhole reads an object whole and compares it.
+func FetchWhole(gateway *harness.Process, name string, want [32]byte) error {
+	resp, err := gateway.Client().Get(gateway.URL() + "/" + name)
+	if err != nil {
+		return fmt.Errorf("%s: %w", gateway.Name, err)
+	}
+	defer resp.Body.Close()
+	hash := sha256.New()
+	var text strings.Builder
+	to := io.Writer(hash)
+	if resp.StatusCode != http.StatusOK {
+		to = &text
+	}
+	n, err := io.Copy(to, resp.Body)
+	switch {
+	case err != nil:
+		return fmt.Errorf("%s: %s, then after %d bytes: %w", gateway.Name, resp.Status, n, err)
+	case resp.StatusCode != http.StatusOK:
+		return fmt.Errorf("%s: %s: %s", gateway.Name, resp.Status, strings.TrimSpace(text.String()))
+	case [32]byte(hash.Sum(nil)) != want:
+		return fmt.Errorf("%s: wrong bytes", gateway.Name)
+	}
+	return nil
+}
+
+// ReadAll reads all objects through one gateway, one after the other, and
+// returns how long each took, shortest first.
+func ReadAll(t *testing.T, gateway *harness.Process, objects Objects) []time.Duration {
+	t.Helper()
+	var took []time.Duration
+	for _, name := range slices.Sorted(maps.Keys(objects)) {
+		start := time.Now()
+		if err := FetchWhole(gateway, name, objects[name]); err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		took = append(took, time.Since(start))
+	}
+	slices.Sort(took)
+	return took
+}
+
+// ReadTogether is readAll for many objects at once.
+func ReadTogether(t *testing.T, gateway *harness.Process, objects Objects) {
+	t.Helper()
+	names := make(chan string)
+	var readers sync.WaitGroup
+	for range 16 {
+		readers.Go(func() {
+			for name := range names {
+				if err := FetchWhole(gateway, name, objects[name]); err != nil {
+					t.Errorf("%s: %v", name, err)
+				}
+			}
+		})
+	}
+	for name := range objects {
+		names <- name
+	}
+	close(names)
+	readers.Wait()
+}
+
+// WantFetchedOnce checks that upstream received one request for each object, plus at most one for each failover.
+func WantFetchedOnce(t *testing.T, c *harness.Cluster, fake *upstreamtest.Server, objects Objects) {
+	t.Helper()
+	spare := c.Failovers()
+	for name := range objects {
+		got := fake.Count("/" + name)
+		if got < 1 || got > 1+spare {
+			t.Errorf("upstream received %d requests for %s, want 1 and at most %d more after failovers", got, name, spare)
+			continue
+		}
+		spare -= got - 1
+	}
+}
+
+// More waits until so many requests more have been answered.
+func (l *Load) More(t *testing.T, n int) {
+	t.Helper()
+	want := l.Count() + n
+	Eventually(t, fmt.Sprintf("%d requests more", n), func() bool { return l.Count() >= want })
+}
+
+func (l *Load) Count() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.Requests)
+}
+
+// Answered counts the requests that began and ended between from and to.
+func (l *Load) Answered(from, to time.Time) int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	n := 0
+	for _, r := range l.Requests {
+		if !r.Start.Before(from) && r.Start.Add(r.Took).Before(to) {
+			n++
+		}
+	}
+	return n
+}
+
+// Finish ends the load; a request that failed fails the test.
+func (l *Load) Finish(t *testing.T) {
+	t.Helper()
+	l.Stopping.Store(true)
+	l.Clients.Wait()
+	if l.failed > 0 {
+		t.Errorf("%d of %d requests failed:\n%s", l.failed, len(l.Requests), strings.Join(l.failures, "\n"))
+	}
+}
+
+// Report logs how long the requests took that began between from and to; for
+// objects of the kind that some names, nil for all.
+func (l *Load) Report(t *testing.T, what string, from, to time.Time, some func(name string) bool) {
+	t.Helper()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	var took []time.Duration
+	var longest Request
+	for _, r := range l.Requests {
+		if !r.Start.Before(from) && r.Start.Before(to) && (some == nil || some(r.Name)) {
+			took = append(took, r.Took)
+			if r.Took > longest.Took {
+				longest = r
+			}
+		}
+	}
+	if len(took) == 0 {
+		t.Logf("%s: no requests", what)
+		return
+	}
+	slices.Sort(took)
+	t.Logf("%s: %d requests, median %v, p99 %v, longest %v (%s)", what, len(took), took[len(took)/2], took[len(took)*99/100], took[len(took)-1], longest.Name)
+}

@@ -1,0 +1,27 @@
+package systest
+
+import (
+	"fmt"
+	"os"
+	"syscall"
+	"testing"
+)
+
+// MountTmpfs mounts a file system of so many bytes. Without permission the test is skipped,
+// and fails in CI. It cannot be made smaller than what is in it.
+func MountTmpfs(t *testing.T, dir string, bytes int64) (resize func(bytes int64) error) {
+	t.Helper()
+	size := func(n int64) string { return fmt.Sprintf("size=%d", n) }
+	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, size(bytes)); err != nil {
+		if os.Getenv("CI") != "true" {
+			t.Skipf("mounting a tmpfs needs root: %v", err)
+		}
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := syscall.Unmount(dir, syscall.MNT_DETACH); err != nil {
+			t.Error(err)
+		}
+	})
+	return func(n int64) error { return syscall.Mount("", dir, "", syscall.MS_REMOUNT, size(n)) }
+}

@@ -1,0 +1,57 @@
+package systest
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"testing"
+
+	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/wan"
+)
+
+// Regions is a cluster of regions, each at a site of its own with two nodes, a
+// gateway, and a door of its own to the one upstream.
+type Regions struct {
+	*wan.WAN
+
+	Fake     *upstreamtest.Server
+	Cluster  *harness.Cluster
+	Gateways []*harness.Process // one for each site
+	Ports    []uint16           // of the nodes' services
+}
+
+func RegionName(site int) string { return fmt.Sprintf("r%d", site+1) }
+
+func StartRegions(t *testing.T, regions int, path wan.Path) *Regions {
+	t.Helper()
+	w := &Regions{WAN: wan.New(t, regions, path, 1), Fake: upstreamtest.NewUnstarted(t), Cluster: harness.NewCluster(t)}
+	for i, site := range w.Sites {
+		flags := []string{"--upstream", ServeAt(t, site, w.Fake)}
+		for n := range 2 {
+			p := w.Cluster.StartNode(harness.Spec{Name: fmt.Sprintf("%s-n%d", RegionName(i), n+1), Region: RegionName(i), Host: site, Flags: flags})
+			w.Ports = append(w.Ports, netip.MustParseAddrPort(p.GRPC).Port())
+		}
+		w.Gateways = append(w.Gateways, w.Cluster.StartGateway(harness.Spec{Name: RegionName(i) + "-g", Region: RegionName(i), Host: site, Flags: flags}))
+	}
+	w.Cluster.WaitConverged()
+	return w
+}
+
+// ServeAt serves h at a site and returns its URL there.
+func ServeAt(t *testing.T, site *wan.Site, h http.Handler) string {
+	t.Helper()
+	l, err := site.Listen(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := &httptest.Server{Listener: l, Config: &http.Server{Handler: h}}
+	server.Start()
+	t.Cleanup(func() {
+		server.CloseClientConnections()
+		server.Close()
+	})
+	return server.URL
+}

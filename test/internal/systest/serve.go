@@ -1,0 +1,117 @@
+package systest
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ringmod/ringmod/node/upstream"
+	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/test/harness"
+)
+
+// ShortTimeouts are timeouts for tests: long enough for a loaded machine to answer, as
+// only the rows about silence wait for them.
+var ShortTimeouts = upstream.Timeouts{ //nolint:gochecknoglobals // a constant in all but name
+	Connect: 10 * time.Second, TLS: 10 * time.Second, Header: 10 * time.Second, Stall: 3 * time.Second, Retry: 500 * time.Millisecond,
+}
+
+const SumdbName = "sum.upstream.test"
+
+// ServeVerifying starts ringmod in front of fake and its checksum database.
+func ServeVerifying(t *testing.T, fake *upstreamtest.Server, dir string, flags ...string) *harness.Process {
+	t.Helper()
+	return harness.Serve(t, append([]string{
+		"--data-dir", dir, "--upstream", fake.URL, "--sumdb", fake.SumdbKey(), "--log-level", "error",
+	}, flags...)...)
+}
+
+// NoSpool keeps a gateway from keeping zips for a while, so that each request for
+// one goes to a node.
+var NoSpool = []string{"TMPDIR=/nonexistent"} //nolint:gochecknoglobals // a constant in all but name
+
+// StartCluster starts nodes n1, n2 … and gateways g1, g2 … on loopback, every
+// second one without a spool, and waits until they know each other.
+func StartCluster(t *testing.T, fake *upstreamtest.Server, nodes, gateways int, flags ...string) (*harness.Cluster, []*harness.Process) {
+	t.Helper()
+	c := harness.NewCluster(t, slices.Concat([]string{"--upstream", fake.URL}, flags)...)
+	for i := range nodes {
+		c.StartNode(harness.Spec{Name: fmt.Sprintf("n%d", i+1)})
+	}
+	var front []*harness.Process
+	for i := range gateways {
+		s := harness.Spec{Name: fmt.Sprintf("g%d", i+1)}
+		if i%2 == 1 {
+			s.Env = NoSpool
+		}
+		front = append(front, c.StartGateway(s))
+	}
+	c.WaitConverged()
+	return c, front
+}
+
+// WantNoRefetch fails for each of these upstream requests, unless every replica of its object that the test has
+// not disabled was logged as unresponsive. That happens to healthy nodes on an overloaded machine, so only
+// short runs accept it.
+func WantNoRefetch(t *testing.T, c *harness.Cluster, requests []string, disabled ...string) {
+	t.Helper()
+	for _, request := range requests {
+		replicas := c.Replicas("default", strings.TrimPrefix(request, "GET /"))
+		healthy := slices.DeleteFunc(replicas, func(node string) bool { return slices.Contains(disabled, node) })
+		if !testing.Short() || len(healthy) == 0 {
+			t.Errorf("unexpected upstream request %s, healthy replicas: %v", request, healthy)
+			continue
+		}
+		for _, node := range healthy {
+			Eventually(t, fmt.Sprintf("a log line that %s was unresponsive, to explain the upstream request %s", node, request), func() bool {
+				return slices.ContainsFunc(c.Running(), func(p *harness.Process) bool { return loggedUnresponsive(p, node) })
+			})
+		}
+	}
+}
+
+// loggedUnresponsive reports whether p has logged that it stopped sending requests to node.
+func loggedUnresponsive(p *harness.Process, node string) bool {
+	for line := range strings.Lines(p.Log()) {
+		if strings.Contains(line, "peer does not answer") && strings.Contains(line, `"peer":"`+node+`"`) {
+			return true
+		}
+	}
+	return false
+}
+
+// WaitForCopies waits until each object lies on all its replicas.
+func WaitForCopies(t *testing.T, c *harness.Cluster, objects Objects) {
+	t.Helper()
+	Within(t, 2*time.Minute, "every replica has its copies", func() error {
+		for name := range objects {
+			holders := c.Holders(name)
+			for _, node := range c.Replicas("default", name) {
+				if !slices.Contains(holders, node) {
+					return fmt.Errorf("%s is at %v and not at %s", name, holders, node)
+				}
+			}
+		}
+		return nil
+	})
+}
+
+// ServeUnverified starts ringmod in front of fake without a checksum database.
+func ServeUnverified(t *testing.T, fake *upstreamtest.Server) *harness.Process {
+	t.Helper()
+	return harness.Serve(t, "--data-dir", t.TempDir(), "--upstream", fake.URL, "--sumdb", "off", "--log-level", "error")
+}
+
+// Stalls counts failovers from nodes that stopped responding with their connections open. Each may cost
+// an upstream request if the other replica is unavailable. Only short runs, which share the machine, allow any.
+func Stalls(gateways []*harness.Process) (n int) {
+	if !testing.Short() {
+		return 0
+	}
+	for _, gateway := range gateways {
+		n += int(gateway.Metric(`ringmod_cluster_failovers_total{reason="silent"}`))
+	}
+	return n
+}

@@ -1,0 +1,100 @@
+package proxy
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/harness/gitserver"
+	"github.com/ringmod/ringmod/test/internal/systest"
+)
+
+// codeHost is a host with the private repository of git.example.com/group/sub/lib, which an
+// operator's credential helper opens.
+func codeHost(t *testing.T, manner gitserver.Manner) (s *gitserver.Server, gitConfig string) {
+	t.Helper()
+	s = gitserver.New(t)
+	s.Manner = manner
+	s.Repo(chLib).Commit(map[string]string{"go.mod": "module " + chLib + "\n", "lib.go": "package lib\n"}, "v1.0.0")
+	s.Guard("git.example.com/", "bot", "hunter2")
+	gitConfig = filepath.Join(t.TempDir(), "gitconfig")
+	helper := "[credential \"https://git.example.com\"]\n\thelper = \"!f() { echo username=bot; echo password=hunter2; }; f\"\n"
+	if err := os.WriteFile(gitConfig, []byte(helper), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return s, gitConfig
+}
+
+const chLib = "git.example.com/group/sub/lib"
+
+// TestWhatCodeHostsHide asks for a repository and for one that does not exist, with and
+// without a login. "Not found" lets a go command with "direct" in GOPROXY go around ringmod.
+func TestWhatCodeHostsHide(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		name    string
+		manner  gitserver.Manner
+		private string
+		login   bool
+		path    string
+		status  int
+		text    string
+	}{
+		{"GitLab's subgroup with a login", gitserver.GitLab, "git.example.com", true, chLib, http.StatusOK, ""},
+		{"GitLab's subgroup without one", gitserver.GitLab, "git.example.com", false, chLib, http.StatusForbidden, "has no credentials"},
+		{"GitHub's private repository with a login", gitserver.GitHub, "git.example.com", true, chLib, http.StatusOK, ""},
+		{"GitHub's private repository without one", gitserver.GitHub, "git.example.com", false, chLib + ".git", http.StatusForbidden, "has no credentials"},
+		{"GitHub without the repository", gitserver.GitHub, "", false, "git.example.com/group/typo.git", http.StatusNotFound, "if it is private"},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			t.Parallel()
+			s, gitConfig := codeHost(t, test.manner)
+			env := slices.Concat(s.Env(), []string{"HOME=" + t.TempDir(), "NETRC=", "GIT_CONFIG_GLOBAL=", "SSH_AUTH_SOCK=", "GIT_SSH_COMMAND=false"})
+			flags := []string{"--data-dir", t.TempDir(), "--upstream", "direct", "--private", test.private, "--sumdb", "off", "--log-level", "error"}
+			if test.login {
+				flags = append(flags, "--git-config", gitConfig)
+			}
+			p := harness.ServeEnv(t, env, flags...)
+			for _, file := range []string{"v1.0.0.zip", "list"} {
+				got, err := systest.Fetch(t, p.URL()+"/"+test.path+"/@v/"+file)
+				if err != nil || got.Status != test.status || !strings.Contains(got.Body, test.text) {
+					t.Errorf("%s: got %d %.600q, %v, want %d with %q", file, got.Status, got.Body, err, test.status, test.text)
+				}
+			}
+			if refused := s.Refused(); len(refused) > 0 {
+				t.Error(fmt.Sprint("another host was asked: ", refused))
+			}
+		})
+	}
+}
+
+// TestModulesDoNotShareClones gets a private module, and then others whose hosts say that they are in its
+// repository. For those the node has no credentials, or other ones.
+func TestModulesDoNotShareClones(t *testing.T) {
+	t.Parallel()
+	s, _ := codeHost(t, gitserver.Plain)
+	file := filepath.Join(t.TempDir(), "credentials.yaml")
+	entries := "git.example.com: {login: bot, password: hunter2}\nteam.example.com: {login: other, password: other}\n"
+	if err := os.WriteFile(file, []byte(entries), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	env := slices.Concat(s.Env(), []string{"HOME=" + t.TempDir(), "NETRC=", "GIT_CONFIG_GLOBAL=", "SSH_AUTH_SOCK=", "GIT_SSH_COMMAND=false"})
+	p := harness.ServeEnv(t, env, "--data-dir", t.TempDir(), "--upstream", "direct", "--private", "git.example.com,team.example.com", "--sumdb", "off",
+		"--log-level", "error", "--credentials", file)
+	if got, err := systest.Fetch(t, p.URL()+"/"+chLib+"/@v/v1.0.0.zip"); err != nil || got.Status != http.StatusOK {
+		t.Fatalf("got %d %.600q, %v", got.Status, got.Body, err)
+	}
+	for _, module := range []string{"vanity.example.com/lib", "team.example.com/lib"} {
+		s.Name(module, chLib)
+		for _, file := range []string{"v1.0.0.info", "v1.0.0.mod", "v1.0.0.zip"} {
+			if got, err := systest.Fetch(t, p.URL()+"/"+module+"/@v/"+file); err != nil || got.Status != http.StatusForbidden {
+				t.Errorf("%s/@v/%s: got %d %.600q, %v, want a refusal", module, file, got.Status, got.Body, err)
+			}
+		}
+	}
+}

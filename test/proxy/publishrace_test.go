@@ -1,0 +1,150 @@
+package proxy
+
+import (
+	"bytes"
+	"crypto/rand"
+	"crypto/sha256"
+	"fmt"
+	"net/http"
+	"os"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/internal/systest"
+)
+
+const (
+	publishers = 20 // that race for each version
+	parts      = 4  // of a zip, each of which is a step of the race
+)
+
+// race counts the steps of one race: each publisher sends parts, and gets an answer.
+type race struct {
+	left atomic.Int64 // steps until the moment
+	come *work.Latch  // opened then
+}
+
+func newRace(moment int) *race {
+	r := &race{come: work.NewLatch()}
+	r.left.Store(int64(moment))
+	return r
+}
+
+func (r *race) step() {
+	if r.left.Add(-1) == 0 {
+		r.come.Open()
+	}
+}
+
+// sent is a zip that makes a step with each part.
+type sent struct {
+	content *bytes.Reader
+	race    *race
+	left    int // parts
+}
+
+// Read implements io.Reader.
+func (s *sent) Read(p []byte) (int, error) {
+	for ; s.left > 0 && s.content.Len() <= int(s.content.Size())*(s.left-1)/parts; s.left-- {
+		s.race.step()
+	}
+	return s.content.Read(p)
+}
+
+// contest is a cluster of three nodes with an archive, and three gateways.
+type contest struct {
+	*harness.Cluster
+
+	t        *testing.T
+	gateways []*harness.Process
+	pad      []byte
+	slowest  time.Duration // until a gateway had a version
+}
+
+// TestOnePublisherWins has 20 publishers create each version with contents of their own, through
+// three gateways, while a node is killed or stopped: earlier or later in each round.
+func TestOnePublisherWins(t *testing.T) {
+	t.Parallel()
+	rounds, pad := 3, 1<<20
+	if !testing.Short() {
+		rounds, pad = 20, 20<<20
+	}
+	if given, err := strconv.Atoi(os.Getenv("PUBLISHROUNDS")); err == nil {
+		rounds = given
+	}
+	fake, store := upstreamtest.New(t), "file://"+t.TempDir()
+	c := &contest{t: t, Cluster: harness.NewCluster(t, "--upstream", fake.URL, "--sumdb", "off", "--log-level", "error"), pad: make([]byte, pad)}
+	_, _ = rand.Read(c.pad) // it never fails
+	for _, name := range []string{"n1", "n2", "n3"} {
+		c.StartNode(harness.Spec{Name: name, Flags: []string{"--archive", store, "--disk-limit", "500MiB"}})
+	}
+	for _, name := range []string{"g1", "g2", "g3"} {
+		c.gateways = append(c.gateways, c.StartGateway(harness.Spec{Name: name, Flags: []string{"--auth-file", systest.TokenFile(t)}}))
+	}
+	for round := range rounds {
+		c.WaitConverged()
+		victim := []string{"n1", "n2", "n3"}[round%3]
+		c.round(fmt.Sprintf("v1.%d.0", round), victim, 1+round*37%(publishers*(parts+1)))
+		c.Restart(victim)
+	}
+	t.Logf("%d versions, each at all gateways within %v", rounds, c.slowest)
+}
+
+// round has all publish a version, and ends a node at that step.
+func (c *contest) round(version, victim string, moment int) {
+	c.t.Helper()
+	contents, r := make([][]byte, publishers), newRace(moment)
+	statuses, said := make([]int, publishers), make([]string, publishers)
+	for i := range contents {
+		contents[i] = zipOf(c.t, version, strconv.Itoa(i), c.pad)
+	}
+	var publishing sync.WaitGroup
+	for i, content := range contents {
+		publishing.Go(func() {
+			defer r.step()
+			body := &sent{bytes.NewReader(content), r, parts}
+			statuses[i], said[i] = put(c.t, c.gateways[i%3], systest.PublishToken, version, body, int64(len(content)))
+		})
+	}
+	go func() { // a gateway need not read all of a zip
+		publishing.Wait()
+		r.come.Open()
+	}()
+	<-r.come.Opened()
+	if moment%2 == 0 {
+		c.Member(victim).Kill()
+	} else {
+		c.Member(victim).Stop()
+	}
+	publishing.Wait()
+	answered := time.Now()
+	for _, g := range c.gateways {
+		c.Eventually(systest.Timeout, version+" is @latest", func(*harness.Process) error { return isLatest(c.t, g, version) })
+	}
+	c.slowest = max(c.slowest, time.Since(answered))
+	winner := -1
+	for i, status := range statuses {
+		switch {
+		case status == http.StatusConflict:
+		case winner < 0 && (status == http.StatusCreated || status == http.StatusOK):
+			winner = i
+		default:
+			c.t.Errorf("%s: publisher %d got %d %s", version, i, status, said[i])
+		}
+	}
+	if winner < 0 {
+		c.t.Fatalf("%s: no publisher has won", version)
+	}
+	for _, g := range c.gateways {
+		sum, err := systest.Digest(c.t.Context(), g.URL()+"/example.com/lib/@v/"+version+".zip")
+		if err != nil || sum != sha256.Sum256(contents[winner]) {
+			c.t.Errorf("%s: a reader sees other content than the winner's, %v", version, err)
+		}
+	}
+}

@@ -1,0 +1,454 @@
+package proxy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"net/http/httptest"
+	"os/exec"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/harness/gitserver"
+	"github.com/ringmod/ringmod/test/internal/systest"
+)
+
+// away is how long the upstream of a project takes for each answer.
+const away = 10 * time.Millisecond
+
+// project is a main module and the graph of what it needs, all below example.com/<name>.
+type project struct {
+	name          string
+	size          int    // modules, m00, m01 …
+	goMod, source string // of the main module
+}
+
+// newProject makes a graph that is the same each time. Modules require older versions of those
+// behind them than the main module does, which wants the newest of all; a fifth of them is from
+// before go 1.17.
+func newProject(fake *upstreamtest.Server, name string, size int, pad int64) *project {
+	p := &project{name: name, size: size}
+	random := rand.New(rand.NewPCG(uint64(size), 17))
+	p.goMod, p.source = "module example.com/main\n\ngo 1.22\n\n", "package main\n\n"
+	for i := range size {
+		for _, version := range []string{"v1.0.0", "v1.1.0", "v1.2.0"} {
+			goVersion := "1.22"
+			if i%5 == 4 {
+				goVersion = "1.16"
+			}
+			goMod, source := "module "+p.path(i)+"\n\ngo "+goVersion+"\n\n", "package m\n\n"
+			for j := i + 1; j < min(size, i+1+random.IntN(8)); j++ {
+				goMod += fmt.Sprintf("require %s v1.%d.0\n", p.path(j), random.IntN(2))
+				source += fmt.Sprintf("import _ %q\n", p.path(j))
+			}
+			fake.Add(upstreamtest.Module{Path: p.path(i), Version: version, Pad: pad, Files: map[string]string{"go.mod": goMod, "m.go": source}})
+		}
+		p.goMod += "require " + p.path(i) + " v1.2.0\n"
+		p.source += fmt.Sprintf("import _ %q\n", p.path(i))
+	}
+	p.source += "\nfunc main() {}\n"
+	return p
+}
+
+func (p *project) path(i int) string { return fmt.Sprintf("example.com/%s/m%02d", p.name, i) }
+
+// checkout returns a go command in the folder of a new developer.
+func (p *project) checkout(t *testing.T, from *harness.Process, env ...string) *harness.Go {
+	t.Helper()
+	g := harness.NewGo(t, append([]string{"GOPROXY=" + from.URL(), "GOSUMDB=off", "GOFLAGS=-modcacherw -mod=mod"}, env...)...)
+	g.Write("go.mod", p.goMod)
+	g.Write("main.go", p.source)
+	return g
+}
+
+// twice returns what upstream was asked for more than once.
+func twice(fake *upstreamtest.Server) (names []string) {
+	requests := fake.Requests()
+	slices.Sort(requests)
+	for i, name := range requests[min(1, len(requests)):] {
+		if name == requests[i] {
+			names = append(names, name)
+		}
+	}
+	return slices.Compact(names)
+}
+
+// farUpstream returns a fake upstream that is slow.
+func farUpstream(t *testing.T) *upstreamtest.Server {
+	t.Helper()
+	fake := upstreamtest.New(t)
+	fake.Fault("", upstreamtest.Fault{DelayHeader: away})
+	return fake
+}
+
+// commands are what developers run in a project, from an empty module cache.
+func commands() map[string][]string {
+	return map[string][]string{
+		"download": {"mod", "download"}, "build": {"build", "-o", "/dev/null", "."}, "get": {"get", "example.com/get/m03@latest"},
+		"list": {"list", "-m", "all"}, "tidy": {"mod", "tidy"}, "graph": {"mod", "graph"},
+	}
+}
+
+// However many go commands ask at once, behind one address, and whatever is read ahead for them:
+// upstream is asked for each file once, also by several nodes, and by those of two regions.
+func TestReadaheadFetchesEachFileOnce(t *testing.T) {
+	t.Parallel()
+	for name, start := range map[string]func(t *testing.T, fake *upstreamtest.Server) ([]*harness.Process, func() int){
+		"serve": func(t *testing.T, fake *upstreamtest.Server) ([]*harness.Process, func() int) {
+			t.Helper()
+			return []*harness.Process{systest.ServeUnverified(t, fake)}, func() int { return 0 }
+		},
+		"cluster": func(t *testing.T, fake *upstreamtest.Server) ([]*harness.Process, func() int) {
+			t.Helper()
+			c, gateways := systest.StartCluster(t, fake, 3, 1)
+			return gateways, c.Failovers
+		},
+		"regions": func(t *testing.T, fake *upstreamtest.Server) (gateways []*harness.Process, failovers func() int) {
+			t.Helper()
+			c := harness.NewCluster(t, "--upstream", fake.URL)
+			for _, region := range []string{"here", "there"} {
+				for i := range 2 {
+					c.StartNode(harness.Spec{Name: fmt.Sprintf("%s-%d", region, i), Region: region})
+				}
+				gateways = append(gateways, c.StartGateway(harness.Spec{Name: region, Region: region}))
+			}
+			c.WaitConverged()
+			return gateways, c.Failovers
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			fake := farUpstream(t)
+			gateways, failovers := start(t, fake)
+			var developers sync.WaitGroup
+			for command, args := range commands() {
+				p := newProject(fake, command, 30, 4<<10)
+				for i, processors := range []string{"1", "16"} { // and so many requests at a time
+					g := p.checkout(t, gateways[i%len(gateways)], "GOMAXPROCS="+processors)
+					developers.Go(func() {
+						if out, err := g.Run(args...); err != nil {
+							t.Errorf("go %v: %v\n%s", args, err, out)
+						}
+					})
+				}
+			}
+			developers.Wait()
+			if names, excused := twice(fake), failovers(); len(names) > excused {
+				t.Errorf("%d files were fetched more than once, after %d failovers: %q", len(names), excused, names)
+			}
+			used := 0.0
+			for _, gateway := range gateways {
+				used += gateway.Metric(`ringmod_readahead_objects_total{kind="mod",result="used"`)
+			}
+			if used == 0 {
+				t.Error("nothing was read ahead: the test shows nothing")
+			}
+		})
+	}
+}
+
+// What go commands that want no zips cause is not paid for by the upstream.
+func TestReadaheadFetchesNoZipsForModuleGraphs(t *testing.T) {
+	t.Parallel()
+	for _, command := range []string{"graph", "list"} {
+		t.Run(command, func(t *testing.T) {
+			t.Parallel()
+			fake := farUpstream(t)
+			p := newProject(fake, command, 30, 4<<10)
+			node := systest.ServeUnverified(t, fake)
+			p.checkout(t, node).Must(commands()[command]...)
+			node.Stop()
+			for _, request := range fake.Requests() {
+				if path.Ext(request) == ".zip" {
+					t.Errorf("%s, which no client wanted", request)
+				}
+			}
+		})
+	}
+}
+
+// inventory is a node that holds the go.mod of each module of a project, and nothing else.
+func inventory(t *testing.T, fake *upstreamtest.Server, p *project) (dir string) {
+	t.Helper()
+	dir = t.TempDir()
+	node := harness.Serve(t, "--data-dir", dir, "--upstream", fake.URL, "--sumdb", "off", "--readahead", "off")
+	for i := range p.size {
+		if got, err := systest.Fetch(t, node.URL()+"/"+p.path(i)+"/@v/v1.2.0.mod"); err != nil || got.Status != http.StatusOK {
+			t.Fatal(got, err)
+		}
+	}
+	node.Stop()
+	fake.Reset()
+	return dir
+}
+
+// Whoever does not want anything to be fetched gets that from readahead, too, in the middle of a run
+// that reads ahead otherwise.
+func TestReadaheadKeepsToWhatClientsAndOperatorsForbid(t *testing.T) {
+	t.Parallel()
+	first := "GET /example.com/first/@v/v1.0.0.mod"
+	for _, row := range []struct {
+		name   string
+		flags  []string
+		below  string
+		header string
+		want   []string // nil: more than what was asked for
+	}{
+		{name: "nothing forbidden"},
+		{name: "--readahead off", flags: []string{"--readahead", "off"}, want: []string{first}},
+		{name: "--offline", flags: []string{"--offline"}, want: []string{}},
+		{name: "/cached-only/", below: "/cached-only", want: []string{first}},
+		{name: "Disable-Module-Fetch", header: "Disable-Module-Fetch", want: []string{first}},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			t.Parallel()
+			fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/first", Version: "v1.0.0"})
+			p := newProject(fake, "held", 20, 0)
+			node := harness.Serve(t, slices.Concat([]string{"--data-dir", inventory(t, fake, p), "--upstream", fake.URL, "--sumdb", "off"}, row.flags)...)
+			_, _ = systest.Fetch(t, node.URL()+"/example.com/first/@v/v1.0.0.mod") // begins a run
+			for i := range p.size {
+				req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, node.URL()+row.below+"/"+p.path(i)+"/@v/v1.2.0.mod", nil)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if row.header != "" {
+					req.Header.Set(row.header, "true")
+				}
+				resp, err := http.DefaultClient.Do(req)
+				if err != nil {
+					t.Fatal(err)
+				}
+				resp.Body.Close()
+				if resp.StatusCode != http.StatusOK {
+					t.Errorf("%s: %s", req.URL, resp.Status)
+				}
+			}
+			if row.want == nil {
+				systest.Eventually(t, "readahead", func() bool { return len(fake.Requests()) > 1 })
+				return
+			}
+			node.Stop()
+			if got := fake.Requests(); !slices.Equal(got, row.want) {
+				t.Errorf("upstream was asked %q, want %q", got, row.want)
+			}
+		})
+	}
+}
+
+// What no module proxy has is left to the client, which then gets it from its repository. Of private
+// modules no host hears ahead.
+func TestReadaheadNeverAsksVersionControl(t *testing.T) {
+	t.Parallel()
+	const lib = "git.example.com/lib"
+	for _, private := range []string{"", "git.example.com"} {
+		t.Run("private "+private, func(t *testing.T) {
+			t.Parallel()
+			s := gitserver.New(t)
+			s.Repo(lib).Commit(map[string]string{"go.mod": "module " + lib + "\n"}, "v1.0.0")
+			fake := upstreamtest.New(t)
+			for i := range 10 {
+				name := fmt.Sprintf("example.com/m%d", i)
+				fake.Add(upstreamtest.Module{Path: name, Version: "v1.0.0", Files: map[string]string{"go.mod": "module " + name + "\n\nrequire " + lib + " v1.0.0\n"}})
+			}
+			node := harness.ServeEnv(t, append(s.Env(), "GIT_CONFIG_GLOBAL="), "--data-dir", t.TempDir(), "--upstream", fake.URL+",direct", "--private", private, "--sumdb", "off")
+			for i := range 10 {
+				if got, err := systest.Fetch(t, fmt.Sprintf("%s/example.com/m%d/@v/v1.0.0.mod", node.URL(), i)); err != nil || got.Status != http.StatusOK {
+					t.Fatal(got, err)
+				}
+			}
+			want := 0
+			if private == "" {
+				want = 1
+				systest.Eventually(t, "the proxy is asked ahead, in vain", func() bool {
+					return node.Metric(`ringmod_readahead_objects_total{kind="mod",result="missing"`)+node.Metric(`ringmod_readahead_objects_total{kind="mod",result="refused"`) > 0
+				})
+			}
+			if got := fake.Count(lib + "/@v/v1.0.0.mod"); got != want {
+				t.Errorf("the proxy was asked %d times for what is not there, want %d", got, want)
+			}
+			if got := s.Requests(); len(got) > 0 {
+				t.Errorf("version control was asked for what no client wants: %v", got)
+			}
+			if got, err := systest.Fetch(t, node.URL()+"/"+lib+"/@v/v1.0.0.mod"); err != nil || got.Status != http.StatusOK {
+				t.Errorf("a client that wants it gets %d %s, %v", got.Status, got.Body, err)
+			}
+		})
+	}
+}
+
+// An update bot asks for a list, and then for the .info of all versions in it, ten at a time. It
+// causes no request that it does not make itself.
+func TestUpdateBotsAreServedAhead(t *testing.T) {
+	t.Parallel()
+	fake := farUpstream(t)
+	const versions = 60
+	for i := range versions {
+		fake.Add(upstreamtest.Module{Path: "example.com/m", Version: fmt.Sprintf("v1.%d.0", i)})
+	}
+	node := systest.ServeUnverified(t, fake)
+	list, err := systest.Fetch(t, node.URL()+"/example.com/m/@v/list")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var bot errgroup.Group
+	bot.SetLimit(10)
+	for version := range strings.FieldsSeq(list.Body) {
+		bot.Go(func() error {
+			got, err := systest.Fetch(t, node.URL()+"/example.com/m/@v/"+version+".info")
+			if err == nil && got.Status != http.StatusOK {
+				err = errors.New(got.Body)
+			}
+			return err
+		})
+	}
+	if err := bot.Wait(); err != nil {
+		t.Error(err)
+	}
+	if used := node.Metric(`ringmod_readahead_objects_total{kind="info",result="used"`); used < versions/2 {
+		t.Errorf("%v of %d .info files were read ahead", used, versions)
+	}
+	node.Stop()
+	if got := fake.Requests(); len(got) != versions+1 || len(twice(fake)) > 0 {
+		t.Errorf("upstream was asked %d times: %q", len(got), got)
+	}
+}
+
+// A developer who interrupts a download, and begins again, finds what had come.
+func TestReadaheadOutlivesAClientThatIsKilled(t *testing.T) {
+	t.Parallel()
+	fake := farUpstream(t)
+	p := newProject(fake, "killed", 40, 4<<10)
+	node := systest.ServeUnverified(t, fake)
+	ctx, kill := context.WithCancel(t.Context())
+	defer kill()
+	g := p.checkout(t, node)
+	cmd := exec.CommandContext(ctx, "go", "mod", "download")
+	cmd.Dir, cmd.Env = g.Dir, g.Env
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	systest.Eventually(t, "some zips", func() bool { return fake.Count(".zip") > 5 })
+	kill()
+	_ = cmd.Wait()
+	p.checkout(t, node).Must("mod", "download")
+	if names := twice(fake); len(names) > 0 {
+		t.Errorf("%d files were fetched more than once: %q", len(names), names)
+	}
+}
+
+// tired is an upstream that once has enough, and tells for how long.
+type tired struct {
+	*upstreamtest.Server
+
+	mu     sync.Mutex
+	left   int       // requests until then
+	until  time.Time // it wants to be left alone
+	during int       // requests that came all the same
+
+	noticed chan struct{} // closed when the node has received the 429
+}
+
+func (u *tired) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	u.mu.Lock()
+	u.left--
+	now := u.left == 0
+	rest := time.Until(u.until)
+	if now {
+		u.until = time.Now().Add(time.Second)
+	} else if rest > 0 {
+		u.during++
+	}
+	u.mu.Unlock()
+	if rest > 0 { // a response that overtook the 429 would free a slot for another legitimate request
+		select {
+		case <-u.noticed:
+		case <-time.After(rest):
+		}
+	}
+	if now {
+		w.Header().Set("Retry-After", "1")
+		http.Error(w, "slow down, please", http.StatusTooManyRequests)
+		return
+	}
+	u.Server.ServeHTTP(w, r)
+}
+
+// An upstream that wants a pause gets one from readahead as well: only what was on its way comes.
+func TestReadaheadHeedsRetryAfter(t *testing.T) {
+	t.Parallel()
+	const atOnce = 12
+	host := &tired{Server: upstreamtest.NewUnstarted(t), left: 50, noticed: make(chan struct{})}
+	host.Fault("", upstreamtest.Fault{DelayHeader: away})
+	srv := httptest.NewServer(host)
+	t.Cleanup(srv.Close)
+	p := newProject(host.Server, "tired", 40, 4<<10)
+	node := harness.Serve(t, "--data-dir", t.TempDir(), "--upstream", srv.URL, "--sumdb", "off", "--host-requests", strconv.Itoa(atOnce))
+	g := p.checkout(t, node)
+	var developer sync.WaitGroup
+	defer developer.Wait()
+	developer.Go(func() {
+		if out, err := g.Run("mod", "download"); err != nil {
+			t.Errorf("go mod download: %v\n%s", err, out)
+		}
+	})
+	throttled := fmt.Sprintf(`ringmod_upstream_requests_total{host=%q,status="429"}`, srv.Listener.Addr())
+	systest.Eventually(t, "the node receives the 429", func() bool { return node.Metric(throttled) > 0 })
+	close(host.noticed)
+	developer.Wait()
+	host.mu.Lock()
+	defer host.mu.Unlock()
+	if host.until.IsZero() || host.during > atOnce {
+		t.Errorf("%d requests came while the host wanted none, want at most %d", host.during, atOnce)
+	}
+}
+
+// An upstream that goes down in the middle of a download is left alone, and found again.
+func TestReadaheadGetsOverAnUpstreamThatWasDown(t *testing.T) {
+	t.Parallel()
+	fake := farUpstream(t)
+	p := newProject(fake, "down", 40, 4<<10)
+	node := systest.ServeUnverified(t, fake)
+	g := p.checkout(t, node)
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		_, _ = g.Run("mod", "download")
+	}()
+	systest.Eventually(t, "half of the go.mod files", func() bool { return fake.Count(".mod") > 20 })
+	fake.Heal()
+	fake.Fault("", upstreamtest.Fault{Drop: true})
+	<-ended
+	fake.Heal()
+	fake.Reset()
+	fake.Fault("", upstreamtest.Fault{DelayHeader: away})
+	systest.Eventually(t, "the same download", func() bool {
+		_, err := g.Run("mod", "download")
+		return err == nil
+	})
+	if names := twice(fake); len(names) > 0 {
+		t.Errorf("%d files were fetched more than once: %q", len(names), names)
+	}
+}
+
+// On a disk that is too small for a project nothing is fetched ahead that has to go before it is wanted.
+func TestReadaheadFetchesNothingTwiceOnASmallDisk(t *testing.T) {
+	t.Parallel()
+	fake := farUpstream(t)
+	p := newProject(fake, "small", 40, 1<<20)
+	node := harness.Serve(t, "--data-dir", t.TempDir(), "--disk-limit", "20MiB", "--upstream", fake.URL, "--sumdb", "off")
+	p.checkout(t, node).Must("mod", "download")
+	if names := twice(fake); len(names) > 0 {
+		t.Errorf("%d files were fetched more than once: %q", len(names), names)
+	}
+}

@@ -1,0 +1,289 @@
+package storage
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ringmod/ringmod/node/archive/archivetest"
+	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/internal/systest"
+)
+
+// archivePlace is an archive for a test.
+type archivePlace struct {
+	url   string // --archive
+	env   []string
+	plain string // GOPROXY that has its files, without ringmod
+}
+
+// archivePlaces are a folder, and a bucket: of a real server in long runs.
+var archivePlaces = map[string]func(t *testing.T) archivePlace{ //nolint:gochecknoglobals // a table
+	"folder": func(t *testing.T) archivePlace {
+		t.Helper()
+		dir := t.TempDir()
+		return archivePlace{url: "file://" + dir, plain: "file://" + dir}
+	},
+	"bucket": func(t *testing.T) archivePlace {
+		t.Helper()
+		if testing.Short() {
+			s := archivetest.NewServer(t)
+			return archivePlace{url: "s3://modules/go", env: s.Environ(), plain: s.URL + "/modules/go"}
+		}
+		s := archivetest.NewReal(t)
+		files := httptest.NewServer(http.FileServer(http.Dir(s.Folder)))
+		t.Cleanup(files.Close)
+		return archivePlace{url: "s3://modules/go", env: s.Environ(s.URL), plain: files.URL + "/go"}
+	},
+}
+
+// libraries are n modules, one of which has two versions.
+func libraries(n int) []upstreamtest.Module {
+	mods := []upstreamtest.Module{{Path: "example.com/Lib/m0", Version: "v1.0.0"}}
+	for i := range n - 1 {
+		mods = append(mods, upstreamtest.Module{Path: fmt.Sprintf("example.com/Lib/m%d", i), Version: "v1.1.0", Pad: int64(1000 * i)})
+	}
+	return mods
+}
+
+// archiving starts three nodes and a gateway that share an archive.
+func archiving(t *testing.T, place archivePlace, flags ...string) (*harness.Cluster, *harness.Process) {
+	t.Helper()
+	c := harness.NewCluster(t, flags...)
+	for _, name := range []string{"n1", "n2", "n3"} {
+		c.StartNode(harness.Spec{Name: name, Flags: []string{"--archive", place.url}, Env: place.env})
+	}
+	gateway := c.StartGateway(harness.Spec{Name: "g1"})
+	c.WaitConverged()
+	return c, gateway
+}
+
+// sums fetches all files of modules, and returns their hashes.
+func sums(t *testing.T, gateway *harness.Process, mods []upstreamtest.Module) map[string][32]byte {
+	t.Helper()
+	all := make(map[string][32]byte)
+	var mu sync.Mutex
+	var group errgroup.Group
+	group.SetLimit(8)
+	for _, m := range mods {
+		for _, kind := range []string{".info", ".mod", ".zip"} {
+			name := strings.Replace(m.Path, "Lib", "!lib", 1) + "/@v/" + m.Version + kind
+			group.Go(func() error {
+				sum, err := systest.Digest(t.Context(), gateway.URL()+"/"+name)
+				mu.Lock()
+				defer mu.Unlock()
+				all[name] = sum
+				return err
+			})
+		}
+	}
+	if err := group.Wait(); err != nil {
+		t.Fatal(err)
+	}
+	return all
+}
+
+// waitArchived waits until no node has anything left to write, and something was written.
+func waitArchived(t *testing.T, c *harness.Cluster, objects int) {
+	t.Helper()
+	c.Eventually(10*time.Minute, "everything is archived", func(*harness.Process) error {
+		written, waiting := 0.0, 0.0
+		for _, p := range c.Running() {
+			if p.GRPC != "" {
+				written += p.Metric("ringmod_archive_written_total")
+				waiting += p.Metric("ringmod_archive_waiting_objects")
+			}
+		}
+		if waiting > 0 || int(written) < objects {
+			return fmt.Errorf("%v objects are written, %v wait, want %d and 0", written, waiting, objects)
+		}
+		return nil
+	})
+}
+
+// TestClusterStartsAnewFromItsArchive takes the disks of all nodes away, and upstream and checksum
+// database with them. Everything is served as it was, and go commands that ask the archive itself,
+// without ringmod, get the same.
+func TestClusterStartsAnewFromItsArchive(t *testing.T) {
+	t.Parallel()
+	count := 300
+	if testing.Short() {
+		count = 10
+	}
+	for name, open := range archivePlaces {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			place, mods := open(t), libraries(count)
+			fake := upstreamtest.New(t, mods...)
+			flags := []string{"--upstream", fake.URL, "--sumdb", fake.SumdbKey(), "--log-level", "warn"}
+			c, gateway := archiving(t, place, flags...)
+			want := sums(t, gateway, mods)
+			waitArchived(t, c, len(want))
+			for _, p := range c.Running() {
+				p.Stop()
+			}
+			fake.Fault("", upstreamtest.Fault{Drop: true})
+
+			c, gateway = archiving(t, place, flags...) // with empty disks
+			for _, p := range c.Running() {
+				if p.GRPC == "" {
+					continue
+				}
+				const m0 = "example.com/Lib/m0@v1.1.0"
+				if _, said := p.Command(t.Context(), "explain", m0); !strings.Contains(said, "The archive has "+m0) {
+					t.Errorf("explain says of what the archive has\n%s", said)
+				}
+			}
+			for file, sum := range sums(t, gateway, mods) {
+				if sum != want[file] {
+					t.Errorf("%s has other bytes than before", file)
+				}
+			}
+			for who, proxy := range map[string]string{"the cluster": gateway.URL(), "the archive alone": place.plain} {
+				g := harness.NewGo(t, "GOPROXY="+proxy, "GOSUMDB="+fake.SumdbKey())
+				g.Write("go.mod", "module example.com/main\n\ngo 1.21\n")
+				if said := g.Must("get", "example.com/Lib/m0@latest"); !strings.Contains(said, "added example.com/Lib/m0 v1.1.0") {
+					t.Errorf("%s: go get says\n%s", who, said)
+				}
+				all := "module example.com/main\n\ngo 1.21\n"
+				for _, m := range mods[1:] { // without the older version of the first
+					all += "\nrequire " + m.Path + " " + m.Version + "\n"
+				}
+				g.Write("go.mod", all)
+				if said, err := g.Run("mod", "download"); err != nil {
+					t.Errorf("%s: go mod download: %v\n%s", who, err, said)
+				}
+			}
+		})
+	}
+}
+
+// TestArchiveInTroubleCostsNoDownload kills the archive, lets it hang, and has it refuse in every
+// way, while clients fetch. All of them get what they want, and later the archive has everything,
+// written once.
+func TestArchiveInTroubleCostsNoDownload(t *testing.T) {
+	t.Parallel()
+	count, phase := 30, 2*time.Second
+	if !testing.Short() {
+		count, phase = 300, 20*time.Second
+	}
+	s := archivetest.NewServer(t)
+	place := archivePlace{url: "s3://modules", env: s.Environ()}
+	var process *archivetest.Real
+	if !testing.Short() {
+		process = archivetest.NewReal(t)
+		s = archivetest.NewFront(t, process.URL)
+		place.env = process.Environ(s.URL)
+	}
+	mods := libraries(count)
+	fake := upstreamtest.New(t, mods...)
+	c, gateway := archiving(t, place, "--upstream", fake.URL, "--sumdb", fake.SumdbKey(), "--log-level", "error")
+
+	hang := make(chan struct{})
+	moods := []func(*archivetest.Server, http.ResponseWriter, *http.Request) bool{
+		archivetest.Refuse(http.StatusServiceUnavailable), archivetest.Refuse(http.StatusForbidden), archivetest.Refuse(http.StatusInternalServerError),
+		func(*archivetest.Server, http.ResponseWriter, *http.Request) bool { panic(http.ErrAbortHandler) },
+		func(_ *archivetest.Server, _ http.ResponseWriter, r *http.Request) bool {
+			select {
+			case <-hang:
+			case <-r.Context().Done():
+			}
+			return true
+		},
+		func(s *archivetest.Server, _ http.ResponseWriter, r *http.Request) bool { // the answer is lost
+			s.Apply(httptest.NewRecorder(), r)
+			panic(http.ErrAbortHandler)
+		},
+	}
+	if process != nil { // the real one is killed, too, and hangs itself
+		moods = append(moods, nil, nil)
+	}
+	share := (len(mods) + len(moods) - 1) / len(moods)
+	for i, mood := range moods {
+		s.Trouble(mood)
+		switch {
+		case mood != nil:
+		case i == len(moods)-2:
+			process.Kill()
+		default:
+			process.Start()
+			process.Freeze()
+		}
+		began := time.Now()
+		some := mods[min(len(mods), i*share):min(len(mods), (i+1)*share)]
+		sums(t, gateway, some)
+		if took := time.Since(began); took < phase {
+			time.Sleep(phase - took)
+		}
+	}
+	if process != nil {
+		process.Thaw()
+	}
+	close(hang)
+	s.Trouble(nil)
+	waitArchived(t, c, 0)
+	var names []string
+	for _, m := range mods {
+		for _, kind := range []string{".info", ".mod", ".zip"} {
+			names = append(names, "modules/"+strings.Replace(m.Path, "Lib", "!lib", 1)+"/@v/"+m.Version+kind)
+		}
+	}
+	// An object that is still being written to a node's disk is not queued yet.
+	systest.Within(t, systest.Timeout, "all files to be in the archive", func() error {
+		files := s.Files()
+		for _, name := range names {
+			if files[name] == 0 {
+				return fmt.Errorf("%s is missing", name)
+			}
+		}
+		return nil
+	})
+	files := s.Files()
+	for _, name := range names {
+		if files[name] != 1 {
+			t.Errorf("%s was written %d times, want once", name, files[name])
+		}
+	}
+}
+
+// TestDamagedFileInTheArchiveCostsNoDownload puts other bytes in the place of zips, as people and disks do.
+func TestDamagedFileInTheArchiveCostsNoDownload(t *testing.T) {
+	t.Parallel()
+	fake := upstreamtest.New(t)
+	dir := t.TempDir()
+	damages := []func(zip []byte) []byte{
+		func([]byte) []byte { return []byte("garbage\n") },
+		func(zip []byte) []byte { return zip[:len(zip)/2] },
+		func(zip []byte) []byte { return append(bytes.Repeat([]byte{7}, 100), zip[100:]...) },
+	}
+	for i, damage := range damages {
+		m := upstreamtest.Module{Path: fmt.Sprintf("example.com/m%d", i), Version: "v1.0.0", Pad: 20_000}
+		fake.Add(m)
+		folder := filepath.Join(dir, m.Path, "@v")
+		if err := os.MkdirAll(folder, 0o777); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(filepath.Join(folder, "v1.0.0.zip"), damage(fake.Zip(m.Path, m.Version)), 0o666); err != nil {
+			t.Fatal(err)
+		}
+	}
+	p := harness.Serve(t, "--data-dir", t.TempDir(), "--archive", "file://"+dir, "--upstream", fake.URL, "--sumdb", fake.SumdbKey())
+	for i := range damages {
+		path := fmt.Sprintf("example.com/m%d", i)
+		sum, err := systest.Digest(t.Context(), p.URL()+"/"+path+"/@v/v1.0.0.zip")
+		if err != nil || sum != sha256.Sum256(fake.Zip(path, "v1.0.0")) {
+			t.Errorf("damage %d: got other bytes than upstream has, %v", i, err)
+		}
+	}
+}

@@ -1,0 +1,358 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+
+	"golang.org/x/mod/semver"
+
+	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
+	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/harness/reserve"
+	"github.com/ringmod/ringmod/test/internal/systest"
+)
+
+// imports runs 'ringmod import' and wants that status, and each text in what is printed.
+func imports(t *testing.T, node *harness.Process, folder string, status int, wants ...string) string {
+	t.Helper()
+	got, out, stderr := harness.Run(t, nil, "import", "--addr", node.GRPC, folder)
+	for _, want := range wants {
+		if !strings.Contains(out+stderr, want) {
+			t.Errorf("import %s lacks %q", folder, want)
+		}
+	}
+	if got != status || t.Failed() {
+		t.Errorf("import %s: status %d, want %d\n%s%s", folder, got, status, out, stderr)
+	}
+	return out
+}
+
+// body returns what a gateway answers.
+func body(t *testing.T, from *harness.Process, name string) string {
+	t.Helper()
+	got, err := systest.Fetch(t, from.URL()+"/"+name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return got.Body
+}
+
+// replace writes other content into a file of a module cache, nil removes it.
+func replace(t *testing.T, name string, content []byte) {
+	t.Helper()
+	err := os.Remove(name)
+	if err == nil && content != nil {
+		err = os.WriteFile(name, content, 0o600)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// others are modules with all that makes names and proofs differ.
+func others() []upstreamtest.Module {
+	return []upstreamtest.Module{
+		{Path: "example.com/a", Version: "v1.0.0"},
+		{Path: "example.com/a", Version: "v1.1.0", Pad: 1 << 20, Files: map[string]string{
+			"go.mod": "module example.com/a\n\ngo 1.16\n\nrequire example.com/old v1.0.0\n", "a.go": "package a\n",
+		}},
+		{Path: "example.com/old", Version: "v1.0.0"},
+		{Path: "example.com/old", Version: "v1.2.0"},
+		{Path: "example.com/Big/Lib", Version: "v1.0.0-RC1"},
+		{Path: "example.com/plus", Version: "v2.0.0+incompatible"},
+		{Path: "example.com/secret", Version: "v1.0.0"},
+	}
+}
+
+const needsOthers = `module example.com/main
+
+go 1.16
+
+require (
+	example.com/Big/Lib v1.0.0-RC1
+	example.com/a v1.1.0
+	example.com/old v1.2.0
+	example.com/plus v2.0.0+incompatible
+	example.com/secret v1.0.0
+)
+`
+
+// A module cache of a go command goes into a cluster of three nodes: what verifies comes to the nodes
+// that it belongs to, also what upstream has lost since, which lists and @latest name; what does not
+// is named. Then no upstream is needed any more, and go commands verify what they get.
+func TestModuleCacheIsImported(t *testing.T) {
+	t.Parallel()
+	fake := upstreamtest.New(t, others()...)
+	outside := harness.NewGo(t, "GOPROXY="+fake.URL, "GOSUMDB="+fake.SumdbKey(), "GONOSUMDB=example.com/secret")
+	outside.Write("go.mod", needsOthers)
+	outside.Must("mod", "download", "-x", "all")
+	outside.Must("mod", "download", "example.com/a@v1.0.0")
+	fake.Remove("example.com/a", "v1.1.0")
+	fake.Remove("example.com/Big/Lib", "v1.0.0-RC1")
+
+	flags := []string{"--sumdb", fake.SumdbKey(), "--private", "example.com/secret", "--log-level", "error"}
+	alone := []string{"--private-upstream", "off"}
+	c := harness.NewCluster(t, append(flags, "--upstream", fake.URL)...)
+	n1 := c.StartNode(harness.Spec{Name: "n1", Flags: alone})
+	c.StartNode(harness.Spec{Name: "n2", Flags: alone})
+	c.StartNode(harness.Spec{Name: "n3", Flags: alone})
+	gateway := c.StartGateway(harness.Spec{Name: "g1"})
+	c.WaitConverged()
+	if got := body(t, gateway, "example.com/a/@v/list"); got != "v1.0.0\n" {
+		t.Errorf("upstream lists %q", got)
+	}
+
+	download := filepath.Join(outside.ModCache, "cache", "download", "example.com")
+	secret := filepath.Join(download, "secret", "@v", "v1.0.0.ziphash")
+	hash, err := os.ReadFile(secret)
+	if err != nil {
+		t.Fatal(err)
+	}
+	old := filepath.Join(download, "old", "@v", "v1.2.0.zip")
+	replace(t, secret, []byte("h1:47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU="))
+	replace(t, old, fake.Zip("example.com/old", "v1.2.0")[:100])
+	replace(t, filepath.Join(download, "!big", "!lib", "@v", "v1.0.0-!r!c1.info"), nil)
+	imports(t, n1, outside.ModCache, 1, "the file of its hash beside it says h1:47DEQ", "example.com/old/@v/v1.2.0.zip: ", "it came from upstream in its place", " 2 failed")
+	if log := n1.Log(); strings.Contains(log, "checksum_mismatch") {
+		t.Errorf("what a folder has damaged is no error of the node:\n%s", log)
+	}
+	replace(t, secret, hash)
+	imports(t, n1, download, 0, " 2 stored", " 0 failed")
+	imports(t, n1, filepath.Join(download, "a"), 0, " 0 stored")
+
+	for _, name := range []string{"example.com/a/@v/v1.1.0.zip", "example.com/!big/!lib/@v/v1.0.0-!r!c1.info", "example.com/secret/@v/v1.0.0.zip"} {
+		c.Eventually(systest.Timeout, name+" is at its replicas", func(*harness.Process) error {
+			holders := c.Holders(name)
+			for _, id := range c.Replicas("default", name) {
+				if !strings.Contains(strings.Join(holders, " "), id) {
+					return errors.New(strings.Join(holders, " "))
+				}
+			}
+			return nil
+		})
+	}
+	for name, want := range map[string]string{
+		"example.com/a/@v/list": "v1.0.0\nv1.1.0\n", "example.com/a/@latest": string(outsideInfo(t, download)), "example.com/!big/!lib/@v/list": "v1.0.0-RC1\n",
+	} {
+		c.Eventually(systest.Timeout, name+" names what upstream has lost", func(*harness.Process) error {
+			if got := body(t, gateway, name); got != want {
+				return errors.New(got)
+			}
+			return nil
+		})
+	}
+	for _, id := range []string{"n1", "n2", "n3"} {
+		c.Member(id).Stop()
+		c.Restart(id, "--offline")
+	}
+	c.WaitConverged()
+	developerHasAll(t, fake, gateway)
+}
+
+// outsideInfo returns the .info that a module cache has of the version that upstream loses.
+func outsideInfo(t *testing.T, download string) []byte {
+	t.Helper()
+	data, err := os.ReadFile(filepath.Join(download, "a", "@v", "v1.1.0.info"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return data
+}
+
+// developerHasAll has a go command download what needsOthers says, and verify all but the private module.
+func developerHasAll(t *testing.T, fake *upstreamtest.Server, gateway *harness.Process) {
+	t.Helper()
+	g := harness.NewGo(t, "GOPROXY="+gateway.URL(), "GOSUMDB="+fake.SumdbKey(), "GONOSUMDB=example.com/secret")
+	g.Write("go.mod", needsOthers)
+	g.Must("mod", "download", "all")
+	if got := g.Must("list", "-m", "-versions", "example.com/a"); got != "example.com/a v1.0.0 v1.1.0\n" {
+		t.Errorf("go list -m -versions: %q", got)
+	}
+}
+
+// takesOver imports the store of another proxy, and then serves it without any upstream. What an import calls stored
+// outlives a crash, with the records that go commands verify it by.
+func takesOver(t *testing.T, fake *upstreamtest.Server, store string) {
+	t.Helper()
+	dir := t.TempDir()
+	node := systest.ServeVerifying(t, fake, dir, "--private", "example.com/secret", "--private-upstream", "off")
+	imports(t, node, store, 0, " 0 failed")
+	node.Kill()
+	node = harness.Serve(t, "--data-dir", dir, "--offline", "--sumdb", fake.SumdbKey(), "--private", "example.com/secret", "--log-level", "error")
+	imports(t, node, store, 0, " 0 stored")
+	developerHasAll(t, fake, node)
+}
+
+// lay writes the files of others into a folder, under the names that name returns; "" leaves one out.
+func lay(t *testing.T, fake *upstreamtest.Server, name func(m upstreamtest.Module, kind string) string) string {
+	t.Helper()
+	top := t.TempDir()
+	for _, m := range others() {
+		for kind, data := range map[string][]byte{
+			".info": fake.Info(m.Path, m.Version), ".mod": fake.Mod(m.Path, m.Version), ".zip": fake.Zip(m.Path, m.Version),
+		} {
+			to := name(m, kind)
+			if to == "" {
+				continue
+			}
+			to = filepath.Join(top, filepath.FromSlash(to))
+			if err := errors.Join(os.MkdirAll(filepath.Dir(to), 0o755), os.WriteFile(to, data, 0o600)); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	return top
+}
+
+// Stores of other module proxies are taken as they are: one of Athens in the layout that its
+// documentation tells, and folders with the names of the GOPROXY protocol, whole or not.
+func TestStoresOfOtherProxiesAreImported(t *testing.T) {
+	t.Parallel()
+	for store, name := range map[string]func(m upstreamtest.Module, kind string) string{
+		"Athens": func(m upstreamtest.Module, kind string) string {
+			return m.Path + "/" + m.Version + "/" + map[string]string{".info": m.Version + ".info", ".mod": "go.mod", ".zip": "source.zip"}[kind]
+		},
+		"bucket without capitals escaped": func(m upstreamtest.Module, kind string) string {
+			return "proxy/cache/" + m.Path + "/@v/" + m.Version + kind
+		},
+		"copied by way of a disk that has lost the capitals": func(m upstreamtest.Module, kind string) string {
+			return strings.ToLower(m.Path + "/@v/" + m.Version + kind)
+		},
+		"two repositories in a folder": func(m upstreamtest.Module, kind string) string {
+			return map[bool]string{true: "go-local/", false: "go-remote-cache/"}[m.Version == "v1.0.0"] + m.Path + "/@v/" + m.Version + kind
+		},
+		"zips alone": func(m upstreamtest.Module, kind string) string {
+			if kind != ".zip" {
+				return ""
+			}
+			return m.Path + "/@v/" + m.Version + kind
+		},
+	} {
+		t.Run(store, func(t *testing.T) {
+			t.Parallel()
+			fake := upstreamtest.New(t, others()...)
+			takesOver(t, fake, lay(t, fake, name))
+		})
+	}
+}
+
+// Damaged records in a folder keep nothing away, as the checksum database itself can be asked, which is not blamed.
+func TestDamagedProofsInAFolderDoNoHarm(t *testing.T) {
+	t.Parallel()
+	fake := upstreamtest.New(t, others()...)
+	outside := harness.NewGo(t, "GOPROXY="+fake.URL, "GOSUMDB="+fake.SumdbKey(), "GONOSUMDB=example.com/secret")
+	outside.Write("go.mod", needsOthers)
+	outside.Must("mod", "download", "all")
+	damaged := 0
+	err := filepath.WalkDir(filepath.Join(outside.ModCache, "cache", "download", "sumdb"), func(name string, e fs.DirEntry, err error) error {
+		if err != nil || e.IsDir() {
+			return err
+		}
+		data, err := os.ReadFile(name)
+		if err == nil {
+			data[len(data)/2] ^= 1
+			damaged++
+			replace(t, name, data)
+		}
+		return err
+	})
+	if err != nil || damaged == 0 {
+		t.Fatal(damaged, err)
+	}
+	node := systest.ServeVerifying(t, fake, t.TempDir(), "--private", "example.com/secret", "--private-upstream", "off")
+	imports(t, node, outside.ModCache, 0, " 0 failed")
+	if status, said := node.Command(t.Context(), "status"); status != 0 || strings.Contains(said, "Checksum database") {
+		t.Errorf("status %d:\n%s", status, said)
+	}
+}
+
+// The program itself makes its store.
+func TestRealGoproxyStoreIsImported(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("the go command may have to fetch the program; run without -short (make e2e)")
+	}
+	program := filepath.Join(t.TempDir(), "goproxy")
+	if out, err := exec.Command("go", "build", "-C", "bench/goproxy", "-o", program, "github.com/goproxy/goproxy/cmd/goproxy").CombinedOutput(); err != nil {
+		t.Fatalf("building goproxy: %v\n%s", err, out)
+	}
+	fake := upstreamtest.New(t, others()...)
+	store, addr := t.TempDir(), reserve.Address(t)
+	cmd := exec.CommandContext(t.Context(), program, "server", "--address", addr, "--cacher-dir", store, "--temp-dir", t.TempDir())
+	cmd.Env = append(os.Environ(), "GOPROXY="+fake.URL, "GOSUMDB=off", "GOPRIVATE=", "GONOPROXY=", "GONOSUMDB=")
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = cmd.Wait() })
+	systest.Eventually(t, "goproxy listens", func() bool {
+		conn, err := net.Dial("tcp", addr)
+		if err == nil {
+			_ = conn.Close()
+		}
+		return err == nil
+	})
+	g := harness.NewGo(t, "GOPROXY=http://"+addr, "GOSUMDB=off")
+	g.Write("go.mod", needsOthers)
+	g.Must("mod", "download", "all")
+	g.Must("mod", "download", "example.com/a@v1.0.0")
+	takesOver(t, fake, store)
+}
+
+// TestNodesThatImportAtOnceLoseNoVersion has three nodes import versions of one module at the same time,
+// which upstream has lost: the list names all of them.
+func TestNodesThatImportAtOnceLoseNoVersion(t *testing.T) {
+	t.Parallel()
+	fake := upstreamtest.New(t)
+	c := harness.NewCluster(t, "--upstream", fake.URL, "--sumdb", "off", "--log-level", "error")
+	var nodes []*harness.Process
+	for _, name := range []string{"n1", "n2", "n3"} {
+		nodes = append(nodes, c.StartNode(harness.Spec{Name: name}))
+	}
+	gateway := c.StartGateway(harness.Spec{Name: "g1"})
+	c.WaitConverged()
+	const each = 5
+	var importing sync.WaitGroup
+	var want []string
+	for n, node := range nodes {
+		folder := t.TempDir()
+		for i := range each {
+			m := upstreamtest.Module{Path: "example.com/lib", Version: fmt.Sprintf("v1.%d.%d", n, i)}
+			want = append(want, m.Version)
+			fake.Add(m)
+			for name, data := range harness.Files(fake, m) {
+				file := filepath.Join(folder, filepath.FromSlash(name))
+				if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o777), os.WriteFile(file, data, 0o600)); err != nil {
+					t.Fatal(err)
+				}
+			}
+			fake.Remove(m.Path, m.Version)
+		}
+		importing.Go(func() { imports(t, node, folder, 0, " 15 stored", " 0 failed") })
+	}
+	importing.Wait()
+	all := strings.Join(want, "\n") + "\n"
+	c.Eventually(systest.Timeout, "the list has all versions", func(*harness.Process) error {
+		if status, said := nodes[0].Command(t.Context(), "refresh", "example.com/lib"); status != 0 { // or the gateway has it for a minute
+			return errors.New(said)
+		}
+		if got := body(t, gateway, "example.com/lib/@v/list"); sorted(got) != all {
+			return fmt.Errorf("it has\n%s", got)
+		}
+		return nil
+	})
+}
+
+// sorted returns the lines of a list in their order.
+func sorted(list string) string {
+	versions := strings.Fields(list)
+	semver.Sort(versions)
+	return strings.Join(append(versions, ""), "\n")
+}
