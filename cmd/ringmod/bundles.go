@@ -21,15 +21,25 @@ func warmCommand() *cobra.Command {
 	w := &bundle.Warmer{Client: &operate.Client{}}
 	cmd := &cobra.Command{
 		Use:   "warm FILE|MODULE@VERSION...",
-		Short: "Prefetch modules, so that builds do not wait for upstream",
-		Long: "warm fetches modules and their checksum proofs into the cluster.\n\n" +
-			"For a go.mod, a go.work or their directory, it fetches what 'go build', 'go vet', 'go mod tidy' and\n" +
-			"'go list -m all' need, and the required Go toolchain for each --platform. For PROGRAM@VERSION, it fetches\n" +
-			"what 'go install' needs. For any other MODULE@VERSION and for lists (go.sum, vendor/modules.txt, the output\n" +
-			"of 'go list -m all' or 'go mod graph', or one 'module version' per line), it fetches the named versions\n" +
-			"without their requirements. Files are recognized by content; '-' is standard input.\n\n" +
-			"Requests are routed like those of a gateway in the region of the member at --addr. An interrupted warm\n" +
-			"resumes when you run it again. The exit status is 1 if a required file could not be fetched.",
+		Short: "Prefetch modules into the cache",
+		Long: `Fetch modules and their checksum proofs into the cluster, so that builds do not wait for
+upstream. The argument determines what is fetched:
+
+  go.mod, go.work or   everything that 'go build', 'go vet', 'go mod tidy' and
+  their directory      'go list -m all' need, and the required Go toolchain for
+                       each --platform
+  PROGRAM@VERSION      everything that 'go install' needs
+  MODULE@VERSION       that version, without its requirements
+  a list               the listed versions, without their requirements
+
+A list is a go.sum, a vendor/modules.txt, the output of 'go list -m all' or 'go mod
+graph', or a file with one 'module version' per line. The format is detected from the
+content. Use '-' for standard input.
+
+Requests are routed as by a gateway in the region of the member at --addr. To resume
+after an interruption, run the command again.
+
+Exit status: 1 if a required file could not be fetched, 0 otherwise.`,
 		Example: "  ringmod warm go.mod\n" +
 			"  ringmod warm ~/src/*/go.sum --addr node1.example.com:8082\n" +
 			"  go list -m all | ringmod warm -\n" +
@@ -62,23 +72,25 @@ func interruptible(c *operate.Client, do func(ctx context.Context, args []string
 func bindWarm(cmd *cobra.Command, w *bundle.Warmer) {
 	bindClient(cmd, w.Client)
 	cmd.Args = arguments(1, math.MaxInt, settings.Usagef("name a go.mod, a go.sum, a list, or a module@version"))
-	cmd.Flags().IntVar(&w.Parallel, "parallel", 16, "`files` that are fetched at the same time")
-	cmd.Flags().StringVar(&w.Database, "sumdb", "", "checksum `database` whose proofs go with the modules, GOSUMDB syntax; off: none (default: the one of the cluster)")
-	cmd.Flags().StringSliceVar(&w.Platforms, "platform", nil, "`GOOS/GOARCH` pairs whose Go toolchains are included, comma-separated; none: omit toolchains (default: this machine's)")
-	cmd.Flags().Lookup("json").Usage = "print a line of JSON for each file"
-	cmd.Flags().Lookup("timeout").Usage = "how `long` to wait for the cluster"
+	cmd.Flags().IntVar(&w.Parallel, "parallel", 16, "number of files to fetch concurrently")
+	cmd.Flags().StringVar(&w.Database, "sumdb", "", "checksum `database` to include proofs from, in GOSUMDB syntax, or 'off' (default: the cluster's)")
+	cmd.Flags().StringSliceVar(&w.Platforms, "platform", nil, "comma-separated `GOOS/GOARCH` pairs to include Go toolchains for, or 'none' (default: this machine's)")
+	cmd.Flags().Lookup("json").Usage = "print one JSON object per file"
+	cmd.Flags().Lookup("timeout").Usage = "maximum time to wait for the cluster to respond"
 }
 
 func exportCommand() *cobra.Command {
 	x := &bundle.Exporter{Warmer: bundle.Warmer{Client: &operate.Client{}}}
 	cmd := &cobra.Command{
 		Use:   "export --output BUNDLE FILE|MODULE@VERSION...",
-		Short: "Pack modules with their checksum proofs, for a network without internet",
-		Long: "export writes the files that 'ringmod warm' would fetch into a bundle: a tar archive in the layout of the\n" +
-			"GOPROXY protocol, with checksum proofs. See 'ringmod warm --help' for what each argument includes.\n" +
-			"'ringmod import' stores a bundle in another cluster; unpacked, it can be read with GOPROXY=file://.\n\n" +
-			"Anything that is left out is reported. If a required file cannot be fetched, no bundle is written and the\n" +
-			"exit status is 1.",
+		Short: "Write modules to a bundle for an air-gapped network",
+		Long: `Write the files that 'ringmod warm' would fetch to a bundle: a tar archive in the
+GOPROXY layout that includes checksum proofs. See 'ringmod warm --help' for the
+arguments. Load the bundle into another cluster with 'ringmod import', or unpack it and
+use it with GOPROXY=file://.
+
+Omitted files are reported. If a required file cannot be fetched, no bundle is written
+and the exit status is 1.`,
 		Example: "  ringmod export --output deps.tar go.mod\n" +
 			"  ringmod export --output deps.tar --platform linux/amd64,darwin/arm64 go.work\n" +
 			"  ringmod export --output tools.tar golang.org/x/tools/cmd/stringer@latest\n" +
@@ -86,27 +98,33 @@ func exportCommand() *cobra.Command {
 		RunE: interruptible(x.Client, x.Export),
 	}
 	bindWarm(cmd, &x.Warmer)
-	cmd.Flags().StringVarP(&x.Output, "output", "o", "", "`file` of the bundle")
-	cmd.Flags().StringArrayVar(&x.Since, "since", nil, "an earlier `bundle`, whose files are left out; repeatable")
-	cmd.Flags().BoolVar(&x.WithPrivate, "with-private", false, "pack private modules, too, which whoever gets the bundle can read")
+	cmd.Flags().StringVarP(&x.Output, "output", "o", "", "bundle `file` to write")
+	cmd.Flags().StringArrayVar(&x.Since, "since", nil, "omit files that are in this earlier `bundle` (repeatable)")
+	cmd.Flags().BoolVar(&x.WithPrivate, "with-private", false, "include private modules; anyone who has the bundle can read them")
 	return cmd
 }
 
 func importCommand() *cobra.Command {
 	c := &operate.Client{}
 	cmd := &cobra.Command{
-		Use:   "import BUNDLE|FOLDER...",
-		Short: "Store bundles, module caches and stores of other proxies in a cluster, checked as ever",
-		Long: "import gives the modules of bundles and folders to the node at --addr, which checks them as if they came\n" +
-			"from upstream. The other nodes then get what belongs to them. What the node holds is not sent again, so that\n" +
-			"an import can be repeated at any time, and goes on after an interruption.\n\n" +
-			"Bundles of 'ringmod export' bring the proofs of the checksum database: no way to the internet is needed.\n" +
-			"Those that build on each other (--since) may come in any order in one command. '-' is standard input.\n\n" +
-			"A folder is known by what is in it: a module cache ('go env GOMODCACHE'), a store of goproxy or Athens, or\n" +
-			"any folder with the names of the GOPROXY protocol, or a part of one. It is only read. The checksum database\n" +
-			"decides what is stored: nodes ask it, or take its records from the folder. For private modules the hashes\n" +
-			"in the folder count, if it has any. Versions that upstream has lost are served and listed from then on.\n\n" +
-			"What is not stored is named with the reason. The exit status is 1 then; the rest is stored.",
+		Use:   "import BUNDLE|DIR...",
+		Short: "Import bundles, module caches or another proxy's storage",
+		Long: `Upload modules to the node at --addr, which verifies them like upstream downloads and
+replicates them to the other nodes. Files that the node already has are skipped, so you
+can repeat an import or resume it after an interruption.
+
+Bundles from 'ringmod export' include checksum proofs and need no internet access. Pass
+incremental bundles (--since) in one command, in any order. Use '-' for standard input.
+
+A directory can be a module cache ('go env GOMODCACHE'), goproxy or Athens storage, any
+other tree in the GOPROXY layout, or part of one. The format is detected automatically,
+and the directory is not modified. Public modules are verified against the checksum
+database or its records in the directory. Private modules are verified against the
+hashes in the directory, if any. Imported versions are served and listed even if
+upstream no longer has them.
+
+Exit status: 1 if any file was rejected, 0 otherwise. Each rejected file is reported
+with the reason, and the other files are stored.`,
 		Example: "  ringmod import deps.tar --addr node1.example.com:8082\n" +
 			"  ringmod import *.tar\n" +
 			"  ssh outside cat deps.tar | ringmod import -\n" +
@@ -118,6 +136,6 @@ func importCommand() *cobra.Command {
 		}),
 	}
 	bindClient(cmd, c)
-	cmd.Flags().Lookup("json").Usage = "print a line of JSON for each file"
+	cmd.Flags().Lookup("json").Usage = "print one JSON object per file"
 	return cmd
 }

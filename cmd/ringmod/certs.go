@@ -35,15 +35,20 @@ func certsCommand() *cobra.Command {
 	c := &certs{}
 	cmd := &cobra.Command{
 		Use:   "certs DIR",
-		Short: "Make a private CA, certificates and a gossip key for a cluster",
-		Long: "certs fills DIR with what members of a cluster need to trust each other and no others:\n" +
-			"a CA (ca.pem, ca-key.pem), a certificate with its key for each member and operator\n" +
-			"(node-n1.pem, node-n1-key.pem), and a key for gossip (gossip.key).\n\n" +
-			"What DIR holds already is used and kept; --renew makes the named certificates anew.\n" +
-			"A member needs its own pair, ca.pem and gossip.key, and reads new files without a restart.\n" +
-			"Whoever has ca-key.pem can be any member: keep it where none of them runs.\n\n" +
-			"With --folders each member has a folder in DIR, too (n1). Its content goes to /etc/ringmod\n" +
-			"of its machine: the names are those that the units of systemd look for.",
+		Short: "Generate a CA, mTLS certificates and a gossip key",
+		Long: `Generate the files that secure a cluster, in DIR:
+
+  ca.pem, ca-key.pem             private CA
+  node-n1.pem, node-n1-key.pem   certificate and key, one pair per member or operator
+  gossip.key                     gossip encryption key
+
+Existing files are reused; --renew reissues the specified certificates. Each member
+needs its own certificate and key, ca.pem and gossip.key, and reloads them without a
+restart. Anyone who has ca-key.pem can impersonate any member, so do not store it on
+cluster machines.
+
+--folders also creates a directory for each member (DIR/n1), with the file names that
+the systemd units expect. Copy its contents to /etc/ringmod on that member's machine.`,
 		Example: "  ringmod certs certs --node n1 --node n2 --node n3 --gateway g1 --operator me\n" +
 			"  ringmod certs certs --node n4\n" +
 			"  ringmod certs certs --node n1 --renew\n" +
@@ -58,12 +63,12 @@ func certsCommand() *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.SortFlags = false
-	flags.StringVar(&c.cluster, "cluster", defaultCluster, "`name` of the cluster")
-	flags.Var(settings.Words(&c.nodes), "node", "`id` of a node, repeatable")
-	flags.Var(settings.Words(&c.gateways), "gateway", "`id` of a gateway, repeatable")
-	flags.Var(settings.Words(&c.operators), "operator", "`name` of a person who runs the cluster, repeatable")
-	flags.BoolVar(&c.renew, "renew", false, "make certificates anew that are there already")
-	flags.BoolVar(&c.folders, "folders", false, "make a folder for each member, too, with what belongs into /etc/ringmod of its machine")
+	flags.StringVar(&c.cluster, "cluster", defaultCluster, "cluster `name`")
+	flags.Var(settings.Words(&c.nodes), "node", "issue a certificate for the node with this `ID` (repeatable)")
+	flags.Var(settings.Words(&c.gateways), "gateway", "issue a certificate for the gateway with this `ID` (repeatable)")
+	flags.Var(settings.Words(&c.operators), "operator", "issue a certificate for the operator with this `name` (repeatable)")
+	flags.BoolVar(&c.renew, "renew", false, "reissue certificates that already exist")
+	flags.BoolVar(&c.folders, "folders", false, "also create a directory for each member with its files for /etc/ringmod")
 	return cmd
 }
 

@@ -36,17 +36,21 @@ func devCommand() *cobra.Command {
 	d := &dev{options: options{Options: daemon.Options{Parts: daemon.Parts{Node: true, Gateway: true}}}}
 	cmd := &cobra.Command{
 		Use:   "dev",
-		Short: "Run a whole cluster on this machine, to try it out",
-		Long: "dev runs nodes and gateways in one process, with temporary data that is removed when it\n" +
-			"ends, and prints a GOPROXY line for each gateway. The first gateway, node and admin\n" +
-			"address are those of the flags, or any free port where these are taken and were not\n" +
-			"asked for; all others are free ports.\n\n" +
-			"It does what is typed while it runs, a line each:\n" +
-			"  kill n2    end a member as kill -9 does\n" +
-			"  stop n2    end it in order, as for an upgrade\n" +
-			"  start n2   start it again, with its data and addresses\n" +
-			"  add        start one more node\n" +
-			"  status     show what 'ringmod status' does",
+		Short: "Run a temporary cluster on this machine",
+		Long: `Run several nodes and gateways in one process, for evaluation and testing, and print a
+GOPROXY line for each gateway. All data is deleted on exit.
+
+The first gateway and the first node listen on --http-addr, --grpc-addr and
+--admin-addr, or on a free port if a default port is in use. All other members use free
+ports.
+
+While the cluster runs, you can enter these commands on standard input:
+
+  kill n2    simulate a crash (kill -9)
+  stop n2    shut down gracefully, as for an upgrade
+  start n2   restart with the same data and addresses
+  add        add a node
+  status     show the cluster status`,
 		Example: "  ringmod dev\n  ringmod dev --nodes 6 --regions 3 --gateways 3\n  ringmod status",
 		Args:    noArguments,
 		PreRunE: func(cmd *cobra.Command, _ []string) error {
@@ -70,9 +74,9 @@ func devCommand() *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.SortFlags = false
-	flags.IntVar(&d.nodes, "nodes", 3, "how many `nodes`")
-	flags.IntVar(&d.regions, "regions", 1, "how many `regions` they are spread over")
-	flags.IntVar(&d.gateways, "gateways", 1, "how many `gateways`, spread likewise")
+	flags.IntVar(&d.nodes, "nodes", 3, "number of nodes")
+	flags.IntVar(&d.regions, "regions", 1, "number of regions to spread the members across")
+	flags.IntVar(&d.gateways, "gateways", 1, "number of gateways")
 	d.bind(flags)
 	return cmd
 }

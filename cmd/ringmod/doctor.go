@@ -14,11 +14,15 @@ var errBuild = errors.New("a build would fail on this machine: see the lines tha
 func doctorCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "doctor [MODULE[@VERSION]]",
-		Short: "Tell a developer why the go command gets no modules here, and what to paste",
-		Long: "doctor looks at the settings of the go command in PATH, at netrc and at the clock, and asks the\n" +
-			"gateways in GOPROXY: whether they can be reached, are a ringmod, are trusted and know the token. With a\n" +
-			"module it tells whether that can be had. Below what is wrong stands a command that mends it.\n\n" +
-			"It asks no other host and changes nothing. The exit status is 1 when a build would fail.",
+		Short: "Diagnose the go command's proxy setup on this machine",
+		Long: `Check the settings of the go command in PATH, the netrc file and the clock. For each
+gateway in GOPROXY, check connectivity, the TLS certificate and authentication. With a
+module argument, also check that the module can be downloaded. Where possible, each
+problem is followed by a command that fixes it.
+
+No other hosts are contacted, and nothing is changed.
+
+Exit status: 1 if a build would fail, 0 otherwise.`,
 		Example: "  ringmod doctor\n  ringmod doctor golang.org/x/text@v0.31.0",
 		Args:    arguments(0, 1, settings.Usagef("name one module, or none: ringmod doctor [MODULE[@VERSION]]")),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -21,9 +21,9 @@ import (
 func filesCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "files DIR",
-		Short: "Write what packages have beside the program",
-		Long: "files writes a configuration file with every setting (config.yaml), manual pages (man)\n" +
-			"and completions for shells (completions) into DIR.",
+		Short: "Generate files for packaging",
+		Long: `Write a sample configuration file (config.yaml), man pages (man) and shell completions
+(completions) to DIR.`,
 		Hidden: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 || args[0] == "" {
@@ -65,8 +65,8 @@ func writeFiles(root *cobra.Command, dir string) error {
 // configFile returns a configuration file in which every setting is commented out.
 func configFile(root *cobra.Command) string {
 	var b strings.Builder
-	b.WriteString(`# Settings of ringmod. Remove the # before a key to set it; what is there is its default.
-# A variable wins over this file: RINGMOD_HTTP_ADDR over http-addr.
+	b.WriteString(`# ringmod configuration. Each setting is shown with its default; uncomment a line to change it.
+# Environment variables override this file: for example, RINGMOD_HTTP_ADDR overrides http-addr.
 `)
 	var seen []string
 	for _, name := range []string{"serve", "gateway"} { // which have all settings of a process

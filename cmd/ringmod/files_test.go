@@ -75,7 +75,7 @@ func TestShellsDescribeFlagsAsHelpDoes(t *testing.T) {
 	if status := run(t.Context(), []string{"__complete", "serve", "--http"}, &shown, io.Discard); status != 0 {
 		t.Fatalf("exit status %d", status)
 	}
-	if want := "--http-addr\taddress of the GOPROXY protocol"; !strings.Contains(shown.String(), want) {
+	if want := "--http-addr\tlisten address for the GOPROXY protocol"; !strings.Contains(shown.String(), want) {
 		t.Errorf("no %q in %s", want, &shown)
 	}
 }

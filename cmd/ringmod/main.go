@@ -1,25 +1,8 @@
-// Command ringmod is a cache for Go modules: one binary that serves the GOPROXY
-// protocol to developers and keeps what it has served.
+// Command ringmod is a distributed cache for Go modules. It runs nodes and gateways and
+// administers a cluster. Run "ringmod --help" for the list of commands.
 //
-//	ringmod serve      a node and a gateway in one process
-//	ringmod node       a cache node
-//	ringmod gateway    an HTTP gateway, no disk
-//	ringmod dev        a whole cluster on this machine
-//	ringmod status     show the members of a cluster and how they do
-//	ringmod drain      take a node out for good without losing a copy
-//	ringmod forget     take out a node that is lost
-//	ringmod explain    tell where a module belongs and which nodes hold it
-//	ringmod scrub      check what nodes hold, and repair it
-//	ringmod audit      list what upstream has moved or removed
-//	ringmod purge      remove a module from all nodes and keep it removed
-//	ringmod publish    publish a version of a module that has no repository
-//	ringmod doctor     tell a developer why the go command gets no modules
-//	ringmod certs      make certificates for the members of a cluster
-//	ringmod version    print the version
-//
-// Exit status: 0 after an orderly end, 1 when something failed, 2 when the
-// command line, the environment or the configuration file is wrong. Either way
-// one line on standard error says what to do.
+// The exit status is 0 on success, 1 on failure, and 2 if the command line, the environment
+// or the configuration file is invalid. Errors are printed as one line on standard error.
 package main
 
 import (
@@ -81,8 +64,9 @@ func rootCommand() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "ringmod",
 		Short: "A distributed cache for Go modules",
-		Long: "ringmod serves Go modules to the go command, fetches each file from upstream once,\n" +
-			"verifies it against the checksum database and keeps it.",
+		Long: `Ringmod is a distributed cache for Go modules. It serves the GOPROXY protocol, fetches
+each file from upstream once, verifies it against the checksum database, and replicates
+it across nodes.`,
 		Example:       "  ringmod serve\n  GOPROXY=http://127.0.0.1:8080 go mod download",
 		SilenceErrors: true,
 		SilenceUsage:  true,
@@ -95,20 +79,31 @@ func rootCommand() *cobra.Command {
 	root.SetHelpCommand(helpCommand())
 	root.CompletionOptions.HiddenDefaultCmd = true
 	root.SetFlagErrorFunc(badFlag)
-	root.AddCommand(
-		serveCommand(), nodeCommand(), gatewayCommand(), devCommand(), statusCommand(), explainCommand(), drainCommand(), forgetCommand(), scrubCommand(), auditCommand(), purgeCommand(), publishCommand(), refreshCommand(), warmCommand(), exportCommand(), importCommand(),
-		certsCommand(), doctorCommand(), versionCommand(), filesCommand(),
-	)
+	addGroup(root, "server", "Server Commands:", serveCommand(), nodeCommand(), gatewayCommand(), devCommand())
+	addGroup(root, "cluster", "Cluster Commands:", statusCommand(), drainCommand(), forgetCommand(), scrubCommand(), certsCommand())
+	addGroup(root, "module", "Module Commands:", explainCommand(), refreshCommand(), purgeCommand(), publishCommand(), auditCommand())
+	addGroup(root, "transfer", "Prefetch and Transfer Commands:", warmCommand(), exportCommand(), importCommand())
+	root.AddCommand(doctorCommand(), versionCommand(), filesCommand())
 	for _, cmd := range root.Commands() {
 		settings.Lenient(cmd.Flags())
 	}
 	return root
 }
 
+// addGroup adds commands that the help lists under one title.
+func addGroup(root *cobra.Command, id, title string, commands ...*cobra.Command) {
+	root.AddGroup(&cobra.Group{ID: id, Title: title})
+	for _, cmd := range commands {
+		cmd.GroupID = id
+	}
+	root.AddCommand(commands...)
+}
+
 func versionCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:     "version",
-		Short:   "Print the version of ringmod and of the Go that built it",
+		Short:   "Print version information",
+		Long:    `Print the ringmod version, the Go version it was built with, and the platform.`,
 		Example: "  ringmod version",
 		Args:    noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -15,13 +15,14 @@ func explainCommand() *cobra.Command {
 	c := &operate.Client{}
 	return bindClient(&cobra.Command{
 		Use:   "explain MODULE[@VERSION]",
-		Short: "Tell where a module belongs, which nodes hold it, and why it could not be fetched",
-		Long: "explain asks all nodes about the files of a version, or about list and latest of a module, with the\n" +
-			"versions of it that are held:\n" +
-			"which nodes should hold them, which do, since when, from where and with which hash, which say\n" +
-			"that there is no such thing, and how the last attempt to fetch it failed.\n\n" +
-			"The path or URL of a request, as the go command prints it, stands for that file alone. Links to a\n" +
-			"repository or to a page about a module are taken as well.",
+		Short: "Show where a module is cached and why a fetch failed",
+		Long: `Query all nodes about a module version. For each file, show which nodes should store it,
+which nodes do, its age, source and hash, any cached "not found" response, and the last
+fetch error.
+
+Without a version, show the module's version list, @latest and all cached versions. A
+request path or URL, as printed by the go command, selects a single file. Repository
+URLs and module documentation URLs are also accepted.`,
 		Example: "  ringmod explain golang.org/x/mod@v0.42.0\n" +
 			"  ringmod explain golang.org/x/mod\n" +
 			"  ringmod explain http://127.0.0.1:8080/golang.org/x/mod/@v/v0.42.0.zip\n" +
@@ -52,18 +53,26 @@ func purgeCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "purge MODULE[@VERSION]",
 		Short: "Delete a module or version and block it for 30 days",
-		Long: "Purge deletes files from all nodes, gateways and the archive, and blocks them for 30 days.\n" +
-			"Requests get 410 with the reason, and lists and @latest omit the version. Nodes that cannot be\n" +
-			"reached are named; they apply the purge when they next reach another node. You can purge a\n" +
-			"version before it is cached.\n\n" +
-			"Without a version, the whole module is purged; MODULE/... covers all modules below a path, and\n" +
-			"the path or URL of a request covers that file only. Checksum records and the copies that\n" +
-			"developers have downloaded remain.\n\n" +
-			"A published version has no other source, and --lift does not restore it. On a terminal, purge\n" +
-			"asks before it deletes one.\n\n" +
-			"--list shows the purges in force and those lifted within 30 days, with operator and reason.\n\n" +
-			"Exit status: 0 if all nodes and the archive confirmed, 1 otherwise.",
-		Example: "  ringmod purge example.com/leaked@v1.2.3 --reason \"holds a password, use v1.2.4\"\n" +
+		Long: `Delete files from all nodes, gateways and the archive, and block them for 30 days.
+Requests return 410 with the reason, and version lists and @latest omit the version. You
+can purge a version before it is cached.
+
+Without a version, the whole module is purged. MODULE/... selects all modules under a
+path, and a request path or URL selects a single file. Checksum records and files that
+clients have already downloaded remain.
+
+Unreachable nodes are listed in the output. They can serve the purged files until they
+reconnect to another node. A restarted node waits up to 5 seconds for another node, and
+then starts serving even if it has reached none.
+
+A published version has no other source, and --lift does not restore it. On a terminal,
+purge asks for confirmation before deleting one.
+
+--list shows active purges and those lifted in the last 30 days, with operator and
+reason.
+
+Exit status: 0 if all nodes and the archive confirmed, 1 otherwise.`,
+		Example: "  ringmod purge example.com/leaked@v1.2.3 --reason \"contains a password, use v1.2.4\"\n" +
 			"  ringmod purge example.com/leaked\n" +
 			"  ringmod purge example.com/leaked@v1.2.3 --lift\n" +
 			"  ringmod purge --list",
@@ -91,10 +100,10 @@ func purgeCommand() *cobra.Command {
 		},
 	}
 	cmd.Flags().Var(settings.Text(&o.Reason), "reason", "`text` shown to developers who request the module")
-	cmd.Flags().BoolVar(&o.Lift, "lift", false, "end an earlier purge")
+	cmd.Flags().BoolVar(&o.Lift, "lift", false, "lift an earlier purge")
 	cmd.Flags().BoolVar(&o.Force, "force", false, "with --lift: lift even if the archive may still contain the purged files")
-	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "show what would be deleted, and change nothing")
-	cmd.Flags().BoolVar(&yes, "yes", false, "delete published versions without asking")
+	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "show what would be deleted without deleting it")
+	cmd.Flags().BoolVar(&yes, "yes", false, "delete published versions without confirmation")
 	cmd.Flags().BoolVar(&list, "list", false, "list purges instead of adding one")
 	cmd.MarkFlagsMutuallyExclusive("list", "dry-run")
 	cmd.MarkFlagsMutuallyExclusive("lift", "dry-run")
@@ -108,14 +117,17 @@ func refreshCommand() *cobra.Command {
 	c := &operate.Client{}
 	return bindClient(&cobra.Command{
 		Use:   "refresh MODULE...",
-		Short: "Look again at what upstream says of modules, now",
-		Long: "refresh is for who has published a version and does not want to wait: lists and @latest\n" +
-			"are refreshed within 60 s anyway. All nodes and gateways ask upstream again for what they\n" +
-			"remember of the module, its 404s included. MODULE is a module path, MODULE@VERSION to see\n" +
-			"whether that version, branch or commit is there, or PATH/... for all modules of that path\n" +
-			"and below it.\n" +
-			"The exit status is 1 when upstream could not be asked, knows of no such thing, or a member\n" +
-			"was not told.",
+		Short: "Refresh cached version lists from upstream",
+		Long: `Invalidate a module's cached version list, @latest and 404 responses on all nodes and
+gateways, and query upstream again. Run it after releasing a version to make the version
+available immediately. Otherwise, version lists and @latest are refreshed within 60
+seconds.
+
+MODULE@VERSION also checks that the version, branch or commit exists. PATH/... selects
+all modules under a path.
+
+Exit status: 1 if upstream is unreachable, the module or version does not exist, or a
+member was not notified; 0 otherwise.`,
 		Example: "  ringmod refresh example.com/m\n" +
 			"  ringmod refresh example.com/m@v1.2.3\n" +
 			"  ringmod refresh example.com/team/... --json",
@@ -136,16 +148,18 @@ func auditCommand() *cobra.Command {
 	var now bool
 	cmd := &cobra.Command{
 		Use:   "audit [MODULE...]",
-		Short: "List the versions that upstream has moved or removed though they are held",
-		Long: "audit tells of which versions upstream says something else than when they were fetched: the\n" +
-			"tag is another commit now, or every source says that there is no such version. What is held\n" +
-			"stays and is served on. Nodes look at each version within 14 days by themselves; with --now\n" +
-			"they do it at once, for the modules that are named or for all, gently, and what they have\n" +
-			"found comes at the end.\n\n" +
-			"MODULE/... is all modules below a path. REQUESTS is about how often the version was asked\n" +
-			"for lately: a request counts half for every day that it lies back.\n\n" +
-			"Exit status: 0 when all nodes have answered, whatever was found; 1 when some have not, or\n" +
-			"upstream could not be asked.",
+		Short: "List cached versions that were retagged or deleted upstream",
+		Long: `List cached versions whose tag now points to a different commit, or that no longer exist
+at any upstream. The cached files are still served.
+
+Nodes check every version in the background within 14 days. With --now, they check the
+given modules, or all modules, immediately at a limited rate. MODULE/... selects all
+modules under a path.
+
+The REQUESTS column estimates recent requests, with a half-life of one day.
+
+Exit status: 1 if a node did not respond or upstream was unreachable, 0 otherwise.
+Findings do not affect the exit status.`,
 		Example: "  ringmod audit\n" +
 			"  ringmod audit --now example.com/lib example.com/team/...\n" +
 			"  ringmod audit --json | jq '.findings[] | select(.closed_age == null)'",
@@ -158,7 +172,7 @@ func auditCommand() *cobra.Command {
 		},
 	}
 	bindClient(cmd, c)
-	cmd.Flags().BoolVar(&now, "now", false, "ask upstream about all these versions at once")
-	cmd.Flags().Lookup("timeout").Usage = "how `long` to wait for a sign of life"
+	cmd.Flags().BoolVar(&now, "now", false, "check upstream now instead of reporting only earlier findings")
+	cmd.Flags().Lookup("timeout").Usage = "maximum time to wait between progress updates"
 	return cmd
 }

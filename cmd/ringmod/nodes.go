@@ -18,12 +18,12 @@ import (
 func bindClient(cmd *cobra.Command, c *operate.Client) *cobra.Command {
 	flags := cmd.Flags()
 	flags.SortFlags = false
-	flags.StringVar(&c.Addr, "addr", "127.0.0.1:8082", "`host:port` of the gRPC services of any member; of several, with commas between, the first that answers")
-	flags.BoolVar(&c.JSON, "json", false, "print the answer as JSON, for programs")
-	flags.DurationVar(&c.Timeout, "timeout", 10*time.Second, "how `long` to wait for the answer")
-	flags.Var(settings.Path(&c.PeerCert), "peer-cert", "certificate `file` of an operator or member; see 'ringmod certs'")
-	flags.Var(settings.Path(&c.PeerKey), "peer-key", "key `file` of --peer-cert")
-	flags.Var(settings.Path(&c.PeerCA), "peer-ca", "`file` of the authorities that sign members' certificates")
+	flags.StringVar(&c.Addr, "addr", "127.0.0.1:8082", "gRPC `host:port` of any cluster member, or a comma-separated list; the first to respond is used")
+	flags.BoolVar(&c.JSON, "json", false, "print output as JSON")
+	flags.DurationVar(&c.Timeout, "timeout", 10*time.Second, "maximum time to wait for a response")
+	flags.Var(settings.Path(&c.PeerCert), "peer-cert", "mTLS certificate `file` of an operator or member; see 'ringmod certs'")
+	flags.Var(settings.Path(&c.PeerKey), "peer-key", "private key `file` for --peer-cert")
+	flags.Var(settings.Path(&c.PeerCA), "peer-ca", "CA certificate `file` for verifying members")
 	cmd.PreRunE = func(*cobra.Command, []string) error {
 		c.Out, c.ErrOut = cmd.OutOrStdout(), cmd.ErrOrStderr()
 		from, err := complete(cmd)
@@ -40,11 +40,17 @@ func statusCommand() *cobra.Command {
 	watch := false
 	cmd := bindClient(&cobra.Command{
 		Use:   "status",
-		Short: "Show the members of a cluster and whether all is well",
-		Long: "status asks one member for all: which members are up, how full the nodes are, how the upstreams do.\n" +
-			"Below that stands the verdict: ok, degraded (developers are served, with less speed or safety) or\n" +
-			"failing (they get errors), and for each reason what it means for them and what to do.\n\n" +
-			"The exit status is 1 when something fails or no member answers.",
+		Short: "Show cluster members and health",
+		Long: `Show the state and disk usage of every member and the state of the upstream hosts,
+followed by the overall status:
+
+  ok         no problems
+  degraded   clients are served, with reduced performance or redundancy
+  failing    clients receive errors
+
+Each problem is listed with its health code, its impact and the fix.
+
+Exit status: 1 if the cluster is failing or no member responds, 0 otherwise.`,
 		Example: "  ringmod status\n" +
 			"  ringmod status --watch --addr n1.example.com:8082,n2.example.com:8082\n" +
 			"  ringmod status --addr n1.example.com:8082 --peer-cert operator-me.pem --peer-key operator-me-key.pem --peer-ca ca.pem\n" +
@@ -57,7 +63,7 @@ func statusCommand() *cobra.Command {
 			return c.Status(cmd.Context())
 		},
 	}, c)
-	cmd.Flags().BoolVar(&watch, "watch", false, "show it again every 2 seconds")
+	cmd.Flags().BoolVar(&watch, "watch", false, "refresh the status every 2 seconds")
 	return cmd
 }
 
@@ -66,21 +72,24 @@ func drainCommand() *cobra.Command {
 	var streams time.Duration
 	cmd := &cobra.Command{
 		Use:   "drain NODE",
-		Short: "Take a node out for good without losing a copy",
-		Long: "drain lets a node leave: the others pull what they lack of what it holds, the downloads that\n" +
-			"run finish, its process ends by itself. The command shows how far that is, and ends when it is\n" +
-			"done. Interrupting the command stops nothing: the node goes on leaving, also after it was\n" +
-			"stopped or killed and started again; run the command once more to look on.\n" +
-			"A node that is started again after it has left joins anew: tell whatever restarts it.\n\n" +
-			"To restart or upgrade a node, do not drain it: stop it with SIGTERM. For a node that is lost see\n" +
-			"'ringmod forget'.",
+		Short: "Hand off a node's data and remove it from the cluster",
+		Long: `Decommission a node without losing replicas. The node hands off its data to the other
+nodes, finishes active downloads, and exits. The command shows progress until the node
+has left.
+
+The drain continues if you interrupt the command or restart the node. Run the command
+again to resume watching. A node that is restarted after it has left rejoins the
+cluster, so disable automatic restarts.
+
+To restart or upgrade a node, stop it with SIGTERM instead. To remove a failed node, use
+'ringmod forget'.`,
 		Example: "  ringmod drain n3\n  ringmod drain n3 --addr n1.example.com:8082 --stream-timeout 5m",
 		Args:    oneNode,
 		RunE:    func(cmd *cobra.Command, args []string) error { return c.Drain(cmd.Context(), args[0], streams) },
 	}
 	bindClient(cmd, c)
-	cmd.Flags().Lookup("timeout").Usage = "how `long` to wait for a sign of life"
-	cmd.Flags().DurationVar(&streams, "stream-timeout", 30*time.Second, "how `long` downloads that run may take to finish in the end")
+	cmd.Flags().Lookup("timeout").Usage = "maximum time to wait between progress updates"
+	cmd.Flags().DurationVar(&streams, "stream-timeout", 30*time.Second, "maximum time for active downloads to finish after the handoff")
 	return cmd
 }
 
@@ -89,17 +98,18 @@ func forgetCommand() *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
 		Use:   "forget NODE",
-		Short: "Take out a node that is lost and will not come back",
-		Long: "forget tells the cluster that a node which is down will not come back: others take its share\n" +
-			"over at once, and copy among themselves what it held. Without the command that happens after\n" +
-			"10 minutes, where at least half of the nodes of its region are up. A node that comes back all the\n" +
-			"same is in again.",
+		Short: "Remove a failed node from the cluster",
+		Long: `Remove a node that is down and will not return. The remaining nodes immediately take
+over its partitions and re-replicate its data.
+
+The cluster does this automatically after 10 minutes if at least half of the nodes in
+the region are up. A forgotten node that comes back rejoins the cluster.`,
 		Example: "  ringmod forget n3\n  ringmod forget n3 --addr n1.example.com:8082",
 		Args:    oneNode,
 		RunE:    func(cmd *cobra.Command, args []string) error { return c.Forget(cmd.Context(), args[0], force) },
 	}
 	bindClient(cmd, c)
-	cmd.Flags().BoolVar(&force, "force", false, "also a node that seems up; it is in again when it hears of that")
+	cmd.Flags().BoolVar(&force, "force", false, "forget the node even if it appears to be up; a running node rejoins")
 	return cmd
 }
 
@@ -117,13 +127,17 @@ func scrubCommand() *cobra.Command {
 	var rate string
 	cmd := &cobra.Command{
 		Use:   "scrub [NODE...]",
-		Short: "Check what nodes hold, and get again what has become bad",
-		Long: "scrub has nodes read what they hold and compare it with what was recorded when it was stored:\n" +
-			"those named, or all that are up. Nodes do so by themselves, each object within 30 days; scrub does\n" +
-			"it now, for everything that was not checked within a day. A bad copy goes into quarantine and is\n" +
-			"got again from another node, from upstream only where no node has it. Interrupt it at any time:\n" +
-			"what was checked is remembered.\n\n" +
-			"The exit status is 1 when something bad could not be got again or a node did not finish.",
+		Short: "Verify cached files and repair corrupt ones",
+		Long: `Verify the files on the given nodes, or on all nodes that are up, against their stored
+checksums. A corrupt file is quarantined and restored from another node, or from
+upstream if no node has it.
+
+Nodes verify every object in the background within 30 days. This command immediately
+verifies all objects that were not verified in the last 24 hours. Progress is saved, so
+you can interrupt it at any time.
+
+Exit status: 1 if a corrupt file could not be repaired or a node did not finish, 0
+otherwise.`,
 		Example: "  ringmod scrub\n" +
 			"  ringmod scrub n1 n2 --all --rate 20MiB\n" +
 			"  ringmod scrub --json | jq 'select(.findings != [])'",
@@ -140,8 +154,8 @@ func scrubCommand() *cobra.Command {
 		},
 	}
 	bindClient(cmd, c)
-	cmd.Flags().StringVar(&rate, "rate", "", "how much each node may read per second, such as `20MiB`; default 50MiB")
-	cmd.Flags().BoolVar(&req.All, "all", false, "check also what was checked within the last day")
-	cmd.Flags().Lookup("timeout").Usage = "how `long` to wait for a sign of life"
+	cmd.Flags().StringVar(&rate, "rate", "", "maximum `size` that each node reads per second, such as 20MiB (default: 50MiB)")
+	cmd.Flags().BoolVar(&req.All, "all", false, "also verify objects that were verified in the last 24 hours")
+	cmd.Flags().Lookup("timeout").Usage = "maximum time to wait between progress updates"
 	return cmd
 }

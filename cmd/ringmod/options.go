@@ -30,96 +30,96 @@ func (o *options) bind(flags *pflag.FlagSet) {
 	}
 	o.bindSources(flags)
 	if o.Gateway {
-		flags.Var(settings.Path(&o.TLSCert), "tls-cert", "certificate `file`: serve developers over HTTPS")
-		flags.Var(settings.Path(&o.TLSKey), "tls-key", "key `file` of --tls-cert")
-		flags.StringVar(&o.PublicURL, "public-url", "", "`URL` at which clients reach this gateway behind an ingress or proxy, such as https://tools.example.com/go")
-		flags.Var(settings.Items(&o.VanityHosts), "vanity-host", "`host` in module paths, such as go.example.com, repeatable: what its name leads to this gateway asks for is answered in its place")
-		flags.Var(settings.Path(&o.AuthFile), "auth-file", "`file` of tokens and what each may read, a line for each: 'name token patterns', such as 'ci 4f0c… *'")
+		flags.Var(settings.Path(&o.TLSCert), "tls-cert", "TLS certificate `file` for serving clients over HTTPS")
+		flags.Var(settings.Path(&o.TLSKey), "tls-key", "private key `file` for --tls-cert")
+		flags.StringVar(&o.PublicURL, "public-url", "", "external `URL` of this gateway behind an ingress or reverse proxy, such as https://tools.example.com/go")
+		flags.Var(settings.Items(&o.VanityHosts), "vanity-host", "vanity import `host` whose go-get requests this gateway serves, such as go.example.com (repeatable)")
+		flags.Var(settings.Path(&o.AuthFile), "auth-file", "token `file` that enables client authentication, with one 'name token patterns' entry per line")
 		o.bindHooks(flags)
 	}
 	o.bindCommon(flags)
 }
 
 func (o *options) bindHooks(flags *pflag.FlagSet) {
-	flags.Var(settings.Path(&o.HookSecretFile), "hook-secret-file", "`file` of secrets, one a line: listen to code hosts that tell of pushes (POST /-/hooks/push)")
+	flags.Var(settings.Path(&o.HookSecretFile), "hook-secret-file", "`file` of webhook secrets, one per line; enables push webhooks at POST /-/hooks/push")
 }
 
 func (o *options) bindAddrs(flags *pflag.FlagSet) {
 	if o.Gateway {
-		flags.StringVar(&o.HTTPAddr, "http-addr", "127.0.0.1:8080", "`address` of the GOPROXY protocol, /healthz, /readyz and the web page")
+		flags.StringVar(&o.HTTPAddr, "http-addr", "127.0.0.1:8080", "listen `address` for the GOPROXY protocol, /healthz, /readyz and the web page")
 	}
 	if o.Node {
-		flags.StringVar(&o.GRPCAddr, "grpc-addr", "127.0.0.1:8082", "`address` of the node's gRPC services")
+		flags.StringVar(&o.GRPCAddr, "grpc-addr", "127.0.0.1:8082", "listen `address` for gRPC requests from members and operators")
 	}
-	flags.StringVar(&o.AdminAddr, "admin-addr", "127.0.0.1:8081", "`address` of /metrics, /debug/pprof, /healthz and /readyz")
+	flags.StringVar(&o.AdminAddr, "admin-addr", "127.0.0.1:8081", "listen `address` for /metrics, /debug/pprof, /healthz and /readyz")
 }
 
 func (o *options) bindMember(flags *pflag.FlagSet) {
-	flags.StringVar(&o.GossipAddr, "gossip-addr", "127.0.0.1:8083", "`address` of cluster membership, UDP and TCP")
-	flags.StringVar(&o.AdvertiseAddr, "advertise-addr", "", "`IP` that other members reach this one at (default: the one it listens on)")
-	flags.Var(settings.Words(&o.Join), "join", "`host:port` where a member gossips, repeatable; names are resolved anew at each attempt")
+	flags.StringVar(&o.GossipAddr, "gossip-addr", "127.0.0.1:8083", "listen `address` for membership gossip (UDP and TCP)")
+	flags.StringVar(&o.AdvertiseAddr, "advertise-addr", "", "`IP` address that other members use to reach this one (default: the listen address)")
+	flags.Var(settings.Words(&o.Join), "join", "gossip `host:port` of a cluster member; DNS names are resolved on every attempt (repeatable)")
 	if o.Gateway && !o.Node {
-		flags.Var(settings.Words(&o.ViewFrom), "view-from", "`host:port` of a node's gRPC, repeatable: learn the members from there instead of by gossip, whatever --join says")
+		flags.Var(settings.Words(&o.ViewFrom), "view-from", "gRPC `host:port` of a node to get the membership from instead of gossip; overrides --join (repeatable)")
 	}
-	flags.StringVar(&o.NodeID, "node-id", "", "`name` of this member (default: that in its certificate; without one the host name, which a node keeps in its data folder)")
-	flags.StringVar(&o.Region, "region", "default", "`region` of this process")
-	flags.StringVar(&o.Zone, "zone", "", "`zone` of this process within its region")
-	flags.Var(settings.Path(&o.GossipKeyFile), "gossip-key-file", "`file` of keys that encrypt gossip, the first one is used; see 'ringmod certs'")
-	flags.Var(settings.Path(&o.PeerCert), "peer-cert", "certificate `file` of this member; see 'ringmod certs'")
-	flags.Var(settings.Path(&o.PeerKey), "peer-key", "key `file` of --peer-cert")
-	flags.Var(settings.Path(&o.PeerCA), "peer-ca", "`file` of the authorities that sign members' certificates")
-	flags.BoolVar(&o.Insecure, "insecure", false, "listen beyond loopback without certificates or a gossip key: any process that reaches this one is believed")
+	flags.StringVar(&o.NodeID, "node-id", "", "unique `name` of this member (default: the name in its certificate, or else the host name, which a node saves in --data-dir)")
+	flags.StringVar(&o.Region, "region", "default", "`name` of the region this member is in")
+	flags.StringVar(&o.Zone, "zone", "", "`name` of the availability zone within the region")
+	flags.Var(settings.Path(&o.GossipKeyFile), "gossip-key-file", "`file` of gossip encryption keys, the first of which encrypts; see 'ringmod certs'")
+	flags.Var(settings.Path(&o.PeerCert), "peer-cert", "mTLS certificate `file` of this member; see 'ringmod certs'")
+	flags.Var(settings.Path(&o.PeerKey), "peer-key", "private key `file` for --peer-cert")
+	flags.Var(settings.Path(&o.PeerCA), "peer-ca", "CA certificate `file` for verifying members and operators")
+	flags.BoolVar(&o.Insecure, "insecure", false, "allow non-loopback addresses without mTLS or a gossip key; peers are not authenticated")
 }
 
 // bindRing offers what must be the same at all members.
 func (o *options) bindRing(flags *pflag.FlagSet) {
-	flags.StringVar(&o.Cluster, "cluster", defaultCluster, "`name` of the cluster; members of another one are refused")
-	flags.IntVar(&o.Replicas, "replicas", ring.DefaultSpec().Replicas, "`copies` in each region, 1 to 5, limited to the nodes present; the cluster keeps what most nodes say, whatever gateways say")
+	flags.StringVar(&o.Cluster, "cluster", defaultCluster, "cluster `name`; members of other clusters are rejected")
+	flags.IntVar(&o.Replicas, "replicas", ring.DefaultSpec().Replicas, "replication factor per region, 1 to 5, capped at the number of nodes; the cluster uses the value set on most nodes and ignores gateways")
 }
 
 func (o *options) bindNode(flags *pflag.FlagSet) {
-	flags.IntVar(&o.Weight, "weight", 1, "`share` of its region's objects relative to other nodes, 1 to 16")
+	flags.IntVar(&o.Weight, "weight", 1, "this node's share of the region's data relative to other nodes, 1 to 16")
 	o.bindDurability(flags)
-	flags.Var(settings.Path(&o.DataDir), "data-dir", "`folder` of the node's objects and index (default: ringmod in the user's cache folder)")
+	flags.Var(settings.Path(&o.DataDir), "data-dir", "`directory` for cached files and the index (default: ringmod in the user's cache directory)")
 	o.bindArchive(flags)
-	flags.StringVar(&o.DiskLimit, "disk-limit", daemon.DefaultDiskLimit, "`size` of --data-dir: bytes such as 20GiB, or a share of what others leave of its file system")
+	flags.StringVar(&o.DiskLimit, "disk-limit", daemon.DefaultDiskLimit, "maximum `size` of --data-dir, such as 20GiB, or a percentage of the space not used by other files")
 }
 
 func (o *options) bindArchive(flags *pflag.FlagSet) {
-	flags.StringVar(&o.Archive, "archive", "", "`URL` of a bucket or folder where all modules are kept for good, such as s3://bucket/prefix or file:///mnt/archive")
+	flags.StringVar(&o.Archive, "archive", "", "`URL` of a bucket or directory that stores all modules permanently, such as s3://bucket/prefix or file:///mnt/archive")
 	flags.BoolVar(&o.ArchiveReadOnly, "archive-read-only", false, "read the archive but never write to it; disables publishing")
 	flags.StringVar(&o.ArchiveEncryption, "archive-encryption", "", "server-side encryption `mode` for objects written to the archive bucket: sse-s3 or sse-kms (default: the bucket's setting)")
 	flags.StringVar(&o.ArchiveKMSKeyID, "archive-kms-key-id", "", "`ID`, alias or ARN of the KMS key for --archive-encryption sse-kms (default: the store's managed key)")
 }
 
 func (o *options) bindDurability(flags *pflag.FlagSet) {
-	flags.IntVar(&o.Durability, "durability", 1, "`nodes` of the region that must have a module before the download that has it fetched ends: 1, or 2 for an archive")
+	flags.IntVar(&o.Durability, "durability", 1, "number of nodes in the region that must store a newly fetched file before its download completes, 1 or 2")
 }
 
 func (o *options) bindSources(flags *pflag.FlagSet) {
-	what := "where modules come from"
+	what := "`list` of upstreams to fetch modules from"
 	if !o.Node {
-		what = "where public modules come from when no node can be reached"
+		what = "`list` of upstreams to fetch public modules from when no node is reachable"
 	}
-	flags.Var(settings.Lines(&o.Upstream), "upstream", what+", in GOPROXY `syntax` (default: what 'go env GOPROXY' says)")
-	flags.Var(settings.Lines(&o.Private), "private", "`patterns` of private modules, as in GOPRIVATE (default: GOPRIVATE and GONOSUMDB of 'go env')")
+	flags.Var(settings.Lines(&o.Upstream), "upstream", what+", in GOPROXY syntax (default: 'go env GOPROXY')")
+	flags.Var(settings.Lines(&o.Private), "private", "private module `patterns`, in GOPRIVATE syntax (default: GOPRIVATE and GONOSUMDB from 'go env')")
 	if o.Node {
-		flags.Var(settings.Lines(&o.PrivateUpstream), "private-upstream", "where private modules come from, in GOPROXY `syntax`: a company's own proxy, which may hear of them (default: direct)")
-		flags.Var(settings.Path(&o.Credentials), "credentials", "YAML `file`: which token, password or SSH key opens the repositories of which private modules")
-		flags.Var(settings.Path(&o.GitConfig), "git-config", "`file` that configures git where it fetches modules: credential helpers, authorities (default: $GIT_CONFIG_GLOBAL)")
+		flags.Var(settings.Lines(&o.PrivateUpstream), "private-upstream", "`list` of upstreams for private modules, in GOPROXY syntax; these upstreams see private module paths (default: direct)")
+		flags.Var(settings.Path(&o.Credentials), "credentials", "YAML `file` that maps private modules to repository tokens, passwords or SSH keys")
+		flags.Var(settings.Path(&o.GitConfig), "git-config", "git configuration `file` for direct fetches, such as credential helpers and CAs (default: $GIT_CONFIG_GLOBAL)")
 	}
 	o.Sumdbs = []string{"sum.golang.org"}
-	flags.Var(settings.Items(&o.Sumdbs), "sumdb", "checksum `database` in GOSUMDB syntax, repeatable; the first one verifies; 'off' for none; 'go env GOSUMDB' overrides the default")
+	flags.Var(settings.Items(&o.Sumdbs), "sumdb", "checksum `database` in GOSUMDB syntax, or 'off' (repeatable); the first verifies modules; 'go env GOSUMDB' overrides the default")
 	flags.BoolVar(&o.Offline, "offline", false, "never contact an upstream")
-	flags.StringVar(&o.Contact, "contact", "", "`URL or mail address` in the User-Agent towards upstreams, for those who run them")
+	flags.StringVar(&o.Contact, "contact", "", "URL or email `address` to include in the User-Agent header of upstream requests")
 	o.Readahead = true
-	flags.Var(settings.Switch(&o.Readahead), "readahead", "`on or off`: have module proxies asked ahead for what go commands are about to want")
-	flags.Float64Var(&o.HostRate, "host-rate", polite.DefaultRate, "`requests` a second that the whole cluster sends to one upstream host; the same at all members")
-	flags.IntVar(&o.HostRequests, "host-requests", polite.DefaultAtOnce, "`requests` at once that the whole cluster has at one upstream host; the same at all members")
+	flags.Var(settings.Switch(&o.Readahead), "readahead", "prefetch from module proxies the files that clients are likely to request next; `mode` is on or off")
+	flags.Float64Var(&o.HostRate, "host-rate", polite.DefaultRate, "cluster-wide limit on requests per second to each upstream host; set the same value on all members")
+	flags.IntVar(&o.HostRequests, "host-requests", polite.DefaultAtOnce, "cluster-wide limit on concurrent requests to each upstream host; set the same value on all members")
 }
 
 func (o *options) bindCommon(flags *pflag.FlagSet) {
-	flags.StringVar(&o.logLevel, "log-level", "info", "`level`: debug, info, warn or error")
-	flags.StringVar(&o.logFormat, "log-format", "", "`format`: text or json (default: text on a terminal, else json)")
-	flags.Var(settings.Path(&o.config), "config", "YAML `file` with any of these settings, keyed by flag name")
+	flags.StringVar(&o.logLevel, "log-level", "info", "log `level`: debug, info, warn or error")
+	flags.StringVar(&o.logFormat, "log-format", "", "log `format`: text or json (default: text on a terminal, otherwise json)")
+	flags.Var(settings.Path(&o.config), "config", "YAML configuration `file`, with flag names as keys")
 }

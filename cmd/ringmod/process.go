@@ -19,16 +19,20 @@ import (
 	"github.com/ringmod/ringmod/internal/daemon"
 )
 
-// sources is said at the end of each command's help that takes flags.
-const sources = "\n\nEvery flag has an environment variable (--admin-addr is RINGMOD_ADMIN_ADDR) and a key in\n" +
-	"the file given by --config (admin-addr). The command line wins over the environment, the\n" +
-	"environment over the file. When it serves it prints one line 'ready' with its addresses.\n" +
-	"OTEL_EXPORTER_OTLP_ENDPOINT is the URL of a collector of OpenTelemetry traces."
+// serverHelp ends the help of each server command.
+const serverHelp = `
+
+When the server is ready, it prints one line with "ready" and its listen addresses.
+
+Every flag can also be set by an environment variable (RINGMOD_ADMIN_ADDR for
+--admin-addr) or a key in the --config file (admin-addr). Flags override the
+environment, which overrides the file. To export OpenTelemetry traces, set
+OTEL_EXPORTER_OTLP_ENDPOINT to the URL of a collector.`
 
 // processCommand completes a command that runs one process of these parts.
 func processCommand(cmd *cobra.Command, has daemon.Parts) *cobra.Command {
 	o := &options{Options: daemon.Options{Parts: has}}
-	cmd.Long += sources
+	cmd.Long += serverHelp
 	cmd.Args = noSwitchValue
 	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error { return o.read(cmd) }
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
@@ -162,9 +166,9 @@ func serveCommand() *cobra.Command {
 	return processCommand(&cobra.Command{
 		Use:   "serve",
 		Short: "Run a node and a gateway in one process",
-		Long: "serve caches Go modules on this machine: it answers the go command, fetches what it\n" +
-			"lacks from the upstream, verifies it and keeps it below --data-dir. It is a cluster of\n" +
-			"one that other nodes and gateways can join.",
+		Long: `Run a complete module proxy in one process. It serves the go command, fetches missing
+modules from upstream, verifies them, and caches them in --data-dir. The process is a
+single-node cluster that other nodes and gateways can join.`,
 		Example: "  ringmod serve\n" +
 			"  ringmod serve --http-addr :8080 --data-dir /var/cache/ringmod --upstream https://mirror.example.com,direct",
 	}, daemon.Parts{Node: true, Gateway: true})
@@ -173,11 +177,15 @@ func serveCommand() *cobra.Command {
 func nodeCommand() *cobra.Command {
 	return processCommand(&cobra.Command{
 		Use:   "node",
-		Short: "Run a cache node, a member of a cluster",
-		Long: "node keeps its share of the cluster's modules below --data-dir and fetches what the\n" +
-			"cluster lacks. The first node of a cluster needs no --join; every other one, and every\n" +
-			"gateway, names the gossip address of at least one member. Stopping a node with SIGTERM\n" +
-			"moves no data: it is expected back.",
+		Short: "Run a cache node",
+		Long: `Run a cache node, which stores its share of the cluster's modules in --data-dir and
+fetches missing modules from upstream.
+
+The first node of a cluster needs no --join. For every other node, set --join to the
+gossip address of at least one member.
+
+Stopping a node with SIGTERM does not rebalance data, because the cluster expects the
+node to return. To remove a node, use 'ringmod drain'.`,
 		Example: "  ringmod node --node-id n1\n" +
 			"  ringmod node --node-id n2 --join 127.0.0.1:8083 --grpc-addr 127.0.0.1:8182 --gossip-addr 127.0.0.1:8183 \\\n" +
 			"      --admin-addr 127.0.0.1:8181 --data-dir /var/cache/ringmod-n2",
@@ -187,11 +195,13 @@ func nodeCommand() *cobra.Command {
 func gatewayCommand() *cobra.Command {
 	return processCommand(&cobra.Command{
 		Use:   "gateway",
-		Short: "Run an HTTP gateway, which answers the go command from a cluster",
-		Long: "gateway speaks the GOPROXY protocol to developers and takes every file from the nodes of\n" +
-			"its cluster, those of its own --region first. It keeps no files; run as many as you like.\n" +
-			"It learns the members by gossip (--join), or from a node (--view-from) where it must not\n" +
-			"hold the gossip key.",
+		Short: "Run an HTTP gateway",
+		Long: `Run a gateway, which serves the GOPROXY protocol from the cluster's nodes and prefers
+those in its own --region. Gateways have no persistent state, so you can run any number
+of them.
+
+A gateway discovers the cluster by gossip (--join). If it must not have the gossip key,
+use --view-from to get the membership from a node instead.`,
 		Example: "  ringmod gateway --join 127.0.0.1:8083 --gossip-addr 127.0.0.1:0 --admin-addr 127.0.0.1:0\n" +
 			"  ringmod gateway --view-from node.example.com:8082 --region eu --peer-cert gw.pem --peer-key gw-key.pem --peer-ca ca.pem",
 	}, daemon.Parts{Gateway: true})

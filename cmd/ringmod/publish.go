@@ -15,14 +15,19 @@ func publishCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "publish DIR MODULE@VERSION",
 		Short: "Publish a directory as a module version",
-		Long: "publish packs the module in DIR by the rules of the go command and stores it in the cluster's\n" +
-			"archive (--archive on the nodes). A clean git checkout gets the same hash as its tag.\n\n" +
-			"It reports each omitted file, and each included file that is git-ignored or not committed.\n" +
-			"Git-ignored files that may contain secrets, such as .env, are omitted. A version never changes,\n" +
-			"so check it with --dry-run first.\n\n" +
-			"By default, publish connects to a node as an operator. With --gateway it uses a token instead,\n" +
-			"from --token-file, RINGMOD_TOKEN or your netrc file.\n\n" +
-			"Exit status: 0 if the cluster has the version with this content or the dry run passed, 1 otherwise.",
+		Long: `Create a module zip from DIR, following the rules of the go command, and store it in the
+cluster's archive (--archive on the nodes). A clean git checkout gets the same hash as
+its tag.
+
+The command reports each omitted file, and each included file that is git-ignored or not
+committed. Git-ignored files that may contain secrets, such as .env, are omitted.
+Published versions are immutable, so check with --dry-run first.
+
+By default, publish connects to a node as an operator. With --gateway, it authenticates
+with a token from --token-file, RINGMOD_TOKEN or your netrc file.
+
+Exit status: 0 if the cluster has the version with this content or the dry run passed, 1
+otherwise.`,
 		Example: "  ringmod publish . example.com/lib@v1.0.0 --dry-run\n" +
 			"  ringmod publish . example.com/lib@v1.0.0 --gateway https://go.example.com --token-file token\n" +
 			"  ringmod publish gen/api example.com/api/v2@v2.3.0 --addr node1.example.com:8082",
@@ -35,7 +40,7 @@ func publishCommand() *cobra.Command {
 	flags := cmd.Flags()
 	flags.Var(settings.Text(&opts.Gateway), "gateway", "`URL` of a gateway to publish through, instead of --addr")
 	flags.Var(settings.Path(&opts.TokenFile), "token-file", "`file` that contains the token for --gateway")
-	flags.Var(settings.Text(&opts.Token), "token", "`token` for --gateway; set it as RINGMOD_TOKEN, because other users can see command lines")
+	flags.Var(settings.Text(&opts.Token), "token", "`token` for --gateway; prefer RINGMOD_TOKEN, because other users can see command lines")
 	flags.BoolVar(&opts.DryRun, "dry-run", false, "print the files and the hash without contacting the cluster")
 	flags.BoolVar(&opts.IncludeSecrets, "include-secrets", false, "publish git-ignored files that may contain secrets, such as .env")
 	flags.BoolVar(&opts.ExcludeIgnored, "exclude-ignored", false, "omit all git-ignored files, including generated code")
