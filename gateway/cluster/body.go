@@ -20,7 +20,7 @@ import (
 const maxTakeovers = 4
 
 // errPrefix says that what another node sends is not what was begun.
-var errPrefix = errors.New("another node has other bytes than those handed out already")
+var errPrefix = errors.New("cannot resume: another node's content differs from the bytes already sent")
 
 // body is an object as one node after another sends it. One goroutine reads it,
 // any may close it.
@@ -168,10 +168,10 @@ func (b *body) goOn(src reply, cause error) error {
 	b.c.metrics.resumed(err)
 	log := b.c.log.With("from", src.node.id, "offset", b.offset, "key", b.q.req.Target.String())
 	if err == nil {
-		log.Info("resumed a stream from another node", "to", to, "err", cause)
+		log.Info("download resumed from another node", "to", to, "err", cause)
 		return nil
 	}
-	log.Warn("lost a stream", "cause", cause.Error(), "err", err)
+	log.Warn("failed to resume download", "cause", cause.Error(), "err", err)
 	if isOver(err) {
 		return err
 	}
@@ -186,7 +186,7 @@ func (b *body) askOthers(at spool.Position, from string, cause error) (to string
 		b.begun, b.attempt = b.offset, 0
 	}
 	for err = cause; err != nil && b.attempt < maxTakeovers && goesOn(err, at.Resume != nil); {
-		if b.attempt++; b.attempt > 1 && work.Sleep(b.ctx, jitter()) != nil {
+		if b.attempt++; b.attempt > 1 && work.Sleep(b.ctx, retryBackoff.Delay(0)) != nil {
 			break
 		}
 		q := question{req: b.q.req, avoid: from, resume: at.Resume, fill: at.Resume == nil}

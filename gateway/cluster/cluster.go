@@ -1,27 +1,21 @@
-// Package cluster answers a gateway out of a cluster of nodes: it chooses which of them to
-// ask, fails over, and keeps what streams alive when its node dies. docs/design/reads.md has
-// the way of a read.
+// Package cluster routes a gateway's requests to nodes, with failover, hedging and resumed downloads.
 //
-// What it promises:
+// docs/design/reads.md describes the read path. The package guarantees the following:
 //
-//   - Two nodes never have leave to fill one object at the same time, hedges included.
-//   - When a coordinator says no, for whatever reason, all nodes that may hold a copy
-//     are asked for it before that is the answer, also in the middle of a fill: a
-//     build never fails while any copy exists. An absent list is absent at once.
-//   - A request that comes before any node is known waits for one, up to 5 s.
-//   - Config.Upstream is asked only when all nodes were out of reach for 2 s, or a moment ago.
-//     A node that is busy is not dead, and makes the answer cache.Busy: upstream is not to
-//     bear what the nodes do not. What it gives is repeated for a minute, while no node is
-//     within reach.
-//   - A request that only unresponsive nodes can answer waits until they have been so for 15 s.
-//     At most 1024 requests wait at a time.
-//   - A body goes on when its node dies: at the same byte from any node with the same
-//     SHA-256; where that is not known yet, in a fill, from the next coordinator when
-//     what it sends begins with the bytes that were handed out already. That coordinator
-//     believes no absence that it remembers: the object was there. If it does not come to
-//     the same bytes, or no node is left, Read returns an error and never io.EOF.
-//   - With Request.Whole, bodies of known size and digest can seek: what is read is asked for
-//     when it is read.
+//   - Two nodes are never allowed to fetch the same object concurrently, even with hedging.
+//   - If a coordinator fails or reports an object as missing, even during a fetch, every node that
+//     may have a copy is tried first. A missing list is reported immediately.
+//   - A request that arrives before any node is known waits for one for up to 5 s.
+//   - Config.Upstream is used only if all nodes have been unreachable for 2 s, or were just found
+//     to be. Busy nodes yield cache.Busy instead, so that overload does not shift to the upstream.
+//     Upstream responses are reused for a minute while no node is reachable.
+//   - A request that only unresponsive nodes can serve waits until they have been unresponsive for
+//     15 s. At most 1024 requests wait at a time.
+//   - A download survives the loss of its node. It resumes at the same offset on any node with the
+//     same SHA-256 or, during a fetch, on the next coordinator if its content starts with the bytes
+//     already sent. That coordinator ignores its negative cache. If the content differs or no node
+//     is left, Read returns an error other than io.EOF.
+//   - With Request.Whole, a body of known size and digest is seekable and is requested on demand.
 package cluster
 
 import (
@@ -116,7 +110,7 @@ type Cluster struct {
 func New(cfg Config) *Cluster {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	cfg.Pool = cmp.Or(cfg.Pool, new(wire.Pool))
-	hot, _ := lru.New[module.Version, fanout](maxFanouts)
+	hot, _ := lru.New[module.Version, hotVersion](maxFanouts)
 	c := &Cluster{
 		cfg: cfg, log: cfg.Logger, budget: newBudget(),
 		atlas:   atlas{region: cfg.Region, zone: cfg.Zone, peers: cfg.Peers},
@@ -166,7 +160,7 @@ func (c *Cluster) small(ctx context.Context, req cache.Request) (*cache.Object, 
 	if err != nil {
 		cancel()
 		if errors.Is(context.Cause(ctx), errTooLong) {
-			err = &cache.Error{Reason: cache.Slow, Text: "no answer in " + smallLimit.String(), Err: err}
+			err = &cache.Error{Reason: cache.Slow, Text: "no response within " + smallLimit.String(), Err: err}
 		}
 		return nil, err
 	}
@@ -178,7 +172,7 @@ func (c *Cluster) small(ctx context.Context, req cache.Request) (*cache.Object, 
 	return obj, nil
 }
 
-var errTooLong = errors.New("the time for a small object is over")
+var errTooLong = errors.New("request for a small object timed out")
 
 // smallWithin asks anew, once, when a body breaks that cannot be resumed, such as
 // a list of which every node has another.
@@ -257,14 +251,14 @@ func (c *Cluster) zip(ctx context.Context, req cache.Request) (*cache.Object, er
 }
 
 // overload is the answer when the nodes that could have answered are busy.
-func overload(err error) error { return orBusy(err, "the nodes have too much to do") }
+func overload(err error) error { return orBusy(err, "the nodes are overloaded") }
 
 // asError returns err as Get's errors are.
 func asError(err error) error {
 	if err == nil || isOver(err) {
 		return err
 	}
-	return orBusy(err, "the nodes that have it fail while they send it")
+	return orBusy(err, "the transfer failed on every node that has a copy")
 }
 
 func orBusy(err error, text string) error {

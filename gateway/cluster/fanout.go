@@ -20,10 +20,10 @@ const (
 // hot. The three files of a version share a partition, and what one of them is, the
 // others are.
 type fanouts struct {
-	*lru.Cache[module.Version, fanout]
+	*lru.Cache[module.Version, hotVersion]
 }
 
-type fanout struct {
+type hotVersion struct {
 	ranks int
 	since time.Time
 }
@@ -40,7 +40,7 @@ func (f fanouts) get(t target.Target) int {
 // more to do.
 func (f fanouts) note(t target.Target, ranks uint32) {
 	if ranks > 0 && spreads(t.Kind) {
-		f.Add(t.Module(), fanout{int(min(ranks, maxFanout)), time.Now()})
+		f.Add(t.Module(), hotVersion{int(min(ranks, maxFanout)), time.Now()})
 	}
 }
 

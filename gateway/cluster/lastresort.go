@@ -55,11 +55,11 @@ func (c *Cluster) permit(ctx context.Context, cause error) error {
 	}
 	return &cache.Error{
 		Reason: cache.Busy, RetryAfter: unreachablePause, Err: cause,
-		Text: fmt.Sprintf("no node of cluster %s can be reached, and %d requests are on their way to upstream without them", c.cfg.Cluster, maxLastResorts),
+		Text: fmt.Sprintf("no node of cluster %s is reachable, and the limit of %d direct upstream requests has been reached", c.cfg.Cluster, maxLastResorts),
 	}
 }
 
 func (c *Cluster) fetch(ctx context.Context, req cache.Request) (_ *cache.Object, err error) {
-	defer work.Recover(ctx, c.log, "asking for an object", &err)
+	defer work.Recover(ctx, c.log, "requesting an object", &err)
 	return c.cfg.Upstream.Get(ctx, req)
 }

@@ -77,7 +77,7 @@ func TestLastResortsWaitForEachOther(t *testing.T) {
 					continue
 				}
 				failed++
-				if serves || !reasonIs(err, cache.Busy) || !strings.Contains(err.Error(), "on their way to upstream") {
+				if serves || !reasonIs(err, cache.Busy) || !strings.Contains(err.Error(), "direct upstream requests") {
 					t.Errorf("serves %t: %v", serves, err)
 				}
 			}

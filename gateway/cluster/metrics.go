@@ -22,22 +22,22 @@ type metrics struct {
 // newMetrics registers with reg, unless that is nil.
 func newMetrics(reg prometheus.Registerer, ss *spool.Spools) *metrics {
 	to := counts.To(reg)
-	to.Gauge("ringmod_cluster_spool_bytes", "Bytes reserved for zips on their way to clients.", func() float64 { size, _ := ss.Used(); return float64(size) })
-	to.Gauge("ringmod_cluster_spools", "Files of zips on their way to clients.", func() float64 { _, files := ss.Used(); return float64(files) })
+	to.Gauge("ringmod_cluster_spool_bytes", "Bytes of temporary disk space reserved for spooling zips to clients.", func() float64 { size, _ := ss.Used(); return float64(size) })
+	to.Gauge("ringmod_cluster_spools", "Temporary files in use for spooling zips to clients.", func() float64 { _, files := ss.Used(); return float64(files) })
 	m := &metrics{
-		requests: to.CountersBy("ringmod_cluster_requests_total", "Requests to the cluster by result (ok or the reason of the failure) and source.", "result", "source"),
+		requests: to.CountersBy("ringmod_cluster_requests_total", "Gateway requests to the cluster by result (ok or the failure reason) and source.", "result", "source"),
 		hedges: to.Counters("ringmod_cluster_hedges_total",
-			"Second requests to a slow node's replica by result: won, lost, or denied by the budget.", "result", "won", "lost", "denied"),
+			"Hedged requests to another replica by result: won, lost, or denied by the hedging budget.", "result", "won", "lost", "denied"),
 		resumes: to.Counters("ringmod_cluster_resumes_total",
-			"Streams that broke, by result: ok when another node went on, failed.", "result", "ok", "failed"),
+			"Interrupted downloads by result: ok if resumed from another node, otherwise failed.", "result", "ok", "failed"),
 		failovers: to.Counters("ringmod_cluster_failovers_total",
-			"Requests that a node could not serve and another was asked, by reason.", "reason", append(cache.Reasons(), "corrupt", "silent", "unreachable")...),
+			"Requests that failed over to another node, by reason.", "reason", append(cache.Reasons(), "corrupt", "silent", "unreachable")...),
 		repairs: to.Counters("ringmod_cluster_repairs_total",
-			"Copies that a replica lacked by what it said when it was told (wanted, held, declined, conflict), failed, or dropped.",
+			"Read repairs by result: the replica's response (wanted, held, declined, conflict), failed, or dropped.",
 			"result", "wanted", "held", "declined", "conflict", "failed", "dropped"),
 		spreads: to.Counters("ringmod_cluster_spread_total",
-			"Requests for hot objects that went to spare ranks by result: ok, missing when a replica was asked then, failed.", "result", "ok", "missing", "failed"),
-		denied: to.Counter("ringmod_cluster_retries_denied_total", "Requests that were not tried elsewhere after a node was busy, for want of budget."),
+			"Requests for hot objects sent to non-replica nodes by result: ok, missing (retried on a replica), or failed.", "result", "ok", "missing", "failed"),
+		denied: to.Counter("ringmod_cluster_retries_denied_total", "Requests to a busy node that were not retried because the retry budget was exhausted."),
 	}
 	for _, reason := range cache.Reasons() {
 		m.requests.WithLabelValues(reason, "")

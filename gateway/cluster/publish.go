@@ -9,9 +9,10 @@ import (
 	"time"
 
 	"golang.org/x/mod/module"
-	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
@@ -20,50 +21,54 @@ import (
 )
 
 const (
-	publishFor   = time.Minute // nodes are tried once more, from when all have failed
-	publishPause = 200 * time.Millisecond
+	publishRetryFor   = time.Minute // counted from when every node has failed once
+	publishRetryDelay = 200 * time.Millisecond
 )
 
-// Publish has a node publish a version: another one when that dies, which is harmless, as the same
-// content may come twice.
+// Publish sends a version to a node, and to another one if that node fails. Publishing the same
+// content twice is harmless.
 func (c *Cluster) Publish(ctx context.Context, m module.Version, zip io.ReaderAt, size int64) (*ringmodv1.PublishResponse, error) {
 	for failed := (time.Time{}); ; {
 		resp, err := c.publishOnce(ctx, m, zip, size)
-		if _, said := errors.AsType[*cache.Error](err); err == nil || said || ctx.Err() != nil {
+		if _, responded := errors.AsType[*cache.Error](err); err == nil || responded || ctx.Err() != nil {
 			return resp, err
 		}
 		if failed.IsZero() {
 			failed = time.Now()
 		}
-		if time.Since(failed) > publishFor {
+		if time.Since(failed) > publishRetryFor {
 			return nil, err
 		}
-		_ = work.Sleep(ctx, publishPause)
+		_ = work.Sleep(ctx, publishRetryDelay)
 	}
 }
 
-// publishOnce asks one node after the other, until one says what becomes of the version.
-func (c *Cluster) publishOnce(ctx context.Context, m module.Version, zip io.ReaderAt, size int64) (resp *ringmodv1.PublishResponse, err error) {
+// publishOnce tries each node until one accepts or rejects the version. There is no timeout per
+// node, because an upload may take minutes.
+func (c *Cluster) publishOnce(ctx context.Context, m module.Version, zip io.ReaderAt, size int64) (*ringmodv1.PublishResponse, error) {
 	nodes, old := c.publishers(m), 0
-	err = errNoPeer
-	for _, id := range nodes {
-		resp, err = c.publishAt(ctx, id, m, io.NewSectionReader(zip, 0, size))
-		if said, ok := errors.AsType[*cache.Error](err); err == nil || ctx.Err() != nil || ok && said.Reason != cache.Internal {
+	resp, err := fanout.Any(ctx, nodes, fanout.Call[*ringmodv1.PublishResponse]{
+		Conns: c.cfg.Conns,
+		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, id string) (*ringmodv1.PublishResponse, error) {
+			resp, err := wire.Publish(ctx, conn, m, io.NewSectionReader(zip, 0, size))
+			if err = c.callError(ctx, "Publish", id, err); isUnimplemented(err) {
+				old++
+			}
 			return resp, err
-		}
-		if trouble, ok := errors.AsType[*wire.PeerError](err); ok && trouble.Code == codes.Unimplemented {
-			old++
-		}
-		c.log.DebugContext(ctx, "asking another node to publish", "peer", id, "module", m.Path, "err", err)
-	}
+		},
+		Final: func(err error) bool {
+			rejected, ok := errors.AsType[*cache.Error](err)
+			return ok && rejected.Reason != cache.Internal
+		},
+	})
 	if old > 0 && old == len(nodes) {
-		err = errOldNodes
+		return nil, errOldNodes
 	}
-	return nil, err
+	return resp, err
 }
 
-// publishers returns the nodes that can be called, those of our own region that keep the version first: uploads
-// of many versions come to many nodes, and those of one version take turns at one.
+// publishers returns the usable nodes, starting with the version's replicas in the local region.
+// This spreads different versions over the nodes, and serializes uploads of one version.
 func (c *Cluster) publishers(m module.Version) []string {
 	nodes := c.nearest()
 	t, err := target.ForVersion(m, target.Zip)
@@ -83,13 +88,4 @@ func (c *Cluster) publishers(m module.Version) []string {
 	return nodes
 }
 
-var errOldNodes = &cache.Error{Reason: cache.Denied, Text: "the nodes are of a version that cannot publish: upgrade them"}
-
-func (c *Cluster) publishAt(ctx context.Context, id string, m module.Version, zip io.Reader) (*ringmodv1.PublishResponse, error) {
-	conn, err := c.cfg.Conns.Conn(id)
-	if err != nil {
-		return nil, err
-	}
-	resp, err := wire.Publish(ctx, conn, m, zip)
-	return resp, wire.FromStatus(err, id)
-}
+var errOldNodes = &cache.Error{Reason: cache.Denied, Text: "the nodes run a release that cannot publish: upgrade them"}

@@ -99,7 +99,7 @@ func (c *Cluster) call(ctx context.Context, cancel context.CancelFunc, q questio
 }
 
 func (c *Cluster) get(ctx context.Context, id string, req cache.Request, o wire.Options) (_ *cache.Object, err error) {
-	defer work.Recover(ctx, c.log, "asking for an object", &err)
+	defer work.Recover(ctx, c.log, "requesting an object", &err)
 	return c.cfg.Peers.Get(ctx, id, req, o)
 }
 

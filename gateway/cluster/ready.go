@@ -57,7 +57,7 @@ func (c *Cluster) Ready() error {
 	case !c.anyAnswers(usable):
 		return &cache.Error{
 			Reason: cache.Busy, RetryAfter: unreachablePause,
-			Text: fmt.Sprintf("no node of cluster %s answers on its gRPC address, although %d seem up: look at firewalls and certificates", c.cfg.Cluster, len(usable)),
+			Text: fmt.Sprintf("no node of cluster %s responds on its gRPC address, although %d appear to be up: check firewalls and certificates", c.cfg.Cluster, len(usable)),
 		}
 	}
 	return nil
@@ -109,7 +109,7 @@ func (c *Cluster) nodes() (known int, usable []string) {
 func errNoNode() error {
 	return &cache.Error{
 		Reason: cache.Busy, RetryAfter: unreachablePause,
-		Text: "this gateway has not heard of any node yet; if that lasts, check its --join or --view-from addresses and that the nodes run",
+		Text: "this gateway has not discovered any node yet; if this persists, check its --join or --view-from addresses and that the nodes are running",
 	}
 }
 
@@ -117,9 +117,9 @@ func errNoNode() error {
 // reasons.
 func (c *Cluster) unreachable(cause error) error {
 	known, usable := c.nodes()
-	can := "can answer"
+	can := "can serve the request"
 	if len(usable) == 0 {
-		can = "can be reached"
+		can = "is reachable"
 	}
 	return &cache.Error{
 		Reason: cache.Busy, RetryAfter: unreachablePause, Err: cause,

@@ -303,13 +303,13 @@ func TestNobody(t *testing.T) {
 			}
 			c := newCluster(t, f, nil)
 			_, _, err := get(t, c, request(t, name))
-			if got, want := text(err), "no node of cluster test can be reached (3 known, 0 up)"; got != want {
+			if got, want := text(err), "no node of cluster test is reachable (3 known, 0 up)"; got != want {
 				t.Errorf("%s: got %q, want %q", name, got, want)
 			}
 			if !errors.Is(err, unavailable) {
 				t.Errorf("%s: %v does not tell why", name, err)
 			}
-			if got, want := text(c.Ready()), "no node of cluster test can be reached (3 known, 0 up)"; got != want {
+			if got, want := text(c.Ready()), "no node of cluster test is reachable (3 known, 0 up)"; got != want {
 				t.Errorf("ready: got %q, want %q", got, want)
 			}
 			f.change("u1", func(n *fakeNode) { n.down = false })
@@ -317,7 +317,7 @@ func TestNobody(t *testing.T) {
 				t.Errorf("ready: got %v with a node that is up", err)
 			}
 			_, _, err = get(t, c, request(t, name))
-			if got, want := text(err), "no node of cluster test can answer (3 known, 1 up)"; got != want {
+			if got, want := text(err), "no node of cluster test can serve the request (3 known, 1 up)"; got != want {
 				t.Errorf("%s: got %q, want %q", name, got, want)
 			}
 		})

@@ -150,7 +150,7 @@ func (p *repairs) tell(ctx context.Context, to pair, copies []*ringmodv1.Copy) {
 		resp, err = ringmodv1.NewPeerServiceClient(conn).Announce(ctx, req)
 	}
 	if err != nil {
-		p.c.log.DebugContext(ctx, "announcing copies to a replica failed", "peer", to.node, "err", err)
+		p.c.log.DebugContext(ctx, "read repair failed", "peer", to.node, "err", err)
 		p.c.metrics.repaired("failed")
 		return
 	}

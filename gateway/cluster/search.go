@@ -40,7 +40,7 @@ type question struct {
 }
 
 // errExhausted says that all nodes were asked and none was of any use.
-var errExhausted = errors.New("no node is of any use")
+var errExhausted = errors.New("no node can serve the request")
 
 // search is a question on its way through the cluster.
 type search struct {
@@ -278,7 +278,7 @@ func (s *search) leave(ctx context.Context, n candidate, err error, then step) {
 	}
 	s.last = err
 	s.metrics.failover(err)
-	s.log.DebugContext(ctx, "asking another node", "peer", n.id, "key", s.req.Target.String(), "err", err)
+	s.log.DebugContext(ctx, "failing over to another node", "peer", n.id, "key", s.req.Target.String(), "err", err)
 	if then == retry {
 		s.busy, s.pays = err, true
 	} else {

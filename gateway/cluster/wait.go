@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"sync"
 	"time"
 
@@ -17,8 +16,11 @@ const (
 	// outageLimit is how long nodes may be unresponsive before requests stop waiting for them.
 	outageLimit = 15 * time.Second
 	maxWaiting  = 1024 // requests that wait for nodes at a time
-	maxPause    = 500 * time.Millisecond
+
 )
+
+// retryBackoff spaces the attempts of a request to reach a node.
+var retryBackoff = work.Backoff{Min: 250 * time.Millisecond, Max: 750 * time.Millisecond}
 
 // outages records since when requests have been waiting for each node. The zero value is ready.
 type outages struct {
@@ -59,14 +61,17 @@ func unresponsive(err error) bool {
 type waiter struct {
 	c       *Cluster
 	start   time.Time
-	pause   time.Duration // before the next attempt
+	retries int
+	delay   time.Duration // before the next attempt
 	waiting bool          // it holds one of the maxWaiting slots
 }
 
-func (c *Cluster) newWaiter() waiter { return waiter{c: c, start: time.Now(), pause: jitter()} }
+func (c *Cluster) newWaiter() waiter {
+	return waiter{c: c, start: time.Now(), delay: retryBackoff.Delay(0)}
+}
 
 // within reports whether the next attempt would begin within limit of the first.
-func (w *waiter) within(limit time.Duration) bool { return time.Since(w.start)+w.pause <= limit }
+func (w *waiter) within(limit time.Duration) bool { return time.Since(w.start)+w.delay <= limit }
 
 // expects reports whether one of these unresponsive nodes is still worth waiting for.
 func (w *waiter) expects(ids []string) bool {
@@ -83,8 +88,9 @@ func (w *waiter) sleep(ctx context.Context) bool {
 			return false
 		}
 	}
-	err := work.Sleep(ctx, w.pause)
-	w.pause = min(4*w.pause, maxPause+jitter())
+	err := work.Sleep(ctx, w.delay)
+	w.retries++
+	w.delay = retryBackoff.Delay(w.retries)
 	return err == nil
 }
 
@@ -94,7 +100,3 @@ func (w *waiter) done() {
 		<-w.c.waiting
 	}
 }
-
-// jitter is how long to wait before a node is asked again, so that not all clients come
-// back at once.
-func jitter() time.Duration { return 50*time.Millisecond + rand.N(200*time.Millisecond) }

@@ -281,7 +281,7 @@ func TestCutThroughGateway(t *testing.T) {
 	}
 	defer resp.Body.Close()
 	text, err := io.ReadAll(resp.Body)
-	if err != nil || resp.StatusCode != http.StatusServiceUnavailable || resp.Header.Get("Retry-After") == "" || !strings.Contains(string(text), "no node of cluster test can") {
+	if err != nil || resp.StatusCode != http.StatusServiceUnavailable || resp.Header.Get("Retry-After") == "" || !strings.Contains(string(text), "no node of cluster test ") {
 		t.Errorf("then: %d, %q, %v", resp.StatusCode, text, err)
 	}
 }

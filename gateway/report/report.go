@@ -1,5 +1,5 @@
-// Package report tells a node of the cluster how a gateway does, for operators: they ask
-// nodes, which pass it on, as many gateways cannot be called.
+// Package report sends a gateway's status to a node every 10 seconds. Nodes include these reports
+// in the cluster status, because operators often cannot reach gateways directly.
 package report
 
 import (
@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/ringmod/ringmod/gateway"
+	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -23,35 +24,35 @@ import (
 
 const (
 	every    = 10 * time.Second
-	window   = 5 * time.Minute // that requests are counted in
-	patience = 3 * time.Second // for a node
-	attempts = 3               // nodes that are tried in a row, as some may be of an older version
-	noNode   = time.Second     // until there may be a node to tell
+	window   = 5 * time.Minute // over which requests are counted
+	timeout  = 3 * time.Second // per node
+	attempts = 3               // nodes to try, since some may run an older release
+	noNode   = time.Second     // retry delay while no node is usable
 )
 
-// Nodes are those of the cluster; *conns.Set is.
+// Nodes provides connections to the nodes. *conns.Set implements it.
 type Nodes interface {
 	Usable(id string) bool
 	Conn(id string) (grpc.ClientConnInterface, error)
 }
 
-// Config says what to tell.
+// Config configures a Reporter.
 type Config struct {
-	// About has what stays the same: id, region, version, follows, host and address.
+	// About holds the constant fields: id, region, version, follows, host and address.
 	About        *ringmodv1.GatewayReport
 	Tally        func() gateway.Tally
-	Reachable    func() int // nodes that can be asked
+	Reachable    func() int // number of usable nodes
 	Certificates func() []*ringmodv1.CertificateStatus
 
 	View func() *ring.View
-	// Nodes are told. nil: none is, as a node in this process passes on what Now returns.
+	// Nodes receive the reports. It is nil if a node in this process calls Now instead.
 	Nodes Nodes
 }
 
-// Reporter counts what a gateway did of late, and tells it.
+// Reporter counts a gateway's recent requests and reports them.
 type Reporter struct {
-	cfg  Config
-	told string // the node that has heard the last report; of Run alone
+	cfg      Config
+	lastNode string // received the last report; used only by Run
 
 	mu      sync.Mutex
 	samples []sample // of the window, the oldest first
@@ -62,12 +63,12 @@ type sample struct {
 	gateway.Tally
 }
 
-// New returns a Reporter of a gateway that begins.
+// New returns a Reporter for a gateway that has just started.
 func New(cfg Config) *Reporter {
 	return &Reporter{cfg: cfg, samples: []sample{{at: time.Now()}}}
 }
 
-// Now returns the report of this moment.
+// Now returns the current report.
 func (r *Reporter) Now() *ringmodv1.GatewayReport {
 	now := r.cfg.Tally()
 	r.mu.Lock()
@@ -82,20 +83,20 @@ func (r *Reporter) Now() *ringmodv1.GatewayReport {
 	return report
 }
 
-// Run tells a node every 10 s until ctx is done. What fails is not worth a word: an operator
-// sees what is missing.
+// Run sends reports until ctx is done. Failures are not logged, because a missing report shows in
+// the cluster status.
 func (r *Reporter) Run(ctx context.Context) error {
-	for pause := noNode; work.Sleep(ctx, pause) == nil; {
+	for delay := noNode; work.Sleep(ctx, delay) == nil; {
 		r.sample()
-		pause = every
-		if r.cfg.Nodes != nil && !r.tell(ctx) {
-			pause = noNode
+		delay = every
+		if r.cfg.Nodes != nil && !r.send(ctx) {
+			delay = noNode
 		}
 	}
 	return nil
 }
 
-// sample notes the counts of now, and forgets what is older than the window.
+// sample records the current counts, and drops samples older than the window.
 func (r *Reporter) sample() {
 	now := sample{time.Now(), r.cfg.Tally()}
 	r.mu.Lock()
@@ -103,28 +104,25 @@ func (r *Reporter) sample() {
 	r.samples = append(slices.DeleteFunc(r.samples, func(s sample) bool { return now.at.Sub(s.at) > window }), now)
 }
 
-// tell reports to the first node that takes it, and reports whether there is any to ask.
-func (r *Reporter) tell(ctx context.Context) bool {
+// send delivers a report to the first node that accepts it. It returns false if no node is usable.
+func (r *Reporter) send(ctx context.Context) bool {
 	nodes := r.choose()
 	req := &ringmodv1.ReportGatewayRequest{Report: r.Now()}
-	for _, id := range nodes[:min(len(nodes), attempts)] {
-		conn, err := r.cfg.Nodes.Conn(id)
-		if err != nil {
-			continue
-		}
-		ctx, cancel := context.WithTimeout(ctx, patience)
-		_, err = ringmodv1.NewClusterServiceClient(conn).ReportGateway(ctx, req)
-		cancel()
-		if err == nil {
-			r.told = id
-			break
-		}
+	id, err := fanout.Any(ctx, nodes[:min(len(nodes), attempts)], fanout.Call[string]{
+		Conns: r.cfg.Nodes, Timeout: timeout,
+		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, id string) (string, error) {
+			_, err := ringmodv1.NewClusterServiceClient(conn).ReportGateway(ctx, req)
+			return id, err
+		},
+	})
+	if err == nil {
+		r.lastNode = id
 	}
 	return len(nodes) > 0
 }
 
-// choose returns the nodes that can be told: first the one that was told last, then those of the
-// own region, in any order.
+// choose returns the usable nodes: the one that received the last report, then those of the local
+// region, then the rest, each group in random order.
 func (r *Reporter) choose() []string {
 	var all []ring.Member
 	if view := r.cfg.View(); view != nil {
@@ -133,7 +131,7 @@ func (r *Reporter) choose() []string {
 	rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 	rank := func(m ring.Member) int {
 		switch {
-		case m.ID == r.told:
+		case m.ID == r.lastNode:
 			return 0
 		case m.Region == r.cfg.About.GetRegion():
 			return 1

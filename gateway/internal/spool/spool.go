@@ -1,10 +1,9 @@
-// Package spool reads a zip once for many clients, through a temporary file, and lets each of
-// them go on from another node at the same byte when the file fails.
+// Package spool shares one download of a zip among concurrent clients through a temporary file.
 //
-// A zip that one client asks for is passed through: a file would cost as much again as the
-// way from the node. Clients that ask at the same time, or within 10 s of another, share a
-// file without a name, which is filled at full speed and kept for 10 s after the last of them
-// has left.
+// A zip with a single client is streamed directly, because a file would double the cost. Clients
+// that overlap, or arrive within 10 s of each other, share an unlinked file that is written at full
+// speed and kept for 10 s after the last client leaves. If the file fails, each client resumes from
+// a node at the same offset.
 package spool
 
 import (
@@ -329,17 +328,12 @@ func (ss *Spools) create(s *spool, about *cache.Object) error {
 	if !ss.reserve(s, max(about.Size, step)) {
 		return errSpool
 	}
-	file, err := sysfile.CreateTemp(ss.dir, "ringmod-spool-*")
-	if err == nil {
-		if err = sysfile.Remove(file.Name()); err != nil {
-			_ = file.Close()
-		}
-	}
+	file, err := sysfile.CreateUnlinked(ss.dir, "ringmod-spool-*")
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
 	if err != nil {
 		if time.Now().After(ss.paused) {
-			ss.log.Warn("passing zips through, the folder for spools cannot be used", "err", err)
+			ss.log.Warn("cannot create spool file, streaming zips without spooling", "err", err)
 		}
 		ss.paused = time.Now().Add(pause)
 		return errSpool
@@ -399,7 +393,7 @@ func (ss *Spools) fill(ctx context.Context, s *spool, src Source, slow bool) err
 	w := &writer{ss: ss, s: s}
 	switch n, err := io.Copy(w, obj.Body); {
 	case w.err != nil:
-		ss.log.WarnContext(ctx, "giving up a spool", "key", s.key.name, "err", w.err)
+		ss.log.WarnContext(ctx, "failed to write spool file", "key", s.key.name, "err", w.err)
 		return fmt.Errorf("%w: %w", errSpool, w.err)
 	case err != nil:
 		return err
@@ -409,7 +403,7 @@ func (ss *Spools) fill(ctx context.Context, s *spool, src Source, slow bool) err
 	return nil
 }
 
-var errFull = errors.New("no room to spool")
+var errFull = errors.New("spool space is exhausted")
 
 // writer writes to a spool and wakes its followers.
 type writer struct {
