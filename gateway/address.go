@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/url"
 	"path"
+	"slices"
 	"strings"
 
 	"github.com/ringmod/ringmod/internal/target"
@@ -20,11 +21,11 @@ func ParsePublicURL(text string) (*url.URL, error) {
 	u, err := url.Parse(text)
 	switch {
 	case err != nil || u.Hostname() == "" || strings.Trim(u.Host, hostCharacters) != "" || u.Scheme != "https" && u.Scheme != "http":
-		return nil, errors.New("want a URL such as https://tools.example.com/go")
+		return nil, errors.New("must be a URL such as https://tools.example.com/go")
 	case u.User != nil:
-		return nil, errors.New("take the login out, clients have their own")
+		return nil, errors.New("must not contain a user name or password")
 	case u.RawQuery != "" || u.Fragment != "":
-		return nil, errors.New("take away what begins with ? or #")
+		return nil, errors.New("must not contain a query (?) or fragment (#)")
 	}
 	return &url.URL{Scheme: u.Scheme, Host: u.Host, Path: strings.TrimSuffix(path.Clean("/"+u.Path), "/")}, nil
 }
@@ -56,7 +57,7 @@ func trimSlashes(p string) string {
 
 // malformed answers for a name that is no target.
 func (g *Gateway) malformed(x *exchange, name string, err error) {
-	if prefix := foreignPrefix(name); prefix != "" {
+	if prefix := g.foreignPrefix(name); prefix != "" {
 		x.misplaced(prefix)
 		return
 	}
@@ -65,8 +66,8 @@ func (g *Gateway) malformed(x *exchange, name string, err error) {
 
 // misplaced answers a request that a proxy has left its own prefix before.
 func (x *exchange) misplaced(prefix string) {
-	x.refuse(http.StatusBadRequest, "nothing here has a name that begins with /"+prefix+": if clients reach this cache at https://"+hostOf(x.r)+"/"+prefix+
-		", start it with --public-url and that URL, or have the proxy before it cut /"+prefix+" off")
+	x.refuse(http.StatusBadRequest, "unknown path prefix /"+prefix+": if clients reach this proxy at https://"+hostOf(x.r)+"/"+prefix+
+		", set --public-url to that URL, or configure the reverse proxy to strip /"+prefix)
 }
 
 // maxPrefix is how many elements of a path are looked at for a prefix.
@@ -75,7 +76,7 @@ const maxPrefix = 8
 // foreignPrefix returns the path below which a proxy seems to offer the gateway, from a name
 // that is no target: what stands before something that is served here, or all of a name
 // that could not be part of one. Hosts of modules have a dot, elements of a prefix have none.
-func foreignPrefix(name string) string {
+func (g *Gateway) foreignPrefix(name string) string {
 	rest := name
 	for range maxPrefix {
 		element, after, more := strings.Cut(rest, "/")
@@ -86,7 +87,7 @@ func foreignPrefix(name string) string {
 			return name
 		}
 		rest = after
-		if isServed(rest) {
+		if isServed(g.router.all, rest) {
 			return strings.TrimSuffix(name, "/"+rest)
 		}
 	}
@@ -95,9 +96,11 @@ func foreignPrefix(name string) string {
 
 const prefixCharacters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_~"
 
-func isServed(name string) bool {
-	switch "/" + name {
-	case "/healthz", "/readyz", "/robots.txt", hookPath, indexPath, privateIndexPath:
+// isServed reports whether name, a path without its leading slash, belongs to one of routes. The
+// home page and /index do not count, because they are also plausible import paths.
+func isServed(routes []route, name string) bool {
+	path := "/" + name
+	if path != "/" && path != athensIndexPath && slices.ContainsFunc(routes, func(rt route) bool { return rt.matchesPath(path) }) {
 		return true
 	}
 	_, err := target.Parse(strings.TrimPrefix(name, "cached-only/"))

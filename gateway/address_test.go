@@ -30,12 +30,12 @@ func TestPublicURLIsReadAsPeopleWriteIt(t *testing.T) {
 		"https://tools.example.com/":        "https://tools.example.com",
 		"tools.example.com:8443/go":         "https://tools.example.com:8443/go",
 		"HTTP://[::1]:8080":                 "http://[::1]:8080",
-		"/go":                               "want a URL",
-		"":                                  "want a URL",
-		"ftp://tools.example.com":           "want a URL",
-		"https://a b/":                      "want a URL",
-		"https://token:s3cret@example.com":  "take the login out",
-		"https://tools.example.com/go?x=1":  "begins with ?",
+		"/go":                               "must be a URL",
+		"":                                  "must be a URL",
+		"ftp://tools.example.com":           "must be a URL",
+		"https://a b/":                      "must be a URL",
+		"https://token:s3cret@example.com":  "user name",
+		"https://tools.example.com/go?x=1":  "query",
 	} {
 		u, err := gateway.ParsePublicURL(text)
 		if err == nil && u.String() != want || err != nil && (!strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "s3cret")) {
@@ -109,7 +109,7 @@ func TestAForeignPrefixIsAnsweredWithItsCure(t *testing.T) {
 			}
 			continue
 		}
-		if r.StatusCode != http.StatusBadRequest || !strings.Contains(got, want+" start it with --public-url") {
+		if r.StatusCode != http.StatusBadRequest || !strings.Contains(got, want+" set --public-url") {
 			t.Errorf("%s: got %d %q, want 400 with %q", path, r.StatusCode, got, want)
 		}
 		checkHeaders(t, r, "Cache-Control", "no-store")

@@ -5,6 +5,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/ringmod/ringmod/gateway/internal/authz"
 	"github.com/ringmod/ringmod/gateway/readahead"
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/target"
@@ -38,9 +39,11 @@ func clientOf(x *exchange) readahead.Client {
 	return c
 }
 
-// neverAhead reports whether t is not to be fetched ahead: it is in memory, private or purged.
+// neverAhead reports whether t must not be prefetched because it is private, denied or in memory.
 func (g *Gateway) neverAhead(t target.Target) bool {
-	return g.isPrivate(t) || g.immutable.get(t.String()) != nil || g.cfg.Purges.Check(t.String()) != nil
+	return g.isPrivate(t) ||
+		g.authz.Authorize(context.Background(), &authz.Request{Action: authz.Prefetch, Object: t.String()}).Err != nil ||
+		g.immutable.get(t.String()) != nil
 }
 
 // fetchAhead has the Cache fetch t after all that clients wait for. What is small is kept in

@@ -37,7 +37,7 @@ type entry struct {
 	unverified bool // it is for the requests of its flight, and not to be kept
 }
 
-var errDigest = errors.New("the object's bytes do not have the digest that was said")
+var errDigest = errors.New("object content does not match its digest")
 
 // readEntry reads Body of obj, up to limit bytes, and checks it against the digest in obj.
 func readEntry(t target.Target, obj *cache.Object, private bool, limit int64) (*entry, error) {
@@ -145,7 +145,7 @@ func (g *Gateway) remembered(name string, now time.Time) *entry {
 // fly asks the Cache for all requests of a flight and keeps what it answers. A nil entry
 // says that the object is too large to be shared.
 func (g *Gateway) fly(ctx context.Context, req cache.Request) (e *entry, o origin, err error) {
-	defer work.Recover(ctx, g.log, "asking the cache", &err)
+	defer work.Recover(ctx, g.log, "reading from the cache", &err)
 	if req.Scope != cache.AllVersions { // memory has only the unrestricted answers
 		return g.load(ctx, req)
 	}

@@ -50,8 +50,13 @@ type exchange struct {
 	cut      bool      // the answer cannot be completed: the connection must not look as if it were
 }
 
-// about notes what the request asks for.
-func (x *exchange) about(t target.Target) { x.target, x.kind = t, uint8(t.Kind) }
+// about records the target of the request, and its kind unless the route has one.
+func (x *exchange) about(t target.Target) {
+	x.target = t
+	if x.kind == 0 {
+		x.kind = uint8(t.Kind)
+	}
+}
 
 // remote returns the address that the request comes from, without its port.
 func (x *exchange) remote() string {
@@ -238,7 +243,7 @@ func (g *Gateway) recovered(x *exchange, p any) {
 		x.abort(err)
 		return
 	}
-	g.log.ErrorContext(x.r.Context(), "panic in a request", "stack", string(debug.Stack()), "err", fmt.Sprint(p))
+	g.log.ErrorContext(x.r.Context(), "panic while serving request", "stack", string(debug.Stack()), "err", fmt.Sprint(p))
 	if x.status != 0 {
 		x.abort(fmt.Errorf("panic: %v", p))
 		return

@@ -10,14 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ringmod/ringmod/gateway/internal/authz"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
-)
-
-// The routes of the module index. No module can have these names.
-const (
-	indexPath        = "/-/index"
-	privateIndexPath = "/-/index/private" // include=private, for clients that append their own query string
-	athensIndexPath  = "/index"
 )
 
 const (
@@ -28,27 +22,23 @@ const (
 // Index returns a page of the module index. Errors are *cache.Error.
 type Index func(ctx context.Context, req *ringmodv1.ModuleIndexRequest) (*ringmodv1.ModuleIndexResponse, error)
 
-// index answers with versions in the order in which the cluster first had them, as far as the client may
-// read them.
-func (g *Gateway) index(x *exchange, private bool) {
-	x.kind = kindIndex
+// parseIndex validates the query of a request for the module index.
+func (g *Gateway) parseIndex(x *exchange, path string) (resource, bool) {
 	req, err := indexRequest(x.r.URL.Query())
 	if err != nil {
 		x.refuse(http.StatusBadRequest, err.Error())
-		return
+		return resource{}, false
 	}
-	req.IncludePrivate = req.GetIncludePrivate() || private
-	mayRead := func(string) bool { return true }
-	if g.cfg.Access != nil {
-		v := g.cfg.Access.Judge(x.r.Context(), x.r.Header, "")
-		// The result depends on the token, so a revoked one must not silently get the anonymous view.
-		if x.reader, x.guarded = v.Name, true; !v.Allowed || v.Unknown {
-			g.unauthorized(x, "the module index", v)
-			return
-		}
-		mayRead = func(path string) bool { return g.cfg.Access.Judge(x.r.Context(), x.r.Header, path).Allowed }
+	req.IncludePrivate = req.GetIncludePrivate() || path == privateIndexPath
+	return resource{index: req}, true
+}
+
+// serveIndex lists the versions that the client may read, in the order the cluster first stored them.
+func (g *Gateway) serveIndex(x *exchange, res resource) {
+	mayRead := func(path string) bool {
+		return g.authz.Authorize(x.r.Context(), &authz.Request{Action: authz.Read, Header: x.r.Header, Module: path}).Err == nil
 	}
-	lines, err := g.indexed(x.r.Context(), req, mayRead)
+	lines, err := g.indexed(x.r.Context(), res.index, mayRead)
 	if err != nil {
 		x.fail(err)
 		return
@@ -92,14 +82,14 @@ func indexRequest(query url.Values) (*ringmodv1.ModuleIndexRequest, error) {
 	if text := query.Get("since"); text != "" {
 		since, err := parseTime(text)
 		if err != nil {
-			return nil, fmt.Errorf("since=%q is no time: write it as in %s", text, indexFormat)
+			return nil, fmt.Errorf("invalid since=%q: must be an RFC 3339 time such as %s", text, indexFormat)
 		}
 		req.Since = max(0, since.UnixMicro())
 	}
 	if text := query.Get("limit"); text != "" {
 		limit, err := strconv.ParseUint(text, 10, 31)
 		if err != nil || limit == 0 {
-			return nil, fmt.Errorf("limit=%q is no number of versions: write 1 to %d", text, maxIndexed)
+			return nil, fmt.Errorf("invalid limit=%q: must be a number from 1 to %d", text, maxIndexed)
 		}
 		req.Limit = uint32(min(limit, maxIndexed))
 	}
@@ -108,7 +98,7 @@ func indexRequest(query url.Values) (*ringmodv1.ModuleIndexRequest, error) {
 	case "private", "all":
 		req.IncludePrivate = true
 	default:
-		return nil, fmt.Errorf("include=%q is not known: write include=private for private modules, too", text)
+		return nil, fmt.Errorf("invalid include=%q: use include=private to include private modules", text)
 	}
 	return req, nil
 }

@@ -48,18 +48,18 @@ func newMetrics(to prometheus.Registerer, g *Gateway) (*metrics, error) {
 	m := &metrics{
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "ringmod_http_requests_total",
-			Help: "Requests finished, by what they asked for, status and what the cache did.",
+			Help: "Completed HTTP requests by kind, status code and cache result.",
 		}, []string{"kind", "status", "cache"}),
 		inFlight: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "ringmod_http_requests_in_flight", Help: "Requests being answered.",
+			Name: "ringmod_http_requests_in_flight", Help: "HTTP requests currently being served.",
 		}),
 		bytes: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "ringmod_http_response_bytes_total", Help: "Bytes of bodies sent.",
+			Name: "ringmod_http_response_bytes_total", Help: "Bytes sent in HTTP response bodies.",
 		}),
 	}
 	duration := prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name:    "ringmod_http_request_duration_seconds",
-		Help:    "Time from a request's header to the end of its answer.",
+		Help:    "HTTP request latency, from the request header to the end of the response.",
 		Buckets: []float64{.0001, .0005, .001, .005, .01, .05, .1, .5, 1, 5, 10, 60},
 	}, []string{"kind"})
 	for kind := range m.duration {
@@ -67,7 +67,7 @@ func newMetrics(to prometheus.Registerer, g *Gateway) (*metrics, error) {
 	}
 	m.expectErrors()
 	memory := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "ringmod_http_memory_bytes", Help: "Bytes of small objects kept in memory.",
+		Name: "ringmod_http_memory_bytes", Help: "Size of the gateway's memory cache in bytes.",
 	}, func() float64 { return float64(g.immutable.used() + g.mutable.used()) })
 	if to == nil {
 		return m, nil

@@ -90,14 +90,14 @@ func TestPageOfAClusterIsOfNow(t *testing.T) {
 	t.Parallel()
 	var regions []gateway.Region
 	g := newGateway(t, gateway.Config{Regions: func() []gateway.Region { return regions }})
-	if got := body(t, do(g, "GET", "/")); !strings.Contains(got, "No node has been met yet") {
+	if got := body(t, do(g, "GET", "/")); !strings.Contains(got, "No nodes") {
 		t.Errorf("got %s, want that no node has been met", got)
 	}
 	regions = []gateway.Region{{Name: "eu", Nodes: 1, Up: 1}}
-	if got := body(t, do(g, "GET", "/")); !strings.Contains(got, "<td>eu</td><td>1 of 1</td><td>all in reach</td>") {
+	if got := body(t, do(g, "GET", "/")); !strings.Contains(got, "<td>eu</td><td>1 of 1</td><td>all reachable</td>") {
 		t.Errorf("got %s, want region eu", got)
 	}
-	if got := body(t, do(newGateway(t, gateway.Config{}), "GET", "/")); strings.Contains(got, "cluster</h2>") {
+	if got := body(t, do(newGateway(t, gateway.Config{}), "GET", "/")); strings.Contains(got, "Cluster</h2>") {
 		t.Errorf("got %s, want nothing of a cluster", got)
 	}
 }

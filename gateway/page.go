@@ -63,14 +63,13 @@ func newPage(cfg Config) *page {
 func redact(upstream string) string {
 	u, err := url.Parse(strings.TrimSpace(upstream))
 	if err != nil {
-		return "(not a URL)"
+		return "(invalid URL)"
 	}
 	u.User, u.RawQuery, u.Fragment = nil, "", ""
 	return u.String()
 }
 
 func (p *page) serve(x *exchange) {
-	x.kind = kindPage
 	data := p.data
 	data.At = addressOf(p.cfg.PublicURL, x.r)
 	if p.cfg.PublicURL == nil {

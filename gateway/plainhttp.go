@@ -53,7 +53,7 @@ func (c *firstRead) Read(b []byte) (int, error) {
 	}
 	rest := io.LimitReader(c.Conn, 32<<10)
 	if r, err := http.ReadRequest(bufio.NewReader(io.MultiReader(bytes.NewReader(b[:n]), rest))); err == nil {
-		text := oneLine("this address speaks HTTPS, not HTTP; run: go env -w GOPROXY=" + c.of.url(r))
+		text := oneLine("this address requires HTTPS; run: go env -w GOPROXY=" + c.of.url(r))
 		fmt.Fprintf(c.Conn, "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Length: %d\r\nConnection: close\r\n\r\n%s", len(text), text)
 	}
 	return 0, io.EOF

@@ -18,7 +18,7 @@ import (
 // its kind, straight from the Cache for zips.
 func (g *Gateway) fetch(x *exchange, mode cache.Mode) {
 	if x.target.Kind.Sumdb() && !slices.Contains(g.cfg.Sumdbs, x.target.DB) {
-		x.fail(&cache.Error{Reason: cache.NotFound, Text: "this checksum database is not served here (--sumdb)"})
+		x.fail(&cache.Error{Reason: cache.NotFound, Text: "this proxy does not serve that checksum database (see --sumdb)"})
 		x.outcome = bypass
 		return
 	}

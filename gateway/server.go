@@ -54,8 +54,8 @@ func adminExchange(w http.ResponseWriter, r *http.Request) *exchange {
 
 // notServed answers what is not there. A 404 would send the go command on to other sources.
 func (x *exchange) notServed() {
-	if name := strings.TrimPrefix(x.r.URL.Path, "/"); isServed(name) {
-		x.refuse(http.StatusBadRequest, "this port is for operators (--admin-addr); GOPROXY takes the one of the gateway (--http-addr)")
+	if name := strings.TrimPrefix(x.r.URL.Path, "/"); isServed(routeTable(), name) {
+		x.refuse(http.StatusBadRequest, "this is the admin port (--admin-addr); set GOPROXY to the gateway port (--http-addr)")
 		return
 	}
 	http.NotFound(x.ResponseWriter, x.r)

@@ -63,18 +63,18 @@ func judge(t target.Target, err error) verdict {
 		if e.Source == "" { // the text says what there is too much of, or too little
 			return verdict{http.StatusServiceUnavailable, "", name + ": " + what + again, retry}
 		}
-		return verdict{http.StatusServiceUnavailable, "", name + ": " + source + " has too much to do" + again + ": " + said, retry}
+		return verdict{http.StatusServiceUnavailable, "", name + ": " + source + " is overloaded" + again + ": " + said, retry}
 	case cache.Broken:
 		if e.Source == "" { // no upstream is down: the text says what stands in the way
 			return verdict{http.StatusBadGateway, "", name + ": " + what, retry}
 		}
-		return verdict{http.StatusBadGateway, "", name + ": " + source + " is failing, not this proxy; try again later: " + said, retry}
+		return verdict{http.StatusBadGateway, "", name + ": " + source + " failed (upstream error); try again later: " + said, retry}
 	case cache.Slow:
-		return verdict{http.StatusGatewayTimeout, "", name + ": " + source + " did not answer in time; try again later: " + said, retry}
+		return verdict{http.StatusGatewayTimeout, "", name + ": " + source + " timed out; try again later: " + said, retry}
 	case cache.Mismatch:
-		return verdict{http.StatusBadGateway, "", name + ": checksum mismatch, nothing was kept; do not switch verification off, tell whoever runs the source: " + what, 0}
+		return verdict{http.StatusBadGateway, "", name + ": checksum mismatch, download discarded; do not disable verification, report this to the operator of the source: " + what, 0}
 	default:
-		return verdict{http.StatusInternalServerError, "", name + ": internal server error of this proxy; its log says more", 0}
+		return verdict{http.StatusInternalServerError, "", name + ": internal server error; see the proxy's log", 0}
 	}
 }
 

@@ -59,7 +59,7 @@ var failures = []failure{
 	},
 	{
 		"broken", &cache.Error{Reason: cache.Broken, Source: "proxy.example.com", Text: "connection refused"},
-		502, "no-store", "1", "upstream_broken", "golang.org/x/mod@v0.20.0: proxy.example.com is failing, not this proxy; try again later: connection refused\n",
+		502, "no-store", "1", "upstream_broken", "golang.org/x/mod@v0.20.0: proxy.example.com failed (upstream error); try again later: connection refused\n",
 	},
 	{
 		"broken by no source", &cache.Error{Reason: cache.Broken, Text: "no database knows it; list it with --private"},
@@ -67,19 +67,19 @@ var failures = []failure{
 	},
 	{
 		"slow", &cache.Error{Reason: cache.Slow, Source: "proxy.example.com", Text: "silent for 30 s", RetryAfter: time.Minute},
-		504, "no-store", "60", "upstream_slow", "golang.org/x/mod@v0.20.0: proxy.example.com did not answer in time; try again later: silent for 30 s\n",
+		504, "no-store", "60", "upstream_slow", "golang.org/x/mod@v0.20.0: proxy.example.com timed out; try again later: silent for 30 s\n",
 	},
 	{
 		"mismatch", &cache.Error{Reason: cache.Mismatch, Source: "sum.golang.org", Text: "h1 differs", RetryAfter: time.Minute},
-		502, "no-store", "", "checksum_mismatch", "golang.org/x/mod@v0.20.0: checksum mismatch, nothing was kept; do not switch verification off, tell whoever runs the source: sum.golang.org: h1 differs\n",
+		502, "no-store", "", "checksum_mismatch", "golang.org/x/mod@v0.20.0: checksum mismatch, download discarded; do not disable verification, report this to the operator of the source: sum.golang.org: h1 differs\n",
 	},
 	{
 		"internal", &cache.Error{Reason: cache.Internal, Text: "secret detail"},
-		500, "no-store", "", "internal", "golang.org/x/mod@v0.20.0: internal server error of this proxy; its log says more\n",
+		500, "no-store", "", "internal", "golang.org/x/mod@v0.20.0: internal server error; see the proxy's log\n",
 	},
 	{
 		"foreign", fs.ErrNotExist,
-		500, "no-store", "", "internal", "golang.org/x/mod@v0.20.0: internal server error of this proxy; its log says more\n",
+		500, "no-store", "", "internal", "golang.org/x/mod@v0.20.0: internal server error; see the proxy's log\n",
 	},
 }
 
@@ -200,11 +200,11 @@ func TestPaths(t *testing.T) {
 		{"/nodot/@v/list", 404, "not found: malformed"},
 		{"/sumdb/sum.golang.org/other", 404, "malformed"},
 		{"/sumdb/sum.golang.org/tile/8/0/1", 404, "malformed"},
-		{"/sumdb/other.example.com/supported", 404, "not served here"},
-		{"/sumdb/other.example.com/latest", 404, "not served here"},
-		{"/sumdb/other.example.com/lookup/golang.org/x/mod@v1.0.0", 404, "not served here"},
-		{"/sumdb/other.example.com/tile/8/0/001", 404, "not served here"},
-		{"/sumdb/localhost/supported", 404, "not served here"},
+		{"/sumdb/other.example.com/supported", 404, "--sumdb"},
+		{"/sumdb/other.example.com/latest", 404, "--sumdb"},
+		{"/sumdb/other.example.com/lookup/golang.org/x/mod@v1.0.0", 404, "--sumdb"},
+		{"/sumdb/other.example.com/tile/8/0/001", 404, "--sumdb"},
+		{"/sumdb/localhost/supported", 404, "--sumdb"},
 		{"/sumdb/sum.golang.org/supported", 200, ""},
 		{"/sumdb/localhost/a/b/supported", 200, ""},
 		{"/cached-only/sumdb/sum.golang.org/supported", 200, ""},
@@ -312,7 +312,7 @@ func TestLoop(t *testing.T) {
 		}
 		if want == 502 {
 			checkHeaders(t, r, "Cache-Control", "no-store")
-			if got := body(t, r); !strings.Contains(got, "upstream list") {
+			if got := body(t, r); !strings.Contains(got, "--upstream") {
 				t.Errorf("got %q, want a text about the upstream list", got)
 			}
 		}

@@ -13,12 +13,13 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"github.com/ringmod/ringmod/gateway/internal/authz"
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// ParseVanityHost reads the name of a host that module paths begin with, also out of a URL or with
-// a slash behind it.
+// ParseVanityHost parses the host name that module paths start with. It also accepts a URL or a
+// trailing slash.
 func ParseVanityHost(text string) (string, error) {
 	host := strings.TrimSuffix(text, "/")
 	if _, rest, ok := strings.Cut(host, "://"); ok {
@@ -26,14 +27,14 @@ func ParseVanityHost(text string) (string, error) {
 	}
 	host = strings.ToLower(host)
 	if strings.Contains(host, "/") || module.CheckPath(host) != nil {
-		return "", errors.New("want the host that module paths begin with, such as go.example.com")
+		return "", errors.New("must be the host name that module paths start with, such as go.example.com")
 	}
 	return host, nil
 }
 
 const (
-	maxPrefixes = 16               // of an import path that are looked for
-	newLimit    = 10 * time.Second // for a module in a folder of one that is held; most of those are packages
+	maxPrefixes   = 16               // prefixes of an import path to look up
+	nestedTimeout = 10 * time.Second // to fetch a module below a cached one; most such paths are packages
 )
 
 //go:embed vanity.html
@@ -41,42 +42,53 @@ var vanityHTML string
 
 var vanityPage = template.Must(template.New("vanity").Parse(vanityHTML)) //nolint:gochecknoglobals // never written
 
-// vanityData is what the page of an import path says.
+// vanityData is the input of vanity.html.
 type vanityData struct {
 	Style        template.CSS
-	Path, Module string // Module is the one that Path is in
-	Proxy        string // URL, for the go command; "" leaves the tag out
+	Path, Module string // Module contains the package Path
+	Proxy        string // URL for the go-import tag, which is omitted if empty
 }
 
-// standIn answers in place of a vanity host, and reports whether that was asked for.
-func (g *Gateway) standIn(x *exchange) bool {
-	if len(g.cfg.VanityHosts) == 0 || x.r.Method != http.MethodGet && x.r.Method != http.MethodHead {
+// isVanity reports whether r asks a vanity host about an import path.
+func (g *Gateway) isVanity(r *http.Request) bool {
+	host := g.vanityHost(r)
+	if host == "" || r.Method != http.MethodGet && r.Method != http.MethodHead {
 		return false
 	}
+	name := strings.TrimPrefix(trimSlashes(r.URL.Path), "/")
+	return isGoGet(r) || name != "" && !strings.Contains(name, "@") && !isServed(g.router.all, name)
+}
+
+func isGoGet(r *http.Request) bool { return r.URL.Query().Get("go-get") == "1" }
+
+// parseVanity returns the import path of a request to a vanity host.
+func (g *Gateway) parseVanity(x *exchange, _ string) (resource, bool) {
 	host := g.vanityHost(x.r)
 	path := strings.TrimSuffix(host+trimSlashes(x.r.URL.Path), "/")
-	byGo := x.r.URL.Query().Get("go-get") == "1"
-	if host == "" || !byGo && (path == host || strings.Contains(path, "@") || isServed(path[len(host)+1:])) {
-		return false
-	}
 	list, err := target.ForModule(path, target.List)
 	switch {
 	case err != nil:
-		x.refuse(http.StatusNotFound, "not found: no module can have that name: "+err.Error())
+		x.refuse(http.StatusNotFound, "not found: invalid module path: "+err.Error())
 	case g.cfg.Ours != nil && slices.ContainsFunc(x.r.Header["Via"], func(via string) bool { return g.cfg.Ours(viaName(via)) }):
-		x.refuse(http.StatusBadGateway, host+" leads to this cluster now, which looks for the repository of "+path+" itself")
-	case !g.admit(x, list.String()):
-	case byGo:
-		g.leadHere(x, host, list)
+		x.refuse(http.StatusBadGateway, "cannot look up the repository of "+path+": "+host+" now points to this cluster")
 	default:
-		g.present(x, list)
+		x.about(list)
+		x.private = g.isPrivate(list)
+		return resource{module: list.Path}, true
 	}
-	x.kind = kindPage
-	return true
+	return resource{}, false
 }
 
-// vanityHost returns which of the vanity hosts a client has asked, "" for none. A proxy may have
-// replaced the Host header.
+func (g *Gateway) serveVanity(x *exchange, _ resource) {
+	if isGoGet(x.r) {
+		g.serveGoImport(x, x.target)
+	} else {
+		g.servePackagePage(x, x.target)
+	}
+}
+
+// vanityHost returns the vanity host that r was sent to, or "". A proxy may have replaced the Host
+// header.
 func (g *Gateway) vanityHost(r *http.Request) string {
 	for _, host := range []string{r.Host, firstOf(r.Header, "X-Forwarded-Host")} {
 		name := strings.ToLower(strings.TrimSuffix((&url.URL{Host: host}).Hostname(), "."))
@@ -87,16 +99,15 @@ func (g *Gateway) vanityHost(r *http.Request) string {
 	return ""
 }
 
-// leadHere tells a go command that the module of a list is to be had from this gateway. What is
-// no module gets no tag: its list may be in trouble while the repository is down, which
-// would end a 'go get' of a package that is in a module held here.
-func (g *Gateway) leadHere(x *exchange, host string, list target.Target) {
-	x.about(list)
-	x.private = g.isPrivate(list)
-	if err := g.find(x.r.Context(), list); err != nil {
+// serveGoImport points the go command to this gateway for a module. A path that is not a module
+// gets no tag: its list may fail while the repository is down, which would break 'go get' for a
+// package of a cached module.
+func (g *Gateway) serveGoImport(x *exchange, list target.Target) {
+	if err := g.findModule(x.r.Context(), x.r.Header, list); err != nil {
 		x.fail(err)
 		return
 	}
+	host := g.vanityHost(x.r)
 	proxy := "https://" + host
 	if g.cfg.PublicURL != nil {
 		proxy = g.cfg.PublicURL.String()
@@ -106,41 +117,39 @@ func (g *Gateway) leadHere(x *exchange, host string, list target.Target) {
 	g.page.write(x, vanityPage, vanityData{g.page.data.Style, list.Path, list.Path, proxy})
 }
 
-// present shows people where a package is.
-func (g *Gateway) present(x *exchange, list target.Target) {
-	x.about(list)
-	x.private = g.isPrivate(list)
-	found := g.heldPrefix(x.r.Context(), list.Path)
+// servePackagePage shows a browser which module contains a package.
+func (g *Gateway) servePackagePage(x *exchange, list target.Target) {
+	found := g.cachedPrefix(x.r.Context(), x.r.Header, list.Path)
 	if found == "" {
-		x.fail(&cache.Error{Reason: cache.NotCached, Text: "this cache holds no module of that name"})
+		x.fail(&cache.Error{Reason: cache.NotCached, Text: "no cached module contains this package"})
 		return
 	}
 	g.page.write(x, vanityPage, vanityData{Style: g.page.data.Style, Path: list.Path, Module: found})
 }
 
-// find returns nil if the cluster holds the module of a list or can have it.
-func (g *Gateway) find(ctx context.Context, list target.Target) error {
-	if g.look(ctx, list, cache.OnlyIfCached) == nil {
+// findModule returns nil if the module of a list is cached or can be fetched.
+func (g *Gateway) findModule(ctx context.Context, client http.Header, list target.Target) error {
+	if g.lookup(ctx, client, list, cache.OnlyIfCached) == nil {
 		return nil
 	}
-	folder, _ := cutLast(list.Path)
-	parent := g.heldPrefix(ctx, folder)
+	dir, _ := cutLast(list.Path)
+	parent := g.cachedPrefix(ctx, client, dir)
 	if parent != "" {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, newLimit)
+		ctx, cancel = context.WithTimeout(ctx, nestedTimeout)
 		defer cancel()
 	}
-	err := g.look(ctx, list, cache.AllowFill)
+	err := g.lookup(ctx, client, list, cache.AllowFill)
 	if err != nil && parent != "" && !cache.ReasonOf(err).Absent() {
-		return &cache.Error{Reason: cache.NotCached, Text: "as far as is known here it is in the module " + parent, Err: err}
+		return &cache.Error{Reason: cache.NotCached, Text: "this path appears to be a package in module " + parent, Err: err}
 	}
 	return err
 }
 
-// heldPrefix returns the longest beginning of an import path that is a module held here.
-func (g *Gateway) heldPrefix(ctx context.Context, path string) string {
+// cachedPrefix returns the longest prefix of path that is a cached module the client may read.
+func (g *Gateway) cachedPrefix(ctx context.Context, client http.Header, path string) string {
 	for range maxPrefixes {
-		if list, err := target.ForModule(path, target.List); err == nil && g.look(ctx, list, cache.OnlyIfCached) == nil {
+		if list, err := target.ForModule(path, target.List); err == nil && g.lookup(ctx, client, list, cache.OnlyIfCached) == nil {
 			return path
 		}
 		var more bool
@@ -151,9 +160,9 @@ func (g *Gateway) heldPrefix(ctx context.Context, path string) string {
 	return ""
 }
 
-// look asks for a list of versions, as a request for it would.
-func (g *Gateway) look(ctx context.Context, list target.Target, mode cache.Mode) error {
-	if err := g.cfg.Purges.Check(list.String()); err != nil {
+// lookup loads a version list as if the client had requested it.
+func (g *Gateway) lookup(ctx context.Context, client http.Header, list target.Target, mode cache.Mode) error {
+	if err := g.authz.Authorize(ctx, &authz.Request{Action: authz.Read, Header: client, Object: list.String()}).Err; err != nil {
 		return err
 	}
 	req := cache.Request{Target: list, Mode: mode, Refresh: g.cfg.Refreshes.Latest(list.Path).Number}
@@ -167,7 +176,7 @@ func (g *Gateway) look(ctx context.Context, list target.Target, mode cache.Mode)
 	return err
 }
 
-// cutLast cuts the last element off a path; more says that there was another one.
+// cutLast removes the last element of path, and reports whether any remain.
 func cutLast(path string) (before string, more bool) {
 	i := strings.LastIndexByte(path, '/')
 	return path[:max(i, 0)], i > 0

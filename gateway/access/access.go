@@ -1,11 +1,9 @@
-// Package access decides which clients may read which modules, by a file of tokens
-// (--auth-file). docs/guides/access.md describes the file.
+// Package access parses the token file (--auth-file) and matches tokens against module paths.
 //
-// Whatever names a module is held against the same patterns: lists, @latest, queries, the
-// files of versions, and lookups in a checksum database. What names none (the rest of a
-// checksum database) is for all clients that may read anything. A token is the password of
-// HTTP basic authentication, whatever the login, or a bearer token. No error and no log line
-// holds one.
+// The same patterns apply to every request that names a module: lists, @latest, queries, version
+// files and checksum lookups. The rest of a checksum database is available to any client that may
+// read some module. A token is sent as a bearer token, or as the Basic authentication password with
+// any user name. Tokens never appear in errors or logs. See docs/guides/access.md for the format.
 package access
 
 import (

@@ -21,7 +21,7 @@ const (
 	publish  = "publish=" // begins the fourth word
 )
 
-var errExposed = errors.New("it holds tokens and everybody on this machine may read it: take that right away (chmod o=) or write sha256:… in their place")
+var errExposed = errors.New("the file contains plaintext tokens and is world-readable: run chmod o= on it, or replace the tokens with sha256: hashes")
 
 func parse(data []byte, exposed bool) (*table, error) {
 	t := &table{readers: make(map[[sha256.Size]byte]rule)}
@@ -44,7 +44,7 @@ func parse(data []byte, exposed bool) (*table, error) {
 		}
 	}
 	if len(t.readers) == 0 && t.anyone.may == "" {
-		return nil, errors.New("nobody may read anything: write a line with a name, a token and what it may read, such as *")
+		return nil, errors.New("the file grants no access: add a line with a name, a token and module patterns, such as *")
 	}
 	return t, nil
 }
@@ -56,11 +56,11 @@ func (t *table) add(fields []string) (plain bool, err error) {
 		fields, publishes = fields[:3], strings.TrimPrefix(fields[3], publish)
 	}
 	if len(fields) != 3 {
-		return false, fmt.Errorf("want 3 words, a name, a token and what it may read, not %d; commas and no spaces go between patterns", len(fields))
+		return false, fmt.Errorf("expected 3 fields (name, token, module patterns), found %d; separate patterns with commas and no spaces", len(fields))
 	}
 	name, token := fields[0], textfile.Unquote(fields[1])
 	if strings.HasPrefix(name, ";") || strings.HasPrefix(name, "//") || strings.IndexFunc(name, hidden) == 0 {
-		return false, errors.New("a name cannot begin like that: # takes a line out")
+		return false, errors.New("name starts with an invalid character; use # to comment out a line")
 	}
 	r, err := ruleOf(name, token, fields[2])
 	if err == nil && may {
@@ -71,7 +71,7 @@ func (t *table) add(fields []string) (plain bool, err error) {
 	}
 	if token == noToken {
 		if t.anyone.may != "" {
-			return false, errors.New("a second line without a token: write all its patterns into one")
+			return false, errors.New("duplicate anonymous entry (-): combine the patterns on one line")
 		}
 		t.anyone = r
 		return false, nil
@@ -81,7 +81,7 @@ func (t *table) add(fields []string) (plain bool, err error) {
 		return false, err
 	}
 	if _, twice := t.readers[sum]; twice {
-		return false, errors.New("a token that another line has: write all its patterns into one")
+		return false, errors.New("duplicate token: combine the patterns on one line")
 	}
 	t.readers[sum] = r
 	return plain, nil
@@ -92,11 +92,11 @@ func publisherOf(token, text string) (*rule, error) {
 	may, not, err := patterns.Rule(text)
 	switch {
 	case token == noToken:
-		return nil, errors.New("publishing takes a token: give one in place of -")
+		return nil, errors.New("publish= requires a token: replace - with one")
 	case err != nil:
-		return nil, fmt.Errorf("behind publish= must be patterns as in GOPRIVATE: %w", err)
+		return nil, fmt.Errorf("publish= must list GOPRIVATE patterns: %w", err)
 	case may == "":
-		return nil, errors.New("behind publish= are only patterns with a !: say what may be published as well")
+		return nil, errors.New("publish= has only exclusions (!): add a pattern for the modules that may be published")
 	}
 	return &rule{may: may, not: not}, nil
 }
@@ -114,13 +114,13 @@ func sumOf(token string) (sum [sha256.Size]byte, plain bool, err error) {
 	switch {
 	case prefix != "":
 		if b, err := hex.DecodeString(token[len(prefix):]); err != nil || copy(sum[:], b) != len(sum) || len(b) != len(sum) {
-			return sum, false, errors.New("want 64 hexadecimal digits behind sha256:, as 'printf %s TOKEN | sha256sum' prints them")
+			return sum, false, errors.New("sha256: must be followed by 64 hexadecimal digits, as printed by 'printf %s TOKEN | sha256sum'")
 		}
 		return sum, false, nil
 	case len(token) < minToken:
-		return sum, true, fmt.Errorf("a token of %d characters can be guessed, want %d or more", len(token), minToken)
+		return sum, true, fmt.Errorf("token is too short: %d characters, minimum %d", len(token), minToken)
 	case strings.ContainsFunc(token, hidden):
-		return sum, true, errors.New("the token holds a character that cannot be seen: type or copy it anew")
+		return sum, true, errors.New("token contains an invisible character: retype it or copy it again")
 	}
 	return sha256.Sum256([]byte(token)), true, nil
 }
@@ -130,13 +130,13 @@ func sumOf(token string) (sum [sha256.Size]byte, plain bool, err error) {
 func ruleOf(name, token, text string) (rule, error) {
 	may, not, err := patterns.Rule(text)
 	if err == nil && may == "" {
-		return rule{}, errors.New("only patterns with a !: say what may be read as well, such as *")
+		return rule{}, errors.New("module patterns have only exclusions (!): add a pattern to include, such as *")
 	}
 	if err == nil {
 		return rule{name: name, may: may, not: not}, nil
 	}
 	if _, other := patterns.Parse(token); other == nil || !strings.Contains(text, ".") {
-		return rule{}, errors.New("the third word, behind name and token, must be patterns as in GOPRIVATE, such as git.example.com/team, or * for all")
+		return rule{}, errors.New("the third field, after name and token, must list GOPRIVATE patterns, such as git.example.com/team, or * for all")
 	}
-	return rule{}, fmt.Errorf("the third word must be patterns as in GOPRIVATE: %w", err)
+	return rule{}, fmt.Errorf("the third field must list GOPRIVATE patterns: %w", err)
 }

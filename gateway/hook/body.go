@@ -62,8 +62,8 @@ type repository struct {
 }
 
 var (
-	errBody   = errors.New("the body is not the JSON of a push")
-	errModule = errors.New("?module= wants the path of a module, or what several begin with")
+	errBody   = errors.New("request body is not a JSON push event")
+	errModule = errors.New("?module= must be a module path or path prefix")
 )
 
 // isForm tells whether a body is a form, as hosts send it that let one choose.
@@ -145,7 +145,7 @@ func checkPath(path string) error {
 func modulesOf(query url.Values) ([]string, error) {
 	all := query["module"]
 	if len(all) > maxModules {
-		return nil, fmt.Errorf("more than %d times ?module=", maxModules)
+		return nil, fmt.Errorf("too many ?module= parameters (maximum %d)", maxModules)
 	}
 	for _, path := range all {
 		if checkPath(path) != nil {

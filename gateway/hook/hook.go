@@ -1,18 +1,16 @@
-// Package hook answers POST /-/hooks/push, by which code hosts (GitHub, GitLab, Gitea,
-// Forgejo and others that sign in these ways) tell that something was pushed.
+// Package hook receives push webhooks from GitHub, GitLab, Gitea, Forgejo and compatible code hosts.
 //
-// A hook is a hint where to look again and nothing else, so one that lies costs a question
-// more and no wrong answer. What it promises:
+// A webhook only triggers a refresh, so a false one costs an upstream request and cannot cause a
+// wrong response. The handler of POST /-/hooks/push guarantees the following:
 //
-//   - A hook must be signed with one of the Secrets. Comparisons take the same time whatever
-//     is wrong.
-//   - A delivery that was seen before, by its id or its body, changes nothing and is answered
-//     with 200; each gateway remembers 4,096, for a day at most.
-//   - A hook that reaches no node is tried again for 10 minutes, since GitHub and others send
-//     it once: the answer is 202. What fails for longer, or exceeds 64 hooks that are
-//     tried again at a time, is not remembered, so that it can be sent anew.
-//   - There is one order (package refresh) for each path and second: hooks that come within a
-//     second of one wait and share the next.
+//   - A webhook must be signed with one of the Secrets. Comparisons take constant time.
+//   - A duplicate delivery, identified by its ID or body, is ignored and returns 200. Each gateway
+//     remembers 4,096 deliveries for up to a day.
+//   - If no node is reachable, the webhook returns 202 and is retried for 10 minutes, because hosts
+//     such as GitHub send it only once. At most 64 are retried concurrently. A dropped delivery is
+//     forgotten, so it can be redelivered.
+//   - Each path is refreshed at most once per second. Webhooks within that second share the next
+//     refresh.
 package hook
 
 import (
@@ -87,29 +85,29 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (h *Handler) answer(w http.ResponseWriter, r *http.Request) answer {
 	if r.Method != http.MethodPost {
 		w.Header().Set("Allow", http.MethodPost)
-		return answer{http.StatusMethodNotAllowed, "code hosts tell of pushes here, by POST"}
+		return answer{http.StatusMethodNotAllowed, "method not allowed: send webhooks with POST"}
 	}
 	select {
 	case h.places <- struct{}{}:
 		defer func() { <-h.places }()
 	default:
-		return answer{http.StatusServiceUnavailable, "too many hooks at a time"}
+		return answer{http.StatusServiceUnavailable, "too many concurrent webhooks"}
 	}
 	if !isSigned(r.Header) {
-		return answer{http.StatusForbidden, "no signature: give the hook the secret that is in the file of --hook-secret-file"}
+		return answer{http.StatusForbidden, "missing signature: configure the webhook with a secret from --hook-secret-file"}
 	}
 	// A writer without deadlines is a test's.
 	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(patience))
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
 	if _, long := errors.AsType[*http.MaxBytesError](err); long {
-		return answer{http.StatusRequestEntityTooLarge, fmt.Sprintf("the body has more than %d bytes: let the hook tell of tags, or of fewer commits at a time", maxBody)}
+		return answer{http.StatusRequestEntityTooLarge, fmt.Sprintf("request body exceeds %d bytes: send only tag events, or push fewer commits at a time", maxBody)}
 	}
 	if err != nil {
-		return answer{http.StatusBadRequest, "the body did not come whole"}
+		return answer{http.StatusBadRequest, "incomplete request body"}
 	}
 	if !h.cfg.Secrets.match(r.Context(), r.Header, body) {
-		h.log.WarnContext(r.Context(), "push hook refused: bad signature", "remote", r.RemoteAddr)
-		return answer{http.StatusForbidden, "the signature is not one by any secret in the file of --hook-secret-file"}
+		h.log.WarnContext(r.Context(), "webhook rejected: invalid signature", "remote", r.RemoteAddr)
+		return answer{http.StatusForbidden, "invalid signature: it matches no secret in --hook-secret-file"}
 	}
 	return h.signed(r, body)
 }
@@ -118,7 +116,7 @@ func (h *Handler) answer(w http.ResponseWriter, r *http.Request) answer {
 func (h *Handler) signed(r *http.Request, body []byte) answer {
 	event := eventOf(r.Header)
 	if !isPush(event) {
-		return answer{http.StatusOK, fmt.Sprintf("signed well; there is nothing to do for event %.40q", event)}
+		return answer{http.StatusOK, fmt.Sprintf("signature verified; ignoring event %.40q", event)}
 	}
 	paths, err := pathsOf(payloadOf(r.Header, body))
 	if err != nil {
@@ -134,24 +132,24 @@ func (h *Handler) signed(r *http.Request, body []byte) answer {
 		}
 	}
 	if len(paths) == 0 {
-		return answer{http.StatusOK, "signed well; it names no repository that modules could be in"}
+		return answer{http.StatusOK, "signature verified; the payload names no repository that could contain modules"}
 	}
 	forget, replayed := h.seen.add(deliveryOf(r.Header), body)
 	if replayed {
-		return answer{http.StatusOK, "this delivery was seen before: nothing was done"}
+		return answer{http.StatusOK, "duplicate delivery ignored"}
 	}
 	if err := h.tell(r.Context(), paths); err != nil {
 		why := strings.ToValidUTF8(err.Error(), "")
 		if h.retry(r.Context(), paths, forget) {
-			h.log.WarnContext(r.Context(), "push hook not passed on to the nodes yet, trying again", "module", paths[0], "err", err)
-			return answer{http.StatusAccepted, "the nodes could not be told yet, which is tried again for 10 minutes: " + why}
+			h.log.WarnContext(r.Context(), "failed to forward webhook to the nodes, retrying", "module", paths[0], "err", err)
+			return answer{http.StatusAccepted, "failed to notify the nodes, retrying for 10 minutes: " + why}
 		}
 		forget()
-		h.log.WarnContext(r.Context(), "push hook not passed on to the nodes", "module", paths[0], "err", err)
-		return answer{http.StatusServiceUnavailable, "the nodes could not be told: " + why}
+		h.log.WarnContext(r.Context(), "failed to forward webhook to the nodes", "module", paths[0], "err", err)
+		return answer{http.StatusServiceUnavailable, "failed to notify the nodes: " + why}
 	}
-	h.log.InfoContext(r.Context(), "push hook accepted", "module", paths[0], "modules", len(paths), "event", event)
-	return answer{http.StatusOK, "looking again for " + strings.Join(paths, ", ") + " and all modules below"}
+	h.log.InfoContext(r.Context(), "webhook accepted", "module", paths[0], "modules", len(paths), "event", event)
+	return answer{http.StatusOK, "refreshing " + strings.Join(paths, ", ") + ", including nested modules"}
 }
 
 // tell gives orders for paths, all at once, so that a node that hangs costs its time once.

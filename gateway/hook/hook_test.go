@@ -128,7 +128,7 @@ func TestHooks(t *testing.T) {
 		want              []string
 		text              string
 	}{
-		{"GitHub", "", push, hub(secret, push), 200, slices.Clone(all), "looking again for example.com/Owner/repo"},
+		{"GitHub", "", push, hub(secret, push), 200, slices.Clone(all), "refreshing example.com/Owner/repo"},
 		{"GitHub, as a form", "", form, with(hub(secret, form), "Content-Type", "application/x-www-form-urlencoded"), 200, slices.Clone(all), ""},
 		{"Gitea, as a form", "", form, map[string]string{"X-Gitea-Event": "push", "X-Gitea-Signature": hex.EncodeToString(sum(secret, push)), "Content-Type": "application/x-www-form-urlencoded"}, 200, slices.Clone(all), ""},
 		{"Bitbucket", "", bitbucket, map[string]string{"X-Event-Key": "repo:push", "X-Hub-Signature": "sha256=" + hex.EncodeToString(sum(secret, bitbucket))}, 200, slices.Clone(all), ""},
@@ -143,19 +143,19 @@ func TestHooks(t *testing.T) {
 			"Webhook-Id": "1", "Webhook-Timestamp": "2", "Webhook-Signature": "v1,bad v1," + base64.StdEncoding.EncodeToString(sum(string(key), "1.2."+push)),
 		}, 200, slices.Clone(all), ""},
 		{"vanity", "?module=go.example.com/m&module=go.example.com/m&module=example.com/owner/repo&module=go.example.com/n", push, hub(secret, push), 200, append(slices.Clone(all), "go.example.com/m", "go.example.com/n"), ""},
-		{"ping", "", push, with(hub(secret, push), "X-GitHub-Event", "ping"), 200, nil, "nothing to do"},
+		{"ping", "", push, with(hub(secret, push), "X-GitHub-Event", "ping"), 200, nil, "ignoring"},
 		{"no repository", "", "{}", hub(secret, "{}"), 200, nil, "names no repository"},
 		{"repository at an IP", "", `{"repository":{"clone_url":"https://10.0.0.1/a/b"}}`, hub(secret, `{"repository":{"clone_url":"https://10.0.0.1/a/b"}}`), 200, nil, ""},
-		{"not signed", "", push, map[string]string{"X-GitHub-Event": "push"}, 403, nil, "no signature"},
-		{"signed by another secret", "", push, hub("incorrect horse battery", push), 403, nil, "not one by any secret"},
+		{"not signed", "", push, map[string]string{"X-GitHub-Event": "push"}, 403, nil, "missing signature"},
+		{"signed by another secret", "", push, hub("incorrect horse battery", push), 403, nil, "invalid signature"},
 		{"signed for another body", "", push + " ", hub(secret, push), 403, nil, ""},
 		{"half a signature", "", push, with(hub(secret, push), "X-Hub-Signature-256", "sha256="+hex.EncodeToString(sum(secret, push)[:16])), 403, nil, ""},
 		{"without what a signature begins with", "", push, map[string]string{"X-Hub-Signature-256": hex.EncodeToString(sum(secret, push))}, 403, nil, ""},
 		{"another token", "", gitlab, map[string]string{"X-Gitlab-Token": secret + "!"}, 403, nil, ""},
-		{"no JSON", "", "hello", hub(secret, "hello"), 400, nil, "not the JSON"},
+		{"no JSON", "", "hello", hub(secret, "hello"), 400, nil, "JSON"},
 		{"vanity that is no path", "?module=../x", push, hub(secret, push), 400, nil, "?module="},
 		{"vanity that is a host's all", "?module=com", push, hub(secret, push), 400, nil, ""},
-		{"too long", "", strings.Repeat(" ", 1<<20) + push, hub(secret, push), 413, nil, "more than"},
+		{"too long", "", strings.Repeat(" ", 1<<20) + push, hub(secret, push), 413, nil, "1048576 bytes"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
@@ -194,7 +194,7 @@ func TestWhatCouldNotBePassedOnIsTriedAgain(t *testing.T) {
 			if got := len(o.take()) > 0; got != tt.orders {
 				t.Errorf("nodes away for %s: ordered %v, want %v", tt.name, got, tt.orders)
 			}
-			if _, text := post(t, h, "", push, header); strings.Contains(text, "seen before") != tt.orders {
+			if _, text := post(t, h, "", push, header); strings.Contains(text, "duplicate") != tt.orders {
 				t.Errorf("nodes away for %s, then sent anew: %q", tt.name, text)
 			}
 		})
@@ -238,7 +238,7 @@ func TestReplay(t *testing.T) {
 		"without an id, for something else": {"?module=go.example.com/m", push, hub(secret, push)},
 		"another body under the same id":    {"", later, with(hub(secret, later), "X-GitHub-Delivery", "one")},
 	} {
-		if status, text := post(t, h, again.query, again.body, again.header); status != http.StatusOK || !strings.Contains(text, "seen before") || len(o.take()) != 0 {
+		if status, text := post(t, h, again.query, again.body, again.header); status != http.StatusOK || !strings.Contains(text, "duplicate") || len(o.take()) != 0 {
 			t.Errorf("%s: %d, %q", name, status, text)
 		}
 	}
@@ -344,8 +344,8 @@ func TestASecretThatMayNotBeMeantIsLogged(t *testing.T) {
 	for line, want := range map[string]string{
 		"0123456789abcdef":               "",
 		"0123456789abcdef # github":      "",
-		"github 0123456789abcdef":        "contains white space",
-		"hunter2 # the secret of github": "can be guessed",
+		"github 0123456789abcdef":        "whitespace",
+		"hunter2 # the secret of github": "too short",
 	} {
 		var log bytes.Buffer
 		if _, err := hook.OpenSecrets(secretFile(t, "", line), slog.New(slog.NewTextHandler(&log, nil))); err != nil {

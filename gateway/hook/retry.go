@@ -8,13 +8,14 @@ import (
 )
 
 const (
-	retryFor   = 10 * time.Minute // as the answer says
-	retryPause = 30 * time.Second // at most
-	maxAgain   = 64               // hooks
+	retryFor = 10 * time.Minute // stated in the 202 response
+	maxAgain = 64               // webhooks being retried concurrently
 )
 
-// retry gives the orders for paths again, with growing pauses, until they were taken, and
-// reports whether there is a place for that. It calls forget when it gives up.
+var retryBackoff = work.Backoff{Min: time.Second, Max: 30 * time.Second}
+
+// retry refreshes paths in the background until a node accepts them, and calls forget if it gives
+// up. It returns false if too many webhooks are being retried already.
 func (h *Handler) retry(ctx context.Context, paths []string, forget func()) bool {
 	select {
 	case h.again <- struct{}{}:
@@ -25,14 +26,14 @@ func (h *Handler) retry(ctx context.Context, paths []string, forget func()) bool
 	go func() {
 		defer func() { <-h.again }()
 		defer cancel()
-		for wait := time.Second; ; wait = min(2*wait, retryPause) {
-			if work.Sleep(ctx, wait) != nil {
+		for attempt := 0; ; attempt++ {
+			if work.Sleep(ctx, retryBackoff.Delay(attempt)) != nil {
 				forget()
-				h.log.ErrorContext(ctx, "push hook given up, no node could be told: run 'ringmod refresh'", "module", paths[0])
+				h.log.ErrorContext(ctx, "webhook dropped because no node could be notified: run 'ringmod refresh'", "module", paths[0])
 				return
 			}
 			if h.tell(ctx, paths) == nil {
-				h.log.InfoContext(ctx, "push hook passed on to the nodes", "module", paths[0])
+				h.log.InfoContext(ctx, "webhook forwarded to the nodes", "module", paths[0])
 				return
 			}
 		}

@@ -46,15 +46,15 @@ func parseSecrets(data []byte, log *slog.Logger) (all [][]byte, err error) {
 		case len(line) == 0 || line[0] == '#':
 			continue
 		case len(line) < minSecret:
-			return nil, fmt.Errorf("line %d: a secret of %d bytes can be guessed, want %d or more", n, len(line), minSecret)
+			return nil, fmt.Errorf("line %d: secret is too short: %d bytes, minimum %d", n, len(line), minSecret)
 		case secrets == maxSecrets:
-			return nil, fmt.Errorf("more than %d secrets", maxSecrets)
+			return nil, fmt.Errorf("too many secrets (maximum %d)", maxSecrets)
 		}
 		secrets++
 		all = append(all, readings(line, log.With("line", n))...)
 	}
 	if len(all) == 0 {
-		return nil, fmt.Errorf("no secret: write one of %d bytes or more in a line", minSecret)
+		return nil, fmt.Errorf("no secret found: add a line with a secret of at least %d bytes", minSecret)
 	}
 	return all, nil
 }
@@ -64,11 +64,11 @@ func parseSecrets(data []byte, log *slog.Logger) (all [][]byte, err error) {
 func readings(line []byte, log *slog.Logger) [][]byte {
 	value := []byte(textfile.Value(string(line)))
 	if len(value) < minSecret {
-		log.Warn("hook secret counts with the name, quotes or comment in its line, since it can be guessed without them: make a longer one")
+		log.Warn("webhook secret is too short without its name, quotes or comment, so the whole line is used: generate a longer secret")
 		return [][]byte{line}
 	}
 	if bytes.ContainsAny(value, " \t") {
-		log.Warn("hook secret contains white space: if that is not meant, write the secret alone in its line, or a comment behind it after ' #'")
+		log.Warn("webhook secret contains whitespace: if unintended, put the secret on its own line, or start the comment with ' #'")
 	}
 	if bytes.Equal(value, line) {
 		return [][]byte{line}

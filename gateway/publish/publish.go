@@ -1,11 +1,10 @@
-// Package publish answers PUT /-/publish/MODULE/@v/VERSION.zip, by which CI publishes versions of
-// modules that have no repository.
+// Package publish accepts module zips uploaded to PUT /-/publish/MODULE/@v/VERSION.zip.
 //
-// A client needs a token that may publish the module. The zip goes through a temporary file, so
-// that a node which dies is followed by another one. The answer is 201 when the version was
-// created, 200 when it was there with the same content, and 409 with the hash that is there when it
-// has another one. These responses list the files that were omitted, as text or, if the client
-// accepts application/json, as a ringmod.v1.PublishResponse.
+// The client needs a token that may publish the module. The zip is buffered in a temporary file,
+// so that it can be sent to another node if one fails. The status is 201 if the version was
+// created, 200 if it exists with the same content, and 409 with the existing hash if the content
+// differs. These responses list any omitted files, as text or, if the client accepts
+// application/json, as a ringmod.v1.PublishResponse.
 package publish
 
 import (
@@ -25,6 +24,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/ringmod/ringmod/gateway/access"
+	"github.com/ringmod/ringmod/gateway/internal/authz"
 	"github.com/ringmod/ringmod/gateway/internal/reply"
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/modules/modname"
@@ -65,6 +65,7 @@ type Config struct {
 // Handler is an http.Handler for the paths below Prefix.
 type Handler struct {
 	cfg     Config
+	authz   authz.Authorizer
 	places  chan struct{}
 	refused chan struct{} // places for zips that are read for nothing
 }
@@ -74,7 +75,10 @@ func New(cfg Config) *Handler {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	return &Handler{cfg: cfg, places: make(chan struct{}, maxAtOne), refused: make(chan struct{}, maxAtOne)}
+	return &Handler{
+		cfg: cfg, authz: authz.Authorizer{Tokens: cfg.Access, Purged: cfg.checkPurged},
+		places: make(chan struct{}, maxAtOne), refused: make(chan struct{}, maxAtOne),
+	}
 }
 
 // answer is what a client gets.
@@ -126,30 +130,26 @@ func (h *Handler) drain(w http.ResponseWriter, r *http.Request) {
 // judge returns the version and token name of a request, or the response that refuses it before its upload.
 func (h *Handler) judge(w http.ResponseWriter, r *http.Request) (t target.Target, tokenName string, refused *answer) {
 	if strings.HasPrefix(r.Header.Get("Content-Type"), "multipart/") {
-		return t, "", &answer{http.StatusUnsupportedMediaType, "the zip itself is wanted, and not a form: 'curl --upload-file FILE' sends it"}
+		return t, "", &answer{http.StatusUnsupportedMediaType, "send the zip as the request body, not as a form: use 'curl --upload-file FILE'"}
 	}
 	if r.Method != http.MethodPut {
 		w.Header().Set("Allow", http.MethodPut)
-		return t, "", &answer{http.StatusMethodNotAllowed, "versions are published here, by PUT of their zip"}
+		return t, "", &answer{http.StatusMethodNotAllowed, "method not allowed: upload the zip with PUT"}
 	}
 	_, name, _ := strings.Cut(r.URL.Path, Prefix)
 	t, err := target.Parse(name)
 	if err != nil || t.Kind != target.Zip {
 		return t, "", &answer{http.StatusBadRequest, misnamed(name)}
 	}
-	if tokenName, refused = h.admit(r, t); refused != nil {
-		return t, "", refused
-	}
-	if h.cfg.Purges != nil {
-		if err := h.cfg.Purges.CheckVersion(t.Module()); err != nil {
-			gone := refusal(t, err)
-			return t, "", &gone
-		}
+	d := h.authz.Authorize(r.Context(), &authz.Request{Action: authz.Publish, Header: r.Header, Object: name})
+	if d.Err != nil {
+		denied := h.denial(r, t, d)
+		return t, "", &denied
 	}
 	if r.ContentLength > modzip.MaxZipFile {
 		return t, "", &tooLarge
 	}
-	return t, tokenName, nil
+	return t, d.Reader, nil
 }
 
 // misnamed says what is wrong with the version that a name is about, or else how the name of a zip is written.
@@ -164,30 +164,37 @@ func misnamed(name string) string {
 			return err.Error()
 		}
 	}
-	return "want " + Prefix + "MODULE/@v/VERSION.zip, with capitals as in GOPROXY (!x for X)"
+	return "path must be " + Prefix + "MODULE/@v/VERSION.zip, with uppercase letters escaped as in GOPROXY (!x for X)"
 }
 
-// admit returns the name of the client's token, or a response if the client may not publish t.
-func (h *Handler) admit(r *http.Request, t target.Target) (tokenName string, refused *answer) {
-	if h.cfg.Access == nil {
-		return "", &answer{http.StatusForbidden, "nothing can be published at this gateway: it knows no tokens (--auth-file)"}
-	}
-	v := h.cfg.Access.MayPublish(r.Context(), r.Header, t.Path)
+// denial returns the response to a request that Authorize rejected.
+func (h *Handler) denial(r *http.Request, t target.Target, d authz.Decision) answer {
 	_, password, basic := r.BasicAuth()
 	switch {
-	case v.Allowed:
-		return v.Name, nil
-	case v.Name == "" && v.Shown && !(basic && password == ""): // which a variable without a value leaves
-		return "", &answer{http.StatusUnauthorized, "this cache does not know the token that was sent: use a token from the gateway's --auth-file"}
-	case v.Name == "":
-		return "", &answer{http.StatusUnauthorized, "publishing takes a token: send it as the password, as 'curl --user token:TOKEN' does"}
+	case errors.Is(d.Err, authz.ErrNoTokenFile):
+		return answer{http.StatusForbidden, "publishing is disabled: the gateway has no --auth-file"}
+	case errors.Is(d.Err, authz.ErrForbidden):
+		h.cfg.Logger.WarnContext(r.Context(), "publish denied: token lacks permission", "reader", d.Reader, "module", t.Path)
+		return answer{http.StatusForbidden, fmt.Sprintf("token %s may not publish %s: add publish=%s to its line in --auth-file", d.Reader, t.Path, t.Path)}
+	case errors.Is(d.Err, authz.ErrUnknownToken) && (!basic || password != ""): // an unset variable leaves the password empty
+		return answer{http.StatusUnauthorized, "unknown token: use a token from the gateway's --auth-file"}
+	case errors.Is(d.Err, authz.ErrUnknownToken), errors.Is(d.Err, authz.ErrNoToken):
+		return answer{http.StatusUnauthorized, "publishing requires a token: send it as the password, for example with 'curl --user token:TOKEN'"}
 	default:
-		h.cfg.Logger.WarnContext(r.Context(), "publishing refused: the token may not", "reader", v.Name, "module", t.Path)
-		return "", &answer{http.StatusForbidden, fmt.Sprintf("the token of %s may not publish %s: its line in the file of --auth-file needs publish=%s", v.Name, t.Path, t.Path)}
+		return refusal(t, d.Err)
 	}
 }
 
-var tooLarge = answer{http.StatusRequestEntityTooLarge, "the zip is larger than the go command accepts (500 MiB)"}
+// checkPurged adapts Config.Purges to authz.Authorizer.
+func (cfg Config) checkPurged(object string) error {
+	t, err := target.Parse(object)
+	if err != nil || cfg.Purges == nil {
+		return err
+	}
+	return cfg.Purges.CheckVersion(t.Module())
+}
+
+var tooLarge = answer{http.StatusRequestEntityTooLarge, "zip exceeds the go command's limit of 500 MiB"}
 
 // take receives the zip and passes it on. The response is nil if no node accepted the zip.
 func (h *Handler) take(w http.ResponseWriter, r *http.Request, t target.Target, tokenName string) (*ringmodv1.PublishResponse, answer) {
@@ -195,9 +202,9 @@ func (h *Handler) take(w http.ResponseWriter, r *http.Request, t target.Target, 
 	case h.places <- struct{}{}:
 		defer func() { <-h.places }()
 	default:
-		return nil, answer{http.StatusServiceUnavailable, "too many versions are being published at a time; try again in 5 s"}
+		return nil, answer{http.StatusServiceUnavailable, "too many concurrent uploads; try again in 5 s"}
 	}
-	file, err := sysfile.NewTemp()
+	file, err := sysfile.CreateUnlinked("", "ringmod-publish-*")
 	if err != nil {
 		return nil, h.full(r, err)
 	}
@@ -208,7 +215,7 @@ func (h *Handler) take(w http.ResponseWriter, r *http.Request, t target.Target, 
 		return nil, tooLarge
 	}
 	if body.err != nil {
-		return nil, answer{http.StatusBadRequest, "the zip did not come whole"}
+		return nil, answer{http.StatusBadRequest, "incomplete upload"}
 	}
 	if err != nil {
 		return nil, h.full(r, err)
@@ -217,7 +224,7 @@ func (h *Handler) take(w http.ResponseWriter, r *http.Request, t target.Target, 
 	resp, err := h.cfg.Send(wire.WithTokenName(r.Context(), tokenName), t.Module(), file, size)
 	log := h.cfg.Logger.With("module", t.Path, "version", t.Version, "reader", tokenName, "remote", r.RemoteAddr)
 	if err != nil {
-		log.WarnContext(r.Context(), "version not published", "err", err)
+		log.WarnContext(r.Context(), "publish failed", "err", err)
 		return nil, refusal(t, err)
 	}
 	log.InfoContext(r.Context(), "publish request completed", "outcome", resp.GetOutcome().String(), "h1", resp.GetH1())
@@ -226,8 +233,8 @@ func (h *Handler) take(w http.ResponseWriter, r *http.Request, t target.Target, 
 
 // full answers where a zip cannot be kept.
 func (h *Handler) full(r *http.Request, err error) answer {
-	h.cfg.Logger.ErrorContext(r.Context(), "no temporary file for a zip that is published", "err", err)
-	return answer{http.StatusServiceUnavailable, "this gateway has no room for a temporary file"}
+	h.cfg.Logger.ErrorContext(r.Context(), "cannot write upload to a temporary file", "err", err)
+	return answer{http.StatusServiceUnavailable, "the gateway cannot write the upload to a temporary file"}
 }
 
 // steady reads a body whose client must go on sending.
@@ -255,9 +262,9 @@ func outcome(t target.Target, resp *ringmodv1.PublishResponse) answer {
 	case ringmodv1.PublishOutcome_PUBLISH_OUTCOME_CREATED:
 		return answer{http.StatusCreated, t.Module().String() + " is published: " + resp.GetH1()}
 	case ringmodv1.PublishOutcome_PUBLISH_OUTCOME_HELD:
-		return answer{http.StatusOK, t.Module().String() + " was there already, with the same content: " + resp.GetH1()}
+		return answer{http.StatusOK, t.Module().String() + " is already published with the same content: " + resp.GetH1()}
 	default:
-		return answer{http.StatusConflict, t.Module().String() + " is there with other content, and versions never change: " + resp.GetH1() + "; publish the next version"}
+		return answer{http.StatusConflict, t.Module().String() + " already exists with different content, and versions are immutable: " + resp.GetH1() + "; publish a new version"}
 	}
 }
 

@@ -97,10 +97,10 @@ func TestWhatCannotBePublishedIsRefusedBeforeItsZipComes(t *testing.T) {
 		status      int
 		text        string
 	}{
-		{"", lib, 401, "publishing takes a token"},
-		{"unknown-Zk3uVq8w-x", lib, 401, "does not know the token that was sent"},
+		{"", lib, 401, "publishing requires a token"},
+		{"unknown-Zk3uVq8w-x", lib, 401, "unknown token"},
 		{reader, lib, 403, "publish=example.com/Lib"},
-		{publisher, "example.org/lib/@v/v1.0.0.zip", 403, "the token of ci may not publish example.org/lib"},
+		{publisher, "example.org/lib/@v/v1.0.0.zip", 403, "token ci may not publish example.org/lib"},
 		{publisher, "example.com/!lib/@v/v1.9.0.zip", 410, "a secret"},
 		{publisher, "example.com/!lib/@v/v1.0.0.mod", 400, "MODULE/@v/VERSION.zip"},
 		{publisher, "example.com/!lib/@v/v1.zip", 400, "did you mean example.com/Lib@v1.0.0?"},
@@ -131,7 +131,7 @@ func TestWhatCannotBePublishedIsRefusedBeforeItsZipComes(t *testing.T) {
 	get := request(t, publisher, lib, untouched{t})
 	get.Method = http.MethodGet
 	get.Header.Set("Expect", "100-continue")
-	if header := want(t, h, get, 405, "by PUT of their zip"); header.Get("Allow") != http.MethodPut {
+	if header := want(t, h, get, 405, "PUT"); header.Get("Allow") != http.MethodPut {
 		t.Errorf("Allow is %q", header.Get("Allow"))
 	}
 	want(t, publish.New(publish.Config{}), request(t, publisher, lib, strings.NewReader("PK")), 403, "--auth-file")
@@ -150,7 +150,7 @@ func TestAnswerTellsWhatBecameOfTheVersion(t *testing.T) {
 	}{
 		{says(ringmodv1.PublishOutcome_PUBLISH_OUTCOME_CREATED), nil, 201, "example.com/Lib@v1.0.0 is published: h1:abc="},
 		{says(ringmodv1.PublishOutcome_PUBLISH_OUTCOME_HELD), nil, 200, "with the same content: h1:abc="},
-		{says(ringmodv1.PublishOutcome_PUBLISH_OUTCOME_CONFLICT), nil, 409, "h1:abc=; publish the next version"},
+		{says(ringmodv1.PublishOutcome_PUBLISH_OUTCOME_CONFLICT), nil, 409, "h1:abc=; publish a new version"},
 		{nil, &cache.Error{Reason: cache.Malformed, Text: "no go.mod"}, 422, "example.com/Lib@v1.0.0: no go.mod"},
 		{nil, &cache.Error{Reason: cache.Denied, Text: "no archive"}, 403, "no archive"},
 		{nil, &cache.Error{Reason: cache.Purged, Text: "a secret"}, 410, "a secret"},
@@ -209,7 +209,7 @@ func TestZipThatDoesNotComeWholeIsNotPublished(t *testing.T) {
 		return nil, errors.New("none")
 	}})
 	body := io.MultiReader(strings.NewReader("PK"), iotest.ErrReader(io.ErrUnexpectedEOF))
-	want(t, h, request(t, publisher, lib, body), 400, "did not come whole")
+	want(t, h, request(t, publisher, lib, body), 400, "incomplete")
 }
 
 // TestClientThatStopsSendingIsLeft has one client send a byte now and then, and another one stop.
@@ -271,7 +271,7 @@ func TestClientBeyondThoseThatThereIsRoomForComesAgain(t *testing.T) {
 			publishing.Go(func() { want(t, h, request(t, publisher, lib, bytes.NewReader(nil)), 201, "") })
 		}
 		synctest.Wait()
-		want(t, h, request(t, publisher, lib, untouched{t}), 503, "too many versions")
+		want(t, h, request(t, publisher, lib, untouched{t}), 503, "too many")
 		close(free)
 		publishing.Wait()
 		want(t, h, request(t, publisher, lib, bytes.NewReader(nil)), 201, "")

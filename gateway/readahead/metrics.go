@@ -14,7 +14,7 @@ type metrics struct{ objects, bytes *prometheus.CounterVec }
 
 func newMetrics(reg prometheus.Registerer, r *Reader) *metrics {
 	to := counts.To(reg)
-	to.Gauge("ringmod_readahead_paused", "1 while nothing is fetched ahead, as too much of what was in the last hour has not been used.", func() float64 {
+	to.Gauge("ringmod_readahead_paused", "Whether readahead is paused (1) because too much data prefetched in the last hour went unused.", func() float64 {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if r.ledger.isOver(time.Now()) {
@@ -24,10 +24,10 @@ func newMetrics(reg prometheus.Registerer, r *Reader) *metrics {
 	})
 	m := &metrics{
 		objects: to.CountersBy("ringmod_readahead_objects_total",
-			"Objects that were predicted by kind and result: held by the cluster, fetched, refused by a node; of those fetched, used by a client, unused for 10 minutes.",
+			"Predicted objects by kind and result: held (already cached), fetched or refused; fetched objects later count as used, or as unused after 10 minutes.",
 			"kind", "result"),
 		bytes: to.Counters("ringmod_readahead_bytes_total",
-			"Bytes that were fetched ahead (fetched), and of these what a client has asked for (used) or not within 10 minutes (unused).", "result"),
+			"Prefetched bytes by result: fetched, used by a client, or unused after 10 minutes.", "result"),
 	}
 	for _, result := range []string{"fetched", "used", "unused"} {
 		m.bytes.WithLabelValues(result)

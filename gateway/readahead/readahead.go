@@ -1,17 +1,15 @@
-// Package readahead predicts what go commands are about to ask for, and has it fetched.
+// Package readahead predicts and prefetches the objects that go commands are about to request.
 //
-// A go command has no more requests in flight than processors, and waits for each of them. What
-// it asks for is as regular as a file that is read from front to back; docs/design/readahead.md
-// has the orders. A run is what one client asks for within seconds, from its first miss on. Its
-// requests say what will follow: package readahead keeps the evidence, and a window for each kind
-// of object, which grows while predictions come true and shrinks to nothing when they do not.
+// The go command limits its concurrent requests to the number of CPUs, and sends them in a
+// predictable order (see docs/design/readahead.md). A run is a burst of requests from one client,
+// starting at its first miss. Each run has a prefetch window per kind of object, which grows while
+// predictions are correct and shrinks to zero when they are not.
 //
-// What it promises:
+// The package guarantees the following:
 //
-//   - Bytes that no client has wanted are at most 5 % of all that was fetched in an hour, and
-//     4 MiB; beyond that nothing more is predicted.
-//   - What a node refuses is not asked for again by the same run for a second.
-//   - A request of a client without a run costs one load of a counter when memory answers it.
+//   - Prefetching pauses when unused bytes exceed 5% of all bytes fetched in an hour, plus 4 MiB.
+//   - A run waits a second before it retries a prefetch that a node refused.
+//   - A memory hit for a client without a run costs one atomic load.
 package readahead
 
 import (

@@ -1,4 +1,4 @@
-// Package reply answers requests that want something done, with a line for people.
+// Package reply writes the plain-text responses of the webhook and publish endpoints.
 package reply
 
 import (

@@ -107,10 +107,10 @@ func TestRefusalsSayWhatToDo(t *testing.T) {
 	t.Parallel()
 	g := guardedGateway(t, newFakeCache(t), nil)
 	for token, want := range map[string]string{
-		"": "git.example.com/other@v1.0.0: this cache wants a token for it: write 'machine gw.example.com:8443 login token password TOKEN' into ~/.netrc" +
+		"": "git.example.com/other@v1.0.0: authentication required: add 'machine gw.example.com:8443 login token password TOKEN' to ~/.netrc" +
 			", or set GOPROXY=https://token:TOKEN@gw.example.com:8443\n",
-		"wrong":   "git.example.com/other@v1.0.0: this cache does not know the token that was sent: write ",
-		teamToken: "git.example.com/other@v1.0.0: denied: the token of payments does not open it; who runs this cache can change that (--auth-file)\n",
+		"wrong":   "git.example.com/other@v1.0.0: unknown token: ",
+		teamToken: "git.example.com/other@v1.0.0: denied: token payments ",
 	} {
 		r := with(g, token, "/git.example.com/other/@v/v1.0.0.mod")
 		if got := body(t, r); !strings.HasPrefix(got, want) {

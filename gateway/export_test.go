@@ -1,0 +1,18 @@
+package gateway
+
+import (
+	"cmp"
+	"net/http"
+)
+
+// Route describes a row of the route table for tests.
+type Route struct{ Path, Method, Check string }
+
+// Routes returns the route table.
+func Routes() (all []Route) {
+	names := map[check]string{checkPublic: "public", checkRead: "read", checkEnumerate: "enumerate", checkPublish: "publish", checkSignature: "signature"}
+	for _, rt := range routeTable() {
+		all = append(all, Route{rt.path, cmp.Or(rt.method, http.MethodGet), names[rt.check]})
+	}
+	return all
+}

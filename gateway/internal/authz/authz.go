@@ -1,0 +1,113 @@
+// Package authz decides whether a gateway may serve, publish or prefetch an object.
+//
+// Authorize is the only place where tokens and purges are checked against a request. It runs
+// before the memory cache is read, so a check added here applies to every route.
+package authz
+
+import (
+	"context"
+	"errors"
+	"net/http"
+
+	"github.com/ringmod/ringmod/gateway/access"
+	"github.com/ringmod/ringmod/internal/target"
+)
+
+// The reasons why a token is rejected.
+var (
+	ErrNoToken      = errors.New("authentication required")
+	ErrUnknownToken = errors.New("unknown token")
+	ErrForbidden    = errors.New("permission denied")
+	ErrNoTokenFile  = errors.New("no token file is configured")
+)
+
+// Action is what a request does.
+type Action uint8
+
+const (
+	// Read reads an object, or reveals that a module exists.
+	Read Action = iota
+	// Enumerate starts a listing whose entries the caller then filters with Read. An unknown
+	// token is rejected, so that a revoked one does not silently get the anonymous view.
+	Enumerate
+	// Publish creates a version. It always requires a token.
+	Publish
+	// Prefetch is a read by the gateway itself, which needs no token.
+	Prefetch
+)
+
+// Request is an action on an object or on a whole module.
+type Request struct {
+	Action Action
+	// Header carries the client's credentials.
+	Header http.Header
+	// Object is a GOPROXY path without its leading slash. It is parsed only if a token has to
+	// be checked, which keeps memory hits cheap.
+	Object string
+	// Module is the module path if Object is empty. Purges apply only to objects.
+	Module string
+}
+
+// Decision is the result of Authorize.
+type Decision struct {
+	// Reader is the name of the client's token, or empty without a known token.
+	Reader string
+	// Restricted is set if shared caches must not store the response.
+	Restricted bool
+	// Err is nil if the request is allowed. Otherwise it is one of this package's errors, a
+	// *target.Error for an invalid object, or the error of Authorizer.Purged.
+	Err error
+}
+
+// Authorizer holds the inputs of a decision. It is safe for concurrent use.
+type Authorizer struct {
+	// Tokens is the token file. If nil, anyone may read and nobody may publish.
+	Tokens *access.List
+	// Purged returns an error if an object has been purged. It is required.
+	Purged func(object string) error
+}
+
+// Authorize checks the token first and purges second, so that a client without access to a
+// module learns nothing about it.
+func (a *Authorizer) Authorize(ctx context.Context, req *Request) (d Decision) {
+	switch {
+	case a.Tokens != nil && req.Action != Prefetch:
+		d = a.checkToken(ctx, req)
+	case req.Action == Publish:
+		d.Err = ErrNoTokenFile
+	}
+	if d.Err == nil && req.Object != "" {
+		d.Err = a.Purged(req.Object)
+	}
+	return d
+}
+
+func (a *Authorizer) checkToken(ctx context.Context, req *Request) Decision {
+	path := req.Module
+	if req.Object != "" {
+		t, err := target.Parse(req.Object)
+		if err != nil {
+			return Decision{Err: err}
+		}
+		path = t.Path
+	}
+	var v access.Verdict
+	if req.Action == Publish {
+		v = a.Tokens.MayPublish(ctx, req.Header, path)
+	} else {
+		v = a.Tokens.Judge(ctx, req.Header, path)
+	}
+	d := Decision{Reader: v.Name, Restricted: !v.Open || req.Action == Enumerate}
+	switch {
+	case v.Unknown && req.Action == Enumerate:
+		d.Err = ErrUnknownToken
+	case v.Allowed:
+	case v.Name != "":
+		d.Err = ErrForbidden
+	case v.Shown:
+		d.Err = ErrUnknownToken
+	default:
+		d.Err = ErrNoToken
+	}
+	return d
+}

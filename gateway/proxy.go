@@ -1,0 +1,109 @@
+package gateway
+
+import (
+	"errors"
+	"net/http"
+	"strings"
+
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/target"
+)
+
+// parseObject returns the object and fill mode of a GOPROXY request. It does not validate the
+// object's name, because a memory hit needs no parsing.
+func (g *Gateway) parseObject(x *exchange, path string) (resource, bool) {
+	r := x.r
+	name, rooted := strings.CutPrefix(path, "/")
+	if !rooted || hidesSeparator(r.URL.RawPath) {
+		x.fail(&target.Error{Target: path, Foreign: true, Err: errEncoded})
+		return resource{}, false
+	}
+	if g.via != "" && loops(r.Header["Via"], g.via) {
+		x.refuse(http.StatusBadGateway, "proxy loop detected: an --upstream entry of this ringmod, or of a proxy behind it, leads back to this gateway; remove that entry")
+		return resource{}, false
+	}
+	mode := cache.AllowFill
+	if rest, ok := strings.CutPrefix(name, "cached-only/"); ok {
+		name, mode = strings.TrimLeft(rest, "/"), cache.OnlyIfCached
+	} else if noFetch(r.Header["Disable-Module-Fetch"]) {
+		mode = cache.OnlyIfCached
+		x.Header().Set("Vary", "Disable-Module-Fetch")
+	}
+	return resource{object: name, mode: mode}, true
+}
+
+// serveProxy serves an object from memory or else from the Cache.
+func (g *Gateway) serveProxy(x *exchange, res resource) {
+	// Only names that target.Parse accepted are in memory.
+	if e := g.remembered(res.object, x.start); e != nil && scopeOf(e.target, res.mode) == cache.AllVersions {
+		x.about(e.target)
+		g.follow(x, res.mode, true).Answer(e.body, int64(len(e.body)), false)
+		e.serve(x, e.origin())
+		return
+	}
+	if g.identify(x, res.object) {
+		g.fetch(x, res.mode)
+	}
+}
+
+// identify parses name and records it as the target of x. If it is invalid, identify writes the
+// response and returns false.
+func (g *Gateway) identify(x *exchange, name string) bool {
+	t, err := target.Parse(name)
+	if err != nil {
+		g.malformed(x, name, err)
+		return false
+	}
+	x.about(t)
+	x.private = g.isPrivate(t)
+	return true
+}
+
+func (g *Gateway) isPrivate(t target.Target) bool {
+	return module.MatchPrefixPatterns(g.cfg.Private, t.Path)
+}
+
+var errEncoded = errors.New("path contains a percent-encoded separator")
+
+// hidesSeparator reports whether an encoded path holds an encoded slash,
+// backslash or NUL, which no client writes that means a module.
+func hidesSeparator(rawPath string) bool {
+	for {
+		_, rest, ok := strings.Cut(rawPath, "%")
+		if !ok || len(rest) < 2 {
+			return false
+		}
+		switch rest[:2] {
+		case "2f", "2F", "5c", "5C", "00":
+			return true
+		}
+		rawPath = rest
+	}
+}
+
+// noFetch reports whether Disable-Module-Fetch asks for no fill.
+func noFetch(values []string) bool {
+	return len(values) > 0 && strings.EqualFold(strings.TrimSpace(values[0]), "true")
+}
+
+// viaName returns the pseudonym in an element of a Via header.
+func viaName(element string) string {
+	fields := strings.Fields(element)
+	if len(fields) < 2 {
+		return ""
+	}
+	return fields[1]
+}
+
+func loops(values []string, name string) bool {
+	for _, value := range values {
+		for element := range strings.SplitSeq(value, ",") {
+			if viaName(element) == name {
+				return true
+			}
+		}
+	}
+	return false
+}

@@ -1,0 +1,231 @@
+package gateway
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/ringmod/ringmod/gateway/internal/reply"
+	"github.com/ringmod/ringmod/gateway/publish"
+	"github.com/ringmod/ringmod/internal/cache"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+const (
+	hookPath         = "/-/hooks/push"
+	indexPath        = "/-/index"
+	privateIndexPath = "/-/index/private" // include=private, for clients that append their own query string
+	athensIndexPath  = "/index"
+)
+
+// routeTable returns every route of the client port. The first match wins. No module path starts
+// with "-", so new routes belong under "/-/"; each needs a row in docs/reference/http-api.md.
+func routeTable() []route {
+	return []route{
+		{path: hookPath, method: http.MethodPost, kind: kindHook, check: checkSignature},
+		{path: publish.Prefix, method: http.MethodPut, kind: kindPublish, check: checkPublish},
+		{path: "/PACKAGE?go-get=1", kind: kindPage, check: checkRead, enabled: hasVanityHosts, match: (*Gateway).isVanity, parse: (*Gateway).parseVanity, serve: (*Gateway).serveVanity},
+		{path: "/", kind: kindPage, check: checkPublic, serve: (*Gateway).servePage},
+		{path: "/robots.txt", kind: kindPage, check: checkPublic, serve: (*Gateway).serveRobots},
+		{path: "/healthz", kind: kindHealth, check: checkPublic, serve: (*Gateway).serveHealth},
+		{path: "/readyz", kind: kindHealth, check: checkPublic, serve: (*Gateway).serveReady},
+		{path: indexPath, kind: kindIndex, check: checkEnumerate, enabled: hasIndex, parse: (*Gateway).parseIndex, serve: (*Gateway).serveIndex},
+		{path: privateIndexPath, kind: kindIndex, check: checkEnumerate, enabled: hasIndex, parse: (*Gateway).parseIndex, serve: (*Gateway).serveIndex},
+		{path: athensIndexPath, kind: kindIndex, check: checkEnumerate, enabled: hasIndex, parse: (*Gateway).parseIndex, serve: (*Gateway).serveIndex},
+		{path: "/MODULE/@v/", check: checkRead, fallback: true, parse: (*Gateway).parseObject, serve: (*Gateway).serveProxy},
+	}
+}
+
+func hasIndex(cfg *Config) bool       { return cfg.Index != nil }
+func hasVanityHosts(cfg *Config) bool { return len(cfg.VanityHosts) > 0 }
+
+// check is the authorization that a route requires. The zero value is invalid.
+type check uint8
+
+const (
+	// checkPublic requires nothing. The response must not name modules.
+	checkPublic check = iota + 1
+	// checkRead requires read access to the resource that the route's parse function returns.
+	checkRead
+	// checkEnumerate requires read access to any module. The handler filters its results.
+	checkEnumerate
+	// checkPublish requires a publish= grant. The handler calls Authorize itself, because it has
+	// to drain a rejected upload.
+	checkPublish
+	// checkSignature requires a webhook signature. The handler verifies it as it reads the body.
+	checkSignature
+)
+
+// route is a row of the route table.
+type route struct {
+	// path is matched exactly, or as a prefix if it ends in a slash and is not "/". With match
+	// or fallback, it only describes the route.
+	path string
+	// method is empty for GET and HEAD, which the router enforces. The handler of any other
+	// method rejects wrong methods and limits the request body itself.
+	method string
+	// kind labels the request in metrics. Zero means the kind of the requested object.
+	kind  uint8
+	check check
+
+	// enabled, if set, reports whether a gateway has the route.
+	enabled func(*Config) bool
+	// match, if set, selects requests instead of path.
+	match func(*Gateway, *http.Request) bool
+	// fallback selects every request that reaches the row.
+	fallback bool
+	// parse, if set, validates the request before the check. If it returns false, it has
+	// written the response.
+	parse func(g *Gateway, x *exchange, path string) (resource, bool)
+	// serve writes the response after the check has passed. If it is nil, the route is served by
+	// Config.Handlers[path], and is disabled without one.
+	serve func(*Gateway, *exchange, resource)
+}
+
+// resource is what a request asks for.
+type resource struct {
+	object string // a GOPROXY path without its leading slash
+	module string // a module path, if the request is not for one object
+	mode   cache.Mode
+	index  *ringmodv1.ModuleIndexRequest
+}
+
+func (rt *route) isPrefix() bool { return rt.path != "/" && strings.HasSuffix(rt.path, "/") }
+
+// matchesPath reports whether the route's path alone selects path.
+func (rt *route) matchesPath(path string) bool {
+	return rt.match == nil && !rt.fallback && (path == rt.path || rt.isPrefix() && strings.HasPrefix(path, rt.path))
+}
+
+// validate rejects a route whose check is missing or would check nothing.
+func (rt *route) validate() error {
+	switch {
+	case rt.check == 0:
+		return fmt.Errorf("route %s declares no check", rt.path)
+	case rt.check == checkRead && rt.parse == nil:
+		return fmt.Errorf("route %s needs a parse function to identify the module", rt.path)
+	}
+	return nil
+}
+
+// router holds the routes that are enabled in one gateway.
+type router struct {
+	all []route
+	// long lists the routes that can match a long path outside "/-/", which saves module
+	// requests from being compared with every row.
+	long     []route
+	maxShort int // length of the longest exact path outside "/-/"
+}
+
+// newRouter binds the handlers in cfg to their rows in table.
+func newRouter(table []route, cfg *Config) (router, error) {
+	handlers := map[string]http.Handler{hookPath: cmp.Or[http.Handler](cfg.Hooks, http.HandlerFunc(hooksDisabled)), publish.Prefix: cfg.Publish}
+	for path, h := range cfg.Handlers {
+		if h != nil {
+			handlers[path] = h
+		}
+	}
+	var r router
+	for _, rt := range table {
+		if err := rt.validate(); err != nil {
+			return router{}, err
+		}
+		if rt.serve == nil {
+			rt.serve = mount(handlers[rt.path])
+			delete(handlers, rt.path)
+		}
+		if rt.serve == nil || rt.enabled != nil && !rt.enabled(cfg) {
+			continue
+		}
+		r.all = append(r.all, rt)
+		switch {
+		case strings.HasPrefix(rt.path, "/-/"):
+		case rt.match != nil || rt.fallback || rt.isPrefix():
+			r.long = append(r.long, rt)
+		default:
+			r.maxShort = max(r.maxShort, len(rt.path))
+		}
+	}
+	if len(handlers) > 0 {
+		return router{}, fmt.Errorf("no route accepts a handler at %s", strings.Join(slices.Sorted(maps.Keys(handlers)), ", "))
+	}
+	return r, nil
+}
+
+// mount adapts the handler of another package. It returns nil if h is nil.
+func mount(h http.Handler) func(*Gateway, *exchange, resource) {
+	if h == nil {
+		return nil
+	}
+	return func(_ *Gateway, x *exchange, _ resource) { h.ServeHTTP(x, x.r) }
+}
+
+// findRoute returns the first route that matches r.
+func (g *Gateway) findRoute(r *http.Request, path string) *route {
+	routes := g.router.all
+	if len(path) > g.router.maxShort && path[1] != '-' {
+		routes = g.router.long
+	}
+	for i := range routes {
+		if rt := &routes[i]; rt.fallback || rt.match != nil && rt.match(g, r) || rt.matchesPath(path) {
+			return rt
+		}
+	}
+	panic("the route table has no fallback")
+}
+
+// dispatch routes, parses, authorizes and serves a request, in that order.
+func (g *Gateway) dispatch(x *exchange) {
+	path := g.pathOf(x.r)
+	rt := g.findRoute(x.r, path)
+	if rt.method == "" && !g.acceptGet(x, path) {
+		return
+	}
+	x.kind = rt.kind
+	var res resource
+	if rt.parse != nil {
+		var ok bool
+		if res, ok = rt.parse(g, x, path); !ok {
+			return
+		}
+	}
+	if g.authorize(x, rt.check, res) {
+		rt.serve(g, x, res)
+	}
+}
+
+// maxURL is the maximum length of a request URI in bytes, four times that of the longest target.
+const maxURL = 8 << 10
+
+// acceptGet reports whether x is an acceptable GET or HEAD request. If not, it writes the response.
+func (g *Gateway) acceptGet(x *exchange, path string) bool {
+	r := x.r
+	refuseBody(x)
+	switch {
+	case r.Method == http.MethodPost && strings.HasSuffix(path, hookPath) && g.foreignPrefix(path[1:]) != "":
+		x.misplaced(g.foreignPrefix(path[1:]))
+	case r.Method != http.MethodGet && r.Method != http.MethodHead:
+		x.Header().Set("Allow", "GET, HEAD")
+		x.refuse(http.StatusMethodNotAllowed, "method not allowed: use GET or HEAD, or PUT "+publish.Prefix+"MODULE/@v/VERSION.zip to publish a version")
+	case len(r.RequestURI) > maxURL || len(path) > maxURL:
+		x.refuse(http.StatusRequestURITooLong, "URL is longer than 8 KiB")
+	default:
+		return true
+	}
+	return false
+}
+
+func hooksDisabled(w http.ResponseWriter, r *http.Request) {
+	reply.Write(w, r, http.StatusNotFound, "webhooks are disabled: start the gateway with --hook-secret-file")
+}
+
+func (g *Gateway) servePage(x *exchange, _ resource)   { g.page.serve(x) }
+func (g *Gateway) serveHealth(x *exchange, _ resource) { x.readiness(nil) }
+func (g *Gateway) serveReady(x *exchange, _ resource)  { x.readiness(g.cfg.Ready) }
+
+func (g *Gateway) serveRobots(x *exchange, _ resource) {
+	x.text(http.StatusOK, "User-agent: *\nDisallow: /\n", "public, max-age=86400")
+}

@@ -1,0 +1,160 @@
+package gateway_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/gateway"
+	"github.com/ringmod/ringmod/gateway/access"
+	"github.com/ringmod/ringmod/gateway/hook"
+	"github.com/ringmod/ringmod/gateway/publish"
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/refresh"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+const (
+	secretModule = "git.example.com/secret"
+	adminToken   = "admin-8vR3nLk0-7Hq"
+)
+
+// fullGateway enables every route and has every module cached. adminToken may do anything;
+// teamToken is restricted to git.example.com/team and git.example.com/secret/docs.
+func fullGateway(t *testing.T) http.Handler {
+	t.Helper()
+	write := func(content string) string {
+		file := filepath.Join(t.TempDir(), "file")
+		if err := os.WriteFile(file, []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return file
+	}
+	tokens, err := access.Open(write("admin "+adminToken+" * publish=*\nteam "+teamToken+" git.example.com/team,"+secretModule+"/docs publish=git.example.com/team\n"), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	secrets, err := hook.OpenSecrets(write("a-webhook-secret-3Xk9\n"), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return newGateway(t, gateway.Config{
+		Access: tokens, Sumdbs: []string{"sum.golang.org"}, VanityHosts: []string{"git.example.com"},
+		Cache: cacheFunc(func(_ context.Context, req cache.Request) (*cache.Object, error) {
+			if req.Target.Path != secretModule {
+				return nil, &cache.Error{Reason: cache.NotFound}
+			}
+			return whole([]byte("v1.0.0\n"), cache.Object{TTL: 1 << 60}), nil
+		}),
+		Index: func(context.Context, *ringmodv1.ModuleIndexRequest) (*ringmodv1.ModuleIndexResponse, error) {
+			return &ringmodv1.ModuleIndexResponse{Versions: []*ringmodv1.IndexedVersion{{Version: secretModule + "@v1.0.0"}}}, nil
+		},
+		Handlers: map[string]http.Handler{
+			"/-/hooks/push": hook.New(hook.Config{Secrets: secrets, Refresh: func(context.Context, refresh.Subject) error { return errors.New("unexpected refresh") }}),
+			publish.Prefix: publish.New(publish.Config{Access: tokens, Send: func(context.Context, module.Version, io.ReaderAt, int64) (*ringmodv1.PublishResponse, error) {
+				return &ringmodv1.PublishResponse{Outcome: ringmodv1.PublishOutcome_PUBLISH_OUTCOME_HELD}, nil
+			}}),
+		},
+	})
+}
+
+func TestEveryRouteEnforcesItsCheck(t *testing.T) {
+	t.Parallel()
+	// Requests for secretModule, for the routes whose path is a pattern.
+	examples := map[string][]string{
+		publish.Prefix:      {publish.Prefix + secretModule + "/@v/v1.0.0.zip"},
+		"/PACKAGE?go-get=1": {"https://git.example.com/secret?go-get=1", "https://git.example.com/secret"},
+		"/MODULE/@v/": {
+			"/" + secretModule + "/@v/list", "/" + secretModule + "/@latest", "/" + secretModule + "/@v/main.info",
+			"/" + secretModule + "/@v/v1.0.0.zip", "/cached-only/" + secretModule + "/@v/v1.0.0.mod",
+			"/sumdb/sum.golang.org/lookup/" + secretModule + "@v1.0.0",
+		},
+	}
+	// The admin goes first, which also loads the module into the memory cache.
+	tokens := [...]string{adminToken, "", "an-unknown-token-0000", teamToken}
+	statuses := map[string][len(tokens)]int{
+		"public":    {200, 200, 200, 200},
+		"read":      {200, 401, 401, 403},
+		"enumerate": {200, 401, 401, 200},
+		"publish":   {200, 401, 401, 403},
+		"signature": {403, 403, 403, 403},
+	}
+	g := fullGateway(t)
+	for _, route := range gateway.Routes() {
+		want, declared := statuses[route.Check]
+		if !declared {
+			t.Errorf("route %s declares no check that this test knows", route.Path)
+			continue
+		}
+		paths := examples[route.Path]
+		if paths == nil {
+			paths = []string{route.Path}
+		}
+		for _, path := range paths {
+			for i, token := range tokens {
+				var header []string
+				if token != "" {
+					header = []string{"Authorization", "Bearer " + token}
+				}
+				r := do(g, route.Method, path, header...)
+				text := body(t, r)
+				if r.StatusCode != want[i] {
+					t.Errorf("%s %s with token %q: got %d %q, want %d", route.Method, path, token, r.StatusCode, text, want[i])
+				}
+				if token != adminToken && r.StatusCode == http.StatusOK && strings.Contains(text, secretModule) {
+					t.Errorf("%s with token %q names %s", path, token, secretModule)
+				}
+				if caching := r.Header.Get("Cache-Control"); route.Check != "public" && !strings.HasPrefix(caching, "private") && !strings.HasPrefix(caching, "no-") {
+					t.Errorf("%s with token %q has Cache-Control %q", path, token, caching)
+				}
+			}
+		}
+	}
+}
+
+func TestVanityPageDoesNotRevealAParentModuleWithoutAccess(t *testing.T) {
+	t.Parallel()
+	g := fullGateway(t)
+	for token, want := range map[string]int{adminToken: http.StatusOK, teamToken: http.StatusNotFound} {
+		if r := do(g, http.MethodGet, "https://git.example.com/secret/docs", "Authorization", "Bearer "+token); r.StatusCode != want {
+			t.Errorf("token %s: got %d, want %d", token, r.StatusCode, want)
+		}
+	}
+}
+
+func TestHandlerWithoutARouteIsRejected(t *testing.T) {
+	t.Parallel()
+	for _, path := range []string{"/-/undeclared", "/healthz"} {
+		_, err := gateway.New(gateway.Config{Cache: newFakeCache(t), Handlers: map[string]http.Handler{path: http.NotFoundHandler()}})
+		if err == nil || !strings.Contains(err.Error(), path) {
+			t.Errorf("%s: got %v, want an error that names the path", path, err)
+		}
+	}
+}
+
+func TestReferenceListsEveryRoute(t *testing.T) {
+	t.Parallel()
+	page, err := os.ReadFile("../docs/reference/http-api.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, route := range gateway.Routes() {
+		path := "`" + route.Path + "`"
+		if route.Path != "/" && strings.HasSuffix(route.Path, "/") {
+			path = "`" + route.Path
+		}
+		if !slices.ContainsFunc(strings.Split(string(page), "\n"), func(row string) bool {
+			return strings.HasPrefix(row, "|"+route.Method+"|") && strings.Contains(row, path) && strings.Contains(row, "|"+route.Check+"|")
+		}) {
+			t.Errorf("no row for %s %s with check %q", route.Method, route.Path, route.Check)
+		}
+	}
+}
