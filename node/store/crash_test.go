@@ -269,7 +269,7 @@ func TestWhatIsWholeSurvivesAKill(t *testing.T) {
 			if _, err := p.Commit(proof); err == nil {
 				t.Fatal("the commit did not crash")
 			}
-			if f := onDisk(p).current(); f != nil {
+			if f := unwrap(p).(*pending).current(); f != nil {
 				f.Close()
 			}
 			d.Close()

@@ -117,6 +117,7 @@ type Store interface {
 //
 // The writer must end it with Commit or Abort. A Write that fails dooms it:
 // Commit then returns the same error. Calls after the end return fs.ErrClosed.
+// A wrapper needs an Unwrap method; see Survive.
 type Pending interface {
 	io.Writer
 	// Reserve says that the object will have size bytes. Without it, room for them is

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -11,39 +12,48 @@ import (
 	"github.com/ringmod/ringmod/internal/sysfile"
 )
 
-// wholeSuffix is that of the file which says what a temporary file holds: the name of the object, a
-// newline, and its value in the index.
+// wholeSuffix marks the file that describes a complete temporary file. It contains the object's name,
+// a newline and the object's index value.
 const wholeSuffix = ".whole"
 
-// Survive has the next process commit p, which is written and verified, where this one is killed before
-// Commit has ended: readers may have all of it by then. Nothing is synced, so a power cut may
-// take it. The caller still ends p.
+// Survive lets the next process commit p, which must be complete and verified, if this process is
+// killed before Commit returns. Nothing is synced, so a power failure can still lose it. The caller
+// must still commit or abort p.
+//
+// A type that wraps a Pending must have the method Unwrap() Pending. If p does not lead to a Disk or
+// a Mem, the error wraps errors.ErrUnsupported.
 func Survive(p Pending, proof Proof) error {
-	if p := onDisk(p); p != nil && !p.hot && p.failed == nil {
+	switch p := unwrap(p).(type) {
+	case *pending:
 		return p.survive(proof)
+	case *memPending:
+		return nil
+	default:
+		return fmt.Errorf("%w: %T is not on a disk and has no Unwrap method", errors.ErrUnsupported, p)
 	}
-	return nil
 }
 
-// onDisk returns what p is on a Disk, nil where it is on none.
-func onDisk(p Pending) *pending {
-	for w, ok := p.(*watchedPending); ok; w, ok = p.(*watchedPending) {
-		p = w.Pending
+// unwrap returns the innermost Pending.
+func unwrap(p Pending) Pending {
+	for {
+		wrapper, ok := p.(interface{ Unwrap() Pending })
+		if !ok {
+			return p
+		}
+		p = wrapper.Unwrap()
 	}
-	own, _ := p.(*pending)
-	return own
 }
 
 func (p *pending) survive(proof Proof) error {
 	f := p.current()
-	if f == nil {
+	if f == nil || p.hot || p.failed != nil {
 		return nil
 	}
 	p.survives.Store(true)
 	return os.WriteFile(f.Name()+wholeSuffix, append([]byte(p.name+"\n"), p.sum.record(p.name, proof).write().value...), 0o666)
 }
 
-// finish commits what a process that was killed had written whole.
+// finish commits the complete temporary files of a process that was killed.
 func (d *Disk) finish() {
 	left, _ := os.ReadDir(filepath.Join(d.dir, "tmp"))
 	for _, e := range left {

@@ -1,6 +1,6 @@
 package store
 
-// Watch returns s, and calls committed with each object that is committed to it from now on.
+// Watch wraps s and calls committed for each object that is committed through the wrapper.
 func Watch(s Store, committed func(Entry)) Store { return &watched{s, committed} }
 
 type watched struct {
@@ -23,6 +23,9 @@ type watchedPending struct {
 
 	committed func(Entry)
 }
+
+// Unwrap returns the wrapped Pending, for Survive.
+func (p *watchedPending) Unwrap() Pending { return p.Pending }
 
 // Commit implements Pending.
 func (p *watchedPending) Commit(proof Proof) (Entry, error) {
