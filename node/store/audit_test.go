@@ -23,7 +23,7 @@ func TestFindings(t *testing.T) {
 	}
 	d.Close()
 	d = openTest(t, dir)
-	b.Old = b.Old[:maxFindingText]
+	b.Old = b.Old[:512]
 	var got []Finding
 	for from, first := "", true; first || from != ""; first = false {
 		some, next, err := d.Findings(from, 1)
@@ -110,21 +110,4 @@ func TestUsed(t *testing.T) {
 	if last, recent := d.Used("a/@v/v1.0.0.zip"); time.Since(last) > time.Minute || recent < 3.9 || recent > 4.1 {
 		t.Errorf("its version was used 4 times: %v, %v", last, recent)
 	}
-}
-
-func FuzzFinding(f *testing.F) {
-	f.Add((&Finding{Old: "1", New: "2", First: time.Now(), Looked: time.Now(), Closed: time.Now()}).encode())
-	f.Fuzz(func(t *testing.T, data []byte) {
-		first, err := decodeFinding("n", data)
-		if err != nil {
-			return
-		}
-		for _, s := range first.strings() {
-			*s = (*s)[:min(len(*s), maxFindingText)]
-		}
-		again, err := decodeFinding("n", first.encode())
-		if err != nil || !reflect.DeepEqual(first, again) {
-			t.Errorf("%+v became %+v, %v", first, again, err)
-		}
-	})
 }

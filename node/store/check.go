@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/table/codec"
 )
 
 // Stale is an object and when it was last compared with its entry in full: by Check, or
@@ -44,8 +45,8 @@ func (d *Disk) backlog(ctx context.Context, bucket string, before time.Time, mos
 	read := func(s *snapshot, name string, payload []byte) (Stale, error) {
 		e, err := decodeEntry(name, payload)
 		s.all(bucket)
-		at := decoder{rest: s.get(bucket, name)}
-		if t := time.Unix(at.varint(), 0); !at.bad && t.After(e.Stored) {
+		at := codec.Decoder{Rest: s.get(bucket, name)}
+		if t := time.Unix(at.Varint(), 0); !at.Bad && t.After(e.Stored) {
 			return Stale{e, t}, err
 		}
 		return Stale{e, e.Stored}, err

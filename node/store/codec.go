@@ -4,7 +4,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
-	"time"
+
+	"github.com/ringmod/ringmod/internal/table/codec"
 )
 
 // The values of the index. Each is sealed: the payload is followed by the
@@ -14,10 +15,8 @@ import (
 //	object   = 2 size(uvarint) stored h1(string) verified(1 byte) sha256(32 bytes) crc32c(4 bytes each)
 //	key      = 1 digest(8 bytes, little endian) size(uvarint) stored
 //	document = 1 fetched etag(string) last_modified(string) source(string) body(rest)
-//	time     = seconds(varint) nanoseconds(uvarint)
-//	string   = length(uvarint) bytes
 //
-// An object has one crc32c, little endian, for each begun chunk of chunkSize bytes;
+// Package codec defines times and strings. An object has one crc32c, little endian, for each begun chunk of chunkSize bytes;
 // verified is 0 or 1. Objects of version 1 have no such byte.
 const (
 	documentVersion = 1
@@ -61,8 +60,8 @@ func (r *record) encode() []byte {
 	b := make([]byte, 0, 128+4*len(r.sums))
 	b = append(b, objectVersion)
 	b = binary.AppendUvarint(b, uint64(r.Size))
-	b = appendTime(b, r.Stored)
-	b = appendBool(appendString(b, r.H1), r.Verified)
+	b = codec.AppendTime(b, r.Stored)
+	b = codec.AppendBool(codec.AppendText(b, r.H1), r.Verified)
 	b = append(b, r.SHA256[:]...)
 	for _, sum := range r.sums {
 		b = binary.LittleEndian.AppendUint32(b, sum)
@@ -77,23 +76,23 @@ func (r *record) write() *indexWrite {
 
 // decodeRecord copies what it keeps of b.
 func decodeRecord(name string, b []byte) (*record, error) {
-	d := decoder{rest: b}
-	r := &record{Entry: d.entry(name, d.version(objectVersion) > 1)}
-	if d.bad || len(d.rest)%4 != 0 || chunks(r.Size) != int64(len(d.rest)/4) {
+	d := codec.Decoder{Rest: b}
+	r := &record{Entry: readEntry(&d, name, d.Version(objectVersion) > 1)}
+	if d.Bad || len(d.Rest)%4 != 0 || chunks(r.Size) != int64(len(d.Rest)/4) {
 		return nil, errCodec
 	}
-	r.sums = make([]uint32, len(d.rest)/4)
+	r.sums = make([]uint32, len(d.Rest)/4)
 	for i := range r.sums {
-		r.sums[i] = binary.LittleEndian.Uint32(d.rest[4*i:])
+		r.sums[i] = binary.LittleEndian.Uint32(d.Rest[4*i:])
 	}
 	return r, nil
 }
 
 // decodeEntry is decodeRecord without the sums.
 func decodeEntry(name string, b []byte) (Entry, error) {
-	d := decoder{rest: b}
-	e := d.entry(name, d.version(objectVersion) > 1)
-	if d.bad {
+	d := codec.Decoder{Rest: b}
+	e := readEntry(&d, name, d.Version(objectVersion) > 1)
+	if d.Bad {
 		return Entry{}, errCodec
 	}
 	return e, nil
@@ -101,126 +100,34 @@ func decodeEntry(name string, b []byte) (Entry, error) {
 
 func encodeDocument(doc Document) []byte {
 	b := make([]byte, 0, 128+len(doc.Body))
-	b = appendTime(append(b, documentVersion), doc.Fetched)
+	b = codec.AppendTime(append(b, documentVersion), doc.Fetched)
 	for _, s := range []string{doc.ETag, doc.LastModified, doc.Source} {
-		b = appendString(b, s)
+		b = codec.AppendText(b, s)
 	}
 	return append(b, doc.Body...)
 }
 
 // decodeDocument copies what it keeps of b.
 func decodeDocument(b []byte) (Document, error) {
-	d := decoder{rest: b}
-	d.version(documentVersion)
-	doc := Document{Fetched: d.time(), ETag: d.string(), LastModified: d.string(), Source: d.string()}
-	if d.bad {
+	d := codec.Decoder{Rest: b}
+	d.Version(documentVersion)
+	doc := Document{Fetched: d.Time(), ETag: d.Text(), LastModified: d.Text(), Source: d.Text()}
+	if d.Bad {
 		return Document{}, errCodec
 	}
-	doc.Body = append([]byte{}, d.rest...)
+	doc.Body = append([]byte{}, d.Rest...)
 	return doc, nil
 }
 
-func appendTime(b []byte, t time.Time) []byte {
-	return binary.AppendUvarint(binary.AppendVarint(b, t.Unix()), uint64(t.Nanosecond()))
-}
-
-func appendString(b []byte, s string) []byte {
-	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
-}
-
-func appendBool(b []byte, is bool) []byte {
-	if is {
-		return append(b, 1)
+// readEntry reads the fields that follow the version. Version 1 has no verified byte.
+func readEntry(d *codec.Decoder, name string, hasVerified bool) Entry {
+	e := Entry{Name: name, Size: int64(d.Uvarint()), Stored: d.Time(), Proof: Proof{H1: d.Text()}}
+	if hasVerified {
+		e.Verified = d.Bool()
 	}
-	return append(b, 0)
-}
-
-// decoder reads from the front of rest. After the first thing that does not fit,
-// bad is set and all it returns is zero.
-type decoder struct {
-	rest []byte
-	bad  bool
-}
-
-// version returns the version of the value, which is at most newest.
-func (d *decoder) version(newest byte) byte {
-	v := d.bytes(1)
-	if d.bad || v[0] < 1 || v[0] > newest {
-		d.fail()
-		return 0
-	}
-	return v[0]
-}
-
-// entry returns an entry as it begins behind the version. Older ones do not tell whether the hash
-// was verified.
-func (d *decoder) entry(name string, verified bool) Entry {
-	e := Entry{Name: name, Size: int64(d.uvarint()), Stored: d.time(), Proof: Proof{H1: d.string()}}
-	if verified {
-		e.Verified = d.bool()
-	}
-	copy(e.SHA256[:], d.bytes(len(e.SHA256)))
+	copy(e.SHA256[:], d.Bytes(len(e.SHA256)))
 	if e.Size < 0 {
-		d.fail()
+		d.Fail()
 	}
 	return e
-}
-
-func (d *decoder) bool() bool {
-	v := d.bytes(1)
-	if d.bad || v[0] > 1 {
-		d.fail()
-		return false
-	}
-	return v[0] == 1
-}
-
-func (d *decoder) fail() { d.rest, d.bad = nil, true }
-
-func (d *decoder) bytes(n int) []byte {
-	if n < 0 || n > len(d.rest) {
-		d.fail()
-		return nil
-	}
-	b := d.rest[:n]
-	d.rest = d.rest[n:]
-	return b
-}
-
-func (d *decoder) uvarint() uint64 {
-	v, n := binary.Uvarint(d.rest)
-	d.skip(n)
-	return v
-}
-
-func (d *decoder) varint() int64 {
-	v, n := binary.Varint(d.rest)
-	d.skip(n)
-	return v
-}
-
-func (d *decoder) skip(n int) {
-	if n <= 0 {
-		d.fail()
-		return
-	}
-	d.rest = d.rest[n:]
-}
-
-func (d *decoder) string() string {
-	n := d.uvarint()
-	if n > uint64(len(d.rest)) {
-		d.fail()
-		return ""
-	}
-	return string(d.bytes(int(n)))
-}
-
-func (d *decoder) time() time.Time {
-	sec, nsec := d.varint(), d.uvarint()
-	if nsec >= 1e9 {
-		d.fail()
-		return time.Time{}
-	}
-	return time.Unix(sec, int64(nsec)).UTC()
 }

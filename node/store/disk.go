@@ -66,7 +66,7 @@ type DiskConfig struct {
 //	                      GOPROXY=file://<dir>/objects works, lists included
 //	<dir>/index.db        entries of the objects, their number and bytes, their keys by
 //	                      partition, when their versions were used and they were checked, what
-//	                      was lost, and the documents
+//	                      was lost, the documents, and the tables of features
 //	<dir>/quarantine/     bad copies, at most 1 GiB, a 20th of the limit or 1000 files, the
 //	                      oldest go first
 //	<dir>/tmp/            objects being written, emptied at start, when those that are whole are stored
@@ -77,8 +77,8 @@ type DiskConfig struct {
 //
 // The files are what counts. An index that is missing or damaged is replaced by an
 // empty one, and the objects come back into it as they are asked for or
-// found by a walk in the background, after DiskConfig.Inspect has passed them. Documents
-// that were in it are gone.
+// found by a walk in the background, after DiskConfig.Inspect has passed them. Its
+// documents and tables are lost.
 //
 // What is made outside ringmod below objects is left alone until its name is asked
 // for or the index is rebuilt. Empty folders stay, and count for nothing.

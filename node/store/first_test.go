@@ -12,12 +12,12 @@ func TestVersionsComeInTheOrderOfTheirTimes(t *testing.T) {
 	d := openTest(t, dir)
 	var all []First
 	for i := range 500 {
-		all = append(all, First{fmt.Sprintf("example.com/m@v1.0.%d", i), int64(1000 + i/2)}) // two at each time
+		all = append(all, First{Version: fmt.Sprintf("example.com/m@v1.0.%d", i), Time: int64(1000 + i/2)}) // two at each time
 	}
 	if err := d.PutFirsts(all...); err != nil {
 		t.Fatal(err)
 	}
-	moved := First{all[0].Version, 5000}
+	moved := First{Version: all[0].Version, Time: 5000}
 	if err := d.PutFirsts(moved); err != nil {
 		t.Fatal(err)
 	}

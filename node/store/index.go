@@ -14,23 +14,23 @@ import (
 	"github.com/ringmod/ringmod/internal/sysfile"
 )
 
-// The buckets of the index. bucketState holds keyComplete while the index is
-// known to have an entry for each object.
+// The store's own buckets. bucketState contains keyComplete while the index has an entry for
+// every object.
 const (
 	bucketObjects   = "objects"
 	bucketDocuments = "documents"
 	bucketUses      = "uses"
 	bucketKeys      = "keys"
-	bucketChecks    = "checks" // when objects were compared in full
-	bucketLost      = "lost"   // objects whose copy was bad
-	bucketAudits    = "audits" // when upstream was asked whether it still has them
-	bucketFindings  = "findings"
-	bucketArchived  = "archived" // objects that the archive has
-	bucketFirst     = "first"    // when the cluster first had versions
-	bucketOrder     = "order"    // versions by that time
+	bucketChecks    = "checks"   // when objects were last scrubbed
+	bucketLost      = "lost"     // objects whose copy was corrupt
+	bucketAudits    = "audits"   // when objects were last compared with upstream
+	bucketArchived  = "archived" // objects that are in the archive
 	bucketState     = "state"
 	keyComplete     = "complete"
 )
+
+// ownBuckets exist in every intact index. Any other bucket is a table, created by its first write.
+var ownBuckets = []string{bucketObjects, bucketDocuments, bucketUses, bucketKeys, bucketChecks, bucketLost, bucketAudits, bucketArchived, bucketState}
 
 // index keeps sealed values by bucket and name, in one bbolt file. A broken file
 // is put aside and replaced by an empty one, whatever was in it.
@@ -133,17 +133,22 @@ func removal(name string, buckets []string) (writes []*indexWrite) {
 // submit makes writes durable, at most maxBatch of them at once.
 func (ix *index) submit(writes ...*indexWrite) error {
 	for some := range slices.Chunk(writes, maxBatch) {
-		done := make(chan error, 1)
-		select {
-		case ix.writes <- &indexBatch{some, []chan<- error{done}}:
-		case <-ix.stop:
-			return fs.ErrClosed
-		}
-		if err := <-done; err != nil {
+		if err := ix.transact(some); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// transact makes writes durable in one transaction, which other writers may share.
+func (ix *index) transact(writes []*indexWrite) error {
+	done := make(chan error, 1)
+	select {
+	case ix.writes <- &indexBatch{writes, []chan<- error{done}}:
+		return <-done
+	case <-ix.stop:
+		return fs.ErrClosed
+	}
 }
 
 // view runs fn in a read transaction. fn may run again on a new file when the
@@ -272,6 +277,9 @@ type snapshot struct {
 	tx    *bolt.Tx
 	whole map[string]*bolt.Bucket // those that can be walked
 }
+
+// has reports false for a table that has not been created.
+func (s *snapshot) has(bucket string) bool { return !isNewTable(s.tx, bucket) }
 
 // get returns the payload of a value, valid as long as the snapshot; nil where it is absent
 // or damaged.

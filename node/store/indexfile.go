@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"os"
+	"slices"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -66,10 +67,9 @@ func indexError(err error) error {
 
 // prepare makes what is missing, and checks that walks over the buckets end.
 func (f *indexFile) prepare() error {
-	buckets := []string{bucketObjects, bucketDocuments, bucketUses, bucketKeys, bucketChecks, bucketLost, bucketAudits, bucketFindings, bucketArchived, bucketFirst, bucketOrder, bucketState}
 	complete := true
 	err := f.bolt.View(func(tx *bolt.Tx) error {
-		for _, name := range buckets {
+		for _, name := range ownBuckets {
 			if tx.Bucket([]byte(name)) == nil {
 				complete = false
 			} else {
@@ -83,7 +83,7 @@ func (f *indexFile) prepare() error {
 		return err
 	}
 	return f.bolt.Update(func(tx *bolt.Tx) error {
-		for _, name := range buckets {
+		for _, name := range ownBuckets {
 			if _, err := tx.CreateBucketIfNotExists([]byte(name)); err != nil {
 				return err
 			}
@@ -137,6 +137,9 @@ func (f *indexFile) apply(batch []*indexWrite) error {
 	total := *f.total.Load()
 	var moves []move
 	err := f.bolt.Update(func(tx *bolt.Tx) error {
+		if err := createTables(tx, batch); err != nil {
+			return err
+		}
 		f.checkSearches(tx, batch)
 		for _, w := range batch {
 			b, value := tx.Bucket([]byte(w.bucket)), w.value
@@ -177,6 +180,23 @@ func (f *indexFile) apply(batch []*indexWrite) error {
 		}
 		return nil
 	})
+}
+
+// isNewTable reports whether bucket is a table that does not exist yet. If one of ownBuckets is
+// missing, the index is corrupt instead.
+func isNewTable(tx *bolt.Tx, bucket string) bool {
+	return !slices.Contains(ownBuckets, bucket) && tx.Bucket([]byte(bucket)) == nil
+}
+
+func createTables(tx *bolt.Tx, batch []*indexWrite) error {
+	for _, w := range batch {
+		if isNewTable(tx, w.bucket) {
+			if _, err := tx.CreateBucket([]byte(w.bucket)); err != nil {
+				return &brokenError{err} // the name is valid, so the root page is corrupt
+			}
+		}
+	}
+	return nil
 }
 
 // replace puts a value into a bucket, or deletes the one there where it is nil.

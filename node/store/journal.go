@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 
 	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/table/codec"
 )
 
 // Draft is a small object that waits to be stored.
@@ -119,7 +120,7 @@ func (j *Journal) End() {
 
 func (o Draft) encode() []byte {
 	b := make([]byte, 0, len(o.Data)+len(o.Name)+128)
-	b = appendBool(appendString(appendString(append(b, journalVersion), o.Name), o.H1), o.Verified)
+	b = codec.AppendBool(codec.AppendText(codec.AppendText(append(b, journalVersion), o.Name), o.H1), o.Verified)
 	b = seal(journalDir, "", append(b, o.Data...))
 	return append(binary.AppendUvarint(nil, uint64(len(b))), b...)
 }
@@ -129,20 +130,20 @@ func decodeDraft(b []byte) (Draft, error) {
 	if err != nil {
 		return Draft{}, err
 	}
-	d := decoder{rest: payload}
-	d.version(journalVersion)
-	o := Draft{Name: d.string(), Proof: Proof{H1: d.string(), Verified: d.bool()}}
-	if d.bad {
+	d := codec.Decoder{Rest: payload}
+	d.Version(journalVersion)
+	o := Draft{Name: d.Text(), Proof: Proof{H1: d.Text(), Verified: d.Bool()}}
+	if d.Bad {
 		return Draft{}, errCodec
 	}
-	o.Data = d.rest
+	o.Data = d.Rest
 	return o, nil
 }
 
 // decodeDrafts returns those before the first that is torn or damaged. They share b.
 func decodeDrafts(b []byte) (drafts []Draft) {
-	for d := (decoder{rest: b}); len(d.rest) > 0; {
-		o, err := decodeDraft(d.bytes(int(d.uvarint())))
+	for d := (codec.Decoder{Rest: b}); len(d.Rest) > 0; {
+		o, err := decodeDraft(d.Bytes(int(d.Uvarint())))
 		if err != nil {
 			break
 		}

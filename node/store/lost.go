@@ -5,6 +5,8 @@ import (
 	"io/fs"
 	"slices"
 	"time"
+
+	"github.com/ringmod/ringmod/internal/table/codec"
 )
 
 // ErrDiffers says that an object is not taken in place of a copy that was bad, as it has
@@ -26,14 +28,14 @@ func (l *Loss) encode() []byte {
 	r := record{Entry: l.Entry}
 	b := r.encode()
 	b[0] = lossVersion
-	return appendTime(b, l.Found)
+	return codec.AppendTime(b, l.Found)
 }
 
 func decodeLoss(name string, b []byte) (Loss, error) {
-	d := decoder{rest: b}
-	d.version(lossVersion)
-	l := Loss{Entry: d.entry(name, true), Found: d.time()}
-	if d.bad {
+	d := codec.Decoder{Rest: b}
+	d.Version(lossVersion)
+	l := Loss{Entry: readEntry(&d, name, true), Found: d.Time()}
+	if d.Bad {
 		return Loss{}, errCodec
 	}
 	return l, nil

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/node/internal/findings"
 )
 
 // ErrPurged says that what was to be stored is in DiskConfig.Purged.
@@ -51,7 +52,7 @@ func (d *Disk) Purge(ctx context.Context, prefix string, match func(name string)
 	if err != nil {
 		return Purged{}, err
 	}
-	for _, bucket := range []string{bucketObjects, bucketDocuments, bucketLost, bucketFindings} {
+	for _, bucket := range []string{bucketObjects, bucketDocuments, bucketLost, findings.Table} {
 		for page, err := range scan(ctx, d.index, bucket, prefix, func(_ *snapshot, name string, _ []byte) (string, error) { return name, nil }) {
 			if err != nil {
 				return Purged{}, fmt.Errorf("reading the index: %w", err)
@@ -79,7 +80,7 @@ func (d *Disk) PurgeObject(ctx context.Context, name string) (removed Purged, er
 func (d *Disk) purge(ctx context.Context, names []string, wanted func(name string) bool) error {
 	d.hot.purge(wanted)
 	for some := range slices.Chunk(names, purgeBatch) {
-		err := d.removeAll(ctx, some, bucketObjects, bucketDocuments, bucketUses, bucketLost, bucketFindings, bucketChecks, bucketAudits, bucketArchived)
+		err := d.removeAll(ctx, some, bucketObjects, bucketDocuments, bucketUses, bucketLost, findings.Table, bucketChecks, bucketAudits, bucketArchived)
 		if err != nil {
 			return err
 		}

@@ -36,23 +36,30 @@ func scan[T any](ctx context.Context, ix *index, bucket, prefix string, read rea
 // at the end.
 func readPage[T any](ix *index, bucket, prefix, from string, most int, read reader[T]) (page []T, next string, err error) {
 	err = ix.view(func(s *snapshot) error {
-		page, next = nil, ""
-		c := s.all(bucket).Cursor()
-		k, v := c.Seek([]byte(from))
-		for n := 0; k != nil && bytes.HasPrefix(k, []byte(prefix)); k, v = c.Next() {
-			name := string(k)
-			if n++; n > most {
-				next = name
-				return nil
-			}
-			payload, _ := unseal(bucket, name, v) // nil then
-			if each, err := read(s, name, payload); err == nil {
-				page = append(page, each)
-			}
-		}
+		page, next = pageOf(s, bucket, prefix, from, most, read)
 		return nil
 	})
 	return page, next, err
+}
+
+// pageOf is readPage within a transaction.
+func pageOf[T any](s *snapshot, bucket, prefix, from string, most int, read reader[T]) (page []T, next string) {
+	if !s.has(bucket) {
+		return nil, ""
+	}
+	c := s.all(bucket).Cursor()
+	k, v := c.Seek([]byte(from))
+	for n := 0; k != nil && bytes.HasPrefix(k, []byte(prefix)); k, v = c.Next() {
+		name := string(k)
+		if n++; n > most {
+			return page, name
+		}
+		payload, _ := unseal(bucket, name, v) // nil if corrupt
+		if each, err := read(s, name, payload); err == nil {
+			page = append(page, each)
+		}
+	}
+	return page, ""
 }
 
 // valueOnly makes a reader of a function that needs no other value.

@@ -14,6 +14,8 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 	bolt "go.etcd.io/bbolt"
+
+	"github.com/ringmod/ringmod/internal/table/codec"
 )
 
 // Place returns where the object of that name belongs: in a partition from 0 to 65535,
@@ -153,7 +155,7 @@ const keyHead = 2 + 8 // bytes before the name
 
 func (k Key) encode() []byte {
 	b := binary.LittleEndian.AppendUint64([]byte{keyVersion}, k.Digest)
-	return appendTime(binary.AppendUvarint(b, uint64(k.Size)), k.Used)
+	return codec.AppendTime(binary.AppendUvarint(b, uint64(k.Size)), k.Used)
 }
 
 func decodeKey(at, value []byte) (Key, error) {
@@ -161,14 +163,14 @@ func decodeKey(at, value []byte) (Key, error) {
 	if err != nil || len(at) < keyHead {
 		return Key{}, errCodec
 	}
-	d := decoder{rest: payload}
-	d.version(keyVersion)
+	d := codec.Decoder{Rest: payload}
+	d.Version(keyVersion)
 	k := Key{Hash: binary.BigEndian.Uint64(at[2:]), Name: string(at[keyHead:])}
-	if digest := d.bytes(8); !d.bad {
+	if digest := d.Bytes(8); !d.Bad {
 		k.Digest = binary.LittleEndian.Uint64(digest)
 	}
-	k.Size, k.Used = int64(d.uvarint()), d.time()
-	if d.bad || k.Size < 0 {
+	k.Size, k.Used = int64(d.Uvarint()), d.Time()
+	if d.Bad || k.Size < 0 {
 		return Key{}, errCodec
 	}
 	return k, nil

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	bolt "go.etcd.io/bbolt"
+
+	"github.com/ringmod/ringmod/internal/table/codec"
 )
 
 // Usage is how full a store is.
@@ -115,9 +117,9 @@ const keyTotal = "tally" // in bucketState
 // loadTotal reads the total, or counts where there is none.
 func (f *indexFile) loadTotal(tx *bolt.Tx) (found bool) {
 	payload, _ := unseal(bucketState, keyTotal, tx.Bucket([]byte(bucketState)).Get([]byte(keyTotal))) // nil then
-	d := decoder{rest: payload}
-	t := total{int64(d.uvarint()), int64(d.uvarint())}
-	if d.bad {
+	d := codec.Decoder{Rest: payload}
+	t := total{int64(d.Uvarint()), int64(d.Uvarint())}
+	if d.Bad {
 		t = total{}
 		c := tx.Bucket([]byte(bucketObjects)).Cursor()
 		for k, v := c.First(); k != nil; k, v = c.Next() {
@@ -125,7 +127,7 @@ func (f *indexFile) loadTotal(tx *bolt.Tx) (found bool) {
 		}
 	}
 	f.total.Store(&t)
-	return !d.bad
+	return !d.Bad
 }
 
 func (f *indexFile) saveTotal(tx *bolt.Tx, t total) error {
@@ -147,7 +149,7 @@ func (t total) replace(old, value []byte) total {
 // sizeIn returns the size in the value of an object. It does not check the value:
 // what was counted must be taken off again when the value has been damaged.
 func sizeIn(value []byte) int64 {
-	d := decoder{rest: value}
-	d.version(objectVersion)
-	return max(0, int64(d.uvarint()))
+	d := codec.Decoder{Rest: value}
+	d.Version(objectVersion)
+	return max(0, int64(d.Uvarint()))
 }

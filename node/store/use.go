@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/ringmod/ringmod/internal/table/codec"
 )
 
 // use is how a version was used: what it is worth when room is needed.
@@ -53,10 +55,10 @@ func (u use) encode() []byte {
 }
 
 func decodeUse(b []byte) (use, error) {
-	d := decoder{rest: b}
-	d.version(useVersion)
-	seconds, heat := d.varint(), d.bytes(8)
-	if d.bad {
+	d := codec.Decoder{Rest: b}
+	d.Version(useVersion)
+	seconds, heat := d.Varint(), d.Bytes(8)
+	if d.Bad {
 		return unused(), errCodec
 	}
 	u := use{time.Unix(seconds, 0), math.Float64frombits(binary.LittleEndian.Uint64(heat))}

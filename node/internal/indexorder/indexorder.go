@@ -1,0 +1,123 @@
+// Package indexorder stores the module index: module versions, ordered by when the cluster first had them.
+//
+// It uses two tables. Times are 8 bytes, big-endian:
+//
+//	first: version → time
+//	order: time version → empty
+//
+// A row of order is valid only if first has the same time, so a corrupt or stale row never lists a
+// version twice.
+package indexorder
+
+import (
+	"encoding/binary"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/ringmod/ringmod/internal/table"
+)
+
+const (
+	timesTable = "first"
+	orderTable = "order"
+
+	timeSize  = 8
+	batchSize = 256 // versions per transaction
+)
+
+// Entry records when the cluster first had a module version.
+type Entry struct {
+	Version string // MODULE@VERSION
+	Time    int64  // Unix microseconds
+}
+
+func encodeTime(t int64) []byte { return binary.BigEndian.AppendUint64(nil, uint64(t)) }
+
+func orderKey(e Entry) string { return string(encodeTime(e.Time)) + e.Version }
+
+// timeOf returns the time at the start of a key. A key that is too short is padded with zeros.
+func timeOf(key string) int64 {
+	return int64(binary.BigEndian.Uint64([]byte(key + strings.Repeat("\x00", timeSize))))
+}
+
+// Times returns the time of each version, or 0 if it is unknown.
+func Times(db table.DB, versions ...string) ([]int64, error) {
+	values, err := db.Get(timesTable, versions...)
+	if err != nil {
+		return nil, err
+	}
+	times := make([]int64, len(values))
+	for i, value := range values {
+		if len(value) == timeSize {
+			times[i] = int64(binary.BigEndian.Uint64(value))
+		}
+	}
+	return times, nil
+}
+
+func storedTimes(db table.DB, entries []Entry) ([]int64, error) {
+	versions := make([]string, len(entries))
+	for i, e := range entries {
+		versions[i] = e.Version
+	}
+	return Times(db, versions...)
+}
+
+// Scan returns up to limit entries in time order, and the time at which to continue, or 0 at the end.
+// Entries with equal times are returned together, so limit must exceed their number. A version whose
+// time changes during the call may be omitted.
+func Scan(db table.DB, from int64, limit int) (entries []Entry, next int64, err error) {
+	rows, nextKey, err := db.Scan(orderTable, string(encodeTime(max(0, from))), limit)
+	if err != nil {
+		return nil, 0, err
+	}
+	var listed []Entry
+	for _, row := range rows {
+		if len(row.Key) > timeSize {
+			listed = append(listed, Entry{Version: row.Key[timeSize:], Time: timeOf(row.Key)})
+		}
+	}
+	times, err := storedTimes(db, listed)
+	if err != nil {
+		return nil, 0, err
+	}
+	next = timeOf(nextKey)
+	for i, e := range listed {
+		if e.Time == times[i] && e.Time != next {
+			entries = append(entries, e)
+		}
+	}
+	return entries, next, nil
+}
+
+// Put stores or replaces the times of distinct versions. Calls must not overlap.
+func Put(db table.DB, entries ...Entry) error {
+	for _, e := range entries {
+		if e.Time <= 0 || e.Time == math.MaxInt64 {
+			return fmt.Errorf("invalid time %d for %s", e.Time, e.Version)
+		}
+	}
+	for batch := range slices.Chunk(entries, batchSize) {
+		if err := putBatch(db, batch); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func putBatch(db table.DB, entries []Entry) error {
+	old, err := storedTimes(db, entries)
+	if err != nil {
+		return err
+	}
+	var changes []table.Change
+	for i, e := range entries {
+		changes = append(changes, table.Put(orderTable, orderKey(e), nil), table.Put(timesTable, e.Version, encodeTime(e.Time)))
+		if old[i] != 0 && old[i] != e.Time {
+			changes = append(changes, table.Delete(orderTable, orderKey(Entry{e.Version, old[i]})))
+		}
+	}
+	return db.Apply(changes...)
+}

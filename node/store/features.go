@@ -1,0 +1,56 @@
+package store
+
+import (
+	"slices"
+
+	"github.com/ringmod/ringmod/node/internal/findings"
+	"github.com/ringmod/ringmod/node/internal/indexorder"
+)
+
+// These wrappers are part of the public API. New features use Disk.Tables instead.
+
+// First is a module version (Version, as MODULE@VERSION) and when the cluster first had it (Time, in
+// Unix microseconds).
+type First = indexorder.Entry
+
+// FirstTimes returns the time of each version, or 0 if it is unknown.
+func (d *Disk) FirstTimes(versions ...string) (times []int64, err error) {
+	return indexorder.Times(d.Tables(), versions...)
+}
+
+// Firsts returns up to most versions in time order, and the time at which to continue, or 0 at the
+// end. most must exceed the number of versions that share a time.
+func (d *Disk) Firsts(from int64, most int) (all []First, next int64, err error) {
+	return indexorder.Scan(d.Tables(), from, most)
+}
+
+// PutFirsts stores or replaces the times of distinct versions. Calls must not overlap.
+func (d *Disk) PutFirsts(all ...First) error { return indexorder.Put(d.Tables(), all...) }
+
+// Finding records that upstream's answer for a cached object has changed.
+type Finding = findings.Finding
+
+// Finding returns the finding for an object, or fs.ErrNotExist.
+func (d *Disk) Finding(name string) (Finding, error) {
+	if d.purged(name) {
+		return Finding{}, notExist(name)
+	}
+	return findings.Get(d.Tables(), name)
+}
+
+// PutFinding durably stores or replaces the finding for an object. It tries even on a full disk, so
+// that an audit can still report its results.
+func (d *Disk) PutFinding(f Finding) error {
+	return findings.Put(tables{disk: d, ignoreReadOnly: true}, f)
+}
+
+// DropFinding deletes the finding for an object, if there is one.
+func (d *Disk) DropFinding(name string) error {
+	return findings.Delete(tables{disk: d, ignoreReadOnly: true}, name)
+}
+
+// Findings returns up to most findings in name order, and the name at which to continue, or "" at the end.
+func (d *Disk) Findings(from string, most int) (all []Finding, next string, err error) {
+	all, next, err = findings.Scan(d.Tables(), from, most)
+	return slices.DeleteFunc(all, func(f Finding) bool { return d.purged(f.Name) }), next, err
+}

@@ -1,0 +1,94 @@
+package store
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"io/fs"
+	"slices"
+
+	bolt "go.etcd.io/bbolt"
+
+	"github.com/ringmod/ringmod/internal/table"
+)
+
+// Tables returns the tables in which features keep their own records.
+func (d *Disk) Tables() table.DB { return tables{disk: d} }
+
+// tables implements table.DB with one index bucket per table. It takes no callbacks, because a
+// panic inside a transaction is treated as index corruption.
+type tables struct {
+	disk           *Disk
+	ignoreReadOnly bool
+}
+
+func (t tables) Get(name string, keys ...string) (values [][]byte, err error) {
+	err = t.view(name, func(s *snapshot) error {
+		values = make([][]byte, len(keys))
+		if !s.has(name) {
+			return nil
+		}
+		if len(keys) > manyWrites {
+			s.all(name)
+		}
+		for i, key := range keys {
+			values[i] = bytes.Clone(s.get(name, key))
+		}
+		return nil
+	})
+	return values, err
+}
+
+func (t tables) Scan(name, from string, limit int) (rows []table.Row, next string, err error) {
+	err = t.view(name, func(s *snapshot) error {
+		rows, next = pageOf(s, name, "", from, limit, valueOnly(copyRow))
+		return nil
+	})
+	return rows, next, err
+}
+
+func copyRow(key string, payload []byte) (table.Row, error) {
+	if payload == nil {
+		return table.Row{}, errCodec
+	}
+	return table.Row{Key: key, Value: bytes.Clone(payload)}, nil
+}
+
+func (t tables) view(name string, fn func(*snapshot) error) error {
+	if err := cmp.Or(checkTable(name), t.disk.Dead()); err != nil {
+		return err
+	}
+	return t.disk.index.view(fn)
+}
+
+func (t tables) Apply(changes ...table.Change) error {
+	if err := t.disk.ReadOnly(); err != nil && !t.ignoreReadOnly {
+		return err
+	}
+	writes := make([]*indexWrite, len(changes))
+	for i, c := range changes {
+		// Writers share transactions, so an invalid change would also fail the writes of others.
+		if err := cmp.Or(checkTable(c.Table), checkKey(c.Key)); err != nil {
+			return err
+		}
+		writes[i] = &indexWrite{bucket: c.Table, name: c.Key}
+		if !c.Delete {
+			writes[i].value = seal(c.Table, c.Key, slices.Clip(c.Value))
+		}
+	}
+	return t.disk.trouble(t.disk.index.transact(writes))
+}
+
+func checkTable(name string) error {
+	if checkKey(name) != nil || slices.Contains(ownBuckets, name) {
+		return fmt.Errorf("%w: table name %.40q is empty, too long or reserved", fs.ErrInvalid, name)
+	}
+	return nil
+}
+
+func checkKey(key string) error {
+	if key == "" || len(key) > bolt.MaxKeySize {
+		return fmt.Errorf("%w: a key must have 1 to %d bytes, not %d", fs.ErrInvalid, bolt.MaxKeySize, len(key))
+	}
+	return nil
+}
