@@ -131,17 +131,17 @@ func isUnknown(err error) bool { return statusOf(err) == http.StatusNotImplement
 func isThrottled(err error) bool { return statusOf(err) == http.StatusTooManyRequests }
 
 const (
-	firstPause = 10 * time.Millisecond
-	maxPause   = time.Second
 	// throttlePause is the minimum wait after a 429: some stores allow one write per second to each key.
 	throttlePause = time.Second
 	// maxRetries limits the retries of one write after 429 and 5xx responses.
 	maxRetries = 3
 )
 
+var writeBackoff = work.Backoff{Min: 15 * time.Millisecond, Max: 1500 * time.Millisecond}
+
 // retrier paces the attempts of one write.
 type retrier struct {
-	backoff  time.Duration
+	pauses   int
 	failures int
 }
 
@@ -163,6 +163,6 @@ func (r *retrier) after(ctx context.Context, err error) bool {
 
 // pause waits, longer each time, and reports whether ctx is still active.
 func (r *retrier) pause(ctx context.Context) bool {
-	r.backoff = min(max(2*r.backoff, firstPause), maxPause)
-	return work.Sleep(ctx, r.backoff/2+rand.N(r.backoff)) == nil
+	r.pauses++
+	return work.Sleep(ctx, writeBackoff.Delay(r.pauses-1)) == nil
 }

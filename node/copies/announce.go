@@ -13,14 +13,16 @@ import (
 )
 
 const (
-	announceLimit = 5 * time.Second  // for one call
-	downPause     = time.Second      // before a look whether a member is up again
-	maxCallPause  = 15 * time.Second // after calls that failed, from downPause on
-	maxCallBytes  = 1 << 20          // of a request, about; a message may have four times that
+	announceLimit = 5 * time.Second // for one call
+	downPause     = time.Second     // before a look whether a member is up again
+	maxCallBytes  = 1 << 20         // of a request, about; a message may have four times that
 
 	// orphaned is how long hints are kept for a member that is not in any more.
 	orphaned = 24 * time.Hour
 )
+
+// callBackoff delays the next announcement after a failed call.
+var callBackoff = work.Backoff{Min: time.Second, Max: 15 * time.Second}
 
 // deliver starts telling b's member, unless that is done already. k.mu is held; ctx is the
 // life of the Keeper.
@@ -50,8 +52,8 @@ func (k *Keeper) deliver(ctx context.Context, b *backlog) {
 				_ = work.Sleep(ctx, downPause)
 			case k.announce(ctx, b, batch) != nil:
 				b.hint()
+				_ = work.Sleep(ctx, callBackoff.Delay(failures))
 				failures++
-				_ = work.Sleep(ctx, min(maxCallPause, downPause<<min(failures-1, 10)))
 			default:
 				failures = 0
 			}
@@ -91,9 +93,10 @@ func (k *Keeper) announce(ctx context.Context, b *backlog, batch []string) (err 
 	}
 	k.compare(b.id, resp.GetViewDigest(), resp.GetViewSeq())
 	agreed := resp.GetViewSeq() > 0 && resp.GetViewDigest() == req.GetViewDigest()
+	retries := retryTimes{}
 	for i, c := range req.GetCopies() {
 		k.metrics.announced(resp.GetOutcomes()[i])
-		k.answered(b, c.GetTarget(), resp.GetOutcomes()[i], agreed)
+		k.answered(b, c.GetTarget(), resp.GetOutcomes()[i], agreed, retries)
 	}
 	return nil
 }
@@ -126,7 +129,7 @@ func (k *Keeper) request(ctx context.Context, b *backlog, batch []string) *ringm
 
 // answered does what a member's outcome for an object asks for. Where the views of the
 // two differ, a no may be a yes soon.
-func (k *Keeper) answered(b *backlog, name string, outcome ringmodv1.Outcome, agreed bool) {
+func (k *Keeper) answered(b *backlog, name string, outcome ringmodv1.Outcome, agreed bool, retries retryTimes) {
 	t, err := target.Parse(name)
 	light := err != nil || !t.Kind.Immutable()
 	switch {
@@ -135,7 +138,7 @@ func (k *Keeper) answered(b *backlog, name string, outcome ringmodv1.Outcome, ag
 		b.drop(name)
 	case light, outcome == ringmodv1.Outcome_OUTCOME_HELD, outcome != ringmodv1.Outcome_OUTCOME_WANTED && agreed:
 		b.drop(name)
-	case b.again(name):
+	case b.again(name, retries):
 		b.log.Warn("replica does not take a copy", "key", name)
 	}
 }

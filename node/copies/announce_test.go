@@ -108,9 +108,9 @@ func TestOutcomes(t *testing.T) {
 	}{
 		{held, 0, 1, false},
 		{declined, 0, 1, false},
-		{declined, 12345, 11, true}, // it may not know yet that it is to hold it
+		{declined, 12345, 16, true}, // it may not know yet that it is to hold it
 		{conflict, 0, 1, false},
-		{wanted, 0, 11, true}, // each second at first, then after 2, 4, 8, 16 s
+		{wanted, 0, 16, true}, // each second at first, then after 2, 4, 8, 16 s
 		{99, 0, 1, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -121,7 +121,7 @@ func TestOutcomes(t *testing.T) {
 			})
 			r.put(name)
 			time.Sleep(time.Minute)
-			if got := r.others.names(); len(got) != test.told {
+			if got := r.others.names(); len(got) != test.told && (!test.lag || len(got) != test.told+1) { // jitter
 				t.Errorf("%v: told %d times, want %d", test.outcome, len(got), test.told)
 			}
 			if got := r.Lag(); got > 0 != test.lag {
@@ -131,11 +131,28 @@ func TestOutcomes(t *testing.T) {
 				t.Errorf("heard of view %d, want %d", got, test.view)
 			}
 			time.Sleep(time.Hour)
-			if got := r.others.names(); r.Lag() != 0 || len(got) > 21 {
+			if got := r.others.names(); r.Lag() != 0 || len(got) > 29 {
 				t.Errorf("%v: told %d times in an hour, lag of %v", test.outcome, len(got), r.Lag())
 			}
 		})
 	}
+}
+
+func TestRetriesOfABatchStayTogether(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, viewOf(t, "a1", "a2"), copies.Config{})
+		r.others.set(func() { r.others.answer = func(string) ringmodv1.Outcome { return wanted } })
+		for i := range 50 {
+			r.put(modName(i))
+		}
+		time.Sleep(time.Minute)
+		r.others.set(func() {
+			if calls := len(r.others.told); calls < 16 || calls > 17 {
+				t.Errorf("got %d calls in a minute, want 16 or 17", calls)
+			}
+		})
+	})
 }
 
 // An object that is here no more is not announced, and a list only once.
@@ -181,6 +198,7 @@ func TestHints(t *testing.T) {
 				r.put(modName(i))
 				time.Sleep(10 * time.Second)
 			}
+			time.Sleep(6 * time.Second) // the last object may arrive during a 15 s backoff
 			if r.Hints() != 10 || r.Lag() < 99*time.Second {
 				t.Errorf("%d hints, want 10, lag of %v", r.Hints(), r.Lag())
 			}

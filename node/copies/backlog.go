@@ -25,10 +25,9 @@ const (
 	gather   = 100 * time.Millisecond // what comes together goes together
 	maxBatch = 1024                   // objects in a call (peer.proto)
 
-	firstPause = time.Second // before a replica is asked whether it has pulled
-	lastPause  = time.Minute
-	soonTells  = 5  // with firstPause between them, then with growing ones
-	maxTells   = 20 // of one object to a member that can be reached, about 10 minutes
+	maxRetryDelay = time.Minute
+	quickRetries  = 10 // before the delay grows, so that a pull of up to 6 s is confirmed within a second
+	maxRetries    = 28 // per object and reachable member: about 10 minutes
 )
 
 // Limits of what waits for one member.
@@ -84,7 +83,7 @@ func (b *backlog) put(name string, w waiting) {
 	}
 	b.waiting[name], b.changed = &w, true
 	if b.bytes += lineSize(name); len(b.waiting) > maxWaiting || b.bytes > maxWaitingBytes {
-		b.log.Warn("too much waits for a member, dropping it", "objects", len(b.waiting))
+		b.log.Warn("replication backlog is full, dropping it", "objects", len(b.waiting))
 		clear(b.waiting)
 		b.bytes, b.unsynced = 0, true
 	}
@@ -100,7 +99,7 @@ func (b *backlog) due() (batch []string, pause time.Duration, empty bool) {
 		return nil, 0, true
 	}
 	now := time.Now()
-	pause = lastPause
+	pause = maxRetryDelay
 	for name, w := range b.waiting {
 		if wait := w.due.Sub(now); wait > 0 {
 			pause = min(pause, wait)
@@ -126,17 +125,27 @@ func (b *backlog) remove(name string) {
 	}
 }
 
-// again says that an object is to be told of once more, and reports whether it has
-// been told of too often by now.
-func (b *backlog) again(name string) (tooOften bool) {
+// retryTimes holds the next announcement time of a batch, by the number of earlier announcements.
+// Jitter per object would split the batch into many calls.
+type retryTimes map[int]time.Time
+
+func (r retryTimes) after(earlier int) time.Time {
+	if _, ok := r[earlier]; !ok {
+		r[earlier] = time.Now().Add(work.Backoff{Min: time.Second, Max: maxRetryDelay}.Delay(earlier - quickRetries))
+	}
+	return r[earlier]
+}
+
+// again schedules another announcement of an object, or drops it and returns true after maxRetries.
+func (b *backlog) again(name string, retries retryTimes) (tooOften bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	w := b.waiting[name]
 	if w == nil {
 		return false
 	}
-	w.due = time.Now().Add(min(lastPause, firstPause<<min(max(0, w.tells-soonTells), 10)))
-	if w.tells++; w.tells > maxTells {
+	w.due = retries.after(w.tells)
+	if w.tells++; w.tells > maxRetries {
 		b.remove(name)
 		return true
 	}
@@ -148,7 +157,7 @@ func (b *backlog) postpone(name string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if w := b.waiting[name]; w != nil {
-		w.due = time.Now().Add(lastPause)
+		w.due = time.Now().Add(maxRetryDelay)
 	}
 }
 
@@ -230,7 +239,7 @@ func (b *backlog) persist() {
 	b.hinted, b.changed = len(b.waiting), false
 	b.mu.Unlock()
 	if err := b.write(text); err != nil {
-		b.log.Error("hints not saved", "path", b.path, "err", err)
+		b.log.Error("failed to save replication hints", "path", b.path, "err", err)
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		b.changed = true
@@ -281,7 +290,7 @@ func (k *Keeper) recall(ctx context.Context) {
 	}
 	files, err := os.ReadDir(k.cfg.Dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		k.log.ErrorContext(ctx, "hints not read", "path", k.cfg.Dir, "err", err)
+		k.log.ErrorContext(ctx, "failed to read replication hints", "path", k.cfg.Dir, "err", err)
 	}
 	for _, file := range files {
 		id, ok := strings.CutSuffix(file.Name(), hintSuffix)
@@ -289,7 +298,7 @@ func (k *Keeper) recall(ctx context.Context) {
 			continue
 		}
 		if err := k.recallOf(id); err != nil {
-			k.log.ErrorContext(ctx, "hints not read", "peer", id, "err", err)
+			k.log.ErrorContext(ctx, "failed to read replication hints", "peer", id, "err", err)
 		}
 	}
 }

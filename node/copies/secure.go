@@ -7,9 +7,11 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -68,17 +70,15 @@ func (k *Keeper) secure(ctx context.Context, t target.Target) error {
 
 // secureAtAny returns nil when one of those nodes has a copy.
 func (k *Keeper) secureAtAny(ctx context.Context, ids []string, c *ringmodv1.Copy) error {
-	answers := make(chan error, len(ids))
-	for _, id := range ids {
-		go func() { answers <- k.secureAt(ctx, id, c) }()
-	}
+	call := fanout.Call[struct{}]{Conns: k.cfg.Nodes, Remote: func(ctx context.Context, conn grpc.ClientConnInterface, id string) (struct{}, error) {
+		return struct{}{}, k.secureAt(ctx, conn, id, c)
+	}}
 	var all []error
-	for range ids {
-		err := <-answers
-		if err == nil {
+	for r := range fanout.Stream(ctx, ids, call) {
+		if r.Err == nil {
 			return nil
 		}
-		all = append(all, err)
+		all = append(all, r.Err)
 	}
 	return errors.Join(all...)
 }
@@ -102,13 +102,12 @@ func (k *Keeper) present(t target.Target, but ...string) []string {
 }
 
 // secureAt asks a member to hold a copy, and waits until it does.
-func (k *Keeper) secureAt(ctx context.Context, id string, c *ringmodv1.Copy) (err error) {
+func (k *Keeper) secureAt(ctx context.Context, conn grpc.ClientConnInterface, id string, c *ringmodv1.Copy) (err error) {
 	defer work.Recover(ctx, k.log, "securing a copy", &err, "peer", id)
-	conn, err := k.cfg.Nodes.Conn(id)
-	if err != nil {
-		return err
-	}
 	if !k.cfg.Nodes.Answers(ctx, id) { // one that is away must not cost what the bytes may
+		if errors.Is(ctx.Err(), context.Canceled) { // not the node's fault
+			return ctx.Err()
+		}
 		return k.noteMute(id)
 	}
 	view := k.cfg.View()

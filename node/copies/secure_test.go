@@ -1,6 +1,7 @@
 package copies_test
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"testing"
@@ -86,6 +87,24 @@ func TestSecureLeavesOutTheMute(t *testing.T) {
 		time.Sleep(time.Minute)
 		if lag := r.Lag(); lag > 0 {
 			t.Errorf("it still waits after %v", lag)
+		}
+	})
+}
+
+func TestCanceledSecureDoesNotExcludeTheReplica(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, viewOf(t, "a1", "a2", "b1"), copies.Config{})
+		r.others.silent = true
+		r.put(modName(0))
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(time.Millisecond, cancel)
+		if err := r.Secure(ctx, target.MustParse(modName(0))); !errors.Is(err, context.Canceled) {
+			t.Errorf("got %v, want context.Canceled", err)
+		}
+		r.others.set(func() { r.others.silent = false })
+		if err := r.Secure(t.Context(), target.MustParse(modName(0))); err != nil {
+			t.Errorf("the next call: %v", err)
 		}
 	})
 }

@@ -19,8 +19,8 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Pauses between looks at what a caller waits for, longer each time.
-const minWaitPause, maxWaitPause = 2 * time.Millisecond, 50 * time.Millisecond
+// pollBackoff paces the checks for an object that a caller is waiting for.
+var pollBackoff = work.Backoff{Min: 2 * time.Millisecond, Max: 50 * time.Millisecond}
 
 // Announce is that of PeerService.
 func (k *Keeper) Announce(ctx context.Context, req *ringmodv1.AnnounceRequest) (_ *ringmodv1.AnnounceResponse, err error) {
@@ -103,13 +103,12 @@ func (k *Keeper) await(ctx context.Context, req *ringmodv1.AnnounceRequest, outc
 		if outcomes[i] != ringmodv1.Outcome_OUTCOME_WANTED || err != nil {
 			continue
 		}
-		pause := minWaitPause
-		for comes := true; comes; pause = min(2*pause, maxWaitPause) {
-			comes = k.pulls.has(t.String()) || k.isHere(ctx, t)
+		for polls := 0; ; polls++ {
+			comes := k.pulls.has(t.String()) || k.isHere(ctx, t)
 			if outcomes[i] = k.outcome(t, c, [32]byte(c.GetSha256())); outcomes[i] != ringmodv1.Outcome_OUTCOME_WANTED || !comes {
 				break
 			}
-			if err := work.Sleep(ctx, pause); err != nil {
+			if err := work.Sleep(ctx, pollBackoff.Delay(polls)); err != nil {
 				return err
 			}
 		}

@@ -95,9 +95,10 @@ func New(cfg Config) *Publisher {
 // Run finds out whether the archive can decide between two publishers, however long it is down. Then it
 // has nodes hold what is created.
 func (p *Publisher) Run(ctx context.Context) error {
-	for pause := time.Second; p.cfg.Archive != nil && p.verdict.Load() == nil && ctx.Err() == nil; pause = min(2*pause, time.Minute) {
+	backoff := work.Backoff{Min: time.Second, Max: time.Minute}
+	for failures := 0; p.cfg.Archive != nil && p.verdict.Load() == nil && ctx.Err() == nil; failures++ {
 		if p.able(ctx) != nil {
-			_ = work.Sleep(ctx, pause)
+			_ = work.Sleep(ctx, backoff.Delay(failures))
 		}
 	}
 	for known := p.verdict.Load(); known != nil && known.refused == nil; {
