@@ -1,20 +1,18 @@
-// Package archive keeps files for good in a place that a company already has: a bucket of any
-// store that speaks S3, or a folder. What lies there under names of the GOPROXY protocol is a
-// GOPROXY that works without ringmod.
+// Package archive stores files permanently in an S3-compatible bucket or a directory.
 //
-// A name is an escaped target (see internal/target), or any other relative slash path. One that
-// begins with a dot is an aid and never listed.
+// Files are named as in the GOPROXY protocol, so an archive also works as a GOPROXY without
+// ringmod. A name is an escaped target (see internal/target) or any other relative slash path.
+// Names that start with a dot are auxiliary files and are never listed.
 //
-// What a Store promises:
+// A Store guarantees the following:
 //
-//   - A file is seen whole or not at all.
-//   - Of all that Create a name, in whatever processes, exactly one wins. TryCreate finds out
-//     whether a store keeps that.
-//   - No Update is lost to another one.
+//   - A file is either complete or absent.
+//   - Exactly one Create of a name succeeds, across all processes. TryCreate tests whether a
+//     store supports this.
+//   - Concurrent calls of Update lose no changes.
 //
-// What it never does: retry for long, bound the time that a call takes, or verify content. A
-// store may be slow, or down: callers give a context, and go on without it. A folder that hangs
-// does not even heed that.
+// A Store retries only briefly, sets no timeouts and does not verify content. Callers must pass a
+// context with a deadline and tolerate outages. Calls on a hung file system ignore the context.
 package archive
 
 import (
@@ -82,15 +80,15 @@ type Config struct {
 func Open(cfg Config) (Store, error) {
 	u, err := url.Parse(sysfile.URL(cfg.URL))
 	if err != nil {
-		return nil, errors.New("not a valid URL: write s3://BUCKET/PREFIX or file:///FOLDER")
+		return nil, errors.New("invalid URL: use s3://BUCKET/PREFIX or file:///DIR")
 	}
 	if u.User != nil || u.RawQuery != "" || u.Fragment != "" {
-		return nil, errors.New("only a bucket and a prefix, or a folder, belong into it; " +
-			"credentials and endpoint come from AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_ENDPOINT_URL, or from the files of the aws command")
+		return nil, errors.New("the URL must contain only a bucket and prefix, or a directory; " +
+			"set credentials and endpoint with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_ENDPOINT_URL, or in the AWS configuration files")
 	}
 	switch {
 	case filepath.IsAbs(cfg.URL):
-		return nil, errors.New("write file://" + cfg.URL + " for a folder")
+		return nil, errors.New("use file://" + cfg.URL + " for a directory")
 	case u.Scheme != "s3" && cfg.Encryption+cfg.KMSKeyID != "":
 		return nil, errors.New("--archive-encryption and --archive-kms-key-id require an s3:// archive")
 	case u.Scheme == "file" && u.Host == "" && filepath.IsAbs(sysfile.FromURL(u.Path)):
@@ -98,9 +96,9 @@ func Open(cfg Config) (Store, error) {
 	case u.Scheme == "s3" && u.Host != "":
 		return openBucket(u.Host, strings.Trim(u.Path, "/"), cfg)
 	case u.Scheme == "gs":
-		return nil, errors.New("write s3:// in place of gs://, and AWS_ENDPOINT_URL=https://storage.googleapis.com with an HMAC key")
+		return nil, errors.New("use s3:// instead of gs://, with AWS_ENDPOINT_URL=https://storage.googleapis.com and an HMAC key")
 	default:
-		return nil, errors.New("write s3://BUCKET/PREFIX or file:///FOLDER")
+		return nil, errors.New("must be s3://BUCKET/PREFIX or file:///DIR")
 	}
 }
 
@@ -127,7 +125,7 @@ func Read(ctx context.Context, s Store, name string, limit int64) ([]byte, error
 	defer file.Body.Close()
 	data, err := io.ReadAll(io.LimitReader(file.Body, limit+1))
 	if err == nil && int64(len(data)) > limit {
-		err = fmt.Errorf("%s has more than %d bytes", name, limit)
+		err = fmt.Errorf("%s is larger than %d bytes", name, limit)
 	}
 	return data, err
 }

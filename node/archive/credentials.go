@@ -67,7 +67,7 @@ func (s *sources) RetrieveWithCredContext(about *credentials.CredContext) (crede
 		return value, nil
 	}
 	if name != "" || !errors.Is(err, errNoSource) { // any other source would be another identity
-		return value, fmt.Errorf("no credentials by AWS profile %q: %v", cmp.Or(name, "default"), err) //nolint:errorlint // an address in it is not the store's
+		return value, fmt.Errorf("no credentials from AWS profile %q: %v", cmp.Or(name, "default"), err) //nolint:errorlint // an address in it is not the store's
 	}
 	if s.role != nil {
 		if value, err = s.role.RetrieveWithCredContext(about); hasKeys(value) {
@@ -78,7 +78,7 @@ func (s *sources) RetrieveWithCredContext(about *credentials.CredContext) (crede
 	if s.named == "" {
 		return credentials.Value{SignerType: credentials.SignatureAnonymous}, nil
 	}
-	return credentials.Value{}, fmt.Errorf("no credentials by %s: %v", s.named, cmp.Or(err, errNoKeys)) //nolint:errorlint // see above
+	return credentials.Value{}, fmt.Errorf("no credentials from %s: %v", s.named, cmp.Or(err, errNoKeys)) //nolint:errorlint // see above
 }
 
 func hasKeys(v credentials.Value) bool { return v.AccessKeyID != "" && v.SecretAccessKey != "" }

@@ -70,7 +70,7 @@ func TestServiceAccountGetsCredentialsFromTheStore(t *testing.T) {
 		}
 	}
 	refused = true
-	if _, err := open(t, bucketURL()).Open(t.Context(), "absent"); err == nil || !strings.Contains(err.Error(), "no credentials by AWS_WEB_IDENTITY_TOKEN_FILE: AccessDenied") {
+	if _, err := open(t, bucketURL()).Open(t.Context(), "absent"); err == nil || !strings.Contains(err.Error(), "AWS_WEB_IDENTITY_TOKEN_FILE: AccessDenied") {
 		t.Errorf("got %v, want what the exchange has said", err)
 	}
 }

@@ -13,16 +13,16 @@ import (
 
 // cures are what to do about codes that no later attempt mends.
 var cures = map[string]string{ //nolint:gochecknoglobals // constant
-	minio.AccessDenied:             checkCredentials + ", and that they may use s3:GetObject, s3:PutObject, s3:DeleteObject and s3:ListBucket there",
+	minio.AccessDenied:             checkCredentials + ", and allow s3:GetObject, s3:PutObject, s3:DeleteObject and s3:ListBucket on the bucket",
 	"InvalidAccessKeyId":           checkCredentials,
 	"SignatureDoesNotMatch":        checkCredentials,
-	"ExpiredToken":                 "renew the session in AWS_SESSION_TOKEN, or in the files of the aws command",
-	"AuthorizationHeaderMalformed": "set AWS_REGION to the region of the store",
-	"RequestTimeTooSkewed":         "the clock of this machine or of the store is wrong",
-	minio.NoSuchBucket:             "create it, or correct --archive",
+	"ExpiredToken":                 "renew the session token in AWS_SESSION_TOKEN or the AWS credentials file",
+	"AuthorizationHeaderMalformed": "set AWS_REGION to the bucket's region",
+	"RequestTimeTooSkewed":         "synchronize the clocks of this machine and the store",
+	minio.NoSuchBucket:             "create the bucket, or correct --archive",
 }
 
-const checkCredentials = "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the profile of the aws command"
+const checkCredentials = "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the AWS profile"
 
 // failure describes a failed request: where, why, and what to do.
 func (b *bucket) failure(err error) error {
@@ -38,7 +38,7 @@ func (b *bucket) failure(err error) error {
 			}
 		}
 		if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
-			err = fmt.Errorf("%w: give the file of its authority in AWS_CA_BUNDLE", err)
+			err = fmt.Errorf("%w: set AWS_CA_BUNDLE to the CA certificate file", err)
 		}
 		return fmt.Errorf("bucket %s at %s: %w", b.name, endpoint, err)
 	}

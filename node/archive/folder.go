@@ -75,7 +75,7 @@ func (f *folder) failure(err error) error {
 		return err
 	}
 	if _, missing := os.Stat(f.root); missing != nil {
-		return fmt.Errorf("the folder of the archive is not there; create it, or mount it: %v", missing) //nolint:errorlint // it is no ErrNotExist
+		return fmt.Errorf("the archive directory does not exist; create or mount it: %v", missing) //nolint:errorlint // it is no ErrNotExist
 	}
 	return err
 }

@@ -39,7 +39,7 @@ func readSettings(secure *tls.Config) (*settings, error) {
 	text := cmp.Or(os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL"), profile["endpoint_url"], "https://s3.amazonaws.com")
 	endpoint, err := url.Parse(text)
 	if err != nil || endpoint.Scheme != "http" && endpoint.Scheme != "https" || endpoint.Host == "" || strings.Trim(endpoint.Path, "/") != "" || endpoint.User != nil {
-		return nil, errors.New("AWS_ENDPOINT_URL (or endpoint_url in the aws command's files) must be of the form https://HOST:PORT")
+		return nil, errors.New("AWS_ENDPOINT_URL (or endpoint_url in the AWS configuration) must be of the form https://HOST:PORT")
 	}
 	transport, err := minio.DefaultTransport(endpoint.Scheme == "https")
 	if err != nil {
@@ -50,7 +50,7 @@ func readSettings(secure *tls.Config) (*settings, error) {
 	}
 	lookup, known := map[string]minio.BucketLookupType{"": minio.BucketLookupAuto, "auto": minio.BucketLookupAuto, "path": minio.BucketLookupPath, "virtual": minio.BucketLookupDNS}[profile["addressing_style"]]
 	if !known {
-		return nil, fmt.Errorf("addressing_style in the aws command's files must be auto, path or virtual, not %q", profile["addressing_style"])
+		return nil, fmt.Errorf("addressing_style in the AWS configuration must be auto, path or virtual, not %q", profile["addressing_style"])
 	}
 	return &settings{
 		endpoint: endpoint, lookup: lookup, transport: transport, creds: credentials.New(newSources(endpoint, transport)),

@@ -31,7 +31,7 @@ const (
 )
 
 // ErrOverwrites says that a store lets a second writer replace what the first has created.
-var ErrOverwrites = errors.New("the store does not create conditionally: it overwrites what is there (If-None-Match)")
+var ErrOverwrites = errors.New("the store ignores If-None-Match and overwrites existing files")
 
 // TryCreate finds out whether a store keeps the promise of Create: ErrOverwrites if it does
 // not. Any other error says nothing about that. A store need not allow deletes: the probe then

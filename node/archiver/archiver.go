@@ -1,4 +1,4 @@
-// Package archiver keeps a cluster's archive complete, and reads it for a node's fills.
+// Package archiver writes a node's objects to the archive and reads them back on cache misses.
 //
 // The write queue is derived from the disk index: every file without an archive mark is pending,
 // so the queue survives restarts. The first coordinator of a version writes it shortly after it is
@@ -185,7 +185,7 @@ func (k *Keeper) sweep(ctx context.Context, urgent bool) (all bool) {
 		var lacking []store.Entry
 		var err error
 		if lacking, next, err = k.cfg.Disk.Unarchived(next, page); err != nil {
-			k.log.WarnContext(ctx, "archive cannot be compared, the index is not readable", "err", err)
+			k.log.WarnContext(ctx, "cannot read the index to find unarchived files", "err", err)
 			return true
 		}
 		for _, e := range lacking {

@@ -20,10 +20,10 @@ func newMetrics(reg prometheus.Registerer, k *Keeper) *metrics {
 	gauge := func(name, help string, of func(State) float64) {
 		in.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 { return of(k.State()) })
 	}
-	gauge("ringmod_archive_waiting_objects", "Objects that this node is still to write to the archive.", func(s State) float64 { return float64(s.Objects) })
-	gauge("ringmod_archive_waiting_bytes", "Bytes of these objects.", func(s State) float64 { return float64(s.Bytes) })
-	gauge("ringmod_archive_lag_seconds", "How long the object has waited that has waited longest to be written to the archive.", func(s State) float64 { return s.Oldest.Seconds() })
-	gauge("ringmod_archive_up", "1 while the archive answers, 0 while it fails.", func(s State) float64 {
+	gauge("ringmod_archive_waiting_objects", "Objects waiting to be archived by this node.", func(s State) float64 { return float64(s.Objects) })
+	gauge("ringmod_archive_waiting_bytes", "Bytes waiting to be archived by this node.", func(s State) float64 { return float64(s.Bytes) })
+	gauge("ringmod_archive_lag_seconds", "Longest time that a queued object has been waiting to be archived.", func(s State) float64 { return s.Oldest.Seconds() })
+	gauge("ringmod_archive_up", "Whether the archive is available (1) or failing (0).", func(s State) float64 {
 		if s.Trouble != "" {
 			return 0
 		}
@@ -31,9 +31,9 @@ func newMetrics(reg prometheus.Registerer, k *Keeper) *metrics {
 	})
 	gauge("ringmod_archive_bad_files", "Archived files that this node found damaged, unreadable or in conflict with a cached copy.", func(s State) float64 { return float64(s.BadFiles) })
 	m := &metrics{
-		written: in.NewCounter(prometheus.CounterOpts{Name: "ringmod_archive_written_total", Help: "Objects that this node has written to the archive."}),
-		bytes:   in.NewCounter(prometheus.CounterOpts{Name: "ringmod_archive_written_bytes_total", Help: "Bytes that this node has written to the archive."}),
-		reads:   in.NewCounterVec(prometheus.CounterOpts{Name: "ringmod_archive_reads_total", Help: "Files that were asked of the archive by result (ok, absent, failed)."}, []string{"result"}),
+		written: in.NewCounter(prometheus.CounterOpts{Name: "ringmod_archive_written_total", Help: "Objects written to the archive by this node."}),
+		bytes:   in.NewCounter(prometheus.CounterOpts{Name: "ringmod_archive_written_bytes_total", Help: "Bytes written to the archive by this node."}),
+		reads:   in.NewCounterVec(prometheus.CounterOpts{Name: "ringmod_archive_reads_total", Help: "Archive reads, by result (ok, absent, failed)."}, []string{"result"}),
 	}
 	counts.Begin(m.reads, "ok", "absent", "failed")
 	return m

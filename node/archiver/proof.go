@@ -142,5 +142,5 @@ func (r *reading) WriteCache(string, []byte) {}
 func (r *reading) Log(msg string) { r.keeper.log.DebugContext(r.ctx, "reading proofs", "text", msg) }
 
 func (r *reading) SecurityError(msg string) {
-	r.keeper.log.ErrorContext(r.ctx, "archive and checksum database contradict each other", "err", fmt.Errorf("%s", msg))
+	r.keeper.log.ErrorContext(r.ctx, "archived proof conflicts with the checksum database", "err", fmt.Errorf("%s", msg))
 }

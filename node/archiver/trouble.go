@@ -61,7 +61,7 @@ func (t *troubles) failed(ctx context.Context, err error) {
 	now := time.Now()
 	if t.why == "" {
 		t.since = now
-		t.log.WarnContext(ctx, "archive fails, retrying", "err", err)
+		t.log.WarnContext(ctx, "archive operation failed, retrying", "err", err)
 	}
 	t.why = plain.Line(err.Error(), maxReason)
 	if !now.Before(t.until) { // concurrent failures count once
@@ -74,7 +74,7 @@ func (t *troubles) worked(ctx context.Context) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.why != "" {
-		t.log.InfoContext(ctx, "archive works again", "duration_ms", time.Since(t.since).Milliseconds())
+		t.log.InfoContext(ctx, "archive recovered", "duration_ms", time.Since(t.since).Milliseconds())
 	}
 	t.why, t.fails, t.until = "", 0, time.Time{}
 }

@@ -65,7 +65,7 @@ func (k *Keeper) wrote(ctx context.Context, key string, err error) {
 		k.writing.worked(ctx)
 		return
 	}
-	k.log.DebugContext(ctx, "not archived, retrying", "key", key, "err", err)
+	k.log.DebugContext(ctx, "failed to archive version, retrying", "key", key, "err", err)
 	if last := k.failedJob.Swap(&key); last != nil && *last != key {
 		k.writesDown.Store(true)
 	}
@@ -354,7 +354,7 @@ func (k *Keeper) putFetched(ctx context.Context, t target.Target) error {
 		data, err = obj.ReadAll(maxText)
 	}
 	if err != nil {
-		k.log.DebugContext(ctx, "version archived without a part", "key", t.String(), "err", err)
+		k.log.DebugContext(ctx, "version archived with a file missing", "key", t.String(), "err", err)
 		return errNotCached
 	}
 	e := store.Entry{Name: t.String(), Size: int64(len(data)), Proof: store.Proof{H1: obj.H1, Verified: obj.Verified}}

@@ -1,37 +1,30 @@
-// Package audit finds out whether upstream still says of a node's module versions what it
-// said when they came.
+// Package audit detects cached module versions that have changed or disappeared upstream.
 //
-// # What is asked
+// # Schedule
 //
-// Each version that a node holds is looked at within Period (14 days), the one that was
-// looked at longest ago first, by the one node that Config.Mine names for it: its home
-// coordinator. The sources are those of a fill, in their order and within their budgets: a
-// proxy or a folder says by its .info, version control by the tags of the repository,
-// all of which one "git ls-remote" brings, and no clone. A private name goes to no proxy.
-// Between two requests the auditor rests for Config.Rest; five failures in a row end a
-// round, and what could not be asked is asked again a day later. Offline nothing is asked.
-// Repositories are visited as their host's robots.txt allows (package polite), unless an operator
-// has asked for the audit.
+// Each cached version is checked once per Period (14 days), oldest check first, by the node that
+// Config.Mine selects: its home coordinator. The auditor uses the same sources, order and rate
+// limits as a fill. It reads the .info from a proxy or directory, and the tags of a repository
+// with one "git ls-remote", without cloning. Private names are never sent to a proxy.
 //
-// # What is found
+// The auditor waits Config.Rest between requests. Five consecutive failures end a round, and
+// failed checks are retried after a day. It sends no requests in offline mode. Background audits
+// obey the host's robots.txt (see package polite); audits started by an operator do not.
 //
-//   - moved: the version is another commit (Origin.Hash in its .info) than the one that is
-//     held. A source that does not tell commits can only have versions, or not.
+// # Findings
 //
-//   - vanished: every source says that there is no such version, the tag or the
-//     repository. Trouble is never that.
+//   - Moved: the version's commit (Origin.Hash in its .info) differs from the cached one. A source
+//     that reports no commits can confirm only that the version exists.
+//   - Vanished: every source reports that the version, tag or repository does not exist. An
+//     upstream failure never counts.
+//   - Repository changed: the module path resolves to a different repository (Auditor.Leads).
 //
-//   - led elsewhere: the host in a module's path names another repository than before
-//     (Auditor.Leads).
+// A finding is stored with both commits, the source and the time it was first seen. It is logged
+// and counted when it is new or changes. Open findings are checked daily and closed when upstream
+// matches again. Closed findings, and those for versions that are no longer cached, are deleted
+// after 30 days.
 //
-// A finding stays in the store with both commits, their source and when that was first
-// seen, and makes one line in the log and one count when it is new, or another. Until it is
-// closed it is looked at again every day: once upstream says what it said before,
-// the finding is closed, with a line in the log, and forgotten 30 days later. So is
-// one whose version is not held any more.
-//
-// The auditor changes nothing that is served: the bytes, the lists and the .info stay as
-// they came.
+// The auditor never changes what is served.
 package audit
 
 import (
@@ -173,7 +166,7 @@ func (a *Auditor) auditDue(ctx context.Context, now time.Time) (done int) {
 		if v != troubled {
 			troubles = 0
 		} else if ctx.Err() == nil {
-			a.log.DebugContext(ctx, "version not audited", "key", name, "err", err)
+			a.log.DebugContext(ctx, "failed to audit version", "key", name, "err", err)
 			r.mark(now.Add(openPeriod-Period), name)
 		}
 		r.rest(ctx)
@@ -215,11 +208,11 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	to := counts.To(reg)
 	return &metrics{
 		looks: to.Counters("ringmod_audit_looks_total",
-			"Versions that upstream was asked about by result (same, there: without a commit, untold, moved, vanished, gone: not held any more, trouble).",
+			"Versions audited against upstream, by result (same, there: exists but the commit is unknown, untold: no source has information, moved, vanished, gone: no longer cached, trouble: upstream error).",
 			"result", string(same), string(there), string(untold), string(moved), string(vanished), string(gone), string(troubled)),
 		events: to.Counters("ringmod_audit_events_total",
-			"Versions that upstream was seen to have changed (moved, vanished) or to have again as before (restored).",
+			"Upstream changes to cached versions, by change (moved, vanished, restored).",
 			"change", string(moved), string(vanished), string(restored)),
-		open: to.NewGaugeVec(prometheus.GaugeOpts{Name: "ringmod_audit_findings", Help: "Held versions that upstream has changed (moved, vanished)."}, []string{"change"}),
+		open: to.NewGaugeVec(prometheus.GaugeOpts{Name: "ringmod_audit_findings", Help: "Cached versions that currently differ from upstream, by change (moved, vanished)."}, []string{"change"}),
 	}
 }

@@ -243,7 +243,7 @@ func TestMovedAndVanished(t *testing.T) {
 				if f := w.findings[name("v1.0.0")]; !f.First.Equal(first) || !f.Looked.After(first) {
 					t.Errorf("first seen %v, looked %v, want %v and later", f.First, f.Looked, first)
 				}
-				if got := strings.Count(w.log.String(), "version has changed upstream"); got != 2 {
+				if got := strings.Count(w.log.String(), "version changed upstream"); got != 2 {
 					t.Errorf("%d events, want 2:\n%s", got, w.log.String())
 				}
 
@@ -258,10 +258,10 @@ func TestMovedAndVanished(t *testing.T) {
 				w.upstream[name("v1.0.0")], w.tags["refs/tags/v1.0.0"] = strings.ReplaceAll(w.held[name("v1.0.0")], "c1", "c8"), "c8"
 				w.now(a)
 				w.finds(a, "restored, and moved again", "v1.0.0 c1>c8", "v1.1.0 c2> closed")
-				if !strings.Contains(w.log.String(), "version is upstream again as it is held") {
+				if !strings.Contains(w.log.String(), "upstream version matches the cached copy again") {
 					t.Errorf("no event:\n%s", w.log.String())
 				}
-				if got := strings.Count(w.log.String(), "version has changed upstream"); got != 3 {
+				if got := strings.Count(w.log.String(), "version changed upstream"); got != 3 {
 					t.Errorf("%d events, want 3", got)
 				}
 			})

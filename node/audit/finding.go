@@ -21,7 +21,7 @@ func (a *Auditor) List(ctx context.Context, modules []string) (all []store.Findi
 	for from, more := "", true; more; more = from != "" {
 		some, next, err := a.cfg.Disk.Findings(from, page)
 		if err != nil {
-			a.log.WarnContext(ctx, "findings not read", "err", err)
+			a.log.WarnContext(ctx, "failed to read audit findings", "err", err)
 			return all
 		}
 		for _, f := range some {
@@ -60,23 +60,23 @@ func (a *Auditor) record(ctx context.Context, t target.Target, v verdict, held o
 		if known {
 			f.First = old.First
 		} else if a.kept >= maxFindings {
-			a.log.WarnContext(ctx, "too many findings, this one is not kept", "module", t.Path, "version", t.Version)
+			a.log.WarnContext(ctx, "too many audit findings, discarding this one", "module", t.Path, "version", t.Version)
 			return
 		}
 		if !known || old.New != f.New {
 			event = v
-			a.log.WarnContext(ctx, "version has changed upstream, what is held stays", "module", t.Path, "version", t.Version, "change", string(v),
+			a.log.WarnContext(ctx, "version changed upstream, keeping the cached copy", "module", t.Path, "version", t.Version, "change", string(v),
 				"old_commit", f.Old, "new_commit", f.New, "upstream", f.Source, "said", f.Text)
 		}
 	case !known:
 		return
 	case v == same || v == there && old.New == "":
 		f.Closed, event = now, restored
-		a.log.InfoContext(ctx, "version is upstream again as it is held", "module", t.Path, "version", t.Version,
+		a.log.InfoContext(ctx, "upstream version matches the cached copy again", "module", t.Path, "version", t.Version,
 			"commit", old.Old, "first_seen", old.First, "upstream", says.source)
 	}
 	if err := a.cfg.Disk.PutFinding(f); err != nil { // it is found again
-		a.log.WarnContext(ctx, "finding not kept", "key", f.Name, "err", err)
+		a.log.WarnContext(ctx, "failed to save audit finding", "key", f.Name, "err", err)
 	}
 	if event != "" {
 		a.metrics.events.WithLabelValues(string(event)).Inc()
@@ -96,7 +96,7 @@ func (a *Auditor) tidy(ctx context.Context, now time.Time) {
 			continue
 		}
 		if err := a.cfg.Disk.DropFinding(f.Name); err != nil {
-			a.log.WarnContext(ctx, "finding not dropped", "key", f.Name, "err", err)
+			a.log.WarnContext(ctx, "failed to delete audit finding", "key", f.Name, "err", err)
 		}
 	}
 	a.count(ctx)

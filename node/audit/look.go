@@ -91,7 +91,7 @@ func (r *round) look(ctx context.Context, name string) (verdict, error) {
 // mark keeps when a version was looked at.
 func (r *round) mark(at time.Time, name string) {
 	if err := r.cfg.Disk.Audited(at, name); err != nil {
-		r.log.Warn("audit not indexed", "key", name, "err", err)
+		r.log.Warn("failed to save audit time", "key", name, "err", err)
 	}
 }
 
@@ -148,7 +148,7 @@ func readOrigin(from io.Reader) (origin, error) {
 	}
 	var info struct{ Origin origin }
 	if err := json.Unmarshal(data, &info); err != nil {
-		return origin{}, &cache.Error{Reason: cache.Broken, Text: "the .info is not JSON", Err: err}
+		return origin{}, &cache.Error{Reason: cache.Broken, Text: "the .info file is not valid JSON", Err: err}
 	}
 	return info.Origin, nil
 }

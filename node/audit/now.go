@@ -18,9 +18,9 @@ type Progress struct {
 
 var (
 	// ErrBusy says that another operator's audit runs here.
-	ErrBusy = errors.New("an audit runs here already")
+	ErrBusy = errors.New("an audit is already running on this node")
 	// ErrOffline says that there is no upstream to ask.
-	ErrOffline = errors.New("upstream is off (--offline or --upstream off), nothing can be asked")
+	ErrOffline = errors.New("cannot audit: upstream is disabled (--offline or --upstream off)")
 )
 
 // AuditNow looks at once at the versions of modules that are this node's to look at, all of

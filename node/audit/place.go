@@ -27,27 +27,27 @@ func (a *Auditor) Leads(ctx context.Context, root, before, now string) {
 	switch known := err == nil && f.IsOpen(); {
 	case known && f.Old == now:
 		f.Looked, f.Closed, event = seen, seen, restored
-		a.log.InfoContext(ctx, "host of a module leads to its repository again", "module", root, "upstream", now)
+		a.log.InfoContext(ctx, "module path resolves to its original repository again", "module", root, "upstream", now)
 	case before == now:
 		return
 	case !known && a.kept >= maxFindings:
-		a.log.WarnContext(ctx, "too many findings, this one is not kept", "module", root)
+		a.log.WarnContext(ctx, "too many audit findings, discarding this one", "module", root)
 		return
 	default:
 		if !known {
 			f = store.Finding{Old: before, First: seen}
 		}
 		f.Name, f.New, f.Repository, f.Source, f.Looked = list.String(), now, now, host, seen
-		f.Text = "it has led to " + f.Old + " and leads to " + cmp.Or(now, "none")
+		f.Text = "the repository changed from " + f.Old + " to " + cmp.Or(now, "none")
 		if now == "" {
 			event = vanished
-			a.log.WarnContext(ctx, "host of a module leads to no repository any more, what is held stays", "module", root, "before", f.Old)
+			a.log.WarnContext(ctx, "module path no longer resolves to a repository, keeping cached versions", "module", root, "before", f.Old)
 			break
 		}
-		a.log.WarnContext(ctx, "host of a module leads to another repository, what is held stays", "module", root, "before", f.Old, "upstream", now)
+		a.log.WarnContext(ctx, "module path resolves to a different repository, keeping cached versions", "module", root, "before", f.Old, "upstream", now)
 	}
 	if err := a.cfg.Disk.PutFinding(f); err != nil {
-		a.log.WarnContext(ctx, "finding not kept", "key", f.Name, "err", err)
+		a.log.WarnContext(ctx, "failed to save audit finding", "key", f.Name, "err", err)
 	}
 	a.metrics.events.WithLabelValues(string(event)).Inc()
 	a.count(ctx)

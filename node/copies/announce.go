@@ -85,7 +85,7 @@ func (k *Keeper) announce(ctx context.Context, b *backlog, batch []string) (err 
 	defer cancel()
 	resp, err := ringmodv1.NewPeerServiceClient(conn).Announce(ctx, req)
 	if err == nil && len(resp.GetOutcomes()) != len(req.GetCopies()) {
-		err = status.Errorf(codes.DataLoss, "%d outcomes for %d copies", len(resp.GetOutcomes()), len(req.GetCopies()))
+		err = status.Errorf(codes.DataLoss, "got %d outcomes for %d copies", len(resp.GetOutcomes()), len(req.GetCopies()))
 	}
 	if err != nil {
 		b.log.DebugContext(ctx, "announcement failed", "err", err)
@@ -134,12 +134,12 @@ func (k *Keeper) answered(b *backlog, name string, outcome ringmodv1.Outcome, ag
 	light := err != nil || !t.Kind.Immutable()
 	switch {
 	case outcome == ringmodv1.Outcome_OUTCOME_CONFLICT:
-		b.log.Error("replica holds other bytes", "key", name)
+		b.log.Error("replica has different content", "key", name)
 		b.drop(name)
 	case light, outcome == ringmodv1.Outcome_OUTCOME_HELD, outcome != ringmodv1.Outcome_OUTCOME_WANTED && agreed:
 		b.drop(name)
 	case b.again(name, retries):
-		b.log.Warn("replica does not take a copy", "key", name)
+		b.log.Warn("replica did not pull object, giving up", "key", name)
 	}
 }
 

@@ -1,16 +1,15 @@
-// Package copies brings what one node of a region has fetched to the other replicas
-// of its partition, so that it survives the loss of a node; docs/design/replication.md tells how.
+// Package copies replicates fetched objects to the other replicas in a region.
 //
-// What is stored through Store and Documents is announced to the replicas, until they say
-// that they hold it. What others announce is pulled from them in that order, then what Pull
-// asks for; what a holder waits for (Secure) is pulled at once, beside and before all this.
-// A failed pull is not tried again before the next announcement.
+// Objects stored through Store and Documents are announced to the replicas until they confirm
+// them. A node pulls objects that a peer is waiting for (Secure) immediately, then announced
+// objects in order, then those requested with Pull. A failed pull is retried only after the next
+// announcement.
 //
-// At most 100,000 objects or 64 MiB of names wait for one member. More are dropped, and the
-// two have to compare what they hold (Unsynced).
+// The backlog for one member is limited to 100,000 objects or 64 MiB of names. Beyond that it is
+// dropped, and anti-entropy must reconcile the two nodes (Unsynced).
 //
-// A copy is never replaced by another one: where two differ, both stay, and the log says so.
-// An announcement is trusted with nothing but where to look.
+// Replication never overwrites an object: if two copies differ, both stay and the conflict is
+// logged. An announcement is trusted only as a location. See docs/design/replication.md.
 package copies
 
 import (

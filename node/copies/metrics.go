@@ -22,11 +22,11 @@ func newMetrics(reg prometheus.Registerer, k *Keeper) *metrics {
 	to.Gauge("ringmod_replication_lag_seconds", "Age of the oldest stored object that a replica has not confirmed.", func() float64 { return k.Lag().Seconds() })
 	return &metrics{
 		announcements: to.Counters("ringmod_replication_announcements_total",
-			"Objects that replicas were told of by outcome (held, wanted, declined, conflict).", "outcome", "held", "wanted", "declined", "conflict"),
-		pulls: to.Counters("ringmod_replication_pulls_total", "Objects that other nodes have announced by result of the pull (ok, held, changed, failed).", "result",
+			"Objects announced to replicas, by outcome (held, wanted, declined, conflict).", "outcome", "held", "wanted", "declined", "conflict"),
+		pulls: to.Counters("ringmod_replication_pulls_total", "Pulls of objects from other nodes, by result (ok, held, changed, failed).", "result",
 			pulledOK, pulledNothing, pulledOther, pulledFailed),
 		secures: to.Counters("ringmod_replication_secured_total",
-			"Objects that were to be at a second node before they count as stored (--durability 2) by result (ok, alone: no other replica was in reach, failed).", "result", "ok", "alone", "failed"),
+			"Synchronous replications for --durability 2, by result (ok, alone: no other replica was reachable, failed).", "result", "ok", "alone", "failed"),
 		bytes: to.Counter("ringmod_replication_pulled_bytes_total", "Bytes pulled from other nodes."),
 	}
 }
@@ -53,7 +53,7 @@ func (m *metrics) secured(err error) {
 func (k *Keeper) tellHints(tell counts.Tell) {
 	for _, b := range k.all() {
 		if n := b.hints(); n > 0 {
-			tell("ringmod_replication_hints", "Objects that wait for a member that was down.", float64(n), "member", b.id)
+			tell("ringmod_replication_hints", "Objects waiting to be replicated to a member that was down.", float64(n), "member", b.id)
 		}
 	}
 }

@@ -214,7 +214,7 @@ func (k *Keeper) pullOne(ctx context.Context, p *pull) {
 		o.result, o.err = k.pull(ctx, p)
 		k.metrics.pulls.WithLabelValues(cmp.Or(o.result, pulledFailed)).Inc() // after a panic there is none
 		if o.err != nil && ctx.Err() == nil {
-			k.log.DebugContext(ctx, "copy not pulled", "key", p.target.String(), "peer", p.holder, "err", o.err)
+			k.log.DebugContext(ctx, "replication pull failed", "key", p.target.String(), "peer", p.holder, "err", o.err)
 		}
 	}
 	if p.done != nil {
@@ -230,7 +230,7 @@ const (
 	pulledFailed  = "failed"
 )
 
-var errChanged = errors.New("other bytes than those that were announced")
+var errChanged = errors.New("content differs from the announced hash")
 
 // pull gets an object and hands it to the node.
 func (k *Keeper) pull(ctx context.Context, p *pull) (result string, err error) {

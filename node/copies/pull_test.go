@@ -382,7 +382,7 @@ func FuzzAnnounce(f *testing.F) {
 		resp, err := r.announce(t.Context(), req)
 		switch code := status.Code(err); {
 		case err == nil && len(resp.GetOutcomes()) != len(req.GetCopies()):
-			t.Errorf("%d outcomes for %d copies", len(resp.GetOutcomes()), len(req.GetCopies()))
+			t.Errorf("got %d outcomes for %d copies", len(resp.GetOutcomes()), len(req.GetCopies()))
 		case err != nil && code != codes.InvalidArgument && !errors.Is(err, context.Canceled):
 			t.Errorf("%v", err)
 		}

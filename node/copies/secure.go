@@ -27,11 +27,11 @@ const (
 )
 
 // ErrAlone is returned when there is no node to ask for a second copy.
-var ErrAlone = errors.New("no other node can be reached")
+var ErrAlone = errors.New("no other node is reachable")
 
 var (
-	errNotTaken = errors.New("the node has not taken it")
-	errMute     = errors.New("the node does not answer")
+	errNotTaken = errors.New("the node did not store the object")
+	errMute     = errors.New("the node is unresponsive")
 )
 
 // Secure returns nil when another node has t durably, which is stored here: another
@@ -55,7 +55,7 @@ func (k *Keeper) secure(ctx context.Context, t target.Target) error {
 		return err
 	}
 	if h.GetCopy() == nil {
-		return fmt.Errorf("%s is not held here", t)
+		return fmt.Errorf("%s is not cached on this node", t)
 	}
 	ctx, cancel := context.WithTimeout(ctx, secureLimit+time.Duration(float64(h.GetCopy().GetSize())/secureRate*float64(time.Second)))
 	defer cancel()
@@ -103,7 +103,7 @@ func (k *Keeper) present(t target.Target, but ...string) []string {
 
 // secureAt asks a member to hold a copy, and waits until it does.
 func (k *Keeper) secureAt(ctx context.Context, conn grpc.ClientConnInterface, id string, c *ringmodv1.Copy) (err error) {
-	defer work.Recover(ctx, k.log, "securing a copy", &err, "peer", id)
+	defer work.Recover(ctx, k.log, "replicating synchronously", &err, "peer", id)
 	if !k.cfg.Nodes.Answers(ctx, id) { // one that is away must not cost what the bytes may
 		if errors.Is(ctx.Err(), context.Canceled) { // not the node's fault
 			return ctx.Err()
@@ -130,7 +130,7 @@ func (k *Keeper) secureAt(ctx context.Context, conn grpc.ClientConnInterface, id
 
 // attend ends the wait for a member that stops meanwhile.
 func (k *Keeper) attend(ctx context.Context, id string, end context.CancelCauseFunc) {
-	defer work.Recover(ctx, k.log, "attending a node", nil, "peer", id)
+	defer work.Recover(ctx, k.log, "monitoring a replica", nil, "peer", id)
 	for work.Sleep(ctx, attendEvery) == nil {
 		if !k.cfg.Nodes.Answers(ctx, id) && ctx.Err() == nil {
 			end(errMute)

@@ -24,15 +24,15 @@ var pollBackoff = work.Backoff{Min: 2 * time.Millisecond, Max: 50 * time.Millise
 
 // Announce is that of PeerService.
 func (k *Keeper) Announce(ctx context.Context, req *ringmodv1.AnnounceRequest) (_ *ringmodv1.AnnounceResponse, err error) {
-	defer work.Recover(ctx, k.log, "answering Announce", &err)
+	defer work.Recover(ctx, k.log, "handling Announce", &err)
 	n := len(req.GetCopies())
 	switch {
 	case n == 0 || n > maxBatch:
-		return nil, status.Errorf(codes.InvalidArgument, "%d copies, want 1 to %d", n, maxBatch)
+		return nil, status.Errorf(codes.InvalidArgument, "got %d copies, want 1 to %d", n, maxBatch)
 	case ring.CheckName("node id", req.GetHolder(), 1, ring.MaxIDLen) != nil || req.GetHolder() == k.cfg.Self:
-		return nil, status.Error(codes.InvalidArgument, "the holder is no other node")
+		return nil, status.Error(codes.InvalidArgument, "the holder must be the ID of another node")
 	case !k.pulls.hasRoom(n):
-		return nil, status.Error(codes.ResourceExhausted, "too many copies wait to be pulled")
+		return nil, status.Error(codes.ResourceExhausted, "the replication queue is full")
 	}
 	k.compare(k.cfg.Caller(ctx), req.GetViewDigest(), req.GetViewSeq())
 	resp := &ringmodv1.AnnounceResponse{Outcomes: make([]ringmodv1.Outcome, n)}
@@ -60,7 +60,7 @@ func (k *Keeper) consider(ctx context.Context, c *ringmodv1.Copy, req *ringmodv1
 	digest := [32]byte(c.GetSha256())
 	switch outcome := k.outcome(t, c, digest); {
 	case outcome == ringmodv1.Outcome_OUTCOME_CONFLICT:
-		k.log.ErrorContext(ctx, "two copies differ", "key", t.String(), "peer", holder, "theirs", fmt.Sprintf("%x", digest))
+		k.log.ErrorContext(ctx, "replica conflict detected", "key", t.String(), "peer", holder, "theirs", fmt.Sprintf("%x", digest))
 		k.cfg.OnConflict(t, holder, c)
 		return outcome
 	case outcome == ringmodv1.Outcome_OUTCOME_WANTED && k.cfg.Declines != nil && k.cfg.Declines(t, c):
@@ -87,7 +87,7 @@ func (k *Keeper) outcome(t target.Target, c *ringmodv1.Copy, digest [32]byte) ri
 	case errors.Is(err, fs.ErrNotExist):
 		return ringmodv1.Outcome_OUTCOME_WANTED
 	case err != nil:
-		k.log.Error("reading the entry of an object", "key", t.String(), "err", err)
+		k.log.Error("failed to read index entry", "key", t.String(), "err", err)
 		return ringmodv1.Outcome_OUTCOME_WANTED // nothing can be said of it now
 	case entry.SHA256 == digest || !fixed(t.Kind):
 		return ringmodv1.Outcome_OUTCOME_HELD

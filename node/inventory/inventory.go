@@ -1,9 +1,8 @@
-// Package inventory tells which module versions a node holds, and which names of what it holds
-// are like one that it does not.
+// Package inventory lists the module versions cached on a node and suggests similar names.
 //
-// It reads the names in the index, never an object. Versions stops at Most; Describe has all
-// of one module. Near reads one name
-// of each module, a quarter of a second of a processor for a million objects, one at a time.
+// It reads only names from the index, never objects. Versions returns at most Most versions, and
+// Describe returns all versions of one module. Near reads one name per module, which takes about
+// 0.25 s of CPU time for a million objects, so only one call runs at a time.
 package inventory
 
 import (

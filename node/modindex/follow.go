@@ -41,7 +41,7 @@ func (k *Keeper) followAll(ctx context.Context) {
 				running.Go(func() {
 					defer followed.Delete(m.ID)
 					err := k.follow(ctx, m.ID)
-					k.log.DebugContext(ctx, "module index no longer followed", "peer", m.ID, "err", err)
+					k.log.DebugContext(ctx, "module index stream ended", "peer", m.ID, "err", err)
 					_ = work.Sleep(ctx, followAgain/2+rand.N(followAgain))
 				})
 			}
@@ -102,14 +102,14 @@ func encode(all []store.First) []*ringmodv1.IndexedVersion {
 	return some
 }
 
-var errBehind = status.Error(codes.Aborted, "too much has come meanwhile: compare again")
+var errBehind = status.Error(codes.Aborted, "the follower is too far behind: resynchronize")
 
 // FollowModuleIndex is that of PeerService.
 func (k *Keeper) FollowModuleIndex(req *ringmodv1.FollowModuleIndexRequest, stream grpc.ServerStreamingServer[ringmodv1.FollowModuleIndexResponse]) (err error) {
 	ctx := stream.Context()
-	defer work.Recover(ctx, k.log, "answering FollowModuleIndex", &err)
+	defer work.Recover(ctx, k.log, "handling FollowModuleIndex", &err)
 	if len(req.GetHours()) != len(req.GetSums()) {
-		return status.Errorf(codes.InvalidArgument, "%d hours and %d sums", len(req.GetHours()), len(req.GetSums()))
+		return status.Errorf(codes.InvalidArgument, "got %d hours but %d sums", len(req.GetHours()), len(req.GetSums()))
 	}
 	select {
 	case <-k.read.Opened():
@@ -152,7 +152,7 @@ func (k *Keeper) sendNews(fed int, stream grpc.ServerStreamingServer[ringmodv1.F
 		case <-stream.Context().Done():
 			return status.FromContextError(stream.Context().Err()).Err()
 		case <-k.cfg.Ending:
-			return status.Error(codes.Unavailable, "this node is stopping")
+			return status.Error(codes.Unavailable, "the node is shutting down")
 		}
 	}
 }
@@ -163,7 +163,7 @@ func (k *Keeper) sendHours(hours map[uint32]hour, stream grpc.ServerStreamingSer
 		for from, end := startOf(at), startOf(at+1); from != 0; {
 			some, next, err := k.index.read(from, end)
 			if err != nil {
-				return status.Error(codes.Internal, "the index on the disk cannot be read")
+				return status.Error(codes.Internal, "cannot read the module index from disk")
 			}
 			if err := stream.Send(&ringmodv1.FollowModuleIndexResponse{Versions: encode(some)}); err != nil {
 				return err

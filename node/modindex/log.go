@@ -75,7 +75,7 @@ func newIndex(disk Disk, ordered func(m module.Version) time.Time) *index {
 	return &index{disk: disk, ordered: ordered, saves: work.NewSignal(), writing: make(chan struct{}, 1), saving: make(chan struct{}, 1), unsaved: map[string]int64{}}
 }
 
-var errUnsaved = errors.New("the disk takes nothing new")
+var errUnsaved = errors.New("too many module index entries are waiting to be saved")
 
 // hour sums up the versions of an hour, so that two nodes can compare them.
 type hour struct {

@@ -1,10 +1,10 @@
-// Package modindex keeps the module index of a cluster: the order in which it first had module versions, for
-// those that poll it (pkgsite, scanners, bots).
+// Package modindex maintains the module index, a feed of versions in the order the cluster first cached them.
 //
-// Every node has all of it, and follows all others. A node that stores the zip of a version which it finds in no index
-// puts it behind all that it knows. Readers see a version a few seconds later, when what others had before
-// has come as well. What comes too late for that, from a node that was cut off, gets a new time: readers may see it
-// twice then, and never miss it.
+// Tools such as pkgsite, scanners and update bots poll it. Every node has the whole index and
+// streams updates from all other nodes. A node appends a version when it stores the zip of a version
+// that is not yet indexed. Readers see it a few seconds later, after earlier entries from other
+// nodes have arrived. An entry that arrives too late, for example after a network partition, gets
+// a new time: readers may see it twice, but never miss it.
 package modindex
 
 import (
@@ -87,7 +87,7 @@ func New(cfg Config) *Keeper {
 	k := &Keeper{cfg: cfg, log: cfg.Logger, index: newIndex(cfg.Disk, cfg.Ordered), read: work.NewLatch(), ready: work.NewLatch(), heard: work.NewSignal(), wake: work.NewSignal()}
 	if cfg.Metrics != nil {
 		cfg.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "ringmod_module_index_versions", Help: "Versions in the module index of this node.",
+			Name: "ringmod_module_index_versions", Help: "Versions in this node's module index.",
 		}, func() float64 { return float64(k.index.count()) }))
 	}
 	return k
@@ -167,7 +167,7 @@ func (k *Keeper) isReady() bool {
 func (k *Keeper) load(ctx context.Context) error {
 	err := k.index.load()
 	if err != nil {
-		k.log.WarnContext(ctx, "module index not readable, retrying", "err", err)
+		k.log.WarnContext(ctx, "failed to read module index, retrying", "err", err)
 	}
 	return err
 }
@@ -186,7 +186,7 @@ func (k *Keeper) save(ctx context.Context) {
 		case <-ctx.Done():
 		}
 		for err := k.index.save(); err != nil && ctx.Err() == nil; err = k.index.save() {
-			k.log.WarnContext(ctx, "module index not saved, retrying", "err", err)
+			k.log.WarnContext(ctx, "failed to save module index, retrying", "err", err)
 			_ = work.Sleep(ctx, lookAgain)
 		}
 	}
@@ -228,7 +228,7 @@ func (k *Keeper) round(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
 	}
-	k.log.WarnContext(ctx, "versions not put into the module index, retrying", "err", err)
+	k.log.WarnContext(ctx, "failed to add versions to module index, retrying", "err", err)
 	if work.Sleep(ctx, lookAgain) == nil {
 		_ = k.load(ctx) // it logs what fails
 	}

@@ -31,7 +31,7 @@ func (k *Keeper) ModuleIndex(ctx context.Context, req *ringmodv1.ModuleIndexRequ
 	for range maxRead {
 		some, next, err := k.index.read(resp.GetNext(), end)
 		if err != nil {
-			return nil, &cache.Error{Reason: cache.Internal, Text: "the module index cannot be read here", Err: err}
+			return nil, &cache.Error{Reason: cache.Internal, Text: "cannot read the module index on this node", Err: err}
 		}
 		for _, f := range some {
 			if n := len(resp.GetVersions()); n >= most && f.Time > resp.GetVersions()[n-1].GetTime() {

@@ -81,12 +81,12 @@ func (p *Publisher) vet(ctx context.Context, v *version) error {
 	if err == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
-	reason, says := cache.Denied, "does not confirm it, so that nobody could use it"
+	reason, says := cache.Denied, "does not confirm this version, so clients would reject it"
 	if said, _ := errors.AsType[*cache.Error](err); said == nil || said.Reason != cache.Mismatch && !cache.ReasonOf(said.Err).Missing() {
-		reason, says = cache.Busy, "cannot be asked"
+		reason, says = cache.Busy, "is unavailable"
 	}
 	return &cache.Error{Reason: reason, Err: err, Text: plain.Line(fmt.Sprintf(
-		"it is no private module, and the checksum database %s: name %s in --private of all nodes and gateways (%v)", says, v.Path, err), maxLine)}
+		"the module is not private, and the checksum database %s: add %s to --private on all nodes and gateways (%v)", says, v.Path, err), maxLine)}
 }
 
 // goMod returns the go.mod of a module zip, which must declare m.

@@ -1,13 +1,11 @@
-// Package publisher creates module versions in the archive of a cluster, for modules that have no
-// repository.
+// Package publisher publishes module versions that have no repository to the cluster's archive.
 //
-// The zip of a version is created first, and only where no file has its name: that one write
-// decides between all that publish the version, in whatever process. Its go.mod, its .info and its
-// line in lists follow from the zip. So a publisher that dies in between leaves a version that the
-// next one completes, whether it brings the same content or loses.
+// The zip is written first, with a conditional create. That write decides between concurrent
+// publishers in any process. The go.mod, the .info and the list entry are derived from the zip, so
+// if a publisher crashes, the next one completes the version, even if its own content is rejected.
 //
-// A version that a node or upstream already has counts as taken, and is archived before the publisher
-// gets its answer. An upstream that does not answer within upstreamLimit is assumed not to have it.
+// A version that a node or upstream already has counts as existing, and is archived before Publish
+// returns. An upstream that does not respond within upstreamLimit is assumed not to have it.
 package publisher
 
 import (
@@ -123,7 +121,7 @@ func (p *Publisher) hold(ctx context.Context, zip target.Target) {
 		}
 		obj, err := p.cfg.Node.Get(ctx, cache.Request{Target: t, Whole: true, Refresh: refresh.Number()})
 		if err != nil {
-			p.cfg.Logger.DebugContext(ctx, "published version not fetched", "key", t.String(), "err", err)
+			p.cfg.Logger.DebugContext(ctx, "failed to cache published version", "key", t.String(), "err", err)
 			return
 		}
 		_ = obj.Body.Close()
@@ -133,7 +131,7 @@ func (p *Publisher) hold(ctx context.Context, zip target.Target) {
 // able returns why nothing can be published.
 func (p *Publisher) able(ctx context.Context) error {
 	if p.cfg.Archive == nil {
-		return &cache.Error{Reason: cache.Denied, Text: "nothing can be published here: the nodes have no archive to keep it in (--archive)"}
+		return &cache.Error{Reason: cache.Denied, Text: "publishing is disabled: the nodes have no archive (--archive)"}
 	}
 	if known := p.verdict.Load(); known != nil {
 		return known.refused
@@ -152,10 +150,10 @@ func (p *Publisher) try(ctx context.Context) error {
 		return failing(err)
 	}
 	if err != nil {
-		p.cfg.Logger.WarnContext(ctx, "archive cannot decide between two publishers, publishing is refused", "err", err)
+		p.cfg.Logger.WarnContext(ctx, "archive does not support conditional writes, publishing is disabled", "err", err)
 		err = &cache.Error{
 			Reason: cache.Denied, Err: err,
-			Text: "nothing can be published here: the archive would let a second publisher replace what the first has created (it does not heed If-None-Match): publishing needs another store, or a folder",
+			Text: "publishing is disabled: the archive ignores If-None-Match, so a published version could be overwritten: use another store or a directory",
 		}
 	}
 	p.verdict.Store(&verdict{err})

@@ -8,7 +8,7 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-var errHangs = errors.New("the archive did not answer in time")
+var errHangs = errors.New("the archive did not respond in time")
 
 // unhung returns what do returns. An archive may hang, and heed no context: do is left behind after
 // limit, or when the caller leaves. It goes on then as far as it can, as what has begun should be completed.

@@ -128,7 +128,7 @@ func (p *pass) check(ctx context.Context, o store.Stale) (v verdict, why error) 
 		v = gone
 	default:
 		v = skipped
-		p.log.WarnContext(ctx, "object not checked", "key", o.Name, "err", err)
+		p.log.WarnContext(ctx, "failed to scrub object", "key", o.Name, "err", err)
 	}
 	p.metrics.objects.WithLabelValues(string(v)).Inc()
 	return v, why
@@ -171,7 +171,7 @@ func (p *pass) vet(ctx context.Context, o store.Stale) error {
 // keep remembers what was found good.
 func (p *pass) keep() {
 	if err := p.cfg.Disk.Checked(time.Now(), p.marks...); err != nil {
-		p.log.Warn("checks not indexed", "err", err)
+		p.log.Warn("failed to save scrub times", "err", err)
 	}
 	p.marks = p.marks[:0]
 }

@@ -71,7 +71,7 @@ func (s *Scrubber) resolve(ctx context.Context, c conflict) {
 		return
 	}
 	s.metrics.conflicts.WithLabelValues(end).Inc()
-	s.log.ErrorContext(ctx, "two copies disagree", "key", c.target.String(), "peer", c.holder, "theirs", fmt.Sprintf("%x", c.sum), "outcome", end, "err", err)
+	s.log.ErrorContext(ctx, "conflicting replicas compared", "key", c.target.String(), "peer", c.holder, "theirs", fmt.Sprintf("%x", c.sum), "outcome", end, "err", err)
 }
 
 // decide does what a conflict asks for. No end: there is none any more.
@@ -126,7 +126,7 @@ func (s *Scrubber) takeTheirs(ctx context.Context, t target.Target, c conflict) 
 	}
 	if obj.SHA256 != c.sum {
 		_ = obj.Body.Close()
-		return errors.New("the other node has yet other bytes by now")
+		return errors.New("the other node's copy changed during the repair")
 	}
 	return s.cfg.Node.Replace(ctx, t, obj)
 }

@@ -31,7 +31,7 @@ type Finding struct {
 }
 
 // ErrBusy says that another operator's scrub runs here.
-var ErrBusy = errors.New("a scrub runs here already")
+var ErrBusy = errors.New("a scrub is already running on this node")
 
 // ScrubNow checks at once what was not checked within a day, with all everything, and
 // waits for the repair of what is bad, also of what readers have found. It reads at most rate bytes a second, 0 =
@@ -106,7 +106,7 @@ func (n *now) run(ctx context.Context, before time.Time) error {
 	return nil
 }
 
-var errUnreadable = errors.New("they cannot be opened, the log says why")
+var errUnreadable = errors.New("they cannot be opened; see the node's log")
 
 // checkAll returns how many it could check.
 func (n *now) checkAll(ctx context.Context, some []store.Stale) (done int64) {
@@ -136,7 +136,7 @@ func (n *now) found(name string, why error) {
 	} else if _, err := n.cfg.Disk.Stat(name); err == nil { // a request had it fetched already
 		f.Repaired = true
 	} else {
-		f.Text += "; fetched again when it is asked for"
+		f.Text += "; it will be fetched again on the next request"
 	}
 	n.open = append(n.open, f)
 }
@@ -149,7 +149,7 @@ func (n *now) addLosses(ctx context.Context) error {
 	}
 	return n.losses(ctx, func(l store.Loss) {
 		if !known[l.Name] {
-			n.open = append(n.open, &finding{Finding{Name: l.Name, Text: "was bad when it was read"}, n.want(l)})
+			n.open = append(n.open, &finding{Finding{Name: l.Name, Text: "found corrupt during a read"}, n.want(l)})
 		}
 	})
 }
@@ -191,7 +191,7 @@ func (f *finding) ended() bool {
 	case err == nil:
 		f.Repaired = true
 	case cache.ReasonOf(err) == cache.NotCached:
-		f.Text += "; no other node has a copy, and none was to be fetched"
+		f.Text += "; no other node has a copy, and it was not fetched from upstream"
 	default:
 		f.Text += "; " + err.Error()
 	}

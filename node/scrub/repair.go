@@ -36,7 +36,7 @@ type repair struct {
 	err  error // once done is closed: why it is not back
 }
 
-var errCrowded = errors.New("too many repairs wait; it follows")
+var errCrowded = errors.New("the repair queue is full; the repair will run later")
 
 // want has an object repaired, unless it is at it.
 func (s *Scrubber) want(l store.Loss) *repair {
@@ -62,7 +62,7 @@ func (s *Scrubber) watchLosses(ctx context.Context) {
 	defer tick.Stop()
 	for work.Sleep(ctx, lossPause) == nil {
 		if err := s.wantAll(ctx); err != nil && ctx.Err() == nil {
-			s.log.WarnContext(ctx, "losses not read", "err", err)
+			s.log.WarnContext(ctx, "failed to list objects awaiting repair", "err", err)
 		}
 		select {
 		case <-ctx.Done():
@@ -89,7 +89,7 @@ func (s *Scrubber) wantAll(ctx context.Context) error {
 		switch lost++; {
 		case expired:
 			err := s.cfg.Disk.Forget(l.Name)
-			s.log.ErrorContext(ctx, "a lost object was not found in 30 days and is forgotten", "key", l.Name, "err", err)
+			s.log.ErrorContext(ctx, "giving up on repairing object after 30 days", "key", l.Name, "err", err)
 		case due:
 			s.want(l)
 		}
@@ -146,7 +146,7 @@ func (s *Scrubber) repair(ctx context.Context, r *repair) {
 		s.again[name] = time.Now().Add(min(lastRetry, max(firstRetry, time.Since(r.loss.Found))))
 	}
 	if ctx.Err() == nil {
-		s.log.ErrorContext(ctx, "a bad copy could not be got again, the object is absent here", "key", name, "err", r.err)
+		s.log.ErrorContext(ctx, "repair failed, object is missing on this node", "key", name, "err", r.err)
 	}
 }
 
@@ -190,7 +190,7 @@ func (s *Scrubber) takeSame(ctx context.Context, t target.Target, l store.Loss) 
 		err = s.awaitStored(ctx, l.Name)
 	}
 	if err != nil {
-		s.log.DebugContext(ctx, "no node of the region gives the copy that was recorded", "key", l.Name, "err", err)
+		s.log.DebugContext(ctx, "no node in the region has a copy with the recorded hash", "key", l.Name, "err", err)
 	}
 	return err == nil
 }
@@ -208,7 +208,7 @@ func (s *Scrubber) takeOther(ctx context.Context, t target.Target, l store.Loss)
 		_ = obj.Body.Close()
 		return false
 	}
-	s.log.ErrorContext(ctx, "another node holds other bytes than were recorded here", "key", l.Name,
+	s.log.ErrorContext(ctx, "peer's copy differs from the recorded hash", "key", l.Name,
 		"recorded", fmt.Sprintf("%x", l.SHA256), "theirs", fmt.Sprintf("%x", obj.SHA256))
 	end := replaced
 	if _, err = s.cfg.Node.Vet(ctx, t, obj.H1); err != nil {
@@ -223,7 +223,7 @@ func (s *Scrubber) takeOther(ctx context.Context, t target.Target, l store.Loss)
 		return false
 	}
 	if err = s.cfg.Node.Replace(ctx, t, obj); err != nil {
-		s.log.WarnContext(ctx, "the other bytes were not taken over", "key", l.Name, "err", err)
+		s.log.WarnContext(ctx, "failed to adopt peer's copy", "key", l.Name, "err", err)
 	}
 	return err == nil
 }
@@ -242,7 +242,7 @@ func (s *Scrubber) fetch(ctx context.Context, t target.Target, l store.Loss) err
 	}
 	if fixed(t) && [32]byte(sum.Sum(nil)) != l.SHA256 {
 		s.metrics.conflicts.WithLabelValues(refused).Inc()
-		return fmt.Errorf("no node has a copy, and upstream: %w", store.ErrDiffers)
+		return fmt.Errorf("no node has a copy, and upstream's %w", store.ErrDiffers)
 	}
 	return s.awaitStored(ctx, l.Name)
 }

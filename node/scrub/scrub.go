@@ -1,39 +1,37 @@
-// Package scrub keeps what a node holds as it was stored: it reads everything from time
-// to time, and gets again what has become bad.
+// Package scrub periodically verifies a node's objects and repairs corrupt ones.
 //
-// # Checking
+// # Verification
 //
-// Every object is read within 30 days of its last check and compared with its entry:
-// size, the CRC-32C of each chunk, SHA-256; a hash that no checksum database had confirmed
-// is shown to one. What was checked longest ago comes first; each object has its own day
-// between the 18th and the 24th, so that what came together need not be read
-// together. After each chunk the scrubber rests, in the background four times as long as the
-// chunk took, so that a disk which readers keep busy sees little of it, and never reads
-// more than Config.Rate. When an object was checked is kept in the store's index.
+// Every object is compared with its index entry (size, CRC-32C of each chunk, SHA-256) at least
+// every 30 days, oldest check first. Unverified hashes are also sent to the checksum database. An
+// object is due after 18 to 24 days, depending on its name, which spreads out objects that were
+// stored together. After each chunk, the background scrub sleeps four times as long as the read
+// took, so it yields to a busy disk. It never exceeds Config.Rate. Check times are kept in the index.
 //
-// ScrubNow does the same for an operator: at once, everything that was not checked within a
-// day, or everything; it rests as long as it works.
+// ScrubNow immediately checks all objects, or those not checked in the last day. It sleeps as long
+// as it reads.
 //
 // # Repair
 //
-// A bad copy, found by a scrub or by a reader, is in the store's quarantine when it is known here,
-// and its entry is a store.Loss. What is lost is got again: the same bytes from a
-// node of the region; where no node has these, other bytes that another node holds, unless
-// the checksum database contradicts; and where no node has any, from upstream, but
-// then the store takes only the bytes that were recorded. What cannot be got is tried
-// again, at growing distances, for 30 days. Clients never wait for any of it: for
-// them the object is absent here and others are asked.
+// The store quarantines a corrupt object, whether a scrub or a read found it, and records a
+// store.Loss. The scrubber then tries these sources in order:
 //
-// # Two copies that disagree
+//  1. A node in the region that has the recorded content.
+//  2. A node that has different content, unless the checksum database contradicts it.
+//  3. Upstream, if no node has a copy. Only the recorded content is accepted.
 //
-// Where another node has other bytes under the same name (Conflict), the copy stays whose
-// hash the checksum database confirms; with both or none confirmed, the older one. The
-// node with the other copy takes that one over, verified, and has its own in the
-// quarantine; the node whose copy stays announces it, so that the other one comes to the
-// same end. As long as it cannot be told which is which, both stay. Whatever comes of it,
-// there is a line in the log, at level error, and a count.
+// Failed repairs are retried with backoff for 30 days. Clients never wait for a repair: the object
+// is a cache miss on this node.
 //
-// It removes nothing that it has not seen to be bad or has replaced.
+// # Conflicts
+//
+// If two nodes have different content for one name (Conflict), the copy that the checksum database
+// confirms wins. If both or neither are confirmed, the older copy wins. The losing node fetches and
+// verifies the winning copy and quarantines its own. The winning node announces its copy, so that
+// the other node reaches the same decision. Both copies stay until a decision is possible. Every
+// conflict is counted and logged as an error.
+//
+// The scrubber removes only objects that it found corrupt or has replaced.
 package scrub
 
 import (
@@ -195,17 +193,17 @@ type metrics struct {
 func newMetrics(reg prometheus.Registerer) *metrics {
 	to := counts.To(reg)
 	m := &metrics{
-		objects: to.Counters("ringmod_scrub_objects_total", "Objects that were compared with their entries by result (good, bad, gone, unreadable).", "result",
+		objects: to.Counters("ringmod_scrub_objects_total", "Objects scrubbed, by result (good, bad, gone, unreadable).", "result",
 			string(good), string(bad), string(gone), string(skipped)),
-		bytes: to.Counter("ringmod_scrub_bytes_total", "Bytes that were compared."),
+		bytes: to.Counter("ringmod_scrub_bytes_total", "Bytes scrubbed."),
 		repairs: to.Counters("ringmod_scrub_repairs_total",
-			"Bad copies by where a good one came from (peer, peer_other: other bytes than were recorded, upstream, request: fetched for a client, failed).",
+			"Repairs of corrupt objects, by source (peer, peer_other: content differs from the recorded hash, upstream, request: fetched for a client, failed).",
 			"from", fromPeer, fromOther, fromUpstream, fromClient, fromNone),
-		conflicts: to.Counters("ringmod_scrub_conflicts_total", "Copies that disagree with another node's or upstream's by outcome (kept, replaced, undecided, refused).",
+		conflicts: to.Counters("ringmod_scrub_conflicts_total", "Content conflicts with another node or upstream, by outcome (kept, replaced, undecided, refused).",
 			"outcome", kept, replaced, undecided, refused),
-		losses: to.NewGauge(prometheus.GaugeOpts{Name: "ringmod_scrub_lost_objects", Help: "Objects whose copy was bad and that are not back yet."}),
+		losses: to.NewGauge(prometheus.GaugeOpts{Name: "ringmod_scrub_lost_objects", Help: "Corrupt objects awaiting repair."}),
 	}
-	to.Gauge("ringmod_scrub_oldest_check_seconds", "Age of the check that lies back longest, as of the last look; 0 below 18 days.", func() float64 {
+	to.Gauge("ringmod_scrub_oldest_check_seconds", "Longest time since an object was scrubbed, as of the last index scan; 0 if under 18 days.", func() float64 {
 		if at := m.oldest.Load(); at != 0 {
 			return time.Since(time.Unix(at, 0)).Seconds()
 		}

@@ -51,7 +51,7 @@ func (s *snapshot) isArchived(m *marks, e *Entry) bool {
 	return today() < binary.LittleEndian.Uint32(day)+markedFor+uint32(e.SHA256[8])%markedAbout
 }
 
-var errArchived = errors.New("it is archived already")
+var errArchived = errors.New("already archived")
 
 // Unarchived returns, in the order of their names, the objects of module versions that are not known
 // to be in the archive among the next most from a name on, and the name to go on from, "" at the end.

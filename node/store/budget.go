@@ -11,9 +11,9 @@ import (
 
 var (
 	// ErrFull says that an object has no room within the limit.
-	ErrFull = errors.New("no room within the disk limit")
+	ErrFull = errors.New("disk limit reached")
 	// ErrReadOnly says that the disk takes nothing new for now: it is full or failing.
-	ErrReadOnly = errors.New("the disk takes nothing new")
+	ErrReadOnly = errors.New("the disk is not writable")
 )
 
 const (

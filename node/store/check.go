@@ -53,7 +53,7 @@ func (d *Disk) backlog(ctx context.Context, bucket string, before time.Time, mos
 	}
 	for page, err := range scan(ctx, d.index, bucketObjects, "", read) {
 		if err != nil {
-			return Backlog{}, fmt.Errorf("reading the times of %s: %w", bucket, err)
+			return Backlog{}, fmt.Errorf("reading the timestamps of %s: %w", bucket, err)
 		}
 		for _, s := range page {
 			if s.Checked.Before(before) && wanted(s.Name) {

@@ -26,7 +26,7 @@ const (
 
 const chunkSize = 128 << 10
 
-var errCodec = errors.New("not a valid index entry")
+var errCodec = errors.New("invalid index entry")
 
 func castagnoli() *crc32.Table { return crc32.MakeTable(crc32.Castagnoli) }
 

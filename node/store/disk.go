@@ -173,7 +173,7 @@ func OpenDisk(cfg DiskConfig) (*Disk, error) {
 	if d.budget.capacity() <= 0 {
 		_ = d.trouble(errCrowdedOut)
 	} else if trouble := d.Trouble(); trouble != "" {
-		d.logger.Warn("little room for the cache", "err", trouble)
+		d.logger.Warn("low disk space for the cache", "err", trouble)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	d.cancel = cancel
@@ -287,9 +287,9 @@ func (d *Disk) checkFormat() error {
 	n, err := strconv.Atoi(strings.TrimSpace(string(b)))
 	switch {
 	case err != nil || n < 1:
-		return fmt.Errorf("its file named format holds %.20q and not a number; write %d into it if this is ringmod's", b, format)
+		return fmt.Errorf("the file named format contains %.20q, not a number; if this is a ringmod data directory, write %d to that file", b, format)
 	case n > format:
-		return fmt.Errorf("written by a newer version (format %d, this one knows %d); upgrade or choose another directory", n, format)
+		return fmt.Errorf("written by a newer version (format %d, this version supports %d); upgrade or choose another directory", n, format)
 	default:
 		return nil
 	}

@@ -23,8 +23,8 @@ func TestOpenDiskRefuses(t *testing.T) {
 		{"a file", func(dir string) error { return os.WriteFile(dir+"/f", nil, 0o666) }, "f", "not a directory"},
 		{"below a file", func(dir string) error { return os.WriteFile(dir+"/f", nil, 0o666) }, "f/x", "not a directory"},
 		{"objects is a file", func(dir string) error { return os.WriteFile(dir+"/objects", nil, 0o666) }, "", "not a directory"},
-		{"newer format", func(dir string) error { return os.WriteFile(dir+"/format", []byte("2\n"), 0o666) }, "", "newer version (format 2, this one knows 1)"},
-		{"no format", func(dir string) error { return os.WriteFile(dir+"/format", []byte("x"), 0o666) }, "", `holds "x" and not a number`},
+		{"newer format", func(dir string) error { return os.WriteFile(dir+"/format", []byte("2\n"), 0o666) }, "", "newer version (format 2, this version supports 1)"},
+		{"no format", func(dir string) error { return os.WriteFile(dir+"/format", []byte("x"), 0o666) }, "", `contains "x", not a number`},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {

@@ -52,7 +52,7 @@ func (d *Disk) PutDocument(name string, doc Document) error {
 	}
 	if derived(name) {
 		if err := d.derive(path, doc.Body); err != nil {
-			d.logger.Warn("list file not written", "key", name, "err", err)
+			d.logger.Warn("failed to write version list file", "key", name, "err", err)
 		}
 	}
 	if d.purged(name) { // meanwhile

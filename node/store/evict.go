@@ -86,7 +86,7 @@ func (d *Disk) keepUses(ctx context.Context) {
 		return
 	}
 	if err := d.flushUses(); err != nil {
-		d.logger.WarnContext(ctx, "uses not indexed", "err", d.trouble(err))
+		d.logger.WarnContext(ctx, "failed to save access times", "err", d.trouble(err))
 	}
 }
 
@@ -118,7 +118,7 @@ func (d *Disk) evict(ctx context.Context) {
 			d.budget.evicted(bytes > 0)
 		}
 		if err != nil {
-			d.logger.ErrorContext(ctx, "not evicted", "err", d.trouble(err))
+			d.logger.ErrorContext(ctx, "eviction failed", "err", d.trouble(err))
 		}
 		if len(stay) == 0 && (err != nil || bytes == 0) {
 			return
@@ -248,7 +248,7 @@ func (d *Disk) withoutOwed(ctx context.Context, all []*version, await bool) []*v
 		return false
 	})
 	if objects > 0 {
-		d.logger.WarnContext(ctx, "evicting what the archive does not have yet, there is no other room", "objects", objects)
+		d.logger.WarnContext(ctx, "evicting unarchived objects because the disk is full", "objects", objects)
 	}
 	return all
 }

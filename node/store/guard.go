@@ -13,9 +13,9 @@ import (
 // brokenError says that the index cannot be used any more.
 type brokenError struct{ cause any }
 
-func (e *brokenError) Error() string { return fmt.Sprintf("index is broken: %v", e.cause) }
+func (e *brokenError) Error() string { return fmt.Sprintf("index is corrupt: %v", e.cause) }
 
-var errTree = errors.New("a page of the tree is not where it should be")
+var errTree = errors.New("invalid B-tree page")
 
 // guard runs fn, which uses bbolt. bbolt trusts its file, which is mapped into
 // memory: with a damaged one it panics or makes the program fault. Both come

@@ -31,7 +31,7 @@ const (
 
 var errLate = fmt.Errorf("%w: %w", ErrDead, work.ErrLate)
 
-var errSilent = fmt.Errorf("no answer within %v", probeLimit)
+var errSilent = fmt.Errorf("no response within %v", probeLimit)
 
 type health struct {
 	mu      sync.Mutex
@@ -149,7 +149,7 @@ func isOneOf(err error, all []error) bool {
 // err.
 func (d *Disk) trouble(err error) error {
 	if isTrouble(err) && d.health.set(&d.health.cause, err) {
-		d.logger.Error("the disk takes nothing new: fetched objects are passed on without being stored", "path", d.dir, "err", err)
+		d.logger.Error("disk is not writable, serving new objects without caching them", "path", d.dir, "err", err)
 	}
 	return err
 }
@@ -167,12 +167,12 @@ func (d *Disk) unreadable(err error) error {
 
 func (d *Disk) dies(cause error) {
 	if d.health.set(&d.health.dead, cause) {
-		d.logger.Error("the disk cannot be read: nothing on it is served", "path", d.dir, "err", cause)
+		d.logger.Error("disk is unreadable, cached objects are not served", "path", d.dir, "err", cause)
 	}
 }
 
 // errCrowdedOut is the trouble of a disk of which others have taken everything.
-var errCrowdedOut = fmt.Errorf("others leave nothing of the file system: %w", syscall.ENOSPC)
+var errCrowdedOut = fmt.Errorf("other files fill the file system: %w", syscall.ENOSPC)
 
 // probes tries from time to time what the disk can do, until ctx ends. A probe that hangs
 // is waited for, but not by Close.
@@ -191,7 +191,7 @@ func (d *Disk) recover(ctx context.Context) {
 		if err != nil {
 			_ = d.trouble(err)
 		} else if d.health.set(&d.health.cause, nil) {
-			d.logger.InfoContext(ctx, "the disk takes new objects again", "path", d.dir)
+			d.logger.InfoContext(ctx, "disk is writable again", "path", d.dir)
 			d.recovered.Notify()
 		}
 	})
@@ -203,7 +203,7 @@ func (d *Disk) revive(ctx context.Context) {
 		if err != nil {
 			d.dies(err)
 		} else if d.health.set(&d.health.dead, nil) {
-			d.logger.InfoContext(ctx, "the disk can be read again", "path", d.dir)
+			d.logger.InfoContext(ctx, "disk is readable again", "path", d.dir)
 		}
 	})
 }

@@ -78,7 +78,7 @@ func (h *HotArea) Open(ctx context.Context, name string) (*Object, error) {
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
-	h.disk.logger.WarnContext(ctx, "bad hot copy dropped", "key", name, "err", err)
+	h.disk.logger.WarnContext(ctx, "removed corrupt hot copy", "key", name, "err", err)
 	h.drop(name, o)
 	return nil, &CorruptError{Name: name, Err: err}
 }

@@ -224,16 +224,16 @@ func (ix *index) replace(f *indexFile, cause error) {
 		err = ix.openLocked()
 	}
 	if err != nil {
-		ix.logger.Error("index not replaced", "path", ix.path, "err", err)
+		ix.logger.Error("failed to replace corrupt index", "path", ix.path, "err", err)
 	}
 	ix.replaced()
 }
 
 func (ix *index) setAside(cause error) error {
 	aside := ix.path + ".broken"
-	ix.logger.Error("index replaced, objects are indexed anew", "path", ix.path, "aside", aside, "err", cause)
+	ix.logger.Error("index is corrupt, rebuilding it", "path", ix.path, "aside", aside, "err", cause)
 	if err := sysfile.Rename(ix.path, aside); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("setting the broken index aside: %w", err)
+		return fmt.Errorf("renaming the corrupt index: %w", err)
 	}
 	return nil
 }

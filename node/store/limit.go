@@ -35,7 +35,7 @@ var (
 	groups       = regexp.MustCompile(`^\d{1,3}(_\d{3})+(\D|$)`)
 )
 
-var errLimit = errors.New("want bytes such as 20GiB or 500MB, or a share of the file system such as 90%")
+var errLimit = errors.New("must be a size such as 20GiB or 500MB, or a percentage of the file system such as 90%")
 
 // ParseLimit reads bytes, with or without a unit, or a percentage. Its errors are
 // made for the terminal.
@@ -53,20 +53,20 @@ func ParseLimit(text string) (Limit, error) {
 	}
 	if unit == "%" {
 		if n <= 0 || n > 100 {
-			return Limit{}, fmt.Errorf("%w: the share must be more than 0%% and at most 100%%", errLimit)
+			return Limit{}, fmt.Errorf("%w: the percentage must be more than 0%% and at most 100%%", errLimit)
 		}
 		return Limit{Percent: n}, nil
 	}
 	factor, ok := units[strings.ToLower(unit)]
 	switch bytes := n * factor; {
 	case !ok && len(unit) == 1 && strings.Contains("kmgt", strings.ToLower(unit)):
-		return Limit{}, fmt.Errorf("%w; %s can mean %[3]s%[4]sB or %[3]s%[4]siB: write which", errLimit, text, number, strings.ToUpper(unit))
+		return Limit{}, fmt.Errorf("%w; %s is ambiguous: use %[3]s%[4]sB or %[3]s%[4]siB", errLimit, text, number, strings.ToUpper(unit))
 	case !ok:
 		return Limit{}, errLimit
 	case bytes < minLimit:
-		return Limit{}, fmt.Errorf("%w: at least 1MiB", errLimit)
+		return Limit{}, fmt.Errorf("%w: the minimum is 1MiB", errLimit)
 	case bytes >= math.MaxInt64:
-		return Limit{}, fmt.Errorf("%w: that is more than any disk has", errLimit)
+		return Limit{}, fmt.Errorf("%w: the size is too large", errLimit)
 	default:
 		return Limit{Bytes: int64(bytes)}, nil
 	}

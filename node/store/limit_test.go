@@ -52,7 +52,7 @@ func TestParseLimit(t *testing.T) {
 func TestAmbiguousUnitIsAskedAbout(t *testing.T) {
 	t.Parallel()
 	for _, text := range []string{"20G", "20g"} {
-		if _, err := ParseLimit(text); err == nil || !strings.Contains(err.Error(), text+" can mean 20GB or 20GiB") {
+		if _, err := ParseLimit(text); err == nil || !strings.Contains(err.Error(), "20GB or 20GiB") {
 			t.Errorf("%s: got %v, want both units named", text, err)
 		}
 	}

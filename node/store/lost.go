@@ -11,7 +11,7 @@ import (
 
 // ErrDiffers says that an object is not taken in place of a copy that was bad, as it has
 // other bytes than that one had when it was good.
-var ErrDiffers = errors.New("other bytes than those of the copy that was set aside")
+var ErrDiffers = errors.New("content differs from the recorded hash of the quarantined copy")
 
 // Loss is an object whose copy was bad, and which has not come back since.
 type Loss struct {

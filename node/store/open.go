@@ -17,7 +17,7 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-var errNoEntry = errors.New("no index entry, and nothing that could check the content")
+var errNoEntry = errors.New("no index entry, and the content cannot be verified")
 
 // Open implements Store. A file that was checked lately costs an open and a stat, a
 // small one that was read lately the stat; any other is read once, and other callers wait for
@@ -304,7 +304,7 @@ func (d *Disk) adopt(ctx context.Context, name string, f *os.File, id identity) 
 	}
 	if err != nil {
 		// The content is right, so a full disk is no reason to withhold it.
-		d.logger.WarnContext(ctx, "object not indexed", "key", name, "err", err)
+		d.logger.WarnContext(ctx, "failed to index object", "key", name, "err", err)
 	}
 	return r.Entry, nil
 }
@@ -314,7 +314,7 @@ func (d *Disk) adopt(ctx context.Context, name string, f *os.File, id identity) 
 // replaces it.
 func (d *Disk) setAside(ctx context.Context, name, path string, cause error) error {
 	d.checked.Remove(name)
-	d.logger.ErrorContext(ctx, "bad copy set aside", "key", name, "err", cause)
+	d.logger.ErrorContext(ctx, "quarantined corrupt object", "key", name, "err", cause)
 	writes := removal(name, []string{bucketObjects, bucketChecks, bucketAudits, bucketArchived})
 	if r, err := d.record(name); err == nil {
 		writes = append(writes, lose(r))
@@ -326,7 +326,7 @@ func (d *Disk) setAside(ctx context.Context, name, path string, cause error) err
 	}
 	if err != nil {
 		// It is not served either way: each Open checks it again.
-		d.logger.ErrorContext(ctx, "bad copy not set aside completely", "key", name, "err", err)
+		d.logger.ErrorContext(ctx, "failed to quarantine corrupt object", "key", name, "err", err)
 	}
 	return &CorruptError{Name: name, Err: cause}
 }

@@ -297,10 +297,10 @@ func (d *Disk) keepOlder(path string, old, r *record) error {
 	if old == nil || old.SHA256 == r.SHA256 || versionOf(r.Name) == r.Name {
 		return nil
 	}
-	d.logger.Error("object replaced by other bytes, the older ones are in quarantine", "key", r.Name,
+	d.logger.Error("object replaced with different content, previous copy quarantined", "key", r.Name,
 		"older", fmt.Sprintf("%x", old.SHA256), "newer", fmt.Sprintf("%x", r.SHA256))
 	if err := d.quarantine.add(path, r.Name, os.Link); err != nil && !absent(err) {
-		return fmt.Errorf("keeping the older bytes: %w", err)
+		return fmt.Errorf("quarantining the previous copy: %w", err)
 	}
 	return nil
 }
@@ -339,6 +339,6 @@ func (d *Disk) restore(name string, old *record) {
 		err = d.index.put(bucketObjects, name, old.encode())
 	}
 	if err != nil {
-		d.logger.Warn("entry of a failed commit not undone", "key", name, "err", err)
+		d.logger.Warn("failed to roll back index entry", "key", name, "err", err)
 	}
 }

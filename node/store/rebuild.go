@@ -39,7 +39,7 @@ func (d *Disk) rebuilds(ctx context.Context) {
 			err = d.index.put(bucketState, keyComplete, nil)
 		}
 		if err != nil {
-			d.logger.ErrorContext(ctx, "index not rebuilt", "objects", adopted, "err", err)
+			d.logger.ErrorContext(ctx, "index rebuild failed", "objects", adopted, "err", err)
 		} else if adopted > 0 {
 			d.logger.InfoContext(ctx, "index rebuilt", "objects", adopted)
 		}
@@ -93,7 +93,7 @@ func (d *Disk) adoptOne(ctx context.Context, name string) bool {
 	if err == nil {
 		o.File.Close()
 	} else if !errors.Is(err, fs.ErrNotExist) && ctx.Err() == nil {
-		d.logger.WarnContext(ctx, "object not indexed", "key", name, "err", err)
+		d.logger.WarnContext(ctx, "failed to index object", "key", name, "err", err)
 	}
 	return err == nil
 }
@@ -113,7 +113,7 @@ func (d *Disk) dropOrphans(ctx context.Context) {
 			}
 		}
 		if err != nil && ctx.Err() == nil {
-			d.logger.WarnContext(ctx, "looking for entries without a file failed", "err", err)
+			d.logger.WarnContext(ctx, "failed to check for index entries without a file", "err", err)
 		}
 		select {
 		case <-ctx.Done():

@@ -1,32 +1,27 @@
-// Package store keeps bytes at rest: objects that never change and small
-// documents that do, both by name.
+// Package store keeps a node's immutable objects and small mutable documents on disk.
 //
-// A name is an escaped target (see internal/target). The store does not read
-// it: it is a relative slash path without empty, "." or ".." elements. Any other
-// name is refused with an error that is fs.ErrInvalid, so that no name can lead
-// out of the store's folder. A name that ends in /@v/list is never an object,
-// because Disk derives a file of that name from the document.
+// A name is an escaped target (see internal/target), which the store treats as a relative slash
+// path. Names with empty, "." or ".." elements fail with fs.ErrInvalid, so no name can escape the
+// directory. A name that ends in /@v/list is never an object, because Disk writes that file from
+// the document of the same name.
 //
-// What the store promises:
+// The store guarantees the following:
 //
-//   - An object is seen whole or not at all, also after kill -9 or a power cut
-//     at any moment. When Commit has returned, the object outlives both.
-//   - Bytes that Open hands out are those that were committed, as far as a
-//     CRC-32C tells. Disk checks a file before it hands it out and remembers
-//     that for a day, as long as the file's inode, size and change time stay
-//     the same; a copy found bad is set aside and never served again.
-//   - All methods may be called from many goroutines, and a reader keeps the
-//     bytes it has opened when the name is replaced or removed.
-//   - Disk keeps to a limit, by evicting what is worth least. A disk that is full or
-//     failing goes on serving and refuses writes with ErrReadOnly. One that cannot even
-//     be read, or hangs, refuses every call with ErrDead, at once.
+//   - An object is either complete or absent, even after a kill or a power failure. It is durable
+//     when Commit returns.
+//   - Open returns the committed bytes. Disk verifies a file's CRC-32C checksums first, and caches
+//     the result for a day unless the inode, size or change time changes. Corrupt files are
+//     quarantined.
+//   - All methods are safe for concurrent use. An open file stays readable when its object is
+//     replaced or removed.
+//   - Disk evicts objects to stay within its limit. A full or failing disk still serves reads and
+//     refuses writes with ErrReadOnly. An unreadable or hung disk fails calls immediately with ErrDead.
 //
-// What it never does: fetch, retry, or tell whether the content is what a
-// checksum database says. What is committed has been verified; the only content check
-// made here is DiskConfig.Inspect, for files whose entry was lost.
+// The store does not fetch, retry or consult a checksum database. Callers verify content before
+// they commit it; DiskConfig.Inspect verifies files whose index entry was lost.
 //
-// There are two implementations, Disk and Mem; package storetest holds the
-// tests that both pass.
+// Features keep their own records in Disk.Tables. Package storetest has the tests that both
+// implementations, Disk and Mem, must pass.
 package store
 
 import (
@@ -164,7 +159,7 @@ type CorruptError struct {
 }
 
 func (e *CorruptError) Error() string {
-	return fmt.Sprintf("damaged copy of %s set aside: %v", e.Name, e.Err)
+	return fmt.Sprintf("corrupt copy of %s quarantined: %v", e.Name, e.Err)
 }
 
 // Unwrap returns what was wrong with the copy.

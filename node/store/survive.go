@@ -62,7 +62,7 @@ func (d *Disk) finish() {
 			continue
 		}
 		if err := d.finishOne(path); err != nil && !errors.Is(err, os.ErrNotExist) {
-			d.logger.Warn("storing what was left unfinished", "path", path, "err", err)
+			d.logger.Warn("failed to recover unfinished write", "path", path, "err", err)
 		}
 	}
 }

@@ -48,7 +48,7 @@ func spaceOf(dir string) (space, error) {
 	}
 	var mine, total, free uint64
 	if err := windows.GetDiskFreeSpaceEx(name, &mine, &total, &free); err != nil {
-		return space{}, &fs.PathError{Op: "asking for the free space of", Path: dir, Err: err}
+		return space{}, &fs.PathError{Op: "get free space of", Path: dir, Err: err}
 	}
 	return space{used: int64(total - free), free: int64(mine)}, nil
 }

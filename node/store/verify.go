@@ -23,7 +23,7 @@ func (e *badCopyError) Error() string { return e.err.Error() }
 func (e *badCopyError) Unwrap() error { return e.err }
 
 var (
-	errChanging = errors.New("file is being changed by another program")
+	errChanging = errors.New("file is being modified by another process")
 	errSize     = errors.New("wrong size")
 	errSum      = errors.New("wrong checksum")
 )

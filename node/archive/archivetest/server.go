@@ -1,5 +1,5 @@
-// Package archivetest has an S3 server in memory that fails when it is told to, and the tests
-// that every implementation of package archive passes.
+// Package archivetest provides an in-memory S3 server with fault injection, and conformance tests
+// for implementations of archive.Store.
 package archivetest
 
 import (

@@ -1,5 +1,4 @@
-// Package storetest holds the tests that every implementation of package
-// store passes.
+// Package storetest provides conformance tests for implementations of store.Store.
 package storetest
 
 import (
