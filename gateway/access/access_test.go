@@ -115,7 +115,7 @@ func TestOpenRefuses(t *testing.T) {
 		{"a token twice", "ci " + ciToken + " a.example\nx " + hash(ciToken) + " b.example", 0o600, "line 2: duplicate token"},
 		{"anyone twice", "anyone - a.example\nanyone - b.example", 0o600, "line 2: duplicate anonymous entry"},
 		{"nothing", "# ci\n", 0o600, "grants no access"},
-		{"an exception for one version", "ci " + ciToken + " *,!github.com/acme/lib@v1.2.3", 0o600, "line 1: the third field must list GOPRIVATE patterns: behind !: \"github.com/acme/lib@v1.2.3\": a pattern is for whole modules"},
+		{"an exception for one version", "ci " + ciToken + " *,!github.com/acme/lib@v1.2.3", 0o600, "line 1: the third field must list GOPRIVATE patterns: after !: \"github.com/acme/lib@v1.2.3\""},
 		{"an exception with a minus", "ci " + ciToken + " *,-github.com/acme", 0o600, "write !github.com/acme"},
 		{"a comma at the end", "ci " + ciToken + " a.example,", 0o600, "comma"},
 		{"a slash at the end", "ci " + ciToken + " a.example/team/", 0o600, "write a.example/team"},
