@@ -1,11 +1,14 @@
 package compat
 
 import (
+	"flag"
 	"fmt"
 	"go/ast"
 	"go/parser"
 	"go/token"
 	"go/types"
+	"maps"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -22,13 +25,49 @@ const module = "github.com/ringmod/ringmod"
 func TestExportedGoIsThere(t *testing.T) {
 	t.Parallel()
 	source := filepath.Dir(released(t))
-	wantAll(t, "exported identifiers", exportedBelow(t, "../.."), exportedBelow(t, source))
+	wantAll(t, "exported identifiers", exportedBelow(t, "../..").lines, exportedBelow(t, source).lines)
+}
+
+var updateAPI = flag.Bool("update-api", false, "rewrite "+apiFile+" from the source")
+
+// apiFile lists the public Go API, one identifier per line, so that every change to it shows up in review.
+const apiFile = "testdata/api.txt"
+
+func TestPublicAPIMatchesItsListing(t *testing.T) {
+	t.Parallel()
+	exported := exportedBelow(t, "../..").listing()
+	if *updateAPI {
+		if err := os.WriteFile(apiFile, []byte(strings.Join(slices.Sorted(maps.Keys(exported)), "\n")+"\n"), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	text, err := os.ReadFile(apiFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	listed := names{}
+	for line := range strings.Lines(string(text)) {
+		listed[strings.TrimSpace(line)] = true
+	}
+	if added := listed.lacks(exported); len(added) > 0 {
+		t.Errorf("the public API has additions that are not in test/compat/%s:\n+ %s\n"+
+			"Released identifiers can never be removed. Unexport them or move them under internal/. "+
+			"If the addition is deliberate, run 'make api' and commit the file.", apiFile, strings.Join(added, "\n+ "))
+	}
+	if removed := exported.lacks(listed); len(removed) > 0 {
+		t.Errorf("identifiers in test/compat/%s were removed or changed:\n- %s\n"+
+			"Restore them. If they were never released ('make compat' checks this), run 'make api' and commit the file.",
+			apiFile, strings.Join(removed, "\n- "))
+	}
 }
 
 // exportedBelow describes what the packages of the module in dir export.
-func exportedBelow(t *testing.T, dir string) names {
+func exportedBelow(t *testing.T, dir string) api {
 	t.Helper()
-	all, err := packages.Load(&packages.Config{Dir: dir, Mode: packages.NeedName | packages.NeedTypes, BuildFlags: []string{"-pgo=off"}}, "./...")
+	all, err := packages.Load(&packages.Config{
+		Dir: dir, Mode: packages.NeedName | packages.NeedTypes, BuildFlags: []string{"-pgo=off"},
+		Env: append(os.Environ(), "GOOS=linux"), // the same result on every development machine
+	}, "./...")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -37,8 +76,7 @@ func exportedBelow(t *testing.T, dir string) names {
 		for _, err := range p.Errors {
 			t.Fatal(err)
 		}
-		path, _ := strings.CutPrefix(p.PkgPath, module)
-		if !isInternal(path) && !strings.HasPrefix(path, "/cmd") && !strings.HasPrefix(path, "/test") {
+		if !isInternal(p.PkgPath) && p.Name != "main" {
 			offered = append(offered, p.Types)
 		}
 	}
@@ -50,11 +88,20 @@ func isInternal(path string) bool { return slices.Contains(strings.Split(path, "
 // api is what packages export, a line for each thing that users can rely on.
 type api struct {
 	lines   names
+	implied names                      // lines that follow from other lines or from dependencies
 	aliases map[*types.TypeName]string // of types that lie below internal/
 }
 
-func describe(offered []*types.Package) names {
-	a := api{lines: names{}, aliases: map[*types.TypeName]string{}}
+// listing omits methods promoted from other modules, which vary with the Go version, and the pointer
+// form of methods with value receivers.
+func (a api) listing() names {
+	lines := maps.Clone(a.lines)
+	maps.DeleteFunc(lines, func(line string, _ bool) bool { return a.implied[line] })
+	return lines
+}
+
+func describe(offered []*types.Package) api {
+	a := api{lines: names{}, implied: names{}, aliases: map[*types.TypeName]string{}}
 	each := func(do func(name string, object types.Object)) {
 		for _, p := range offered {
 			for _, name := range p.Scope().Names() {
@@ -78,7 +125,7 @@ func describe(offered []*types.Package) names {
 			a.lines[name+" "+a.text(object.Type())] = true
 		}
 	})
-	return a.lines
+	return a
 }
 
 // addType adds a type with its fields and methods. Another method makes an interface
@@ -100,13 +147,17 @@ func (a api) addType(name string, t types.Type) {
 	default:
 		a.lines[name+" "+a.text(under)] = true
 	}
+	valueMethods := types.NewMethodSet(t)
 	for what, of := range map[string]types.Type{"": t, "*": types.NewPointer(t)} {
 		if types.IsInterface(t) && what == "*" {
 			continue
 		}
 		for method := range types.NewMethodSet(of).Methods() {
-			if method.Obj().Exported() {
-				a.lines[fmt.Sprintf("(%s%s).%s %s", what, name, method.Obj().Name(), a.text(method.Type()))] = true
+			if m := method.Obj(); m.Exported() {
+				line := fmt.Sprintf("(%s%s).%s %s", what, name, m.Name(), a.text(method.Type()))
+				a.lines[line] = true
+				foreign := m.Pkg() == nil || !strings.HasPrefix(m.Pkg().Path(), module)
+				a.implied[line] = foreign || what == "*" && valueMethods.Lookup(m.Pkg(), m.Name()) != nil
 			}
 		}
 	}
@@ -192,7 +243,7 @@ func TestExportedIdentifiersAreCompared(t *testing.T) {
 				offered = append(offered, p)
 			}
 		}
-		return describe(offered)
+		return describe(offered).lines
 	}
 	old := check("a: package a; type T struct{ F int }; func (*T) M(x int) {}; type I interface{ A() }; func New(I) *T { return nil }")
 	moved := check("a/internal/b: package b; type U struct{ F, G int }; func (*U) M(int) {}; type I interface{ A() }",
