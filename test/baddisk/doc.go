@@ -1,4 +1,3 @@
-// Package baddisk is a disk for tests that fails, hangs and recovers when it is told to: a file
-// system in user space (FUSE) over a folder. It needs Linux, /dev/fuse and the right to
-// mount.
+// Package baddisk provides a disk that tests can make fail, hang and recover. It is a FUSE file system
+// backed by a directory, and requires Linux, /dev/fuse and permission to mount.
 package baddisk

@@ -1,50 +1,45 @@
-// Bench measures ringmod beside nginx on this machine and prints ratios.
+// Command bench compares the performance of ringmod with nginx on this machine.
 //
-// It promises whoever changes ringmod a comparison that survives a noisy
-// machine: both sides serve the same files on loopback, their runs alternate,
-// and a goal is judged by the median of the ratios of neighbouring runs, never
-// by a figure on its own. The rows:
+// The comparison tolerates a noisy machine. Both servers serve the same files on loopback, their
+// runs alternate, and each goal is checked against the median ratio of adjacent runs, never against
+// an absolute figure. The default rows are:
 //
-//	warm      .info, .mod and @v/list, requests a second     at least 0.70 of nginx
-//	zip       a zip of 69 MB, GB a second, 1 and 8 clients   at least 0.90 of nginx
-//	cluster   a gateway and a node as two processes: see below
-//	download  go mod download, everything stored             at most 1.05 of nginx
-//	cold      go mod download, nothing stored                at most 1.15 of going upstream directly
-//	herd      200 cold requests at once for a zip of 7 MB    at most 2.00 of nginx's proxy_cache with lock
+//	warm      .info, .mod and @v/list, requests/s       at least 0.70 of nginx
+//	zip       a 69 MB zip, GB/s, 1 and 8 clients        at least 0.90 of nginx
+//	cluster   a gateway and a node as two processes     see below
+//	download  go mod download, warm cache               at most 1.05 of nginx
+//	cold      go mod download, empty cache              at most 1.15 of using upstream directly
+//	herd      200 concurrent misses for a 7 MB zip      at most 2.00 of nginx's proxy_cache with lock
 //
-// The row cluster measures zips that cross gRPC (each one for the first time in
-// the life of a gateway), GB a second: at least 2.00 of a gateway and a node that
-// use grpc-go's default codec and messages of 64 KiB. Then .info, requests a
-// second: at least 0.22 of nginx where the gateway has them not in memory, 0.80
-// where it has. And the peak memory of a gateway from which 64 connections read
-// zips at once, fast and slowly: at most 120 MB. Zips that it has read lately are
-// shown as well.
+// The cluster row measures:
 //
-// More rows are run only when -rows names them. They are about cold downloads of the
-// 249 modules that github.com/prometheus/prometheus lists, from a module proxy of the
-// bench's own, which answers each request after a delay and then at 25 MB/s:
+//   - Throughput of zips that cross gRPC, each requested once per gateway process: at least 2.00
+//     of a gateway and node that use grpc-go's default codec and 64 KiB messages. The throughput of
+//     recently read zips is also shown.
+//   - Requests/s for .info: at least 0.22 of nginx on a miss in the gateway's memory, and 0.80 on a hit.
+//   - Peak gateway memory while 64 fast and slow connections download zips: at most 120 MB.
 //
-//	near      25 ms away                                     at most 0.45 of going there directly
-//	far       200 ms away                                    at most 0.20; a cluster of three nodes at most 0.25
-//	goproxy   warm, zip, cold and warm go mod download       not slower than github.com/goproxy/goproxy
+// The remaining rows run only if -rows names them. They download the 249 modules listed by
+// github.com/prometheus/prometheus into an empty cache, from a local upstream that adds latency to
+// each request and sends 25 MB/s:
 //
-// Upstream may send 5 % more than directly, and nothing twice. That proxy serves a
-// copy of what the module proxy of `go env GOPROXY` has said, which grows in the
-// folder of -mirror when it is asked for more; the first run takes longer by that.
-// These rows use no checksum database, on either side.
+//	near      25 ms latency                             at most 0.45 of using upstream directly
+//	far       200 ms latency                            at most 0.20, or 0.25 for three nodes
+//	goproxy   warm, zip, cold and warm go mod download  no slower than github.com/goproxy/goproxy
 //
-// Each measure is printed as min/median/max for either side, with the CPU
-// seconds and the peak memory that the server took (summed over its processes),
-// and with the share of the machine that other work took meanwhile. Pairs of
-// runs with more than 12 % of that are repeated a few times; where the column
-// still shows more, do not trust the row.
+// Upstream may send 5% more data than for a direct download, and no file twice. It serves a copy of
+// the responses of the proxy in `go env GOPROXY`, stored on demand in the -mirror directory, so the
+// first run takes longer. Neither side uses a checksum database in these rows.
 //
-// It exits with 1 when a row could not be measured, and when a goal is missed
-// only if -check is set. It needs Linux (/proc) and nginx, and takes wrk where
-// there is one; as root on Debian it installs both. The rows download and cold
-// need the module proxy of `go env GOPROXY`, whose name is never printed; they
-// are skipped when it cannot be reached, and fail instead if CI=true. Children
-// and temporary files are gone when it ends, also after SIGINT and SIGTERM.
+// Each measurement shows min/median/max for both sides, the server's CPU seconds and peak memory
+// (summed over its processes), and the share of the machine used by other work. A pair of runs is
+// repeated a few times if that share exceeds 12%. If the column still shows more, disregard the row.
+//
+// The exit status is 1 if a row could not be measured or, with -check, if a goal was missed. The
+// command requires Linux (/proc) and nginx, and uses wrk if available. As root on Debian, it installs
+// both. The download and cold rows need the proxy in `go env GOPROXY`, whose name is never printed. If it
+// is unreachable they are skipped, or fail under CI=true. Child processes and temporary files are removed
+// on exit, including after SIGINT and SIGTERM.
 package main
 
 import (

@@ -75,13 +75,13 @@ func TestLostForGood(t *testing.T) { //nolint:paralleltest // a long one reports
 		status, _, _ := harness.Run(t, nil, "forget", "n4", "--addr", c.Member("n1").GRPC)
 		return status == 0
 	})
-	start := time.Now()
-	for deadline := start.Add(2 * time.Minute); short() > 0; time.Sleep(100 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("%d of %d objects have one copy, 2 minutes after their node was forgotten", short(), lost)
+	took := systest.Within(t, 2*time.Minute, "re-replication after the node was forgotten", func() error {
+		if n := short(); n > 0 {
+			return fmt.Errorf("%d of %d objects have one copy", n, lost)
 		}
-	}
-	t.Logf("%d of %d objects had lost a copy: all have two again %v after the node was forgotten", lost, len(objects), time.Since(start).Round(100*time.Millisecond))
+		return nil
+	})
+	t.Logf("%d of %d objects had lost a copy: all have two again %v after the node was forgotten", lost, len(objects), took.Round(100*time.Millisecond))
 	l.Finish(t)
 	systest.WantNoRefetch(t, c, fake.Requests()[fetched:], "n4")
 	for i := range 3 {

@@ -25,6 +25,7 @@ import (
 // TestFrozenNodes stops one node after the other, as SIGSTOP does, while 32 clients read held files
 // and new ones. All are answered, and upstream is asked once for each file, see checkUpstream. A long run reports how long clients waited, and what that cost.
 func TestFrozenNodes(t *testing.T) { //nolint:paralleltest // under load, nodes that run would look frozen too
+	systest.Alone(t)
 	sizes, freezes, lasts := []int{3, 6}, 10, 4*time.Second
 	if testing.Short() {
 		sizes, freezes, lasts = []int{3}, 2, time.Second

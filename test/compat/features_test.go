@@ -14,17 +14,11 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/harness/gitserver"
+	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// await polls until done returns true.
-func await(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(2 * time.Minute); !done(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting for %s", what)
-		}
-	}
-}
+// waitLimit is generous because the tests run several ringmod versions concurrently.
+const waitLimit = 2 * time.Minute
 
 // mustGet returns the body of a successful response.
 func mustGet(t *testing.T, p *harness.Process, name string) string {
@@ -62,7 +56,7 @@ func TestUncommittedFilesAreRecovered(t *testing.T) {
 			t.Parallel()
 			fake, _ := library(t)
 			var dir, body string
-			await(t, "a kill between response and commit", func() bool {
+			systest.EventuallyWithin(t, waitLimit, "a kill between response and commit", func() bool {
 				dir = t.TempDir()
 				old := harness.ServeProgram(t, program, nil, "--data-dir", dir, "--upstream", fake.URL, "--sumdb", "off")
 				body = mustGet(t, old, name)
@@ -79,7 +73,7 @@ func TestUncommittedFilesAreRecovered(t *testing.T) {
 					_, err := os.Stat(filepath.Join(dir, "objects", name))
 					return err == nil
 				}
-				await(t, "the file to reach the disk", func() bool { return recorded() || committed() })
+				systest.EventuallyWithin(t, waitLimit, "the file to reach the disk", func() bool { return recorded() || committed() })
 				old.Kill()
 				return recorded() && !committed()
 			})
@@ -99,13 +93,13 @@ func TestModuleIndexIsUnchanged(t *testing.T) {
 		mustGet(t, old, name)
 	}
 	var index string
-	await(t, "three versions in the release's index", func() bool {
+	systest.EventuallyWithin(t, waitLimit, "three versions in the release's index", func() bool {
 		index = mustGet(t, old, "-/index")
 		return strings.Count(index, "\n") == 3
 	})
 	old.Stop()
 	now := harness.Serve(t, "--data-dir", dir, "--offline", "--sumdb", fake.SumdbKey())
-	await(t, "the index\n"+index, func() bool { return mustGet(t, now, "-/index") == index })
+	systest.EventuallyWithin(t, waitLimit, "the index\n"+index, func() bool { return mustGet(t, now, "-/index") == index })
 }
 
 // The release's archive marks are kept, and its archive alone is enough to serve fetched and published versions.
@@ -123,7 +117,7 @@ func TestArchiveAndItsMarksAreRead(t *testing.T) {
 			want[name] = mustGet(t, old, name)
 		}
 	}
-	await(t, "the release to archive everything", func() bool {
+	systest.EventuallyWithin(t, waitLimit, "the release to archive everything", func() bool {
 		for name := range want {
 			if _, err := os.Stat(filepath.Join(archive, name)); err != nil {
 				return false

@@ -1,6 +1,6 @@
-// Package compat holds this work tree against the last release: what users had then, and
-// what its program has written, must go on working. make compat builds the released program
-// and runs the tests; without that program only the checks themselves are tested.
+// Package compat checks backward compatibility with the latest release: its interfaces must keep working
+// and its data must remain readable. make compat builds the released binaries and runs these tests. Without
+// the binaries, only the public API listing and the checks themselves are tested.
 package compat
 
 import (

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
 var (
@@ -199,17 +200,14 @@ func (b *batch) checkLatest(t *testing.T, mode string, p *harness.Process) {
 func awaitArchive(t *testing.T, p *harness.Process, dir string, versions []string) {
 	t.Helper()
 	missing := slices.Clone(versions)
-	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(100 * time.Millisecond) {
+	systest.Within(t, 2*time.Minute, "the archive to be complete", func() error {
 		missing = slices.DeleteFunc(missing, func(v string) bool {
 			_, err := os.Stat(filepath.Join(dir, strings.Replace(v, "@", "/@v/", 1)+".zip"))
 			return err == nil
 		})
-		backlog := p.Metric("ringmod_archive_waiting_objects")
-		if len(missing) == 0 && backlog == 0 {
-			return
+		if backlog := p.Metric("ringmod_archive_waiting_objects"); len(missing) > 0 || backlog > 0 {
+			return fmt.Errorf("missing versions: %v; backlog: %v", missing, backlog)
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("the archive lacks %v; the backlog is %v", missing, backlog)
-		}
-	}
+		return nil
+	})
 }

@@ -1,6 +1,5 @@
-// Package harness runs ringmod as its users do: the real binary, in processes
-// of its own, on loopback addresses that the kernel chose. It ends every
-// process that it started, by its id.
+// Package harness runs the real ringmod binary in child processes for tests. Servers listen on loopback
+// ports that the kernel assigns. The harness stops every process that it starts, by PID.
 package harness
 
 import (

@@ -1,115 +1,104 @@
-// Package sim is a whole cluster in virtual time: nodes and gateways of several
-// regions with real membership, real gRPC and real HTTP over one network in memory
-// (node/member/membertest), real disks, a checksum database and an upstream that has
-// moods, all inside one testing/synctest bubble. What runs in a node is what
-// internal/daemon puts together: fills, copies, comparisons, scrubs, purges, hot keys, and
-// the states from joining to leaving. The minutes of a cluster's life take a second.
+// Package sim simulates a multi-region cluster in virtual time and checks its invariants.
+//
+// Nodes and gateways use real membership, gRPC and HTTP over an in-memory network
+// (node/member/membertest), with real disks, a checksum database and an unreliable upstream, all in one
+// testing/synctest bubble. Each node runs the components that internal/daemon wires together: fills,
+// replication, anti-entropy, scrubs, purges, hot keys and the lifecycle from joining to leaving. Minutes
+// of cluster time take about a second.
 //
 // # Seeds
 //
-// A seed decides everything that is decided (see draw): members, regions, zones, what
-// is held in the beginning, what is asked for, what dies, freezes, is cut off or
-// joins, how upstream behaves, when a version is published. How goroutines interleave
-// it does not decide, so that a seed that fails once may pass the next time:
+// A seed determines the plan (see draw): members, regions, zones, initial cache contents, requests,
+// faults, joins, upstream behavior and publication times. It does not determine goroutine scheduling,
+// so a failing seed may pass on the next run. To repeat one:
 //
 //	go test ./test/sim -run TestSeeds -first 17 -seeds 1 -count 20 -logs
 //
-// A seed that fails prints its plan. Copies are put onto ranks in the beginning by the
-// test itself, besides what replication does.
+// A failing seed prints its plan. The test places the initial copies on their ranks directly, in
+// addition to those that replication creates.
 //
-// # What is simulated, and how
+// # Simulated events
 //
-//   - kill: as kill -9. Connections break, no other is told, what was not stored is
-//     gone, the disk stays. The process comes back on the same address with a new
-//     boot id.
-//   - power: the same, but not even connections break.
-//   - stop: as SIGTERM, in the order of internal/daemon.
-//   - freeze: as SIGSTOP. Nothing that the process does is seen, nothing that is sent
-//     to it is lost.
-//   - cut: of packets, streams or both, one way or both, between any two groups, or
-//     towards upstream. A stream that meets a cut never recovers.
-//   - upstream's moods: see mood.
-//   - lose: as kill, and the machine never comes back. An operator forgets the node, at
-//     some time or after healing, or the others do after 10 min.
-//   - drain, join: as an operator does it; several nodes may join at once.
-//   - an empty disk: killed, and back with nothing in its data folder.
-//   - failing disks: each step of writing fails, or each read, or both (store's
-//     DiskConfig.Fault), until it ends. A node that cannot read says that it does not
-//     serve: to the checks it is out of reach, and for a minute after that.
-//   - rot: files of objects are put into the places of others that differ by a bit.
-//   - a limit: in some plans disks take 2 or 3 MiB, which is less than there is.
-//   - purge, and the end of one: by an operator at a node within reach.
-//   - crowds: many want what no node has, or what all have, 66 times per second at each
-//     gateway.
+//   - kill: like SIGKILL. Connections are reset, peers are not notified, unsaved state is lost and the
+//     disk is kept. The process restarts on the same address with a new boot ID.
+//   - power: like kill, but connections are not reset.
+//   - stop: like SIGTERM, with the shutdown order of internal/daemon.
+//   - freeze: like SIGSTOP. The process has no visible effects, and data sent to it is not lost.
+//   - cut: a partition of packets, streams or both, in one or both directions, between any two groups
+//     of members or toward upstream. An affected stream never recovers.
+//   - upstream faults: see mood.
+//   - lose: like kill, but the machine never returns. An operator forgets the node at some point or
+//     after healing, or its peers do after 10 min.
+//   - drain, join: as an operator would perform them. Several nodes may join concurrently.
+//   - empty disk: a node is killed and restarts with an empty data directory.
+//   - failing disk: every write step, every read, or both fail (store's DiskConfig.Fault) until the
+//     fault ends. A node that cannot read reports that it is not serving, and the checks treat it as
+//     unreachable until one minute after it recovers.
+//   - rot: object files are replaced by copies with one bit flipped.
+//   - disk limit: some plans limit disks to 2 or 3 MiB, less than the total size of the objects.
+//   - purge and lift: an operator sends the command to a reachable node.
+//   - crowds: each gateway receives 66 requests per second for an object that no node has, or that all have.
 //
-// A process that is killed still closes its disk in order: what power cuts do to that is
-// for node/store to show. But the hints that it had not written yet are gone.
+// A killed process still closes its disk cleanly; node/store tests the effects of power loss. Hints
+// that the process had not yet written are lost.
 //
-// # What is checked
+// # Invariants
 //
-// After the time of the plan everything heals, and a minute later every client must be
-// able to get everything. All that happened is then held against the invariants of
-// the design (cluster.md 6):
+// When the plan ends, all faults heal, and one minute later every client must be able to get every
+// object. The recorded history must then satisfy these invariants:
 //
-//   - I1, I2: every body that came to its end is what upstream has under that name.
-//     What a gateway passes on that reaches no node is what upstream has sent.
-//   - I3: of the k fetches of an immutable object, the k-th is within the bound
-//     1 + failures + opinions, where failures are the fetches of it that had
-//     failed before, and opinions what happened from a minute before the first fetch
-//     to the k-th that can make members differ about the coordinator: 2 for a cut
-//     (both sides go on), 1 for the end of a cut, for a process that dies, stops,
-//     begins, freezes or thaws, changes its state, or whose disk begins or ends to fail.
-//     A copy that is lost (evicted, purged, turned bad, with its disk) counts as a failure,
-//     and so does a fetch by a node whose disk did not take it, or may not have. Without
-//     any of these, it is fetched once. Once a fetch has failed, one more is granted for
-//     each further region: when a coordinator elsewhere says that upstream is broken, each
-//     region asks for itself, and they may do so at the same time. A mutable
-//     answer is fetched once in its minute, unless something happened.
-//   - I4: no member fetches an immutable object that a rank of the region has on whose
-//     behalf it is fetched, if that rank was there and within reach of all that may have
-//     looked for it, by streams and packets, for a minute. Who wakes up still does what
-//     it was asked before, which has been done by others since, and is let be for
-//     a minute. What a member that comes out of a cut or wakes up tells of others is
-//     no news, but it is believed for a moment: the minute begins behind that too.
-//     No gateway fetches by itself while it could reach a rank for a minute, whatever
-//     others tell of that.
-//   - I5: a minute after healing all members see each other and place alike.
-//   - I6: no request makes more than two hops.
-//   - I9: a mutable answer that is not marked stale is at most a minute old, by its Age
-//     and by what upstream has published since. No gateway goes back to an older one. While
-//     upstream says that there is no such module, it may be made of the versions that are held.
-//   - I7: after healing, an operator's scrub repairs all bad copies (in plans
-//     without a limit; what a checksum database has said is got again when it is
-//     needed). Within 15 min more all nodes are active or gone, and what any node of a
-//     region holds is held by all its replicas of that region, with the right bytes: copies
-//     return to R where there is at least one. A replica need not hold what it has
-//     evicted, or has no room for: eviction is not loss. Others may hold it as well.
-//     15 min are two rounds of comparisons, 6 min at most each, and the pause after pulls
-//     that failed while all was broken. Where no operator forgets the lost, 11 min more.
-//   - I8: what a node pulls stays below its rate in every window, as a bucket has it that
-//     holds what its pullers read before they pay: 50 ms and 5 reads of 64 KiB. Some plans
-//     pull 512 KiB/s, else it would not matter. What a scrub gets again and hot copies do
-//     not go this way.
-//   - I10: from 90 s after an operator's purge on no client gets it, nor a list with it, from
-//     a gateway that has reached all members for 90 s. After healing all members know
-//     the purge, and no disk has a file of it: no node brings it back. A purge that is lifted
-//     may be unknown to some; after a minute it is no excuse for a no.
-//   - I12: at each commit, the files below a data folder take at most the limit and 1 MiB,
-//     which is more than the largest object.
-//   - I13: a client that forbids fetching is offered only versions whose zip the cluster has had.
-//   - I11: the bubble finds goroutines that are left, and nothing is left open: no file
-//     of a store, no pending object, no spool.
-//   - A client gets what it asked for if a rank of its region or a replica of another
-//     had it and was within reach of the gateway, by streams and packets, for a minute;
-//     or if upstream was well and within reach of all members for a minute, and any node
-//     within reach of the gateway by streams. The minute is the
-//     grace that is granted: breakers ask again after up to 10 s, gossip finds
-//     those that are back within 30 s.
-//   - What a rank of the gateway's region has all that time takes 10 s at most, what
-//     one of another has 20 s: each node that is silent costs 3 s. Other regions are
-//     asked behind an upstream that is slow.
-//   - A client is told that there is no such object only if upstream has said so within
-//     the last two minutes.
+//   - I1, I2: Every complete response body matches upstream's content for that name. A gateway that
+//     reaches no node relays exactly what upstream sent.
+//   - I3: The k-th fetch of an immutable object satisfies k <= 1 + failures + opinions, so without
+//     faults an object is fetched once. Failures are earlier failed fetches of the object, lost copies
+//     (evicted, purged, corrupted or lost with a disk), and fetches that the node's disk did not or may
+//     not have stored. Opinions are events that can make members disagree about the coordinator, from one
+//     minute before the first fetch until the k-th. A partition counts 2, because both sides continue.
+//     The end of a partition counts 1, as does a process that dies, stops, starts, freezes, thaws or
+//     changes state, or whose disk starts or stops failing. After a failed fetch, one more is allowed
+//     for each additional region: when a remote coordinator reports an upstream failure, the regions
+//     fetch independently and possibly concurrently. Without such events, a mutable response is fetched
+//     once per minute.
+//   - I4: No member fetches an immutable object if a rank in the requesting region has it and, for one
+//     minute, has been up and reachable by streams and packets from every member that may have looked
+//     for it. A thawed member is exempt for one minute, because it completes requests that others have
+//     handled since. After a partition or freeze, a member's stale gossip is briefly believed, so the
+//     minute starts after that too. A gateway never fetches from upstream itself if it has been able to
+//     reach a rank for one minute, whatever gossip says.
+//   - I5: One minute after healing, all members see each other and agree on placement.
+//   - I6: No request takes more than two hops.
+//   - I7: After healing, an operator's scrub repairs all corrupt copies (in plans without a disk limit;
+//     checksum database responses are fetched again on demand). Within 15 more minutes, every node is
+//     active or gone, and any object that a node has is stored intact on all replicas in its region.
+//     That is, one surviving copy restores R. A replica need not have an object that it evicted or has
+//     no room for, and other nodes may keep extra copies. The 15 min cover two anti-entropy rounds of at
+//     most 6 min each, plus the backoff after pulls that failed during the faults. If no operator
+//     forgets the lost nodes, 11 more minutes are allowed.
+//   - I8: A node's pulls stay below its rate limit in every window, measured as a token bucket whose
+//     burst is what pullers read before they are charged: 50 ms plus 5 reads of 64 KiB. Some plans set
+//     the limit to 512 KiB/s so that it takes effect. Scrub repairs and hot copies are not counted.
+//   - I9: A mutable response that is not marked stale is at most one minute old, judged by both its Age
+//     header and upstream's later publications. A gateway never reverts to an older response. While
+//     upstream reports that the module does not exist, the response may be built from cached versions.
+//   - I10: From 90 s after a purge, a gateway that has reached all members for 90 s neither serves nor
+//     lists the version. After healing, all members know the purge and no disk has its files, so no node
+//     restores them. Some members may never learn of a lifted purge. One minute after the lift, the
+//     purge no longer justifies a refusal.
+//   - I11: No goroutine leaks (the bubble detects them), and no store file, pending object or spool
+//     is left open.
+//   - I12: At each commit, a data directory exceeds its limit by at most 1 MiB, which is more than
+//     the largest object.
+//   - I13: A client that disables fetching is offered only versions whose zip the cluster has had.
+//   - Availability: A request succeeds if a rank in the client's region or a replica in another had the
+//     object and was reachable from the gateway by streams and packets for one minute. It also succeeds
+//     if upstream was healthy and reachable from all members for one minute, and the gateway could reach
+//     any node by streams. The minute is a grace period: circuit breakers retry after at most 10 s, and
+//     gossip finds recovered members within 30 s.
+//   - Latency: A request takes at most 10 s if a rank in the gateway's region had the object throughout,
+//     or 20 s if only another region had it. Each unresponsive node costs 3 s, and other regions are
+//     tried after a slow upstream.
+//   - Absence: A client is told that an object does not exist only if upstream reported that within the
+//     last two minutes.
 //
 // # Plans with an archive
 //

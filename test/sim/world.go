@@ -26,8 +26,7 @@ const (
 	gossipPort = 8083
 )
 
-// converging is how long a cluster may take until all see all, once nothing stands in
-// the way (cluster.md 6, I5).
+// converging is the time allowed for membership to converge after all faults have ended (invariant I5).
 const converging = time.Minute
 
 // machine is where a member runs, with what outlives its processes.

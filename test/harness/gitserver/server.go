@@ -1,7 +1,6 @@
-// Package gitserver is a host of git repositories as companies have them: HTTPS with
-// an authority that only its clients trust, the go command's ?go-get=1, a password where one
-// is asked for, and SSH. It has the names below example.com, which lead to it by way of a
-// proxy (Env); clients of that proxy reach no other host.
+// Package gitserver provides a private git host for tests. It supports HTTPS with a private CA, ?go-get=1
+// discovery, optional password authentication and SSH. Clients reach its host names under example.com
+// through a proxy (see Env) that refuses all other hosts.
 package gitserver
 
 import (

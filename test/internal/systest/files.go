@@ -16,12 +16,13 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// Certificate writes one for loopback, which stands for its own authority, and its key.
+// Certificate writes a self-signed certificate for loopback and its key, and returns their paths.
 func Certificate(t *testing.T) (cert, key string) {
 	t.Helper()
 	return CertificateUntil(t, time.Now().AddDate(1, 0, 0))
 }
 
+// CertificateUntil is [Certificate] with a given expiry time.
 func CertificateUntil(t *testing.T, end time.Time) (cert, key string) {
 	t.Helper()
 	s := httptest.NewUnstartedServer(nil)
@@ -51,6 +52,7 @@ func CertificateUntil(t *testing.T, end time.Time) (cert, key string) {
 	return cert, key
 }
 
+// FilesBelow returns the paths of all files under dir.
 func FilesBelow(t *testing.T, dir string) []string {
 	t.Helper()
 	var files []string
@@ -66,6 +68,7 @@ func FilesBelow(t *testing.T, dir string) []string {
 	return files
 }
 
+// PublishToken is the token in [TokenFile] that may publish under example.com.
 const PublishToken = "publisher-Zk3uVq8w"
 
 // TokenFile writes a file for --auth-file in which one token may publish.
@@ -79,7 +82,7 @@ func TokenFile(t *testing.T) string {
 	return file
 }
 
-// StoredObjects returns the objects that a node holds on its disk, by target.
+// StoredObjects returns the objects on a node's disk, by target.
 func StoredObjects(t *testing.T, c *harness.Cluster, node string) map[string][]byte {
 	t.Helper()
 	root := filepath.Join(c.DataDir(node), "objects")
@@ -114,6 +117,7 @@ func CorruptAll(t *testing.T, c *harness.Cluster, node string, objects map[strin
 	}
 }
 
+// Tail returns the last lines of text.
 func Tail(text string, lines int) string {
 	all := strings.Split(text, "\n")
 	return strings.Join(all[max(0, len(all)-lines):], "\n")

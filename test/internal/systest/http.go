@@ -12,14 +12,14 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// Response is a response that was read whole.
+// Response is an HTTP response with its complete body.
 type Response struct {
 	Status int
 	Header http.Header
 	Body   string
 }
 
-// Fetch asks for url; an answer that was cut is an error.
+// Fetch sends a GET request to url. A truncated response is an error.
 func Fetch(t *testing.T, url string) (Response, error) {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
@@ -35,9 +35,10 @@ func Fetch(t *testing.T, url string) (Response, error) {
 	return Response{resp.StatusCode, resp.Header, string(body)}, err
 }
 
+// ErrNotFound is returned by [Digest] for status 404.
 var ErrNotFound = errors.New("404")
 
-// Digest reads url whole and returns the digest of the body; errAbsent for 404.
+// Digest returns the SHA-256 hash of the response body for url.
 func Digest(ctx context.Context, url string) ([32]byte, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
@@ -60,7 +61,7 @@ func Digest(ctx context.Context, url string) ([32]byte, error) {
 	return sha256.Sum256(body), nil
 }
 
-// Get returns status and text of an answer.
+// Get requests a target from p and returns the status and body.
 func Get(p *harness.Process, name string) (status int, text string, err error) {
 	resp, err := p.Client().Get(p.URL() + "/" + name)
 	if err != nil {

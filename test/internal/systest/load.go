@@ -18,13 +18,13 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// MaxFailures is how many failed requests a load describes.
+// MaxFailures limits how many failed requests a [Load] describes.
 const MaxFailures = 10
 
-// Objects is what upstream has: the digest of each object by target.
+// Objects maps each target to the SHA-256 hash of its content.
 type Objects map[string][32]byte
 
-// AddModules makes so many modules, with zips of about size bytes, that upstream has.
+// AddModules adds n modules to upstream, with zips of about size bytes.
 func AddModules(t *testing.T, fake *upstreamtest.Server, name string, n int, size int64) []upstreamtest.Module {
 	t.Helper()
 	var all []upstreamtest.Module
@@ -35,7 +35,7 @@ func AddModules(t *testing.T, fake *upstreamtest.Server, name string, n int, siz
 	return all
 }
 
-// Place puts modules on all their replicas.
+// Place stores modules on all their replicas.
 func Place(t *testing.T, c *harness.Cluster, fake *upstreamtest.Server, all []upstreamtest.Module) Objects {
 	t.Helper()
 	for _, m := range all {
@@ -44,6 +44,7 @@ func Place(t *testing.T, c *harness.Cluster, fake *upstreamtest.Server, all []up
 	return ObjectsOf(fake, all)
 }
 
+// ObjectsOf returns the modules' .info, .mod and .zip files.
 func ObjectsOf(fake *upstreamtest.Server, all []upstreamtest.Module) Objects {
 	objects := Objects{}
 	for _, m := range all {
@@ -54,8 +55,7 @@ func ObjectsOf(fake *upstreamtest.Server, all []upstreamtest.Module) Objects {
 	return objects
 }
 
-// Load is clients that ask gateways for objects, one after the other without a
-// pause, as the go command would: what fails is not tried again.
+// Load is a set of clients that request objects from gateways. Like the go command, they never retry.
 type Load struct {
 	Stopping atomic.Bool
 	Clients  sync.WaitGroup
@@ -66,17 +66,17 @@ type Load struct {
 	failed   int
 }
 
-// Request is one that a load has made.
+// Request records one request of a [Load].
 type Request struct {
 	Name  string
 	Start time.Time
 	Took  time.Duration
 }
 
-// Chooser draws what a client asks for next.
+// Chooser selects a client's next target and its expected hash.
 type Chooser func(*rand.Rand) (name string, want [32]byte)
 
-// Any draws one of the objects.
+// Any selects objects at random.
 func (o Objects) Any() Chooser {
 	names := slices.Sorted(maps.Keys(o))
 	return func(random *rand.Rand) (string, [32]byte) {
@@ -85,10 +85,11 @@ func (o Objects) Any() Chooser {
 	}
 }
 
+// Pick returns a random element.
 func Pick[T any](random *rand.Rand, from []T) T { return from[random.IntN(len(from))] }
 
-// StartLoad lets clients ask until finish, each time another of the gateways. Those of a long run never
-// pause; in short ones the clients of several tests share the machine.
+// StartLoad starts clients that send requests to random gateways until [Load.Finish].
+// With -short they pause between requests, because several tests share the machine.
 func StartLoad(t *testing.T, clients int, next Chooser, gateways ...*harness.Process) *Load {
 	t.Helper()
 	l, pause := &Load{}, time.Duration(0)
@@ -114,7 +115,7 @@ func (l *Load) ask(gateway *harness.Process, name string, want [32]byte) {
 	l.Note(name, start, FetchWhole(gateway, name, want))
 }
 
-// Note counts a request that has ended.
+// Note records a completed request.
 func (l *Load) Note(name string, start time.Time, err error) {
 	took := time.Since(start)
 	l.mu.Lock()
@@ -129,7 +130,7 @@ func (l *Load) Note(name string, start time.Time, err error) {
 	}
 }
 
-// FetchWhole reads an object whole and compares it.
+// FetchWhole downloads an object and checks its hash.
 func FetchWhole(gateway *harness.Process, name string, want [32]byte) error {
 	resp, err := gateway.Client().Get(gateway.URL() + "/" + name)
 	if err != nil {
@@ -154,8 +155,7 @@ func FetchWhole(gateway *harness.Process, name string, want [32]byte) error {
 	return nil
 }
 
-// ReadAll reads all objects through one gateway, one after the other, and
-// returns how long each took, shortest first.
+// ReadAll downloads all objects sequentially and returns the latencies in ascending order.
 func ReadAll(t *testing.T, gateway *harness.Process, objects Objects) []time.Duration {
 	t.Helper()
 	var took []time.Duration
@@ -170,7 +170,7 @@ func ReadAll(t *testing.T, gateway *harness.Process, objects Objects) []time.Dur
 	return took
 }
 
-// ReadTogether is readAll for many objects at once.
+// ReadTogether downloads all objects concurrently.
 func ReadTogether(t *testing.T, gateway *harness.Process, objects Objects) {
 	t.Helper()
 	names := make(chan string)
@@ -205,13 +205,14 @@ func WantFetchedOnce(t *testing.T, c *harness.Cluster, fake *upstreamtest.Server
 	}
 }
 
-// More waits until so many requests more have been answered.
+// More waits for n more requests to complete.
 func (l *Load) More(t *testing.T, n int) {
 	t.Helper()
 	want := l.Count() + n
 	Eventually(t, fmt.Sprintf("%d requests more", n), func() bool { return l.Count() >= want })
 }
 
+// Count returns the number of completed requests.
 func (l *Load) Count() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -231,7 +232,7 @@ func (l *Load) Answered(from, to time.Time) int {
 	return n
 }
 
-// Finish ends the load; a request that failed fails the test.
+// Finish stops the clients and fails the test if any request failed.
 func (l *Load) Finish(t *testing.T) {
 	t.Helper()
 	l.Stopping.Store(true)
@@ -241,8 +242,8 @@ func (l *Load) Finish(t *testing.T) {
 	}
 }
 
-// Report logs how long the requests took that began between from and to; for
-// objects of the kind that some names, nil for all.
+// Report logs the latency of requests that started between from and to.
+// If some is not nil, it selects the targets to include.
 func (l *Load) Report(t *testing.T, what string, from, to time.Time, some func(name string) bool) {
 	t.Helper()
 	l.mu.Lock()

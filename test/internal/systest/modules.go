@@ -45,8 +45,11 @@ import (
 )
 `
 
+// SamplePseudoVersion is the version of branch main of example.com/m in [NewSampleUpstream].
 const SamplePseudoVersion = "v1.2.1-0.20240102030405-0123456789ab"
 
+// NewSampleUpstream starts an upstream whose modules cover retractions, prereleases, pseudo-versions,
+// +incompatible versions, uppercase paths and dependencies.
 func NewSampleUpstream(t *testing.T) *upstreamtest.Server {
 	t.Helper()
 	mods, err := upstreamtest.ParseModules([]byte(strings.ReplaceAll(sampleModules, "!not/!big", "Not/Big")))
@@ -59,8 +62,8 @@ func NewSampleUpstream(t *testing.T) *upstreamtest.Server {
 	return fake
 }
 
-// NewGo is a go command with an empty cache that trusts fake's checksum
-// database only, and cannot reach the world outside.
+// NewGo returns a go command with an empty module cache. It trusts only fake's checksum database
+// and can reach only loopback addresses.
 func NewGo(t *testing.T, fake *upstreamtest.Server, goproxy string, env ...string) *harness.Go {
 	t.Helper()
 	g := harness.NewGo(t, append([]string{
@@ -71,8 +74,7 @@ func NewGo(t *testing.T, fake *upstreamtest.Server, goproxy string, env ...strin
 	return g
 }
 
-// FourVersions are one version that is known when the database begins to lie, and others
-// that are not.
+// FourVersions returns v1.0.0 through v1.3.0 of example.com/m.
 func FourVersions() []upstreamtest.Module {
 	var all []upstreamtest.Module
 	for _, version := range []string{"v1.0.0", "v1.1.0", "v1.2.0", "v1.3.0"} {

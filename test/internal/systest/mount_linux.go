@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// MountTmpfs mounts a file system of so many bytes. Without permission the test is skipped,
-// and fails in CI. It cannot be made smaller than what is in it.
+// MountTmpfs mounts a file system of the given size. Without permission, it skips the test, or fails it in CI.
+// The file system cannot be resized below its contents.
 func MountTmpfs(t *testing.T, dir string, bytes int64) (resize func(bytes int64) error) {
 	t.Helper()
 	size := func(n int64) string { return fmt.Sprintf("size=%d", n) }

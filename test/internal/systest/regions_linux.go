@@ -12,19 +12,21 @@ import (
 	"github.com/ringmod/ringmod/test/wan"
 )
 
-// Regions is a cluster of regions, each at a site of its own with two nodes, a
-// gateway, and a door of its own to the one upstream.
+// Regions is a multi-region cluster. Each region is a WAN site with two nodes, a gateway and a local
+// listener for the shared upstream.
 type Regions struct {
 	*wan.WAN
 
 	Fake     *upstreamtest.Server
 	Cluster  *harness.Cluster
 	Gateways []*harness.Process // one for each site
-	Ports    []uint16           // of the nodes' services
+	Ports    []uint16           // gRPC ports of the nodes
 }
 
+// RegionName returns the name of the region at a site.
 func RegionName(site int) string { return fmt.Sprintf("r%d", site+1) }
 
+// StartRegions starts a multi-region cluster and waits for membership to converge.
 func StartRegions(t *testing.T, regions int, path wan.Path) *Regions {
 	t.Helper()
 	w := &Regions{WAN: wan.New(t, regions, path, 1), Fake: upstreamtest.NewUnstarted(t), Cluster: harness.NewCluster(t)}

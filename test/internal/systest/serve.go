@@ -12,12 +12,13 @@ import (
 	"github.com/ringmod/ringmod/test/harness"
 )
 
-// ShortTimeouts are timeouts for tests: long enough for a loaded machine to answer, as
-// only the rows about silence wait for them.
-var ShortTimeouts = upstream.Timeouts{ //nolint:gochecknoglobals // a constant in all but name
+// ShortTimeouts are upstream timeouts that a loaded machine can meet. Only tests of an unresponsive
+// upstream wait for them.
+var ShortTimeouts = upstream.Timeouts{ //nolint:gochecknoglobals // never modified
 	Connect: 10 * time.Second, TLS: 10 * time.Second, Header: 10 * time.Second, Stall: 3 * time.Second, Retry: 500 * time.Millisecond,
 }
 
+// SumdbName is the name of the fake upstream's checksum database.
 const SumdbName = "sum.upstream.test"
 
 // ServeVerifying starts ringmod in front of fake and its checksum database.
@@ -28,12 +29,11 @@ func ServeVerifying(t *testing.T, fake *upstreamtest.Server, dir string, flags .
 	}, flags...)...)
 }
 
-// NoSpool keeps a gateway from keeping zips for a while, so that each request for
-// one goes to a node.
-var NoSpool = []string{"TMPDIR=/nonexistent"} //nolint:gochecknoglobals // a constant in all but name
+// NoSpool is an environment that disables a gateway's spool, so that every zip request goes to a node.
+var NoSpool = []string{"TMPDIR=/nonexistent"} //nolint:gochecknoglobals // never modified
 
-// StartCluster starts nodes n1, n2 … and gateways g1, g2 … on loopback, every
-// second one without a spool, and waits until they know each other.
+// StartCluster starts nodes n1, n2, ... and gateways g1, g2, ... on loopback, and waits for membership
+// to converge. Even-numbered gateways have no spool.
 func StartCluster(t *testing.T, fake *upstreamtest.Server, nodes, gateways int, flags ...string) (*harness.Cluster, []*harness.Process) {
 	t.Helper()
 	c := harness.NewCluster(t, slices.Concat([]string{"--upstream", fake.URL}, flags)...)
@@ -82,7 +82,7 @@ func loggedUnresponsive(p *harness.Process, node string) bool {
 	return false
 }
 
-// WaitForCopies waits until each object lies on all its replicas.
+// WaitForCopies waits until each object is stored on all its replicas.
 func WaitForCopies(t *testing.T, c *harness.Cluster, objects Objects) {
 	t.Helper()
 	Within(t, 2*time.Minute, "every replica has its copies", func() error {

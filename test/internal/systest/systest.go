@@ -6,6 +6,7 @@ import (
 	"flag"
 	"os"
 	"runtime"
+	"syscall"
 	"testing"
 
 	"github.com/ringmod/ringmod/test/harness"
@@ -27,6 +28,36 @@ func Main(m *testing.M) {
 		_ = flag.Set("test.parallel", shortParallel)
 	}
 	_ = os.Setenv("RINGMOD_DISK_LIMIT", "2GiB") // keeps status independent of this machine's free space
+	var err error
+	if machine, err = os.Open(".."); err == nil {
+		err = lockMachine(syscall.LOCK_SH)
+	}
+	if err != nil {
+		panic(err)
+	}
 	defer harness.RemoveBinary()
 	m.Run()
+}
+
+// machine is the test directory, which serves as a lock between the test processes of one source tree.
+// Each running package holds a shared lock.
+var machine *os.File //nolint:gochecknoglobals // one lock per process
+
+func lockMachine(mode int) error {
+	return os.NewSyscallError("flock", syscall.Flock(int(machine.Fd()), mode))
+}
+
+// Alone waits for the other packages that use [Main] to finish, and keeps new ones from starting until the
+// test ends. Use it in a sequential test that fails if a healthy node responds late.
+func Alone(t *testing.T) {
+	t.Helper()
+	t.Log("waiting for other system tests to finish")
+	if err := lockMachine(syscall.LOCK_EX); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := lockMachine(syscall.LOCK_SH); err != nil {
+			t.Error(err)
+		}
+	})
 }

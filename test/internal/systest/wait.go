@@ -12,7 +12,13 @@ const Timeout = 30 * time.Second
 // Eventually polls cond until it is true, and fails the test after [Timeout].
 func Eventually(t testing.TB, what string, cond func() bool) {
 	t.Helper()
-	Within(t, Timeout, what, func() error {
+	EventuallyWithin(t, Timeout, what, cond)
+}
+
+// EventuallyWithin is [Eventually] with a different limit.
+func EventuallyWithin(t testing.TB, limit time.Duration, what string, cond func() bool) {
+	t.Helper()
+	Within(t, limit, what, func() error {
 		if !cond() {
 			return errors.New("condition is false")
 		}
