@@ -18,7 +18,7 @@ const largeZip = 64 << 20
 // what is private.
 func (n *Node) ahead(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	if !n.cfg.Readahead {
-		return nil, &cache.Error{Reason: cache.Busy, Text: "nothing is fetched ahead here (--readahead off)"}
+		return nil, &cache.Error{Reason: cache.Busy, Text: "readahead is disabled on this node (--readahead off)"}
 	}
 	req.Whole = true
 	why := n.spares(req.Target)

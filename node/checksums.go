@@ -26,11 +26,11 @@ func (n *Node) checksum(ctx context.Context, req cache.Request) (*cache.Object, 
 	t := req.Target
 	db := n.database(t.DB)
 	if db == nil {
-		return nil, &cache.Error{Reason: cache.NotCached, Text: "checksum database " + t.DB + " is not served here"}
+		return nil, &cache.Error{Reason: cache.NotCached, Text: "checksum database " + t.DB + " is not served by this proxy"}
 	}
 	if n.files.IsPrivate(t) {
 		host, _, _ := strings.Cut(t.Path, "/")
-		return nil, &cache.Error{Reason: cache.Denied, Text: t.Path + " is private here (--private) and is not looked up in a checksum database; run: go env -w GONOSUMDB=" + host}
+		return nil, &cache.Error{Reason: cache.Denied, Text: t.Path + " matches --private on this proxy, so it is not looked up in a checksum database; run: go env -w GONOSUMDB=" + host}
 	}
 	if t.Kind.Immutable() {
 		held, err := n.files.Open(ctx, t)

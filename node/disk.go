@@ -30,24 +30,24 @@ func RegisterDisk(reg prometheus.Registerer, usage func() store.Usage) {
 }
 
 func tellDisk(u store.Usage, tell counts.Tell) {
-	tell("ringmod_disk_objects", "Objects on the disk.", float64(u.Objects))
-	tell("ringmod_disk_bytes", "Bytes that count against the limit: objects, index, and what is reserved.", float64(u.Taken))
-	tell("ringmod_disk_reserved_bytes", "Bytes reserved for objects that are being written.", float64(u.Reserved))
-	tell("ringmod_disk_limit_bytes", "Bytes that may be taken, which is less when others fill the file system; 0 is any.", float64(u.Limit))
-	tell("ringmod_disk_hot_bytes", "Of the bytes that count, copies of what other nodes own and many ask for.", float64(u.Hot))
-	tell("ringmod_disk_read_only", "1 while the disk is full or failing, so that nothing new is stored.", one(u.ReadOnly))
-	tell("ringmod_disk_dead", "1 while the disk cannot be read, so that nothing on it is served.", one(u.Dead))
+	tell("ringmod_disk_objects", "Number of objects stored on disk.", float64(u.Objects))
+	tell("ringmod_disk_bytes", "Bytes counted against the disk limit, including objects, the index and reservations.", float64(u.Taken))
+	tell("ringmod_disk_reserved_bytes", "Bytes reserved for writes in progress.", float64(u.Reserved))
+	tell("ringmod_disk_limit_bytes", "Effective disk limit in bytes, which shrinks as other files fill the file system (0 means unlimited).", float64(u.Limit))
+	tell("ringmod_disk_hot_bytes", "Bytes used by hot copies of popular objects that other nodes own, included in ringmod_disk_bytes.", float64(u.Hot))
+	tell("ringmod_disk_read_only", "Whether the disk is full or failing and accepts no new objects (1 or 0).", one(u.ReadOnly))
+	tell("ringmod_disk_dead", "Whether the disk is unreadable and serves no objects (1 or 0).", one(u.Dead))
 	unused := math.Inf(1)
 	if u.EvictedLately() {
 		unused = u.Unused.Seconds()
 	}
 	tell("ringmod_disk_evicted_unused_seconds",
-		"How long the version had not been used that was evicted last for want of room, +Inf when none was for an hour: less than a day means that the cache is too small.", unused)
+		"Idle time in seconds of the version most recently evicted to free space, or +Inf if none was evicted in the last hour. Less than a day indicates that the cache is too small.", unused)
 	tell("ringmod_disk_evicted_unarchived_objects_total", "Objects evicted before they were archived.", float64(u.EvictedUnarchived))
 	for class, e := range u.Evicted {
 		name := store.Class(class).String()
-		tell("ringmod_disk_evicted_objects_total", "Objects evicted for want of room, by class (orphaned, public, private, lasting).", float64(e.Objects), "class", name)
-		tell("ringmod_disk_evicted_bytes_total", "Bytes of the objects evicted for want of room, by class.", float64(e.Bytes), "class", name)
+		tell("ringmod_disk_evicted_objects_total", "Objects evicted to free space, by class (orphaned, public, private, lasting).", float64(e.Objects), "class", name)
+		tell("ringmod_disk_evicted_bytes_total", "Bytes evicted to free space, by class.", float64(e.Bytes), "class", name)
 	}
 }
 

@@ -32,7 +32,7 @@ func (n *Node) Holding(ctx context.Context, t target.Target) (*ringmodv1.Holding
 		h.Copy, err = n.documentCopy(t)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		n.cfg.Logger.ErrorContext(ctx, "reading the entry of an object", "key", t.String(), "err", err)
+		n.cfg.Logger.ErrorContext(ctx, "failed to read index entry", "key", t.String(), "err", err)
 		return nil, fault.Unreadable(err)
 	}
 	if archive, ok := n.cfg.Archive.(route.Authority); ok {

@@ -1,35 +1,34 @@
-// Package node holds module versions and fetches what it lacks: it sends each kind of request
-// to the package that answers it. Each of these imports only those that stand further down:
+// Package node implements a cache node, which serves stored module versions and fetches missing ones.
 //
-//   - internal/serve offers a node over gRPC;
-//   - internal/document answers what changes at upstream: lists, @latest and queries;
-//   - internal/fill gets, verifies and stores immutable objects, once however many ask;
-//   - internal/route decides which nodes are asked before upstream;
-//   - internal/jobs runs fills and refreshes, and remembers their failures;
-//   - internal/local has what is held, or on its way to the disk;
-//   - internal/fault has the errors of a node.
+// It dispatches each request to one of these packages. Each imports only those listed below it:
 //
-// # Promises
+//   - internal/serve exposes a node over gRPC.
+//   - internal/document serves mutable data: version lists, @latest and queries.
+//   - internal/fill fetches, verifies and stores immutable objects, once for all concurrent requests.
+//   - internal/route selects the nodes to try before upstream.
+//   - internal/jobs runs fills and refreshes and caches their failures.
+//   - internal/local reads and writes local objects, including pending writes.
+//   - internal/fault defines a node's errors.
 //
-//   - No byte of an object that did not verify is ever the last byte that a
-//     caller gets: a zip's last 64 KiB are held back until length, zip rules and
-//     checksum database agree; small objects are held back whole.
-//   - NotFound and Gone are upstream's word, remembered for 60 s and 10 min by the
-//     node that has heard it, and no longer by those that it tells. No other failure
-//     is remembered as absence.
-//   - A fill belongs to the node, not to the caller that started it. What is held never
-//     waits for one, and a .info or .mod never fetches a zip.
-//   - With Config.Copier, no caller has all of what a fill brings before a second node
-//     has it, unless there is none that takes it: then it gets it all the same.
-//   - What an operator has purged (Config.Purges) is absent, in lists too, and @latest is
-//     resolved without it. The records of checksum databases stay.
-//   - A disk that is full or failing is no reason to fail a caller: what was got is
-//     passed on, a zip from memory, of which Config.Spool bounds the sum. A zip that
-//     does not fit in there at all is Busy. One that had to make room as soon as it was
-//     stored is read from the file that the fill has open.
-//   - What is new does not wait for a disk that hangs. A call that waits for it is silent, so that
-//     the caller goes to another node; fills and refreshes that do end with Abandon.
-//   - Private names never go to a checksum database.
+// # Guarantees
+//
+//   - A caller never receives all of an unverified object. The last 64 KiB of a zip are withheld
+//     until its length, structure and checksum are verified. Small objects are withheld entirely.
+//   - NotFound and Gone come from upstream. The node that received them caches them for 60 seconds
+//     and 10 minutes respectively, and passing them on never extends that time. No other failure
+//     is cached as a missing module.
+//   - A fill belongs to the node, not to the caller that started it. Cache hits never wait for a
+//     fill, and a request for a .info or .mod file never fetches a zip.
+//   - With Config.Copier, a response from a fill completes only after a second node has the object,
+//     unless no node accepts it.
+//   - Purged versions (Config.Purges) are not served, listed or considered for @latest. Their
+//     checksum database records remain.
+//   - A full or failing disk does not fail requests. Fetched objects are still served, zips from
+//     memory up to a total of Config.Spool; a larger zip fails with Busy. A zip that is evicted
+//     right after it is stored is read from the fill's open file.
+//   - New objects do not wait for a hung disk. A call that does wait for it sends no heartbeats, so
+//     the caller fails over to another node. Abandon ends fills and refreshes that are stuck on it.
+//   - Private module paths are never sent to a checksum database.
 package node
 
 import (
@@ -275,9 +274,9 @@ func (n *Node) take(ctx context.Context, t target.Target, obj *cache.Object, rep
 	}
 	switch {
 	case t.Kind.Sumdb() && !t.Kind.Immutable():
-		return fmt.Errorf("%s is not taken over", t.Kind)
+		return fmt.Errorf("objects of kind %s cannot be replicated", t.Kind)
 	case t.Kind.Sumdb() && n.database(t.DB) == nil:
-		return fmt.Errorf("checksum database %s is not served here", t.DB)
+		return fmt.Errorf("checksum database %s is not served by this proxy", t.DB)
 	case t.Kind.Immutable():
 		return n.fills.Take(ctx, t, obj, replaces)
 	default:

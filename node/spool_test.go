@@ -309,7 +309,7 @@ func TestZipTooLargeForMemory(t *testing.T) {
 	for _, unknown := range []bool{false, true} {
 		n := newBroken(t, &brokenDisk{step: "create", err: syscall.ENOSPC}, &gated{zip: zip, unknown: unknown}, 200_000)
 		_, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(zipName)})
-		if cache.ReasonOf(err) != cache.Busy || !strings.Contains(err.Error(), "too large to be passed on") {
+		if cache.ReasonOf(err) != cache.Busy || !strings.Contains(err.Error(), "too large") {
 			t.Errorf("unknown length %v: %v, want %v that says why", unknown, err, cache.Busy)
 		}
 	}

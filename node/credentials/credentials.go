@@ -1,36 +1,32 @@
-// Package credentials knows what opens the repositories of private modules: a file of
-// patterns (--credentials) and a configuration for git (--git-config).
+// Package credentials loads the credentials for private module repositories from a pattern file
+// (--credentials) and a git configuration file (--git-config).
 //
-// The file is YAML, patterns as in GOPRIVATE with what is to be shown for them:
+// The pattern file is YAML that maps GOPRIVATE patterns to credentials:
 //
-//	git.example.com/team/*:              # the host may hold no *, ? or [ unless "host" is given
-//	  login: bot                         # with a password, sent over https and nothing else
-//	  password: file:/run/secrets/bot    # inline, or file: and a path, relative to this file's folder
+//	git.example.com/team/*:              # a wildcard in the host name requires "host"
+//	  login: bot                         # with a password, sent only over HTTPS
+//	  password: file:/run/secrets/bot    # inline, or file:PATH relative to this file
 //	git.example.com/ops:
-//	  token: glpat-…                     # a password whose login hardly any host looks at
+//	  token: glpat-…                     # a password for hosts that ignore the login
 //	  host: [git.example.com, src.example.com:8443]
 //	git.example.com/infra:
-//	  ssh-key: file:id_ed25519           # the repositories are reached by SSH then
+//	  ssh-key: file:id_ed25519           # fetch these repositories over SSH
 //	  known-hosts: file:known_hosts
 //	  ssh-user: git                      # the default
-//	  ssh-host: git.example.com:2222     # default: the host of the pattern
+//	  ssh-host: git.example.com:2222     # default: the pattern's host
 //
-// What it promises:
+// # Guarantees
 //
-//   - The most specific pattern that matches a module decides alone: the one of most
-//     path elements, of these the one with most characters that stand for themselves, of
-//     these the first in the file. Nothing of another pattern is used for the module.
-//   - A pattern must be private, too (Config.Private), or it is refused: what needs
-//     credentials is not for proxies to know. A module that is not private gets none.
-//   - Login and password are for the hosts of "host" alone, by default for the one the
-//     pattern begins with.
-//   - Both files, and those that "file:" names, are read at each use, so a change
-//     counts at once. What has become unusable is logged, once, and what was good last
-//     stays in use.
-//   - A file that holds a secret itself and that everybody on the machine may read is
-//     refused; one that "file:" names is warned of only, as some orchestrators mount
-//     secrets like that.
-//   - No error and no log line holds a value of the file.
+//   - Only the most specific matching pattern applies to a module: the one with the most path
+//     elements, then the most literal characters, then the first in the file.
+//   - A pattern that Config.Private does not cover is rejected, so that paths that need credentials
+//     are not sent to proxies. Public modules get no credentials.
+//   - A login and password are sent only to the hosts in "host", by default the pattern's host.
+//   - Both files, and those referenced by "file:", are read on each use, so changes apply
+//     immediately. An invalid change is logged once, and the last valid content stays in use.
+//   - A world-readable file with inline secrets is rejected. A world-readable "file:" target only
+//     causes a warning, because some orchestrators mount secrets that way.
+//   - Errors and logs never contain secrets from the file.
 package credentials
 
 import (
@@ -123,7 +119,7 @@ func checkGit(file string, data []byte) error {
 	cmd.Stdin, cmd.Dir = bytes.NewReader(data), filepath.Dir(file)
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + os.DevNull, "GIT_CONFIG_NOSYSTEM=1", "LC_ALL=C"}
 	if cmd.Run() != nil { // what it prints may hold a secret
-		return errors.New("'git config --file " + file + " --list' does not understand it")
+		return errors.New("invalid git configuration; check it with 'git config --file " + file + " --list'")
 	}
 	return nil
 }

@@ -110,42 +110,42 @@ git.example.com/d: {ssh-key: "file:key", ssh-user: gogs, ssh-host: "src.example.
 func TestBadFiles(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct{ text, want string }{
-		{"hunter2", "line 1: write KEY: VALUE"},
-		{"git.example.com: hunter2", "line 1: want login and password, token or ssh-key"},
+		{"hunter2", "line 1: expected KEY: VALUE"},
+		{"git.example.com: hunter2", "line 1: expected login and password, token or ssh-key"},
 		{"git.example.com:\n  hunter2: x", "line 2: unknown key"},
-		{"git.example.com: {token: [hunter2]}", "want some text"},
-		{"git.example.com: {token: ''}", "want some text"},
-		{"git.example.com: {token: ~}", "want some text"},
-		{"git.example.com: {token: a, token: hunter2}", "twice"},
+		{"git.example.com: {token: [hunter2]}", "expected a non-empty string"},
+		{"git.example.com: {token: ''}", "expected a non-empty string"},
+		{"git.example.com: {token: ~}", "expected a non-empty string"},
+		{"git.example.com: {token: a, token: hunter2}", "duplicate key"},
 		{"git.example.com: {token: a, login: x, password: hunter2}", "both"},
-		{"git.example.com: {password: hunter2}", "go together"},
-		{"git.example.com: {login: x}", "neither"},
-		{"git.example.com: {}", "neither"},
+		{"git.example.com: {password: hunter2}", "set together"},
+		{"git.example.com: {login: x}", "needs a password"},
+		{"git.example.com: {}", "needs a password"},
 		{"git.example.com: {login: x, password: 'hunter2 is long'}", "space"},
 		{"git.example.com: {login: x, password: \"hunter2\\nmachine other\"}", "space"},
 		{"git.example.com: {ssh-key: hunter2}", "file:PATH"},
 		{"git.example.com: {token: 'file:/does/not/exist'}", "no such file"},
 		{"other.example.com: {token: hunter2}", "other.example.com is not private: add it to --private"},
 		{"'*': {token: hunter2}", "is not private"},
-		{"'*.corp.example.com': {token: hunter2}", "say with host"},
-		{"git.example.com: {token: hunter2, host: 'https://git.example.com'}", "want a host"},
-		{"git.example.com: {token: hunter2, host: 'a b'}", "want a host"},
-		{"git.example.com: {token: hunter2, host: '-oProxyCommand=x'}", "want a host"},
-		{"git.example.com,github.com/acme: {token: hunter2}", "one pattern"},
-		{"https://git.example.com: {token: hunter2}", "one pattern"},
-		{"git.example.com/[: {token: hunter2}", "one pattern"},
+		{"'*.corp.example.com': {token: hunter2}", "set host"},
+		{"git.example.com: {token: hunter2, host: 'https://git.example.com'}", "host:port"},
+		{"git.example.com: {token: hunter2, host: 'a b'}", "host:port"},
+		{"git.example.com: {token: hunter2, host: '-oProxyCommand=x'}", "host:port"},
+		{"git.example.com,github.com/acme: {token: hunter2}", "single GOPRIVATE pattern"},
+		{"https://git.example.com: {token: hunter2}", "single GOPRIVATE pattern"},
+		{"git.example.com/[: {token: hunter2}", "single GOPRIVATE pattern"},
 		{"https://git.example.com/team/: {token: hunter2}", "write git.example.com/team"},
 		{"git.example.com/lib@v1.2.3: {token: hunter2}", "write git.example.com/lib"},
-		{"hunter2: {token: t}", "line 1: want one pattern"},
-		{"git.example.com/team/...: {token: a}\nGit.example.com/team: {token: hunter2}", "line 2: the pattern git.example.com/team is there twice"},
-		{"git.example.com:\n  token: /run/hunter2", "line 2: a token that begins with /, ~/ or $"},
-		{"git.example.com: {token: ~/hunter2}", "write file:PATH"},
-		{"git.example.com: {token: $hunter2}", "write file:PATH"},
-		{"git.example.com: {login: x, password: /run/secrets/hunter2}", "write file:PATH"},
-		{"git.example.com: {login: x, password: '${hunter2}'}", "write file:PATH"},
-		{"git.example.com: {token: \"hunter2\\u200b\"}", "white space or a control character"},
-		{"git.example.com: {login: 'a hunter2', password: x}", "a login with a space"},
-		{"git.example.com: {ssh-key: \"-----BEGIN PUBLIC KEY-----\\naHVudGVyMg==\\n-----END PUBLIC KEY-----\"}", "no private key"},
+		{"hunter2: {token: t}", "line 1: expected a single GOPRIVATE pattern"},
+		{"git.example.com/team/...: {token: a}\nGit.example.com/team: {token: hunter2}", "line 2: duplicate pattern git.example.com/team"},
+		{"git.example.com:\n  token: /run/hunter2", "line 2: a token that starts with /, ~/ or $"},
+		{"git.example.com: {token: ~/hunter2}", "file:PATH"},
+		{"git.example.com: {token: $hunter2}", "file:PATH"},
+		{"git.example.com: {login: x, password: /run/secrets/hunter2}", "file:PATH"},
+		{"git.example.com: {login: x, password: '${hunter2}'}", "file:PATH"},
+		{"git.example.com: {token: \"hunter2\\u200b\"}", "whitespace or a control character"},
+		{"git.example.com: {login: 'a hunter2', password: x}", "login must not contain spaces"},
+		{"git.example.com: {ssh-key: \"-----BEGIN PUBLIC KEY-----\\naHVudGVyMg==\\n-----END PUBLIC KEY-----\"}", "not a PEM private key"},
 	} {
 		_, err := open(t, test.text)
 		if err == nil || !strings.Contains(err.Error(), test.want) || strings.ContainsAny(err.Error(), "\n") {
@@ -252,7 +252,7 @@ func TestReadableByAll(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.For(t.Context(), "git.example.com/x")
-	if got := strings.Count(out.String(), "everybody on this machine may read a secret"); got != 1 || strings.Count(out.String(), "hunter2") > 0 {
+	if got := strings.Count(out.String(), "secret file is world-readable"); got != 1 || strings.Count(out.String(), "hunter2") > 0 {
 		t.Errorf("warned %d times, want once:\n%s", got, &out)
 	}
 }

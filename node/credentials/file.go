@@ -52,7 +52,7 @@ func (r *reader) parse(data []byte) ([]Entry, error) {
 		}
 		e := Entry{Pattern: spellings[0]}
 		if seen[e.Pattern] {
-			return nil, wrong(key, "the pattern "+e.Pattern+" is there twice")
+			return nil, wrong(key, "duplicate pattern "+e.Pattern)
 		}
 		seen[e.Pattern] = true
 		if err := r.entry(&e, key, nodes[i+1]); err != nil {
@@ -64,7 +64,7 @@ func (r *reader) parse(data []byte) ([]Entry, error) {
 		}
 	}
 	if r.inline && reload.ReadableByAll(r.file) {
-		return nil, errors.New("holds secrets and everybody on this machine may read it: chmod o= " + r.file)
+		return nil, errors.New("contains secrets but is world-readable; run chmod o= " + r.file)
 	}
 	return append(entries, others...), nil
 }
@@ -76,11 +76,11 @@ func (r *reader) pattern(key *yaml.Node) ([]string, error) {
 	spellings, err := patterns.One(key.Value)
 	switch {
 	case key.Kind != yaml.ScalarNode, err != nil && !strings.Contains(key.Value, "."): // which may be a secret that has lost its key
-		return nil, wrong(key, "want one pattern as in GOPRIVATE, such as git.example.com/team")
+		return nil, wrong(key, "expected a single GOPRIVATE pattern, such as git.example.com/team")
 	case err != nil:
-		return nil, wrong(key, "want one pattern as in GOPRIVATE: "+err.Error())
+		return nil, wrong(key, "expected a single GOPRIVATE pattern: "+err.Error())
 	case !module.MatchPrefixPatterns(r.private, spellings[0]):
-		return nil, wrong(key, "the pattern "+spellings[0]+" is not private: add it to --private, or its modules would be asked of proxies and checksum databases")
+		return nil, wrong(key, "pattern "+spellings[0]+" is not private: add it to --private so that its module paths are not sent to proxies and checksum databases")
 	}
 	return spellings, nil
 }
@@ -88,7 +88,7 @@ func (r *reader) pattern(key *yaml.Node) ([]string, error) {
 // entry reads what is to be shown for a pattern.
 func (r *reader) entry(e *Entry, key, fields *yaml.Node) error {
 	if fields.Kind != yaml.MappingNode {
-		return wrong(fields, "want login and password, token or ssh-key for "+e.Pattern)
+		return wrong(fields, "expected login and password, token or ssh-key for "+e.Pattern)
 	}
 	token := ""
 	secrets := map[string]*string{"password": &e.Password, "token": &token, "ssh-key": &e.SSHKey, "known-hosts": &e.KnownHosts}
@@ -97,7 +97,7 @@ func (r *reader) entry(e *Entry, key, fields *yaml.Node) error {
 	for i := 0; i+1 < len(fields.Content); i += 2 {
 		name, value := fields.Content[i], fields.Content[i+1]
 		if seen[name.Value] {
-			return wrong(name, "the same key twice")
+			return wrong(name, "duplicate key")
 		}
 		seen[name.Value] = true
 		var err error
@@ -108,7 +108,7 @@ func (r *reader) entry(e *Entry, key, fields *yaml.Node) error {
 		} else if name.Value == "host" {
 			e.Hosts, err = r.hosts(value)
 		} else { // the key may be a secret that has lost its key
-			err = wrong(name, "unknown key; want login, password, token, host, ssh-key, ssh-user, ssh-host or known-hosts")
+			err = wrong(name, "unknown key; expected login, password, token, host, ssh-key, ssh-user, ssh-host or known-hosts")
 		}
 		if err != nil {
 			return err
@@ -137,17 +137,17 @@ func (r *reader) complete(e *Entry, key *yaml.Node) error {
 	e.SSHUser = cmp.Or(e.SSHUser, "git")
 	switch {
 	case e.Password == "" && e.SSHKey == "":
-		return wrong(key, e.Pattern+" has neither a password, a token nor an ssh-key")
+		return wrong(key, e.Pattern+" needs a password, a token or an ssh-key")
 	case (e.Password == "") != (e.Login == ""):
-		return wrong(key, e.Pattern+": login and password go together")
+		return wrong(key, e.Pattern+": login and password must be set together")
 	case strings.ContainsFunc(e.Login, unusable):
-		return wrong(key, e.Pattern+": a login with a space or control character cannot be given to the go command")
+		return wrong(key, e.Pattern+": login must not contain spaces or control characters")
 	case len(e.Hosts) == 0:
-		return wrong(key, "the host in "+e.Pattern+" stands for many: say with host which one may see the credentials")
+		return wrong(key, "the host in "+e.Pattern+" contains a wildcard: set host to the hosts that may receive the credentials")
 	case e.SSHKey != "" && !hostPort.MatchString(e.SSHHost):
-		return wrong(key, e.Pattern+": ssh-host is no host or host:port")
+		return wrong(key, e.Pattern+": ssh-host must be a host or host:port")
 	case e.SSHKey != "" && !user.MatchString(e.SSHUser):
-		return wrong(key, e.Pattern+": ssh-user is no name of a user")
+		return wrong(key, e.Pattern+": ssh-user is not a valid user name")
 	}
 	return nil
 }
@@ -165,7 +165,7 @@ func (r *reader) hosts(value *yaml.Node) ([]string, error) {
 	var hosts []string
 	for _, each := range all {
 		if each.Kind != yaml.ScalarNode || !hostPort.MatchString(each.Value) {
-			return nil, wrong(each, "want a host or host:port, or a list of them")
+			return nil, wrong(each, "expected a host or host:port, or a list of them")
 		}
 		hosts = append(hosts, strings.ToLower(each.Value))
 	}
@@ -205,7 +205,7 @@ func unusable(c rune) bool { return unicode.IsSpace(c) || !unicode.IsGraphic(c) 
 
 func (r *reader) text(value *yaml.Node) (string, error) {
 	if value.Kind != yaml.ScalarNode || value.Value == "" || value.Tag == "!!null" {
-		return "", wrong(value, "want some text")
+		return "", wrong(value, "expected a non-empty string")
 	}
 	return value.Value, nil
 }
@@ -223,7 +223,7 @@ func (r *reader) secret(name string, value *yaml.Node) (string, error) {
 		}
 		place += " in " + file
 	} else if p := elsewhere[name]; p != nil && p.MatchString(text) {
-		return "", wrong(value, "a "+name+" that begins with /, ~/ or $ seems to be the name of a file or variable: write file:PATH; if it is the "+name+" itself, put it into a file")
+		return "", wrong(value, "a "+name+" that starts with /, ~/ or $ looks like a path or variable: use file:PATH; if this is the actual "+name+", store it in a file")
 	} else {
 		r.inline = r.inline || name != "known-hosts"
 	}
@@ -239,7 +239,7 @@ func usable(name, text string) (secret, problem string) {
 	switch name {
 	case "password", "token":
 		if strings.ContainsFunc(text, unusable) {
-			return "", " has white space or a control character in it: nothing but the " + name + " may be there, no comment and no second line"
+			return "", " contains whitespace or a control character: it must be the " + name + " alone, without comments or extra lines"
 		}
 	case "ssh-key":
 		for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
@@ -247,7 +247,7 @@ func usable(name, text string) (secret, problem string) {
 				return string(pem.EncodeToMemory(block)), ""
 			}
 		}
-		return "", " is no private key in PEM; a path is written file:PATH"
+		return "", " is not a PEM private key; to read it from a file, use file:PATH"
 	}
 	return text, ""
 }
@@ -266,7 +266,7 @@ func (r *reader) secretFile(name, file string, value *yaml.Node) (text, path str
 	}
 	if name != "known-hosts" && reload.ReadableByAll(file) && !r.warned[file] {
 		r.warned[file] = true
-		r.log.Warn("everybody on this machine may read a secret", "file", file)
+		r.log.Warn("secret file is world-readable", "file", file)
 	}
 	text = string(data)
 	if name == "password" || name == "token" {

@@ -115,20 +115,20 @@ func (d *Direct) environ(v *visit) []string {
 	return append(env, v.env...)
 }
 
-var errLimit = errors.New("the go command took too long")
+var errLimit = errors.New("the go command timed out")
 
-var errOutput = &cache.Error{Reason: cache.Broken, Source: source, Text: "the go command printed more than can be an answer"}
+var errOutput = &cache.Error{Reason: cache.Broken, Source: source, Text: "go command output exceeds the size limit"}
 
 // run runs the go command for t and reads the one JSON document that it prints.
 func (d *Direct) run(ctx context.Context, t target.Target, args ...string) (*found, error) {
 	v, err := d.equip(ctx, t)
 	if err != nil {
-		return nil, internal("preparing what the go command needs", err)
+		return nil, internal("preparing the go command's environment", err)
 	}
 	defer d.leave(ctx, v)
 	out, text, err := d.execute(ctx, t, v, d.cfg.Go, args...)
 	if errors.Is(err, exec.ErrNotFound) {
-		return nil, &cache.Error{Reason: cache.Broken, Source: source, Err: err, Text: "version control (direct) needs the go command, and there is none here: " +
+		return nil, &cache.Error{Reason: cache.Broken, Source: source, Err: err, Text: "fetching from version control (direct) requires the go command, which was not found: " +
 			"install go on this node, or put a module proxy before \"direct\" in --upstream"}
 	}
 	if ended, ok := errors.AsType[*cache.Error](err); ok {
@@ -137,7 +137,7 @@ func (d *Direct) run(ctx context.Context, t target.Target, args ...string) (*fou
 	tag, text := cutTag(text, t.Path)
 	var f found
 	if decoded := json.Unmarshal(out, &f); err == nil && decoded != nil {
-		return nil, internal("reading what the go command says", decoded)
+		return nil, internal("parsing go command output", decoded)
 	}
 	if err == nil && f.Error == "" || f.Zip != "" { // of go mod download, which may then fail to unpack it
 		d.origins.learn(t.Path, f.origin().URL)
@@ -223,9 +223,9 @@ func (d *Direct) ended(ctx context.Context) error {
 		return &copied
 	}
 	if errors.Is(cause, errLimit) {
-		return &cache.Error{Reason: cache.Slow, Source: source, Text: "version control did not answer in time", Err: context.DeadlineExceeded}
+		return &cache.Error{Reason: cache.Slow, Source: source, Text: "version control command timed out", Err: context.DeadlineExceeded}
 	}
-	return &cache.Error{Reason: cache.Slow, Source: source, Text: "the request was given up before the answer came", Err: ctx.Err()}
+	return &cache.Error{Reason: cache.Slow, Source: source, Text: "request canceled before a response arrived", Err: ctx.Err()}
 }
 
 // bounded passes on the first bytes that are written to it. More of them are no failure, so
@@ -249,14 +249,14 @@ func (b *bounded) Write(p []byte) (int, error) {
 }
 
 func internal(doing string, err error) error {
-	return &cache.Error{Reason: cache.Internal, Source: source, Text: "fetching from version control failed here", Err: errors.Join(errors.New(doing), err)}
+	return &cache.Error{Reason: cache.Internal, Source: source, Text: "internal error while fetching from version control", Err: errors.Join(errors.New(doing), err)}
 }
 
 func asError(err error) error {
 	if e, ok := errors.AsType[*cache.Error](err); ok {
 		return e
 	}
-	return internal("reading what the go command has made", err)
+	return internal("reading the downloaded file", err)
 }
 
 // modCache returns the module cache for a module. Clones that were opened with the credentials

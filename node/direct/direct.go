@@ -1,40 +1,37 @@
-// Package direct gets modules from the version control systems they live in, as
-// "direct" in GOPROXY means it, by running the go command in a sandbox.
+// Package direct fetches modules from version control, like "direct" in GOPROXY, by running the go
+// command in a sandbox.
 //
-// What it promises:
+// # Guarantees
 //
-//   - .info, .mod, list, latest and queries never make or fetch a zip, as far as the
-//     version control system allows.
-//   - A zip holds the files that 'go mod download' packs where git is not configured, whatever
-//     the operator's git configuration says, and however old the go command here is.
-//   - The go command sees nothing of the account that runs ringmod but what Config
-//     hands on: it has folders of its own (HOME, GOPATH, build cache), no GOENV, no
-//     GOFLAGS, and never another toolchain. It prompts for no password and uses no
-//     checksum database: node/verify does.
-//   - Credentials for a module are in files that only this account can read, in a folder
-//     of their own that ends with the command. A password goes over https to the hosts
-//     that it is for, a key is shown to its host, whose own key must be known: neither to
-//     where these redirect to, nor into a clone, an environment or a command line.
-//   - What credentials have opened serves modules of their pattern alone, also as a clone.
-//   - Clones are kept, so that the next version of a repository costs a fetch of what
-//     is new; together they stay below Config.Keep bytes, but for those in use.
-//   - A command, with all that it has started, ends with the caller's context and
-//     after a limit, and what it prints is bounded.
-//   - The host of a repository is asked when package polite lets it be. It is the one that the go
-//     command has named as a module's origin, and before that the first element of the
-//     module's path.
-//   - The go-import tag served for each path is stored and shared with other nodes. While the host is down, it is
-//     replayed; the repository may be at a private address only if the module is private.
-//   - Every error is a *cache.Error with a line for a developer, without credentials
-//     and without paths of this machine. Absence is only what the go command says in
-//     so many words; what it says otherwise, and we do not know, is trouble.
+//   - Requests for .info and .mod files, lists, @latest and queries never build or fetch a zip,
+//     where the version control system allows it.
+//   - A zip contains the files that 'go mod download' would pack with an unconfigured git,
+//     regardless of the operator's git configuration and the installed Go version.
+//   - The go command inherits only what Config passes from the account that runs ringmod. It has
+//     its own HOME, GOPATH and build cache, no GOENV or GOFLAGS, and never switches toolchains. It
+//     does not prompt for passwords or use a checksum database; the caller verifies the result.
+//   - Credentials are written to owner-only files in a temporary directory that is removed when the
+//     command exits. A password is sent only over HTTPS to its configured hosts. An SSH key is used
+//     only with its host, whose host key must be known. Credentials never reach redirect targets,
+//     clones, environment variables or command lines.
+//   - Data fetched with credentials, including clones, serves only modules that match their pattern.
+//   - Clones are kept so that later versions need only an incremental fetch. Their total size stays
+//     below Config.Keep, except for clones in use.
+//   - A command and its child processes are killed on timeout or when the caller's context ends.
+//     Its output is limited in size.
+//   - Commands wait for permission from package polite. The host is the module's origin as reported
+//     by the go command or, until that is known, the first element of the module path.
+//   - The go-import tag for each path is stored and shared with other nodes, and replayed while the
+//     host is down. It may then point to a private address only if the module is private.
+//   - Every error is a *cache.Error with a one-line message that contains no credentials or local
+//     paths. A module is reported missing only if the go command says so explicitly; unrecognized
+//     output is a failure.
 //
-// Which version control systems may be used for what is GOVCS' to say (go.dev/ref/mod):
-// git and hg for public modules, all for private ones.
+// GOVCS (go.dev/ref/mod) determines the allowed version control systems: by default git and hg for
+// public modules, and all for private ones.
 //
-// What it never does: verify, keep zips, retry. It needs the go command and the
-// version control system's own in PATH; without the go command each Fetch is an
-// error that says so.
+// The package does not verify content, keep zips or retry. The go command and the version control
+// tools must be in PATH; without the go command, every Fetch returns an error that says so.
 package direct
 
 import (
@@ -195,7 +192,7 @@ func (d *Direct) take(ctx context.Context, command func() (*upstream.Response, e
 		return nil, d.ended(ctx)
 	}
 	if err := d.prepare(); err != nil {
-		return nil, internal("preparing the sandbox of the go command", err)
+		return nil, internal("preparing the go command's sandbox", err)
 	}
 	return command()
 }
@@ -203,7 +200,7 @@ func (d *Direct) take(ctx context.Context, command func() (*upstream.Response, e
 // check refuses what the go command would take for something else than a name.
 func check(t target.Target) error {
 	if t.Path == "" || t.Kind.Sumdb() {
-		return &cache.Error{Reason: cache.Malformed, Text: "not a file of a module: " + t.String()}
+		return &cache.Error{Reason: cache.Malformed, Text: "not a module file: " + t.String()}
 	}
 	switch q := t.Version; {
 	case t.Kind != target.Query:
@@ -263,7 +260,7 @@ func (d *Direct) describe(ctx context.Context, t target.Target) (*upstream.Respo
 	if t.Kind == target.Mod {
 		data, err := os.ReadFile(f.GoMod)
 		if err != nil {
-			return nil, internal("reading what the go command has made", err)
+			return nil, internal("reading the downloaded file", err)
 		}
 		return answer(data), nil
 	}
@@ -273,7 +270,7 @@ func (d *Direct) describe(ctx context.Context, t target.Target) (*upstream.Respo
 		Origin  json.RawMessage `json:",omitempty"`
 	}{f.Version, f.Time, f.Origin})
 	if err != nil {
-		return nil, internal("reading what the go command says", err)
+		return nil, internal("parsing go command output", err)
 	}
 	return answer(data), nil
 }

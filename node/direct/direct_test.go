@@ -362,10 +362,10 @@ func TestGoCommandInTrouble(t *testing.T) {
 		want cache.Reason
 		text string
 	}{
-		{missing, cache.Broken, "needs the go command, and there is none here: install go"},
-		{endless, cache.Broken, "printed more than"},
-		{mad, cache.Internal, "failed here"},
-		{mute, cache.Broken, "without a word"},
+		{missing, cache.Broken, "requires the go command, which was not found: install go"},
+		{endless, cache.Broken, "exceeds the size limit"},
+		{mad, cache.Internal, "internal error"},
+		{mute, cache.Broken, "no output"},
 	} {
 		_, err := fetch(t, test.d, repo+"/@latest")
 		if e, ok := errors.AsType[*cache.Error](err); !ok || e.Reason != test.want || !strings.Contains(e.Text, test.text) {

@@ -31,8 +31,8 @@ const (
 )
 
 var (
-	errAway      = errors.New("the host cannot be reached")
-	errDiscovery = errors.New("the host does not say where the repository is")
+	errAway      = errors.New("host is unreachable")
+	errDiscovery = errors.New("go-import discovery failed")
 )
 
 // classify makes an error of what a go command for t complains about.
@@ -63,7 +63,7 @@ func (d *Direct) assess(ctx context.Context, t target.Target, v *visit, said str
 		a.reason = cache.Denied
 	case a.away && strings.Contains(said, noProtocol):
 		if bySSH := d.whyNot(ctx, t, v, "ssh"); !judge(bySSH).away { // so the host is there
-			a.away, a.cure = false, "the host cannot be reached by HTTPS, and says by SSH: "+d.line(t, v.scrub(bySSH))
+			a.away, a.cure = false, "the host is unreachable over HTTPS, and SSH failed with: "+d.line(t, v.scrub(bySSH))
 		}
 	}
 	return a
@@ -125,7 +125,7 @@ func (a assessment) known() bool {
 
 // advice says what whoever runs this node can do about it.
 func (a assessment) advice() string {
-	const file = " in the file of --credentials"
+	const file = " in the --credentials file"
 	e := a.visit.entry
 	parts := strings.SplitN(a.path, "/", 3)
 	pattern := strings.Join(parts[:min(2, len(parts))], "/") // the host and what mostly is a team
@@ -133,29 +133,29 @@ func (a assessment) advice() string {
 	case a.cure != "":
 		return a.cure
 	case a.reason == cache.NotFound && a.private && !a.known():
-		return "asked without credentials, as there are none for it" + file
+		return "no credentials were sent because the module has no entry" + file
 	case a.reason == cache.NotFound && a.unsure && !a.private:
-		return "there is no such repository, or the host hides it; if it is private, whoever runs this node adds " + pattern + " to --private"
+		return "repository not found or not visible; if it is private, ask the proxy operator to add " + pattern + " to --private"
 	case a.reason != cache.Denied || strings.Contains(a.said, notAllowed):
 		return ""
 	case !a.private:
-		return "the host refuses; if the module is private, whoever runs this node adds " + pattern + " to --private, and with a token, " +
-			"a password or an SSH key to the file of --credentials"
+		return "the host denied access; if the module is private, ask the proxy operator to add " + pattern + " to --private and a token, " +
+			"password or SSH key for it to the --credentials file"
 	case e == nil && a.known():
-		return "there is no such repository, or the host hides it from the login that this node has; whoever runs it adds " + pattern +
-			" with a token, a password or an SSH key to the file of --credentials"
+		return "repository not found or not visible to this node's account; ask the proxy operator to add " + pattern +
+			" with a token, password or SSH key to the --credentials file"
 	case e == nil:
-		return "this node has no credentials for it; whoever runs it adds " + pattern + " with a token, a password or an SSH key to the file of --credentials"
+		return "this node has no credentials for the repository; ask the proxy operator to add " + pattern + " with a token, password or SSH key to the --credentials file"
 	case e.Password == "" && strings.Contains(a.said, "go-get=1"):
-		return e.Pattern + " has an SSH key" + file + ", but where the repository is the host tells by https only who has a token or a " +
-			"password, which can be there, too"
+		return e.Pattern + " has an SSH key" + file + ", but the host requires HTTPS authentication to locate the repository; " +
+			"add a token or password to that entry"
 	case a.unsure && e.Password == "":
-		return "there is no such repository, or the SSH key of " + e.Pattern + file + " may not read it; GitLab tells where those of subgroups are " +
-			"only who has a token, which can be there, too"
+		return "repository not found, or the SSH key for " + e.Pattern + file + " has no read access; to locate repositories in GitLab subgroups, " +
+			"add a token to that entry"
 	case a.unsure:
-		return "there is no such repository, or the host does not accept the credentials of " + e.Pattern + file + " for it"
+		return "repository not found, or the credentials for " + e.Pattern + file + " have no access to it"
 	default:
-		return "the host does not accept the credentials of " + e.Pattern + file
+		return "the host rejected the credentials for " + e.Pattern + file
 	}
 }
 
@@ -181,7 +181,7 @@ func (d *Direct) line(t target.Target, text string) string {
 		}
 	}
 	line := plain.Line(login.ReplaceAllString(strings.ToValidUTF8(strings.Join(parts, ": "), ""), "://"), maxLine)
-	return cmp.Or(line, "the go command failed without a word")
+	return cmp.Or(line, "the go command failed with no output")
 }
 
 const pageLimit = 20 * time.Second

@@ -24,7 +24,7 @@ const (
 )
 
 // errNotAsked is of a host that is left alone for now.
-var errNotAsked = errors.New("the host was not asked")
+var errNotAsked = errors.New("no request was sent to the host")
 
 // politely runs a command for t when the hosts that it asks may be asked, and tells how that
 // went. One of them says by HTTPS where the repository is, if discovers is true. It has a
@@ -120,7 +120,7 @@ func (d *Direct) enter(ctx context.Context, hosts []*polite.Host, large bool) (l
 
 var errSilent = &cache.Error{
 	Reason: cache.Slow, Source: source, Err: errors.Join(errDiscovery, errAway),
-	Text: "the host in the path of the module did not say in time where its repository is",
+	Text: "timed out looking up the module's repository (go-import discovery)",
 }
 
 // mind ends a command for t when the host in t's path hangs, for which the go command waits as long as it takes: after a

@@ -41,7 +41,7 @@ func TestHostWithoutHTTPSThatAnswersBySSHIsNotDown(t *testing.T) {
 	programs, path := t.TempDir(), os.Getenv("PATH")
 	t.Setenv("PATH", programs+":"+path)
 	for _, test := range []struct{ bySSH, want string }{
-		{"root@git.example.com: Permission denied (publickey).", "says by SSH: root@git.example.com: Permission denied (publickey)"},
+		{"root@git.example.com: Permission denied (publickey).", "SSH failed with: root@git.example.com: Permission denied (publickey)"},
 		{"ssh: connect to host git.example.com port 22: Connection refused", "Failed to connect"},
 	} {
 		git := "#!/bin/sh\ncase \"$*\" in *ssh://*) echo '" + test.bySSH + "' >&2;; *) echo 'fatal: Failed to connect to git.example.com port 443' >&2;; esac\nexit 128\n"
@@ -55,7 +55,7 @@ func TestHostWithoutHTTPSThatAnswersBySSHIsNotDown(t *testing.T) {
 			}
 		}
 		if alone, down := errors.Is(err, polite.ErrLeftAlone), strings.Contains(test.bySSH, "refused"); alone != down {
-			t.Errorf("%s: the host is left alone: %v", test.bySSH, alone)
+			t.Errorf("%s: backing off from the host: %v", test.bySSH, alone)
 		}
 	}
 }

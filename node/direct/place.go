@@ -103,12 +103,12 @@ func (d *Direct) throughPlace(ctx context.Context, t target.Target, err error) (
 	}
 	w, bad := d.openWay(ctx, p, module.MatchPrefixPatterns(d.cfg.Private, t.Path))
 	if bad != nil {
-		d.log.WarnContext(ctx, "cannot go around the host of a module", "module", t.Path, "err", bad)
+		d.log.WarnContext(ctx, "failed to bypass unresponsive module host", "module", t.Path, "err", bad)
 		return nil, err
 	}
 	defer w.close()
 	d.origins.learn(t.Path, p.URL)
-	d.log.InfoContext(ctx, "host of a module does not answer, its repository is asked where it was", "module", t.Path, "upstream", p.URL, "err", err)
+	d.log.InfoContext(ctx, "module host is unresponsive, using last known repository", "module", t.Path, "upstream", p.URL, "err", err)
 	ctx = withWay(ctx, w)
 	if guessed {
 		if bad := d.confirm(ctx, t); bad != nil {
@@ -120,6 +120,6 @@ func (d *Direct) throughPlace(ctx context.Context, t target.Target, err error) (
 	if bad == nil || cache.ReasonOf(bad).Absent() {
 		return resp, bad
 	}
-	d.log.InfoContext(ctx, "its repository does not answer either", "module", t.Path, "upstream", p.URL, "err", bad)
+	d.log.InfoContext(ctx, "last known repository also failed", "module", t.Path, "upstream", p.URL, "err", bad)
 	return nil, err
 }

@@ -30,7 +30,7 @@ func (d *Direct) Refs(ctx context.Context, path, url string) (map[string]string,
 		_ = resp.Body.Close() // from memory
 	}
 	if !d.knows(ctx, path, url) {
-		return nil, &cache.Error{Reason: cache.Broken, Source: source, Text: "the module lives in another repository now, or in none of git"}
+		return nil, &cache.Error{Reason: cache.Broken, Source: source, Text: "the module has moved to another repository or is not in a git repository"}
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, askLimit, errLimit)
 	defer cancel()
@@ -55,7 +55,7 @@ func (d *Direct) knows(ctx context.Context, path, url string) bool {
 func (d *Direct) lsRemote(ctx context.Context, t target.Target, url string) (map[string]string, error) {
 	v, err := d.equip(ctx, t)
 	if err != nil {
-		return nil, internal("preparing what git needs", err)
+		return nil, internal("preparing the git environment", err)
 	}
 	defer d.leave(ctx, v)
 	out, complaints, err := d.execute(ctx, t, v, "git", "ls-remote", "--tags", "-q", "--", url)

@@ -60,7 +60,7 @@ func (d *Direct) sweep(ctx context.Context) {
 			continue
 		}
 		total -= k.size
-		d.log.InfoContext(ctx, "removed a clone that had nothing new for long", "bytes", k.size, "age_s", int64(time.Since(k.written).Seconds()))
+		d.log.InfoContext(ctx, "removed idle clone", "bytes", k.size, "age_s", int64(time.Since(k.written).Seconds()))
 	}
 }
 

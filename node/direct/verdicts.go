@@ -39,24 +39,24 @@ var verdicts = []verdict{
 	)},
 
 	// This node's.
-	{reason: cache.Broken, words: anyOf(`No user exists for uid (\d+)`), cure: "user id $1 has no name here, which ssh needs: " +
-		"whoever runs this node adds a line for it to /etc/passwd, or uses a token in place of the SSH key"},
+	{reason: cache.Broken, words: anyOf(`No user exists for uid (\d+)`), cure: "ssh requires a user name for UID $1 on this node: " +
+		"ask the proxy operator to add it to /etc/passwd or to use a token instead of the SSH key"},
 	{reason: cache.Broken, words: anyOf(
 		`exec: "(\S+)": executable file not found`, `cannot run (\S+): No such file`, `\b(ssh|git|hg): (?:command )?not found`, `'(remote-\w+)' is not a git command`,
-	), cure: "$1$2$3$4 is missing on this node: whoever runs it installs that"},
+	), cure: "$1$2$3$4 is not installed on this node; ask the proxy operator to install it"},
 	{reason: cache.Broken, words: anyOf(`[Nn]o space left on device`, `[Dd]isk quota exceeded`, `[Rr]ead-only file system`), cure: "this node cannot write to its --data-dir"},
 	{reason: cache.Broken, words: anyOf(
 		`[Tt]oo many open files`, `(unable to|cannot) fork`, `fork/exec \S+: resource temporarily unavailable`, `[Cc]annot allocate memory`,
-	), cure: "this node has too few files, processes or memory: whoever runs it raises its limits"},
-	{reason: cache.Broken, words: anyOf(`requires (go >= \S+) \(running`), cure: "this node packs modules with $1 from git repositories only: whoever runs it installs that"},
+	), cure: "this node ran out of file descriptors, processes or memory; ask the proxy operator to raise its limits"},
+	{reason: cache.Broken, words: anyOf(`requires (go >= \S+) \(running`), cure: "this module is not in a git repository and requires $1 on this node; ask the proxy operator to upgrade Go"},
 	{reason: cache.Broken, words: anyOf(
 		`CONNECT tunnel failed`, `from proxy after CONNECT`, `Could not resolve proxy`, `proxyconnect tcp`, `Proxy Authentication Required`,
-	), cure: "the proxy that HTTPS_PROXY names on this node does not lead there"},
+	), cure: "this node cannot reach the host through its forward proxy (HTTPS_PROXY)"},
 
 	// A missing right.
 	{reason: cache.Denied, words: anyOf(notAllowed)},
-	{reason: cache.Denied, words: anyOf(hostUnknown), cure: "the SSH host shows a key that this node does not know; whoever runs it adds the line of 'ssh-keyscan HOST', " +
-		"compared with what the host publishes, to known-hosts in the file of --credentials or to ~/.ssh/known_hosts"},
+	{reason: cache.Denied, words: anyOf(hostUnknown), cure: "unknown SSH host key; ask the proxy operator to verify the output of 'ssh-keyscan HOST' " +
+		"against the host's published keys and add it to known-hosts in the --credentials file or to ~/.ssh/known_hosts"},
 	{reason: cache.Denied, unsure: true, words: anyOf(
 		`could not read (Username|Password)`, `terminal prompts disabled`, // nothing was shown: GitHub asks so for what is not there
 		`could not be found or you don't have permission`, `GitLab: The project you were looking for could not be found`, // GitLab

@@ -146,11 +146,11 @@ func TestVerdictsWithoutCredentials(t *testing.T) {
 		want          cache.Reason
 		text          string
 	}{
-		{login, "git.example.com", 404, cache.Denied, "this node has no credentials for it"},
-		{login, "", 404, cache.NotFound, "adds git.example.com/team to --private"},
-		{login, "", 200, cache.Denied, "adds git.example.com/team to --private"},
-		{login, "", 0, cache.Denied, "adds git.example.com/team to --private"},
-		{absent, "git.example.com", 404, cache.NotFound, "asked without credentials"},
+		{login, "git.example.com", 404, cache.Denied, "this node has no credentials"},
+		{login, "", 404, cache.NotFound, "add git.example.com/team to --private"},
+		{login, "", 200, cache.Denied, "add git.example.com/team to --private"},
+		{login, "", 0, cache.Denied, "add git.example.com/team to --private"},
+		{absent, "git.example.com", 404, cache.NotFound, "no credentials were sent"},
 	} {
 		d := complaining(t, inClone+test.said, func(cfg *direct.Config) {
 			cfg.Private = test.private

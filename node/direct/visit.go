@@ -97,7 +97,7 @@ func (v *visit) introduce(t target.Target, via string) error {
 // leave ends a visit.
 func (d *Direct) leave(ctx context.Context, v *visit) {
 	if err := os.RemoveAll(v.dir); err != nil {
-		d.log.ErrorContext(ctx, "cannot remove the credentials of a command that has ended", "err", err)
+		d.log.ErrorContext(ctx, "failed to remove temporary credential files", "err", err)
 	}
 }
 

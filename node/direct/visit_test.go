@@ -176,13 +176,13 @@ func TestAdvice(t *testing.T) {
 	t.Parallel()
 	const refused = "fatal: could not read Username for 'https://git.example.com': terminal prompts disabled"
 	for _, test := range []struct{ module, said, want string }{
-		{team, refused, "does not accept the credentials of git.example.com/team in the file of --credentials"},
-		{"git.example.com/other/x/y", refused, "adds git.example.com/other with a token, a password or an SSH key to the file of --credentials"},
-		{"public.example.com/x", refused, "if the module is private, whoever runs this node adds public.example.com/x to --private"},
+		{team, refused, "credentials for git.example.com/team in the --credentials file"},
+		{"git.example.com/other/x/y", refused, "add git.example.com/other with a token, password or SSH key to the --credentials file"},
+		{"public.example.com/x", refused, "if the module is private, ask the proxy operator to add public.example.com/x to --private"},
 		{"git.example.com/ssh/x", "reading https://git.example.com/ssh/x?go-get=1: 401 Unauthorized", "git.example.com/ssh has an SSH key"},
 		{"git.example.com/ssh/x", "Host key verification failed.", "'ssh-keyscan HOST'"},
-		{"git.example.com/other/x", "fatal: repository 'https://git.example.com/other/x/' not found", "hides it from the login that this node has"},
-		{team, "fatal: unable to access 'https://me:$(cat $NETRC)@git.example.com': The requested URL returned error: 403", "credentials of git.example.com/team"},
+		{"git.example.com/other/x", "fatal: repository 'https://git.example.com/other/x/' not found", "not visible to this node's account"},
+		{team, "fatal: unable to access 'https://me:$(cat $NETRC)@git.example.com': The requested URL returned error: 403", "credentials for git.example.com/team"},
 	} {
 		d, dir := guarded(t, "echo \"example.com: "+test.said+" $(cat $HOME/store $HOME/netrc 2>/dev/null)\" >&2; exit 1")
 		_, err := fetch(t, d, test.module+"/@v/v1.0.0.info")

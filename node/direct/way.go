@@ -105,7 +105,7 @@ func (w *way) ServeHTTP(to http.ResponseWriter, r *http.Request) {
 	case r.Method == http.MethodGet && r.URL.Hostname() == site && r.URL.Query().Get("go-get") == "1":
 		fmt.Fprintf(to, "<meta name=\"go-import\" content=\"%s\">\n", html.EscapeString(strings.TrimSpace(strings.Join([]string{w.Root, "git", w.URL, w.Subdir}, " "))))
 	default:
-		http.Error(to, "this host is not asked", http.StatusBadGateway)
+		http.Error(to, "requests to this host are blocked", http.StatusBadGateway)
 	}
 }
 
@@ -134,7 +134,7 @@ func (w *way) connect(to http.ResponseWriter, r *http.Request) {
 	_, _ = io.Copy(here, there)
 }
 
-var errInner = errors.New("a public module does not lead to the inner network: if it is private, add it to --private")
+var errInner = errors.New("refusing to connect to a private address for a public module: if the module is private, add it to --private")
 
 // reach returns an address of a host that the module may lead to.
 func (w *way) reach(ctx context.Context, host string) (string, error) {

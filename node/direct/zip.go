@@ -76,7 +76,7 @@ func (d *Direct) download(ctx context.Context, t target.Target) (*upstream.Respo
 	}
 	file, err := os.Open(f.Zip)
 	if err != nil {
-		return nil, internal("reading what the go command has made", err)
+		return nil, internal("reading the downloaded file", err)
 	}
 	return zipped(file)
 }
@@ -89,7 +89,7 @@ func (d *Direct) discard(ctx context.Context, f *found) {
 			continue
 		}
 		if err := os.RemoveAll(name); err != nil {
-			d.log.WarnContext(ctx, "cannot remove what the go command has left", "err", err)
+			d.log.WarnContext(ctx, "failed to remove temporary download files", "err", err)
 		}
 	}
 }
@@ -116,7 +116,7 @@ func (d *Direct) archive(ctx context.Context, t target.Target, f *found) (*upstr
 		return nil, err
 	}
 	if _, err := modzip.CheckFiles(files); err != nil {
-		return nil, &cache.Error{Reason: cache.NotFound, Source: source, Text: "no go command accepts these files in a module: " + d.line(t, err.Error()), Err: err}
+		return nil, &cache.Error{Reason: cache.NotFound, Source: source, Text: "the module contains files that the go command rejects: " + d.line(t, err.Error()), Err: err}
 	}
 	return c.pack(ctx, files)
 }
@@ -293,10 +293,10 @@ func (d *Direct) commit(ctx context.Context, t target.Target, o origin) (*commit
 // hash is a commit's, as git writes it.
 var hash = regexp.MustCompile(`^[0-9a-f]{40}([0-9a-f]{24})?$`)
 
-var errNoCommit = errors.New("no clone has the commit")
+var errNoCommit = errors.New("commit not found in any clone")
 
 // errTooLarge is of a repository of which no go command makes a module.
-var errTooLarge = &cache.Error{Reason: cache.NotFound, Source: source, Text: "the module is too large: the go command accepts 500 MiB"}
+var errTooLarge = &cache.Error{Reason: cache.NotFound, Source: source, Text: "the module exceeds the go command's size limit of 500 MiB"}
 
 // close removes all files. Those that are open stay readable.
 func (c *commit) close() { _ = os.RemoveAll(c.dir) }

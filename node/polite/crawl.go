@@ -70,11 +70,11 @@ func (h *Host) Crawl(ctx context.Context, path string) error {
 	deadline, limited := ctx.Deadline()
 	switch {
 	case c.rules == nil:
-		return &cache.Error{Reason: cache.Busy, Source: h.name, RetryAfter: robotsUnknown, Text: "its robots.txt cannot be read, so it is not visited in the background"}
+		return &cache.Error{Reason: cache.Busy, Source: h.name, RetryAfter: robotsUnknown, Text: "cannot read robots.txt, so background requests are paused"}
 	case !c.rules.Allow(path):
-		return &cache.Error{Reason: cache.Denied, Source: h.name, Text: "its robots.txt does not want " + path + " to be visited in the background", Err: ErrDisallowed}
+		return &cache.Error{Reason: cache.Denied, Source: h.name, Text: "robots.txt disallows background requests for " + path, Err: ErrDisallowed}
 	case limited && c.next.After(deadline):
-		return &cache.Error{Reason: cache.Busy, Source: h.name, RetryAfter: wait, Text: fmt.Sprintf("its robots.txt asks for %v between visits", c.rules.Delay)}
+		return &cache.Error{Reason: cache.Busy, Source: h.name, RetryAfter: wait, Text: fmt.Sprintf("robots.txt requires %v between background requests", c.rules.Delay)}
 	}
 	if err := work.Sleep(ctx, wait); err != nil {
 		return err
@@ -96,7 +96,7 @@ func (h *Host) readRobots(ctx context.Context) {
 		if ctx.Err() != nil {
 			c.until = time.Time{}
 		}
-		h.set.log.DebugContext(ctx, "robots.txt not read", "upstream", h.name, "err", err)
+		h.set.log.DebugContext(ctx, "failed to read robots.txt", "upstream", h.name, "err", err)
 		return
 	case status == http.StatusOK:
 		rules := ParseRobots(body)

@@ -37,7 +37,7 @@ func (s State) String() string {
 
 // ErrLeftAlone is wrapped by the error of a request that was not sent, as the host is held or
 // down, which was logged when it began.
-var ErrLeftAlone = errors.New("the host is left alone")
+var ErrLeftAlone = errors.New("backing off from the host")
 
 // Hold is what processes tell each other of a host.
 type Hold struct {
@@ -206,7 +206,7 @@ func (h *Host) pace(now, deadline time.Time, ahead bool) (time.Duration, error) 
 	if now.Add(wait).After(deadline) {
 		return 0, &cache.Error{
 			Reason: cache.Busy, Source: h.name, RetryAfter: wait,
-			Text: fmt.Sprintf("more is asked of it than this cluster may (%.3g requests a second)", whole),
+			Text: fmt.Sprintf("the cluster's rate limit for this host is exceeded (%.3g requests per second)", whole),
 		}
 	}
 	return wait, nil
@@ -214,7 +214,7 @@ func (h *Host) pace(now, deadline time.Time, ahead bool) (time.Duration, error) 
 
 // noSpare is the error for what no client waits for where there is never room for it.
 func (h *Host) noSpare() error {
-	return &cache.Error{Reason: cache.Busy, Source: h.name, Text: "this node may ask it too seldom to fetch ahead (--host-rate, --host-requests)"}
+	return &cache.Error{Reason: cache.Busy, Source: h.name, Text: "this node's share of the host's limits is too small for prefetching (--host-rate, --host-requests)"}
 }
 
 // refuse returns an error when the host is not to be asked before deadline, and for what is ahead
@@ -229,7 +229,7 @@ func (h *Host) refuse(now, deadline time.Time, ahead bool) error {
 	case h.state == Down && (ahead || left > 0 || h.probing):
 		e := *h.err
 		e.RetryAfter, e.Err = max(left, firstDown), ErrLeftAlone
-		e.Text += fmt.Sprintf(" (seen %s ago, not asked again yet)", now.Sub(h.troubled).Round(time.Second))
+		e.Text += fmt.Sprintf(" (last failed %s ago, not retried yet)", now.Sub(h.troubled).Round(time.Second))
 		if ahead {
 			e.Reason = cache.Busy
 		}
@@ -271,7 +271,7 @@ func (h *Host) recover(now time.Time) {
 	if h.state == OK {
 		return
 	}
-	h.set.log.Info("upstream host answers again", "upstream", h.name, "was", h.state.String(), "duration_ms", now.Sub(h.troubled).Milliseconds())
+	h.set.log.Info("upstream host recovered", "upstream", h.name, "was", h.state.String(), "duration_ms", now.Sub(h.troubled).Milliseconds())
 	h.state, h.until, h.err = OK, time.Time{}, nil
 	h.set.tell(h.name)
 }

@@ -148,7 +148,7 @@ func (k *Keeper) start(ctx context.Context, running *sync.WaitGroup, m ring.Memb
 	running.Go(func() {
 		defer func() { <-k.free }()
 		if err := k.exchange(ctx, m, say); err != nil {
-			k.log.DebugContext(ctx, "hosts not exchanged with peer", "peer", m.ID, "err", err)
+			k.log.DebugContext(ctx, "failed to exchange upstream host states with peer", "peer", m.ID, "err", err)
 		}
 	})
 }

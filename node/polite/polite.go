@@ -1,35 +1,34 @@
-// Package polite decides when a cluster may ask an upstream host: it keeps to a rate, heeds
+// Package polite limits a cluster's requests to upstream hosts. It enforces rate limits, honors
 // Retry-After and robots.txt, and backs off from unreachable hosts.
 //
-// What it promises:
+// # Guarantees
 //
-//   - A host that answers 429, or 503 with Retry-After, is *held*: no node of the cluster
-//     sends it a request before the time that it named is over. A 429 without a time holds
-//     it for 10 s, doubled each time that happens again, up to 10 min.
-//     Requests that were under way when the answer came, and those that other nodes send
-//     before they have heard of it, which takes as long as one message, are the only exception.
-//   - A host is *down* when 3 different requests have got no connection to it, and none was
-//     answered meanwhile: the next ones get the same error at once, without a request. After 1 s,
-//     doubled with each failure up to 30 s, one request tries it, and the others do not wait for
-//     that one. Any answer ends it. A request that was sent and fails, or is slow, says nothing of
-//     the others; a host that has failed 3 of them in a row is only tried once for each.
-//   - Rate and requests at once are those of the whole cluster: each node takes the part
-//     of them that is its part of the fills (Config.Share), by the members and not by those that are up, so that
-//     the sum is right when the cluster is cut in two. At least one request at once and some
-//     rate are left to each, however many nodes there are.
-//   - What no client waits for (WithBackground) is done where the host's robots.txt allows it to "ringmod", and as
-//     seldom as its Crawl-delay says. What a client asks for is no visit of a robot (RFC 9309, 1) and goes by
-//     the rate alone.
-//   - After a hold nothing has been saved up: requests come back at the rate.
+//   - A host that returns 429, or 503 with Retry-After, is throttled (Held): no node sends it a
+//     request until the given time. After a 429 without a time, the delay is 10 seconds and doubles
+//     on each repeat, up to 10 minutes. The only exceptions are requests already in flight and
+//     those that other nodes send before the notification reaches them.
+//   - A host is Down after 3 different requests fail to connect with no response in between.
+//     Further requests fail immediately with the same error. After 1 second, doubling on each
+//     failure up to 30 seconds, one request probes the host; the others do not wait for it. Any
+//     response clears the state. A request that connects and then fails or is slow does not mark
+//     the host down, but after 3 such failures in a row requests are no longer retried.
+//   - Rate and concurrency limits apply to the whole cluster. Each node takes a part equal to its
+//     share of the fills (Config.Share). Shares count all members, including those that are down,
+//     so the total holds during a network partition. Every node gets at least one concurrent
+//     request and a nonzero rate.
+//   - Background requests (WithBackground) follow the host's robots.txt rules for "ringmod",
+//     including Crawl-delay. Client requests are not crawling (RFC 9309, section 1) and are subject
+//     only to the limits.
+//   - Requests resume at the normal rate after throttling, without a burst.
 //
-// Holds are told to all nodes of the cluster, downs to those of the region, as another
-// region may have a way that works (Keeper). What a neighbour calls down is believed for 5 s at most,
-// and not at all by a node that has had an answer within 10 s: a node without a network
-// must not silence the others. A node that hears of nothing keeps to its own share and to
-// what hosts tell it.
+// Keeper sends the Held state to all nodes. It sends the Down state only within the region, because
+// another region may have a working route. A node trusts a peer's Down report for at most 5 seconds,
+// and ignores it if the host responded within the last 10 seconds, so that one disconnected node
+// cannot stop the others. An isolated node follows its own share and the responses it receives.
 //
-// It sends no requests, knows nothing of modules, and keeps at most 4096 hosts of repositories, as their
-// names come from clients: those that are in order and were unused longest go first.
+// The package sends no upstream requests and knows nothing about modules. Because clients choose
+// repository host names, it tracks at most 4096 of them and evicts the least recently used healthy
+// ones first.
 package polite
 
 import (

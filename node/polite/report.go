@@ -76,8 +76,8 @@ func (s *Hosts) tellHosts(tell counts.Tell) {
 		sums[label] = sum
 	}
 	for label, sum := range sums {
-		tell("ringmod_upstream_host_state", "How an upstream host does: 0 ok, 1 held (it asks to be left alone), 2 down.", float64(sum.State), "host", label)
-		tell("ringmod_upstream_host_held_seconds", "How long an upstream host is still not asked.", sum.Left.Seconds(), "host", label)
-		tell("ringmod_upstream_host_requests_total", "Requests, or commands of version control, to upstream hosts.", float64(sum.Requests), "host", label)
+		tell("ringmod_upstream_host_state", "State of an upstream host: 0 ok, 1 held (the host is rate limiting requests), 2 down.", float64(sum.State), "host", label)
+		tell("ringmod_upstream_host_held_seconds", "Seconds until requests to an upstream host resume.", sum.Left.Seconds(), "host", label)
+		tell("ringmod_upstream_host_requests_total", "HTTP requests and version control commands sent to an upstream host.", float64(sum.Requests), "host", label)
 	}
 }

@@ -102,7 +102,7 @@ func (d *DB) open(msg []byte) (*head, error) {
 		return nil, d.mismatch("the tree head is not signed with the database's key", err)
 	}
 	if err != nil {
-		return nil, d.broken("the answer holds no signed tree head (%v)", err)
+		return nil, d.broken("response contains no signed tree head (%v)", err)
 	}
 	tree, err := tlog.ParseTree([]byte(signed.Text))
 	if err != nil || tree.N > maxRecords {
@@ -125,7 +125,7 @@ func (d *DB) current(ctx context.Context) (*head, error) {
 	}
 	msg, err := d.cfg.Heads.Head(d.name)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, &cache.Error{Reason: cache.Internal, Text: "reading the stored tree head of " + d.name + " failed", Err: err}
+		return nil, &cache.Error{Reason: cache.Internal, Text: "failed to read the stored tree head of " + d.name, Err: err}
 	}
 	h := &head{}
 	h.Hash, _ = tlog.TreeHash(0, nil) // which cannot fail for the empty tree
@@ -133,7 +133,7 @@ func (d *DB) current(ctx context.Context) (*head, error) {
 		if stored, err := d.open(msg); err == nil {
 			h = stored
 		} else {
-			d.log.ErrorContext(ctx, "stored tree head damaged, starting without", "err", err)
+			d.log.ErrorContext(ctx, "ignoring corrupt stored tree head", "err", err)
 		}
 	}
 	d.head.Store(h)
@@ -168,7 +168,7 @@ func (d *DB) advance(ctx context.Context, from, to *head) bool {
 		return false
 	}
 	if err := d.cfg.Heads.SetHead(d.name, to.msg); err != nil {
-		d.log.ErrorContext(ctx, "tree head not stored", "err", err)
+		d.log.ErrorContext(ctx, "failed to store tree head", "err", err)
 	}
 	d.head.Store(to)
 	return true
@@ -196,7 +196,7 @@ func (d *DB) checkContains(ctx context.Context, newer, older *head) error {
 	if found != older.Hash {
 		// The two signed notes are the evidence that people outside can check.
 		d.log.ErrorContext(ctx, "checksum database forked", "old_head", string(older.msg), "new_head", string(newer.msg))
-		return d.mismatch(fmt.Sprintf("its trees of %d and %d records contradict each other: the database or the way to it is not to be trusted", older.N, newer.N), errForked)
+		return d.mismatch(fmt.Sprintf("signed trees of %d and %d records are inconsistent: the database or the connection to it may be compromised", older.N, newer.N), errForked)
 	}
 	d.within.Add(step{newer.Tree, older.Tree}, struct{}{})
 	return nil

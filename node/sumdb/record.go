@@ -70,7 +70,7 @@ func (d *DB) lookupBy(ctx context.Context, m module.Version, members Remote) ([]
 		if err == nil || cache.ReasonOf(err).Missing() {
 			return data, err
 		}
-		d.log.DebugContext(ctx, "no member could answer a lookup", "key", d.file(rest), "err", err)
+		d.log.DebugContext(ctx, "checksum lookup failed on all peers", "key", d.file(rest), "err", err)
 		return d.LookupDirect(ctx, m)
 	})
 }
@@ -83,7 +83,7 @@ func (d *DB) storedRecord(ctx context.Context, m module.Version, rest string) ([
 	}
 	rec, err := d.parse(m, data)
 	if err != nil {
-		d.log.WarnContext(ctx, "stored record damaged", "key", d.file(rest), "err", err)
+		d.log.WarnContext(ctx, "stored checksum record is corrupt", "key", d.file(rest), "err", err)
 	}
 	return data, rec, err == nil
 }
@@ -112,17 +112,17 @@ func (d *DB) lookup(ctx context.Context, from Remote, m module.Version, rest str
 func (d *DB) parse(m module.Version, data []byte) (record, error) {
 	id, text, msg, err := tlog.ParseRecord(data)
 	if err != nil || id < 0 {
-		return record{}, d.broken("the answer to the lookup of %s is not a record", m)
+		return record{}, d.broken("lookup of %s returned a malformed record", m)
 	}
 	if len(hashes(text, m.Path, m.Version)) == 0 && len(hashes(text, m.Path, m.Version+"/go.mod")) == 0 {
-		return record{}, d.broken("the answer to the lookup of %s is a record of something else", m)
+		return record{}, d.broken("lookup of %s returned the record of a different module version", m)
 	}
 	h, err := d.open(msg)
 	if err != nil {
 		return record{}, err
 	}
 	if id >= h.N {
-		return record{}, d.broken("record %d of %s came with a tree of %d records", id, m, h.N)
+		return record{}, d.broken("record %d for %s is outside the accompanying tree of %d records", id, m, h.N)
 	}
 	return record{id, text, h}, nil
 }
@@ -148,7 +148,7 @@ func (d *DB) verify(ctx context.Context, rec record) error {
 	// Not before: the edge of the newest tree is fetched by the first proof in it.
 	d.keepEdge(ctx, rec.head)
 	if found[0] != tlog.RecordHash(rec.text) {
-		return d.mismatch(fmt.Sprintf("record %d is not the one in the signed tree", rec.id), nil)
+		return d.mismatch(fmt.Sprintf("record %d does not match the signed tree", rec.id), nil)
 	}
 	return nil
 }
@@ -172,7 +172,7 @@ func (d *DB) vouch(ctx context.Context, rest string, rec record) bool {
 		d.vouched.Add(rest, struct{}{})
 		return true
 	}
-	d.log.WarnContext(ctx, "stored record not confirmed", "key", d.file(rest), "err", err)
+	d.log.WarnContext(ctx, "failed to verify stored checksum record", "key", d.file(rest), "err", err)
 	if cache.ReasonOf(err) == cache.Mismatch {
 		return false
 	}
@@ -214,7 +214,7 @@ func (d *DB) Check(ctx context.Context, m module.Version, kind target.Kind, h1 s
 	text, err := d.text(ctx, m)
 	if cache.ReasonOf(err).Missing() {
 		return &cache.Error{
-			Reason: cache.Broken, Err: err, Text: fmt.Sprintf("checksum database %s does not know %s"+IfPrivate, d.name, m),
+			Reason: cache.Broken, Err: err, Text: fmt.Sprintf("checksum database %s has no record of %s"+IfPrivate, d.name, m),
 			MissingProof: cache.MissingProof{Database: d.name, Part: cache.ProofUnknownVersion},
 		}
 	}
@@ -225,11 +225,11 @@ func (d *DB) Check(ctx context.Context, m module.Version, kind target.Kind, h1 s
 	if slices.Contains(known, h1) {
 		return nil
 	}
-	says := "says " + strings.Join(known, " or ")
+	says := "has " + strings.Join(known, " or ")
 	if len(known) == 0 {
-		says = "has no hash of its " + kind.String()
+		says = "has no hash for its " + kind.String()
 	}
-	return d.mismatch(fmt.Sprintf("%s@%s: the bytes that came hash to %s, the checksum database %s", m.Path, version, h1, says), nil)
+	return d.mismatch(fmt.Sprintf("%s@%s: downloaded content has hash %s, but the checksum database %s", m.Path, version, h1, says), nil)
 }
 
 // text returns the go.sum lines of m.

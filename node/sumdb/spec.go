@@ -48,7 +48,7 @@ func ParseSpec(s string) (Spec, error) {
 	}
 	fields := strings.Fields(s)
 	if len(fields) == 0 || len(fields) > 2 {
-		return Spec{}, fmt.Errorf("checksum database: want \"NAME\", \"NAME+HASH+KEY\", either with a URL behind a space, or \"off\"; got %d fields", len(fields))
+		return Spec{}, fmt.Errorf("checksum database: expected \"NAME [URL]\", \"NAME+HASH+KEY [URL]\" or \"off\"; got %d fields", len(fields))
 	}
 	spec, err := parseKey(fields[0])
 	if err != nil || len(fields) == 1 {
@@ -57,10 +57,10 @@ func ParseSpec(s string) (Spec, error) {
 	spec.Direct = true
 	spec.URL, err = url.Parse(fields[1])
 	if err != nil {
-		return Spec{}, fmt.Errorf("checksum database %s: its URL cannot be parsed", spec.Name)
+		return Spec{}, fmt.Errorf("checksum database %s: invalid URL", spec.Name)
 	}
 	if spec.URL.Scheme != "http" && spec.URL.Scheme != "https" || spec.URL.Host == "" {
-		return Spec{}, fmt.Errorf("checksum database %s: its URL must begin with https://HOST or http://HOST", spec.Name)
+		return Spec{}, fmt.Errorf("checksum database %s: URL must start with https://HOST or http://HOST", spec.Name)
 	}
 	return spec, nil
 }
@@ -72,7 +72,7 @@ func parseKey(key string) (Spec, error) {
 	verifier, err := note.NewVerifier(key)
 	if err != nil {
 		name, _, _ := strings.Cut(key, "://") // what follows may hold a password
-		return Spec{}, fmt.Errorf("checksum database %q is not a name that is known here: give its key as NAME+HASH+KEY", name)
+		return Spec{}, fmt.Errorf("unknown checksum database %q: specify its key as NAME+HASH+KEY", name)
 	}
 	name := verifier.Name()
 	if err := checkName(name); err != nil {

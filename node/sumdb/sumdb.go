@@ -1,29 +1,23 @@
-// Package sumdb is a verifying, caching client of one Go checksum database
-// (https://go.dev/design/25530-sumdb), made to answer others from what it keeps.
+// Package sumdb implements a verifying, caching client for a Go checksum database
+// (https://go.dev/design/25530-sumdb).
 //
-// To the fill it promises the hashes of a module version that the database
-// committed to; to developers it promises bodies that are the database's own, byte
-// for byte, which their go command verifies again. Nothing that comes from the
-// network is stored or answered before it is proven: a tree head by its
-// signature and by containing the head known before, a record and a hash tile by
-// their place in the tree, a data tile record by record.
+// Fills use it to get the hashes that the database recorded for a module version. Clients receive
+// the database's responses byte for byte, and their go command verifies them again. Nothing from
+// the network is stored or served until it is verified: a tree head by its signature and its
+// consistency with the previous head, a record or hash tile by its inclusion in the tree, and a
+// data tile record by record.
 //
-// Heads only move forward. Whenever the head moves, each partial tile of the old
-// tree is fetched anew at its width in the new one. From this follows what makes
-// the cache complete: once some lookups were answered, a go command can be given the
-// same lookups in any order, with all the tiles that it wants for proving them,
-// without asking the network again.
+// The tree head only advances. When it does, each partial tile of the old tree is refetched at its
+// new width. As a result, lookups that succeeded once can be replayed to a go command in any order,
+// with all the tiles needed to verify them, without using the network.
 //
-// What is stored keeps being answered when the network is away. What storage
-// returns damaged counts as absent. A database that contradicts itself (a fork, a bad
-// signature, a record that is not in the tree) is reported as cache.Mismatch
-// and logged; the stored state stays as it was. So it does when the database answers with
-// an older head than is known, which is refused and no error. Trouble tells
-// of either.
+// Stored data is still served when the network is down. Corrupt stored data is treated as missing.
+// An inconsistent response (a fork, a bad signature, or a record that is not in the tree) is logged
+// and returned as cache.Mismatch. An outdated tree head is ignored without an error. Neither
+// changes the stored state, and Trouble reports both.
 //
-// Unlike golang.org/x/mod/sumdb.Client, a DB remembers no errors, keeps their identity
-// and can be cancelled. It decides nothing about private modules: which may not
-// be looked up is for the caller to know.
+// Unlike golang.org/x/mod/sumdb.Client, a DB does not cache errors, preserves their identity and
+// supports cancellation. The caller must avoid looking up private modules.
 package sumdb
 
 import (
@@ -141,11 +135,11 @@ type DB struct {
 // New returns a client of the database that cfg.Spec names. It reads nothing yet.
 func New(cfg Config) (*DB, error) {
 	if cfg.Spec.Off() {
-		return nil, errors.New("no checksum database to use: the specification is empty or off")
+		return nil, errors.New("no checksum database is configured")
 	}
 	verifier, err := note.NewVerifier(cfg.Spec.Key)
 	if err != nil {
-		return nil, fmt.Errorf("checksum database %s: reading its key: %w", cfg.Spec.Name, err)
+		return nil, fmt.Errorf("checksum database %s: invalid key: %w", cfg.Spec.Name, err)
 	}
 	if verifier.Name() != cfg.Spec.Name {
 		return nil, fmt.Errorf("checksum database %s: the key belongs to %s", cfg.Spec.Name, verifier.Name())
@@ -203,7 +197,7 @@ func (d *DB) shared(ctx context.Context, key string, do func(context.Context) ([
 		defer work.Recover(ctx, d.log, "asking "+d.name, &err, "work", key) // singleflight would end the process
 		data, err := do(ctx)
 		if _, known := errors.AsType[*cache.Error](err); err != nil && !known && ctx.Err() != nil {
-			err = &cache.Error{Reason: cache.Slow, Source: d.name, Text: "no answer within " + workTimeout.String(), Err: err}
+			err = &cache.Error{Reason: cache.Slow, Source: d.name, Text: "no response within " + workTimeout.String(), Err: err}
 		}
 		if cache.ReasonOf(err) == cache.Mismatch && !d.cfg.Brought(ctx) {
 			d.contradicted(ctx, key, err)
@@ -225,7 +219,7 @@ func (d *DB) admit(ctx context.Context, key string, do func(context.Context) ([]
 	return d.shared(ctx, key, func(ctx context.Context) ([]byte, error) {
 		defer d.working.Add(-1)
 		if d.working.Add(1) > maxWork {
-			return nil, &cache.Error{Reason: cache.Busy, Text: "too many requests to " + d.name + " are waiting", RetryAfter: workPause}
+			return nil, &cache.Error{Reason: cache.Busy, Text: "too many queued requests to " + d.name, RetryAfter: workPause}
 		}
 		return do(ctx)
 	})
@@ -250,7 +244,7 @@ func (d *DB) load(ctx context.Context, rest string) []byte {
 		return data
 	}
 	if !errors.Is(err, fs.ErrNotExist) && ctx.Err() == nil {
-		d.log.WarnContext(ctx, "stored sumdb file unreadable", "key", d.file(rest), "err", err)
+		d.log.WarnContext(ctx, "failed to read checksum database file", "key", d.file(rest), "err", err)
 	}
 	return nil
 }
@@ -262,7 +256,7 @@ func (d *DB) save(ctx context.Context, rest string, data []byte) {
 		return nil, d.cfg.Storage.WriteFile(ctx, d.file(rest), data)
 	})
 	if err != nil {
-		d.log.WarnContext(ctx, "sumdb file not stored", "key", d.file(rest), "err", err)
+		d.log.WarnContext(ctx, "failed to store checksum database file", "key", d.file(rest), "err", err)
 	}
 }
 

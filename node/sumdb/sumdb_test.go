@@ -84,18 +84,18 @@ func TestCheck(t *testing.T) {
 		{"go.mod", m, target.Mod, "h1:modexample.com/m3", 0, ""},
 		{
 			"zip differs", m, target.Zip, "h1:other", cache.Mismatch,
-			"example.com/m3@v1.0.0: the bytes that came hash to h1:other, the checksum database says h1:zipexample.com/m3",
+			"example.com/m3@v1.0.0: downloaded content has hash h1:other, but the checksum database has h1:zipexample.com/m3",
 		},
 		{
 			"go.mod differs", m, target.Mod, "h1:zipexample.com/m3", cache.Mismatch,
-			"example.com/m3@v1.0.0/go.mod: the bytes that came hash to h1:zipexample.com/m3, the checksum database says h1:modexample.com/m3",
+			"example.com/m3@v1.0.0/go.mod: downloaded content has hash h1:zipexample.com/m3, but the checksum database has h1:modexample.com/m3",
 		},
 		{
 			"unknown", private, target.Zip, "h1:x", cache.Broken,
-			"checksum database sum.example.com/db does not know private.org/x@v1.0.0; if the module is private, list it with --private",
+			"checksum database sum.example.com/db has no record of private.org/x@v1.0.0; if the module is private, list it with --private",
 		},
 		{"info", m, target.Info, "", 0, ""},
-		{"info of an unknown version", private, target.Info, "", cache.Broken, "does not know private.org/x@v1.0.0"},
+		{"info of an unknown version", private, target.Info, "", cache.Broken, "has no record of private.org/x@v1.0.0"},
 		{"no hash of that kind", m, target.List, "h1:x", cache.Internal, "list"},
 	}
 	for _, test := range tests {

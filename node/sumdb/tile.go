@@ -105,12 +105,12 @@ func (d *DB) covering(ctx context.Context, tile tlog.Tile) (_ tlog.Tree, err err
 	}
 	return tlog.Tree{}, &cache.Error{
 		Reason: cache.Broken, Source: d.name, RetryAfter: latestPause,
-		Text: tile.Path() + " is not complete yet: the newest tree head seen here is older",
+		Text: tile.Path() + " is not complete in the latest tree head known to this proxy",
 	}
 }
 
 func (d *DB) tooFar(tile tlog.Tile) error {
-	return &cache.Error{Reason: cache.NotFound, Source: d.name, Text: tile.Path() + " is beyond the tree"}
+	return &cache.Error{Reason: cache.NotFound, Source: d.name, Text: tile.Path() + " is outside the tree"}
 }
 
 // stored returns a hash tile from memory or storage, cut from a wider one if
@@ -153,7 +153,7 @@ func (d *DB) prove(ctx context.Context, tree tlog.Tree, read func(tlog.HashReade
 	r := &tileReader{ctx: ctx, db: d}
 	err := read(tlog.TileHashReader(tree, r))
 	if err != nil && r.err == nil && r.fromStore {
-		d.log.WarnContext(ctx, "stored tiles do not fit the tree, fetching them anew", "err", err)
+		d.log.WarnContext(ctx, "stored tiles do not match the tree, refetching", "err", err)
 		r.finish(false)
 		r = &tileReader{ctx: ctx, db: d, anew: true}
 		err = read(tlog.TileHashReader(tree, r))
@@ -165,7 +165,7 @@ func (d *DB) prove(ctx context.Context, tree tlog.Tree, read func(tlog.HashReade
 	if r.err != nil {
 		return nil, r.err
 	}
-	return nil, d.mismatch("its tiles do not fit its signed tree head", err)
+	return nil, d.mismatch("tiles do not match the signed tree head", err)
 }
 
 // tileReader is the tlog.TileReader of one proof. That interface passes no
@@ -263,7 +263,7 @@ func (d *DB) fetchTile(ctx context.Context, tile tlog.Tile, anew bool) ([]byte, 
 		return nil, err
 	}
 	if len(data) != got.W*tlog.HashSize {
-		return nil, d.broken("%s has %d bytes instead of %d", got.Path(), len(data), got.W*tlog.HashSize)
+		return nil, d.broken("%s has %d bytes, expected %d", got.Path(), len(data), got.W*tlog.HashSize)
 	}
 	if !brought {
 		d.pending.Add(tile, data[:size])
@@ -307,10 +307,10 @@ func (d *DB) provenRecords(ctx context.Context, tile tlog.Tile) ([]byte, error) 
 	}
 	data, ok := cutRecords(data, got.W, tile.W)
 	if !ok {
-		return nil, d.broken("%s does not hold %d records", got.Path(), got.W)
+		return nil, d.broken("%s does not contain %d records", got.Path(), got.W)
 	}
 	if !bytes.Equal(hashRecords(data), hashes) {
-		return nil, d.mismatch(tile.Path()+" does not fit the signed tree head", errRecordHash)
+		return nil, d.mismatch(tile.Path()+" does not match the signed tree head", errRecordHash)
 	}
 	d.save(ctx, tile.Path(), data)
 	return data, nil
@@ -331,7 +331,7 @@ func cutRecords(data []byte, have, n int) (head []byte, ok bool) {
 
 var (
 	blankLine     = []byte("\n\n")
-	errRecordHash = errors.New("a record has another hash")
+	errRecordHash = errors.New("record hash mismatch")
 )
 
 // hashRecords returns the tile of the hashes of a data tile's records.

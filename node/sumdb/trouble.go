@@ -24,7 +24,7 @@ type Trouble struct {
 // troubleKept is how long a contradiction is told of.
 const troubleKept = 24 * time.Hour
 
-var errForked = errors.New("two signed tree heads of one database contradict each other")
+var errForked = errors.New("signed tree heads are inconsistent")
 
 // State returns how many records the newest head known has, and what is wrong: a
 // contradiction of the last day, or heads that are older than that one.
@@ -41,7 +41,7 @@ func (d *DB) State(ctx context.Context) (records int64, t Trouble) {
 	case !d.olderSince.IsZero():
 		return now.N, Trouble{
 			Why: Older, At: d.olderSince,
-			Text: fmt.Sprintf("it answers with a tree head of %d records, and one of %d is known", d.olderN, now.N),
+			Text: fmt.Sprintf("returned a tree head of %d records, older than the known head of %d records", d.olderN, now.N),
 		}
 	default:
 		return now.N, Trouble{}
@@ -50,7 +50,7 @@ func (d *DB) State(ctx context.Context) (records int64, t Trouble) {
 
 // contradicted notes an answer that contradicts what the database has committed to.
 func (d *DB) contradicted(ctx context.Context, work string, err error) {
-	d.log.ErrorContext(ctx, "checksum database contradicts itself", "work", work, "err", err)
+	d.log.ErrorContext(ctx, "checksum database returned inconsistent data", "work", work, "err", err)
 	t := Trouble{Why: Altered, Text: err.Error(), At: time.Now()}
 	if errors.Is(err, errForked) {
 		t.Why = Forked
@@ -76,7 +76,7 @@ func (d *DB) noteAge(ctx context.Context, h, known *head) {
 		d.olderSince = time.Time{}
 	case d.olderSince.IsZero():
 		d.olderSince = time.Now()
-		d.log.WarnContext(ctx, "checksum database gives an older tree head, which is refused", "records", h.N, "known", known.N)
+		d.log.WarnContext(ctx, "ignoring outdated tree head from checksum database", "records", h.N, "known", known.N)
 	}
 	d.olderN = h.N
 }

@@ -69,7 +69,7 @@ func checkForm(t target.Target, data []byte) (err error) {
 		return verify.Form(t, data)
 	}
 	if err != nil {
-		return broken("", err, "answered with what no checksum database says")
+		return broken("", err, "response is not valid checksum database data")
 	}
 	return nil
 }
@@ -105,7 +105,7 @@ func checkZip(resp *Response) error {
 		return err
 	}
 	if start := string(head[:n]); start != "PK\x03\x04" && start != "PK\x05\x06" {
-		return broken(resp.Source, nil, "answered with what is no zip")
+		return broken(resp.Source, nil, "response is not a zip file")
 	}
 	resp.Body = &headed{resp.Body, head}
 	return nil
@@ -141,17 +141,17 @@ func decode(source string, resp *http.Response) *cache.Error {
 		return nil
 	case "gzip", "x-gzip":
 	default:
-		return broken(source, nil, "answered with content encoding %q, which was not asked for", oneLine(encoding))
+		return broken(source, nil, "response has unexpected content encoding %q", oneLine(encoding))
 	}
 	if resp.StatusCode != http.StatusOK {
-		return broken(source, nil, "answered with a part of what is compressed")
+		return broken(source, nil, "partial response is unexpectedly compressed")
 	}
 	text, err := gzip.NewReader(resp.Body)
 	if wrong := notCompressed(source, err); wrong != nil {
 		return wrong
 	}
 	if err != nil {
-		return broken(source, err, "connection broken before the first byte")
+		return broken(source, err, "connection lost before the first byte")
 	}
 	resp.Body = &decoded{text, resp.Body}
 	resp.ContentLength, resp.Uncompressed = -1, true
@@ -171,7 +171,7 @@ func notCompressed(source string, err error) *cache.Error {
 	if !corrupt && !errors.Is(err, gzip.ErrHeader) && !errors.Is(err, gzip.ErrChecksum) {
 		return nil
 	}
-	return broken(source, err, "the answer is not compressed as its Content-Encoding says")
+	return broken(source, err, "response body does not match its Content-Encoding")
 }
 
 // latest answers @latest for a source that has none, which is optional: by the version of

@@ -52,7 +52,7 @@ func TestUnusableAnswerOfADatabase(t *testing.T) {
 	s.Fault("", upstreamtest.Fault{Body: "welcome\n"})
 	for _, name := range []string{lookup, "sumdb/sum.upstream.test/latest"} {
 		_, err := read(t, client(t, upstream.Config{List: s.URL}), name)
-		if e := checkError(t, err, cache.Broken, "checksum database sum.upstream.test: answered with what no checksum database says"); e.Source != hostOf(t, s.URL) {
+		if e := checkError(t, err, cache.Broken, "checksum database sum.upstream.test: response is not valid checksum database data"); e.Source != hostOf(t, s.URL) {
 			t.Errorf("source %q", e.Source)
 		}
 	}

@@ -90,7 +90,7 @@ func checkRedirect(req *http.Request, via []*http.Request) error {
 		return redirectError("stopped after 10 redirects")
 	}
 	if req.URL.Scheme == "http" && via[len(via)-1].URL.Scheme == "https" {
-		return redirectError("redirected from https to http, which is not followed")
+		return redirectError("refusing to follow a redirect from https to http")
 	}
 	req.Header.Del("Referer") // a base URL may hold a token in its query
 	return nil
@@ -142,7 +142,7 @@ func (c *Client) send(ctx context.Context, r request, header http.Header) (*http
 			h.Dropped()
 			return nil, f.err
 		}
-		c.cfg.Logger.DebugContext(ctx, "upstream request failed, trying again", "upstream", h.Name(), "key", r.name, "attempt", n, "err", f.err)
+		c.cfg.Logger.DebugContext(ctx, "upstream request failed, retrying", "upstream", h.Name(), "key", r.name, "attempt", n, "err", f.err)
 		if work.Sleep(ctx, delay) != nil {
 			return nil, givenUp(ctx, h.Name())
 		}
@@ -174,11 +174,11 @@ func (c *Client) attempt(ctx context.Context, r request, header http.Header) (*h
 		spans.End(span, cause)
 	}
 	limit := c.cfg.Timeouts.Header
-	defer time.AfterFunc(limit, func() { cancel(&silence{text: fmt.Sprintf("no answer within %v", limit)}) }).Stop()
+	defer time.AfterFunc(limit, func() { cancel(&silence{text: fmt.Sprintf("no response within %v", limit)}) }).Stop()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, r.src.url(r.name), nil)
 	if err != nil {
 		cancel(nil)
-		return nil, &failure{err: broken(name, err, "%s makes no URL", r.name), host: r.src.host}
+		return nil, &failure{err: broken(name, err, "cannot build a URL for %s", r.name), host: r.src.host}
 	}
 	login := c.login(ctx, r.src)
 	c.setHeader(req, r, login, header)
@@ -253,7 +253,7 @@ func checkAnswer(r request, on *hop, resp *http.Response, header http.Header) *f
 	mediaType, _, _ := strings.Cut(resp.Header.Get("Content-Type"), ";")
 	if r.kind != target.Zip && strings.EqualFold(strings.TrimSpace(mediaType), "text/html") {
 		title := strings.TrimSuffix(": "+oneLine(bodyText(resp)), ": ")
-		return &failure{err: broken(name, nil, "answered with an HTML page%s", title)}
+		return &failure{err: broken(name, nil, "unexpected HTML response%s", title)}
 	}
 	if resp.StatusCode == http.StatusOK && resp.ContentLength > Limit(r.kind) {
 		return &failure{err: tooLarge(name, r.kind)}
@@ -272,7 +272,7 @@ type watched struct {
 }
 
 func watch(ctx context.Context, rc io.ReadCloser, limit time.Duration, cancel context.CancelCauseFunc) *watched {
-	timer := time.AfterFunc(limit, func() { cancel(&silence{text: fmt.Sprintf("no byte for %v", limit)}) })
+	timer := time.AfterFunc(limit, func() { cancel(&silence{text: fmt.Sprintf("no data received for %v", limit)}) })
 	timer.Stop()
 	return &watched{ctx, rc, limit, timer, cancel}
 }
@@ -317,13 +317,13 @@ func (c *Client) refused(ctx context.Context, f *failure, s *source, status int,
 	f.again = c.login(ctx, s) != sent
 	switch {
 	case s.auth != "":
-		f.err.Text += " (with the login from its URL)"
+		f.err.Text += " (using the credentials in the upstream URL)"
 	case sent != "":
-		f.err.Text += " (with the login from the netrc file)"
+		f.err.Text += " (using the credentials in the netrc file)"
 	case status != http.StatusUnauthorized: // which is mostly a policy
 	case !maySendCredentials(s.base):
-		f.err.Text += " (no login is sent without https)"
+		f.err.Text += " (credentials are sent only over https)"
 	default:
-		f.err.Text += " (there is no netrc entry for " + s.base.Host + ")"
+		f.err.Text += " (no netrc entry for " + s.base.Host + ")"
 	}
 }

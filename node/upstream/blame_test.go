@@ -108,7 +108,7 @@ func TestErrorNamesWhereARedirectLed(t *testing.T) {
 		s := upstreamtest.New(t, mods...)
 		s.Fault("", upstreamtest.Fault{Status: 302, Header: http.Header{"Location": {test.to + "/x?token=secret"}}})
 		_, err := read(t, client(t, upstream.Config{List: s.URL, Timeouts: upstream.Timeouts{Retry: 100 * time.Millisecond}}), zip)
-		e := checkError(t, err, cache.Broken, test.text+" ("+hostOf(t, s.URL)+" redirects there)")
+		e := checkError(t, err, cache.Broken, test.text+" (redirected from "+hostOf(t, s.URL)+")")
 		if e.Source != hostOf(t, test.to) {
 			t.Errorf("%s: source %q, want %q", name, e.Source, hostOf(t, test.to))
 		}
@@ -126,7 +126,7 @@ func TestRedirectWithinAHost(t *testing.T) {
 		http.Error(w, "sign in", http.StatusUnauthorized)
 	})
 	_, err := read(t, client(t, upstream.Config{List: base}), mod)
-	if e := checkError(t, err, cache.Denied, ""); e.Text != "401 Unauthorized: sign in (there is no netrc entry for "+hostOf(t, base)+")" {
+	if e := checkError(t, err, cache.Denied, ""); e.Text != "401 Unauthorized: sign in (no netrc entry for "+hostOf(t, base)+")" {
 		t.Errorf("got %q", e.Text)
 	}
 }
@@ -203,7 +203,7 @@ func TestErrorNamesTheAddress(t *testing.T) {
 		},
 	})
 	_, err := read(t, c, mod)
-	if e := checkError(t, err, cache.Broken, "192.0.2.2:443, the last of 2 addresses: connection refused"); e.Source != "mirror.test" {
+	if e := checkError(t, err, cache.Broken, "192.0.2.2:443 (last of 2 addresses tried): connection refused"); e.Source != "mirror.test" {
 		t.Errorf("source %q", e.Source)
 	}
 }
@@ -233,15 +233,15 @@ func TestForwardProxyIsToBlameForItself(t *testing.T) {
 	}
 	closed := "http://" + dead
 	for name, test := range map[string]struct{ scheme, proxy, source, text string }{
-		"closed":              {"https", closed, "HTTPS_PROXY", "connection refused, on the way to mirror.test"},
-		"closed, http":        {"http", closed, "HTTP_PROXY", "connection refused, on the way to mirror.test"},
-		"mute":                {"https", "http://" + listenAndHold(t, hold), "HTTPS_PROXY", "no connection within 200ms, on the way to mirror.test"},
-		"403":                 {"https", refuse(403), "HTTPS_PROXY", "403 Forbidden, on the way to mirror.test"},
-		"503":                 {"https", refuse(503), "HTTPS_PROXY", "503 Service Unavailable, on the way to mirror.test"},
-		"wants a user":        {"https", refuse(407), "HTTPS_PROXY", "407 Proxy Authentication Required: it wants a user, as in http://USER:PASSWORD@127.0.0.1:"},
-		"wants a user, http":  {"http", refuse(407), "HTTP_PROXY", "it wants a user, as in http://USER:PASSWORD@127.0.0.1:"},
-		"wants another user":  {"https", strings.Replace(refuse(407), "//", "//me:secret@", 1), "HTTPS_PROXY", "does not take the user and password"},
-		"503 by it or beyond": {"http", refuse(503), "", "503 Service Unavailable: <html> (by way of forward proxy 127.0.0.1:"},
+		"closed":              {"https", closed, "HTTPS_PROXY", "connection refused (destination mirror.test)"},
+		"closed, http":        {"http", closed, "HTTP_PROXY", "connection refused (destination mirror.test)"},
+		"mute":                {"https", "http://" + listenAndHold(t, hold), "HTTPS_PROXY", "failed to connect within 200ms (destination mirror.test)"},
+		"403":                 {"https", refuse(403), "HTTPS_PROXY", "403 Forbidden (destination mirror.test)"},
+		"503":                 {"https", refuse(503), "HTTPS_PROXY", "503 Service Unavailable (destination mirror.test)"},
+		"wants a user":        {"https", refuse(407), "HTTPS_PROXY", "407 Proxy Authentication Required: the proxy requires credentials, as in http://USER:PASSWORD@127.0.0.1:"},
+		"wants a user, http":  {"http", refuse(407), "HTTP_PROXY", "the proxy requires credentials, as in http://USER:PASSWORD@127.0.0.1:"},
+		"wants another user":  {"https", strings.Replace(refuse(407), "//", "//me:secret@", 1), "HTTPS_PROXY", "rejected the credentials"},
+		"503 by it or beyond": {"http", refuse(503), "", "503 Service Unavailable: <html> (via forward proxy 127.0.0.1:"},
 	} {
 		times := upstream.Timeouts{Connect: 20 * time.Second, TLS: 20 * time.Second, Retry: 50 * time.Millisecond}
 		reason := cache.Broken

@@ -37,7 +37,7 @@ func Limit(kind target.Kind) int64 {
 }
 
 func tooLarge(source string, kind target.Kind) *cache.Error {
-	return broken(source, nil, "larger than %d MiB, the most that a %v may have", Limit(kind)>>20, kind)
+	return broken(source, nil, "response exceeds the %d MiB limit for %v files", Limit(kind)>>20, kind)
 }
 
 // body yields one file, over as many requests as it takes.
@@ -104,7 +104,7 @@ func (b *body) take(p []byte) {
 	case b.off > Limit(b.kind):
 		b.fail(tooLarge(b.src.host.Name(), b.kind))
 	case b.size >= 0 && b.off > b.size:
-		b.fail(broken(b.src.host.Name(), nil, "sent more than the %d bytes that it announced", b.size))
+		b.fail(broken(b.src.host.Name(), nil, "response is longer than its declared %d bytes", b.size))
 	}
 }
 
@@ -150,7 +150,7 @@ func (b *body) cut(err error) error {
 		text := fmt.Sprintf("%s after %d%s bytes", s.text, b.off, of)
 		return slow(b.src.host.Name(), err, text)
 	}
-	return broken(b.src.host.Name(), err, "connection broken after %d%s bytes", b.off, of)
+	return broken(b.src.host.Name(), err, "connection lost after %d%s bytes", b.off, of)
 }
 
 func (b *body) fail(err error) {
@@ -161,7 +161,7 @@ func (b *body) fail(err error) {
 
 // again asks for what is missing, if the file is still the same.
 func (b *body) again(err error) (*http.Response, error) {
-	b.c.cfg.Logger.DebugContext(b.ctx, "upstream body broke, resuming", "upstream", b.src.host.Name(), "key", b.name, "bytes", b.off, "err", err)
+	b.c.cfg.Logger.DebugContext(b.ctx, "upstream download interrupted, resuming", "upstream", b.src.host.Name(), "key", b.name, "bytes", b.off, "err", err)
 	if b.resumes > 1 && work.Sleep(b.ctx, b.c.backoff(min(b.resumes-1, maxAttempts))) != nil {
 		return nil, givenUp(b.ctx, b.src.host.Name())
 	}
@@ -180,7 +180,7 @@ func (b *body) resume(err error) error {
 	resp, err := b.again(err) //nolint:bodyclose // becomes b.rc, which fail closes
 	if err != nil {
 		if e := asError(err); e.Reason.Absent() || e.Reason == cache.Denied { // the first part was there
-			err = broken(e.Source, e, "changed while being read: %s", e.Text)
+			err = broken(e.Source, e, "file changed during the download: %s", e.Text)
 		}
 		b.fail(err)
 		return nil
@@ -193,7 +193,7 @@ func (b *body) resume(err error) error {
 }
 
 func (b *body) changed() error {
-	b.fail(broken(b.src.host.Name(), nil, "changed while being read"))
+	b.fail(broken(b.src.host.Name(), nil, "file changed during the download"))
 	return nil
 }
 

@@ -77,16 +77,16 @@ func TestResumedBodyMustBeTheSame(t *testing.T) {
 		reason cache.Reason
 		text   string
 	}{
-		{"prefix differs", upstreamtest.Fault{}, upstreamtest.Fault{NoRange: true, Corrupt: flip(999)}, cache.Broken, "changed while being read"},
-		{"length differs", upstreamtest.Fault{}, upstreamtest.Fault{NoRange: true, Corrupt: func(b []byte) []byte { return append(b, 0) }}, cache.Broken, "changed while being read"},
-		{"shorter, chunked", upstreamtest.Fault{Chunked: true}, upstreamtest.Fault{NoRange: true, Chunked: true, Corrupt: func(b []byte) []byte { return b[:10] }}, cache.Broken, "changed while being read"},
-		{"other ETag in 206", upstreamtest.Fault{}, upstreamtest.Fault{Header: http.Header{"Etag": {`"other"`}}}, cache.Broken, "changed while being read"},
-		{"other total", upstreamtest.Fault{}, upstreamtest.Fault{Header: http.Header{"Content-Range": {"bytes 1000-20300/99999"}}}, cache.Broken, "changed while being read"},
-		{"other start", upstreamtest.Fault{}, upstreamtest.Fault{Header: http.Header{"Content-Range": {"bytes 999-20300/20301"}}}, cache.Broken, "changed while being read"},
-		{"no Content-Range", upstreamtest.Fault{}, upstreamtest.Fault{Header: http.Header{"Content-Range": nil}}, cache.Broken, "changed while being read"},
-		{"404", upstreamtest.Fault{}, upstreamtest.Fault{Status: 404}, cache.Broken, "changed while being read: Not Found"},
-		{"410", upstreamtest.Fault{}, upstreamtest.Fault{Status: 410}, cache.Broken, "changed while being read"},
-		{"403", upstreamtest.Fault{}, upstreamtest.Fault{Status: 403}, cache.Broken, "changed while being read"},
+		{"prefix differs", upstreamtest.Fault{}, upstreamtest.Fault{NoRange: true, Corrupt: flip(999)}, cache.Broken, "file changed during the download"},
+		{"length differs", upstreamtest.Fault{}, upstreamtest.Fault{NoRange: true, Corrupt: func(b []byte) []byte { return append(b, 0) }}, cache.Broken, "file changed during the download"},
+		{"shorter, chunked", upstreamtest.Fault{Chunked: true}, upstreamtest.Fault{NoRange: true, Chunked: true, Corrupt: func(b []byte) []byte { return b[:10] }}, cache.Broken, "file changed during the download"},
+		{"other ETag in 206", upstreamtest.Fault{}, upstreamtest.Fault{Header: http.Header{"Etag": {`"other"`}}}, cache.Broken, "file changed during the download"},
+		{"other total", upstreamtest.Fault{}, upstreamtest.Fault{Header: http.Header{"Content-Range": {"bytes 1000-20300/99999"}}}, cache.Broken, "file changed during the download"},
+		{"other start", upstreamtest.Fault{}, upstreamtest.Fault{Header: http.Header{"Content-Range": {"bytes 999-20300/20301"}}}, cache.Broken, "file changed during the download"},
+		{"no Content-Range", upstreamtest.Fault{}, upstreamtest.Fault{Header: http.Header{"Content-Range": nil}}, cache.Broken, "file changed during the download"},
+		{"404", upstreamtest.Fault{}, upstreamtest.Fault{Status: 404}, cache.Broken, "file changed during the download: Not Found"},
+		{"410", upstreamtest.Fault{}, upstreamtest.Fault{Status: 410}, cache.Broken, "file changed during the download"},
+		{"403", upstreamtest.Fault{}, upstreamtest.Fault{Status: 403}, cache.Broken, "file changed during the download"},
 		{"416", upstreamtest.Fault{}, upstreamtest.Fault{Status: 416}, cache.Broken, "416"},
 		{"busy", upstreamtest.Fault{}, upstreamtest.Fault{Status: 429, Header: http.Header{"Retry-After": {"99"}}}, cache.Busy, "429"},
 	}
@@ -199,7 +199,7 @@ func TestCancelledBodyFails(t *testing.T) {
 	}
 	cancel()
 	_, err = resp.Body.Read(make([]byte, 100))
-	checkError(t, err, cache.Slow, "given up")
+	checkError(t, err, cache.Slow, "canceled")
 	if !errors.Is(err, context.Canceled) {
 		t.Errorf("%v does not match context.Canceled", err)
 	}

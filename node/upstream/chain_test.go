@@ -49,16 +49,16 @@ func TestChain(t *testing.T) {
 		{"off", "", "", cache.NotCached, "upstream is off"},
 		{"", "", "", cache.NotCached, "upstream is off"},
 		{"off,A", "200", "", cache.NotCached, "upstream is off"},
-		{"direct", "", "", cache.Broken, "is for nodes"},
-		{"direct,A", "200", "", cache.Broken, "is for nodes"},
-		{"A,direct", "404", "A", cache.NotFound, "A says 404 (version control, \"direct\", was not asked)"},
-		{"A,direct", "410", "A", cache.Gone, "was not asked"},
+		{"direct", "", "", cache.Broken, "requires a node"},
+		{"direct,A", "200", "", cache.Broken, "requires a node"},
+		{"A,direct", "404", "A", cache.NotFound, "A says 404 (\"direct\" was not tried)"},
+		{"A,direct", "410", "A", cache.Gone, "was not tried"},
 		{"A,direct", "500", "A", cache.Broken, "A says 500"},
 		{"A|direct", "500", "A", cache.Broken, "A says 500"},
 		{"F,A", "200", "A", 0, ""},
 		{"F,A", "404", "A", cache.NotFound, "A says 404"},
 		{"F", "", "", cache.NotFound, "not found: " + mod},
-		{"M,A", "200", "", cache.Broken, "the folder is not there"},
+		{"M,A", "200", "", cache.Broken, "directory does not exist"},
 		{"M|A", "200", "A", 0, ""},
 		{" A , B ", "404 200", "AB", 0, ""},
 		{"A,,B", "404 200", "AB", 0, ""},
@@ -99,15 +99,15 @@ func TestChain(t *testing.T) {
 func TestListsAreChecked(t *testing.T) {
 	t.Parallel()
 	tests := []struct{ list, want string }{
-		{",", "upstream list is not empty, but contains no entries"},
+		{",", "no entries"},
 		{" | ", "contains no entries"},
-		{"https://ok.test,foo", "upstream entry 2 (foo): no scheme"},
-		{"/srv/proxy", "no scheme"},
+		{"https://ok.test,foo", "upstream entry 2 (foo): missing scheme"},
+		{"/srv/proxy", "missing scheme"},
 		{"ftp://host.test/x", "upstream entry 1 (ftp://host.test/…): scheme must be"},
 		{"file://host/x", "only a path"},
 		{"file:///x?y=secret", "only a path"},
-		{"https://", "no host"},
-		{"https:/host.test", "no host"},
+		{"https://", "missing host"},
+		{"https:/host.test", "missing host"},
 		{"https://me:secret@ho st.test", "upstream entry 1 (https://ho st.test): not a valid URL"},
 		{"https://me:secret%zz@host.test/a", "upstream entry 1 (https://host.test/…): not a valid URL"},
 		{"https://me:se/cret@host.test/a", "upstream entry 1 (https://host.test/…): not a valid URL"},
@@ -144,12 +144,12 @@ func TestPrivateModulesNeverLeave(t *testing.T) {
 		reason cache.Reason
 		text   string
 	}{
-		{"P", mod, cache.Broken, "fetching example.com/a from version control is for nodes"},
-		{"P|P", zip, cache.Broken, "is for nodes"},
-		{"P,direct", list, cache.Broken, "is for nodes"},
+		{"P", mod, cache.Broken, "example.com/a from version control: this requires a node"},
+		{"P|P", zip, cache.Broken, "requires a node"},
+		{"P,direct", list, cache.Broken, "requires a node"},
 		{"P,off", mod, cache.NotCached, "upstream is off"},
-		{"P,F", mod, cache.NotFound, "was not asked"},
-		{"F,P", "example.com/a/@latest", cache.NotFound, "was not asked"},
+		{"P,F", mod, cache.NotFound, "was not tried"},
+		{"F,P", "example.com/a/@latest", cache.NotFound, "was not tried"},
 		{"P", "sumdb/" + s.SumdbName() + "/lookup/example.com/a@v1.0.0", cache.Denied, "is private"},
 	}
 	for _, test := range tests {
@@ -273,7 +273,7 @@ func TestFileThatShrinks(t *testing.T) {
 	for err == nil {
 		n, err = resp.Body.Read(buf)
 	}
-	checkError(t, err, cache.Broken, "became shorter")
+	checkError(t, err, cache.Broken, "truncated")
 	_ = n
 }
 
@@ -316,7 +316,7 @@ func TestFetchRefusesOtherTargets(t *testing.T) {
 	s := upstreamtest.New(t, mods...)
 	c := client(t, upstream.Config{List: s.URL})
 	_, err := c.Fetch(t.Context(), target.MustParse("sumdb/x.test/latest"), upstream.Validators{})
-	checkError(t, err, cache.Malformed, "not a file of a module")
+	checkError(t, err, cache.Malformed, "not a module file")
 	_, err = c.FetchSumdb(context.Background(), target.MustParse(mod), nil) //nolint:usetesting // nothing is sent
-	checkError(t, err, cache.Malformed, "not a request to a checksum database")
+	checkError(t, err, cache.Malformed, "not a checksum database request")
 }

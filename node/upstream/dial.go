@@ -87,14 +87,14 @@ func (d *dialer) secure(ctx context.Context, network, addr string) (net.Conn, er
 }
 
 func (d *dialer) connect(ctx context.Context, network, addr string, spare bool) (net.Conn, error) {
-	ctx, cancel := within(ctx, d.timeouts.Connect, spare, "no connection")
+	ctx, cancel := within(ctx, d.timeouts.Connect, spare, "failed to connect")
 	defer cancel()
 	conn, err := d.dial(ctx, network, addr)
 	return conn, causeOf(ctx, err)
 }
 
 func (d *dialer) handshake(ctx context.Context, conn net.Conn, host string, spare bool) (net.Conn, error) {
-	ctx, cancel := within(ctx, d.timeouts.TLS, spare, "connected, but no TLS handshake")
+	ctx, cancel := within(ctx, d.timeouts.TLS, spare, "TLS handshake did not complete")
 	defer cancel()
 	cfg := d.tls.Clone()
 	cfg.ServerName = cmp.Or(cfg.ServerName, host)
@@ -130,7 +130,7 @@ func (e *dialError) Unwrap() error { return e.err }
 
 func (e *dialError) where() string {
 	if e.tried > 1 {
-		return fmt.Sprintf("%s, the last of %d addresses", e.addr, e.tried)
+		return fmt.Sprintf("%s (last of %d addresses tried)", e.addr, e.tried)
 	}
 	return e.addr
 }
@@ -164,7 +164,7 @@ func (d *dialer) resolve(ctx context.Context, addr string) ([]string, error) {
 	if err != nil || d.lookup == nil {
 		return []string{addr}, err
 	}
-	ctx, cancel := within(ctx, d.timeouts.Connect, false, "no answer from DNS")
+	ctx, cancel := within(ctx, d.timeouts.Connect, false, "no response from DNS")
 	defer cancel()
 	ips, err := d.lookup(ctx, host)
 	all := make([]string, len(ips))

@@ -26,7 +26,7 @@ import (
 // version control, which is not asked for what no client waits for (gate.Ahead).
 func (c *Client) Fetch(ctx context.Context, t target.Target, v Validators) (*Response, error) {
 	if t.Kind.Sumdb() || t.Path == "" {
-		return nil, &cache.Error{Reason: cache.Malformed, Text: "not a file of a module: " + t.String()}
+		return nil, &cache.Error{Reason: cache.Malformed, Text: "not a module file: " + t.String()}
 	}
 	if b := bundleOf(ctx); b != nil {
 		return b.Fetch(ctx, t)
@@ -36,7 +36,7 @@ func (c *Client) Fetch(ctx context.Context, t target.Target, v Validators) (*Res
 	}
 	resp, vcs, best := c.walk(ctx, t, v)
 	if vcs && gate.IsAhead(ctx) {
-		return nil, &cache.Error{Reason: cache.NotCached, Text: "version control is asked only for what a client wants"}
+		return nil, &cache.Error{Reason: cache.NotCached, Text: "modules are not prefetched from version control"}
 	}
 	if vcs {
 		return c.fromVCS(ctx, best, t)
@@ -70,7 +70,7 @@ func (c *Client) Refs(ctx context.Context, path, url string) (map[string]string,
 	case c.Offline():
 		return nil, isOff()
 	case !ok:
-		return nil, &cache.Error{Reason: cache.Broken, Source: "direct", Text: "version control cannot be asked for its tags here"}
+		return nil, &cache.Error{Reason: cache.Broken, Source: "direct", Text: "listing repository tags is not supported by this process"}
 	default:
 		return vcs.Refs(ctx, path, url)
 	}
@@ -234,11 +234,11 @@ func (c *Client) fromVCS(ctx context.Context, best *cache.Error, t target.Target
 func notDirect(best *cache.Error, t target.Target) *cache.Error {
 	switch {
 	case best == nil:
-		return &cache.Error{Reason: cache.Broken, Source: "direct", Text: "fetching " + t.Path +
-			" from version control is for nodes, and none can be asked now"}
+		return &cache.Error{Reason: cache.Broken, Source: "direct", Text: "cannot fetch " + t.Path +
+			" from version control: this requires a node, and none is available"}
 	case best.Reason.Absent():
 		e := *best
-		e.Text += " (version control, \"direct\", was not asked)"
+		e.Text += " (\"direct\" was not tried)"
 		return &e
 	default:
 		return best
@@ -279,7 +279,7 @@ func HasProofs(ctx context.Context) bool {
 
 // ErrNotBrought is among the causes of what a bundle answers when a checksum database, where it can
 // be asked, is to be asked in its place.
-var ErrNotBrought = errors.New("not brought along")
+var ErrNotBrought = errors.New("not included in the bundle")
 
 // Checker is a bundle that knows hashes of its files.
 type Checker interface {

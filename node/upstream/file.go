@@ -46,10 +46,10 @@ func fileError(name, folder string, t target.Target, err error) *cache.Error {
 		reason = pathErr.Err // the path is named by the source
 	}
 	if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) {
-		return broken(name, err, "reading %s: %v", t, reason)
+		return broken(name, err, "failed to read %s: %v", t, reason)
 	}
 	if info, err := os.Stat(folder); err != nil || !info.IsDir() {
-		return broken(name, err, "the folder is not there")
+		return broken(name, err, "directory does not exist")
 	}
 	return &cache.Error{Reason: cache.NotFound, Source: name, Text: "not found: " + t.String(), Err: err}
 }
@@ -69,9 +69,9 @@ func (b *fileBody) Read(p []byte) (int, error) {
 	b.left -= int64(n)
 	switch {
 	case errors.Is(err, io.EOF):
-		return n, broken(b.name, nil, "the file became shorter while being read")
+		return n, broken(b.name, nil, "file was truncated while being read")
 	case err != nil:
-		return n, broken(b.name, err, "reading the file: %v", err)
+		return n, broken(b.name, err, "failed to read file: %v", err)
 	default:
 		return n, nil
 	}

@@ -88,9 +88,9 @@ func (h *hops) watch(on *hop, end context.CancelCauseFunc) *time.Timer {
 		addr, met := on.connection()
 		switch {
 		case !met && on.proxy != nil:
-			end(&silence{text: fmt.Sprintf("no connection within %v", limit), again: true})
+			end(&silence{text: fmt.Sprintf("failed to connect within %v", limit), again: true})
 		case met && h.dialer.isDoubtful(addr):
-			end(&silence{text: fmt.Sprintf("connected, but no answer within %v", limit), again: true})
+			end(&silence{text: fmt.Sprintf("connected, but no response within %v", limit), again: true})
 		}
 	})
 }
@@ -136,7 +136,7 @@ func (h *hops) pass(ctx context.Context, on *hop) error {
 func (on *hop) place(f *failure) *failure {
 	f.host = on.host
 	if on.from != "" {
-		f.err.Text += " (" + on.from + " redirects there)"
+		f.err.Text += " (redirected from " + on.from + ")"
 	}
 	return f
 }
@@ -151,7 +151,7 @@ func (on *hop) answered(f *failure, status int) *failure {
 		f.host, f.err.Source = on.proxy, on.forwardProxy()
 		return f
 	default:
-		f.err.Text += " (by way of " + on.forwardProxy() + ")"
+		f.err.Text += " (via " + on.forwardProxy() + ")"
 	}
 	return on.place(f)
 }
@@ -166,7 +166,7 @@ func (e *hopError) lost(cause error) *failure {
 	}
 	if _, bad := errors.AsType[*tls.CertificateVerificationError](e.err); e.proxy != nil && !met && !bad {
 		f.host, f.err.Source = e.proxy, e.forwardProxy()
-		f.err.Text += ", on the way to " + e.host.Name()
+		f.err.Text += " (destination " + e.host.Name() + ")"
 		return f
 	}
 	where := addr
@@ -225,7 +225,7 @@ func checkTunnel(_ context.Context, proxy *url.URL, _ *http.Request, resp *http.
 // wantsUser tells how to name a user to a forward proxy, or that the one named is no good.
 func wantsUser(proxy *url.URL) string {
 	if proxy.User != nil {
-		return ": it does not take the user and password from its URL"
+		return ": the proxy rejected the credentials in its URL"
 	}
-	return ": it wants a user, as in " + proxy.Scheme + "://USER:PASSWORD@" + proxy.Host
+	return ": the proxy requires credentials, as in " + proxy.Scheme + "://USER:PASSWORD@" + proxy.Host
 }

@@ -68,7 +68,7 @@ func splitList(list string) []listItem {
 func parseList(list string) ([]entry, error) {
 	items := splitList(list)
 	if len(items) == 0 && list != "" {
-		return nil, fmt.Errorf("upstream list is not empty, but contains no entries: name a proxy such as https://mirror.example.com, or \"off\"")
+		return nil, fmt.Errorf("upstream list contains no entries: specify a proxy such as https://mirror.example.com, or \"off\"")
 	}
 	var entries []entry
 	for i, item := range items {
@@ -89,7 +89,7 @@ func parseList(list string) ([]entry, error) {
 // hold a semicolon, and that of a folder a space.
 var several = regexp.MustCompile(`[\s;](\w+://|(?i:direct|off)$)`)
 
-var errSeveral = errors.New("there is more than one entry in it: put , or | between them")
+var errSeveral = errors.New("multiple entries must be separated by , or |")
 
 func parseEntry(text string) (entry, error) {
 	switch word := strings.ToLower(text); word {
@@ -113,12 +113,12 @@ func parseEntry(text string) (entry, error) {
 	case "file":
 		e.kind = fileEntry
 		if *base != (url.URL{Scheme: base.Scheme, Path: base.Path, RawPath: base.RawPath}) {
-			return entry{}, fmt.Errorf("a file URL has only a path: file:///folder")
+			return entry{}, fmt.Errorf("a file URL must contain only a path, as in file:///dir")
 		}
 		e.name = "file://" + base.Path
 		return e, nil
 	case "":
-		return entry{}, fmt.Errorf("no scheme: write https://… or file:///folder")
+		return entry{}, fmt.Errorf("missing scheme: use https://HOST or file:///dir")
 	default:
 		return entry{}, fmt.Errorf("scheme must be https, http or file")
 	}
@@ -134,7 +134,7 @@ func withScheme(text string) string {
 
 func checkProxyURL(base *url.URL) error {
 	if base.Hostname() == "" {
-		return fmt.Errorf("no host")
+		return fmt.Errorf("missing host")
 	}
 	if strings.ContainsAny(base.Path, " \t") {
 		return errSeveral

@@ -18,7 +18,7 @@ func TestEntriesWithoutASeparatorAreRefused(t *testing.T) {
 		"https://a.test/go b.test/go",
 		"file:///srv/cache https://b.test",
 	} {
-		if got, err := parseList(list); err == nil || !strings.Contains(err.Error(), "put , or | between") {
+		if got, err := parseList(list); err == nil || !strings.Contains(err.Error(), ", or |") {
 			t.Errorf("%q: got %+v, %v, want an error that names the separators", list, got, err)
 		}
 	}

@@ -169,7 +169,7 @@ func TestWaitingForASlotEndsWithTheContext(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 		_, err = readCtx(ctx, t, c, name)
 		cancel()
-		checkError(t, err, cache.Slow, "no answer in the time")
+		checkError(t, err, cache.Slow, "deadline")
 		if !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("%v does not match context.DeadlineExceeded", err)
 		}
@@ -197,7 +197,7 @@ func TestContextEndsARequest(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 				defer cancel()
 				_, err := readCtx(ctx, t, c, zip)
-				checkError(t, err, cache.Slow, "no answer in the time that the request had")
+				checkError(t, err, cache.Slow, "no response before the request deadline")
 				if got := len(s.Requests()); got != 1 {
 					t.Errorf("%d requests, want 1", got)
 				}
@@ -214,7 +214,7 @@ func TestSlowConnect(t *testing.T) {
 	}
 	c := client(t, upstream.Config{List: "https://a.test", Dial: hang, Timeouts: upstream.Timeouts{Connect: 50 * time.Millisecond, Retry: 300 * time.Millisecond}})
 	_, err := read(t, c, mod)
-	checkError(t, err, cache.Slow, "no connection within 50ms")
+	checkError(t, err, cache.Slow, "failed to connect within 50ms")
 }
 
 func TestSlowHandshake(t *testing.T) {
@@ -224,7 +224,7 @@ func TestSlowHandshake(t *testing.T) {
 	addr := listenAndHold(t, block)
 	c := client(t, upstream.Config{List: "https://" + addr, Timeouts: upstream.Timeouts{TLS: 50 * time.Millisecond, Retry: 300 * time.Millisecond}})
 	_, err := read(t, c, mod)
-	checkError(t, err, cache.Slow, "connected, but no TLS handshake within 50ms")
+	checkError(t, err, cache.Slow, "TLS handshake did not complete within 50ms")
 }
 
 func TestObserverSeesEachAttempt(t *testing.T) {

@@ -96,10 +96,10 @@ func TestNetrcIsReadAgain(t *testing.T) {
 	})
 	c := client(t, upstream.Config{List: base, Netrc: file})
 	_, err := read(t, c, mod)
-	checkError(t, err, cache.Denied, "401 Unauthorized: sign in (there is no netrc entry for 127.0.0.1:")
+	checkError(t, err, cache.Denied, "401 Unauthorized: sign in (no netrc entry for 127.0.0.1:")
 	write("machine 127.0.0.1 login me password old-secret")
 	_, err = read(t, c, mod)
-	checkError(t, err, cache.Denied, "401 Unauthorized: sign in (with the login from the netrc file)")
+	checkError(t, err, cache.Denied, "401 Unauthorized: sign in (using the credentials in the netrc file)")
 	refused = func() { write("machine 127.0.0.1 login me password secret") }
 	if _, err := read(t, c, mod); err != nil {
 		t.Errorf("renewed while the request was under way: %v", err)
@@ -139,7 +139,7 @@ func TestSecretsStayInside(t *testing.T) {
 			}
 		}
 	}
-	if got := log.String(); strings.Contains(got, "secret") || !strings.Contains(got, "trying again") {
+	if got := log.String(); strings.Contains(got, "secret") || !strings.Contains(got, "retrying") {
 		t.Errorf("log:\n%s", got)
 	}
 }
@@ -205,7 +205,7 @@ func TestHTTPS(t *testing.T) {
 	s.Heal()
 	s.Fault("", upstreamtest.Fault{Status: 302, Header: http.Header{"Location": {"http://127.0.0.1:1/"}}})
 	_, err = read(t, c, mod)
-	checkError(t, err, cache.Broken, "redirected from https to http")
+	checkError(t, err, cache.Broken, "redirect from https to http")
 	_, err = read(t, client(t, upstream.Config{List: s.URL, TLS: &tls.Config{RootCAs: x509.NewCertPool()}}), mod)
 	checkError(t, err, cache.Broken, "certificate is signed by")
 }

@@ -57,11 +57,11 @@ func (c *Client) fetchSumdb(ctx context.Context, t target.Target, find func() (e
 	}
 	switch {
 	case !t.Kind.Sumdb():
-		return nil, &cache.Error{Reason: cache.Malformed, Text: "not a request to a checksum database: " + t.String()}
+		return nil, &cache.Error{Reason: cache.Malformed, Text: "not a checksum database request: " + t.String()}
 	case c.Offline():
 		return nil, isOff()
 	case t.Path != "" && module.MatchPrefixPatterns(c.cfg.Private, t.Path):
-		return nil, &cache.Error{Reason: cache.Denied, Text: t.Path + " is private: no checksum database is asked about it"}
+		return nil, &cache.Error{Reason: cache.Denied, Text: t.Path + " is private, so it is not looked up in a checksum database"}
 	}
 	var resp *Response
 	way, err := find()

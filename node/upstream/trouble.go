@@ -47,9 +47,9 @@ func (e redirectError) Error() string { return string(e) }
 
 // givenUp is the error when the caller's ctx has ended.
 func givenUp(ctx context.Context, source string) *cache.Error {
-	text := "the request was given up before the answer came"
+	text := "request canceled before a response arrived"
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		text = "no answer in the time that the request had"
+		text = "no response before the request deadline"
 	}
 	return slow(source, ctx.Err(), text)
 }
@@ -88,7 +88,7 @@ func transportError(source string, err, cause error) *failure {
 		err = u.Err // its text has the URL, which may be a signed one
 	}
 	if strings.HasPrefix(err.Error(), "failed to parse Location header") { // as net/http words it, with the URL
-		err = redirectError("redirected to what is no URL")
+		err = redirectError("redirected to an invalid URL")
 	}
 	for _, err := range []error{cause, err} {
 		if s, ok := errors.AsType[*silence](err); ok {
@@ -108,7 +108,7 @@ func transportError(source string, err, cause error) *failure {
 		return &failure{err: broken(source, err, "%s", phrase(errno)), again: true, away: true}
 	}
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return &failure{err: broken(source, err, "connection closed without an answer"), again: true, away: true}
+		return &failure{err: broken(source, err, "connection closed without a response"), again: true, away: true}
 	}
 	text := oneLine(strings.TrimPrefix(err.Error(), "net/http: "))
 	if t, ok := errors.AsType[net.Error](err); ok && t.Timeout() {
@@ -131,7 +131,7 @@ func dnsError(source string, dns *net.DNSError, err error) *failure {
 	case dns.IsNotFound:
 		return &failure{err: broken(source, err, "no such host"), away: true}
 	case dns.IsTimeout:
-		return &failure{err: slow(source, err, "no answer from DNS"), again: true, away: true}
+		return &failure{err: slow(source, err, "no response from DNS"), again: true, away: true}
 	default:
 		return &failure{err: broken(source, err, "DNS: %s", oneLine(dns.Err)), again: true, away: true}
 	}
@@ -141,16 +141,16 @@ func dnsError(source string, dns *net.DNSError, err error) *failure {
 func tlsError(source string, err error) *cache.Error {
 	if e, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		if _, unknown := errors.AsType[x509.UnknownAuthorityError](e.Err); unknown {
-			return broken("the way to "+source, err, "its certificate is signed by %q, which is not trusted here: name a file with that authority in SSL_CERT_FILE", signer(e.UnverifiedCertificates))
+			return broken("the connection to "+source, err, "certificate is signed by untrusted CA %q: set SSL_CERT_FILE on the cache to a file that contains this CA", signer(e.UnverifiedCertificates))
 		}
-		return broken(source, err, "certificate not accepted: %s", oneLine(strings.TrimPrefix(e.Err.Error(), "x509: ")))
+		return broken(source, err, "certificate verification failed: %s", oneLine(strings.TrimPrefix(e.Err.Error(), "x509: ")))
 	}
 	if e, ok := errors.AsType[tls.AlertError](err); ok {
 		return broken(source, err, "TLS: %s", oneLine(e.Error()))
 	}
 	_, noTLS := errors.AsType[tls.RecordHeaderError](err)
 	if noTLS || errors.Is(err, http.ErrSchemeMismatch) {
-		return broken(source, err, "does not speak HTTPS on this port")
+		return broken(source, err, "server does not use HTTPS on this port")
 	}
 	return nil
 }
@@ -203,7 +203,7 @@ func statusError(source string, resp *http.Response) *failure {
 		e.Text = line // it says more than the number, which the reason has
 	}
 	if e.Reason.Absent() && strings.Contains(body, "terminal prompts disabled") { // git was to log in
-		e.Text += "; if it is private, whoever runs this cache adds it to --private"
+		e.Text += "; if the module is private, ask the proxy operator to add it to --private"
 	}
 	return &failure{err: e, again: again, away: away, told: told}
 }
@@ -265,7 +265,7 @@ func oneLine(s string) string {
 
 // errDoubtful is wrapped by the error of a 404 or 410 that tells of trouble. The list goes on
 // behind it as behind any absence, but it is none.
-var errDoubtful = errors.New("an absence that tells of trouble")
+var errDoubtful = errors.New("not-found response that reports an upstream failure")
 
 // troubles are what module proxies write into a 404 when they could not find out whether
 // something exists. All have a space or colon, so that no module path can hold one.

@@ -1,34 +1,33 @@
-// Package upstream fetches module files from the sources of a GOPROXY list:
-// module proxies over http and https, and folders (file://) in the layout of
-// the go command's download cache.
+// Package upstream fetches module files from the sources in a GOPROXY list: HTTP and HTTPS module
+// proxies, and file:// directories laid out like the go command's download cache.
 //
-// A body that ends with io.EOF has the length that the source announced and came from one
-// state of the file; its content is for node/verify to check. Other promises:
-//   - Entries are walked as cmd/go does (go/modfetch/proxy.go, TryProxies):
-//     404 and 410 go on to the next entry, other trouble only behind a "|", and
-//     trouble outranks absence. NotFound and Gone are returned only when each
-//     entry that was asked said so.
-//   - Every error, also of a body, is a *cache.Error with one line of text for
-//     developers, without credentials. When the caller's
-//     context ends the reason is Slow and the error matches the context's.
-//   - An answer can be what was asked for, or the list goes on by its rules: it is
-//     no login page, and a list has versions of its module alone. A 404 whose text
-//     tells of trouble is trouble. A source without @latest has the one of its list.
-//   - Each request is bounded: time to connect, to the header and without a byte in
-//     a body, redirects, size by kind. Slow answers are waited for as long as public
-//     proxies need. There is no limit on the whole time of a body that keeps coming.
-//   - A failure is that of one request, at one address. Of a host with several
-//     addresses the others are tried. What a proxy redirects to, and a forward proxy,
-//     are named and left alone for themselves.
-//   - Connection errors, 502, 503 and 504 are retried within a short budget.
-//     A body that breaks is resumed where it stopped.
-//   - A host is asked when package polite allows it.
-//   - Modules that match the private patterns are never sent to a checksum
-//     database, nor to an http(s) entry of the list unless Config.Unproxied allows it.
+// # Guarantees
 //
-// It never writes to disk, keeps no zip in memory, leaves version control systems to
-// Config.Direct and sends nothing when the list is "off" or empty. HTTP_PROXY, HTTPS_PROXY
-// and NO_PROXY apply as for the go command.
+//   - A body that ends with io.EOF has the declared length and comes from a single revision of the
+//     file. Package verify checks its content.
+//   - Entries are tried as in cmd/go (go/modfetch/proxy.go, TryProxies): 404 and 410 fall through
+//     to the next entry, and other errors do so only after "|". NotFound and Gone are returned only
+//     if every entry that was tried reported the file missing.
+//   - Every error, including those from reading a body, is a *cache.Error with a one-line message
+//     that contains no credentials. If the caller's context ends, the reason is Slow and the error
+//     matches the context's error.
+//   - An implausible response, such as a login page or a list with another module's versions,
+//     counts as an error of that entry. So does a 404 whose body reports a failure. For a source
+//     without @latest, the version is selected from its list.
+//   - Connection time, time to the response header, idle time in a body, redirects and size are
+//     limited. The timeouts allow for slow public proxies. A body that keeps arriving has no
+//     overall time limit.
+//   - A failure applies to one request at one address; a host's other addresses are tried.
+//     Redirect targets and forward proxies are reported and backed off from separately.
+//   - Connection errors, 502, 503 and 504 are retried within a short time budget. An interrupted
+//     body is resumed at the same offset.
+//   - Requests wait for permission from package polite.
+//   - Private module paths are never sent to a checksum database, or to an HTTP or HTTPS entry
+//     unless Config.Unproxied allows it.
+//
+// The package never writes to disk or buffers a zip in memory. It delegates version control to
+// Config.Direct, and sends no requests if the list is empty or "off". HTTP_PROXY, HTTPS_PROXY and
+// NO_PROXY apply as they do for the go command.
 package upstream
 
 import (

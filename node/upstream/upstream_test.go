@@ -168,7 +168,7 @@ func TestStatesOfAnUpstream(t *testing.T) {
 		requests int
 	}{
 		{"404", mod, upstreamtest.Fault{Status: 404, Body: "not found: x: unknown revision\nmore"}, cache.NotFound, "not found: x: unknown revision", 1},
-		{"404 of git", mod, upstreamtest.Fault{Status: 404, Body: "not found: x: git ls-remote: exit status 128:\n\tfatal: could not read Username for 'https://x': terminal prompts disabled\nConfirm the import path"}, cache.NotFound, "exit status 128: fatal: could not read Username for 'https://x': terminal prompts disabled; if it is private, whoever runs this cache adds it to --private", 1},
+		{"404 of git", mod, upstreamtest.Fault{Status: 404, Body: "not found: x: git ls-remote: exit status 128:\n\tfatal: could not read Username for 'https://x': terminal prompts disabled\nConfirm the import path"}, cache.NotFound, "exit status 128: fatal: could not read Username for 'https://x': terminal prompts disabled; if the module is private, ask the proxy operator to add it to --private", 1},
 		{"404 html", mod, upstreamtest.Fault{Status: 404, Body: "<html>", ContentType: "text/html"}, cache.NotFound, "404 Not Found", 1},
 		{"404 latin", mod, upstreamtest.Fault{Status: 404, Body: "caf\xe9", ContentType: "text/plain; charset=iso-8859-1"}, cache.NotFound, "404 Not Found", 1},
 		{"404 long", mod, upstreamtest.Fault{Status: 404, Body: strings.Repeat("é", long)}, cache.NotFound, "éé…", 1},
@@ -193,23 +193,23 @@ func TestStatesOfAnUpstream(t *testing.T) {
 		{"503 later", list, upstreamtest.Fault{Status: 503, Header: http.Header{"Retry-After": {"60"}}}, cache.Busy, "503 Service Unavailable", 1},
 		{"504", zip, upstreamtest.Fault{Status: 504}, cache.Broken, "504 Gateway Timeout", 4},
 		{"unknown status", mod, upstreamtest.Fault{Status: 599}, cache.Broken, "599", 1},
-		{"html", list, upstreamtest.Fault{Body: "<html>", ContentType: "text/html; charset=utf-8"}, cache.Broken, "answered with an HTML page", 1},
-		{"login page", list, upstreamtest.Fault{Body: "<title>Sign in</title>", ContentType: "text/html"}, cache.Broken, "answered with an HTML page: Sign in", 1},
-		{"not the encoding it says", zip, upstreamtest.Fault{Header: http.Header{"Content-Encoding": {"gzip"}}}, cache.Broken, "not compressed as its Content-Encoding says", 1},
-		{"mod not the encoding it says", mod, upstreamtest.Fault{Header: http.Header{"Content-Encoding": {"gzip"}}}, cache.Broken, "not compressed as its Content-Encoding says", 1},
+		{"html", list, upstreamtest.Fault{Body: "<html>", ContentType: "text/html; charset=utf-8"}, cache.Broken, "unexpected HTML response", 1},
+		{"login page", list, upstreamtest.Fault{Body: "<title>Sign in</title>", ContentType: "text/html"}, cache.Broken, "unexpected HTML response: Sign in", 1},
+		{"not the encoding it says", zip, upstreamtest.Fault{Header: http.Header{"Content-Encoding": {"gzip"}}}, cache.Broken, "does not match its Content-Encoding", 1},
+		{"mod not the encoding it says", mod, upstreamtest.Fault{Header: http.Header{"Content-Encoding": {"gzip"}}}, cache.Broken, "does not match its Content-Encoding", 1},
 		{"encoded", zip, upstreamtest.Fault{Header: http.Header{"Content-Encoding": {"br"}}}, cache.Broken, `content encoding "br"`, 1},
 		{"drop", mod, upstreamtest.Fault{Drop: true}, cache.Broken, "connection reset", 4},
-		{"silent", mod, upstreamtest.Fault{DelayHeader: time.Hour}, cache.Slow, "no answer within 300ms", 1},
+		{"silent", mod, upstreamtest.Fault{DelayHeader: time.Hour}, cache.Slow, "no response within 300ms", 1},
 		{"silent error body", mod, upstreamtest.Fault{Status: 404, Body: "half of it", StallAfter: 4}, cache.NotFound, "half", 1},
-		{"large list", list, upstreamtest.Fault{Body: strings.Repeat("x", 16<<20+1)}, cache.Broken, "larger than 16 MiB, the most that a list may have", 1},
-		{"large mod, no length", mod, upstreamtest.Fault{Chunked: true, Body: strings.Repeat("x", 16<<20+1)}, cache.Broken, "larger than 16 MiB", 1},
-		{"large info", "example.com/a/@v/v1.0.0.info", upstreamtest.Fault{Body: strings.Repeat("x", 1<<20+1)}, cache.Broken, "larger than 1 MiB", 1},
-		{"endless latest", "example.com/a/@latest", upstreamtest.Fault{Endless: true}, cache.Broken, "larger than 1 MiB", 1},
-		{"zip announced too large", zip, upstreamtest.Fault{Header: http.Header{"Content-Length": {"524288001"}}}, cache.Broken, "larger than 500 MiB", 1},
-		{"stalled body", zip, upstreamtest.Fault{StallAfter: 100}, cache.Slow, "no byte for 300ms after", 0},
-		{"body cut each time", zip, upstreamtest.Fault{CutAfter: 100, NoRange: true}, cache.Broken, "connection broken after 100 of ", 0},
+		{"large list", list, upstreamtest.Fault{Body: strings.Repeat("x", 16<<20+1)}, cache.Broken, "16 MiB limit for list", 1},
+		{"large mod, no length", mod, upstreamtest.Fault{Chunked: true, Body: strings.Repeat("x", 16<<20+1)}, cache.Broken, "16 MiB limit", 1},
+		{"large info", "example.com/a/@v/v1.0.0.info", upstreamtest.Fault{Body: strings.Repeat("x", 1<<20+1)}, cache.Broken, "1 MiB limit", 1},
+		{"endless latest", "example.com/a/@latest", upstreamtest.Fault{Endless: true}, cache.Broken, "1 MiB limit", 1},
+		{"zip announced too large", zip, upstreamtest.Fault{Header: http.Header{"Content-Length": {"524288001"}}}, cache.Broken, "500 MiB limit", 1},
+		{"stalled body", zip, upstreamtest.Fault{StallAfter: 100}, cache.Slow, "no data received for 300ms after", 0},
+		{"body cut each time", zip, upstreamtest.Fault{CutAfter: 100, NoRange: true}, cache.Broken, "connection lost after 100 of ", 0},
 		{"wrong length", zip, upstreamtest.Fault{WrongLength: true}, cache.Broken, "", 0},
-		{"chunks cut each time", list, upstreamtest.Fault{CutAfter: 3, Chunked: true, NoRange: true}, cache.Broken, "connection broken after 3 bytes", 0},
+		{"chunks cut each time", list, upstreamtest.Fault{CutAfter: 3, Chunked: true, NoRange: true}, cache.Broken, "connection lost after 3 bytes", 0},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -245,9 +245,9 @@ func TestBrokenServers(t *testing.T) {
 	texts := map[string]string{
 		"refused":                 "connection refused",
 		"no such host":            "no such host",
-		"unknown CA":              `certificate is signed by "Acme Co", which is not trusted here: name a file with that authority in SSL_CERT_FILE`,
-		"plain http behind https": "does not speak HTTPS",
-		"closes at once":          "connection closed without an answer",
+		"unknown CA":              `untrusted CA "Acme Co": set SSL_CERT_FILE`,
+		"plain http behind https": "does not use HTTPS",
+		"closes at once":          "connection closed without a response",
 		"speaks something else":   "malformed HTTP",
 	}
 	for _, b := range upstreamtest.Broken(t) {

@@ -330,7 +330,7 @@ func TestDownloadBounds(t *testing.T) {
 	many := assemble(make([]part, maxAhead+10), func([][]byte) {}, "", "")
 	d := sequential(t.Context(), New(1), bytes.NewReader(many), int64(len(many)))
 	if got := len(d.entries); got > maxAhead {
-		t.Errorf("%d entries kept, the limit is %d", got, maxAhead)
+		t.Errorf("%d entries kept, limit %d", got, maxAhead)
 	}
 	d = New(1).Follow(t.Context(), bytes.NewReader(nil))
 	defer d.Close()

@@ -119,7 +119,7 @@ func (s *scratch) digest(ctx context.Context, it *item) error {
 	return it.checkDescriptor(&s.window)
 }
 
-var errLonger = errors.New("more content than declared")
+var errLonger = errors.New("content is longer than its declared size")
 
 // sink hashes what is written to it.
 type sink struct {

@@ -13,7 +13,7 @@ import (
 
 // errAside ends the reading ahead and goes no further: what was not hashed ahead is
 // hashed when the zip is there.
-var errAside = errors.New("not to be read in sequence")
+var errAside = errors.New("zip cannot be hashed sequentially")
 
 // sequence reads the entries of a zip in the order in which they come.
 type sequence struct {

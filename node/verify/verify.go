@@ -1,22 +1,18 @@
-// Package verify checks what an upstream sent before anything is stored or
-// handed to a developer: go.mod files, .info documents, version lists and
-// module zips.
+// Package verify validates go.mod files, .info files, version lists and module zips before they
+// are stored or served.
 //
-// It promises to the node that whatever passes is something that the go command
-// accepts for the asked target, and it computes the h1: hashes that go.sum and
-// the checksum databases hold. It never asks a network and knows no checksum
-// database: whether a hash is the right one is for package sumdb to say.
+// Anything that passes is acceptable to the go command for the requested target. The package
+// computes the h1: hashes used by go.sum and checksum databases, but does not use the network;
+// package sumdb decides whether a hash is correct.
 //
-// A zip may be hashed while it arrives (Download). That changes when the work is
-// done and not what passes: the zip's directory decides when all of it is there.
+// Download hashes a zip while it arrives. The result is the same, because the zip's central
+// directory is still checked once the download is complete.
 //
-// The input is hostile. No check panics, trusts a declared size or uses memory
-// in proportion to what a zip unpacks to: entries stream through a fixed
-// buffer, inflating stops at the declared size, the declared sizes together are
-// at most 500 MiB, and the zip's directory is at most 32 MiB.
+// All input is untrusted. No check panics, relies on a declared size, or uses memory in proportion
+// to the uncompressed size. Entries stream through a fixed buffer, and decompression stops at the
+// declared size. Declared sizes may total 500 MiB, and the central directory may be 32 MiB.
 //
-// Every complaint about the content is a *cache.Error with the reason Broken;
-// trouble with reading it here has the reason Internal.
+// Invalid content yields a *cache.Error with reason Broken. Local I/O errors have reason Internal.
 package verify
 
 import (
@@ -60,19 +56,19 @@ type revision struct {
 func Info(t target.Target, data []byte) error {
 	var rev revision
 	if err := json.Unmarshal(data, &rev); err != nil {
-		return broken(err, "info for %s is not the JSON of a version: %v", t.Describe(), err)
+		return broken(err, "info for %s is not valid version JSON: %v", t.Describe(), err)
 	}
 	if rev.Version == "" {
-		return broken(nil, "info for %s names no version", t.Describe())
+		return broken(nil, "info for %s has no version", t.Describe())
 	}
 	if t.Kind == target.Info && rev.Version != t.Version {
-		return broken(nil, "info names version %q instead of %s of %s", rev.Version, t.Version, t.Path)
+		return broken(nil, "info has version %q, expected %s for %s", rev.Version, t.Version, t.Path)
 	}
 	if module.CanonicalVersion(rev.Version) != rev.Version {
-		return broken(nil, "info for %s names %q, which is not a canonical version", t.Describe(), rev.Version)
+		return broken(nil, "info for %s has non-canonical version %q", t.Describe(), rev.Version)
 	}
 	if err := module.Check(t.Path, rev.Version); err != nil {
-		return broken(err, "info for %s names a version that does not fit the path: %v", t.Describe(), err)
+		return broken(err, "info for %s has a version that does not match the module path: %v", t.Describe(), err)
 	}
 	return nil
 }
@@ -85,10 +81,10 @@ func Info(t target.Target, data []byte) error {
 // go.mod under the fork's path.
 func Mod(t target.Target, data []byte) (h1 string, err error) {
 	if len(data) > modzip.MaxGoMod {
-		return "", broken(nil, "go.mod of %s has %d bytes, the limit is %d", t.Describe(), len(data), modzip.MaxGoMod)
+		return "", broken(nil, "go.mod of %s is too large (%d bytes, limit %d)", t.Describe(), len(data), modzip.MaxGoMod)
 	}
 	if modfile.ModulePath(data) == "" {
-		return "", broken(nil, "go.mod of %s has no module line", t.Describe())
+		return "", broken(nil, "go.mod of %s has no module directive", t.Describe())
 	}
 	return dirhash.Hash1([]string{"go.mod"}, func(string) (io.ReadCloser, error) {
 		return io.NopCloser(bytes.NewReader(data)), nil
@@ -102,7 +98,7 @@ func List(t target.Target, data []byte) error {
 	for line := range bytes.Lines(data) {
 		fields := bytes.Fields(line)
 		if len(fields) > 0 && !semver.IsValid(string(fields[0])) {
-			return broken(nil, "list of %s holds %q, which is not a version", t.Describe(), plain.Line(string(fields[0]), maxText))
+			return broken(nil, "list of %s contains invalid version %q", t.Describe(), plain.Line(string(fields[0]), maxText))
 		}
 	}
 	return nil

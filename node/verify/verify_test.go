@@ -37,22 +37,22 @@ func TestInfo(t *testing.T) {
 		{"full", "a.b/c/@v/v1.2.3.info", `{"Version":"v1.2.3","Time":"2024-01-02T03:04:05Z","Origin":{"VCS":"git","Ref":"refs/tags/v1.2.3"}}`, ""},
 		{"version only", "a.b/c/@v/v1.2.3.info", `{"Version":"v1.2.3"}`, ""},
 		{"unknown fields", "a.b/c/@v/v1.2.3.info", `{"Version":"v1.2.3","Name":1,"Short":[]}`, ""},
-		{"another version", "a.b/c/@v/v1.2.3.info", `{"Version":"v1.2.4"}`, `info names version "v1.2.4" instead of v1.2.3`},
+		{"another version", "a.b/c/@v/v1.2.3.info", `{"Version":"v1.2.4"}`, `has version "v1.2.4", expected v1.2.3`},
 		{"query to a release", "a.b/c/@v/master.info", `{"Version":"v1.2.4"}`, ""},
 		{"query to a pseudo-version", "a.b/c/@v/master.info", `{"Version":"v0.0.0-20240102030405-0123456789ab"}`, ""},
-		{"query to a branch", "a.b/c/@v/master.info", `{"Version":"master"}`, "not a canonical version"},
-		{"query to build metadata", "a.b/c/@v/master.info", `{"Version":"v1.0.0+meta"}`, "not a canonical version"},
-		{"latest of another major", "a.b/c/@latest", `{"Version":"v2.0.0"}`, "does not fit the path"},
+		{"query to a branch", "a.b/c/@v/master.info", `{"Version":"master"}`, "non-canonical version"},
+		{"query to build metadata", "a.b/c/@v/master.info", `{"Version":"v1.0.0+meta"}`, "non-canonical version"},
+		{"latest of another major", "a.b/c/@latest", `{"Version":"v2.0.0"}`, "does not match the module path"},
 		{"latest incompatible", "a.b/c/@latest", `{"Version":"v2.0.0+incompatible"}`, ""},
-		{"no version", "a.b/c/@latest", `{"Time":"2024-01-02T03:04:05Z"}`, "names no version"},
-		{"null", "a.b/c/@latest", `null`, "names no version"},
-		{"array", "a.b/c/@latest", `[]`, "not the JSON"},
-		{"html", "a.b/c/@latest", "<html>\x1b[2J\n</html>", "not the JSON"},
-		{"empty", "a.b/c/@latest", ``, "not the JSON"},
-		{"cut", "a.b/c/@latest", `{"Version":"v1.0.0"`, "not the JSON"},
-		{"two values", "a.b/c/@latest", `{"Version":"v1.0.0"}{}`, "not the JSON"},
-		{"bad time", "a.b/c/@v/v1.2.3.info", `{"Version":"v1.2.3","Time":"yesterday"}`, "not the JSON"},
-		{"bad origin", "a.b/c/@v/v1.2.3.info", `{"Version":"v1.2.3","Origin":"git"}`, "not the JSON"},
+		{"no version", "a.b/c/@latest", `{"Time":"2024-01-02T03:04:05Z"}`, "has no version"},
+		{"null", "a.b/c/@latest", `null`, "has no version"},
+		{"array", "a.b/c/@latest", `[]`, "not valid version JSON"},
+		{"html", "a.b/c/@latest", "<html>\x1b[2J\n</html>", "not valid version JSON"},
+		{"empty", "a.b/c/@latest", ``, "not valid version JSON"},
+		{"cut", "a.b/c/@latest", `{"Version":"v1.0.0"`, "not valid version JSON"},
+		{"two values", "a.b/c/@latest", `{"Version":"v1.0.0"}{}`, "not valid version JSON"},
+		{"bad time", "a.b/c/@v/v1.2.3.info", `{"Version":"v1.2.3","Time":"yesterday"}`, "not valid version JSON"},
+		{"bad origin", "a.b/c/@v/v1.2.3.info", `{"Version":"v1.2.3","Origin":"git"}`, "not valid version JSON"},
 	}
 	for _, test := range tests {
 		checkBroken(t, test.name, verify.Info(target.MustParse(test.target), []byte(test.data)), test.want)
@@ -65,9 +65,9 @@ func TestMod(t *testing.T) {
 		{"plain", "module a.b/c\n", ""},
 		{"fork", "module original.org/x\n\ngo 1.20\n", ""},
 		{"quoted", "// x\nmodule \"a.b/c\"\n", ""},
-		{"empty", "", "no module line"},
-		{"html", "<html>not found</html>", "no module line"},
-		{"too large", "module a.b/c\n" + strings.Repeat(" ", 16<<20), "the limit is 16777216"},
+		{"empty", "", "no module directive"},
+		{"html", "<html>not found</html>", "no module directive"},
+		{"too large", "module a.b/c\n" + strings.Repeat(" ", 16<<20), "limit 16777216"},
 	}
 	for _, test := range tests {
 		_, err := verify.Mod(target.MustParse("a.b/c/@v/v1.2.3.mod"), []byte(test.data))
@@ -88,7 +88,7 @@ func TestList(t *testing.T) {
 		{"no last newline, blanks, carriage returns, times", "\n v1.0.0\r\n\r\nv1.1.0 2024-01-02T03:04:05Z", ""},
 		{"html", "<!DOCTYPE html>\n<html>", `"<!DOCTYPE"`},
 		{"prose", "v1.0.0\nnot found", `"not"`},
-		{"control", "\x1b[2J", "not a version"},
+		{"control", "\x1b[2J", "invalid version"},
 	}
 	for _, test := range tests {
 		checkBroken(t, test.name, verify.List(target.MustParse("a.b/c/@v/list"), []byte(test.data)), test.want)

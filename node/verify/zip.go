@@ -34,8 +34,8 @@ const (
 )
 
 var (
-	errDirectory = fmt.Errorf("the zip's directory is larger than %d bytes", maxDirectory)
-	errOffset    = errors.New("the zip points outside of itself")
+	errDirectory = fmt.Errorf("central directory is larger than %d bytes", maxDirectory)
+	errOffset    = errors.New("offset is outside the zip file")
 )
 
 // Verifier checks module zips. Its calls share a fixed number of workers, so
@@ -96,7 +96,7 @@ func (d *Download) Zip(m module.Version, size int64) (h1 string, err error) {
 		return "", &cache.Error{Reason: cache.Malformed, Text: plain.Line(err.Error(), maxText), Err: err}
 	}
 	if size > modzip.MaxZipFile {
-		return "", broken(nil, "zip for %s has %d bytes, the limit is %d", m, size, modzip.MaxZipFile)
+		return "", broken(nil, "zip for %s is too large (%d bytes, limit %d)", m, size, modzip.MaxZipFile)
 	}
 	ctx := d.ctx
 	name, remove, err := named(d.r, size)
@@ -134,7 +134,7 @@ func (v *Verifier) open(ctx context.Context, m module.Version, src *source, name
 	}
 	checked, err := modzip.CheckZip(m, name)
 	if n := len(checked.Invalid); n > 0 {
-		return nil, fmt.Errorf("unexpected file %q (%w), %d such in all", checked.Invalid[0].Path, checked.Invalid[0].Err, n)
+		return nil, fmt.Errorf("unexpected file %q (%w); %d invalid files in total", checked.Invalid[0].Path, checked.Invalid[0].Err, n)
 	}
 	return z.File, err
 }
@@ -198,9 +198,9 @@ func (s *source) explain(ctx context.Context, m module.Version, err error) error
 		err = *failed
 	}
 	if _, ok := errors.AsType[*fs.PathError](err); ok || s.failed.Load() != nil {
-		return &cache.Error{Reason: cache.Internal, Text: "reading the zip for " + m.String() + " failed here", Err: err}
+		return &cache.Error{Reason: cache.Internal, Text: "failed to read the local copy of the zip for " + m.String(), Err: err}
 	}
-	return broken(err, "zip for %s is bad: %v", m, err)
+	return broken(err, "zip for %s is invalid: %v", m, err)
 }
 
 // named returns the name of a file with the first size bytes of r.
@@ -238,5 +238,5 @@ func isAt(f namedFile, name string, size int64) bool {
 }
 
 func internal(err error) error {
-	return &cache.Error{Reason: cache.Internal, Text: "copying a zip to a temporary file failed", Err: err}
+	return &cache.Error{Reason: cache.Internal, Text: "failed to copy the zip to a temporary file", Err: err}
 }

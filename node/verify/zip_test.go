@@ -127,7 +127,7 @@ func TestZipRejects(t *testing.T) {
 		{"more than declared", `file "example.com/m@v1.2.3/a"`, lie(large, 5)},
 		{"less than declared", "unexpected EOF", lie(large, 1<<20+1)},
 		{"declared beyond the limit", "too large", lie(large, 500<<20+1)},
-		{"flipped bit", "zip for example.com/m@v1.2.3 is bad", flipped},
+		{"flipped bit", "zip for example.com/m@v1.2.3 is invalid", flipped},
 	}
 	v := verify.New(2)
 	for _, test := range tests {
@@ -137,7 +137,7 @@ func TestZipRejects(t *testing.T) {
 		}
 	}
 	_, err := v.Zip(t.Context(), testModule, bytes.NewReader(nil), modzip.MaxZipFile+1)
-	checkBroken(t, "large", err, "the limit is 524288000")
+	checkBroken(t, "large", err, "limit 524288000")
 	_, err = v.Zip(t.Context(), module.Version{Path: "example.com/m", Version: "v2.0.0"}, bytes.NewReader(good), int64(len(good)))
 	if got := cache.ReasonOf(err); got != cache.Malformed {
 		t.Errorf("version that does not fit: %v, want %v", err, cache.Malformed)

@@ -1,9 +1,9 @@
-// Package archivefile writes module files to an archive so that each keeps one content.
+// Package archivefile writes module files to an archive and keeps their content immutable.
 //
 // The first writer of a name wins. A go.mod or zip that no checksum database covers also gets a
-// hash record, written after the file. The record tells a damaged or deleted file from one that
-// never existed, and decides which content may repair it. Files written before records existed get
-// theirs when a node next compares them.
+// hash record, written after the file. The record distinguishes a damaged or deleted file from one
+// that never existed, and determines which content may repair it. A file without a record gets
+// one when a node next compares it.
 package archivefile
 
 import (
@@ -94,11 +94,11 @@ func (f Files) write(ctx context.Context, file File, proven bool) (Result, error
 		return result, nil
 	}
 	if err := f.Store.Remove(ctx, name); err != nil {
-		return result, fmt.Errorf("replacing damaged %s: %w", name, err)
+		return result, fmt.Errorf("failed to replace damaged file %s: %w", name, err)
 	}
 	existing, err = f.Store.Create(ctx, name, file.Content)
 	if err == nil && existing != nil {
-		err = fmt.Errorf("%s was written by another node during its repair", name)
+		err = fmt.Errorf("%s was written by another node while it was being repaired", name)
 	}
 	result.Written = err == nil
 	return result, err

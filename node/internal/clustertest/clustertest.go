@@ -1,5 +1,5 @@
-// Package clustertest is a cluster in memory for tests of what nodes tell each other: they come and go,
-// and can be cut off.
+// Package clustertest provides an in-memory cluster for testing peer protocols. Nodes can join,
+// leave and be partitioned.
 package clustertest
 
 import (
@@ -100,7 +100,7 @@ func (w Way) to(id string) *memconn.Listener {
 // Usable reports whether a node runs and can be reached.
 func (w Way) Usable(id string) bool { return w.to(id) != nil }
 
-var errDown = errors.New("there is no way")
+var errDown = errors.New("node is unreachable")
 
 // Conn is new for each call, and breaks when the two are on different sides.
 func (w Way) Conn(id string) (grpc.ClientConnInterface, error) {

@@ -1,8 +1,9 @@
-// Package document answers what changes at upstream: lists, @latest and queries.
+// Package document serves mutable module data: version lists, @latest and queries.
 //
-// An answer is a document with an age. It is fresh for a minute, then served stale while a
-// refresh takes longer than a moment, and for a week when upstream fails. When there is none,
-// or upstream is off or has lost the module, package resolve answers from the available versions.
+// Each response is cached as a document, which is fresh for one minute. After that it is served
+// stale if a refresh is slow, and for up to a week if upstream fails. If there is no document, or
+// upstream is disabled or no longer has the module, package resolve computes the response from the
+// available versions.
 package document
 
 import (
@@ -201,7 +202,7 @@ func (d *Documents) stored(ctx context.Context, t target.Target) store.Document 
 		return doc
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
-		d.Log.ErrorContext(ctx, "reading a document", "key", t.String(), "err", err)
+		d.Log.ErrorContext(ctx, "failed to read cached document", "key", t.String(), "err", err)
 	}
 	return store.Document{}
 }

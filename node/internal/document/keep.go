@@ -67,7 +67,7 @@ func isSame(a, b store.Document) bool {
 	return a.Fetched.Equal(b.Fetched) && bytes.Equal(a.Body, b.Body)
 }
 
-var errReplaced = errors.New("another document has come")
+var errReplaced = errors.New("the document was replaced concurrently")
 
 // replace stores doc in place of old, unless another one has come there since.
 func (d *Documents) replace(ctx context.Context, t target.Target, old, doc store.Document) (store.Document, error) {

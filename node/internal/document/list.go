@@ -95,7 +95,7 @@ func (d *Documents) vanished(ctx context.Context, path string, old, now []byte) 
 	looking.SetLimit(vanishedOnce)
 	for i := range min(len(gone), maxVanished) {
 		looking.Go(func() error {
-			defer work.Recover(ctx, d.Log, "looking for a version", nil, "module", path)
+			defer work.Recover(ctx, d.Log, "checking whether a version is cached", nil, "module", path)
 			if !d.hasZip(ctx, module.Version{Path: path, Version: gone[i]}) {
 				gone[i] = ""
 			}
@@ -104,7 +104,7 @@ func (d *Documents) vanished(ctx context.Context, path string, old, now []byte) 
 	}
 	_ = looking.Wait() // none fails
 	kept := slices.DeleteFunc(gone, func(version string) bool { return version == "" })
-	d.Log.InfoContext(ctx, "versions have vanished from upstream's list", "module", path, "versions", len(gone), "held", len(kept))
+	d.Log.InfoContext(ctx, "versions disappeared from the upstream list", "module", path, "versions", len(gone), "held", len(kept))
 	return kept
 }
 

@@ -91,4 +91,4 @@ func renewAt(ctx context.Context, t target.Target, number uint64, get getter) (b
 	}
 }
 
-var errStillOld = &cache.Error{Reason: cache.Broken, Text: "upstream could not be asked: what is known stays, and it is asked again with the next request; 'ringmod explain' tells more"}
+var errStillOld = &cache.Error{Reason: cache.Broken, Text: "failed to refresh from upstream; the cached data is kept and the next request will retry (see 'ringmod explain')"}

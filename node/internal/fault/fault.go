@@ -1,4 +1,4 @@
-// Package fault has the errors by which a node says that it cannot answer.
+// Package fault defines the errors that a node returns when it cannot serve a request.
 package fault
 
 import (
@@ -13,8 +13,8 @@ import (
 
 // What this node is to blame for: ErrDisk is behind all that its disk does not take.
 var (
-	ErrStopping = errors.New("the node is stopping")
-	ErrDisk     = errors.New("writing here")
+	ErrStopping = errors.New("the node is shutting down")
+	ErrDisk     = errors.New("local write failed")
 )
 
 // DiskRetry is when to ask again: the disk is probed more often.
@@ -22,17 +22,17 @@ const DiskRetry = 30 * time.Second
 
 // NotCached answers a request that forbids fetching t.
 func NotCached(t target.Target) error {
-	return &cache.Error{Reason: cache.NotCached, Text: t.Describe() + " is not in the cache, and the request forbids fetching it"}
+	return &cache.Error{Reason: cache.NotCached, Text: t.Describe() + " is not in the cache, and the request disables fetching"}
 }
 
 // NotAhead answers a request for t, which is never fetched before a client wants it.
 func NotAhead(t target.Target) error {
-	return &cache.Error{Reason: cache.NotCached, Text: t.Describe() + " is not fetched ahead of a client"}
+	return &cache.Error{Reason: cache.NotCached, Text: t.Describe() + " is not eligible for prefetching"}
 }
 
 // NoSpare answers what no client waits for when the disk should not take it.
 func NoSpare(err error) error {
-	return &cache.Error{Reason: cache.Busy, Text: "the disk has no room for what no client has asked for", RetryAfter: DiskRetry, Err: err}
+	return &cache.Error{Reason: cache.Busy, Text: "not enough disk space for prefetching", RetryAfter: DiskRetry, Err: err}
 }
 
 // Offline answers when there is no source to fetch t from.
@@ -42,7 +42,7 @@ func Offline(t target.Target) error {
 
 // Stopping answers what is asked while the node stops.
 func Stopping() error {
-	return &cache.Error{Reason: cache.Busy, Text: "the cache is stopping", Err: ErrStopping}
+	return &cache.Error{Reason: cache.Busy, Text: "the cache is shutting down", Err: ErrStopping}
 }
 
 // Unreadable answers when the disk fails to give what is there.

@@ -66,7 +66,7 @@ func refused(err error) error {
 	if _, said := errors.AsType[*cache.Error](err); said {
 		return err
 	}
-	return &cache.Error{Reason: cache.Busy, Text: "what no client waits for was not fetched", Err: err}
+	return &cache.Error{Reason: cache.Busy, Text: "the prefetch was abandoned", Err: err}
 }
 
 // bespeak leaves the fetch of t to its coordinator, if that is another node and no client waits

@@ -1,10 +1,8 @@
-// Package fill gets each immutable object once for all requests, verifies it while it streams,
-// and stores it.
+// Package fill fetches, verifies and stores immutable objects, once for all concurrent requests.
 //
-// A fill asks the region for a copy, then the coordinators of the object, then the archive and
-// upstream. A
-// flight is what the followers of a fill see of it; when a source breaks off, the next one goes
-// on at the same byte.
+// A fill tries replicas in the region, then the object's coordinators, then the archive and
+// upstream. Waiting requests read the data as it arrives, through a flight. If a source fails
+// partway, the next one resumes at the same offset.
 package fill
 
 import (
@@ -355,7 +353,7 @@ func (f *Fills) secure(ctx context.Context, t target.Target, fl *flight) {
 	}
 	if err := f.Copier.Secure(ctx, t); err != nil {
 		fl.change(func() { fl.single = true })
-		f.Log.WarnContext(ctx, "stored at this node only, for now", "key", t.String(), "err", err)
+		f.Log.WarnContext(ctx, "replication failed, object has only one copy", "key", t.String(), "err", err)
 	}
 }
 

@@ -108,7 +108,7 @@ func (f *Fills) open(ctx context.Context, fl *flight, s *state, t target.Target,
 	return &cache.Object{Size: s.size, Private: f.Files.IsPrivate(t), Source: source, Body: r}
 }
 
-var errBegunAnew = errors.New("the source broke off, and what goes on has other bytes")
+var errBegunAnew = errors.New("the download was interrupted and the next source has different content")
 
 func begunAnew() error {
 	return &cache.Error{Reason: cache.Broken, Text: errBegunAnew.Error(), Err: errBegunAnew}

@@ -104,7 +104,7 @@ func checkSumdbFile(t target.Target, data []byte) (err error) {
 	switch t.Kind {
 	case target.SumdbSupported:
 		if len(data) > 0 {
-			err = errors.New("is not empty")
+			err = errors.New("file is not empty")
 		}
 		return err
 	case target.SumdbLookup:
@@ -113,10 +113,10 @@ func checkSumdbFile(t target.Target, data []byte) (err error) {
 	case target.SumdbTile:
 		tile, err := tlog.ParseTilePath(t.Rest)
 		if err == nil && tile.L >= 0 && len(data) != tile.W*tlog.HashSize {
-			err = fmt.Errorf("holds %d bytes, not %d hashes", len(data), tile.W)
+			err = fmt.Errorf("tile has %d bytes, expected %d hashes", len(data), tile.W)
 		}
 		return err
 	default:
-		return fmt.Errorf("%s is not kept as a file", t.Kind)
+		return fmt.Errorf("objects of kind %s are not stored as files", t.Kind)
 	}
 }

@@ -91,7 +91,7 @@ func temporaryFile() (f *os.File, remove func(), err error) {
 	return f, func() { sysfile.Remove(f.Name()) }, nil //nolint:errcheck // a leftover in the temporary folder does no harm
 }
 
-var errSpool = errors.New("too large for the memory that holds what the disk does not take")
+var errSpool = errors.New("too large to buffer in memory while the disk is unwritable")
 
 // spoolError is for a zip that cannot be kept in memory, either.
 func spoolError(t target.Target, err error) error {
@@ -99,7 +99,7 @@ func spoolError(t target.Target, err error) error {
 		return fault.Disk(err)
 	}
 	return &cache.Error{
-		Reason: cache.Busy, Text: "the cache cannot write to its disk, and " + t.Describe() + " is too large to be passed on without it",
+		Reason: cache.Busy, Text: "the cache cannot write to its disk, and " + t.Describe() + " is too large to serve from memory",
 		RetryAfter: fault.DiskRetry, Err: fmt.Errorf("%w: %w", fault.ErrDisk, err),
 	}
 }

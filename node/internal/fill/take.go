@@ -41,7 +41,7 @@ func (f *Fills) TakeHot(ctx context.Context, t target.Target, obj *cache.Object)
 		}
 		return local.Put(f.Files.Hot, t.String(), o)
 	default:
-		return fmt.Errorf("%s is not kept there", t.Kind)
+		return fmt.Errorf("objects of kind %s cannot be stored as hot copies", t.Kind)
 	}
 }
 
@@ -54,7 +54,7 @@ func (f *Fills) takeZip(ctx context.Context, t target.Target, obj *cache.Object,
 	}
 	stored, err := to.Open(ctx, t.String())
 	if err != nil { // the log has why
-		return fmt.Errorf("storing %s: %w", t, fault.ErrDisk)
+		return fmt.Errorf("failed to store %s: %w", t, fault.ErrDisk)
 	}
 	return stored.File.Close()
 }

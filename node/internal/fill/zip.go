@@ -244,7 +244,7 @@ func (z *zipFill) receive(ctx context.Context, s *route.Supply) error {
 }
 
 func miscounted(s *route.Supply, got int64) error {
-	return &cache.Error{Reason: cache.Broken, Source: s.Name, Text: fmt.Sprintf("sent %d bytes where it had announced %d", got, s.Size)}
+	return &cache.Error{Reason: cache.Broken, Source: s.Name, Text: fmt.Sprintf("received %d bytes, expected %d", got, s.Size)}
 }
 
 // put takes the bytes of s at that place: those that are here are compared, the
@@ -328,7 +328,7 @@ func (z *zipFill) survive(ctx context.Context, p store.Proof) {
 	pending := z.pending
 	_, err := work.Within(store.Patience, func() (any, error) { return nil, store.Survive(pending, p) }, func(any, error) {})
 	if err != nil {
-		z.fills.Log.DebugContext(ctx, "a kill would take the zip until it is stored", "key", z.target.String(), "err", err)
+		z.fills.Log.DebugContext(ctx, "failed to write crash recovery record for zip", "key", z.target.String(), "err", err)
 	}
 }
 

@@ -1,4 +1,4 @@
-// Package gate bounds how much goes on at once, and lets in first what clients wait for.
+// Package gate limits concurrency and gives client requests priority over prefetching.
 package gate
 
 import (
@@ -9,7 +9,7 @@ import (
 )
 
 // ErrNoSpare says that there are too few places to lend one to what no client waits for.
-var ErrNoSpare = errors.New("there are too few places to lend one")
+var ErrNoSpare = errors.New("too few slots to allow prefetching")
 
 // Gate has places for a number of jobs. Large ones take at most three quarters, so that a small
 // one never waits for large ones alone.

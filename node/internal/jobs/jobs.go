@@ -1,6 +1,7 @@
-// Package jobs runs the fills and refreshes of a node. They belong to the node and not to the
-// request that began them: bounded in number and time, ended with the node, surviving panics.
-// Their failures are remembered.
+// Package jobs runs a node's fills and refreshes and caches their failures.
+//
+// A job outlives the request that started it and is canceled when the node stops. Jobs are limited
+// in number and duration, and their panics are recovered.
 package jobs
 
 import (
@@ -76,7 +77,7 @@ func (j *Jobs) Run(ctx context.Context, grace time.Duration) {
 	case <-done:
 	case <-timer.C:
 		if grace > 0 { // else they had no time, and there may be none
-			j.log.WarnContext(ctx, "ending fills that did not finish in time", "grace_ms", grace.Milliseconds())
+			j.log.WarnContext(ctx, "canceling fills that exceeded the shutdown grace period", "grace_ms", grace.Milliseconds())
 		}
 		j.stop(fault.ErrStopping)
 		<-done
@@ -129,7 +130,7 @@ func (j *Jobs) Do(ctx context.Context, t target.Target, direct bool, limit time.
 	case err != nil && j.stopping.Err() != nil:
 		err = fault.Stopping()
 	case err != nil && !told && ctx.Err() != nil:
-		err = &cache.Error{Reason: cache.Slow, Text: "the fetch took too long", Err: err}
+		err = &cache.Error{Reason: cache.Slow, Text: "the fetch timed out", Err: err}
 	}
 	took := time.Since(start)
 	j.Metrics.filled(t.Kind, err, took)
@@ -152,7 +153,7 @@ func (j *Jobs) logEnd(ctx context.Context, t target.Target, err error, took time
 	case reason == cache.Mismatch || reason == cache.Internal:
 		level = slog.LevelError
 	}
-	j.log.Log(ctx, level, "not filled", "key", t.String(), "reason", reason.String(), "err", err)
+	j.log.Log(ctx, level, "fill failed", "key", t.String(), "reason", reason.String(), "err", err)
 }
 
 // Enter waits for a place. Jobs that ask upstream have places of their own: nodes whose places
@@ -172,12 +173,12 @@ func (j *Jobs) Enter(ctx context.Context, kind target.Kind, direct bool) (leave 
 	})()
 	leave, err = places.Enter(ctx, kind == target.Zip)
 	if err != nil {
-		err = &cache.Error{Reason: cache.Busy, Text: "too many fetches are running", RetryAfter: QueueWait, Err: err}
+		err = &cache.Error{Reason: cache.Busy, Text: "too many concurrent fetches", RetryAfter: QueueWait, Err: err}
 	}
 	return leave, err
 }
 
 // TooMany answers when MaxQueued wait.
 func TooMany() error {
-	return &cache.Error{Reason: cache.Busy, Text: "too many fetches are waiting", RetryAfter: QueueWait}
+	return &cache.Error{Reason: cache.Busy, Text: "too many queued fetches", RetryAfter: QueueWait}
 }

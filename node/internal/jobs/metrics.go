@@ -35,22 +35,22 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	to := counts.To(reg)
 	count := to.CountersBy
 	m := &Metrics{
-		answers: count("ringmod_node_answers_total", "Objects answered by kind and source (disk, inflight, peer, region, upstream, archive).", "kind", "source"),
-		fills:   count("ringmod_fills_total", "Fills and refreshes by kind and result (ok or the reason of the failure).", "kind", "result"),
+		answers: count("ringmod_node_answers_total", "Objects served by this node, by kind and source (disk, inflight, peer, region, upstream, archive).", "kind", "source"),
+		fills:   count("ringmod_fills_total", "Completed fills and refreshes, by kind and result (ok or the failure reason).", "kind", "result"),
 		duration: to.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "ringmod_fill_duration_seconds", Help: "How long fills and refreshes took.",
+			Name: "ringmod_fill_duration_seconds", Help: "Duration of fills and refreshes in seconds.",
 			Buckets: prometheus.ExponentialBuckets(0.01, 2.5, 12),
 		}, []string{"kind"}),
-		upstream:   count("ringmod_upstream_requests_total", "Requests sent to upstreams by host and status (0: no answer).", "host", "status"),
-		refused:    count("ringmod_sumdb_refused_total", "Answers of checksum databases that were refused by database and reason (forked, altered, older).", "sumdb", "reason"),
+		upstream:   count("ringmod_upstream_requests_total", "Requests sent to upstreams, by host and HTTP status code (0 means no response).", "host", "status"),
+		refused:    count("ringmod_sumdb_refused_total", "Rejected checksum database responses, by database and reason (forked, altered, older).", "sumdb", "reason"),
 		Sent:       count("ringmod_node_sent_bytes_total", "Bytes of objects sent to other members.").WithLabelValues(),
-		supplies:   count("ringmod_fill_supplies_total", "Objects that were filled by kind and origin (peer: a copy in the region, home: a coordinator, archive, upstream).", "kind", "origin"),
-		ahead:      count("ringmod_readahead_fills_total", "Fills that began before a client wanted the object, by kind and result (ok, refused, failed).", "kind", "result"),
-		forwards:   count("ringmod_fill_forwards_total", "Requests to coordinators by result (ok, trouble with the node, or the reason it gave).", "result"),
-		Takeovers:  count("ringmod_fill_takeovers_total", "Fills and refreshes that went on without a coordinator that failed.").WithLabelValues(),
-		Duplicates: count("ringmod_fill_duplicates_total", "Fills that found their object stored when they were done.").WithLabelValues(),
+		supplies:   count("ringmod_fill_supplies_total", "Objects filled, by kind and origin: peer (a replica in the region), home (a coordinator), archive or upstream.", "kind", "origin"),
+		ahead:      count("ringmod_readahead_fills_total", "Fills started by readahead, by kind and result (ok, refused, failed).", "kind", "result"),
+		forwards:   count("ringmod_fill_forwards_total", "Requests forwarded to coordinators, by result: ok, trouble (the coordinator failed) or the error reason it returned.", "result"),
+		Takeovers:  count("ringmod_fill_takeovers_total", "Fills and refreshes that failed over from a coordinator.").WithLabelValues(),
+		Duplicates: count("ringmod_fill_duplicates_total", "Fills whose object was already stored when they completed.").WithLabelValues(),
 	}
-	m.Queued = to.NewGauge(prometheus.GaugeOpts{Name: "ringmod_readahead_fills_waiting", Help: "Fills that no client waits for and that wait for their turn."})
+	m.Queued = to.NewGauge(prometheus.GaugeOpts{Name: "ringmod_readahead_fills_waiting", Help: "Number of queued readahead fills."})
 	m.begin()
 	return m
 }

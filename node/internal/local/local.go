@@ -1,4 +1,4 @@
-// Package local has the objects that a node holds itself: on its disk, or on their way there.
+// Package local reads and writes a node's own objects, including those not yet flushed to disk.
 package local
 
 import (
@@ -60,7 +60,7 @@ func (f *Files) Open(ctx context.Context, t target.Target) (*cache.Object, error
 	}
 	if err != nil {
 		if !errors.Is(err, store.ErrDead) { // which says so itself
-			f.Log.ErrorContext(ctx, "reading a stored object", "key", t.String(), "err", err)
+			f.Log.ErrorContext(ctx, "failed to read stored object", "key", t.String(), "err", err)
 		}
 		return nil, fault.Unreadable(err)
 	}

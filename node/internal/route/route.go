@@ -1,11 +1,10 @@
-// Package route decides which other nodes a fill goes by way of before this one asks upstream,
-// and what follows when one of them fails.
+// Package route selects the nodes that a fill tries before upstream, and fails over between them.
 //
-// First come copies on the disks of the region, then the coordinators of the object, one after
-// the other. A coordinator answers from its own disk, its region or upstream, and never by way of
-// another node. What it says of upstream settles the matter, except that trouble with upstream,
-// seen from another region, lets this node try its own way. So upstream is asked once per object
-// and opinion on which node coordinates it.
+// Replicas in the region come first, then the object's coordinators in order. A coordinator
+// responds from its disk, its region or upstream, and never forwards to another coordinator. Its
+// upstream result is final, except that after an upstream failure in another region this node
+// tries upstream itself. Nodes that agree on the coordinator therefore share one upstream request
+// per object.
 package route
 
 import (
@@ -114,7 +113,7 @@ func (r *Routes) Sealed() bool { return !r.HasSource() && r.Peers == nil }
 func MayFill(m cache.Mode) bool { return m == cache.AllowFill || m == cache.Coordinate }
 
 // ErrNoCoordinator says that no node on the route could answer.
-var ErrNoCoordinator = errors.New("no coordinator could answer")
+var ErrNoCoordinator = errors.New("no coordinator is available")
 
 // InTurn asks the coordinators of route one after the other until one has
 // answered or said what settles the matter. ErrNoCoordinator: this node is to ask
@@ -172,7 +171,7 @@ func (r *Routes) try(ctx context.Context, t target.Target, c Coordinator, ask fu
 	next := after(c, err)
 	if next != settled {
 		r.Jobs.Metrics.Takeovers.Inc()
-		r.Log.DebugContext(ctx, "a coordinator has failed", "key", t.String(), "peer", c.ID, "err", err)
+		r.Log.DebugContext(ctx, "coordinator request failed", "key", t.String(), "peer", c.ID, "err", err)
 	}
 	return next, err
 }
@@ -186,7 +185,7 @@ func (r *Routes) health(ctx context.Context, route []Coordinator) map[string]<-c
 		go func() {
 			ok := false
 			defer func() { answer <- ok }()
-			defer work.Recover(ctx, r.Log, "asking a node how it is", nil, "peer", c.ID)
+			defer work.Recover(ctx, r.Log, "checking peer health", nil, "peer", c.ID)
 			ok = r.Peers.Answers(ctx, c.ID)
 		}()
 	}

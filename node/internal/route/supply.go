@@ -64,7 +64,7 @@ func (r *Routes) Region(ctx context.Context, t target.Target, use func(*Supply) 
 		if err == nil || isOurs(ctx, err) {
 			return true, err
 		}
-		r.Log.DebugContext(ctx, "a copy of the region was no good", "key", t.String(), "err", err)
+		r.Log.DebugContext(ctx, "failed to fetch from a replica in the region", "key", t.String(), "err", err)
 		if !t.Kind.Immutable() {
 			return false, nil // it was the youngest
 		}
@@ -115,7 +115,7 @@ func (r *Routes) use(t target.Target, origin string, obj *cache.Object, use func
 	case said.err != nil:
 		return said.err
 	default:
-		return fmt.Errorf("bad bytes: %v", err) //nolint:errorlint // its reason is not what the node has said
+		return fmt.Errorf("invalid content: %v", err) //nolint:errorlint // its reason is not what the node has said
 	}
 }
 
@@ -140,7 +140,7 @@ func (s *Supply) ReadAll(t target.Target) ([]byte, error) {
 	limit := upstream.Limit(t.Kind)
 	data, err := io.ReadAll(io.LimitReader(s.Body, limit+1))
 	if err == nil && int64(len(data)) > limit {
-		err = &cache.Error{Reason: cache.Broken, Text: t.Describe() + " is larger than any " + t.Kind.String()}
+		err = &cache.Error{Reason: cache.Broken, Text: t.Describe() + " exceeds the size limit for kind " + t.Kind.String()}
 	}
 	return data, err
 }

@@ -125,10 +125,10 @@ func answer(out *sender, req *ringmodv1.GetRequest, kind target.Kind, obj *cache
 	offset := int64(req.GetOffset())
 	if want := req.GetWantSha256(); len(want) > 0 {
 		if !complete || obj.SHA256 != [32]byte(want) {
-			return &cache.Error{Reason: cache.NotCached, Text: "this node has other bytes"}
+			return &cache.Error{Reason: cache.NotCached, Text: "the copy on this node does not match the requested SHA-256"}
 		}
 		if req.GetOffset() > uint64(obj.Size) {
-			return invalid("offset %d in %d bytes", req.GetOffset(), obj.Size)
+			return invalid("offset %d is out of range for an object of %d bytes", req.GetOffset(), obj.Size)
 		}
 		if err := skip(obj.Body, offset); err != nil {
 			return damaged(err)
@@ -227,7 +227,7 @@ func answerFill(out *sender, header *ringmodv1.Header, obj *cache.Object) error 
 		}
 		switch {
 		case err == io.EOF && obj.Size >= 0 && offset != obj.Size:
-			return damaged(fmt.Errorf("%d bytes came of %d", offset, obj.Size))
+			return damaged(fmt.Errorf("read %d of %d bytes", offset, obj.Size))
 		case err == io.EOF:
 			return out.trailer(offset, sum.Sum(nil), fill.ProofOf(obj))
 		case err != nil:
@@ -242,5 +242,5 @@ func damaged(err error) error {
 	if e, ok := errors.AsType[*cache.Error](err); ok {
 		return e
 	}
-	return status.Error(codes.DataLoss, "the copy here is not whole")
+	return status.Error(codes.DataLoss, "the copy on this node is corrupt")
 }

@@ -1,5 +1,5 @@
-// Package serve offers a node over gRPC: CacheService to gateways and nodes, PeerService to
-// nodes.
+// Package serve exposes a node over gRPC: CacheService for gateways and nodes, and PeerService for
+// nodes only.
 package serve
 
 import (
@@ -159,10 +159,10 @@ func (s *service) Stat(ctx context.Context, req *ringmodv1.StatRequest) (_ *ring
 	defer s.end(ctx, "Stat", &err)
 	defer work.Recover(ctx, s.cfg.Logger, "answering", &err, "method", "Stat")
 	if s.cfg.Holder == nil {
-		return nil, status.Error(codes.Unimplemented, "this member holds nothing")
+		return nil, status.Error(codes.Unimplemented, "this member does not store objects")
 	}
 	if n := len(req.GetTargets()); n == 0 || n > wire.MaxStatTargets {
-		return nil, invalid("%d targets, want 1 to %d", n, wire.MaxStatTargets)
+		return nil, invalid("request has %d targets, must have 1 to %d", n, wire.MaxStatTargets)
 	}
 	s.compare(ctx, req.GetViewDigest(), req.GetViewSeq())
 	resp := &ringmodv1.StatResponse{}
@@ -195,7 +195,7 @@ func (s *service) compare(ctx context.Context, digest, seq uint64) {
 // dead, says nothing of the object: the caller takes the next rank.
 func (s *service) end(ctx context.Context, method string, err *error) {
 	if _, known := errors.AsType[*cache.Error](*err); *err != nil && !known && ctx.Err() == nil {
-		s.cfg.Logger.WarnContext(ctx, "call failed", "method", method, "err", *err)
+		s.cfg.Logger.WarnContext(ctx, "RPC failed", "method", method, "err", *err)
 	}
 	for _, ours := range []error{fault.ErrStopping, store.ErrDead} {
 		if errors.Is(*err, ours) {
@@ -215,13 +215,13 @@ func parseGet(req *ringmodv1.GetRequest) (cache.Request, error) {
 	}
 	switch n := len(req.GetWantSha256()); {
 	case n != 0 && n != sha256.Size:
-		return cache.Request{}, invalid("want_sha256 of %d bytes", n)
+		return cache.Request{}, invalid("want_sha256 has %d bytes, must have 32", n)
 	case n == 0 && req.GetOffset() != 0:
-		return cache.Request{}, invalid("offset without want_sha256")
+		return cache.Request{}, invalid("offset requires want_sha256")
 	case req.GetHops() > wire.MaxHops:
-		return cache.Request{}, invalid("%d hops", req.GetHops())
+		return cache.Request{}, invalid("hops is %d, which exceeds the limit", req.GetHops())
 	case len(req.GetRequestId()) > wire.MaxRequestID:
-		return cache.Request{}, invalid("request_id of %d bytes", len(req.GetRequestId()))
+		return cache.Request{}, invalid("request_id is too long (%d bytes)", len(req.GetRequestId()))
 	}
 	return cache.Request{
 		Target: t, Mode: modeOf(req.GetMode()), Hops: wire.MaxHops - int(req.GetHops()), Refresh: req.GetRefresh(), Ahead: req.GetAhead(),

@@ -1,15 +1,12 @@
-// Package upstreamtest is a fake upstream for tests: a module proxy with its
-// checksum database on a loopback port, whose every misbehaviour can be ordered.
+// Package upstreamtest provides a fake module proxy and checksum database with fault injection.
 //
-// A Server answers the GOPROXY protocol for the modules it was given, with
-// strong ETags, ranges and conditional requests, and below /sumdb/<name>/ a
-// real checksum database over the same modules, so that a real go command can
-// work with it. It records each request before it does anything else, so counts
-// are exact. Faults change how requests are answered (see Fault); Broken lists
-// servers that fail below HTTP.
+// A Server listens on a loopback port and implements the GOPROXY protocol for the modules added to
+// it, with strong ETags, ranges and conditional requests. It serves a real checksum database for
+// those modules under /sumdb/<name>/, so the go command can use it. Requests are recorded before
+// they are handled, so counts are exact. A Fault changes responses, and Broken lists servers that
+// fail below the HTTP layer.
 //
-// Zips are made by golang.org/x/mod/zip when they are first wanted and are the
-// same bytes in each run.
+// Zips are built on first use with golang.org/x/mod/zip and are reproducible.
 package upstreamtest
 
 import (
