@@ -2,19 +2,23 @@ package direct
 
 import (
 	"context"
+	"strconv"
 	"time"
 
+	"google.golang.org/grpc"
+
+	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// othersLimit is how long other nodes have to say where a repository is.
-const othersLimit = time.Second
+// placeTimeout limits a Place request to another node.
+const placeTimeout = time.Second
 
-// Place tells another node what is remembered here. It implements that method of PeerService.
+// Place implements PeerService.Place: it returns the repository locations stored on this node.
 func (d *Direct) Place(_ context.Context, req *ringmodv1.PlaceRequest) (*ringmodv1.PlaceResponse, error) {
 	if _, err := target.ForModule(req.GetPath(), target.List); err != nil {
-		return &ringmodv1.PlaceResponse{}, nil //nolint:nilerr // nothing is known of it
+		return &ringmodv1.PlaceResponse{}, nil //nolint:nilerr // an invalid path has no records
 	}
 	resp := &ringmodv1.PlaceResponse{}
 	if !req.GetConfirmsRoot() { // an older node would apply any root to all paths below it
@@ -35,18 +39,18 @@ func (d *Direct) askOthers(ctx context.Context, path string) {
 	if d.cfg.Others == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, othersLimit)
-	defer cancel()
-	others := d.cfg.Others()
-	answers := make(chan *ringmodv1.PlaceResponse, len(others))
-	for _, conn := range others {
-		go func() {
-			resp, _ := ringmodv1.NewPeerServiceClient(conn).Place(ctx, &ringmodv1.PlaceRequest{Path: path, ConfirmsRoot: true}) // nil, as from an older version
-			answers <- resp
-		}()
-	}
-	for range others {
-		p := <-answers
+	peers, ids := newPeerConns(d.cfg.Others())
+	for r := range fanout.Stream(ctx, ids, fanout.Call[*ringmodv1.PlaceResponse]{
+		Conns:   peers,
+		Timeout: placeTimeout,
+		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.PlaceResponse, error) {
+			return ringmodv1.NewPeerServiceClient(conn).Place(ctx, &ringmodv1.PlaceRequest{Path: path, ConfirmsRoot: true})
+		},
+	}) {
+		if r.Err != nil { // the node is down, or too old to implement Place
+			continue
+		}
+		p := r.Value
 		if len(p.GetRoot()) > len(d.longestGuess(path).Root) && hasPathPrefix(path, p.GetRoot()) && isRemote(p.GetUrl()) {
 			d.writeRecord(ctx, guessesDir, p.GetRoot(), place{Root: p.GetRoot(), URL: p.GetUrl(), Subdir: p.GetSubdir()})
 		}
@@ -61,3 +65,17 @@ func (d *Direct) askOthers(ctx context.Context, path string) {
 		}
 	}
 }
+
+// peerConns adapts Config.Others, which has no node IDs, to fanout.Conns. The IDs are indexes.
+type peerConns map[string]grpc.ClientConnInterface
+
+func newPeerConns(conns []grpc.ClientConnInterface) (peers peerConns, ids []string) {
+	peers, ids = make(peerConns, len(conns)), make([]string, len(conns))
+	for i, conn := range conns {
+		ids[i] = strconv.Itoa(i)
+		peers[ids[i]] = conn
+	}
+	return peers, ids
+}
+
+func (p peerConns) Conn(id string) (grpc.ClientConnInterface, error) { return p[id], nil }

@@ -8,8 +8,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"math"
-	"math/rand/v2"
 	"net/http"
 	"net/url"
 	"strings"
@@ -157,11 +155,11 @@ func noTurn(ctx context.Context, h *polite.Host, err error) error {
 	return asError(err)
 }
 
-// backoff returns the wait after attempt n: a fiftieth of the budget, tripled
-// each time, of which the upper half is random.
+// backoff returns the delay after attempt n, counted from 1. The delays between maxAttempts
+// attempts take at most 28% of the retry budget.
 func (c *Client) backoff(n int) time.Duration {
-	d := c.cfg.Timeouts.Retry / 50 * time.Duration(math.Pow(3, float64(n-1)))
-	return d/2 + rand.N(d/2+1)
+	budget := c.cfg.Timeouts.Retry
+	return work.Backoff{Min: budget / 25, Max: budget / 2}.Delay(n - 1)
 }
 
 // attempt asks once.

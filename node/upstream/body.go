@@ -162,7 +162,7 @@ func (b *body) fail(err error) {
 // again asks for what is missing, if the file is still the same.
 func (b *body) again(err error) (*http.Response, error) {
 	b.c.cfg.Logger.DebugContext(b.ctx, "upstream download interrupted, resuming", "upstream", b.src.host.Name(), "key", b.name, "bytes", b.off, "err", err)
-	if b.resumes > 1 && work.Sleep(b.ctx, b.c.backoff(min(b.resumes-1, maxAttempts))) != nil {
+	if b.resumes > 1 && work.Sleep(b.ctx, b.c.backoff(b.resumes-1)) != nil {
 		return nil, givenUp(b.ctx, b.src.host.Name())
 	}
 	header := http.Header{}
