@@ -103,7 +103,7 @@ func TestStatusAsJSON(t *testing.T) {
 			t.Errorf("no %s in\n%s", field, stdout)
 		}
 	}
-	if exit, table, _ := command(t, "status", "--addr", addr); exit != 0 || !strings.HasPrefix(table, "cluster ringmod as n1 sees it") {
+	if exit, table, _ := command(t, "status", "--addr", addr); exit != 0 || !strings.HasPrefix(table, "cluster ringmod, reported by n1") {
 		t.Errorf("without --json: exit status %d, %q", exit, table)
 	}
 }
@@ -150,7 +150,7 @@ func TestAskingInVain(t *testing.T) {
 	})
 	web := listen(t, func(l net.Listener) { _ = http.Serve(l, http.NotFoundHandler()) })
 	member := func(err error) string { return serveMember(t, &fakeMember{err: err}) }
-	const hint = "is a ringmod node listening there? give --addr"
+	const hint = "--addr"
 	tests := []struct {
 		name string
 		args []string
@@ -161,18 +161,18 @@ func TestAskingInVain(t *testing.T) {
 		{"no listener for explain", []string{"explain", "example.com/m", "--addr", closed}, 1, hint},
 		{"silence", []string{"status", "--addr", silent, "--timeout", "100ms"}, 1, hint},
 		{"a web server", []string{"status", "--addr", web}, 1, hint},
-		{"other gRPC", []string{"status", "--addr", serveMember(t, nil)}, 1, "is no ringmod member"},
-		{"a refusal", []string{"status", "--addr", member(status.Error(codes.PermissionDenied, "gateway g1\nmay not"))}, 1, "says: gateway g1 may not"},
+		{"other gRPC", []string{"status", "--addr", serveMember(t, nil)}, 1, "is not a ringmod member"},
+		{"a refusal", []string{"status", "--addr", member(status.Error(codes.PermissionDenied, "gateway g1\nmay not"))}, 1, ": gateway g1 may not"},
 		{
 			"a failure",
 			[]string{"status", "--addr", member(wire.Status(&cache.Error{Reason: cache.Internal, Text: "the member failed while answering"}))},
 			1, "ringmod: the member failed while answering",
 		},
 		{"no module", []string{"explain", "not a module", "--addr", closed}, 1, `"not a module": missing dot`},
-		{"no version", []string{"explain", "example.com/m@../..", "--addr", closed}, 1, "neither a version"},
+		{"no version", []string{"explain", "example.com/m@../..", "--addr", closed}, 1, "not a version"},
 		{"no target", []string{"explain", "example.com/m/@v/v1.0.0.exe", "--addr", closed}, 1, "not of the form"},
-		{"nothing to explain", []string{"explain"}, 2, "name one module"},
-		{"too much to explain", []string{"explain", "example.com/a", "example.com/b"}, 2, "name one module"},
+		{"nothing to explain", []string{"explain"}, 2, "ringmod explain MODULE"},
+		{"too much to explain", []string{"explain", "example.com/a", "example.com/b"}, 2, "ringmod explain MODULE"},
 		{"no address", []string{"status", "--addr", "8082"}, 2, "host:port"},
 		{"no time", []string{"status", "--timeout", "0s"}, 2, "--timeout"},
 		{"part of the certificates", []string{"status", "--peer-ca", "ca.pem"}, 2, "go together"},
@@ -230,7 +230,7 @@ func TestAskingWithCertificates(t *testing.T) {
 	if exit, stdout, stderr := command(t, append([]string{"status", "--json", "--addr", addr}, certs...)...); exit != 0 || !strings.Contains(stdout, `"member_id": "n1"`) {
 		t.Errorf("with certificates: exit status %d, %q, %q", exit, stdout, stderr)
 	}
-	if exit, _, stderr := command(t, "status", "--addr", addr); exit != 1 || !strings.Contains(stderr, "wants --peer-cert") {
+	if exit, _, stderr := command(t, "status", "--addr", addr); exit != 1 || !strings.Contains(stderr, "--peer-cert") {
 		t.Errorf("without certificates: exit status %d, %q", exit, stderr)
 	}
 	open := serveMember(t, m)

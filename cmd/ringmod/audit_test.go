@@ -35,7 +35,7 @@ func (h holder) Held(ctx context.Context, req *ringmodv1.HeldRequest) (*ringmodv
 
 func TestAuditSaysWhatIsNotHeld(t *testing.T) {
 	t.Parallel()
-	const changed = "No version that is held is known to have changed upstream.\n"
+	const changed = "No upstream changes found for cached versions.\n"
 	for _, row := range []struct {
 		args  string
 		older bool
@@ -43,9 +43,9 @@ func TestAuditSaysWhatIsNotHeld(t *testing.T) {
 	}{
 		{"", false, changed},
 		{"example.com/M", false, changed},
-		{"example.com/m", false, "No version of example.com/m is held. Held are: example.com/M.\n"},
-		{"example.com/m example.com/M", false, "No version of example.com/m is held. Held are: example.com/M.\n" + changed},
-		{"example.com/m", true, "Whether a version of example.com/m is held is not known: the member that was asked is of an older version.\n" + changed},
+		{"example.com/m", false, "No version of example.com/m is cached. Similar cached entries: example.com/M.\n"},
+		{"example.com/m example.com/M", false, "No version of example.com/m is cached. Similar cached entries: example.com/M.\n" + changed},
+		{"example.com/m", true, "Cannot check whether example.com/m is cached: the queried member runs an older ringmod version.\n" + changed},
 	} {
 		addr := listen(t, func(l net.Listener) {
 			server := grpc.NewServer()

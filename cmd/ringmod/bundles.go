@@ -63,7 +63,7 @@ func interruptible(c *operate.Client, do func(ctx context.Context, args []string
 		if err != nil && ctx.Err() != nil {
 			progress := c.Progress()
 			progress.Clear()
-			return errors.New("interrupted; the same command goes on")
+			return errors.New("interrupted; run the command again to resume")
 		}
 		return err
 	}
@@ -71,7 +71,7 @@ func interruptible(c *operate.Client, do func(ctx context.Context, args []string
 
 func bindWarm(cmd *cobra.Command, w *bundle.Warmer) {
 	bindClient(cmd, w.Client)
-	cmd.Args = arguments(1, math.MaxInt, settings.Usagef("name a go.mod, a go.sum, a list, or a module@version"))
+	cmd.Args = arguments(1, math.MaxInt, settings.Usagef("specify a go.mod, a go.sum, a list or MODULE@VERSION"))
 	cmd.Flags().IntVar(&w.Parallel, "parallel", 16, "number of files to fetch concurrently")
 	cmd.Flags().StringVar(&w.Database, "sumdb", "", "checksum `database` to include proofs from, in GOSUMDB syntax, or 'off' (default: the cluster's)")
 	cmd.Flags().StringSliceVar(&w.Platforms, "platform", nil, "comma-separated `GOOS/GOARCH` pairs to include Go toolchains for, or 'none' (default: this machine's)")
@@ -130,7 +130,7 @@ with the reason, and the other files are stored.`,
 			"  ssh outside cat deps.tar | ringmod import -\n" +
 			"  ringmod import ~/go/pkg/mod\n" +
 			"  ringmod import /var/lib/athens",
-		Args: arguments(1, math.MaxInt, settings.Usagef("name a bundle or a folder; see 'ringmod import --help'")),
+		Args: arguments(1, math.MaxInt, settings.Usagef("specify a bundle or a directory; see 'ringmod import --help'")),
 		RunE: interruptible(c, func(ctx context.Context, args []string, stdin io.Reader) error {
 			return bundle.ImportAll(ctx, c, args, stdin)
 		}),

@@ -55,7 +55,7 @@ the systemd units expect. Copy its contents to /etc/ringmod on that member's mac
 			"  ringmod certs certs --node n1 --node n2 --folders && scp certs/n1/* root@n1.example.com:/etc/ringmod/",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 || args[0] == "" {
-				return settings.Usagef("name one folder: ringmod certs DIR")
+				return settings.Usagef("specify one directory: ringmod certs DIR")
 			}
 			c.dir = args[0]
 			return c.make(cmd.OutOrStdout())
@@ -124,10 +124,10 @@ func (c *certs) make(out io.Writer) error {
 	}
 	c.report.Print(out, "")
 	if len(bearers) == 0 {
-		fmt.Fprintf(out, "\nNo certificate was asked for: name members by --node and --gateway, people by --operator.\n")
+		fmt.Fprintf(out, "\nNo certificates were requested. Use --node, --gateway or --operator to issue them.\n")
 		return nil
 	}
-	fmt.Fprint(out, "\nGive each its own certificate by these flags:\n")
+	fmt.Fprint(out, "\nUse the certificates with these flags:\n")
 	for _, bearer := range bearers {
 		fmt.Fprintf(out, "  ringmod %s\n", c.flags(bearer))
 	}
@@ -158,7 +158,7 @@ func (c *certs) folder(of identity.Identity) error {
 			return fmt.Errorf("writing %s: %w", filepath.Join(dir, names[1]), err)
 		}
 	}
-	c.tell("made", of.ID, "what belongs into /etc/ringmod of "+of.String())
+	c.tell("created", of.ID, "/etc/ringmod files for "+of.String())
 	return nil
 }
 
@@ -175,10 +175,10 @@ func (c *certs) bearers() ([]identity.Identity, error) {
 				return nil, err
 			}
 			if strings.HasSuffix(id, "-key") {
-				return nil, fmt.Errorf("%s: an id that ends in -key would have its certificate where another one has its key", bearer)
+				return nil, fmt.Errorf("%s: an ID must not end in -key, because its certificate file could overwrite a key file", bearer)
 			}
 			if slices.Contains(bearers, bearer) || each.role != identity.Operator && members[id] {
-				return nil, fmt.Errorf("%s: two members cannot have one id", bearer)
+				return nil, fmt.Errorf("%s: duplicate ID", bearer)
 			}
 			members[id] = members[id] || each.role != identity.Operator
 			bearers = append(bearers, bearer)
@@ -202,10 +202,10 @@ func (c *certs) authority() (*identity.CA, error) {
 			return nil, err
 		}
 		if of := ca.Cluster(); of != "" && of != c.cluster {
-			return nil, settings.Usagef("%s is the CA of cluster %s, not %s: give --cluster %s or another folder", c.path(caFile), of, c.cluster, of)
+			return nil, settings.Usagef("%s is the CA of cluster %s, not %s: use --cluster %s or another directory", c.path(caFile), of, c.cluster, of)
 		}
 	} else {
-		verb = "made"
+		verb = "created"
 		if ca, err = identity.NewCA(c.cluster); err != nil {
 			return nil, settings.Usagef("%w", err)
 		}
@@ -214,8 +214,8 @@ func (c *certs) authority() (*identity.CA, error) {
 		}
 		c.add(file{caFile, cert, 0o644}, file{caKeyFile, key, 0o600})
 	}
-	c.tell(verb, caFile, "CA of cluster "+c.cluster+", until "+day(ca.Expires()))
-	c.tell(verb, caKeyFile, "its key; no member needs it")
+	c.tell(verb, caFile, "CA of cluster "+c.cluster+", expires "+day(ca.Expires()))
+	c.tell(verb, caKeyFile, "CA private key; do not copy it to members")
 	return ca, nil
 }
 
@@ -226,24 +226,24 @@ func (c *certs) certificate(ca *identity.CA, bearer identity.Identity) error {
 	switch {
 	case c.renew && cert != nil:
 	case err != nil && !c.renew:
-		return fmt.Errorf("%w, or let --renew make both anew", err)
+		return fmt.Errorf("%w, or use --renew to reissue both", err)
 	case cert != nil:
 		config := identity.Config{Cert: c.path(certFile(bearer)), Key: c.path(keyFile(bearer)), CA: c.path(caFile), Self: bearer}
 		kept, err := identity.Open(config)
 		if err != nil {
-			return fmt.Errorf("%w (--renew makes it anew)", err)
+			return fmt.Errorf("%w (use --renew to reissue it)", err)
 		}
-		c.tell("kept", certFile(bearer), bearer.String()+", until "+day(kept.Expires()))
+		c.tell("kept", certFile(bearer), bearer.String()+", expires "+day(kept.Expires()))
 		return nil
 	default:
-		verb = "made"
+		verb = "created"
 	}
 	cert, key, err := ca.Issue(bearer)
 	if err != nil {
 		return err
 	}
 	c.add(file{keyFile(bearer), key, 0o600}, file{certFile(bearer), cert, 0o644})
-	c.tell(verb, certFile(bearer), bearer.String()+", for a year, with "+keyFile(bearer))
+	c.tell(verb, certFile(bearer), bearer.String()+", valid for one year, key in "+keyFile(bearer))
 	return nil
 }
 
@@ -251,7 +251,7 @@ func (c *certs) gossipKey() error {
 	_, err := os.Lstat(c.path(gossipFile))
 	switch {
 	case err == nil:
-		c.tell("kept", gossipFile, "key of gossip, the same for all members")
+		c.tell("kept", gossipFile, "gossip key, shared by all members")
 		return nil
 	case !errors.Is(err, fs.ErrNotExist):
 		return err
@@ -259,7 +259,7 @@ func (c *certs) gossipKey() error {
 	key := make([]byte, 32)
 	_, _ = rand.Read(key) // never fails, by its documentation
 	c.add(file{gossipFile, []byte(base64.StdEncoding.EncodeToString(key) + "\n"), 0o600})
-	c.tell("made", gossipFile, "key of gossip, the same for all members")
+	c.tell("created", gossipFile, "gossip key, shared by all members")
 	return nil
 }
 
@@ -276,7 +276,7 @@ func (c *certs) readPair(certName, keyName string) (cert, key []byte, err error)
 		if noKey {
 			there, missing = certName, keyName
 		}
-		return nil, nil, fmt.Errorf("%s is there without %s: bring that back", c.path(there), missing)
+		return nil, nil, fmt.Errorf("%s exists but %s is missing: restore it", c.path(there), missing)
 	}
 	return cert, key, errors.Join(certErr, keyErr)
 }

@@ -78,8 +78,8 @@ func TestCerts(t *testing.T) {
 			"ca-key.pem ca.pem gateway-g1-key.pem gateway-g1.pem gossip.key node-n1-key.pem node-n1.pem operator-me-key.pem operator-me.pem",
 			"--peer-cert " + filepath.Join(dir, "gateway-g1.pem"),
 		},
-		{"--node n1 --node n2", "node-n2-key.pem node-n2.pem", "kept  " + filepath.Join(dir, "node-n1.pem")},
-		{"", "", "No certificate was asked for"},
+		{"--node n1 --node n2", "node-n2-key.pem node-n2.pem", "kept     " + filepath.Join(dir, "node-n1.pem")},
+		{"", "", "No certificates were requested"},
 		{"--node n1 --renew", "node-n1-key.pem node-n1.pem", "renewed"},
 	} {
 		exit, out, errs := runCerts(t, append([]string{dir}, strings.Fields(step.args)...)...)
@@ -124,14 +124,14 @@ func TestCertsRefuses(t *testing.T) {
 	}{
 		{name: "bad id", args: "--node a/b", exit: 2, want: "a/b"},
 		{name: "bad cluster", args: "--cluster a..b --node n1", exit: 2, want: "a..b"},
-		{name: "two members with one id", args: "--node n9 --gateway n9", exit: 2, want: "one id"},
-		{name: "one member twice", args: "--node n9 --node n9", exit: 2, want: "one id"},
+		{name: "two members with one id", args: "--node n9 --gateway n9", exit: 2, want: "duplicate ID"},
+		{name: "one member twice", args: "--node n9 --node n9", exit: 2, want: "duplicate ID"},
 		{name: "id that takes a key's place", args: "--node n1-key --renew", exit: 2, want: "-key"},
 		{name: "another cluster", args: "--cluster staging --node n9", exit: 2, want: "CA of cluster ringmod, not staging"},
 		{name: "unknown flag", args: "--nodes n1", exit: 2, want: "--nodes"},
-		{name: "two folders", args: "other", exit: 2, want: "one folder"},
+		{name: "two folders", args: "other", exit: 2, want: "one directory"},
 		{
-			name: "CA without its key", args: "--node n9", exit: 1, want: "ca.pem is there without ca-key.pem",
+			name: "CA without its key", args: "--node n9", exit: 1, want: "ca-key.pem is missing",
 			edit: func(path func(string) string) error { return os.Remove(path(caKeyFile)) },
 		},
 		{
@@ -143,7 +143,7 @@ func TestCertsRefuses(t *testing.T) {
 			edit: func(path func(string) string) error { return os.WriteFile(path(caFile), []byte("x"), 0o600) },
 		},
 		{
-			name: "certificate without its key", args: "--node n1", exit: 1, want: "let --renew",
+			name: "certificate without its key", args: "--node n1", exit: 1, want: "use --renew",
 			edit: func(path func(string) string) error { return os.Remove(path("node-n1-key.pem")) },
 		},
 		{

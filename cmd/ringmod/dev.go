@@ -113,11 +113,11 @@ func (d *dev) resolve() error {
 		n    int
 	}{{"nodes", d.nodes}, {"regions", d.regions}, {"gateways", d.gateways}} {
 		if each.n < 1 || each.n > maxDev {
-			return settings.Usagef("--%s must be 1 to %d, not %d", each.flag, maxDev, each.n)
+			return settings.Usagef("--%s must be between 1 and %d, got %d", each.flag, maxDev, each.n)
 		}
 	}
 	if d.regions > d.nodes {
-		return settings.Usagef("--regions %d needs as many --nodes, not %d", d.regions, d.nodes)
+		return settings.Usagef("--regions %d must not exceed --nodes %d", d.regions, d.nodes)
 	}
 	d.options.GossipAddr, d.options.Region, d.options.Weight, d.options.Founding = "127.0.0.1:0", "default", 1, true
 	return d.options.Resolve()
@@ -135,7 +135,7 @@ func (d *dev) run(ctx context.Context, stdin io.Reader, stdout, stderr io.Writer
 	}
 	defer func() {
 		if err := os.RemoveAll(d.dir); err != nil {
-			log.WarnContext(ctx, "temporary data is left", "dir", d.dir, "err", err)
+			log.WarnContext(ctx, "failed to remove temporary data", "dir", d.dir, "err", err)
 		}
 	}()
 	ctx, now, stop := untilSignals(ctx)
@@ -218,7 +218,7 @@ func (d *dev) announce(ctx context.Context, t *trial, stdout io.Writer) error {
 			if errors.Is(err, context.Canceled) {
 				return nil
 			}
-			return fmt.Errorf("member %s does not know all %d nodes after %v", m.NodeID, d.nodes, devTimeout)
+			return fmt.Errorf("member %s did not discover all %d nodes within %v", m.NodeID, d.nodes, devTimeout)
 		}
 	}
 	for _, m := range t.members[d.nodes:] {

@@ -101,21 +101,21 @@ func TestDevDoesWhatIsTyped(t *testing.T) {
 	}
 	d.until("ready")
 	for _, each := range []struct{ line, want string }{
-		{"kill n2", "n2 is dead"},
-		{"kill n2", "n2 has ended already"},
+		{"kill n2", "n2 killed"},
+		{"kill n2", "n2 is already stopped"},
 		{"status", "Node n2 "},
-		{"start n2", "n2 runs again"},
-		{"stop n1", "n1 has stopped"},
+		{"start n2", "n2 restarted"},
+		{"stop n1", "n1 stopped"},
 		{"status", "Node n1 "},
-		{"start n1", "n1 runs again"},
-		{"start n1", "n1 runs already"},
-		{"add", "n4 joins"},
-		{"kill g1", "g1 is dead"},
-		{"start g1", "g1 runs again"},
+		{"start n1", "n1 restarted"},
+		{"start n1", "n1 is already running"},
+		{"add", "n4 is joining"},
+		{"kill g1", "g1 killed"},
+		{"start g1", "g1 restarted"},
 		{"kil n2", "did you mean kill?"},
-		{"stop n9", "there is no n9"},
-		{"start", "which one?"},
-		{"help", "Type kill n2"},
+		{"stop n9", "unknown member n9"},
+		{"start", "specify a member"},
+		{"help", "Commands: kill n2"},
 	} {
 		d.types(each.line, each.want)
 		if !strings.Contains(each.line, "g1") {

@@ -9,7 +9,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/settings"
 )
 
-var errBuild = errors.New("a build would fail on this machine: see the lines that begin with FAIL")
+var errBuild = errors.New("builds would fail on this machine; see the lines marked FAIL")
 
 func doctorCommand() *cobra.Command {
 	return &cobra.Command{
@@ -24,7 +24,7 @@ No other hosts are contacted, and nothing is changed.
 
 Exit status: 1 if a build would fail, 0 otherwise.`,
 		Example: "  ringmod doctor\n  ringmod doctor golang.org/x/text@v0.31.0",
-		Args:    arguments(0, 1, settings.Usagef("name one module, or none: ringmod doctor [MODULE[@VERSION]]")),
+		Args:    arguments(0, 1, settings.Usagef("specify at most one module: ringmod doctor [MODULE[@VERSION]]")),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			m, err := doctor.This(cmd.Context())
 			if err != nil {

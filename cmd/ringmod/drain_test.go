@@ -50,19 +50,19 @@ func TestDrain(t *testing.T) {
 		stdout string
 		stderr string // in it
 	}{
-		{whole, nil, "n3 --stream-timeout 0s", 0, "n3 is leaving: counting what it alone holds\n" +
-			"n3 is leaving: 2 objects (3.0M) to hand over\n" +
-			"n3 is leaving: everything has been handed over\n" +
-			"n3 has left and holds nothing that others have not. Its data folder can be removed.\n", ""},
-		{whole[:1], nil, "n3 --stream-timeout 7s", 1, "n3 is leaving: counting what it alone holds, answers 7 downloads\n", "before that had left"},
+		{whole, nil, "n3 --stream-timeout 0s", 0, "n3 is leaving: counting objects to hand off\n" +
+			"n3 is leaving: 2 objects (3.0M) to hand off\n" +
+			"n3 is leaving: handoff complete\n" +
+			"n3 has left and all its data is on other nodes. You can delete its data directory.\n", ""},
+		{whole[:1], nil, "n3 --stream-timeout 7s", 1, "n3 is leaving: counting objects to hand off, 7 active downloads\n", "before n3 left"},
 		{
 			whole[4:], nil, "n3 --json --stream-timeout 0s", 0,
 			`{"state":"MEMBER_STATE_LEFT","objects_left":"0","bytes_left":"0","streams_left":0,"counted":true}` + "\n", "",
 		},
-		{whole[:1], status.Error(codes.Aborted, "it ends"), "n3 --stream-timeout 0s", 1, "n3 is leaving: counting what it alone holds\n", "it ends"},
+		{whole[:1], status.Error(codes.Aborted, "it ends"), "n3 --stream-timeout 0s", 1, "n3 is leaving: counting objects to hand off\n", "it ends"},
 		{nil, nil, "n4", 1, "", `there is no member "n4"`},
-		{nil, nil, "", 2, "", "want the id of one node"},
-		{nil, nil, "n3 n4", 2, "", "want the id of one node"},
+		{nil, nil, "", 2, "", "specify one node ID"},
+		{nil, nil, "n3 n4", 2, "", "specify one node ID"},
 	} {
 		addr := serveMember(t, &fakeMember{drained: test.says, err: test.err})
 		exit, stdout, stderr := command(t, append([]string{"drain", "--addr", addr}, strings.Fields(test.args)...)...)
@@ -81,9 +81,9 @@ func TestForget(t *testing.T) {
 		exit int
 		want string
 	}{
-		{"n3 --force", 0, "n3 is forgotten"},
+		{"n3 --force", 0, "n3 was removed"},
 		{"n3", 1, "n3 is up"},
-		{"", 2, "want the id of one node"},
+		{"", 2, "specify one node ID"},
 	} {
 		exit, stdout, stderr := command(t, append([]string{"forget", "--addr", addr}, strings.Fields(test.args)...)...)
 		if got := fmt.Sprint(stdout, stderr); exit != test.exit || !strings.Contains(got, test.want) {

@@ -27,7 +27,7 @@ func filesCommand() *cobra.Command {
 		Hidden: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 || args[0] == "" {
-				return settings.Usagef("name one folder: ringmod files DIR")
+				return settings.Usagef("specify one directory: ringmod files DIR")
 			}
 			return writeFiles(cmd.Root(), args[0])
 		},

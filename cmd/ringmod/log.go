@@ -22,7 +22,7 @@ func (o *options) logger(stderr io.Writer) (*slog.Logger, *batchWriter, error) {
 	}
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(name)); err != nil {
-		return nil, nil, settings.Usagef("--log-level %q is none of debug, info, warn and error", name)
+		return nil, nil, settings.Usagef("--log-level %q: must be debug, info, warn or error", name)
 	}
 	batch, handling, format := newBatchWriter(stderr), &slog.HandlerOptions{Level: level}, strings.ToLower(o.logFormat)
 	if level > slog.LevelDebug {
@@ -34,7 +34,7 @@ func (o *options) logger(stderr io.Writer) (*slog.Logger, *batchWriter, error) {
 	case format == "json", format == "":
 		return slog.New(slog.NewJSONHandler(batch, handling)), batch, nil
 	default:
-		return nil, nil, settings.Usagef("--log-format %q is neither text nor json", o.logFormat)
+		return nil, nil, settings.Usagef("--log-format %q: must be text or json", o.logFormat)
 	}
 }
 

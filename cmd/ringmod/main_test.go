@@ -36,7 +36,7 @@ func TestOneLineOfError(t *testing.T) {
 			name: "two bad variables", exit: 2, want: "RINGMOD_REPLICAS",
 			env: map[string]string{"RINGMOD_WEIGHT": "x", "RINGMOD_REPLICAS": "y"},
 		},
-		{name: "limit without a unit that is known", exit: 2, want: `--disk-limit "5G": want bytes such as 20GiB`, args: []string{"--disk-limit", "5G"}},
+		{name: "limit without a unit that is known", exit: 2, want: `--disk-limit "5G"`, args: []string{"--disk-limit", "5G"}},
 		{
 			name: "credentials for what is not private", exit: 2, want: "opens.yaml: line 1: the pattern git.example.com is not private: add it to --private",
 			args: []string{"--credentials", opens, "--private", "other.example.com"},

@@ -34,7 +34,7 @@ func badFlag(cmd *cobra.Command, err error) error {
 	}
 	text := "unknown flag --" + name
 	if near == name {
-		text = "flags begin with two dashes"
+		text = "flags start with two dashes"
 	}
 	text += settings.Meant("--" + near)
 	if others = having(cmd, near); others != "" {
@@ -86,7 +86,7 @@ func knownCommand(root *cobra.Command, args []string) error {
 	if near := cmp.Or(synonyms[args[0]], settings.Near(args[0], names)); near != "" {
 		return settings.Usagef("unknown command %q%s", args[0], settings.Meant("ringmod "+near))
 	}
-	return settings.Usagef("unknown command %q; 'ringmod --help' lists them", args[0])
+	return settings.Usagef("unknown command %q; see 'ringmod --help'", args[0])
 }
 
 func helpCommand() *cobra.Command {
@@ -119,7 +119,7 @@ func arguments(least, most int, otherwise error) cobra.PositionalArgs {
 // noArguments refuses what is no flag.
 func noArguments(cmd *cobra.Command, args []string) error {
 	if len(args) > 0 {
-		return settings.Usagef("'%s' takes flags alone, and not %q", cmd.CommandPath(), args[0])
+		return settings.Usagef("'%s' takes no arguments, got %q", cmd.CommandPath(), args[0])
 	}
 	return nil
 }
@@ -127,7 +127,7 @@ func noArguments(cmd *cobra.Command, args []string) error {
 // noSwitchValue refuses what is no flag. A switch takes no value behind a space.
 func noSwitchValue(cmd *cobra.Command, args []string) error {
 	if err := noArguments(cmd, args); err != nil {
-		return fmt.Errorf("%w; the value of a switch stands behind =, as in --offline=true", err)
+		return fmt.Errorf("%w; to set a boolean flag, use =, as in --offline=true", err)
 	}
 	return nil
 }

@@ -41,7 +41,7 @@ URLs and module documentation URLs are also accepted.`,
 // needModule refuses a command line without arguments.
 func needModule(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
-		return settings.Usagef("name one module: ringmod %s", cmd.Use)
+		return settings.Usagef("specify a module: ringmod %s", cmd.Use)
 	}
 	return nil
 }
@@ -131,7 +131,7 @@ member was not notified; 0 otherwise.`,
 		Example: "  ringmod refresh example.com/m\n" +
 			"  ringmod refresh example.com/m@v1.2.3\n" +
 			"  ringmod refresh example.com/team/... --json",
-		Args: arguments(1, math.MaxInt, settings.Usagef("name at least one module: ringmod refresh MODULE...")),
+		Args: arguments(1, math.MaxInt, settings.Usagef("specify at least one module: ringmod refresh MODULE...")),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			names, err := modname.ParseAll(args)
 			if err != nil {

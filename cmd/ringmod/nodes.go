@@ -116,7 +116,7 @@ the region are up. A forgotten node that comes back rejoins the cluster.`,
 // oneNode wants a node's id and nothing else.
 func oneNode(cmd *cobra.Command, args []string) error {
 	if len(args) != 1 || args[0] == "" {
-		return settings.Usagef("want the id of one node, as 'ringmod status' shows it; see '%s --help'", cmd.CommandPath())
+		return settings.Usagef("specify one node ID, as shown by 'ringmod status'; see '%s --help'", cmd.CommandPath())
 	}
 	return nil
 }
@@ -146,7 +146,7 @@ otherwise.`,
 			if rate != "" {
 				limit, err := store.ParseLimit(rate)
 				if err != nil || limit.Bytes == 0 {
-					return settings.Usagef("--rate %q: want bytes a second such as 20MiB, at least 1MiB", rate)
+					return settings.Usagef("--rate %q: must be a size per second of at least 1MiB, such as 20MiB", rate)
 				}
 				req.BytesPerSecond = uint64(limit.Bytes)
 			}

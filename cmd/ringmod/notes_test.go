@@ -33,7 +33,7 @@ func TestTokensWithoutHTTPSAreALineAtTheStart(t *testing.T) {
 		}
 		var log bytes.Buffer
 		o.Note(t.Context(), slog.New(slog.NewTextHandler(&log, nil)))
-		if got := strings.Count(log.String(), "by HTTPS alone"); got != map[bool]int{true: 1}[tt.want] {
+		if got := strings.Count(log.String(), "only over HTTPS"); got != map[bool]int{true: 1}[tt.want] {
 			t.Errorf("%s: logged %s", name, &log)
 		}
 	}
@@ -49,12 +49,12 @@ func TestPointingGoAtAGatewayIsOneCommandToPaste(t *testing.T) {
 		power    bool // on Windows
 		want     string
 	}{
-		{env: []string{at}, want: "go env -w " + at + "    # use it; back: go env -u GOPROXY"},
-		{env: []string{at}, variable: true, want: "export " + at + "    # use it; back: unset GOPROXY"},
-		{env: []string{at, "GONOSUMDB=*.corp.test"}, want: "go env -w " + at + " 'GONOSUMDB=*.corp.test'    # use it; back: go env -u GOPROXY"},
-		{env: []string{at}, host: "vm", want: "go env -w " + at + "    # use it; back: go env -u GOPROXY; from other machines: vm in place of the address"},
-		{env: []string{at, "GONOSUMDB=a.test,b.test"}, power: true, want: "go env -w " + at + " 'GONOSUMDB=a.test,b.test'    # use it; back: go env -u GOPROXY"},
-		{env: []string{at}, variable: true, power: true, want: "$env:GOPROXY = 'http://127.0.0.1:8080'    # use it; back: Remove-Item Env:GOPROXY"},
+		{env: []string{at}, want: "go env -w " + at + "    # to undo: go env -u GOPROXY"},
+		{env: []string{at}, variable: true, want: "export " + at + "    # to undo: unset GOPROXY"},
+		{env: []string{at, "GONOSUMDB=*.corp.test"}, want: "go env -w " + at + " 'GONOSUMDB=*.corp.test'    # to undo: go env -u GOPROXY"},
+		{env: []string{at}, host: "vm", want: "go env -w " + at + "    # to undo: go env -u GOPROXY; on other machines, use the host name vm"},
+		{env: []string{at, "GONOSUMDB=a.test,b.test"}, power: true, want: "go env -w " + at + " 'GONOSUMDB=a.test,b.test'    # to undo: go env -u GOPROXY"},
+		{env: []string{at}, variable: true, power: true, want: "$env:GOPROXY = 'http://127.0.0.1:8080'    # to undo: Remove-Item Env:GOPROXY"},
 	} {
 		if got := pointGo(shell.Shell{Power: tt.power}, tt.env, tt.host, tt.variable); got != tt.want {
 			t.Errorf("got  %s\nwant %s", got, tt.want)

@@ -105,9 +105,9 @@ func pointGo(sh shell.Shell, env []string, host string, variable bool) string {
 	if variable {
 		text, back = sh.Export(env...), sh.Unset("GOPROXY")
 	}
-	text += "    # use it; back: " + back
+	text += "    # to undo: " + back
 	if host != "" {
-		text += "; from other machines: " + host + " in place of the address"
+		text += "; on other machines, use the host name " + host
 	}
 	return text
 }
@@ -115,7 +115,7 @@ func pointGo(sh shell.Shell, env []string, host string, variable bool) string {
 // note logs which settings do not count as they were written.
 func (o *options) note(ctx context.Context, log *slog.Logger) {
 	for _, name := range o.from.Unknown {
-		log.WarnContext(ctx, "environment variable ignored, no command has such a setting", "variable", name)
+		log.WarnContext(ctx, "ignoring unknown environment variable", "variable", name)
 	}
 	o.Note(ctx, log)
 }

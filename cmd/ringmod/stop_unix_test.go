@@ -104,7 +104,7 @@ func TestInterruptedImportSaysSo(t *testing.T) { //nolint:paralleltest // the si
 		<-t.Context().Done()
 	})
 	var said bytes.Buffer
-	if status := run(t.Context(), []string{"import", "--addr", silent, folder}, io.Discard, &said); status != 1 || said.String() != "ringmod: interrupted; the same command goes on\n" {
+	if status := run(t.Context(), []string{"import", "--addr", silent, folder}, io.Discard, &said); status != 1 || said.String() != "ringmod: interrupted; run the command again to resume\n" {
 		t.Errorf("ended with %d: %s", status, said.String())
 	}
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // typedHelp is printed when a cluster is ready, and for what is not understood.
-const typedHelp = `Type kill n2 (as kill -9), stop n2 (in order), start n2, add (another node) or status; Ctrl-C ends all.`
+const typedHelp = `Commands: kill n2 (crash), stop n2 (graceful), start n2, add (new node), status. Press Ctrl-C to exit.`
 
 // typed returns what is typed, line by line.
 func typed(ctx context.Context, in io.Reader) <-chan string {
@@ -48,7 +48,7 @@ func (d *dev) do(ctx context.Context, t *trial, order string, args []string) err
 		return t.status(ctx)
 	case "kill", "stop", "start":
 		if len(args) == 0 {
-			return fmt.Errorf("which one? write %s %s", order, t.members[0].NodeID)
+			return fmt.Errorf("specify a member, for example: %s %s", order, t.members[0].NodeID)
 		}
 		for _, id := range args {
 			if err := t.order(ctx, order, id); err != nil {
@@ -58,7 +58,7 @@ func (d *dev) do(ctx context.Context, t *trial, order string, args []string) err
 		return nil
 	default:
 		if near := settings.Near(order, []string{"add", "status", "kill", "stop", "start"}); near != "" {
-			return fmt.Errorf("unknown order %q%s", order, settings.Meant(near))
+			return fmt.Errorf("unknown command %q%s", order, settings.Meant(near))
 		}
 		return fmt.Errorf("%s", typedHelp)
 	}
@@ -69,9 +69,9 @@ func (t *trial) order(ctx context.Context, order, id string) error {
 	m := t.member(id)
 	switch {
 	case m == nil:
-		return fmt.Errorf("there is no %s; status lists the members", id)
+		return fmt.Errorf("unknown member %s; enter status to list the members", id)
 	case m.runs() == (order == "start"):
-		return fmt.Errorf("%s %s already", id, map[bool]string{true: "runs", false: "has ended"}[m.runs()])
+		return fmt.Errorf("%s is already %s", id, map[bool]string{true: "running", false: "stopped"}[m.runs()])
 	case order == "start":
 		if err := t.start(ctx, m); err != nil {
 			return err
@@ -79,13 +79,13 @@ func (t *trial) order(ctx context.Context, order, id string) error {
 		ctx, cancel := context.WithTimeout(ctx, devTimeout)
 		defer cancel()
 		_ = m.process.AwaitNodes(ctx, t.nodes()) // before that it is of no use
-		fmt.Fprintln(t.out, id, "runs again")
+		fmt.Fprintln(t.out, id, "restarted")
 	case order == "stop":
 		m.stop()
-		fmt.Fprintf(t.out, "%s has stopped and told the others; start %s brings it back\n", id, id)
+		fmt.Fprintf(t.out, "%s stopped gracefully; enter 'start %s' to restart it\n", id, id)
 	default:
 		m.kill()
-		fmt.Fprintf(t.out, "%s is dead, which the others notice within 12 s; start %s brings it back\n", id, id)
+		fmt.Fprintf(t.out, "%s killed; the other members detect this within 12s; enter 'start %s' to restart it\n", id, id)
 	}
 	return nil
 }
@@ -109,7 +109,7 @@ func (d *dev) add(ctx context.Context, t *trial) error {
 	}
 	t.members = append(t.members, m)
 	d.nodes++
-	fmt.Fprintf(t.out, "%s joins in region %s\n", m.NodeID, m.Region)
+	fmt.Fprintf(t.out, "%s is joining in region %s\n", m.NodeID, m.Region)
 	return nil
 }
 
@@ -117,7 +117,7 @@ func (d *dev) add(ctx context.Context, t *trial) error {
 func (t *trial) status(ctx context.Context) error {
 	i := slices.IndexFunc(t.members, func(m *trialMember) bool { return m.Node && m.runs() })
 	if i < 0 {
-		return fmt.Errorf("no node runs; start %s", t.members[0].NodeID)
+		return fmt.Errorf("no node is running; enter 'start %s'", t.members[0].NodeID)
 	}
 	c := operate.Client{Addr: t.members[i].GRPCAddr, Timeout: devTimeout, Out: t.out, ErrOut: io.Discard}
 	return c.Status(ctx)

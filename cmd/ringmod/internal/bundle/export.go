@@ -34,14 +34,14 @@ type Exporter struct {
 // complete.
 func (x *Exporter) Export(ctx context.Context, args []string, stdin io.Reader) error {
 	if x.Output == "" {
-		return settings.Usagef("--output: name the bundle that is to be written")
+		return settings.Usagef("--output is required: specify the bundle file to write")
 	}
 	todo, names, err := x.wanted(args, stdin)
 	if err != nil {
 		return err
 	}
 	for _, name := range todo.Literal {
-		todo.Notef("%s is a list, so requirements and toolchains are not added: for those, name a go.mod, a go.work or PROGRAM@VERSION as an argument", name)
+		todo.Notef("%s is a list, so requirements and toolchains are not added: to include them, specify a go.mod, a go.work or PROGRAM@VERSION", name)
 	}
 	had, err := x.had()
 	if err != nil {
@@ -58,7 +58,7 @@ func (x *Exporter) Export(ctx context.Context, args []string, stdin io.Reader) e
 		return err
 	}
 	if v.total == 0 {
-		return errors.New("no module version is named: there is nothing to pack")
+		return errors.New("nothing to export: no module versions specified")
 	}
 	err = sysfile.FillAtomic(x.Output, 0o644, func(to io.Writer) error {
 		b := &bundler{tar: tar.NewWriter(to), had: had, since: x.Since, private: x.WithPrivate}
@@ -153,7 +153,7 @@ func (b *bundler) head(t target.Target, size int64, modified time.Time) error {
 // sinceRecord has the names of the earlier bundles that a bundle builds on, with slashes between them.
 const sinceRecord = "RINGMOD.since"
 
-var errPrivate = errors.New("the module is private: whoever gets the bundle could read it; say --with-private if that is meant")
+var errPrivate = errors.New("the module is private, and anyone who has the bundle could read it; use --with-private to include it")
 
 // file adds a file of a module. An error is that of the file; failed is set when it is
 // the bundle's.
@@ -184,10 +184,10 @@ func (b *bundler) file(ctx context.Context, nodes *cluster.Cluster, t target.Tar
 	return size, err
 }
 
-var errCutShort = errors.New("the bundle is cut short: get it whole and do it again")
+var errCutShort = errors.New("the bundle is truncated; copy it again and retry")
 
 func noBundle(why string) error {
-	return fmt.Errorf("not a bundle of 'ringmod export': %s; unpack other archives, and name the folder", why)
+	return fmt.Errorf("not a 'ringmod export' bundle: %s; to import another kind of archive, unpack it and specify the directory", why)
 }
 
 // file is one of a bundle.
@@ -212,13 +212,13 @@ func eachOf(r io.Reader, do func(file) error) error {
 		case errors.Is(err, io.ErrUnexpectedEOF) && n > 0:
 			return errCutShort
 		case errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, tar.ErrHeader):
-			return noBundle("it is no tar archive")
+			return noBundle("not a tar archive")
 		case err != nil:
 			return err
 		}
 		t, err := target.Parse(h.Name)
 		if err != nil || !t.Kind.Immutable() || h.Typeflag != tar.TypeReg {
-			return noBundle(fmt.Sprintf("it holds %q", h.Name))
+			return noBundle(fmt.Sprintf("unexpected entry %q", h.Name))
 		}
 		f := file{Target: t, size: h.Size, content: archive}
 		if names := h.PAXRecords[sinceRecord]; names != "" {

@@ -66,7 +66,7 @@ func ImportFolder(ctx context.Context, c *operate.Client, name string) error {
 	case err != nil:
 		return err
 	case i.view.total == 0 && i.view.failed == 0:
-		return settings.Usagef("%s holds no module version: name a module cache, a folder of another module proxy, or bundles", folder.Name)
+		return settings.Usagef("%s contains no module versions; specify a module cache, another proxy's storage directory, or a bundle", folder.Name)
 	}
 	err = i.view.end()
 	if !c.JSON {
@@ -205,7 +205,7 @@ func (i *folderImport) version(ctx context.Context, v *folderVersion) {
 		i.view.done(t, resp.GetHeld(), size, err)
 		if err != nil {
 			for _, rest := range v.files[n+1:] {
-				i.view.done(rest, false, 0, &unproven{fmt.Errorf("left out, as the %s was not stored", t.Kind)})
+				i.view.done(rest, false, 0, &unproven{fmt.Errorf("skipped because the %s was not stored", t.Kind)})
 			}
 			return
 		}

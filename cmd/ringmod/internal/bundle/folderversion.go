@@ -123,7 +123,7 @@ func (v *folderVersion) read(name string, kind target.Kind) (*content, error) {
 		if size == 0 {
 			return nil, errors.New("the file is empty")
 		}
-		return nil, fmt.Errorf("it has %d bytes, more than the go command accepts", size)
+		return nil, fmt.Errorf("the file is %d bytes, larger than the go command accepts", size)
 	}
 	return &content{ReadCloser: file, size: size}, nil
 }
@@ -174,7 +174,7 @@ func (v *folderVersion) modInZip() (*content, error) {
 	defer func() { _ = file.Close() }()
 	z, err := zip.NewReader(file, size)
 	if err != nil {
-		return nil, fmt.Errorf("the folder has no go.mod of it, and its zip cannot be read: %w", err)
+		return nil, fmt.Errorf("the version has no go.mod file, and its zip cannot be read: %w", err)
 	}
 	in, err := z.Open(v.Module.String() + "/go.mod")
 	if err != nil {
@@ -205,7 +205,7 @@ func (v *folderVersion) compare(kind target.Kind, there *ringmodv1.Copy) error {
 		return nil
 	}
 	if here, err := dirhash.HashZip(file.Name(), dirhash.Hash1); err == nil && here != there.GetH1() {
-		return fmt.Errorf("the cluster holds it with other content, which stays: %s, and here it is %s", there.GetH1(), here)
+		return fmt.Errorf("already cached with different content, which is kept: the cluster has %s, the import has %s", there.GetH1(), here)
 	}
 	return nil
 }

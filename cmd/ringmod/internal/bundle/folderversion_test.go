@@ -87,7 +87,7 @@ func TestOtherContentThanIsHeldIsTold(t *testing.T) {
 		if err := v.compare(target.Zip, &ringmodv1.Copy{H1: h1, Size: uint64(size) + 1}); err != nil {
 			t.Errorf("packed in another way: %v", err)
 		}
-		if err := v.compare(target.Zip, &ringmodv1.Copy{H1: "h1:other=", Size: uint64(size) + 1}); err == nil || !strings.Contains(err.Error(), "h1:other=, and here it is "+h1) {
+		if err := v.compare(target.Zip, &ringmodv1.Copy{H1: "h1:other=", Size: uint64(size) + 1}); err == nil || !strings.Contains(err.Error(), "h1:other=, the import has "+h1) {
 			t.Errorf("other content: %v", err)
 		}
 	}
@@ -97,7 +97,7 @@ func TestOtherContentThanIsHeldIsTold(t *testing.T) {
 func TestOtherFilesAreNoBundles(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
-		"": "the bundle is empty", "PK\x03\x04": "it is no tar archive; unpack", strings.Repeat("PK\x03\x04", 1000): "it is no tar archive; unpack",
+		"": "the bundle is empty", "PK\x03\x04": "not a tar archive; to import", strings.Repeat("PK\x03\x04", 1000): "not a tar archive; to import",
 	} {
 		if err := eachOf(strings.NewReader(text), func(file) error { return nil }); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.10q: %v, want %q", text, err, want)

@@ -203,7 +203,7 @@ func sendFile(stream grpc.BidiStreamingClient[ringmodv1.ImportRequest, ringmodv1
 	return err
 }
 
-var errShort = errors.New("the file became shorter while it was read")
+var errShort = errors.New("the file was truncated while being read")
 
 // sendChunks sends size bytes, which begin with req. Of an empty file it sends that it has ended.
 func sendChunks(req *ringmodv1.ImportRequest, size int64, from io.Reader, send func(*ringmodv1.ImportRequest) error) error {
@@ -236,7 +236,7 @@ func (i *importer) receive() error {
 		}
 		t, err := target.Parse(resp.GetTarget())
 		if err != nil {
-			return fmt.Errorf("the node speaks of %q", resp.GetTarget())
+			return fmt.Errorf("unexpected response for %q from the node", resp.GetTarget())
 		}
 		var failed error
 		if resp.GetError() != nil {
@@ -257,9 +257,9 @@ func ImportAll(ctx context.Context, c *operate.Client, names []string, stdin io.
 	for _, name := range names {
 		switch {
 		case name == "":
-			return settings.Usagef("a name is empty: is the variable set that it comes from?")
+			return settings.Usagef("empty argument; check for an unset shell variable")
 		case strings.Contains(name, "://"):
-			return settings.Usagef("%s is a URL, and import reads folders and files: copy or mount a bucket; 'ringmod warm' fetches from the module proxy that nodes have as --upstream", name)
+			return settings.Usagef("%s is a URL, but import reads only files and directories; copy or mount the bucket, or use 'ringmod warm' to fetch from the nodes' --upstream", name)
 		}
 		if info, err := os.Stat(name); err == nil && info.IsDir() {
 			folders = append(folders, name)

@@ -109,13 +109,13 @@ func (l *lack) explain(out io.Writer) {
 	}
 	for why, modules := range groups {
 		slices.Sort(modules)
-		fmt.Fprintf(out, "NOT STORED, as they cannot be verified yet: %s.\n%s\n", operate.Listed(modules), l.cure(why))
+		fmt.Fprintf(out, "NOT STORED because they cannot be verified yet: %s.\n%s\n", operate.Listed(modules), l.cure(why))
 	}
 	if l.more > 0 {
-		fmt.Fprintf(out, "So are %d others.\n", l.more)
+		fmt.Fprintf(out, "%d more were also not stored.\n", l.more)
 	}
 	if len(l.modules) > 0 {
-		fmt.Fprintln(out, "With --json each file is named.")
+		fmt.Fprintln(out, "Use --json to list every file.")
 	}
 }
 
@@ -130,18 +130,18 @@ func (l *lack) cure(why missing) string {
 	database := operate.Words(why.database)
 	switch {
 	case why.unknown:
-		return fmt.Sprintf("The checksum database %s does not know them. If they are private, start the nodes with --private and their paths.", database)
+		return fmt.Sprintf("They are not in the checksum database %s. If they are private, add their paths to --private on the nodes.", database)
 	case l.folder != "":
-		return fmt.Sprintf("The node cannot ask the checksum database %s, and %s lacks its proofs. Import them where nodes have a way out, and carry them over with 'ringmod export'. If they are private, start the nodes with --private and their paths.", database, operate.Words(l.folder))
+		return fmt.Sprintf("The node cannot reach the checksum database %s, and %s has no proofs for them. Import them into a cluster with internet access, then transfer them with 'ringmod export'. If they are private, add their paths to --private on the nodes.", database, operate.Words(l.folder))
 	case len(l.databases) > 0 && !l.databases[why.database]:
-		return fmt.Sprintf("The nodes verify by %s, and the bundles have proofs of %s: export them again with --sumdb %[1]s, or start the nodes with the --sumdb of the bundles.",
+		return fmt.Sprintf("The nodes verify against %s, but the bundles have proofs from %s. Export them again with --sumdb %[1]s, or start the nodes with the --sumdb of the bundles.",
 			database, operate.Listed(slices.Sorted(maps.Keys(l.databases))))
 	case len(others) > 0:
-		return fmt.Sprintf("Their proofs are in %s, which the export was told of by --since. Import all together: ringmod import %s %s",
+		return fmt.Sprintf("Their proofs are in %s, which was passed to export as --since. Import the bundles together: ringmod import %s %s",
 			operate.Listed(others), strings.Join(others, " "), strings.Join(l.names, " "))
 	case why.record:
-		return fmt.Sprintf("No bundle has their records of the checksum database %s: export them again without --sumdb off. If they are private, start the nodes with --private and their paths.", database)
+		return fmt.Sprintf("No bundle has their records from the checksum database %s. Export them again without --sumdb off. If they are private, add their paths to --private on the nodes.", database)
 	default:
-		return fmt.Sprintf("Proofs of the checksum database %s are missing: import the bundles that were exported before these, in one command with these.", database)
+		return fmt.Sprintf("Proofs from the checksum database %s are missing. Import these bundles and the earlier ones in a single command.", database)
 	}
 }

@@ -112,7 +112,7 @@ func (a *argument) addTo(todo *modlist.List, v *view) error {
 	if a.kind == programs {
 		todo.AddProgram(a.module, a.goMod)
 	} else if mod, _ := modgraph.Parse(a.goMod); len(mod.Require) > 0 {
-		todo.Notef("%s is not a program, so its requirements are not included: name the go.mod of a project that imports it", a.name)
+		todo.Notef("%s is not a program, so its requirements are not included: specify the go.mod of a project that imports it", a.name)
 	}
 	return nil
 }

@@ -23,7 +23,7 @@ func checkPlatforms(platforms []string) error {
 	}
 	for _, platform := range platforms {
 		if !platformSyntax.MatchString(platform) {
-			return settings.Usagef("--platform %q: want GOOS/GOARCH, such as linux/amd64, or only %q to omit toolchains", platform, noPlatform)
+			return settings.Usagef("--platform %q: must be GOOS/GOARCH, such as linux/amd64, or only %q to omit toolchains", platform, noPlatform)
 		}
 	}
 	return nil

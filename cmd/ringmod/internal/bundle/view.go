@@ -54,7 +54,7 @@ func (v *view) done(t target.Target, held bool, size int64, err error) {
 	case err != nil && excused(t, err):
 	case err != nil && !v.isNeeded(t, err):
 		v.leftOut++
-		v.say(t.String(), "left out", size, fmt.Errorf("%w; left out, as not every go command needs it", err))
+		v.say(t.String(), "left out", size, fmt.Errorf("%w; skipped because only some go commands need it", err))
 	case err != nil:
 		v.failed++
 		if !together || v.json {
@@ -75,7 +75,7 @@ func (v *view) done(t target.Target, held bool, size int64, err error) {
 // share says how much of the whole is done, if that is known yet.
 func (v *view) share() string {
 	if v.foreseen < 0 {
-		return fmt.Sprintf("%d of a number that is being counted", v.ready)
+		return fmt.Sprintf("%d done, counting files", v.ready)
 	}
 	all := max(v.total, v.foreseen)
 	return fmt.Sprintf("%s %d of %d", operate.Bar(float64(v.ready)/float64(max(1, all))), v.ready, all)
@@ -149,7 +149,7 @@ func (v *view) instead(t target.Target, err error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if !v.json {
-		v.say(t.String(), "", 0, fmt.Errorf("%w; it came from upstream in its place", err))
+		v.say(t.String(), "", 0, fmt.Errorf("%w; fetched from upstream instead", err))
 	}
 }
 
@@ -160,11 +160,11 @@ func (v *view) broken(conn *operate.Conn, err error) error {
 		return conn.Explain(err)
 	}
 	if status.Code(err) == codes.Unavailable {
-		err = errors.New("the connection to the node has broken")
+		err = errors.New("lost the connection to the node")
 	} else {
 		err = conn.Explain(err)
 	}
-	return fmt.Errorf("%w; %d files were dealt with, and the same command goes on", err, v.ready)
+	return fmt.Errorf("%w; %d files were processed; run the command again to resume", err, v.ready)
 }
 
 // foresee says how many files will be found in all.
@@ -218,7 +218,7 @@ func (v *view) end() error {
 	if !v.json {
 		left := ""
 		if v.leftOut > 0 {
-			left = fmt.Sprintf(", %d left out", v.leftOut)
+			left = fmt.Sprintf(", %d skipped", v.leftOut)
 		}
 		if v.proofs > 0 {
 			left += fmt.Sprintf("; with %s", operate.Number(v.proofs, "proof", "proofs"))
@@ -227,7 +227,7 @@ func (v *view) end() error {
 		if v.modsOnly > 0 {
 			versions += fmt.Sprintf(" (%d without a zip)", v.modsOnly)
 		}
-		fmt.Fprintf(v.out, "%s of %s: %d %s (%s), %d held already, %d failed%s.\n", operate.Number(v.total, "file", "files"),
+		fmt.Fprintf(v.out, "%s of %s: %d %s (%s), %d already present, %d failed%s.\n", operate.Number(v.total, "file", "files"),
 			versions, v.fetched, v.verb, operate.Size(uint64(v.bytes)), v.total-v.fetched-v.failed-v.leftOut, v.failed, left)
 	}
 	if v.failed > 0 {

@@ -1,6 +1,7 @@
-// Package bundle has a cluster fetch modules ahead, and carries them to clusters that cannot:
-// packed in a tar archive of files under their names in the GOPROXY protocol, those of checksum
-// databases first. Unpacked, a bundle is a folder for GOPROXY=file://.
+// Package bundle implements the warm, export and import commands.
+//
+// A bundle is a tar archive of files named as in the GOPROXY protocol, with the checksum database
+// files first. An unpacked bundle can be used with GOPROXY=file://.
 package bundle
 
 import (
@@ -79,7 +80,7 @@ func (w *Warmer) Warm(ctx context.Context, args []string, stdin io.Reader) error
 // wanted checks the flags and reads args. It returns the content of files, and the PATH@VERSION arguments.
 func (w *Warmer) wanted(args []string, stdin io.Reader) (todo *modlist.List, names []modname.Name, err error) {
 	if w.Parallel < 1 || w.Parallel > 256 {
-		return nil, nil, settings.Usagef("--parallel %d: want 1 to 256", w.Parallel)
+		return nil, nil, settings.Usagef("--parallel must be between 1 and 256, got %d", w.Parallel)
 	}
 	if w.Database != "" {
 		if w.spec, err = sumdb.ParseSpec(w.Database); err != nil {
@@ -197,7 +198,7 @@ func (w *Warmer) prove(ctx context.Context, s *sums, modules []module.Version, v
 		}
 	})
 	if err := s.prove(ctx, records); err != nil {
-		return fmt.Errorf("proving the checksums: %w", err)
+		return fmt.Errorf("fetching checksum proofs: %w", err)
 	}
 	return nil
 }
@@ -248,7 +249,7 @@ func (w *Warmer) join(ctx context.Context) (nodes *cluster.Cluster, stop func(),
 	case <-follower.Joined():
 		return nodes, stop, nil
 	case <-patience.C:
-		err = fmt.Errorf("%s did not tell the members of the cluster within %v; give more time with --timeout", w.Addr, w.Timeout)
+		err = fmt.Errorf("%s did not return the cluster membership within %v; increase --timeout", w.Addr, w.Timeout)
 	case <-ctx.Done():
 		err = ctx.Err()
 	}
@@ -280,7 +281,7 @@ func (w *Warmer) where(ctx context.Context) (name, region string, err error) {
 	}
 	if w.Database == "" {
 		if w.spec, err = databaseOf(self); err == nil && w.spec.Off() {
-			fmt.Fprintln(w.ErrOut, "The cluster has no checksum database: there are no proofs.")
+			fmt.Fprintln(w.ErrOut, "The cluster has no checksum database, so no proofs are included.")
 		}
 	}
 	return view.GetView().GetCluster(), self.GetMember().GetRegion(), err
@@ -295,7 +296,7 @@ func databaseOf(self *ringmodv1.MemberStatus) (sumdb.Spec, error) {
 	}
 	spec, err := sumdb.ParseSpec(cmp.Or(all[0].GetKey(), all[0].GetName()))
 	if err != nil {
-		return spec, fmt.Errorf("the cluster has the checksum database %s, whose key this member does not tell: give --sumdb NAME+HASH+KEY", operate.Words(all[0].GetName()))
+		return spec, fmt.Errorf("the member did not report the key of the checksum database %s; set --sumdb NAME+HASH+KEY", operate.Words(all[0].GetName()))
 	}
 	return spec, nil
 }
@@ -336,11 +337,11 @@ func readList(args []string, stdin io.Reader) (*modlist.List, []modname.Name, er
 func parseNames(words []string) ([]modname.Name, error) {
 	names, err := modname.ParseAll(words)
 	if text := strings.Join(words, " "); err != nil && text != "" && !strings.Contains(text, "@") {
-		return nil, settings.Usagef("%s: no such file; a module is named module@version", text)
+		return nil, settings.Usagef("%s: no such file; to specify a module, use MODULE@VERSION", text)
 	}
 	for _, n := range names {
 		if n.Version == "" {
-			return nil, settings.Usagef("%s: no such file, and no version of a module: write MODULE@VERSION, or MODULE@latest", n)
+			return nil, settings.Usagef("%s: no such file; to specify a module, use MODULE@VERSION or MODULE@latest", n)
 		}
 		if err == nil {
 			err = modlist.New().AddName(n)
@@ -368,7 +369,7 @@ func readListed(arg string, stdin io.Reader) (name string, data []byte, err erro
 			return name, data, err
 		}
 	}
-	return arg, nil, fmt.Errorf("%s is a folder without a go.mod or go.work", arg)
+	return arg, nil, fmt.Errorf("directory %s has no go.mod or go.work", arg)
 }
 
 // isTemporary reports whether err is a failure, as opposed to a final answer such as "not found".

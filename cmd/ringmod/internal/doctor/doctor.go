@@ -1,7 +1,7 @@
-// Package doctor finds out why a developer's machine does not get modules from a gateway: it
-// reads the settings of the go command, asks the gateways in GOPROXY, and says what to paste.
+// Package doctor diagnoses a client machine's proxy setup. It checks the settings of the go
+// command and the gateways in GOPROXY, and suggests commands that fix the problems it finds.
 //
-// It asks no other host, neither those of "direct" nor public proxies, and changes nothing.
+// It contacts no other hosts, such as repositories or public proxies, and changes nothing.
 package doctor
 
 import (
@@ -41,7 +41,7 @@ func This(ctx context.Context) (*Machine, error) {
 	}
 	m := &Machine{Getenv: os.Getenv, Netrc: os.Getenv("NETRC"), Dial: (&net.Dialer{Timeout: patience}).DialContext, Now: time.Now, Shell: shell.Here()}
 	if err := json.Unmarshal(out, &m.Go); err != nil {
-		return nil, fmt.Errorf("'go env -json' cannot be read: %w", err)
+		return nil, fmt.Errorf("cannot parse the output of 'go env -json': %w", err)
 	}
 	if out, err = goEnv(ctx, append(os.Environ(), "GOENV=off", "GOPROXY="), "GOPROXY"); err != nil {
 		return nil, err
@@ -60,10 +60,10 @@ func goEnv(ctx context.Context, environ []string, arg string) ([]byte, error) {
 	out, err := cmd.Output()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		line, _, _ := strings.Cut(strings.TrimSpace(string(exit.Stderr)), "\n")
-		return nil, fmt.Errorf("the go command does not start: %s", line)
+		return nil, fmt.Errorf("'go env' failed: %s", line)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("the go command cannot be asked for its settings: %w; install Go, or add its bin folder to PATH", err)
+		return nil, fmt.Errorf("cannot run 'go env': %w; install Go, or add its bin directory to PATH", err)
 	}
 	return out, nil
 }

@@ -58,86 +58,86 @@ func states() []state {
 	const (
 		secure = "https://secure.example.com:8443"
 		login  = "machine secure.example.com:8443 login token password right\n"
-		ready  = " is a ringmod, and ready"
+		ready  = " is a ringmod gateway and is ready"
 	)
 	proxy := func(list string) map[string]string { return map[string]string{"GOPROXY": list} }
 	with := func(name, value string) map[string]string { return map[string]string{name: value} }
 	return []state{
-		{name: "all is right", want: []string{"ok    GOPROXY: http://open.test:8080" + ready, "ok    GOSUMDB: modules are verified, by way of the gateway"}},
+		{name: "all is right", want: []string{"ok    GOPROXY: http://open.test:8080" + ready, "ok    GOSUMDB: modules are verified through the gateway"}},
 		{name: "HTTP to HTTPS", env: proxy("http://example.com:8443,direct"), fails: true, want: []string{
-			"FAIL  GOPROXY: http://example.com:8443 speaks HTTPS, not HTTP\n          go env -w GOPROXY=https://example.com:8443,direct",
+			"FAIL  GOPROXY: http://example.com:8443 uses HTTPS, not HTTP\n          go env -w GOPROXY=https://example.com:8443,direct",
 		}},
 		{name: "HTTPS to HTTP, in a variable", env: proxy("https://open.test:8080"), shell: with("GOPROXY", "x"), fails: true, want: []string{
-			"FAIL  GOPROXY: https://open.test:8080 speaks HTTP, not HTTPS\n          export GOPROXY=http://open.test:8080",
+			"FAIL  GOPROXY: https://open.test:8080 uses HTTP, not HTTPS\n          export GOPROXY=http://open.test:8080",
 		}},
 		{name: "no scheme", env: proxy("open.test:8080"), fails: true, want: []string{"          go env -w GOPROXY=http://open.test:8080"}},
 		{name: "an unknown host", env: proxy("http://none.test"), fails: true, want: []string{
-			"FAIL  GOPROXY: there is no host none.test, or this network does not know it: check the name, and a VPN if it takes one\n          go env -u GOPROXY    # until it is back",
+			"FAIL  GOPROXY: cannot resolve none.test; check the host name and your VPN connection\n          go env -u GOPROXY    # until the gateway is reachable",
 		}},
 		{name: "an unknown host before |", env: proxy("http://none.test|direct"), want: []string{
-			"note  GOPROXY: there is no host none.test, or this network does not know it: check the name, and a VPN if it takes one\n          go env -u GOPROXY    # until it is back",
+			"note  GOPROXY: cannot resolve none.test; check the host name and your VPN connection\n          go env -u GOPROXY    # until the gateway is reachable",
 		}},
 		{name: "no gateway", env: proxy("https://goproxy.io,direct"), want: []string{
-			"note  GOPROXY: \"https://goproxy.io,direct\" names no gateway, so modules come from elsewhere\n          go env -w GOPROXY=URL    # the one that the page of your gateway shows",
+			"note  GOPROXY: \"https://goproxy.io,direct\" does not include a gateway\n          go env -w GOPROXY=URL    # use the URL shown on your gateway's web page",
 		}},
 		{name: "no settings", env: proxy("https://default.test,direct"), want: []string{
-			"note  GOPROXY: \"https://default.test,direct\" names no gateway, so modules come from elsewhere\n          go env -w GOPROXY=URL    # the one that the page of your gateway shows",
+			"note  GOPROXY: \"https://default.test,direct\" does not include a gateway\n          go env -w GOPROXY=URL    # use the URL shown on your gateway's web page",
 		}},
 		{name: "a public proxy first", env: proxy("https://goproxy.io,http://open.test"), want: []string{
-			"note  GOPROXY: https://goproxy.io is asked before http://open.test, which gets only what the first does not have\n          go env -w GOPROXY=http://open.test,https://goproxy.io",
+			"note  GOPROXY: https://goproxy.io is listed before http://open.test, which is used only as a fallback\n          go env -w GOPROXY=http://open.test,https://goproxy.io",
 		}},
-		{name: "direct first", env: proxy("direct,http://open.test"), want: []string{"          go env -w GOPROXY=URL    # the one that the page of your gateway shows"}},
+		{name: "direct first", env: proxy("direct,http://open.test"), want: []string{"          go env -w GOPROXY=URL    # use the URL shown on your gateway's web page"}},
 		{name: "| behind it", env: proxy("http://open.test|direct"), want: []string{"          go env -w GOPROXY=http://open.test,direct"}},
-		{name: "another web server", env: proxy("http://web.test"), want: []string{"note  GOPROXY: http://web.test answers, but is no ringmod"}},
+		{name: "another web server", env: proxy("http://web.test"), want: []string{"note  GOPROXY: http://web.test is reachable, but is not a ringmod gateway"}},
 		{name: "a gateway without nodes", env: proxy("http://busy.test"), want: []string{
-			"note  GOPROXY: http://busy.test answers, but is not ready: no node can be reached; tell its operators, who ask 'ringmod status'",
+			"note  GOPROXY: http://busy.test is reachable, but not ready: no node can be reached; ask its operators to run 'ringmod status'",
 		}},
 		{name: "an unknown authority", env: proxy("https://example.com"), fails: true, want: []string{
-			"          export SSL_CERT_FILE=ca.pem    # the authority's certificate, which the operators have",
+			"          export SSL_CERT_FILE=ca.pem    # get the CA certificate from the operators",
 		}},
 		{name: "a certificate of another name", env: proxy("https://other.test:8443"), fails: true, want: []string{"          go env -w GOPROXY=https://example.com:8443"}},
-		{name: "a clock that is far ahead", env: proxy("https://example.com"), now: 100 * 365 * 24 * time.Hour, fails: true, want: []string{"          date    # if that is right, tell the operators"}},
+		{name: "a clock that is far ahead", env: proxy("https://example.com"), now: 100 * 365 * 24 * time.Hour, fails: true, want: []string{"          date    # if the clock is correct, notify the operators"}},
 		{name: "a clock that is ahead", now: 10 * time.Minute, want: []string{
-			"note  clock: this machine's is 10m0s off the gateway's; certificates fail with a wrong one\n          sudo timedatectl set-ntp true",
+			"note  clock: differs from the gateway's by 10m0s, which can break certificate verification\n          sudo timedatectl set-ntp true",
 		}},
-		{name: "a token", env: proxy(secure), netrc: login, want: []string{"ok    GOPROXY: " + secure + ready, "ok    token: the gateway takes the one in NETRC"}},
+		{name: "a token", env: proxy(secure), netrc: login, want: []string{"ok    GOPROXY: " + secure + ready, "ok    token: the gateway accepts the token in NETRC"}},
 		{name: "a token that others can read", env: proxy(secure), netrc: login, mode: 0o644, want: []string{"          chmod 600 NETRC"}},
 		{name: "no token", env: proxy(secure), fails: true, want: []string{
-			"FAIL  token: " + secure + " wants one, and NETRC has none for secure.example.com:8443\n" +
+			"FAIL  token: " + secure + " requires a token, but NETRC has none for secure.example.com:8443\n" +
 				"          echo 'machine secure.example.com:8443 login token password TOKEN' >> NETRC && chmod 600 NETRC",
 		}},
 		{name: "a token without the port", env: proxy(secure), netrc: strings.Replace(login, ":8443", "", 1), fails: true, want: []string{
-			"FAIL  netrc: NETRC has a line for secure.example.com, and the go command wants the port with it\n" +
+			"FAIL  netrc: NETRC has an entry for secure.example.com, but the go command requires it to include the port\n" +
 				`          sed -i.bak 's/machine secure.example.com\b/machine secure.example.com:8443/' NETRC`,
 		}},
 		{name: "a token that is unknown", env: proxy(secure), netrc: strings.Replace(login, "right", "old", 1), fails: true, want: []string{
-			"FAIL  token: " + secure + " does not know the one for secure.example.com:8443 in NETRC: ask its operators for a new one",
+			"FAIL  token: " + secure + " rejected the token for secure.example.com:8443 in NETRC; ask its operators for a new one",
 		}},
 		{name: "GOAUTH is off", env: map[string]string{"GOPROXY": secure, "GOAUTH": "off"}, netrc: login, fails: true, want: []string{"          go env -u GOAUTH"}},
 		{name: "a proxy in between", shell: with("HTTP_PROXY", "http://proxy.test:3128"), want: []string{
-			"note  HTTP_PROXY: requests to http://open.test:8080 go through another proxy, which may refuse or change them\n          export NO_PROXY=open.test",
+			"note  HTTP_PROXY: requests to http://open.test:8080 go through an HTTP proxy, which may block or modify them\n          export NO_PROXY=open.test",
 		}},
 		{name: "GOPRIVATE", env: map[string]string{"GOPRIVATE": "corp.test", "GONOPROXY": "corp.test", "GONOSUMDB": "corp.test"}, want: []string{"          go env -w GONOPROXY=none"}},
-		{name: "GONOPROXY for all", env: with("GONOPROXY", "*"), want: []string{"note  GONOPROXY: * sends even public modules past the gateway\n          go env -u GONOPROXY"}},
-		{name: "GONOSUMDB for all", env: with("GONOSUMDB", "*"), want: []string{"note  GONOSUMDB: * leaves even public modules unverified\n          go env -u GONOSUMDB"}},
+		{name: "GONOPROXY for all", env: with("GONOPROXY", "*"), want: []string{"note  GONOPROXY: * makes even public modules bypass the gateway\n          go env -u GONOPROXY"}},
+		{name: "GONOSUMDB for all", env: with("GONOSUMDB", "*"), want: []string{"note  GONOSUMDB: * disables verification even for public modules\n          go env -u GONOSUMDB"}},
 		{name: "GONOSUMCHECK", shell: with("GONOSUMCHECK", "1"), want: []string{"          unset GONOSUMCHECK"}},
-		{name: "no verification", env: with("GOSUMDB", "off"), want: []string{"note  GOSUMDB: it is off: new modules are not verified\n          go env -u GOSUMDB"}},
+		{name: "no verification", env: with("GOSUMDB", "off"), want: []string{"note  GOSUMDB: set to off, so new modules are not verified\n          go env -u GOSUMDB"}},
 		{name: "an unknown database", env: with("GOSUMDB", "sum.example.com"), fails: true, want: []string{"          go env -u GOSUMDB"}},
 		{name: "-insecure", env: with("GOFLAGS", "-insecure -modcacherw"), fails: true, want: []string{"          go env -w GOFLAGS=-modcacherw"}},
 		{name: "no flag", env: with("GOFLAGS", "mod=mod"), fails: true, want: []string{"          go env -u GOFLAGS"}},
-		{name: "the port of operators", env: proxy("http://admin.test"), fails: true, want: []string{"FAIL  GOPROXY: http://admin.test answers 400: this port is for operators"}},
+		{name: "the port of operators", env: proxy("http://admin.test"), fails: true, want: []string{"FAIL  GOPROXY: http://admin.test returned 400: this port is for operators"}},
 		{name: "-mod=vendor", env: with("GOFLAGS", "-mod=vendor"), want: []string{"          go env -u GOFLAGS"}},
-		{name: "a module", module: "example.com/m", want: []string{"ok    example.com/m: http://open.test:8080 has v1.0.0"}},
+		{name: "a module", module: "example.com/m", want: []string{"ok    example.com/m: http://open.test:8080 serves v1.0.0"}},
 		{name: "a version that is not there", module: "example.com/m@v1.2.0", fails: true, want: []string{
-			"FAIL  example.com/m@v1.2.0: http://open.test:8080 answers 404: not found: upstream says so",
+			"FAIL  example.com/m@v1.2.0: http://open.test:8080 returned 404: not found: upstream says so",
 		}},
 		{name: "a version that direct may have", env: proxy("http://open.test,direct"), module: "example.com/m@v1.2.0", want: []string{
-			"note  example.com/m@v1.2.0: http://open.test: not found: upstream says so; the go command goes on to the next entry of GOPROXY",
+			"note  example.com/m@v1.2.0: http://open.test: not found: upstream says so; the go command falls back to the next GOPROXY entry",
 		}},
 		{name: "a second private host", env: with("GONOSUMDB", "other.test"), module: "corp.test/m@v1.0.0", fails: true, want: []string{"GONOSUMDB=other.test,corp.test"}},
 		{name: "a private module without its setting", module: "corp.test/m@v1.0.0", fails: true, want: []string{"          go env -w GONOSUMDB=corp.test"}},
 		{name: "a module that goes past", env: with("GONOPROXY", "corp.test"), module: "corp.test/m", want: []string{
-			"note  corp.test/m: GONOPROXY (corp.test) has it fetched from its repository, which is not asked here\n          go env -w GONOPROXY=none",
+			"note  corp.test/m: matches GONOPROXY (corp.test), so it is fetched directly from its repository; not checked\n          go env -w GONOPROXY=none",
 		}},
 		{name: "no module", module: "not a module", fails: true, want: []string{"ok    GOPROXY: http://open.test:8080" + ready}},
 	}

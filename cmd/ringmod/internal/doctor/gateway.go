@@ -121,7 +121,7 @@ func (x *exam) examine(ctx context.Context, g *gateway) {
 	defer cancel()
 	if proxy, err := x.between(g.url); err != nil || proxy != nil {
 		paste := x.Shell.Export("NO_PROXY=" + strings.TrimPrefix(x.Getenv("NO_PROXY")+","+g.url.Hostname(), ","))
-		x.say(Note, "HTTP_PROXY", paste, "requests to %s go through another proxy, which may refuse or change them", g)
+		x.say(Note, "HTTP_PROXY", paste, "requests to %s go through an HTTP proxy, which may block or modify them", g)
 	}
 	database, _, _ := strings.Cut(x.database(), "+")
 	a, err := x.get(ctx, g, "sumdb/"+database+"/supported")
@@ -137,14 +137,14 @@ func (x *exam) examine(ctx context.Context, g *gateway) {
 	}
 	switch {
 	case a.status == http.StatusBadRequest && g.url.Scheme == "http" && x.speaksTLS(ctx, g):
-		x.say(g.trouble(), "GOPROXY", x.instead(g.entry, "https://"+g.url.Host+g.url.Path), "%s speaks HTTPS, not HTTP", g)
+		x.say(g.trouble(), "GOPROXY", x.instead(g.entry, "https://"+g.url.Host+g.url.Path), "%s uses HTTPS, not HTTP", g)
 	case a.status == http.StatusUnauthorized || a.status == http.StatusForbidden:
 		x.refused(g, a)
 	case a.status >= http.StatusBadRequest && a.status != http.StatusNotFound && a.status != http.StatusGone:
-		x.say(g.trouble(), "GOPROXY", "", "%s answers %d: %s", g, a.status, a.text())
+		x.say(g.trouble(), "GOPROXY", "", "%s returned %d: %s", g, a.status, a.text())
 	case !g.ringmod:
 		g.usable = true
-		x.say(Note, "GOPROXY", "", "%s answers, but is no ringmod", g)
+		x.say(Note, "GOPROXY", "", "%s is reachable, but is not a ringmod gateway", g)
 	default:
 		x.ready(ctx, g)
 	}
@@ -158,9 +158,9 @@ func (x *exam) ready(ctx context.Context, g *gateway) {
 	case err != nil:
 		x.unreachable(ctx, g, err)
 	case a.status != http.StatusOK:
-		x.say(Note, "GOPROXY", "", "%s answers, but is not ready: %s; tell its operators, who ask 'ringmod status'", g, a.text())
+		x.say(Note, "GOPROXY", "", "%s is reachable, but not ready: %s; ask its operators to run 'ringmod status'", g, a.text())
 	default:
-		x.say(OK, "GOPROXY", "", "%s is a ringmod, and ready", g)
+		x.say(OK, "GOPROXY", "", "%s is a ringmod gateway and is ready", g)
 	}
 }
 
@@ -168,6 +168,6 @@ func (x *exam) ready(ctx context.Context, g *gateway) {
 func (x *exam) clock(a *answer) {
 	theirs, err := http.ParseTime(a.header.Get("Date"))
 	if off := x.Now().Sub(theirs).Round(time.Minute); err == nil && off.Abs() >= clockSkew {
-		x.say(Note, "clock", x.Shell.SetClock(), "this machine's is %v off the gateway's; certificates fail with a wrong one", off)
+		x.say(Note, "clock", x.Shell.SetClock(), "differs from the gateway's by %v, which can break certificate verification", off)
 	}
 }

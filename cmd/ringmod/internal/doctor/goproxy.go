@@ -81,14 +81,14 @@ func (x *exam) proxies(ctx context.Context) {
 		x.gateways = append(x.gateways, g)
 		x.examine(ctx, g)
 		if g.ringmod && i > 0 {
-			x.say(Note, "GOPROXY", x.set("GOPROXY", e.text+","+all[0].text), "%s is asked before %s, which gets only what the first does not have", all[0].text, g)
+			x.say(Note, "GOPROXY", x.set("GOPROXY", e.text+","+all[0].text), "%s is listed before %s, which is used only as a fallback", all[0].text, g)
 		}
 		if g.ringmod && e.behind == "|" && g.next {
 			x.say(Note, "GOPROXY", x.set("GOPROXY", strings.ReplaceAll(x.Go["GOPROXY"], "|", ",")),
-				"behind | the go command goes on to %s after any trouble, also a failed verification; behind , only for what is not found", all[i+1].text)
+				"with '|', the go command falls back to %s on any error, including failed verification; with ',', only on 404 and 410", all[i+1].text)
 		}
 	}
 	if len(x.gateways) == 0 {
-		x.say(Note, "GOPROXY", x.set("GOPROXY", "URL")+"    # the one that the page of your gateway shows", "%q names no gateway, so modules come from elsewhere", x.Go["GOPROXY"])
+		x.say(Note, "GOPROXY", x.set("GOPROXY", "URL")+"    # use the URL shown on your gateway's web page", "%q does not include a gateway", x.Go["GOPROXY"])
 	}
 }

@@ -23,7 +23,7 @@ func (x *exam) module(ctx context.Context, text string) {
 		return
 	}
 	if patterns := x.Go["GONOPROXY"]; module.MatchPrefixPatterns(patterns, n.Path) {
-		x.say(Note, n.String(), x.set("GONOPROXY", "none"), "GONOPROXY (%s) has it fetched from its repository, which is not asked here", patterns)
+		x.say(Note, n.String(), x.set("GONOPROXY", "none"), "matches GONOPROXY (%s), so it is fetched directly from its repository; not checked", patterns)
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, fetchTime)
@@ -34,7 +34,7 @@ func (x *exam) module(ctx context.Context, text string) {
 		}
 	}
 	if len(x.gateways) == 0 {
-		x.say(Note, n.String(), "", "there is no gateway to ask for it")
+		x.say(Note, n.String(), "", "not checked, because GOPROXY has no gateway")
 	}
 }
 
@@ -49,10 +49,10 @@ func (x *exam) has(ctx context.Context, g *gateway, n modname.Name) bool {
 		x.verified(ctx, g, n, version)
 		return true
 	case missing && g.next:
-		x.say(Note, n.String(), "", "%s: %s; the go command goes on to the next entry of GOPROXY", g, a.text())
+		x.say(Note, n.String(), "", "%s: %s; the go command falls back to the next GOPROXY entry", g, a.text())
 		return false
 	default:
-		x.say(g.trouble(), n.String(), "", "%s answers %d: %s", g, a.status, a.text())
+		x.say(g.trouble(), n.String(), "", "%s returned %d: %s", g, a.status, a.text())
 	}
 	return g.trouble() == Fail
 }
@@ -92,9 +92,9 @@ func (x *exam) verified(ctx context.Context, g *gateway, n modname.Name, version
 				host, _, _ := strings.Cut(n.Path, "/")
 				fix, hint = x.set("GONOSUMDB", strings.TrimPrefix(x.Go["GONOSUMDB"]+","+host, ",")), "; if the module is private, add it to GONOSUMDB"
 			}
-			x.say(Fail, n.String(), fix, "%s has %s, but not its checksum: %s%s", g, version, a.text(), hint)
+			x.say(Fail, n.String(), fix, "%s serves %s, but not its checksum: %s%s", g, version, a.text(), hint)
 			return
 		}
 	}
-	x.say(OK, n.String(), "", "%s has %s", g, version)
+	x.say(OK, n.String(), "", "%s serves %s", g, version)
 }

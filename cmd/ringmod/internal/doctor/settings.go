@@ -19,10 +19,10 @@ func (x *exam) private() {
 		from = "GOPRIVATE"
 	}
 	if module.MatchPrefixPatterns(patterns, "github.com/user/repository") {
-		x.say(Note, from, x.unset(from), "%s sends even public modules past the gateway", patterns)
+		x.say(Note, from, x.unset(from), "%s makes even public modules bypass the gateway", patterns)
 		return
 	}
-	x.say(Note, from, x.set("GONOPROXY", "none"), "%s is fetched from its repositories, past the gateway; if that serves it, too, paste the line below", patterns)
+	x.say(Note, from, x.set("GONOPROXY", "none"), "modules matching %s bypass the gateway; if the gateway serves them, run the command below", patterns)
 }
 
 // database returns the name or key of the checksum database.
@@ -37,21 +37,21 @@ func (x *exam) database() string {
 // checksums tells whether modules are verified.
 func (x *exam) checksums() {
 	if x.Getenv("GONOSUMCHECK") != "" {
-		x.say(Note, "GONOSUMCHECK", x.Shell.Unset("GONOSUMCHECK"), "the go command knows no such setting; GONOSUMDB takes patterns of modules")
+		x.say(Note, "GONOSUMCHECK", x.Shell.Unset("GONOSUMCHECK"), "the go command ignores this variable; use GONOSUMDB with module patterns")
 	}
 	if patterns := x.Go["GONOSUMDB"]; module.MatchPrefixPatterns(patterns, "github.com/user/repository") {
-		x.say(Note, "GONOSUMDB", x.unset("GONOSUMDB"), "%s leaves even public modules unverified", patterns)
+		x.say(Note, "GONOSUMDB", x.unset("GONOSUMDB"), "%s disables verification even for public modules", patterns)
 	}
 	known := x.database() == "sum.golang.org" || strings.Count(x.database(), "+") > 1
 	switch {
 	case x.Go["GOSUMDB"] == "off":
-		x.say(Note, "GOSUMDB", x.unset("GOSUMDB"), "it is off: new modules are not verified")
+		x.say(Note, "GOSUMDB", x.unset("GOSUMDB"), "set to off, so new modules are not verified")
 	case !known:
 		x.say(Fail, "GOSUMDB", x.unset("GOSUMDB"), "%q is neither sum.golang.org nor the key of another database (NAME+HASH+KEY)", x.Go["GOSUMDB"])
 	case slices.ContainsFunc(x.gateways, func(g *gateway) bool { return g.serves }):
-		x.say(OK, "GOSUMDB", "", "modules are verified, by way of the gateway")
+		x.say(OK, "GOSUMDB", "", "modules are verified through the gateway")
 	case slices.ContainsFunc(x.gateways, func(g *gateway) bool { return g.usable }):
-		x.say(Note, "GOSUMDB", "", "the gateway does not serve %s, so the go command needs its own way there", x.database())
+		x.say(Note, "GOSUMDB", "", "the gateway does not serve %s, so the go command needs direct access to it", x.database())
 	}
 }
 
@@ -62,15 +62,15 @@ func (x *exam) flags() {
 	for _, flag := range all {
 		switch strings.TrimPrefix(flag, "-") {
 		case "-insecure", "insecure", "insecure=true":
-			x.say(Fail, "GOFLAGS", "", "-insecure is gone from the go command; GOINSECURE takes patterns of modules")
+			x.say(Fail, "GOFLAGS", "", "the go command no longer supports -insecure; use GOINSECURE with module patterns")
 		case "-mod=vendor", "mod=vendor":
-			x.say(Note, "GOFLAGS", "", "with -mod=vendor builds take modules from the vendor folder and ask no gateway")
+			x.say(Note, "GOFLAGS", "", "with -mod=vendor, builds use the vendor directory instead of the gateway")
 		default:
 			if strings.HasPrefix(flag, "-") {
 				rest = append(rest, flag)
 				continue
 			}
-			x.say(Fail, "GOFLAGS", "", "%q begins with no dash, and the go command refuses to build", flag)
+			x.say(Fail, "GOFLAGS", "", "%q does not start with a dash, so the go command rejects it", flag)
 		}
 	}
 	if last := len(x.found) - 1; len(rest) < len(all) {

@@ -18,9 +18,9 @@ func (x *exam) unreachable(ctx context.Context, g *gateway, err error) {
 	if failed, ok := errors.AsType[*url.Error](err); ok {
 		err = failed.Err
 	}
-	meanwhile := x.unset("GOPROXY") + "    # until it is back"
+	meanwhile := x.unset("GOPROXY") + "    # until the gateway is reachable"
 	if unknown, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
-		say(x.Shell.Trust()+"    # the authority's certificate, which the operators have", "%s has a certificate of %q, an authority that this machine does not know",
+		say(x.Shell.Trust()+"    # get the CA certificate from the operators", "the certificate of %s is signed by %q, a CA that this machine does not trust",
 			g, unknown.Cert.Issuer.String())
 		return
 	}
@@ -29,21 +29,21 @@ func (x *exam) unreachable(ctx context.Context, g *gateway, err error) {
 		return
 	}
 	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {
-		say(x.Shell.Clock()+"    # if that is right, tell the operators", "the certificate of %s is good from %s to %s, and this machine's clock says %s",
+		say(x.Shell.Clock()+"    # if the clock is correct, notify the operators", "the certificate of %s is valid from %s to %s, but the local time is %s",
 			g, day(invalid.Cert.NotBefore), day(invalid.Cert.NotAfter), day(x.Now()))
 		return
 	}
 	if missing, ok := errors.AsType[*net.DNSError](err); ok {
-		say(meanwhile, "there is no host %s, or this network does not know it: check the name, and a VPN if it takes one", missing.Name)
+		say(meanwhile, "cannot resolve %s; check the host name and your VPN connection", missing.Name)
 		return
 	}
 	switch timeout, ok := errors.AsType[net.Error](err); {
 	case errors.Is(err, http.ErrSchemeMismatch):
-		say(x.instead(g.entry, "http://"+g.url.Host+g.url.Path), "%s speaks HTTP, not HTTPS", g)
+		say(x.instead(g.entry, "http://"+g.url.Host+g.url.Path), "%s uses HTTP, not HTTPS", g)
 	case errors.Is(ctx.Err(), context.DeadlineExceeded), ok && timeout.Timeout():
-		say(meanwhile, "%s does not answer within %v: a firewall, or a VPN that is off", g, patience)
+		say(meanwhile, "%s did not respond within %v; check your firewall and VPN connection", g, patience)
 	default:
-		say(meanwhile, "%s cannot be reached: %v", g, err)
+		say(meanwhile, "%s is unreachable: %v", g, err)
 	}
 }
 
@@ -61,12 +61,12 @@ func (x *exam) otherName(g *gateway, cert *x509.Certificate) {
 		}
 		paste = x.instead(g.entry, "https://"+host+g.url.Path)
 	}
-	x.say(g.trouble(), "GOPROXY", paste, "the certificate of %s is for %s, and not for %s", g, strings.Join(names, ", "), g.url.Hostname())
+	x.say(g.trouble(), "GOPROXY", paste, "the certificate of %s is valid for %s, not %s", g, strings.Join(names, ", "), g.url.Hostname())
 }
 
 func (x *exam) ends(g *gateway, end time.Time) {
 	if left := end.Sub(x.Now()); left < endsSoon {
-		x.say(Note, "certificate", "", "that of %s ends on %s: tell its operators", g, day(end))
+		x.say(Note, "certificate", "", "the certificate of %s expires on %s; notify its operators", g, day(end))
 	}
 }
 

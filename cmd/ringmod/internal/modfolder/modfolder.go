@@ -1,9 +1,9 @@
-// Package modfolder finds the module versions in folders that others keep: module caches of go
-// commands, the stores of github.com/goproxy/goproxy and Athens, and every folder with the names of
-// the GOPROXY protocol.
+// Package modfolder finds module versions in module caches and in the storage of other proxies.
 //
-// A folder is known by what is in it, and may hold several stores. Nothing is written to it, symbolic links are not followed out of
-// it, and no more of it is held in memory than one folder of each level.
+// It supports github.com/goproxy/goproxy, Athens and any directory in the GOPROXY layout. The layout
+// is detected from the content, and one directory may contain several stores. The package never
+// writes to the directory or follows symbolic links out of it, and keeps at most one directory
+// listing per level in memory.
 package modfolder
 
 import (
@@ -106,7 +106,7 @@ func (f *Folder) Open(name string) (*os.File, int64, error) {
 		return nil, 0, explain(err)
 	}
 	if !info.Mode().IsRegular() {
-		return nil, 0, errors.New("it is no file")
+		return nil, 0, errors.New("not a regular file")
 	}
 	file, err := f.root.Open(filepath.FromSlash(name))
 	if err != nil {
@@ -123,7 +123,7 @@ func (f *Folder) ReadFile(name string, limit int64) ([]byte, error) {
 	}
 	defer func() { _ = file.Close() }()
 	if size > limit {
-		return nil, fmt.Errorf("it has %d bytes, more than the go command accepts", size)
+		return nil, fmt.Errorf("the file is %d bytes, larger than the go command accepts", size)
 	}
 	return io.ReadAll(io.LimitReader(file, limit))
 }
@@ -134,7 +134,7 @@ func explain(err error) error {
 		err = failed.Err
 	}
 	if strings.Contains(err.Error(), "escapes") { // os.Root has no name for it
-		return errors.New("it is a link that leads out of the folder")
+		return errors.New("symbolic link points outside the directory")
 	}
 	return err
 }

@@ -151,8 +151,8 @@ func TestLinksDoNotLeadOutOfAFolder(t *testing.T) {
 		return nil
 	}, func(name string, why error) { said = append(said, name+": "+why.Error()) })
 	want := []string{
-		"example.com/a@v1.0.0: module", "example.com/a@v1.1.0: module", "example.com/a@v1.2.0: it is a link that leads out of the folder",
-		"example.com/b: it is a link to a folder, which is not followed: import that folder, too",
+		"example.com/a@v1.0.0: module", "example.com/a@v1.1.0: module", "example.com/a@v1.2.0: symbolic link points outside the directory",
+		"example.com/b: symbolic links to directories are not followed; import the target separately",
 	}
 	if err != nil || !slices.Equal(said, want) {
 		t.Errorf("%q, %v, want %q", said, err, want)

@@ -28,8 +28,8 @@ type Version struct {
 }
 
 var (
-	errLink = errors.New("it is a link to a folder, which is not followed: import that folder, too")
-	errPath = errors.New("its folder is not named as a module")
+	errLink = errors.New("symbolic links to directories are not followed; import the target separately")
+	errPath = errors.New("the directory name is not a valid module path")
 )
 
 // Each calls do for each version in the folder, and odd for what looks like one and cannot be taken,

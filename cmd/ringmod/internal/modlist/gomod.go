@@ -63,7 +63,7 @@ func (l *List) addGoMod(name string, data []byte) error {
 		return err
 	}
 	if len(f.Require) == 0 {
-		l.Notes = append(l.Notes, name+" requires no module")
+		l.Notes = append(l.Notes, name+" has no requirements")
 	}
 	l.builds = append(l.builds, newBuild().addMain(filepath.Dir(name), f))
 	l.toolchains = append(l.toolchains, Toolchain{toolchainName(f.Go, f.Toolchain), name})
@@ -71,7 +71,7 @@ func (l *List) addGoMod(name string, data []byte) error {
 		return nil
 	}
 	if work := findWork(filepath.Dir(name)); work != "" {
-		l.Notef("%s is read on its own: to include the build list of its workspace, name %s", name, work)
+		l.Notef("%s is read on its own: to include the build list of its workspace, specify %s", name, work)
 	}
 	return l.addGoSum(name, f)
 }
@@ -166,10 +166,10 @@ func (l *List) AddProgram(m module.Version, goMod []byte) {
 		l.Notef("the requirements of %s are not included: %v", m, err)
 		return
 	case len(f.Replace)+len(f.Exclude) > 0:
-		l.Notef("the requirements of %s are not included: 'go install' rejects its replace or exclude directives; name the go.mod of a checkout", m)
+		l.Notef("the requirements of %s are not included: 'go install' rejects its replace or exclude directives; specify the go.mod of a checkout", m)
 		return
 	case f.Go == nil && len(f.Require) == 0:
-		l.Notef("%s declares no requirements: if it imports other modules, name them too", m)
+		l.Notef("%s declares no requirements: if it imports other modules, specify them too", m)
 	}
 	b := newBuild().addMain("", f)
 	b.program = true
@@ -220,7 +220,7 @@ func (l *List) addVendored(lines []line) error {
 			continue
 		}
 		if !isCanonical(m) {
-			return l.at(line.n, errors.New(m.String()+" is no module version: make the file anew with 'go mod vendor'"))
+			return l.at(line.n, errors.New(m.String()+" is not a valid module version: regenerate the file with 'go mod vendor'"))
 		}
 		l.Want(m, true)
 	}

@@ -96,7 +96,7 @@ func (l *List) addLines(lines []line) error {
 		return l.at(mains[0].n, l.addText(fieldsOf(mains[0].text)[0]))
 	}
 	for _, main := range mains {
-		l.Notes = append(l.Notes, fmt.Sprintf("%s:%d: %s has no version: it is left out, as the main module is", l.file, main.n, main.text))
+		l.Notes = append(l.Notes, fmt.Sprintf("%s:%d: %s has no version: assuming it is the main module and skipping it", l.file, main.n, main.text))
 	}
 	return nil
 }
@@ -127,7 +127,7 @@ func isBare(fields []string) bool {
 	return err == nil && n.Version == "" && !n.Below && n.Target == ""
 }
 
-var errLine = errors.New(`neither of a go.sum nor "module version"`)
+var errLine = errors.New(`expected a go.sum line or "module version"`)
 
 // addFields adds the versions that a line names.
 func (l *List) addFields(fields []string) error {
@@ -181,7 +181,7 @@ func (l *List) addGraph(lines []line) error {
 	for _, line := range lines {
 		fields := strings.Fields(line.text)
 		if len(fields) != 2 {
-			return l.at(line.n, errors.New("not a line of 'go mod graph', as those before it"))
+			return l.at(line.n, errors.New("expected another line of 'go mod graph' output"))
 		}
 		for _, text := range fields {
 			path, version, ok := strings.Cut(text, "@")
@@ -190,7 +190,7 @@ func (l *List) addGraph(lines []line) error {
 			}
 			m := module.Version{Path: path, Version: version}
 			if !isCanonical(m) {
-				return l.at(line.n, fmt.Errorf("%s is no module version", text))
+				return l.at(line.n, fmt.Errorf("%s is not a valid module version", text))
 			}
 			all = append(all, m)
 			if highest[path] == "" || semver.Compare(version, highest[path]) > 0 {
@@ -240,7 +240,7 @@ func (l *List) addJSON(data []byte) error {
 			at = syntax.Offset
 		}
 		if err != nil {
-			err = fmt.Errorf("not the JSON of a go command: %w", err)
+			err = fmt.Errorf("invalid go command JSON output: %w", err)
 		} else {
 			err = l.addValue(v)
 		}
@@ -264,7 +264,7 @@ func (l *List) addValue(v any) error {
 	case map[string]any:
 		return l.addObject(v)
 	default:
-		return fmt.Errorf("%v is no module version", v)
+		return fmt.Errorf("%v is not a valid module version", v)
 	}
 }
 

@@ -1,11 +1,11 @@
-// Package modlist finds out which module versions a file stands for.
+// Package modlist parses files that list module versions.
 //
-// Add knows a file by what is in it, whatever it is called: a go.mod, a go.work, a go.sum, a
-// vendor/modules.txt, what "go list -m all", "go mod graph" and "go version -m" print, in JSON
-// as well, and lists that people write, with a module version a line. Graph adds what go
-// commands need besides what a go.mod requires.
+// Add detects the format from the content: go.mod, go.work, go.sum, vendor/modules.txt, the text or
+// JSON output of "go list -m all", "go mod graph" and "go version -m", or a plain list with one
+// module version per line. Graph adds the versions that the go command needs beyond those that a
+// go.mod requires.
 //
-// Errors name the file, the line and the cure.
+// Errors include the file, the line and the fix.
 package modlist
 
 import (
@@ -103,7 +103,7 @@ func (l *List) wantInfo(versions []module.Version) {
 func (l *List) AddName(n modname.Name) error {
 	switch {
 	case n.Below || n.Version == "":
-		return fmt.Errorf("%s has no version: write MODULE@VERSION, or MODULE@latest", n)
+		return fmt.Errorf("%s has no version: use MODULE@VERSION or MODULE@latest", n)
 	case n.IsCanonical():
 		l.Want(module.Version{Path: n.Path, Version: n.Version}, true)
 	case module.CanonicalVersion(n.Version) != "":
@@ -119,7 +119,7 @@ func (l *List) AddName(n modname.Name) error {
 func (l *List) Add(name string, data []byte) error {
 	data = textfile.Decode(data)
 	if bytes.IndexByte(data, 0) >= 0 {
-		return fmt.Errorf("%s is no text: name a go.mod, a go.sum or a list", name)
+		return fmt.Errorf("%s is not a text file: specify a go.mod, a go.sum or a list", name)
 	}
 	if err := checkSize(name, data); err != nil {
 		return err
@@ -149,7 +149,7 @@ func (l *List) Add(name string, data []byte) error {
 		err = l.addLines(ofBinary(lines))
 	}
 	if err == nil && l.found == before {
-		return errors.New(name + ": it names no module version: a list has lines such as \"golang.org/x/mod v0.30.0\"")
+		return errors.New(name + ": no module versions found; expected lines such as \"golang.org/x/mod v0.30.0\"")
 	}
 	return err
 }

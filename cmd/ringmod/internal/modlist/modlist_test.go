@@ -122,27 +122,27 @@ func TestAddKnowsEachForm(t *testing.T) {
 func TestAddRefuses(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct{ name, file, text, want string }{
-		{"nothing", "list", "", "list: it names no module version: a list has lines such as"},
-		{"white space", "list", " \r\n\n", "list: it names no module version"},
-		{"comments only", "list", "# example.com/a v1.0.0\n// b\n", "list: it names no module version"},
-		{"a title only", "list", "module,version\n", "list: it names no module version"},
-		{"folders only", "list", "example.com/a v1.0.0 => ./a\n", "list: it names no module version"},
-		{"no module in JSON", "list", "{}", "list: it names no module version"},
-		{"modules without versions", "list", "example.com/a\nexample.com/b\n", "list:1: example.com/a has no version: write MODULE@VERSION, or MODULE@latest"},
+		{"nothing", "list", "", "list: no module versions found; expected lines such as"},
+		{"white space", "list", " \r\n\n", "list: no module versions found"},
+		{"comments only", "list", "# example.com/a v1.0.0\n// b\n", "list: no module versions found"},
+		{"a title only", "list", "module,version\n", "list: no module versions found"},
+		{"folders only", "list", "example.com/a v1.0.0 => ./a\n", "list: no module versions found"},
+		{"no module in JSON", "list", "{}", "list: no module versions found"},
+		{"modules without versions", "list", "example.com/a\nexample.com/b\n", "list:1: example.com/a has no version: use MODULE@VERSION or MODULE@latest"},
 		{"a module without a version", "list", "example.com/a v1.0.0\nexample.com/b\n", "list:2: example.com/b has no version"},
-		{"a variable without a value", "list", "example.com/a v1.0.0\nexample.com/b@\n", "list:2: \"example.com/b@\": no version behind @"},
-		{"other text", "list", "example.com/a v1.0.0\n<html> <body> of a page\n", `list:2: neither of a go.sum nor "module version"`},
-		{"a version without v", "list", "\nexample.com/a 1.2.3\n", "list:2: \"example.com/a@1.2.3\": versions begin with a small v; did you mean example.com/a@v1.2.3?"},
+		{"a variable without a value", "list", "example.com/a v1.0.0\nexample.com/b@\n", "list:2: \"example.com/b@\": no version after @"},
+		{"other text", "list", "example.com/a v1.0.0\n<html> <body> of a page\n", `list:2: expected a go.sum line or "module version"`},
+		{"a version without v", "list", "\nexample.com/a 1.2.3\n", "list:2: \"example.com/a@1.2.3\": versions start with a lowercase v; did you mean example.com/a@v1.2.3?"},
 		{"part of a version", "list", "example.com/a v1\n", "list:1: "},
 		{"another major version", "list", "example.com/a v2.0.0\n", "did you mean example.com/a/v2@v2.0.0 or example.com/a@v2.0.0+incompatible?"},
 		{"a path without a host", "list", "acme/lib v1.0.0\n", "did you mean github.com/acme/lib@v1.0.0?"},
 		{"a bad go.mod", "go.mod", "module x\nrequire\n", "go.mod:2"},
 		{"go.work with a missing member", "src/go.work", "go 1.24\n\nuse (\n\t./app\n\t./lib\n)\n", "src/go.work:4: "},
 		{"go.work without members", "go.work", "go 1.24\n", "go.work has no use directive"},
-		{"bad JSON", "list", "{\n\"Path\": \"example.com/a\",\n}\n", "list:3: not the JSON of a go command"},
-		{"a bad version in JSON", "list", "{\"Path\": \"example.com/a\",\n\"Version\": \"1.0.0\"}\n", "list:2: \"example.com/a@1.0.0\": versions begin with a small v"},
-		{"another line in a graph", "list", "example.com/app example.com/a@v1.0.0\nexample.com/b v1.0.0 h1:x\n", "list:2: not a line of 'go mod graph'"},
-		{"a program", "app", "\x7fELF\x02\x01\x01\x00\x00", "app is no text"},
+		{"bad JSON", "list", "{\n\"Path\": \"example.com/a\",\n}\n", "list:3: invalid go command JSON"},
+		{"a bad version in JSON", "list", "{\"Path\": \"example.com/a\",\n\"Version\": \"1.0.0\"}\n", "list:2: \"example.com/a@1.0.0\": versions start with a lowercase v"},
+		{"another line in a graph", "list", "example.com/app example.com/a@v1.0.0\nexample.com/b v1.0.0 h1:x\n", "list:2: expected another line of 'go mod graph'"},
+		{"a program", "app", "\x7fELF\x02\x01\x01\x00\x00", "app is not a text file"},
 	} {
 		l := modlist.New()
 		err := l.Add(row.file, []byte(row.text))
@@ -161,7 +161,7 @@ func TestAddSaysWhatItLeavesOut(t *testing.T) {
 		}
 	}
 	slices.Sort(l.Notes)
-	if got, want := strings.Join(l.Notes, "|"), "go.mod requires no module|list:1: example.com/app has no version: it is left out, as the main module is"; got != want {
+	if got, want := strings.Join(l.Notes, "|"), "go.mod has no requirements|list:1: example.com/app has no version: assuming it is the main module and skipping it"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	if err := l.Add("list", []byte("example.com/a v1.0.0\n")); err != nil {

@@ -21,11 +21,11 @@ func (c *Client) checkAddrs() error {
 	addrs := c.Addrs()
 	for _, addr := range addrs {
 		if _, _, err := net.SplitHostPort(addr); err != nil {
-			return settings.Usagef("--addr %q is not of the form host:port", addr)
+			return settings.Usagef("--addr %q must be host:port", addr)
 		}
 	}
 	if len(addrs) == 0 {
-		return settings.Usagef("--addr %q is not of the form host:port", c.Addr)
+		return settings.Usagef("--addr %q must be host:port", c.Addr)
 	}
 	return nil
 }

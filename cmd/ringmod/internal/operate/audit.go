@@ -48,9 +48,9 @@ func Modules(args []string) ([]string, error) {
 	for i, n := range names {
 		switch {
 		case n.Path == "":
-			return nil, settings.Usagef("%s is no module", n)
+			return nil, settings.Usagef("%s is not a module", n)
 		case n.Version != "":
-			return nil, settings.Usagef("%s: an audit is about all versions of a module; did you mean %s?", n, n.Path)
+			return nil, settings.Usagef("%s: audit takes a module path without a version; did you mean %s?", n, n.Path)
 		}
 		n.Target = ""
 		modules[i] = n.String()
@@ -75,7 +75,7 @@ func (c *Client) unheld(ctx context.Context, modules []string) (lines []string, 
 			case err != nil:
 				return err
 			case h == nil:
-				lines[i] = fmt.Sprintf("Whether a version of %s is held is not known: the member that was asked is of an older version.", n)
+				lines[i] = fmt.Sprintf("Cannot check whether %s is cached: the queried member runs an older ringmod version.", n)
 			case len(h.GetVersions()) == 0:
 				lines[i] = notHeld(n, h)
 				none.Add(1)
@@ -106,7 +106,7 @@ func (v *auditView) show(r *ringmodv1.AuditResponse) error {
 		return printJSONLine(v.out, r)
 	}
 	looked, total := v.sum()
-	v.progress.Printf("%d of %s asked about", looked, Number(total, "version", "versions"))
+	v.progress.Printf("%d of %s checked", looked, Number(total, "version", "versions"))
 	return nil
 }
 
@@ -128,16 +128,16 @@ func (v *auditView) end() error {
 		r := v.nodes[id]
 		switch {
 		case r.GetError() != nil:
-			trouble = append(trouble, Words(id)+" did not answer: "+Words(Failure(r.GetError())))
+			trouble = append(trouble, Words(id)+" did not respond: "+Words(Failure(r.GetError())))
 		case !r.GetDone():
 			trouble = append(trouble, Words(id)+" did not finish")
 		case r.GetTroubled() > 0:
-			trouble = append(trouble, fmt.Sprintf("%s could not ask upstream about %s, the last time because of: %s", Words(id),
+			trouble = append(trouble, fmt.Sprintf("%s failed to check %s upstream; last error: %s", Words(id),
 				Number(int(r.GetTroubled()), "version", "versions"), Words(r.GetTrouble())))
 		}
 	}
 	if len(v.nodes) == 0 {
-		trouble = append(trouble, "there is no node")
+		trouble = append(trouble, "the cluster has no nodes")
 	}
 	if len(trouble) > 0 {
 		return errors.New(strings.Join(trouble, "; "))
@@ -147,7 +147,7 @@ func (v *auditView) end() error {
 
 // print shows the findings that are open in a table, then the others.
 func (v *auditView) print() {
-	t := newTable("MODULE", "VERSION", "UPSTREAM", "HELD COMMIT", "NOW", "FIRST SEEN", "LAST REQUEST", "REQUESTS", "SAYS")
+	t := newTable("MODULE", "VERSION", "CHANGE", "CACHED COMMIT", "UPSTREAM COMMIT", "FIRST SEEN", "LAST REQUEST", "REQUESTS", "SOURCE")
 	var closed, places []string
 	for _, f := range admin.MergeFindings(v.findings) {
 		if f.GetModule().GetVersion() == "" {
@@ -155,7 +155,7 @@ func (v *auditView) print() {
 			continue
 		}
 		if f.GetClosedAge() != nil {
-			closed = append(closed, fmt.Sprintf("%s@%s is upstream again as it is held, for %s now.", Words(f.GetModule().GetPath()), Words(f.GetModule().GetVersion()), age(f.GetClosedAge())))
+			closed = append(closed, fmt.Sprintf("%s@%s matches upstream again, as of %s ago.", Words(f.GetModule().GetPath()), Words(f.GetModule().GetVersion()), age(f.GetClosedAge())))
 			continue
 		}
 		last := none
@@ -180,18 +180,18 @@ func (v *auditView) print() {
 	}
 	if v.now {
 		looked, _ := v.sum()
-		fmt.Fprintf(v.out, "Upstream was asked about %s. ", Number(looked, "version", "versions"))
+		fmt.Fprintf(v.out, "Checked %s upstream. ", Number(looked, "version", "versions"))
 	}
 	if len(*t) == 1 {
-		fmt.Fprintln(v.out, "No version that is held is known to have changed upstream.")
+		fmt.Fprintln(v.out, "No upstream changes found for cached versions.")
 		return
 	}
-	fmt.Fprintf(v.out, "%s upstream; what is held is served on as it is.\n", Number(len(*t)-1, "version has changed", "versions have changed"))
+	fmt.Fprintf(v.out, "%s upstream. The cached versions are still served.\n", Number(len(*t)-1, "version has changed", "versions have changed"))
 }
 
 func changeOf(f *ringmodv1.AuditFinding) string {
 	if f.GetNewCommit() == "" {
-		return "vanished"
+		return "deleted"
 	}
 	return "moved"
 }

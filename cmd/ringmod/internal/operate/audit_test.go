@@ -32,34 +32,34 @@ func TestAuditView(t *testing.T) {
 		out  []string
 		err  string
 	}{
-		{"nothing", []*ringmodv1.AuditResponse{done("n1")}, []string{"No version that is held is known to have changed"}, ""},
+		{"nothing", []*ringmodv1.AuditResponse{done("n1")}, []string{"No upstream changes"}, ""},
 		{
 			"moved, vanished, restored",
 			[]*ringmodv1.AuditResponse{done("n1", finding("v1.0.0", "fedcba9876543210"), closed), done("n2", finding("v1.2.0", ""))},
-			[]string{"example.com/m  v1.0.0   moved     0123456789ab  fedcba987654  1h ago", "vanished", "v1.1.0 is upstream again as it is held", "2 versions have changed"},
+			[]string{"example.com/m  v1.0.0   moved    0123456789ab   fedcba987654     1h ago", "deleted", "v1.1.0 matches upstream again", "2 versions have changed"},
 			"",
 		},
 		{
 			"a host that leads elsewhere",
 			[]*ringmodv1.AuditResponse{done("n1", finding("", "https://code.example.com/fork"))},
-			[]string{"example.com/m LEADS TO ANOTHER REPOSITORY, https://code.example.com/fork, and has led to 0123456789abcdef"},
+			[]string{"example.com/m RESOLVES TO A DIFFERENT REPOSITORY, https://code.example.com/fork, previously 0123456789abcdef"},
 			"",
 		},
 		{
 			"a host that leads nowhere",
 			[]*ringmodv1.AuditResponse{done("n1", finding("", ""))},
-			[]string{"example.com/m LEADS TO NO REPOSITORY ANY MORE, and has led to 0123456789abcdef"},
+			[]string{"example.com/m NO LONGER RESOLVES to a repository, previously 0123456789abcdef"},
 			"",
 		},
 		{"found by two", []*ringmodv1.AuditResponse{done("n1", finding("v1.0.0", "")), done("n2", finding("v1.0.0", ""))}, []string{"1 version has changed"}, ""},
 		{
-			"one that did not answer",
-			[]*ringmodv1.AuditResponse{done("n1"), {NodeId: "n2", Done: true, Error: &ringmodv1.ErrorDetail{Text: "no answer"}}},
-			nil, "n2 did not answer: no answer",
+			"one that did not respond",
+			[]*ringmodv1.AuditResponse{done("n1"), {NodeId: "n2", Done: true, Error: &ringmodv1.ErrorDetail{Text: "no response"}}},
+			nil, "n2 did not respond: no response",
 		},
 		{"one that did not finish", []*ringmodv1.AuditResponse{{NodeId: "n1"}}, nil, "n1 did not finish"},
-		{"upstream away", []*ringmodv1.AuditResponse{troubled}, nil, "n1 could not ask upstream about 2 versions, the last time because of: connection refused"},
-		{"no node", nil, nil, "there is no node"},
+		{"upstream away", []*ringmodv1.AuditResponse{troubled}, nil, "n1 failed to check 2 versions upstream; last error: connection refused"},
+		{"no node", nil, nil, "the cluster has no nodes"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
@@ -118,12 +118,12 @@ func TestAdvised(t *testing.T) {
 		want    string
 	}{
 		{"example.com/m/@v/v1.0.0.zip", nil, ""},
-		{"example.com/m", &ringmodv1.Advice{}, "Retractions are not known: no node holds the list of its versions"},
-		{"example.com/m", &ringmodv1.Advice{Latest: "v1.3.0"}, "Retractions are not known: no node holds the go.mod of v1.3.0, the latest version, or it cannot be read"},
+		{"example.com/m", &ringmodv1.Advice{}, "Retractions are unknown: the version list is not cached"},
+		{"example.com/m", &ringmodv1.Advice{Latest: "v1.3.0"}, "Retractions are unknown: the go.mod of the latest version, v1.3.0, is not cached or cannot be parsed"},
 		{"example.com/m", &ringmodv1.Advice{Latest: "v1.3.0", Known: true}, ""},
 		{"example.com/m", &ringmodv1.Advice{Latest: "v1.3.0", Known: true, Deprecated: "use v2."}, "DEPRECATED by the go.mod of v1.3.0: use v2"},
 		{"example.com/m", &ringmodv1.Advice{Latest: "v1.3.0", Known: true, Retractions: retracted}, "v1.0.0 to v1.2.0 RETRACTED by the go.mod of v1.3.0: loses data"},
-		{"example.com/m@v1.1.0", &ringmodv1.Advice{Latest: "v1.3.0", Known: true, Retractions: retracted}, "v1.1.0, with v1.0.0 to v1.2.0, RETRACTED by the go.mod of v1.3.0: loses data"},
+		{"example.com/m@v1.1.0", &ringmodv1.Advice{Latest: "v1.3.0", Known: true, Retractions: retracted}, "v1.1.0 (in v1.0.0 to v1.2.0) RETRACTED by the go.mod of v1.3.0: loses data"},
 	} {
 		if got := strings.Join(advised(tt.subject, &ringmodv1.ExplainResponse{Advice: tt.advice}), "|"); got != tt.want {
 			t.Errorf("%s, %v: got %q, want %q", tt.subject, tt.advice, got, tt.want)

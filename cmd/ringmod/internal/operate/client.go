@@ -1,5 +1,4 @@
-// Package operate asks a running cluster what operators want to know of it, has it do what
-// they order, and prints the answers.
+// Package operate implements the admin commands: it calls a running cluster and prints the results.
 package operate
 
 import (
@@ -43,7 +42,7 @@ func (c *Client) Check() error {
 		return err
 	}
 	if c.Timeout <= 0 {
-		return settings.Usagef("--timeout %v is no time at all", c.Timeout)
+		return settings.Usagef("--timeout must be positive, got %v", c.Timeout)
 	}
 	if _, err := identity.CheckFiles(c.PeerCert, c.PeerKey, c.PeerCA); err != nil {
 		return settings.Usagef("%w", err)
@@ -101,17 +100,17 @@ func (c *Conn) Explain(err error) error {
 	unreached := c.failed.Load()
 	switch {
 	case unreached != nil && *unreached != nil:
-		return fmt.Errorf("no answer from %s: %w; is a ringmod node listening there? give --addr", addr, *unreached)
+		return fmt.Errorf("cannot connect to %s: %w; set --addr to the gRPC address of a running node", addr, *unreached)
 	case trouble.Code == codes.Unavailable && c.client.PeerCert == "":
-		return fmt.Errorf("no answer from %s, which closes the connection: is a ringmod node listening there? give --addr; a cluster with certificates wants --peer-cert, --peer-key and --peer-ca", addr)
+		return fmt.Errorf("%s closed the connection; set --addr to the gRPC address of a running node, and --peer-cert, --peer-key and --peer-ca if the cluster uses mTLS", addr)
 	case trouble.Code == codes.Unavailable:
-		return fmt.Errorf("no answer from %s: %s; is a ringmod node listening there? give --addr", addr, said)
+		return fmt.Errorf("cannot connect to %s: %s; set --addr to the gRPC address of a running node", addr, said)
 	case trouble.Code == codes.DeadlineExceeded:
-		return fmt.Errorf("no answer from %s within %v: is a ringmod node listening there? give --addr, or more time with --timeout", addr, c.client.Timeout)
+		return fmt.Errorf("no response from %s within %v; check --addr or increase --timeout", addr, c.client.Timeout)
 	case trouble.Code == codes.Unimplemented:
-		return fmt.Errorf("%s is no ringmod member, or one of another version: %w; give --addr", addr, errUnknown)
+		return fmt.Errorf("%s is not a ringmod member or runs a different version: %w; check --addr", addr, errUnknown)
 	default:
-		return fmt.Errorf("%s says: %s", addr, said)
+		return fmt.Errorf("%s returned an error: %s", addr, said)
 	}
 }
 
@@ -133,8 +132,8 @@ func ask[Req, Resp any](ctx context.Context, c *Client, call method[Req, Resp], 
 }
 
 var (
-	errSilence = errors.New("no sign of life")
-	errUnknown = errors.New("it does not know this question")
+	errSilence = errors.New("progress timeout")
+	errUnknown = errors.New("request not supported")
 )
 
 // watch calls a member that answers with a stream, and shows each message. There must be one
@@ -164,7 +163,7 @@ func watch[Req, R any](ctx context.Context, c *Client, call method[Req, grpc.Ser
 	case errors.Is(err, io.EOF):
 		return nil
 	case errors.Is(context.Cause(ctx), errSilence):
-		return fmt.Errorf("no sign of life from %s within %v; give more time with --timeout", c.Addr, c.Timeout)
+		return fmt.Errorf("no response from %s within %v; increase --timeout", c.Addr, c.Timeout)
 	default:
 		return conn.Explain(err)
 	}

@@ -18,7 +18,7 @@ func (c *Client) Drain(ctx context.Context, node string, streams time.Duration) 
 	req := &ringmodv1.DrainRequest{NodeId: node, StreamTimeout: durationpb.New(streams)}
 	err := watch(ctx, c, ringmodv1.AdminServiceClient.Drain, req, v.show)
 	if err == nil && !v.left {
-		err = fmt.Errorf("%s stopped telling about %s before that had left; see 'ringmod status'", c.Addr, node)
+		err = fmt.Errorf("%s stopped reporting progress before %s left; see 'ringmod status'", c.Addr, node)
 	}
 	return err
 }
@@ -31,7 +31,7 @@ func (c *Client) Forget(ctx context.Context, node string, force bool) error {
 		return err
 	}
 	return c.print(r, func() {
-		fmt.Fprintf(c.Out, "%s is forgotten. The others hear of it within seconds, and make new copies of what it held;\n'ringmod status' tells when all are there.\n", Words(r.GetMember().GetId()))
+		fmt.Fprintf(c.Out, "%s was removed from the cluster. The remaining nodes start re-replicating its data within seconds.\nRun 'ringmod status' to check progress.\n", Words(r.GetMember().GetId()))
 	})
 }
 
@@ -67,16 +67,16 @@ func (v *drainView) show(r *ringmodv1.DrainResponse) error {
 func (v *drainView) text(r *ringmodv1.DrainResponse) string {
 	node, streams := Words(v.node), ""
 	if n := r.GetStreamsLeft(); n > 0 {
-		streams = ", answers " + Number(int(n), "download", "downloads")
+		streams = ", " + Number(int(n), "active download", "active downloads")
 	}
 	switch {
 	case v.left:
-		return node + " has left and holds nothing that others have not. Its data folder can be removed."
+		return node + " has left and all its data is on other nodes. You can delete its data directory."
 	case !r.GetCounted():
-		return node + " is leaving: counting what it alone holds" + streams
+		return node + " is leaving: counting objects to hand off" + streams
 	case r.GetObjectsLeft() > 0:
-		return fmt.Sprintf("%s is leaving: %s (%s) to hand over%s", node, Number(int(r.GetObjectsLeft()), "object", "objects"), Size(r.GetBytesLeft()), streams)
+		return fmt.Sprintf("%s is leaving: %s (%s) to hand off%s", node, Number(int(r.GetObjectsLeft()), "object", "objects"), Size(r.GetBytesLeft()), streams)
 	default:
-		return node + " is leaving: everything has been handed over" + streams
+		return node + " is leaving: handoff complete" + streams
 	}
 }

@@ -32,7 +32,7 @@ func (c *Client) Explain(ctx context.Context, n modname.Name) error {
 func explainRequest(n modname.Name) (*ringmodv1.ExplainRequest, error) {
 	switch {
 	case n.Below:
-		return nil, fmt.Errorf("%s are many modules: name one of them", n)
+		return nil, fmt.Errorf("%s matches multiple modules; specify one", n)
 	case n.Target != "":
 		return &ringmodv1.ExplainRequest{Subject: &ringmodv1.ExplainRequest_Target{Target: n.Target}}, nil
 	default:
@@ -68,7 +68,7 @@ func printExplain(out io.Writer, n modname.Name, r *ringmodv1.ExplainResponse) {
 		if more := len(archived) - maxShown; more > 0 {
 			archived = append(archived[:maxShown], Number(more, "other", "others"))
 		}
-		fmt.Fprintf(out, "The archive has %s, which the next request brings.\n", listed(archived))
+		fmt.Fprintf(out, "In the archive, and restored on the next request: %s.\n", listed(archived))
 	}
 	for _, line := range advised(subject, r) {
 		fmt.Fprintf(out, "%s.\n", line)
@@ -95,7 +95,7 @@ func summary(x *ringmodv1.Explanation) string {
 	told = append(append(told, holders(x)...), filling(x)...)
 	if r := refuser(x); r != nil {
 		no := r.GetHolding().GetNegative()
-		told = append(told, fmt.Sprintf("%s heard %s ago that there is no such thing, and believes it for %s more: %s",
+		told = append(told, fmt.Sprintf("%s got \"not found\" %s ago and caches that for another %s: %s",
 			Words(r.GetNodeId()), age(no.GetAge()), age(no.GetTtl()), Failure(no.GetError())))
 	}
 	if r := failed(x); r != nil {
@@ -107,10 +107,10 @@ func summary(x *ringmodv1.Explanation) string {
 func buried(t *ringmodv1.Tombstone) string {
 	text := "PURGED by " + cmp.Or(Words(t.GetOperator()), "an operator") + " " + age(t.GetAge()) + " ago"
 	if t.GetPrefix() {
-		text += ", with all that begins with " + Words(t.GetName())
+		text += ", as part of the prefix " + Words(t.GetName())
 	}
 	if t.GetText() != "" {
-		text += ", with the reason: " + Words(t.GetText())
+		text += ", reason: " + Words(t.GetText())
 	}
 	return text
 }
@@ -135,11 +135,11 @@ func holders(x *ringmodv1.Explanation) []string {
 	}
 	switch {
 	case len(regions) == 0:
-		return []string{"held by no node"}
+		return []string{"not cached on any node"}
 	case len(sums) > 1 && kind(x).Immutable():
-		return []string{"held by " + listed(regions), "THESE COPIES DIFFER"}
+		return []string{"cached on " + listed(regions), "REPLICAS DIFFER"}
 	default:
-		return []string{"held by " + listed(regions)}
+		return []string{"cached on " + listed(regions)}
 	}
 }
 
@@ -204,11 +204,11 @@ func absentees(x *ringmodv1.Explanation) []string {
 	down := where(x, func(r *ringmodv1.Rank) bool { return r.GetHolding() == nil && !r.GetUp() })
 	var told []string
 	if len(silent) > 0 {
-		told = append(told, listed(silent)+" did not answer")
+		told = append(told, listed(silent)+" did not respond")
 	}
 	switch {
 	case len(x.GetRanks()) == 0:
-		told = append(told, "there is no node")
+		told = append(told, "the cluster has no nodes")
 	case len(down) == 1:
 		told = append(told, down[0]+" is down")
 	case len(down) > 1:
@@ -225,7 +225,7 @@ func Failure(e *ringmodv1.ErrorDetail) string {
 		text = Words(e.GetSource()) + ": " + text
 	}
 	if after := e.GetRetryAfter(); after.AsDuration() > 0 {
-		text += ", asking again makes sense in " + age(after)
+		text += ", retry in " + age(after)
 	}
 	return strings.TrimSuffix(text, ".")
 }
@@ -237,7 +237,7 @@ func printObject(out io.Writer, x *ringmodv1.Explanation) {
 	home = cmp.Or(home, "none")
 	fmt.Fprintf(out, "\n%s\n  partition %d, home region %s\n", Words(x.GetTarget()), x.GetPartition(), home)
 	mutable := !kind(x).Immutable()
-	titles := []string{"RANK", "NODE", "REGION", "STATE", "UP", "COORDINATOR", "HOLDS", "SHA256", "STORED"}
+	titles := []string{"RANK", "NODE", "REGION", "STATE", "UP", "COORDINATOR", "CACHED", "SHA256", "STORED"}
 	if mutable {
 		titles = append(titles[:8], "AGE", "FRESH FOR")
 	}
@@ -280,7 +280,7 @@ func holds(r *ringmodv1.Rank) string {
 	h := r.GetHolding()
 	switch {
 	case h == nil && r.GetUp():
-		return "no answer"
+		return "no response"
 	case h == nil:
 		return none
 	case h.GetCopy() != nil:
@@ -288,7 +288,7 @@ func holds(r *ringmodv1.Rank) string {
 	case h.GetFilling():
 		return "fetching"
 	default:
-		return "nothing"
+		return "no"
 	}
 }
 
@@ -317,7 +317,7 @@ func notes(x *ringmodv1.Explanation) []string {
 	}
 	for _, r := range x.GetRanks() {
 		if no := r.GetHolding().GetNegative(); no != nil {
-			lines = append(lines, fmt.Sprintf("%s: absent, heard %s ago, believed for %s more: %s", Words(r.GetNodeId()), age(no.GetAge()), age(no.GetTtl()), Failure(no.GetError())))
+			lines = append(lines, fmt.Sprintf("%s: not found %s ago, cached for another %s: %s", Words(r.GetNodeId()), age(no.GetAge()), age(no.GetTtl()), Failure(no.GetError())))
 		}
 		if isNews(r) {
 			lines = append(lines, fmt.Sprintf("%s: last failure %s ago: %s", Words(r.GetNodeId()), age(r.GetLastErrorAge()), Failure(r.GetLastError())))
@@ -335,9 +335,9 @@ func origin(c *ringmodv1.Copy) string {
 		add("from " + Words(c.GetUpstream()))
 	}
 	if c.GetH1() != "" && c.GetVerified() {
-		add(Words(c.GetH1()) + ", confirmed by the checksum database")
+		add(Words(c.GetH1()) + ", verified against the checksum database")
 	} else if c.GetH1() != "" {
-		add(Words(c.GetH1()) + ", not confirmed by a checksum database")
+		add(Words(c.GetH1()) + ", not verified against a checksum database")
 	}
 	if c.GetPrivate() {
 		add("private")
@@ -359,9 +359,9 @@ func advised(subject string, r *ringmodv1.ExplainResponse) []string {
 	says := "go.mod of " + Words(a.GetLatest())
 	switch {
 	case a.GetLatest() == "":
-		return append(lines, "Retractions are not known: no node holds the list of its versions")
+		return append(lines, "Retractions are unknown: the version list is not cached")
 	case !a.GetKnown():
-		return append(lines, "Retractions are not known: no node holds the go.mod of "+Words(a.GetLatest())+", the latest version, or it cannot be read")
+		return append(lines, "Retractions are unknown: the go.mod of the latest version, "+Words(a.GetLatest())+", is not cached or cannot be parsed")
 	case a.GetDeprecated() != "":
 		lines = append(lines, fmt.Sprintf("DEPRECATED by the %s: %s", says, strings.TrimSuffix(Words(a.GetDeprecated()), ".")))
 	}
@@ -372,7 +372,7 @@ func advised(subject string, r *ringmodv1.ExplainResponse) []string {
 			what += " to " + Words(t.GetHigh())
 		}
 		if version != "" && what != version {
-			what = Words(version) + ", with " + what + ","
+			what = Words(version) + " (in " + what + ")"
 		}
 		line := fmt.Sprintf("%s RETRACTED by the %s", what, says)
 		if why := strings.TrimSuffix(Words(t.GetRationale()), "."); why != "" {
@@ -387,23 +387,23 @@ func advised(subject string, r *ringmodv1.ExplainResponse) []string {
 func changedTo(f *ringmodv1.AuditFinding) string {
 	if f.GetModule().GetVersion() == "" { // the host in its path has named another repository
 		if f.GetClosedAge() != nil {
-			return "leads to " + Words(f.GetOldCommit()) + " again, for " + age(f.GetClosedAge()) + " now"
+			return "resolves to " + Words(f.GetOldCommit()) + " again, as of " + age(f.GetClosedAge()) + " ago"
 		}
 		if f.GetNewCommit() == "" {
-			return fmt.Sprintf("LEADS TO NO REPOSITORY ANY MORE, and has led to %s (%s, first seen %s ago); what is held is served on, "+
-				"and new versions are not found; where the host is lost, let a gateway stand in for it (--vanity-host)",
+			return fmt.Sprintf("NO LONGER RESOLVES to a repository, previously %s (%s, first seen %s ago); cached versions are still served, "+
+				"but new versions cannot be found; if the host is gone, serve it from a gateway with --vanity-host",
 				Words(f.GetOldCommit()), Words(f.GetSource()), age(f.GetFirstSeenAge()))
 		}
-		return fmt.Sprintf("LEADS TO ANOTHER REPOSITORY, %s, and has led to %s (%s, first seen %s ago); new versions come from there, what is held is served on",
+		return fmt.Sprintf("RESOLVES TO A DIFFERENT REPOSITORY, %s, previously %s (%s, first seen %s ago); new versions come from the new repository, and cached versions are still served",
 			Words(f.GetNewCommit()), Words(f.GetOldCommit()), Words(f.GetSource()), age(f.GetFirstSeenAge()))
 	}
-	what := "HAS VANISHED upstream, it was commit " + commit(f.GetOldCommit())
+	what := "was DELETED upstream, previously commit " + commit(f.GetOldCommit())
 	switch {
 	case f.GetNewCommit() != "":
-		what = fmt.Sprintf("HAS MOVED upstream from commit %s to %s", commit(f.GetOldCommit()), commit(f.GetNewCommit()))
+		what = fmt.Sprintf("was MOVED upstream from commit %s to %s", commit(f.GetOldCommit()), commit(f.GetNewCommit()))
 	case f.GetOldCommit() == "":
-		what = "HAS VANISHED upstream"
+		what = "was DELETED upstream"
 	}
 	what += fmt.Sprintf(" (%s, first seen %s ago)", Words(f.GetSource()), age(f.GetFirstSeenAge()))
-	return what + "; what is held is served on"
+	return what + "; the cached version is still served"
 }

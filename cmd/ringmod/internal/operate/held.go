@@ -20,11 +20,11 @@ func covered(n modname.Name, h *ringmodv1.HeldResponse) string {
 	versions := wordsOf(h.GetVersions())
 	switch {
 	case h == nil:
-		return fmt.Sprintf("Which held versions %s covers is not known: the member that was asked is of an older version.", n)
+		return fmt.Sprintf("Cannot list the cached versions that match %s: the queried member runs an older ringmod version.", n)
 	case len(versions) == 0:
 		return notHeld(n, h)
 	}
-	count := Number(len(versions), "held version", "held versions")
+	count := Number(len(versions), "cached version", "cached versions")
 	if h.GetMore() {
 		count = "more than " + count
 	}
@@ -35,20 +35,20 @@ func covered(n modname.Name, h *ringmodv1.HeldResponse) string {
 		count += ": " + listed(versions)
 	}
 	if len(h.GetUnknown()) > 0 {
-		count += "; not known of " + listed(wordsOf(h.GetUnknown()))
+		count += "; no information from " + listed(wordsOf(h.GetUnknown()))
 	}
-	return fmt.Sprintf("%s covers %s.", n, count)
+	return fmt.Sprintf("%s matches %s.", n, count)
 }
 
 // notHeld says that nothing is held of n, as far as that is known, and what else is.
 func notHeld(n modname.Name, h *ringmodv1.HeldResponse) string {
 	if len(h.GetUnknown()) > 0 {
-		return fmt.Sprintf("What is held of %s is not known of %s; no other node holds a version of it.", n, listed(wordsOf(h.GetUnknown()))) + like(h.GetNear())
+		return fmt.Sprintf("No information about %s from %s; no other node has it cached.", n, listed(wordsOf(h.GetUnknown()))) + like(h.GetNear())
 	}
 	if n.Version != "" {
-		return fmt.Sprintf("%s is not held.", n) + like(h.GetNear())
+		return fmt.Sprintf("%s is not cached.", n) + like(h.GetNear())
 	}
-	return fmt.Sprintf("No version of %s is held.", n) + like(h.GetNear())
+	return fmt.Sprintf("No version of %s is cached.", n) + like(h.GetNear())
 }
 
 // like names what is held and may have been meant.
@@ -56,7 +56,7 @@ func like(near []string) string {
 	if len(near) == 0 {
 		return ""
 	}
-	text := " Held are: " + strings.Join(wordsOf(near), ", ")
+	text := " Similar cached entries: " + strings.Join(wordsOf(near), ", ")
 	if !strings.HasSuffix(text, "...") {
 		text += "."
 	}
@@ -84,7 +84,7 @@ func OneModule(command string, args []string) (modname.Name, error) {
 		return modname.Name{}, err
 	}
 	if len(names) > 1 {
-		return modname.Name{}, settings.Usagef("%s and %s are two: name one module: ringmod %s", names[0], names[1], command)
+		return modname.Name{}, settings.Usagef("got both %s and %s; specify one module: ringmod %s", names[0], names[1], command)
 	}
 	return names[0], nil
 }

@@ -34,7 +34,7 @@ func membersOf(r *ringmodv1.StatusResponse) *Table {
 	}
 	for _, id := range slices.Sorted(maps.Keys(gateways)) {
 		g := gateways[id]
-		row := []string{id, "gateway", g.GetRegion(), "", "follows", "up " + none, "", shortRelease(g.GetVersion())}
+		row := []string{id, "gateway", g.GetRegion(), "", "following", "up " + none, "", shortRelease(g.GetVersion())}
 		t.Row(slices.Concat(row, holdings(nil), traffic(g))...)
 	}
 	return t.compact()
@@ -42,7 +42,7 @@ func membersOf(r *ringmodv1.StatusResponse) *Table {
 
 // arrearsOf shows what members are still to get, or have wrong.
 func arrearsOf(r *ringmodv1.StatusResponse) *Table {
-	t := newTable("MEMBER", "VIEW", "QUARANTINED", "HINTS", "COPIES LAG", "LACKS", "PARTITIONS", "TO ARCHIVE", "ARCHIVE LAG")
+	t := newTable("MEMBER", "VIEW", "QUARANTINED", "HINTS", "REPLICATION LAG", "MISSING", "PARTITIONS", "UNARCHIVED", "ARCHIVE LAG")
 	for _, m := range r.GetMembers() {
 		report, lacks := m.GetReport(), ""
 		if report.GetPartitionsLacking() > 0 {
@@ -115,7 +115,7 @@ func moved(m *ringmodv1.MemberStatus) string {
 // release shows the version of a member.
 func release(m *ringmodv1.MemberStatus) string {
 	if m.GetUp() && m.GetReport() == nil && m.GetMember().GetGrpcAddress() != "" {
-		return "no answer"
+		return "no response"
 	}
 	return shortRelease(cmp.Or(m.GetReport().GetVersion(), m.GetVersion()))
 }
@@ -150,7 +150,7 @@ const maxHostRows = 16
 
 // hostsOf shows the upstream hosts as all members together have seen them.
 func hostsOf(r *ringmodv1.StatusResponse) *Table {
-	t := newTable("UPSTREAM HOST", "STATE", "NOT ASKED FOR", "REQUESTS", "PER SECOND", "LAST ERROR", "AGO")
+	t := newTable("UPSTREAM HOST", "STATE", "RETRY IN", "REQUESTS", "PER SECOND", "LAST ERROR", "ERROR AGE")
 	hosts := sumHosts(r)
 	for _, h := range hosts[:min(len(hosts), maxHostRows)] {
 		held := ""
@@ -199,7 +199,7 @@ func isLater(a, than *durationpb.Duration) bool {
 func hostState(s ringmodv1.HostState) string {
 	switch s {
 	case ringmodv1.HostState_HOST_STATE_HELD:
-		return "held"
+		return "throttled"
 	case ringmodv1.HostState_HOST_STATE_DOWN:
 		return "DOWN"
 	default:

@@ -85,7 +85,7 @@ func publishArguments(dir, version string) (m module.Version, err error) {
 		return m, err
 	}
 	if n.Below || n.Target != "" || n.Version == "" {
-		return m, settings.Usagef("name the version to publish: ringmod publish DIR MODULE@VERSION")
+		return m, settings.Usagef("specify the version to publish: ringmod publish DIR MODULE@VERSION")
 	}
 	if err := n.Canonical(); err != nil {
 		return m, settings.Usagef("%w", err)
@@ -179,13 +179,13 @@ func (c *Client) printOutcome(m module.Version, result *ringmodv1.PublishRespons
 			fmt.Fprintf(c.Out, "%s: published, %s\n", m, h1)
 		case ringmodv1.PublishOutcome_PUBLISH_OUTCOME_CONFLICT:
 		default:
-			fmt.Fprintf(c.Out, "%s: was there already, %s\n", m, h1)
+			fmt.Fprintf(c.Out, "%s: already published, %s\n", m, h1)
 		}
 	})
 	if err != nil || result.GetOutcome() != ringmodv1.PublishOutcome_PUBLISH_OUTCOME_CONFLICT {
 		return err
 	}
-	return fmt.Errorf("%s: it is there with other content (%s), and versions never change: publish the next version", m, h1)
+	return fmt.Errorf("%s: already exists with different content (%s); versions are immutable, so publish a new version", m, h1)
 }
 
 func (c *Client) publishAtNode(ctx context.Context, m module.Version, content io.Reader) (*ringmodv1.PublishResponse, error) {

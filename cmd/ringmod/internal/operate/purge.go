@@ -15,7 +15,7 @@ import (
 )
 
 // errUnconfirmed makes the exit status show that a purge is not complete.
-var errUnconfirmed = errors.New("the purge is not confirmed by")
+var errUnconfirmed = errors.New("the purge was not confirmed by")
 
 // PurgeOptions modify Purge.
 type PurgeOptions struct {
@@ -94,7 +94,7 @@ func Purgeable(command string, args []string) (modname.Name, error) {
 	}
 	last := args[len(args)-1]
 	if n.Version == "" && n.Target == "" && strings.HasSuffix(last, " ") && !strings.HasPrefix(last, " ") {
-		return n, fmt.Errorf("%q: no version behind the space; for the whole module leave out the space", last)
+		return n, fmt.Errorf("%q: missing version after the space; to purge the whole module, remove the space", last)
 	}
 	if n.Target != "" {
 		return n, nil
@@ -104,7 +104,7 @@ func Purgeable(command string, args []string) (modname.Name, error) {
 
 func purgeRequest(n modname.Name, reason string, lift bool) (*ringmodv1.PurgeRequest, error) {
 	if len(reason) > purge.MaxText {
-		return nil, settings.Usagef("--reason has %d bytes: at most %d", len(reason), purge.MaxText)
+		return nil, settings.Usagef("--reason is %d bytes long; the limit is %d", len(reason), purge.MaxText)
 	}
 	req := &ringmodv1.PurgeRequest{Text: reason, Lift: lift}
 	name := purge.Name{Name: n.Target}
@@ -151,9 +151,9 @@ func printPurge(out io.Writer, n modname.Name, lift bool, r *ringmodv1.PurgeResp
 		fmt.Fprintf(out, "NOT DELETED from the archive: %s\nThe files are not served. Run the purge again to confirm their deletion.\n", Words(r.GetArchiveError()))
 	}
 	if ids := wordsOf(unconfirmed); len(ids) > 0 {
-		then := "Their copies remain until they reach another node;\n'ringmod explain' shows which nodes still have one."
+		then := "These nodes can serve the files until they reconnect to another node.\nRun 'ringmod explain' to see which nodes still have a copy."
 		if lift {
-			then = "They keep refusing it until they reach another node."
+			then = "These nodes keep blocking it until they reconnect to another node."
 		}
 		fmt.Fprintf(out, "NOT CONFIRMED by %s. %s\n", listed(ids), then)
 	}

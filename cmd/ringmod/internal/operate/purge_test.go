@@ -59,18 +59,18 @@ func TestPurgeRefusesWhatIsUnclear(t *testing.T) {
 	t.Parallel()
 	for args, want := range map[string]string{
 		"":                                   "empty",
-		"example.com/m@":                     "leave out the @",
-		"example.com/m ":                     "leave out the space",
+		"example.com/m@":                     "omit the @",
+		"example.com/m ":                     "remove the space",
 		"example.com/m|":                     "empty",
 		"|v1.0.0":                            "empty",
-		"example.com/m|example.com/n":        "name one module",
+		"example.com/m|example.com/n":        "specify one module",
 		"nodot":                              "missing dot",
 		"example.com/m@main":                 "canonical version",
 		"example.com/m@latest":               "canonical version",
 		"example.com/m@v1.2":                 "did you mean example.com/m@v1.2.0?",
 		"example.com/m@1.2.3":                "did you mean example.com/m@v1.2.3?",
 		"example.com/m@v2.0.0":               "should be v0 or v1",
-		"example.com/m@v1.0.0/...":           "one module",
+		"example.com/m@v1.0.0/...":           "single module",
 		"example.com//...":                   "empty",
 		"/...":                               "",
 		"sumdb/sum.golang.org/latest":        "checksum database",
@@ -97,9 +97,9 @@ func TestPrintPurge(t *testing.T) {
 		want        []string
 	}{
 		{nil, false, []string{"a.b/c is purged.", "  a.b/c/@v/*\n", "  a.b/c/@latest\n", "Confirmed by n1 and n2.\n"}},
-		{[]string{"n3"}, false, []string{"NOT CONFIRMED by n3.", "copies remain"}},
+		{[]string{"n3"}, false, []string{"NOT CONFIRMED by n3.", "can serve the files"}},
 		{nil, true, []string{"a.b/c is no longer purged.", "are fetched"}},
-		{[]string{"n3"}, true, []string{"NOT CONFIRMED by n3.", "keep refusing"}},
+		{[]string{"n3"}, true, []string{"NOT CONFIRMED by n3.", "keep blocking"}},
 	} {
 		answer.Unconfirmed = test.unconfirmed
 		var out strings.Builder
@@ -118,7 +118,7 @@ func TestExplainPurged(t *testing.T) {
 	printExplain(&out, modname.Name{Path: "a.b/c", Version: "v1.0.0"}, &ringmodv1.ExplainResponse{Objects: []*ringmodv1.Explanation{
 		{Target: "a.b/c/@v/v1.0.0.zip", Tombstone: &ringmodv1.Tombstone{Name: "a.b/", Prefix: true, Text: "leaked", Age: durationpb.New(3 * time.Minute)}},
 	}})
-	if want := "PURGED by an operator 3m ago, with all that begins with a.b/, with the reason: leaked; held by no node"; !strings.Contains(out.String(), want) {
+	if want := "PURGED by an operator 3m ago, as part of the prefix a.b/, reason: leaked; not cached on any node"; !strings.Contains(out.String(), want) {
 		t.Errorf("%q is not in\n%s", want, &out)
 	}
 }
@@ -135,16 +135,16 @@ func TestPurgeSaysWhatItCovers(t *testing.T) {
 		held *ringmodv1.HeldResponse
 		want string
 	}{
-		{"a.b/c", &ringmodv1.HeldResponse{Versions: many[:2]}, "a.b/c covers 2 held versions: a.b/c@v1.0.0 and a.b/c@v1.1.0."},
-		{"a.b/c@v1.0.0", &ringmodv1.HeldResponse{Versions: many[:1]}, "a.b/c@v1.0.0 covers 1 held version."},
-		{"a.b/...", &ringmodv1.HeldResponse{Versions: many, More: true}, "a.b/... covers more than 8 held versions: a.b/c@v1.0.0, a.b/c@v1.1.0, a.b/c@v1.2.0, a.b/c@v1.3.0, a.b/c@v1.4.0 and 3 others."},
-		{"a.b/c", &ringmodv1.HeldResponse{Versions: many[:2], Unknown: []string{"n2"}}, "a.b/c covers 2 held versions: a.b/c@v1.0.0 and a.b/c@v1.1.0; not known of n2."},
-		{"a.b/c", &ringmodv1.HeldResponse{}, "No version of a.b/c is held."},
-		{"a.b/c", &ringmodv1.HeldResponse{Near: []string{"a.b/C", "a.b/c.git"}}, "No version of a.b/c is held. Held are: a.b/C, a.b/c.git."},
-		{"a.b/c/...", &ringmodv1.HeldResponse{Near: []string{"a.b/C/..."}}, "No version of a.b/c/... is held. Held are: a.b/C/..."},
-		{"a.b/c@v1.9.0", &ringmodv1.HeldResponse{Near: many[:1]}, "a.b/c@v1.9.0 is not held. Held are: a.b/c@v1.0.0."},
-		{"a.b/c", &ringmodv1.HeldResponse{Unknown: []string{"n1", "n2"}}, "What is held of a.b/c is not known of n1 and n2; no other node holds a version of it."},
-		{"a.b/c", nil, "Which held versions a.b/c covers is not known: the member that was asked is of an older version."},
+		{"a.b/c", &ringmodv1.HeldResponse{Versions: many[:2]}, "a.b/c matches 2 cached versions: a.b/c@v1.0.0 and a.b/c@v1.1.0."},
+		{"a.b/c@v1.0.0", &ringmodv1.HeldResponse{Versions: many[:1]}, "a.b/c@v1.0.0 matches 1 cached version."},
+		{"a.b/...", &ringmodv1.HeldResponse{Versions: many, More: true}, "a.b/... matches more than 8 cached versions: a.b/c@v1.0.0, a.b/c@v1.1.0, a.b/c@v1.2.0, a.b/c@v1.3.0, a.b/c@v1.4.0 and 3 others."},
+		{"a.b/c", &ringmodv1.HeldResponse{Versions: many[:2], Unknown: []string{"n2"}}, "a.b/c matches 2 cached versions: a.b/c@v1.0.0 and a.b/c@v1.1.0; no information from n2."},
+		{"a.b/c", &ringmodv1.HeldResponse{}, "No version of a.b/c is cached."},
+		{"a.b/c", &ringmodv1.HeldResponse{Near: []string{"a.b/C", "a.b/c.git"}}, "No version of a.b/c is cached. Similar cached entries: a.b/C, a.b/c.git."},
+		{"a.b/c/...", &ringmodv1.HeldResponse{Near: []string{"a.b/C/..."}}, "No version of a.b/c/... is cached. Similar cached entries: a.b/C/..."},
+		{"a.b/c@v1.9.0", &ringmodv1.HeldResponse{Near: many[:1]}, "a.b/c@v1.9.0 is not cached. Similar cached entries: a.b/c@v1.0.0."},
+		{"a.b/c", &ringmodv1.HeldResponse{Unknown: []string{"n1", "n2"}}, "No information about a.b/c from n1 and n2; no other node has it cached."},
+		{"a.b/c", nil, "Cannot list the cached versions that match a.b/c: the queried member runs an older ringmod version."},
 	} {
 		n, err := modname.Parse(row.name)
 		if err != nil {

@@ -27,7 +27,7 @@ func (c *Client) Purges(ctx context.Context, args []string) error {
 		return nil
 	})
 	if errors.Is(err, errUnknown) {
-		return fmt.Errorf("%s is of an older version, which does not list purges, or no ringmod node: give --addr of another one; 'ringmod explain MODULE' tells of one module", c.Addr)
+		return fmt.Errorf("%s cannot list purges: it runs an older version or is not a ringmod node; set --addr to another node, or check one module with 'ringmod explain MODULE'", c.Addr)
 	}
 	if err != nil {
 		return err
@@ -50,10 +50,10 @@ func concerns(purged string, n modname.Name) bool {
 }
 
 func printPurges(out io.Writer, about modname.Name, all []*ringmodv1.PurgeRecord) {
-	t := newTable("PURGED", "STATE", "ORDERED", "BY", "REASON")
+	t := newTable("NAME", "STATE", "ISSUED", "OPERATOR", "REASON")
 	inForce, lifted, ended := 0, 0, 0
 	for _, p := range all {
-		state := "for " + age(p.GetLeft()) + " more"
+		state := "expires in " + age(p.GetLeft())
 		switch {
 		case p.GetLifted():
 			state = "LIFTED"
@@ -72,14 +72,14 @@ func printPurges(out io.Writer, about modname.Name, all []*ringmodv1.PurgeRecord
 	}
 	of := ""
 	if about.Path != "" {
-		of = " about " + about.String()
+		of = " for " + about.String()
 	}
-	sum := Number(inForce, "purge"+of+" is in force", "purges"+of+" are in force")
+	sum := Number(inForce, "active purge", "active purges") + of
 	if lifted > 0 {
-		sum += fmt.Sprintf(", %d lifted within 30 days", lifted)
+		sum += fmt.Sprintf(", %d lifted in the last 30 days", lifted)
 	}
 	if ended > 0 {
-		sum += fmt.Sprintf(", %d ended after 30 days (see --json)", ended)
+		sum += fmt.Sprintf(", %d expired (see --json)", ended)
 	}
 	fmt.Fprintln(out, sum+".")
 }

@@ -20,17 +20,17 @@ func TestPrintPurges(t *testing.T) {
 		{Name: "a.b/d", Age: hours(3), Lifted: true},
 		{Name: "a.b/e", Age: hours(800)},
 	})
-	want := `PURGED        STATE            ORDERED  BY   REASON
-a.b/c@v1.0.0  for 29d22h more  2h ago   ann  leaked
-a.b/d         LIFTED           3h ago   -    -
+	want := `NAME          STATE              ISSUED  OPERATOR  REASON
+a.b/c@v1.0.0  expires in 29d22h  2h ago  ann       leaked
+a.b/d         LIFTED             3h ago  -         -
 
-1 purge is in force, 1 lifted within 30 days, 1 ended after 30 days (see --json).
+1 active purge, 1 lifted in the last 30 days, 1 expired (see --json).
 `
 	if out.String() != want {
 		t.Errorf("got\n%s\nwant\n%s", &out, want)
 	}
 	out.Reset()
-	if printPurges(&out, modname.Name{Path: "a.b/c"}, nil); out.String() != "0 purges about a.b/c are in force.\n" {
+	if printPurges(&out, modname.Name{Path: "a.b/c"}, nil); out.String() != "0 active purges for a.b/c.\n" {
 		t.Errorf("of none: %q", &out)
 	}
 }

@@ -18,8 +18,8 @@ import (
 )
 
 var (
-	errUntold  = errors.New("not all members have been told")
-	errUnasked = errors.New("upstream has no answer for some of it")
+	errUntold  = errors.New("some members were not notified")
+	errUnasked = errors.New("some upstream requests failed")
 )
 
 // Refresh has all nodes and gateways ask upstream again for what they remember of modules. Its
@@ -67,23 +67,23 @@ func refreshRequest(n modname.Name) *ringmodv1.RefreshRequest {
 // printRefresh says what upstream has said, and which members look again.
 func printRefresh(out io.Writer, subject string, resp *ringmodv1.RefreshResponse) {
 	if len(resp.GetObjects()) == 0 {
-		fmt.Fprintf(out, "%s: asked for again when a client wants it.\n", subject)
+		fmt.Fprintf(out, "%s: will be refetched on the next request.\n", subject)
 	}
 	var t Table
 	for _, o := range resp.GetObjects() {
 		t.Row(o.GetTarget(), refreshedAs(o))
 	}
 	t.Print(out, "")
-	fmt.Fprintf(out, "Told: %s.\n", listed(wordsOf(resp.GetConfirmed())))
+	fmt.Fprintf(out, "Notified: %s.\n", listed(wordsOf(resp.GetConfirmed())))
 	if ids := wordsOf(resp.GetUnconfirmed()); len(ids) > 0 {
-		fmt.Fprintf(out, "NOT TOLD: %s. What they remember counts for 60 s at most; they look again then.\n", listed(ids))
+		fmt.Fprintf(out, "NOT NOTIFIED: %s. Their cached responses expire within 60s.\n", listed(ids))
 	}
 }
 
 func refreshedAs(o *ringmodv1.Refreshed) string {
-	said := "the same as before"
+	said := "unchanged"
 	if t, err := target.Parse(o.GetTarget()); err == nil && t.Kind.Immutable() {
-		said = "held already"
+		said = "already cached"
 	}
 	switch {
 	case o.GetError() != nil:
@@ -94,7 +94,7 @@ func refreshedAs(o *ringmodv1.Refreshed) string {
 		}
 		return Words(said)
 	case o.GetChanged():
-		said = "new"
+		said = "updated"
 	}
 	if o.GetVersion() != "" {
 		said += ", " + Words(o.GetVersion())

@@ -69,7 +69,7 @@ func (v *scrubView) bar() {
 	if total > 0 {
 		part = min(1, float64(checked)/float64(total))
 	}
-	v.progress.Printf("%s %3.0f%%  %s of %s  %d of %s  %s found bad  %d of %s done", Bar(part), 100*part, Size(checked), Size(total),
+	v.progress.Printf("%s %3.0f%%  %s of %s  %d of %s  %s corrupt  %d of %s done", Bar(part), 100*part, Size(checked), Size(total),
 		objects, Number(int(ofObjects), "object", "objects"), Number(v.found, "copy", "copies"), over, Number(len(v.nodes), "node", "nodes"))
 }
 
@@ -78,9 +78,9 @@ func (v *scrubView) end() error {
 	v.progress.Clear()
 	var trouble []string
 	if open := v.found - v.repaired; open > 0 {
-		trouble = append(trouble, Number(open, "bad copy was not repaired", "bad copies were not repaired"))
+		trouble = append(trouble, Number(open, "corrupt copy was not repaired", "corrupt copies were not repaired"))
 	}
-	t := newTable("NODE", "CHECKED", "OF", "BYTES")
+	t := newTable("NODE", "CHECKED", "TOTAL", "BYTES")
 	for _, id := range slices.Sorted(maps.Keys(v.nodes)) {
 		r := v.nodes[id]
 		t.Row(id, fmt.Sprint(r.GetObjectsChecked()), Number(int(r.GetObjectsTotal()), "object", "objects"), Size(r.GetBytesChecked()))
@@ -96,7 +96,7 @@ func (v *scrubView) end() error {
 	}
 	if !v.json {
 		t.Print(v.out, "")
-		fmt.Fprintf(v.out, "%s found, %d repaired.\n", Number(v.found, "bad copy", "bad copies"), v.repaired)
+		fmt.Fprintf(v.out, "%s found, %d repaired.\n", Number(v.found, "corrupt copy", "corrupt copies"), v.repaired)
 	}
 	if len(trouble) > 0 {
 		return errors.New(strings.Join(trouble, "; "))

@@ -21,7 +21,7 @@ func TestScrubView(t *testing.T) {
 		{
 			"all is well",
 			[]*ringmodv1.ScrubResponse{{NodeId: "n1", ObjectsChecked: 5, ObjectsTotal: 5, BytesChecked: 2048, Done: true}},
-			"0 bad copies found, 0 repaired.", "",
+			"0 corrupt copies found, 0 repaired.", "",
 		},
 		{
 			"repaired",
@@ -31,14 +31,14 @@ func TestScrubView(t *testing.T) {
 		{
 			"not repaired",
 			[]*ringmodv1.ScrubResponse{{NodeId: "n1", Findings: bad(false)}, {NodeId: "n1", Findings: bad(true), Done: true}},
-			"2 bad copies found, 1 repaired.", "1 bad copy was not repaired",
+			"2 corrupt copies found, 1 repaired.", "1 corrupt copy was not repaired",
 		},
 		{
 			"a node that could not",
 			[]*ringmodv1.ScrubResponse{
 				{NodeId: "n1", Done: true}, {NodeId: "n2", Done: true, Error: &ringmodv1.ErrorDetail{Text: "a scrub runs here already"}},
 			},
-			"0 bad copies found", "n2 did not finish: a scrub runs here already",
+			"0 corrupt copies found", "n2 did not finish: a scrub runs here already",
 		},
 		{"a stream that ends early", []*ringmodv1.ScrubResponse{{NodeId: "n1", ObjectsChecked: 1}}, "n1", "n1 did not finish"},
 		{"no node", nil, "", "no node is up"},

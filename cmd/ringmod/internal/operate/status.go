@@ -74,7 +74,7 @@ func (c *Client) status(ctx context.Context) (*ringmodv1.StatusResponse, error) 
 // printStatus writes lines of at most width columns, 0: of any length.
 func printStatus(out io.Writer, r *ringmodv1.StatusResponse, width int) {
 	v := r.GetView()
-	fmt.Fprintf(out, "cluster %s as %s sees it, view %s\n", Words(v.GetCluster()), Words(r.GetMemberId()), viewOf(v.GetViewDigest(), v.GetViewSeq()))
+	fmt.Fprintf(out, "cluster %s, reported by %s, view %s\n", Words(v.GetCluster()), Words(r.GetMemberId()), viewOf(v.GetViewDigest(), v.GetViewSeq()))
 	for _, t := range []*Table{membersOf(r), arrearsOf(r), hostsOf(r)} {
 		if len(*t) > 1 {
 			fmt.Fprintln(out)
@@ -118,11 +118,11 @@ func well(r *ringmodv1.StatusResponse) []string {
 			up--
 		}
 	}
-	said := []string{fmt.Sprintf("All is well: %s up, and every module has its copies.", Number(up, "member is", "members are"))}
+	said := []string{fmt.Sprintf("%s up, and all modules are fully replicated.", Number(up, "member is", "members are"))}
 	want := r.GetView().GetSpec().GetReplicas()
 	for _, g := range r.GetRegions() {
 		if n := g.GetNodes(); n < want {
-			said = append(said, fmt.Sprintf("One more node in region %s would keep %s of each module there, and answer while another is down.",
+			said = append(said, fmt.Sprintf("Add a node to region %s to keep %s of each module there and tolerate a node failure.",
 				g.GetRegion(), Number(int(n)+1, "copy", "copies")))
 		}
 	}

@@ -61,7 +61,7 @@ func TestANodeThatHasLeftIsNotUp(t *testing.T) {
 	r.Members = append(r.Members, left)
 	r.Health = health.Judge(r, healthtest.Now)
 	printStatus(&out, r, 0)
-	if !strings.Contains(out.String(), "All is well: 6 members are up,") { // four nodes, two gateways
+	if !strings.Contains(out.String(), "6 members are up,") { // four nodes, two gateways
 		t.Errorf("got\n%s", &out)
 	}
 }

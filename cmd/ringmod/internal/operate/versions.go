@@ -18,13 +18,13 @@ func printVersions(out io.Writer, path string, r *ringmodv1.ExplainResponse) {
 	all := h.GetVersions()
 	switch {
 	case h == nil:
-		fmt.Fprintln(out, "Which versions are held is not known: the member that was asked is of an older version.")
+		fmt.Fprintln(out, "Cached versions are unknown: the queried member runs an older ringmod version.")
 		return
 	case len(all) == 0:
 		fmt.Fprintln(out, notHeld(modname.Name{Path: path}, &ringmodv1.HeldResponse{Unknown: h.GetUnknown(), Near: r.GetNear()}))
 		return
 	}
-	t := newTable("HELD VERSION", "FILES", "SIZE", "LAST REQUEST", "NODES")
+	t := newTable("CACHED VERSION", "FILES", "SIZE", "LAST REQUEST", "NODES")
 	for _, v := range all[:min(len(all), maxVersions)] {
 		files, size, used := "all", none, none
 		if !v.GetZip() {
@@ -43,13 +43,13 @@ func printVersions(out io.Writer, path string, r *ringmodv1.ExplainResponse) {
 	fmt.Fprintln(out)
 	t.Print(out, "")
 	if n := len(all) - maxVersions; n > 0 {
-		fmt.Fprintf(out, "%s held, too; --json lists all.\n", Number(n, "older version is", "older versions are"))
+		fmt.Fprintf(out, "%s not shown; use --json to list all.\n", Number(n, "older version is", "older versions are"))
 	}
 	if h.GetMore() {
-		fmt.Fprintln(out, "There are others that a node of an older version does not name.")
+		fmt.Fprintln(out, "The list is incomplete: a node runs an older ringmod version.")
 	}
 	if ids := wordsOf(h.GetUnknown()); len(ids) > 0 {
-		fmt.Fprintf(out, "What %s may hold is not known: no answer, or an older version.\n", listed(ids))
+		fmt.Fprintf(out, "Versions cached on %s are unknown (no response, or an older ringmod version).\n", listed(ids))
 	}
-	fmt.Fprintf(out, "'ringmod explain %s@%s' tells more of one version.\n", path, Words(all[0].GetVersion()))
+	fmt.Fprintf(out, "For details of a version, run 'ringmod explain %s@%s'.\n", path, Words(all[0].GetVersion()))
 }

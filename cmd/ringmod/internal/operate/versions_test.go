@@ -21,23 +21,23 @@ func TestPrintVersions(t *testing.T) {
 		held *ringmodv1.HeldModule
 		want string
 	}{
-		{nil, "Which versions are held is not known: the member that was asked is of an older version.\n"},
-		{&ringmodv1.HeldModule{}, "No version of a.b/c is held.\n"},
-		{&ringmodv1.HeldModule{Unknown: []string{"n2"}}, "What is held of a.b/c is not known of n2; no other node holds a version of it.\n"},
+		{nil, "Cached versions are unknown: the queried member runs an older ringmod version.\n"},
+		{&ringmodv1.HeldModule{}, "No version of a.b/c is cached.\n"},
+		{&ringmodv1.HeldModule{Unknown: []string{"n2"}}, "No information about a.b/c from n2; no other node has it cached.\n"},
 		{&ringmodv1.HeldModule{More: true, Unknown: []string{"n3"}, Versions: []*ringmodv1.HeldVersion{
 			{Version: "v1.1.0", NodeIds: []string{"n1", "n2"}, Size: 2048, Zip: true, UsedAge: durationpb.New(time.Minute)},
 			{Version: "v1.0.0", NodeIds: []string{"n1"}, Size: 100},
 			{Version: "v0.1.0", NodeIds: []string{"n2"}},
 		}}, `
-HELD VERSION  FILES   SIZE  LAST REQUEST  NODES
-v1.1.0        all     2.0K  1m ago        n1 and n2
-v1.0.0        no zip  100B  -             n1
-v0.1.0        -       -     -             n2
-There are others that a node of an older version does not name.
-What n3 may hold is not known: no answer, or an older version.
-'ringmod explain a.b/c@v1.1.0' tells more of one version.
+CACHED VERSION  FILES   SIZE  LAST REQUEST  NODES
+v1.1.0          all     2.0K  1m ago        n1 and n2
+v1.0.0          no zip  100B  -             n1
+v0.1.0          -       -     -             n2
+The list is incomplete: a node runs an older ringmod version.
+Versions cached on n3 are unknown (no response, or an older ringmod version).
+For details of a version, run 'ringmod explain a.b/c@v1.1.0'.
 `},
-		{many, "v1.5.0        no zip  1B    -             n1\n5 older versions are held, too; --json lists all.\n"},
+		{many, "v1.5.0          no zip  1B    -             n1\n5 older versions are not shown; use --json to list all.\n"},
 	} {
 		var out strings.Builder
 		if printVersions(&out, "a.b/c", &ringmodv1.ExplainResponse{Held: row.held}); !strings.Contains(out.String(), row.want) {

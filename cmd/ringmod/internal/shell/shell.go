@@ -1,4 +1,4 @@
-// Package shell writes commands for people to paste: for PowerShell on Windows, for sh elsewhere.
+// Package shell formats commands for users to run: PowerShell on Windows, and sh elsewhere.
 package shell
 
 import (

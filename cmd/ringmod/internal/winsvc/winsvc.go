@@ -1,5 +1,5 @@
-// Package winsvc runs a program as a service of Windows where the service manager has started it, and
-// as it is everywhere else.
+// Package winsvc runs a program as a Windows service when the service manager starts it, and as an
+// ordinary process otherwise.
 package winsvc
 
 import (
