@@ -75,7 +75,12 @@ func freshFor(obj *cache.Object) time.Duration {
 }
 
 // origin describes e as answered from memory.
-func (e *entry) origin() origin { return originOf(&cache.Object{Source: cache.Memory, Stale: e.stale}) }
+func (e *entry) origin() origin {
+	if e.stale {
+		return originOf(&cache.Object{Source: cache.Memory, Stale: true})
+	}
+	return sources[cache.Memory]
+}
 
 // newerThan reports whether upstream said e after it said other. Whatever has a
 // date is newer than what has none.

@@ -15,10 +15,10 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// patience is how long a client may take nothing before it is cut.
-const patience = 60 * time.Second
+// writeTimeout is how long a client may stall before it is disconnected.
+const writeTimeout = 60 * time.Second
 
-// slice is how many bytes must go out within patience: small enough for a client
+// slice is how many bytes must go out within writeTimeout: small enough for a client
 // on the slowest of lines.
 const slice = 64 << 10
 
@@ -171,10 +171,10 @@ func (x *exchange) writeFirst(src io.Reader) (int64, error) {
 // extend moves the write deadline ahead of now. Moving it once a second is
 // enough and keeps it out of the cost of a slice.
 func (x *exchange) extend(now time.Time) {
-	if now.Sub(x.deadline) < time.Second-patience {
+	if !x.deadline.IsZero() && now.Sub(x.deadline) < time.Second-writeTimeout {
 		return
 	}
-	x.deadline = now.Add(patience)
+	x.deadline = now.Add(writeTimeout)
 	// A writer without deadlines is a test's.
 	_ = http.NewResponseController(x.ResponseWriter).SetWriteDeadline(x.deadline)
 }
@@ -252,8 +252,8 @@ func (g *Gateway) recovered(x *exchange, p any) {
 	x.fail(fmt.Errorf("panic: %v", p))
 }
 
-// bodyPatience is how long a client may take to send a body that no handler reads.
-const bodyPatience = 5 * time.Second
+// bodyTimeout is how long a client may take to send a body that no handler reads.
+const bodyTimeout = 5 * time.Second
 
 // refuseBody keeps a request's body from holding its connection: net/http reads
 // what is left of it after the answer, and the listener has no deadline for that.
@@ -262,5 +262,5 @@ func refuseBody(x *exchange) {
 		return
 	}
 	x.Header().Set("Connection", "close")
-	_ = http.NewResponseController(x.ResponseWriter).SetReadDeadline(x.start.Add(bodyPatience))
+	_ = http.NewResponseController(x.ResponseWriter).SetReadDeadline(x.start.Add(bodyTimeout))
 }

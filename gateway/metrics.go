@@ -30,7 +30,7 @@ func kindName(kind uint8) string {
 	return target.Kind(kind).String()
 }
 
-// statuses are those that a gateway gives, in rising order.
+// statuses are the status codes that a gateway returns. They are searched in order, so 200 is first.
 var statuses = [...]int{200, 201, 206, 304, 400, 401, 403, 404, 405, 409, 410, 412, 413, 414, 416, 422, 499, 500, 502, 503, 504}
 
 // metrics counts requests. What a request touches is looked up once in the life
@@ -99,8 +99,8 @@ func (m *metrics) observe(x *exchange, took time.Duration) {
 }
 
 func (m *metrics) counter(kind uint8, status int, o outcome) prometheus.Counter {
-	i, known := slices.BinarySearch(statuses[:], status)
-	if !known {
+	i := slices.Index(statuses[:], status)
+	if i < 0 {
 		return m.requests.WithLabelValues(kindName(kind), strconv.Itoa(status), o.String())
 	}
 	slot := &m.counters[kind][i][o]

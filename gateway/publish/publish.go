@@ -36,29 +36,29 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Prefix begins the paths that a Handler answers. No module can have this name.
+// Prefix is the path prefix that a Handler serves. It cannot collide with a module path.
 const Prefix = "/-/publish/"
 
 const (
-	patience = time.Minute // for the next bytes of a client
-	maxAtOne = 32          // time: zips that are being published
-	maxLine  = 600         // bytes of an answer
-	copied   = 256 << 10   // bytes of a zip at a time
+	readTimeout = time.Minute // between bytes of an upload
+	maxUploads  = 32          // concurrent uploads
+	maxLine     = 600         // bytes in a response line
+	bufferSize  = 256 << 10   // bytes in the copy buffer
 )
 
-// Purges are what a gateway knows to be purged; *purge.Set does.
+// Purges reports purged versions. *purge.Set implements it.
 type Purges interface {
 	CheckVersion(m module.Version) error
 }
 
-// Config says what a Handler does.
+// Config configures a Handler.
 type Config struct {
-	Access *access.List // nil: there are no tokens, and nothing is published
-	// Send has a node publish a version. It is required.
+	Access *access.List // if nil, publishing is disabled
+	// Send forwards a version to a node. It is required.
 	Send func(ctx context.Context, m module.Version, zip io.ReaderAt, size int64) (*ringmodv1.PublishResponse, error)
-	// Purges tell what operators have removed; nil: nothing that this gateway knows of.
+	// Purges, if set, rejects purged versions before they are uploaded.
 	Purges Purges
-	// Logger takes what was published and refused; nil = silent.
+	// Logger, if set, records published and rejected versions.
 	Logger *slog.Logger
 }
 
@@ -66,8 +66,8 @@ type Config struct {
 type Handler struct {
 	cfg     Config
 	authz   authz.Authorizer
-	places  chan struct{}
-	refused chan struct{} // places for zips that are read for nothing
+	slots   chan struct{}
+	refused chan struct{} // slots for draining rejected uploads
 }
 
 // New returns a Handler. It does no I/O.
@@ -77,19 +77,19 @@ func New(cfg Config) *Handler {
 	}
 	return &Handler{
 		cfg: cfg, authz: authz.Authorizer{Tokens: cfg.Access, Purged: cfg.checkPurged},
-		places: make(chan struct{}, maxAtOne), refused: make(chan struct{}, maxAtOne),
+		slots: make(chan struct{}, maxUploads), refused: make(chan struct{}, maxUploads),
 	}
 }
 
-// answer is what a client gets.
-type answer struct {
+// response is the status and text for a client.
+type response struct {
 	status int
 	text   string
 }
 
 // ServeHTTP publishes one version.
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	t, tokenName, refused := h.judge(w, r)
+	t, tokenName, refused := h.validate(w, r)
 	if refused != nil {
 		h.drain(w, r)
 		if refused.status == http.StatusUnauthorized {
@@ -113,8 +113,8 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	reply.Write(w, r, a.status, strings.Join(lines, "\n"))
 }
 
-// drain reads what is left of a zip that was refused. A proxy such as nginx sends all of it before it looks at
-// the answer, and would tell its client of a bad gateway. Who waits for '100 Continue' sends nothing.
+// drain discards the rest of a rejected upload. A proxy such as nginx sends the whole body before it reads
+// the response, and would otherwise report 502. A client that waits for '100 Continue' sends nothing.
 func (h *Handler) drain(w http.ResponseWriter, r *http.Request) {
 	if r.Header.Get("Expect") != "" || r.ContentLength > modzip.MaxZipFile {
 		return
@@ -127,19 +127,19 @@ func (h *Handler) drain(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// judge returns the version and token name of a request, or the response that refuses it before its upload.
-func (h *Handler) judge(w http.ResponseWriter, r *http.Request) (t target.Target, tokenName string, refused *answer) {
+// validate returns the version and token name of a request, or the response that refuses it before its upload.
+func (h *Handler) validate(w http.ResponseWriter, r *http.Request) (t target.Target, tokenName string, refused *response) {
 	if strings.HasPrefix(r.Header.Get("Content-Type"), "multipart/") {
-		return t, "", &answer{http.StatusUnsupportedMediaType, "send the zip as the request body, not as a form: use 'curl --upload-file FILE'"}
+		return t, "", &response{http.StatusUnsupportedMediaType, "send the zip as the request body, not as a form: use 'curl --upload-file FILE'"}
 	}
 	if r.Method != http.MethodPut {
 		w.Header().Set("Allow", http.MethodPut)
-		return t, "", &answer{http.StatusMethodNotAllowed, "method not allowed: upload the zip with PUT"}
+		return t, "", &response{http.StatusMethodNotAllowed, "method not allowed: upload the zip with PUT"}
 	}
 	_, name, _ := strings.Cut(r.URL.Path, Prefix)
 	t, err := target.Parse(name)
 	if err != nil || t.Kind != target.Zip {
-		return t, "", &answer{http.StatusBadRequest, misnamed(name)}
+		return t, "", &response{http.StatusBadRequest, misnamed(name)}
 	}
 	d := h.authz.Authorize(r.Context(), &authz.Request{Action: authz.Publish, Header: r.Header, Object: name})
 	if d.Err != nil {
@@ -152,7 +152,7 @@ func (h *Handler) judge(w http.ResponseWriter, r *http.Request) (t target.Target
 	return t, d.Reader, nil
 }
 
-// misnamed says what is wrong with the version that a name is about, or else how the name of a zip is written.
+// misnamed explains why name is not the path of a zip.
 func misnamed(name string) string {
 	path, file, _ := strings.Cut(name, "/@v/")
 	if version, isZip := strings.CutSuffix(file, ".zip"); isZip {
@@ -168,18 +168,18 @@ func misnamed(name string) string {
 }
 
 // denial returns the response to a request that Authorize rejected.
-func (h *Handler) denial(r *http.Request, t target.Target, d authz.Decision) answer {
+func (h *Handler) denial(r *http.Request, t target.Target, d authz.Decision) response {
 	_, password, basic := r.BasicAuth()
 	switch {
 	case errors.Is(d.Err, authz.ErrNoTokenFile):
-		return answer{http.StatusForbidden, "publishing is disabled: the gateway has no --auth-file"}
+		return response{http.StatusForbidden, "publishing is disabled: the gateway has no --auth-file"}
 	case errors.Is(d.Err, authz.ErrForbidden):
 		h.cfg.Logger.WarnContext(r.Context(), "publish denied: token lacks permission", "reader", d.Reader, "module", t.Path)
-		return answer{http.StatusForbidden, fmt.Sprintf("token %s may not publish %s: add publish=%s to its line in --auth-file", d.Reader, t.Path, t.Path)}
+		return response{http.StatusForbidden, fmt.Sprintf("token %s may not publish %s: add publish=%s to its line in --auth-file", d.Reader, t.Path, t.Path)}
 	case errors.Is(d.Err, authz.ErrUnknownToken) && (!basic || password != ""): // an unset variable leaves the password empty
-		return answer{http.StatusUnauthorized, "unknown token: use a token from the gateway's --auth-file"}
+		return response{http.StatusUnauthorized, "unknown token: use a token from the gateway's --auth-file"}
 	case errors.Is(d.Err, authz.ErrUnknownToken), errors.Is(d.Err, authz.ErrNoToken):
-		return answer{http.StatusUnauthorized, "publishing requires a token: send it as the password, for example with 'curl --user token:TOKEN'"}
+		return response{http.StatusUnauthorized, "publishing requires a token: send it as the password, for example with 'curl --user token:TOKEN'"}
 	default:
 		return refusal(t, d.Err)
 	}
@@ -194,15 +194,15 @@ func (cfg Config) checkPurged(object string) error {
 	return cfg.Purges.CheckVersion(t.Module())
 }
 
-var tooLarge = answer{http.StatusRequestEntityTooLarge, "zip exceeds the go command's limit of 500 MiB"}
+var tooLarge = response{http.StatusRequestEntityTooLarge, "zip exceeds the go command's limit of 500 MiB"}
 
 // take receives the zip and passes it on. The response is nil if no node accepted the zip.
-func (h *Handler) take(w http.ResponseWriter, r *http.Request, t target.Target, tokenName string) (*ringmodv1.PublishResponse, answer) {
+func (h *Handler) take(w http.ResponseWriter, r *http.Request, t target.Target, tokenName string) (*ringmodv1.PublishResponse, response) {
 	select {
-	case h.places <- struct{}{}:
-		defer func() { <-h.places }()
+	case h.slots <- struct{}{}:
+		defer func() { <-h.slots }()
 	default:
-		return nil, answer{http.StatusServiceUnavailable, "too many concurrent uploads; try again in 5 s"}
+		return nil, response{http.StatusServiceUnavailable, "too many concurrent uploads; try again in 5 s"}
 	}
 	file, err := sysfile.CreateUnlinked("", "ringmod-publish-*")
 	if err != nil {
@@ -210,12 +210,12 @@ func (h *Handler) take(w http.ResponseWriter, r *http.Request, t target.Target, 
 	}
 	defer func() { _ = file.Close() }()
 	body := newSteady(w, r)
-	size, err := io.CopyBuffer(struct{ io.Writer }{file}, body, make([]byte, copied)) // by itself a file takes 32 KiB at a time
+	size, err := io.CopyBuffer(struct{ io.Writer }{file}, body, make([]byte, bufferSize)) // os.File.ReadFrom would copy 32 KiB at a time
 	if _, long := errors.AsType[*http.MaxBytesError](err); long {
 		return nil, tooLarge
 	}
 	if body.err != nil {
-		return nil, answer{http.StatusBadRequest, "incomplete upload"}
+		return nil, response{http.StatusBadRequest, "incomplete upload"}
 	}
 	if err != nil {
 		return nil, h.full(r, err)
@@ -231,13 +231,13 @@ func (h *Handler) take(w http.ResponseWriter, r *http.Request, t target.Target, 
 	return resp, outcome(t, resp)
 }
 
-// full answers where a zip cannot be kept.
-func (h *Handler) full(r *http.Request, err error) answer {
+// full returns the response for a failed write to the temporary file.
+func (h *Handler) full(r *http.Request, err error) response {
 	h.cfg.Logger.ErrorContext(r.Context(), "cannot write upload to a temporary file", "err", err)
-	return answer{http.StatusServiceUnavailable, "the gateway cannot write the upload to a temporary file"}
+	return response{http.StatusServiceUnavailable, "the gateway cannot write the upload to a temporary file"}
 }
 
-// steady reads a body whose client must go on sending.
+// steady reads a request body, and fails if the client stalls.
 type steady struct {
 	from    io.Reader
 	control *http.ResponseController
@@ -249,7 +249,7 @@ func newSteady(w http.ResponseWriter, r *http.Request) *steady {
 }
 
 func (s *steady) Read(p []byte) (int, error) {
-	_ = s.control.SetReadDeadline(time.Now().Add(patience)) // a writer without deadlines is a test's
+	_ = s.control.SetReadDeadline(time.Now().Add(readTimeout)) // a writer without deadlines is a test's
 	n, err := s.from.Read(p)
 	if err != nil && !errors.Is(err, io.EOF) {
 		s.err = err
@@ -257,32 +257,32 @@ func (s *steady) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func outcome(t target.Target, resp *ringmodv1.PublishResponse) answer {
+func outcome(t target.Target, resp *ringmodv1.PublishResponse) response {
 	switch resp.GetOutcome() {
 	case ringmodv1.PublishOutcome_PUBLISH_OUTCOME_CREATED:
-		return answer{http.StatusCreated, t.Module().String() + " is published: " + resp.GetH1()}
+		return response{http.StatusCreated, t.Module().String() + " is published: " + resp.GetH1()}
 	case ringmodv1.PublishOutcome_PUBLISH_OUTCOME_HELD:
-		return answer{http.StatusOK, t.Module().String() + " is already published with the same content: " + resp.GetH1()}
+		return response{http.StatusOK, t.Module().String() + " is already published with the same content: " + resp.GetH1()}
 	default:
-		return answer{http.StatusConflict, t.Module().String() + " already exists with different content, and versions are immutable: " + resp.GetH1() + "; publish a new version"}
+		return response{http.StatusConflict, t.Module().String() + " already exists with different content, and versions are immutable: " + resp.GetH1() + "; publish a new version"}
 	}
 }
 
-// refusal says why a version was not published.
-func refusal(t target.Target, err error) answer {
+// refusal returns the response for a version that was not published.
+func refusal(t target.Target, err error) response {
 	e, ok := errors.AsType[*cache.Error](err)
 	if !ok {
-		return answer{http.StatusServiceUnavailable, t.Module().String() + ": no node could publish it; try again in 5 s"}
+		return response{http.StatusServiceUnavailable, t.Module().String() + ": no node could publish it; try again in 5 s"}
 	}
 	text := t.Module().String() + ": " + cmp.Or(e.Text, e.Error())
 	switch e.Reason {
 	case cache.Malformed:
-		return answer{http.StatusUnprocessableEntity, text}
+		return response{http.StatusUnprocessableEntity, text}
 	case cache.Denied:
-		return answer{http.StatusForbidden, text}
+		return response{http.StatusForbidden, text}
 	case cache.Purged:
-		return answer{http.StatusGone, text}
+		return response{http.StatusGone, text}
 	default:
-		return answer{http.StatusServiceUnavailable, text + "; try again in " + strconv.Itoa(cmp.Or(int(e.RetryAfter/time.Second), 5)) + " s"}
+		return response{http.StatusServiceUnavailable, text + "; try again in " + strconv.Itoa(cmp.Or(int(e.RetryAfter/time.Second), 5)) + " s"}
 	}
 }
