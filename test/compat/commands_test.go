@@ -35,8 +35,8 @@ var (
 )
 
 func commandsOf(help string) (commands []string) {
-	_, list, _ := strings.Cut(help, "\nAvailable Commands:\n")
-	list, _, _ = strings.Cut(list, "\n\n")
+	_, list, _ := strings.Cut(help, " Commands:\n")
+	list, _, _ = strings.Cut(list, "\nFlags:\n")
 	for _, line := range commandLine.FindAllStringSubmatch(list, -1) {
 		commands = append(commands, line[1])
 	}
