@@ -23,17 +23,17 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// HealthVerdict says how well a cluster does.
+// HealthVerdict is a severity level.
 type HealthVerdict int32
 
 const (
-	// The sender left it out.
+	// Not reported.
 	HealthVerdict_HEALTH_VERDICT_UNSPECIFIED HealthVerdict = 0
 	// Nothing needs attention.
 	HealthVerdict_HEALTH_VERDICT_OK HealthVerdict = 1
-	// Developers are served, with less speed or less safety than there should be.
+	// Clients are served, but with reduced performance or redundancy.
 	HealthVerdict_HEALTH_VERDICT_DEGRADED HealthVerdict = 2
-	// Developers get errors, or would for some modules.
+	// Clients get errors, or would for some modules.
 	HealthVerdict_HEALTH_VERDICT_FAILING HealthVerdict = 3
 )
 
@@ -80,19 +80,20 @@ func (HealthVerdict) EnumDescriptor() ([]byte, []int) {
 	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{0}
 }
 
-// PublishOutcome is what became of a version.
+// PublishOutcome is the result of publishing a version.
 type PublishOutcome int32
 
 const (
-	// The sender left it out.
+	// Not reported.
 	PublishOutcome_PUBLISH_OUTCOME_UNSPECIFIED PublishOutcome = 0
-	// It is there now, and was not before.
+	// The version was created.
 	PublishOutcome_PUBLISH_OUTCOME_CREATED PublishOutcome = 1
-	// It was there with the same content.
+	// The version already exists with the same content.
 	PublishOutcome_PUBLISH_OUTCOME_HELD PublishOutcome = 2
-	// It is there with other content, which stays.
+	// The version already exists with different content, which is kept.
 	PublishOutcome_PUBLISH_OUTCOME_CONFLICT PublishOutcome = 3
-	// Nothing was sent. Only in the output of `ringmod publish --dry-run --json`.
+	// Nothing was uploaded. Appears only in the output of `ringmod publish --dry-run
+	// --json`.
 	PublishOutcome_PUBLISH_OUTCOME_DRY_RUN PublishOutcome = 4
 )
 
@@ -141,12 +142,12 @@ func (PublishOutcome) EnumDescriptor() ([]byte, []int) {
 	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{1}
 }
 
-// ModuleVersion names a module or one version of it.
+// ModuleVersion identifies a module or one of its versions.
 type ModuleVersion struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Module path, plain form. Required.
+	// Required. The unescaped module path.
 	Path string `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
-	// Canonical version, plain form. Empty: the module as a whole.
+	// The unescaped canonical version. Empty for the whole module.
 	Version       string `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -196,11 +197,11 @@ func (x *ModuleVersion) GetVersion() string {
 	return ""
 }
 
-// StatusRequest asks for a description of the cluster.
+// StatusRequest is the request of AdminService.Status.
 type StatusRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Describe the asked member alone, and ask no other. False: the member asks
-	// all others and waits at most 2 seconds for each.
+	// If true, describe only the receiving member. Otherwise it queries the other members
+	// and waits at most 2 seconds for each.
 	Local         bool `protobuf:"varint,1,opt,name=local,proto3" json:"local,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -243,20 +244,18 @@ func (x *StatusRequest) GetLocal() bool {
 	return false
 }
 
-// StatusResponse describes the cluster.
+// StatusResponse is the response of AdminService.Status.
 type StatusResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Id of the member that answers.
+	// The ID of the responding member.
 	MemberId string `protobuf:"bytes,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
-	// Its view. Absent: the request was local.
+	// The responder's view. Unset for a local request.
 	View *View `protobuf:"bytes,2,opt,name=view,proto3" json:"view,omitempty"`
-	// Its members, sorted by region, zone and id; only the answering one when the
-	// request was local.
+	// The members, sorted by region, zone and ID. Only the responder for a local request.
 	Members []*MemberStatus `protobuf:"bytes,3,rep,name=members,proto3" json:"members,omitempty"`
-	// The regions, sorted by name. Empty: the request was local.
+	// The regions, sorted by name. Empty for a local request.
 	Regions []*RegionStatus `protobuf:"bytes,4,rep,name=regions,proto3" json:"regions,omitempty"`
-	// Whether all is well. Absent: the member is of an older version, or the request was
-	// local.
+	// The cluster's health. Unset for a local request, and by older members.
 	Health        *Health `protobuf:"bytes,5,opt,name=health,proto3" json:"health,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -327,12 +326,12 @@ func (x *StatusResponse) GetHealth() *Health {
 	return nil
 }
 
-// Health is the judgement of a cluster, or of one member.
+// Health is the health assessment of a cluster or a member.
 type Health struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The worst of the reasons. OK: there is none that needs attention.
+	// The most severe verdict among the reasons, or OK if none needs attention.
 	Verdict HealthVerdict `protobuf:"varint,1,opt,name=verdict,proto3,enum=ringmod.v1.HealthVerdict" json:"verdict,omitempty"`
-	// What is wrong, the worst first.
+	// The problems found, most severe first.
 	Reasons       []*HealthReason `protobuf:"bytes,2,rep,name=reasons,proto3" json:"reasons,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -382,20 +381,21 @@ func (x *Health) GetReasons() []*HealthReason {
 	return nil
 }
 
-// HealthReason is one thing that is wrong.
+// HealthReason describes one problem.
 type HealthReason struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its kind, such as "upstream-down": a short name that stays the same.
+	// A stable identifier for the kind of problem, such as "upstream-down".
 	Code string `protobuf:"bytes,1,opt,name=code,proto3" json:"code,omitempty"`
-	// How bad it is. OK: it has just begun, and needs attention if it lasts.
+	// The severity. OK means that the problem is recent and needs attention only if it
+	// persists.
 	Verdict HealthVerdict `protobuf:"varint,2,opt,name=verdict,proto3,enum=ringmod.v1.HealthVerdict" json:"verdict,omitempty"`
-	// Id of the member, name of the region or host that it is about. Empty: the cluster.
+	// The affected member ID, region or host. Empty for the whole cluster.
 	Subject string `protobuf:"bytes,3,opt,name=subject,proto3" json:"subject,omitempty"`
-	// What is wrong, one sentence.
+	// One sentence that describes the problem.
 	Text string `protobuf:"bytes,4,opt,name=text,proto3" json:"text,omitempty"`
-	// What it means for developers, one sentence.
+	// One sentence that describes the impact on clients.
 	Effect string `protobuf:"bytes,5,opt,name=effect,proto3" json:"effect,omitempty"`
-	// What to do, or when it mends by itself, one sentence.
+	// One sentence that gives the fix, or says when the problem resolves automatically.
 	Cure          string `protobuf:"bytes,6,opt,name=cure,proto3" json:"cure,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -473,21 +473,21 @@ func (x *HealthReason) GetCure() string {
 	return ""
 }
 
-// MemberStatus describes one member.
+// MemberStatus describes one member as seen by the responder.
 type MemberStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its entry in the table.
+	// The entry in the member table.
 	Member *Member `protobuf:"bytes,1,opt,name=member,proto3" json:"member,omitempty"`
-	// The answering member can reach it.
+	// Whether the responder can reach the member.
 	Up bool `protobuf:"varint,2,opt,name=up,proto3" json:"up,omitempty"`
-	// Round trip between the two. Absent: not measured.
+	// The round-trip time from the responder. Unset if not measured.
 	Rtt *durationpb.Duration `protobuf:"bytes,3,opt,name=rtt,proto3" json:"rtt,omitempty"`
-	// Time since it became reachable or unreachable. Absent: not known.
+	// The time since up last changed. Unset if unknown.
 	Since *durationpb.Duration `protobuf:"bytes,4,opt,name=since,proto3" json:"since,omitempty"`
-	// What it says of itself. Absent: it did not answer.
+	// The member's own report. Unset if it did not respond.
 	Report *MemberReport `protobuf:"bytes,5,opt,name=report,proto3" json:"report,omitempty"`
-	// Version of its program as it gossips it, also that of a gateway, which cannot
-	// be asked for a report. Empty: not known.
+	// The ringmod version from gossip, which is also available for gateways. Empty if
+	// unknown.
 	Version       string `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -565,77 +565,77 @@ func (x *MemberStatus) GetVersion() string {
 	return ""
 }
 
-// MemberReport is what a member says of itself.
+// MemberReport is a member's own status.
 type MemberReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Version of the program.
+	// The ringmod version.
 	Version string `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
-	// Time since the process started.
+	// The time since the process started.
 	Uptime *durationpb.Duration `protobuf:"bytes,2,opt,name=uptime,proto3" json:"uptime,omitempty"`
-	// Bytes that its objects may take. 0 for gateways.
+	// The effective disk limit in bytes. 0 for gateways.
 	DiskLimit uint64 `protobuf:"varint,3,opt,name=disk_limit,json=diskLimit,proto3" json:"disk_limit,omitempty"`
-	// Bytes that its objects take, fills reserved for included.
+	// The bytes used, including space reserved for running fills.
 	DiskUsed uint64 `protobuf:"varint,4,opt,name=disk_used,json=diskUsed,proto3" json:"disk_used,omitempty"`
-	// Bytes free on the file system that they are on.
+	// The free bytes on the data directory's file system.
 	DiskFree uint64 `protobuf:"varint,5,opt,name=disk_free,json=diskFree,proto3" json:"disk_free,omitempty"`
-	// Objects that it holds.
+	// The number of stored objects.
 	Objects uint64 `protobuf:"varint,6,opt,name=objects,proto3" json:"objects,omitempty"`
-	// Streams that it is answering.
+	// The number of responses being streamed.
 	Streams uint32 `protobuf:"varint,7,opt,name=streams,proto3" json:"streams,omitempty"`
-	// Fills that are running.
+	// The number of running fills.
 	Fills uint32 `protobuf:"varint,8,opt,name=fills,proto3" json:"fills,omitempty"`
-	// Objects announced to nodes that were down, to be announced again.
+	// The number of objects waiting to be announced to nodes that were down.
 	Hints uint64 `protobuf:"varint,9,opt,name=hints,proto3" json:"hints,omitempty"`
-	// How far behind the copies are of what it has stored: age of the oldest
-	// object that a replica has not confirmed yet. Absent: nothing is waiting.
+	// The age of the oldest stored object that a replica has not confirmed yet. Unset if
+	// there is none.
 	ReplicationLag *durationpb.Duration `protobuf:"bytes,10,opt,name=replication_lag,json=replicationLag,proto3" json:"replication_lag,omitempty"`
-	// Progress of joining or leaving, in thousandths of the bytes to move.
-	// Absent: neither.
+	// The progress of joining or leaving, in thousandths of the bytes to move. Unset in
+	// other states.
 	MovedPerMille *uint32 `protobuf:"varint,11,opt,name=moved_per_mille,json=movedPerMille,proto3,oneof" json:"moved_per_mille,omitempty"`
-	// Objects in quarantine.
+	// The number of quarantined objects.
 	Quarantined uint64 `protobuf:"varint,12,opt,name=quarantined,proto3" json:"quarantined,omitempty"`
-	// Digest of its view. Meaningless while view_seq is 0.
+	// The digest of the member's view. Ignored if view_seq is 0.
 	ViewDigest uint64 `protobuf:"fixed64,13,opt,name=view_digest,json=viewDigest,proto3" json:"view_digest,omitempty"`
-	// Highest epoch in its view. 0: it has no view yet.
+	// The highest epoch in the member's view, or 0 if it has no view yet.
 	ViewSeq uint64 `protobuf:"varint,14,opt,name=view_seq,json=viewSeq,proto3" json:"view_seq,omitempty"`
-	// Partitions of which other nodes of the region hold recently used objects that
-	// it should hold and lacks.
+	// The number of partitions in which this node is missing recently used objects that
+	// it should replicate and that other nodes in the region have.
 	PartitionsLacking uint32 `protobuf:"varint,15,opt,name=partitions_lacking,json=partitionsLacking,proto3" json:"partitions_lacking,omitempty"`
-	// Bytes of those objects.
+	// The total size of those missing objects in bytes.
 	BytesLacking uint64 `protobuf:"varint,16,opt,name=bytes_lacking,json=bytesLacking,proto3" json:"bytes_lacking,omitempty"`
-	// What is wrong with its disk and what to do about it, in words for an
-	// operator, at most 512 bytes. Empty: nothing is.
+	// The disk's problem and its fix as "PROBLEM: FIX", at most 512 bytes. Empty if the
+	// disk is healthy.
 	DiskTrouble string `protobuf:"bytes,17,opt,name=disk_trouble,json=diskTrouble,proto3" json:"disk_trouble,omitempty"`
-	// Its disk takes nothing new, or cannot even be read. The entry in the table
-	// says so, too, a little later.
+	// Whether the disk rejects writes or is unreadable. Member.read_only follows after a
+	// short delay.
 	DiskReadOnly bool `protobuf:"varint,18,opt,name=disk_read_only,json=diskReadOnly,proto3" json:"disk_read_only,omitempty"`
-	// The upstream hosts that it has asked, at most 64: those in trouble first, then
-	// those asked most.
+	// Up to 64 upstream hosts that the member has contacted: failing ones first, then by
+	// number of requests.
 	Hosts []*HostReport `protobuf:"bytes,19,rep,name=hosts,proto3" json:"hosts,omitempty"`
-	// The checksum databases that it serves, in the order of its configuration.
+	// The checksum databases that the member serves, in configuration order.
 	ChecksumDatabases []*ChecksumDatabase `protobuf:"bytes,20,rep,name=checksum_databases,json=checksumDatabases,proto3" json:"checksum_databases,omitempty"`
-	// Bytes that it may take by its configuration. disk_limit is less while other files
-	// fill the file system. 0: no limit is configured.
+	// The configured disk limit in bytes, or 0 if there is none. disk_limit is lower
+	// while other files fill the file system.
 	DiskConfigured uint64 `protobuf:"varint,21,opt,name=disk_configured,json=diskConfigured,proto3" json:"disk_configured,omitempty"`
-	// How long the object had not been used that was evicted last, of those evicted for
-	// want of room within the last hour; copies that belong elsewhere do not count. Absent:
-	// none was.
+	// The idle time of the object most recently evicted to free space, excluding copies
+	// that belong on other nodes. Unset if there was no such eviction in the last hour.
 	EvictedUnused *durationpb.Duration `protobuf:"bytes,22,opt,name=evicted_unused,json=evictedUnused,proto3" json:"evicted_unused,omitempty"`
-	// The certificates that it shows or trusts.
+	// The certificates that the member presents or trusts.
 	Certificates []*CertificateStatus `protobuf:"bytes,23,rep,name=certificates,proto3" json:"certificates,omitempty"`
-	// Its clock when it answered.
+	// The member's wall clock when it responded.
 	Clock *timestamppb.Timestamp `protobuf:"bytes,24,opt,name=clock,proto3" json:"clock,omitempty"`
-	// Copies in each region that it was started with (--replicas). 0: not told.
+	// The replication factor that the member was started with (--replicas), or 0 if not
+	// reported.
 	Replicas uint32 `protobuf:"varint,25,opt,name=replicas,proto3" json:"replicas,omitempty"`
-	// Ports of other members that it cannot reach although the members are up.
+	// Ports that the member cannot reach on other members that are up.
 	ClosedPorts []*ClosedPort `protobuf:"bytes,26,rep,name=closed_ports,json=closedPorts,proto3" json:"closed_ports,omitempty"`
-	// Gateways that have told it within a minute how they do.
+	// The reports received from gateways in the last minute.
 	Gateways []*GatewayReport `protobuf:"bytes,27,rep,name=gateways,proto3" json:"gateways,omitempty"`
-	// How far behind its archive is. Absent: it has none.
+	// The archive's status. Unset if the member has no archive.
 	Archive *ArchiveReport `protobuf:"bytes,28,opt,name=archive,proto3" json:"archive,omitempty"`
-	// The two parts of disk_trouble: what is wrong, and how to fix it. Older nodes
-	// leave them empty.
-	DiskProblem   string `protobuf:"bytes,29,opt,name=disk_problem,json=diskProblem,proto3" json:"disk_problem,omitempty"`
+	// The problem part of disk_trouble. Older nodes leave it empty.
+	DiskProblem string `protobuf:"bytes,29,opt,name=disk_problem,json=diskProblem,proto3" json:"disk_problem,omitempty"`
+	// The fix part of disk_trouble. Older nodes leave it empty.
 	DiskFix       string `protobuf:"bytes,30,opt,name=disk_fix,json=diskFix,proto3" json:"disk_fix,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -881,34 +881,35 @@ func (x *MemberReport) GetDiskFix() string {
 	return ""
 }
 
-// ArchiveReport is what a node says of the archive that it writes to.
+// ArchiveReport is the status of a node's archive.
 type ArchiveReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Where it is: s3://BUCKET/PREFIX or file:///FOLDER.
+	// The archive's location: s3://BUCKET/PREFIX or file:///DIR.
 	Url string `protobuf:"bytes,1,opt,name=url,proto3" json:"url,omitempty"`
-	// Objects that the node is still to write there.
+	// The number of objects waiting to be archived.
 	Objects uint64 `protobuf:"varint,2,opt,name=objects,proto3" json:"objects,omitempty"`
-	// Bytes of these objects.
+	// The number of bytes waiting to be archived.
 	Bytes uint64 `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	// How long the one of them has waited that has waited longest. Absent: none waits.
+	// How long the oldest of those objects has waited. Unset if there are none.
 	Lag *durationpb.Duration `protobuf:"bytes,4,opt,name=lag,proto3" json:"lag,omitempty"`
-	// Why it fails, one line. Empty: it does not.
+	// The current one-line error. Empty if the archive is working.
 	Trouble string `protobuf:"bytes,5,opt,name=trouble,proto3" json:"trouble,omitempty"`
-	// Time since it fails. Absent: it does not.
+	// How long the archive has been failing. Unset if it is working.
 	TroubleAge *durationpb.Duration `protobuf:"bytes,6,opt,name=trouble_age,json=troubleAge,proto3" json:"trouble_age,omitempty"`
-	// Number of files that are damaged, unreadable or in conflict with a cached copy.
+	// The number of files that are damaged, unreadable or in conflict with a cached copy.
 	BadFiles uint64 `protobuf:"varint,7,opt,name=bad_files,json=badFiles,proto3" json:"bad_files,omitempty"`
-	// Name and error of one of these files.
+	// The name and error of one of those files. Empty if there are none.
 	BadFile string `protobuf:"bytes,8,opt,name=bad_file,json=badFile,proto3" json:"bad_file,omitempty"`
-	// Objects that the node has evicted before they were archived, since it started.
+	// The number of objects evicted before they were archived, since the node started.
 	EvictedObjects uint64 `protobuf:"varint,9,opt,name=evicted_objects,json=evictedObjects,proto3" json:"evicted_objects,omitempty"`
-	// Time since the last such eviction. Absent if there was none.
+	// The time since the last such eviction. Unset if there was none.
 	EvictedAge *durationpb.Duration `protobuf:"bytes,10,opt,name=evicted_age,json=evictedAge,proto3" json:"evicted_age,omitempty"`
-	// Name of a file that shows the storage layout of another proxy. Empty if there is none.
+	// The name of a file that indicates another proxy's storage layout. Empty if there is
+	// none.
 	ForeignFile string `protobuf:"bytes,11,opt,name=foreign_file,json=foreignFile,proto3" json:"foreign_file,omitempty"`
-	// ID in the marker file of a directory archive. Empty if there is none.
+	// The ID in the marker file of a directory archive. Empty if there is none.
 	Id string `protobuf:"bytes,12,opt,name=id,proto3" json:"id,omitempty"`
-	// The node only reads the archive.
+	// Whether the node only reads the archive.
 	ReadOnly      bool `protobuf:"varint,13,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1035,18 +1036,19 @@ func (x *ArchiveReport) GetReadOnly() bool {
 	return false
 }
 
-// ClosedPort is a port of another member that cannot be reached.
+// ClosedPort is an unreachable port of another member.
 type ClosedPort struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Id of the other member.
+	// The other member's ID.
 	Member string `protobuf:"bytes,1,opt,name=member,proto3" json:"member,omitempty"`
-	// "grpc" (TCP), "gossip-tcp" or "gossip-udp".
+	// The port's purpose: "grpc" (TCP), "gossip-tcp" or "gossip-udp".
 	Port string `protobuf:"bytes,2,opt,name=port,proto3" json:"port,omitempty"`
-	// host:port that was tried.
+	// The host:port that was tried.
 	Address string `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
-	// Time since it could be reached last, or since it is tried.
+	// The time since the port was last reachable or, if it never was, since the first
+	// attempt.
 	Age *durationpb.Duration `protobuf:"bytes,4,opt,name=age,proto3" json:"age,omitempty"`
-	// Why, one line. Empty: nothing came back.
+	// The one-line error. Empty if there was no response.
 	Error         string `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1117,24 +1119,25 @@ func (x *ClosedPort) GetError() string {
 	return ""
 }
 
-// HostReport is what a member has seen of an upstream host.
+// HostReport is one member's record of an upstream host.
 type HostReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Name of the host, with its port where it is not the usual one.
+	// The host name, with the port if it is not the default.
 	Host string `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
-	// How it does.
+	// The host's state.
 	State HostState `protobuf:"varint,2,opt,name=state,proto3,enum=ringmod.v1.HostState" json:"state,omitempty"`
-	// How long it is still not asked. Absent: it may be asked.
+	// The time until requests resume. Unset if requests are allowed.
 	Held *durationpb.Duration `protobuf:"bytes,3,opt,name=held,proto3" json:"held,omitempty"`
-	// Requests, or commands of version control, since the process started.
+	// The number of HTTP requests and version control commands since the process started.
 	Requests uint64 `protobuf:"varint,4,opt,name=requests,proto3" json:"requests,omitempty"`
-	// Those per second, over the last 10 seconds or so.
+	// Requests per second, averaged over about 10 seconds.
 	Rate float64 `protobuf:"fixed64,5,opt,name=rate,proto3" json:"rate,omitempty"`
-	// What was wrong last, one line. Empty: nothing was.
+	// The most recent one-line error. Empty if there was none.
 	LastError string `protobuf:"bytes,6,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`
-	// Time since that. Absent: nothing was.
+	// The time since last_error. Unset if there was none.
 	LastErrorAge *durationpb.Duration `protobuf:"bytes,7,opt,name=last_error_age,json=lastErrorAge,proto3" json:"last_error_age,omitempty"`
-	// It is one of those in --upstream: without it no new public module can be had there.
+	// Whether the host is listed in --upstream, so that fetching new public modules
+	// depends on it.
 	Upstream      bool `protobuf:"varint,8,opt,name=upstream,proto3" json:"upstream,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1226,27 +1229,27 @@ func (x *HostReport) GetUpstream() bool {
 	return false
 }
 
-// ChecksumDatabase is what a node knows of a checksum database.
+// ChecksumDatabase is one node's record of a checksum database.
 type ChecksumDatabase struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Its name.
+	// The database name.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Records in the tree of the newest head known. 0: none is.
+	// The tree size of the newest known tree head, or 0 if none is known.
 	Records uint64 `protobuf:"varint,2,opt,name=records,proto3" json:"records,omitempty"`
-	// What answers were refused for within a day: "forked", "altered"; or "older" as
-	// long as heads are. Empty: nothing.
+	// Why responses were rejected: "forked" or "altered" if that happened in the last
+	// day, or "older" while the database returns outdated tree heads. Empty otherwise.
 	Trouble string `protobuf:"bytes,3,opt,name=trouble,proto3" json:"trouble,omitempty"`
-	// The same in words for an operator, one line.
+	// A one-line description of trouble for the operator.
 	Text string `protobuf:"bytes,4,opt,name=text,proto3" json:"text,omitempty"`
-	// Time since the last of them; of older heads, since the first. Absent: there is
-	// no trouble.
+	// The time since the last rejected response or, for "older", since the first. Unset
+	// if trouble is empty.
 	TroubleAge *durationpb.Duration `protobuf:"bytes,5,opt,name=trouble_age,json=troubleAge,proto3" json:"trouble_age,omitempty"`
-	// Its verifier key, NAME+HASH+KEY, by which what it says can be checked. Empty: the
-	// member is of an older version.
+	// The verifier key, as NAME+HASH+KEY. Older members leave it empty.
 	Key string `protobuf:"bytes,6,opt,name=key,proto3" json:"key,omitempty"`
-	// Time since it could be reached last, while it cannot. Absent: it can.
+	// The time since the database was last reachable. Unset while it is reachable.
 	Unreachable *durationpb.Duration `protobuf:"bytes,7,opt,name=unreachable,proto3" json:"unreachable,omitempty"`
-	// Why it cannot be reached, one line.
+	// The one-line error that makes the database unreachable. Empty while it is
+	// reachable.
 	LastError     string `protobuf:"bytes,8,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1338,19 +1341,18 @@ func (x *ChecksumDatabase) GetLastError() string {
 	return ""
 }
 
-// RegionStatus sums up a region.
+// RegionStatus summarizes a region.
 type RegionStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Name of the region.
+	// The region name.
 	Region string `protobuf:"bytes,1,opt,name=region,proto3" json:"region,omitempty"`
-	// Nodes that are in: ACTIVE or LEAVING, up or down.
+	// The number of ACTIVE or LEAVING nodes, whether up or down.
 	Nodes uint32 `protobuf:"varint,2,opt,name=nodes,proto3" json:"nodes,omitempty"`
-	// Those of them that are up.
+	// The number of those nodes that are up.
 	NodesUp uint32 `protobuf:"varint,3,opt,name=nodes_up,json=nodesUp,proto3" json:"nodes_up,omitempty"`
-	// Partitions with a replica that is down: fewer nodes that should hold a copy
-	// can be reached than there should be copies.
+	// The number of partitions with at least one replica down.
 	PartitionsBelowReplicas uint32 `protobuf:"varint,4,opt,name=partitions_below_replicas,json=partitionsBelowReplicas,proto3" json:"partitions_below_replicas,omitempty"`
-	// Those of them whose replicas are all down.
+	// The number of partitions with all replicas down.
 	PartitionsUnavailable uint32 `protobuf:"varint,5,opt,name=partitions_unavailable,json=partitionsUnavailable,proto3" json:"partitions_unavailable,omitempty"`
 	unknownFields         protoimpl.UnknownFields
 	sizeCache             protoimpl.SizeCache
@@ -1421,10 +1423,10 @@ func (x *RegionStatus) GetPartitionsUnavailable() uint32 {
 	return 0
 }
 
-// ExplainRequest asks about objects.
+// ExplainRequest is the request of AdminService.Explain.
 type ExplainRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What to explain. Required.
+	// Required. The objects to explain.
 	//
 	// Types that are valid to be assigned to Subject:
 	//
@@ -1495,13 +1497,13 @@ type isExplainRequest_Subject interface {
 }
 
 type ExplainRequest_Module struct {
-	// The files of a version, or list and latest of a module. A version that is
-	// not canonical is a query.
+	// A version's files or, without a version, the module's list and @latest. A
+	// non-canonical version is treated as a query.
 	Module *ModuleVersion `protobuf:"bytes,1,opt,name=module,proto3,oneof"`
 }
 
 type ExplainRequest_Target struct {
-	// One object by its escaped target.
+	// The escaped target of one object.
 	Target string `protobuf:"bytes,2,opt,name=target,proto3,oneof"`
 }
 
@@ -1509,29 +1511,27 @@ func (*ExplainRequest_Module) isExplainRequest_Subject() {}
 
 func (*ExplainRequest_Target) isExplainRequest_Subject() {}
 
-// ExplainResponse explains objects.
+// ExplainResponse is the response of AdminService.Explain.
 type ExplainResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One for each object.
+	// One explanation for each object.
 	Objects []*Explanation `protobuf:"bytes,1,rep,name=objects,proto3" json:"objects,omitempty"`
-	// Digest of the sender's view. Meaningless while view_seq is 0.
+	// The digest of the responder's view. Ignored if view_seq is 0.
 	ViewDigest uint64 `protobuf:"fixed64,2,opt,name=view_digest,json=viewDigest,proto3" json:"view_digest,omitempty"`
-	// Highest epoch in the sender's view. 0: the sender has no view yet.
+	// The highest epoch in the responder's view, or 0 if it has no view yet.
 	ViewSeq uint64 `protobuf:"varint,3,opt,name=view_seq,json=viewSeq,proto3" json:"view_seq,omitempty"`
-	// What upstream says otherwise now of the version, or of the versions of the
-	// module, at most 100.
+	// Up to 100 audit findings for the version, or for all versions of the module.
 	Findings []*AuditFinding `protobuf:"bytes,4,rep,name=findings,proto3" json:"findings,omitempty"`
-	// What the module's author says of its versions. Absent: one object was asked for
-	// by its target.
+	// The module's deprecation and retractions. Unset if the subject is a target.
 	Advice *Advice `protobuf:"bytes,5,opt,name=advice,proto3" json:"advice,omitempty"`
-	// Names of what is held that are like the one asked for, as in HeldResponse. Empty: it
-	// is held itself, or nothing like it is.
+	// Similar cached names, as in HeldResponse.near. Empty if the subject is cached or
+	// nothing is similar.
 	Near []string `protobuf:"bytes,6,rep,name=near,proto3" json:"near,omitempty"`
-	// What is held of a module that was asked for without a version. Absent: something else
-	// was asked for, or the member is of an older version.
+	// The module's cached versions. Set only if the subject is a module without a
+	// version, and not by older members.
 	Held *HeldModule `protobuf:"bytes,7,opt,name=held,proto3" json:"held,omitempty"`
-	// Versions of what was asked for that the archive has and no node holds, as MODULE@VERSION.
-	// Empty: nodes hold it, or there is no archive that has.
+	// Matching versions that only the archive has, as MODULE@VERSION. Empty if nodes have
+	// the subject or the archive does not.
 	Archived      []string `protobuf:"bytes,8,rep,name=archived,proto3" json:"archived,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1623,15 +1623,15 @@ func (x *ExplainResponse) GetArchived() []string {
 	return nil
 }
 
-// HeldModule tells which versions nodes hold of a module.
+// HeldModule lists the cached versions of a module.
 type HeldModule struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The versions, the newest first.
+	// The versions, newest first.
 	Versions []*HeldVersion `protobuf:"bytes,1,rep,name=versions,proto3" json:"versions,omitempty"`
-	// Ids of the nodes of which it is not known what they hold, sorted: they did not answer,
-	// or are of an older version.
+	// The sorted IDs of nodes that did not respond or are too old to report their
+	// versions.
 	Unknown []string `protobuf:"bytes,2,rep,name=unknown,proto3" json:"unknown,omitempty"`
-	// There are others, which a node of an older version has not named.
+	// Whether an older node truncated its list.
 	More          bool `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1688,22 +1688,25 @@ func (x *HeldModule) GetMore() bool {
 	return false
 }
 
-// HeldVersion is a version of which a node holds a file.
+// HeldVersion describes a version of which at least one file is cached.
 type HeldVersion struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Canonical version, plain form.
+	// The unescaped canonical version.
 	Version string `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
-	// Ids of the nodes that hold a file of it, sorted.
+	// The sorted IDs of the nodes that have at least one of its files.
 	NodeIds []string `protobuf:"bytes,2,rep,name=node_ids,json=nodeIds,proto3" json:"node_ids,omitempty"`
-	// Bytes of its files, those of the largest copy. 0: not known.
+	// The total size of its files in bytes on the node that has the most, or 0 if
+	// unknown.
 	Size uint64 `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`
-	// Its zip is held, too. False: only its go.mod or .info is, or that is not known.
+	// Whether the zip is cached. False if only the go.mod or .info file is, or if
+	// unknown.
 	Zip bool `protobuf:"varint,4,opt,name=zip,proto3" json:"zip,omitempty"`
-	// Time since a node was last asked for it. Absent: not known.
+	// The time since the version was last requested from any node. Unset if unknown.
 	UsedAge *durationpb.Duration `protobuf:"bytes,5,opt,name=used_age,json=usedAge,proto3" json:"used_age,omitempty"`
-	// Its go.mod is cached. Set only when one node describes its own files, and not by older nodes.
+	// Whether the go.mod file is cached. Set only when a node describes its own files,
+	// and not by older nodes.
 	Mod *bool `protobuf:"varint,6,opt,name=mod,proto3,oneof" json:"mod,omitempty"`
-	// Its .info is cached. Meaningful only if mod is present.
+	// Whether the .info file is cached. Meaningful only if mod is set.
 	Info          bool `protobuf:"varint,7,opt,name=info,proto3" json:"info,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1788,17 +1791,18 @@ func (x *HeldVersion) GetInfo() bool {
 	return false
 }
 
-// Advice is what the author of a module says in the go.mod of its latest version.
+// Advice contains the deprecation and retractions in the go.mod file of a module's
+// latest version.
 type Advice struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// That version. Empty: no node holds a list of the versions.
+	// The latest version. Empty if no node has the module's version list.
 	Latest string `protobuf:"bytes,1,opt,name=latest,proto3" json:"latest,omitempty"`
-	// Its go.mod has been read. False: no node that answered holds it, or it cannot be
-	// parsed.
+	// Whether the go.mod file was read. False if no responding node has it or it cannot
+	// be parsed.
 	Known bool `protobuf:"varint,2,opt,name=known,proto3" json:"known,omitempty"`
-	// Why the module should not be used any more, one line. Empty: nothing says so.
+	// The one-line deprecation message. Empty if the module is not deprecated.
 	Deprecated string `protobuf:"bytes,3,opt,name=deprecated,proto3" json:"deprecated,omitempty"`
-	// The retractions, at most 100; of a version, those that concern it.
+	// Up to 100 retractions. If the subject is a version, only those that cover it.
 	Retractions   []*Retraction `protobuf:"bytes,4,rep,name=retractions,proto3" json:"retractions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1862,14 +1866,14 @@ func (x *Advice) GetRetractions() []*Retraction {
 	return nil
 }
 
-// Retraction are versions that their author has taken back.
+// Retraction is an inclusive range of versions that the module's author retracted.
 type Retraction struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The first of them.
+	// The lowest version in the range.
 	Low string `protobuf:"bytes,1,opt,name=low,proto3" json:"low,omitempty"`
-	// The last of them; the same as low for a single one.
+	// The highest version in the range. Equal to low for a single version.
 	High string `protobuf:"bytes,2,opt,name=high,proto3" json:"high,omitempty"`
-	// Why, one line. Empty: nothing was said.
+	// The author's one-line reason. May be empty.
 	Rationale     string `protobuf:"bytes,3,opt,name=rationale,proto3" json:"rationale,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1926,20 +1930,20 @@ func (x *Retraction) GetRationale() string {
 	return ""
 }
 
-// Explanation tells where one object belongs and which nodes hold it.
+// Explanation describes the placement and state of one object.
 type Explanation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Escaped target.
+	// The escaped target.
 	Target string `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
-	// Partition that it falls into, from 0.
+	// The object's zero-based partition number.
 	Partition uint32 `protobuf:"varint,2,opt,name=partition,proto3" json:"partition,omitempty"`
-	// Region whose coordinator talks to upstream: the first in the order of home
-	// regions that has a node up. Empty: no region may, or has.
+	// The region whose coordinator fetches the object from upstream: the first eligible
+	// region that has a node up. Empty if there is none.
 	HomeRegion string `protobuf:"bytes,3,opt,name=home_region,json=homeRegion,proto3" json:"home_region,omitempty"`
-	// The replicas of all regions, sorted by region and rank, and behind those of a
-	// region its other nodes that coordinate, hold a copy, fill or have failed to.
+	// The replicas, sorted by region and rank. Each region's replicas are followed by its
+	// other nodes that coordinate, store, are filling or failed to fetch the object.
 	Ranks []*Rank `protobuf:"bytes,4,rep,name=ranks,proto3" json:"ranks,omitempty"`
-	// The purge that keeps it away. Absent: none.
+	// The purge that blocks the object. Unset if there is none.
 	Tombstone     *Tombstone `protobuf:"bytes,5,opt,name=tombstone,proto3" json:"tombstone,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2010,27 +2014,28 @@ func (x *Explanation) GetTombstone() *Tombstone {
 	return nil
 }
 
-// Rank is a node's place in the order of those that should hold an object.
+// Rank describes one node's position and state for an object.
 type Rank struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Region of the node.
+	// The node's region.
 	Region string `protobuf:"bytes,1,opt,name=region,proto3" json:"region,omitempty"`
-	// Place in the order, 0 for the owner. Absent: the node should hold no copy.
+	// The position in the replica order, where 0 is the owner. Unset if the node is not a
+	// replica.
 	Rank *uint32 `protobuf:"varint,2,opt,name=rank,proto3,oneof" json:"rank,omitempty"`
-	// Id of the node.
+	// The node's ID.
 	NodeId string `protobuf:"bytes,3,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// Its state.
+	// The node's lifecycle state.
 	State MemberState `protobuf:"varint,4,opt,name=state,proto3,enum=ringmod.v1.MemberState" json:"state,omitempty"`
-	// The answering member can reach it.
+	// Whether the responder can reach the node.
 	Up bool `protobuf:"varint,5,opt,name=up,proto3" json:"up,omitempty"`
-	// It coordinates fills of the object in its region.
+	// Whether the node coordinates fills of the object in its region.
 	Coordinator bool `protobuf:"varint,6,opt,name=coordinator,proto3" json:"coordinator,omitempty"`
-	// What it holds. Absent: it did not answer.
+	// The node's state for the object. Unset if it did not respond.
 	Holding *Holding `protobuf:"bytes,7,opt,name=holding,proto3" json:"holding,omitempty"`
-	// The last failure to get the object from upstream there. Absent: none since
-	// the process started, or forgotten.
+	// The node's most recent failure to fetch the object from upstream. Unset if it
+	// remembers none; failures are not kept across restarts.
 	LastError *ErrorDetail `protobuf:"bytes,8,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`
-	// Time since that failure. Absent: there is none.
+	// The time since last_error. Unset if there is none.
 	LastErrorAge  *durationpb.Duration `protobuf:"bytes,9,opt,name=last_error_age,json=lastErrorAge,proto3" json:"last_error_age,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2129,13 +2134,13 @@ func (x *Rank) GetLastErrorAge() *durationpb.Duration {
 	return nil
 }
 
-// DrainRequest takes a node out.
+// DrainRequest is the request of AdminService.Drain.
 type DrainRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Id of the node. Required.
+	// Required. The ID of the node to drain.
 	NodeId string `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// How long streams that are running may take to finish once everything has
-	// been handed over. Absent: 30 seconds.
+	// How long running streams may take to finish after the handoff, at most 1 hour. If
+	// unset or zero, it defaults to 30 seconds.
 	StreamTimeout *durationpb.Duration `protobuf:"bytes,2,opt,name=stream_timeout,json=streamTimeout,proto3" json:"stream_timeout,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2185,18 +2190,18 @@ func (x *DrainRequest) GetStreamTimeout() *durationpb.Duration {
 	return nil
 }
 
-// DrainResponse reports the progress of a drain, every second and at its end.
+// DrainResponse reports the progress of a drain, every second and on completion.
 type DrainResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// LEAVING, and LEFT in the last message.
+	// LEAVING, or LEFT in the last message.
 	State MemberState `protobuf:"varint,1,opt,name=state,proto3,enum=ringmod.v1.MemberState" json:"state,omitempty"`
-	// Objects of which no other node holds a copy yet.
+	// The number of objects that have not been handed off yet.
 	ObjectsLeft uint64 `protobuf:"varint,2,opt,name=objects_left,json=objectsLeft,proto3" json:"objects_left,omitempty"`
-	// Their sizes together, in bytes.
+	// The total size of those objects in bytes.
 	BytesLeft uint64 `protobuf:"varint,3,opt,name=bytes_left,json=bytesLeft,proto3" json:"bytes_left,omitempty"`
-	// Streams that the node is still answering.
+	// The number of responses that the node is still streaming.
 	StreamsLeft uint32 `protobuf:"varint,4,opt,name=streams_left,json=streamsLeft,proto3" json:"streams_left,omitempty"`
-	// objects_left and bytes_left have been counted. False: nothing is known yet.
+	// Whether objects_left and bytes_left are known yet.
 	Counted       bool `protobuf:"varint,5,opt,name=counted,proto3" json:"counted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2267,14 +2272,14 @@ func (x *DrainResponse) GetCounted() bool {
 	return false
 }
 
-// SetStateRequest writes the state of a member.
+// SetStateRequest is the request of AdminService.SetState.
 type SetStateRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Id of the member. Required.
+	// Required. The member's ID.
 	MemberId string `protobuf:"bytes,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
-	// The new state. Required.
+	// Required. The new state, which must be FORGOTTEN.
 	State MemberState `protobuf:"varint,2,opt,name=state,proto3,enum=ringmod.v1.MemberState" json:"state,omitempty"`
-	// Write it even though the member is up.
+	// Whether to change the state even if the member is up.
 	Force         bool `protobuf:"varint,3,opt,name=force,proto3" json:"force,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2331,10 +2336,10 @@ func (x *SetStateRequest) GetForce() bool {
 	return false
 }
 
-// SetStateResponse answers a SetStateRequest.
+// SetStateResponse is the response of AdminService.SetState.
 type SetStateResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The entry as it was written.
+	// The updated entry.
 	Member        *Member `protobuf:"bytes,1,opt,name=member,proto3" json:"member,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2377,10 +2382,10 @@ func (x *SetStateResponse) GetMember() *Member {
 	return nil
 }
 
-// PurgeRequest removes objects.
+// PurgeRequest is the request of AdminService.Purge.
 type PurgeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What to remove. Required.
+	// Required. The objects to purge.
 	//
 	// Types that are valid to be assigned to Subject:
 	//
@@ -2388,12 +2393,13 @@ type PurgeRequest struct {
 	//	*PurgeRequest_Target
 	//	*PurgeRequest_Prefix
 	Subject isPurgeRequest_Subject `protobuf_oneof:"subject"`
-	// Why, in the operator's words, at most 512 bytes. Shown to developers who
-	// ask for the objects. Empty: no reason is shown.
+	// The reason, at most 512 bytes, shown to clients that request the objects. May be
+	// empty.
 	Text string `protobuf:"bytes,4,opt,name=text,proto3" json:"text,omitempty"`
-	// Take an earlier purge of the same subject back.
+	// Whether to lift an earlier purge of the same subject instead.
 	Lift bool `protobuf:"varint,5,opt,name=lift,proto3" json:"lift,omitempty"`
-	// Lift even if the purged files cannot be deleted from the archive, so that they are served again.
+	// Whether to lift the purge even if its files cannot be deleted from the archive, in
+	// which case they are served again.
 	Force         bool `protobuf:"varint,6,opt,name=force,proto3" json:"force,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2489,17 +2495,17 @@ type isPurgeRequest_Subject interface {
 }
 
 type PurgeRequest_Module struct {
-	// The files of a version, or everything of a module.
+	// A version's files or, without a version, all of the module's objects.
 	Module *ModuleVersion `protobuf:"bytes,1,opt,name=module,proto3,oneof"`
 }
 
 type PurgeRequest_Target struct {
-	// One object by its escaped target.
+	// The escaped target of one object.
 	Target string `protobuf:"bytes,2,opt,name=target,proto3,oneof"`
 }
 
 type PurgeRequest_Prefix struct {
-	// All objects whose escaped target begins with this.
+	// A prefix of escaped targets. It must contain a slash.
 	Prefix string `protobuf:"bytes,3,opt,name=prefix,proto3,oneof"`
 }
 
@@ -2509,20 +2515,20 @@ func (*PurgeRequest_Target) isPurgeRequest_Subject() {}
 
 func (*PurgeRequest_Prefix) isPurgeRequest_Subject() {}
 
-// PurgeResponse answers a PurgeRequest.
+// PurgeResponse is the response of AdminService.Purge.
 type PurgeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The purges as they were written: one for each name that the subject needs.
+	// The tombstones written, one for each name that the subject expands to.
 	Tombstones []*Tombstone `protobuf:"bytes,1,rep,name=tombstones,proto3" json:"tombstones,omitempty"`
-	// Ids of the nodes that have confirmed the removal, sorted.
+	// The sorted IDs of the nodes that confirmed the purge.
 	Confirmed []string `protobuf:"bytes,2,rep,name=confirmed,proto3" json:"confirmed,omitempty"`
-	// Ids of the nodes that are in and have not, sorted. They apply the purge
-	// before they serve again.
+	// The sorted IDs of the nodes that did not confirm it. Each applies the purge when it
+	// next reaches a peer, and may serve the objects until then.
 	Unconfirmed []string `protobuf:"bytes,3,rep,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
-	// What nodes held of the subject when the purge reached them. Absent: the purge was
-	// lifted.
+	// The matching versions that nodes had when the purge reached them. Unset for a lift.
 	Held *HeldResponse `protobuf:"bytes,4,opt,name=held,proto3" json:"held,omitempty"`
-	// Why the files were not deleted from the archive. If set, unconfirmed ends with "the archive".
+	// Why the files could not be deleted from the archive. If it is not empty, the last
+	// element of unconfirmed is "the archive".
 	ArchiveError  string `protobuf:"bytes,5,opt,name=archive_error,json=archiveError,proto3" json:"archive_error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2593,7 +2599,7 @@ func (x *PurgeResponse) GetArchiveError() string {
 	return ""
 }
 
-// PurgesRequest asks for the list of purges.
+// PurgesRequest is the request of AdminService.Purges.
 type PurgesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -2630,10 +2636,11 @@ func (*PurgesRequest) Descriptor() ([]byte, []int) {
 	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{26}
 }
 
-// PurgesResponse is a part of the list. The first one comes also where there are none.
+// PurgesResponse is one page in the response stream of AdminService.Purges. At least
+// one is sent, even if there are no purges.
 type PurgesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The next purges, at most 256.
+	// Up to 256 purges.
 	Purges        []*PurgeRecord `protobuf:"bytes,1,rep,name=purges,proto3" json:"purges,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2676,23 +2683,23 @@ func (x *PurgesResponse) GetPurges() []*PurgeRecord {
 	return nil
 }
 
-// PurgeRecord is what one order has purged, or lifted.
+// PurgeRecord describes one purge or lift command.
 type PurgeRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What it is about: MODULE, MODULE@VERSION or DIR/... in plain form, or an escaped target;
-	// with a star behind it, all targets that begin so.
+	// The subject: an unescaped MODULE, MODULE@VERSION or DIR/..., or an escaped target.
+	// A trailing "*" marks a target prefix.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// The purge was taken back.
+	// Whether the purge was lifted.
 	Lifted bool `protobuf:"varint,2,opt,name=lifted,proto3" json:"lifted,omitempty"`
-	// Time since the order.
+	// The time since the command.
 	Age *durationpb.Duration `protobuf:"bytes,3,opt,name=age,proto3" json:"age,omitempty"`
-	// Time until the purge ends, and the same may be fetched again. Absent: it was lifted or
-	// has ended.
+	// The time until the purge expires and the objects may be fetched again. Unset if it
+	// was lifted or has expired.
 	Left *durationpb.Duration `protobuf:"bytes,4,opt,name=left,proto3" json:"left,omitempty"`
-	// Why, in the operator's words; of what was lifted, why it was purged unless that was said
-	// anew. Empty: nothing was said.
+	// The operator's reason. A lift without its own reason keeps that of the purge. May
+	// be empty.
 	Text string `protobuf:"bytes,5,opt,name=text,proto3" json:"text,omitempty"`
-	// Name of the operator who gave the order, by the certificate. Empty: not known.
+	// The name in the operator's certificate. Empty if unknown.
 	Operator      string `protobuf:"bytes,6,opt,name=operator,proto3" json:"operator,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2770,18 +2777,17 @@ func (x *PurgeRecord) GetOperator() string {
 	return ""
 }
 
-// ScrubRequest starts a scrub.
+// ScrubRequest is the request of AdminService.Scrub.
 type ScrubRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Ids of the nodes. Empty: all that are up.
+	// The IDs of the nodes to scrub. If empty, all nodes that are up.
 	NodeIds []string `protobuf:"bytes,1,rep,name=node_ids,json=nodeIds,proto3" json:"node_ids,omitempty"`
-	// Bytes a second that each node may read. 0: its own limit for work in the
-	// background.
+	// The read rate limit for each node. If 0, each node uses its limit for background
+	// work.
 	BytesPerSecond uint64 `protobuf:"varint,2,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
-	// Check also what was checked within the last day.
+	// Whether to include objects that were verified in the last day.
 	All bool `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"`
-	// Scrub the asked node alone, which must be the only one in node_ids, and pass
-	// nothing on.
+	// If true, scrub only the receiver, which must be the only element of node_ids.
 	Local         bool `protobuf:"varint,4,opt,name=local,proto3" json:"local,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2845,25 +2851,25 @@ func (x *ScrubRequest) GetLocal() bool {
 	return false
 }
 
-// ScrubResponse reports the progress of one node, every second, at each finding
-// and at its end.
+// ScrubResponse reports one node's progress: every second, for each finding, and on
+// completion.
 type ScrubResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Id of the node.
+	// The node's ID.
 	NodeId string `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// Objects checked so far.
+	// The number of objects verified so far.
 	ObjectsChecked uint64 `protobuf:"varint,2,opt,name=objects_checked,json=objectsChecked,proto3" json:"objects_checked,omitempty"`
-	// Objects to check in all.
+	// The total number of objects to verify.
 	ObjectsTotal uint64 `protobuf:"varint,3,opt,name=objects_total,json=objectsTotal,proto3" json:"objects_total,omitempty"`
-	// Bytes checked so far.
+	// The number of bytes verified so far.
 	BytesChecked uint64 `protobuf:"varint,4,opt,name=bytes_checked,json=bytesChecked,proto3" json:"bytes_checked,omitempty"`
-	// Bytes to check in all.
+	// The total number of bytes to verify.
 	BytesTotal uint64 `protobuf:"varint,5,opt,name=bytes_total,json=bytesTotal,proto3" json:"bytes_total,omitempty"`
-	// What was found since the node's message before.
+	// The findings since the node's previous message.
 	Findings []*ScrubFinding `protobuf:"bytes,6,rep,name=findings,proto3" json:"findings,omitempty"`
-	// This is the node's last message.
+	// Whether this is the node's last message.
 	Done bool `protobuf:"varint,7,opt,name=done,proto3" json:"done,omitempty"`
-	// Why the node could not finish. Absent: it did, or is still at it.
+	// Why the node could not finish. Unset if it succeeded or is still running.
 	Error         *ErrorDetail `protobuf:"bytes,8,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2955,15 +2961,15 @@ func (x *ScrubResponse) GetError() *ErrorDetail {
 	return nil
 }
 
-// ScrubFinding is an object that was not what it should be.
+// ScrubFinding describes an object that failed verification.
 type ScrubFinding struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Escaped target.
+	// The escaped target.
 	Target string `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
-	// What was wrong, one line.
+	// A one-line description of the problem.
 	Text string `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
-	// A good copy has been pulled again. False: no other node had one, or it is
-	// still being pulled.
+	// Whether the object was replaced with a valid copy. False if none was available or
+	// the repair is still running.
 	Repaired      bool `protobuf:"varint,3,opt,name=repaired,proto3" json:"repaired,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3020,15 +3026,16 @@ func (x *ScrubFinding) GetRepaired() bool {
 	return false
 }
 
-// AuditRequest asks for what was found, or for an audit.
+// AuditRequest is the request of AdminService.Audit.
 type AuditRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Paths of modules, DIR/... for all below a path. Empty: all modules.
+	// Up to 1000 module paths, or DIR/... for all modules below a path. If empty, all
+	// modules.
 	Modules []string `protobuf:"bytes,1,rep,name=modules,proto3" json:"modules,omitempty"`
-	// Ask upstream now, about all versions that are held of the modules. False: tell
-	// what is known.
+	// If true, first check all cached versions of the modules against upstream. Otherwise
+	// return the existing findings.
 	Now bool `protobuf:"varint,2,opt,name=now,proto3" json:"now,omitempty"`
-	// Answer for the asked node alone, and pass nothing on.
+	// If true, audit only the receiver.
 	Local         bool `protobuf:"varint,3,opt,name=local,proto3" json:"local,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3085,26 +3092,27 @@ func (x *AuditRequest) GetLocal() bool {
 	return false
 }
 
-// AuditResponse tells what one node has found. While it asks upstream there is one
-// every second.
+// AuditResponse reports one node's progress, every second while it checks upstream, and
+// then its findings.
 type AuditResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Id of the node.
+	// The node's ID.
 	NodeId string `protobuf:"bytes,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// Versions that upstream was asked about so far.
+	// The number of versions checked so far.
 	Looked uint32 `protobuf:"varint,2,opt,name=looked,proto3" json:"looked,omitempty"`
-	// Versions to ask about in all.
+	// The total number of versions to check.
 	Total uint32 `protobuf:"varint,3,opt,name=total,proto3" json:"total,omitempty"`
-	// Versions that upstream could not be asked about.
+	// The number of versions that could not be checked.
 	Troubled uint32 `protobuf:"varint,4,opt,name=troubled,proto3" json:"troubled,omitempty"`
-	// Why, of the last of them, one line. Empty: there was none.
+	// The one-line error for the last of those versions. Empty if there was none.
 	Trouble string `protobuf:"bytes,5,opt,name=trouble,proto3" json:"trouble,omitempty"`
-	// What the node has found, those included that were closed in the last 30 days.
-	// In its last message only.
+	// The node's findings, including those resolved in the last 30 days. Set only in its
+	// last message.
 	Findings []*AuditFinding `protobuf:"bytes,6,rep,name=findings,proto3" json:"findings,omitempty"`
-	// This is the node's last message.
+	// Whether this is the node's last message.
 	Done bool `protobuf:"varint,7,opt,name=done,proto3" json:"done,omitempty"`
-	// Why the node could not answer, or finish. Absent: it did, or is still at it.
+	// Why the node could not respond or finish. Unset if it succeeded or is still
+	// running.
 	Error         *ErrorDetail `protobuf:"bytes,8,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3196,35 +3204,36 @@ func (x *AuditResponse) GetError() *ErrorDetail {
 	return nil
 }
 
-// AuditFinding is a version that nodes hold and of which upstream says something else now.
+// AuditFinding describes a cached version that has changed or disappeared upstream.
 type AuditFinding struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Escaped target of its .info.
+	// The escaped target of the version's .info file.
 	Target string `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
-	// Its module and version.
+	// The module and version.
 	Module *ModuleVersion `protobuf:"bytes,2,opt,name=module,proto3" json:"module,omitempty"`
-	// The commit that is held. Empty: not known.
+	// The cached commit hash. Empty if unknown.
 	OldCommit string `protobuf:"bytes,3,opt,name=old_commit,json=oldCommit,proto3" json:"old_commit,omitempty"`
-	// The commit that it is upstream now. Empty: there is no such version.
+	// The commit hash that upstream now reports. Empty if the version no longer exists.
 	NewCommit string `protobuf:"bytes,4,opt,name=new_commit,json=newCommit,proto3" json:"new_commit,omitempty"`
-	// URL of the repository. Empty: not known.
+	// The repository URL. Empty if unknown.
 	Repository string `protobuf:"bytes,5,opt,name=repository,proto3" json:"repository,omitempty"`
-	// Ref in the repository. Empty: not known.
+	// The ref in the repository. Empty if unknown.
 	Ref string `protobuf:"bytes,6,opt,name=ref,proto3" json:"ref,omitempty"`
-	// Who said so.
+	// The upstream that reported the change.
 	Source string `protobuf:"bytes,7,opt,name=source,proto3" json:"source,omitempty"`
-	// In which words, one line. Empty: none.
+	// The upstream's one-line message. May be empty.
 	Text string `protobuf:"bytes,8,opt,name=text,proto3" json:"text,omitempty"`
-	// Time since it was first seen.
+	// The time since the change was first detected.
 	FirstSeenAge *durationpb.Duration `protobuf:"bytes,9,opt,name=first_seen_age,json=firstSeenAge,proto3" json:"first_seen_age,omitempty"`
-	// Time since upstream was asked last.
+	// The time since upstream was last checked.
 	LookedAge *durationpb.Duration `protobuf:"bytes,10,opt,name=looked_age,json=lookedAge,proto3" json:"looked_age,omitempty"`
-	// Time since upstream says again what is held. Absent: it does not.
+	// The time since upstream matched the cached version again. Unset while the finding
+	// is open.
 	ClosedAge *durationpb.Duration `protobuf:"bytes,11,opt,name=closed_age,json=closedAge,proto3" json:"closed_age,omitempty"`
-	// Time since a node was last asked for the version. Absent: not known.
+	// The time since the version was last requested from any node. Unset if unknown.
 	UsedAge *durationpb.Duration `protobuf:"bytes,12,opt,name=used_age,json=usedAge,proto3" json:"used_age,omitempty"`
-	// About how often nodes were asked for it: a request counts half for every day
-	// that it lies back.
+	// The approximate number of requests to nodes for the version, decayed with a
+	// half-life of one day.
 	Uses          float64 `protobuf:"fixed64,13,opt,name=uses,proto3" json:"uses,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3351,20 +3360,21 @@ func (x *AuditFinding) GetUses() float64 {
 	return 0
 }
 
-// HeldRequest asks what nodes hold.
+// HeldRequest is the request of AdminService.Held.
 type HeldRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// MODULE, MODULE@VERSION with a canonical version, or DIR/... for all modules below a
-	// path, plain form. Required.
+	// Required. An unescaped MODULE, MODULE@VERSION with a canonical version, or DIR/...
+	// for all modules below a path.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Look for names that are like it where nothing is held. That reads the index of each
-	// node.
+	// Whether to suggest similar names if nothing matches. This scans each node's index.
 	Near bool `protobuf:"varint,2,opt,name=near,proto3" json:"near,omitempty"`
-	// Answer for the asked node alone, and pass nothing on.
+	// If true, query only the receiver.
 	Local bool `protobuf:"varint,3,opt,name=local,proto3" json:"local,omitempty"`
-	// Describe all versions of a module. Only with local, and name is MODULE.
+	// Whether to fill in HeldResponse.described. Requires local, and name must be a
+	// MODULE.
 	Describe bool `protobuf:"varint,4,opt,name=describe,proto3" json:"describe,omitempty"`
-	// Include the archive, as a purge would. Not with local.
+	// Whether to include versions in the archive, as a purge would. Ignored if local is
+	// true.
 	Archive       bool `protobuf:"varint,5,opt,name=archive,proto3" json:"archive,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3435,24 +3445,25 @@ func (x *HeldRequest) GetArchive() bool {
 	return false
 }
 
-// HeldResponse tells what nodes hold.
+// HeldResponse is the response of AdminService.Held.
 type HeldResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The versions of which any file is held, as MODULE@VERSION, sorted, at most 1000.
+	// Up to 1000 versions of which at least one file is cached, as sorted MODULE@VERSION
+	// names.
 	Versions []string `protobuf:"bytes,1,rep,name=versions,proto3" json:"versions,omitempty"`
-	// There are more.
+	// Whether versions is truncated.
 	More bool `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
-	// Names of what is held that are like the one asked for, the likeliest first, at most 5:
-	// MODULE, DIR/..., or MODULE@VERSION for other versions of the same module.
+	// Up to 5 similar cached names, best match first: MODULE, DIR/..., or MODULE@VERSION
+	// for other versions of the same module.
 	Near []string `protobuf:"bytes,3,rep,name=near,proto3" json:"near,omitempty"`
-	// Ids of the nodes of which it is not known what they hold, sorted: they did not answer,
-	// or are of an older version.
+	// The sorted IDs of nodes that did not respond or are too old to report their
+	// versions.
 	Unknown []string `protobuf:"bytes,4,rep,name=unknown,proto3" json:"unknown,omitempty"`
-	// The versions as this node holds them, in any order and without a limit. Empty: that was not
-	// asked for, or the node is of an older version.
+	// All of the module's versions on this node, in any order. Set only for
+	// HeldRequest.describe, and not by older nodes.
 	Described []*HeldVersion `protobuf:"bytes,5,rep,name=described,proto3" json:"described,omitempty"`
 	// The versions that were published to the archive and have no other source. Set in a
-	// PurgeResponse, and if the request includes the archive.
+	// PurgeResponse and for HeldRequest.archive.
 	Published     []string `protobuf:"bytes,6,rep,name=published,proto3" json:"published,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3530,10 +3541,10 @@ func (x *HeldResponse) GetPublished() []string {
 	return nil
 }
 
-// SetSpecRequest starts a transition.
+// SetSpecRequest is the request of the deprecated AdminService.SetSpec.
 type SetSpecRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The ring spec to go to; the number of partitions cannot change. Required.
+	// Unused. The RingSpec to switch to.
 	Spec          *RingSpec `protobuf:"bytes,1,opt,name=spec,proto3" json:"spec,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3576,13 +3587,13 @@ func (x *SetSpecRequest) GetSpec() *RingSpec {
 	return nil
 }
 
-// SetSpecResponse answers a SetSpecRequest.
+// SetSpecResponse is the response of the deprecated AdminService.SetSpec. It is never
+// sent.
 type SetSpecResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The view with the transition in it.
+	// Unused. The view that includes the transition.
 	View *View `protobuf:"bytes,1,opt,name=view,proto3" json:"view,omitempty"`
-	// Ids of the nodes that do not know the algorithm, sorted. When there are any,
-	// nothing was changed.
+	// Unused. The sorted IDs of the nodes that do not support the algorithm.
 	Unsupported   []string `protobuf:"bytes,2,rep,name=unsupported,proto3" json:"unsupported,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3632,25 +3643,30 @@ func (x *SetSpecResponse) GetUnsupported() []string {
 	return nil
 }
 
-// ImportRequest brings a part of a file.
+// ImportRequest carries part of one file in the request stream of AdminService.Import.
 type ImportRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Escaped target of the file that begins. Empty: the file before goes on.
+	// The escaped target of a new file. If empty, the message continues the previous
+	// file.
 	Target string `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
-	// The next bytes of it, at most 256 KiB.
+	// The next part of the file, at most 256 KiB.
 	Data []byte `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"`
-	// They are its last.
+	// Whether this is the file's last message.
 	Last bool `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"`
-	// Said by the first message: files of checksum databases come when they are wanted
-	// (ImportResponse.wanted), and where the caller has none, from the databases. The caller has
-	// at most 32 files under way that were not answered, a zip counting as 4.
+	// If true in the first message, the caller sends checksum database files on demand
+	// (ImportResponse.wanted), and the node fetches those that the caller lacks from the
+	// database. The caller must then keep at most 32 files unacknowledged, counting each
+	// zip as 4.
 	Answers bool `protobuf:"varint,4,opt,name=answers,proto3" json:"answers,omitempty"`
-	// The h1: hash that goes with a file, which decides where no checksum database does. Optional.
+	// Optional. The file's expected go.sum hash, which is checked if no checksum database
+	// covers the module.
 	H1 string `protobuf:"bytes,5,opt,name=h1,proto3" json:"h1,omitempty"`
-	// The file was made from the others of its version: upstream's is preferred to it.
+	// Whether the caller generated the file from the version's other files. If so, the
+	// node prefers upstream's file.
 	Made bool `protobuf:"varint,6,opt,name=made,proto3" json:"made,omitempty"`
-	// The caller has no file of a checksum database that was wanted. In place of the next bytes of
-	// another file: it cannot be read to its end and is not stored, which is not answered.
+	// In reply to ImportResponse.wanted, true means that the caller does not have the
+	// file. In the middle of any other file, it means that the caller cannot read the
+	// rest; the node discards the file without a response.
 	Absent        bool `protobuf:"varint,7,opt,name=absent,proto3" json:"absent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3735,17 +3751,19 @@ func (x *ImportRequest) GetAbsent() bool {
 	return false
 }
 
-// ImportResponse tells what became of a file.
+// ImportResponse reports the result for one file, or requests a checksum database file.
+// Results may arrive in any order.
 type ImportResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Escaped target of a file that has been dealt with, in any order.
+	// The file's escaped target.
 	Target string `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
-	// It was here already.
+	// Whether the node already had the file.
 	Held bool `protobuf:"varint,2,opt,name=held,proto3" json:"held,omitempty"`
-	// Why it was not stored. Absent: it is stored.
+	// Why the file was not stored. Unset on success.
 	Error *ErrorDetail `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
-	// This file of a checksum database is wanted. One request answers, which may come between those
-	// of another file, and has all of it or says that it is absent. Only for callers that answer.
+	// Whether the node is requesting this checksum database file. The caller replies with
+	// one message that contains the whole file or sets absent, and may send it between
+	// the messages of another file. Used only with ImportRequest.answers.
 	Wanted        bool `protobuf:"varint,4,opt,name=wanted,proto3" json:"wanted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3809,14 +3827,16 @@ func (x *ImportResponse) GetWanted() bool {
 	return false
 }
 
-// PublishRequest brings a part of a module zip.
+// PublishRequest carries part of a module zip in the request stream of
+// AdminService.Publish.
 type PublishRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The version to create. Required in the first message, and absent in others.
+	// The version to create. Required in the first message and unset in the others.
 	Module *ModuleVersion `protobuf:"bytes,1,opt,name=module,proto3" json:"module,omitempty"`
-	// The next bytes of its zip, at most 256 KiB.
+	// The next part of the zip, at most 256 KiB. The whole zip may be at most 500 MiB.
 	Data []byte `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"`
-	// Name of the token that the gateway accepted, for the log. Only in the first message.
+	// The name of the token that the gateway accepted, for logging. Set only in the first
+	// message.
 	TokenName     string `protobuf:"bytes,3,opt,name=token_name,json=tokenName,proto3" json:"token_name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3873,20 +3893,21 @@ func (x *PublishRequest) GetTokenName() string {
 	return ""
 }
 
-// PublishResponse tells what became of a version.
+// PublishResponse is the response of AdminService.Publish.
 type PublishResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What became of it.
+	// The result.
 	Outcome PublishOutcome `protobuf:"varint,1,opt,name=outcome,proto3,enum=ringmod.v1.PublishOutcome" json:"outcome,omitempty"`
-	// Hash of the zip that the version has, as in go.sum.
+	// The go.sum hash of the version's zip.
 	H1 string `protobuf:"bytes,2,opt,name=h1,proto3" json:"h1,omitempty"`
-	// Files that were left out of the module.
+	// The files that were left out of the module.
 	Omitted []*PublishedFile `protobuf:"bytes,3,rep,name=omitted,proto3" json:"omitted,omitempty"`
 	// Included files that the publisher might not expect, such as git-ignored ones.
 	Included []*PublishedFile `protobuf:"bytes,4,rep,name=included,proto3" json:"included,omitempty"`
-	// Number of entries missing from omitted and included because of the response size limit.
+	// The number of entries dropped from omitted and included to limit the response size.
 	Unlisted uint32 `protobuf:"varint,5,opt,name=unlisted,proto3" json:"unlisted,omitempty"`
-	// All files of the module. Only in the output of `ringmod publish --dry-run --json`.
+	// All files in the module. Appears only in the output of `ringmod publish --dry-run
+	// --json`.
 	Files         []string `protobuf:"bytes,6,rep,name=files,proto3" json:"files,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3964,12 +3985,13 @@ func (x *PublishResponse) GetFiles() []string {
 	return nil
 }
 
-// PublishedFile is a file that a PublishResponse reports.
+// PublishedFile is a file reported in a PublishResponse.
 type PublishedFile struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Path in the module, or in the upload if it is outside the module. A directory ends in a slash.
+	// The path within the module or, for a file outside it, within the upload. A
+	// directory ends in a slash.
 	Path string `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
-	// Human-readable reason for reporting it.
+	// A human-readable reason for reporting the file.
 	Reason        string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4019,10 +4041,10 @@ func (x *PublishedFile) GetReason() string {
 	return ""
 }
 
-// RefreshRequest asks upstream again.
+// RefreshRequest is the request of AdminService.Refresh.
 type RefreshRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What may have changed. Required.
+	// Required. The modules to refresh.
 	//
 	// Types that are valid to be assigned to Subject:
 	//
@@ -4103,21 +4125,21 @@ type isRefreshRequest_Subject interface {
 }
 
 type RefreshRequest_Module struct {
-	// A module: its list, and its latest if that is known, are asked for at once,
-	// cached queries when a client asks. With a version, whose .info is asked
-	// for as well.
+	// A module. Its list, its @latest if known, and the .info file of the version if
+	// one is given are fetched immediately. Cached queries are revalidated on the next
+	// client request.
 	Module *ModuleVersion `protobuf:"bytes,1,opt,name=module,proto3,oneof"`
 }
 
 type RefreshRequest_Target struct {
-	// The module of an object, by the escaped target of that object, which alone is
-	// asked for at once.
+	// The escaped target of one object. Its whole module is invalidated, but only this
+	// object is fetched immediately.
 	Target string `protobuf:"bytes,2,opt,name=target,proto3,oneof"`
 }
 
 type RefreshRequest_Prefix struct {
-	// The module of this path, plain form, and all below it. They are asked for
-	// when a client wants them.
+	// An unescaped module path. That module and all modules below it are revalidated on
+	// the next client request.
 	Prefix string `protobuf:"bytes,3,opt,name=prefix,proto3,oneof"`
 }
 
@@ -4127,15 +4149,15 @@ func (*RefreshRequest_Target) isRefreshRequest_Subject() {}
 
 func (*RefreshRequest_Prefix) isRefreshRequest_Subject() {}
 
-// RefreshResponse answers a RefreshRequest.
+// RefreshResponse is the response of AdminService.Refresh.
 type RefreshResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One for each object that was asked for at once.
+	// One result for each object that was fetched immediately.
 	Objects []*Refreshed `protobuf:"bytes,1,rep,name=objects,proto3" json:"objects,omitempty"`
-	// Ids of the nodes and gateways that have been told, sorted.
+	// The sorted IDs of the nodes and gateways that received the refresh.
 	Confirmed []string `protobuf:"bytes,2,rep,name=confirmed,proto3" json:"confirmed,omitempty"`
-	// Ids of the nodes that are in and the gateways that are up and have not been
-	// told, sorted. What they remember counts for 60 seconds at most.
+	// The sorted IDs of the member nodes and live gateways that did not receive it. Their
+	// cached data stays fresh for at most 60 seconds.
 	Unconfirmed   []string `protobuf:"bytes,3,rep,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4192,19 +4214,19 @@ func (x *RefreshResponse) GetUnconfirmed() []string {
 	return nil
 }
 
-// Refreshed is an object that was asked for again.
+// Refreshed is the result of fetching one object again.
 type Refreshed struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Escaped target.
+	// The escaped target.
 	Target string `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
-	// Upstream's answer differs from the one that was cached, or nothing was.
+	// Whether upstream's response differs from the cached one, or nothing was cached.
 	Changed bool `protobuf:"varint,2,opt,name=changed,proto3" json:"changed,omitempty"`
-	// Why upstream could not be asked, or that it knows of no such object. What
-	// was cached is kept unless upstream denies it. Absent: it answered.
+	// The upstream failure or not-found result. Cached data is kept unless upstream
+	// reports the object missing. Unset on success.
 	Error *ErrorDetail `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
-	// Versions in upstream's list. Absent: the object is no list.
+	// The number of versions in upstream's list. Unset if the object is not a list.
 	Versions *uint32 `protobuf:"varint,4,opt,name=versions,proto3,oneof" json:"versions,omitempty"`
-	// The version that a query or latest stands for. Empty: the object is neither.
+	// The version that a query or @latest resolved to. Empty for other objects.
 	Version       string `protobuf:"bytes,5,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4622,7 +4644,7 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x17PUBLISH_OUTCOME_CREATED\x10\x01\x12\x18\n" +
 	"\x14PUBLISH_OUTCOME_HELD\x10\x02\x12\x1c\n" +
 	"\x18PUBLISH_OUTCOME_CONFLICT\x10\x03\x12\x1b\n" +
-	"\x17PUBLISH_OUTCOME_DRY_RUN\x10\x042\xe9\x06\n" +
+	"\x17PUBLISH_OUTCOME_DRY_RUN\x10\x042\xee\x06\n" +
 	"\fAdminService\x12?\n" +
 	"\x06Status\x12\x19.ringmod.v1.StatusRequest\x1a\x1a.ringmod.v1.StatusResponse\x12B\n" +
 	"\aExplain\x12\x1a.ringmod.v1.ExplainRequest\x1a\x1b.ringmod.v1.ExplainResponse\x12>\n" +
@@ -4632,8 +4654,8 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x06Purges\x12\x19.ringmod.v1.PurgesRequest\x1a\x1a.ringmod.v1.PurgesResponse0\x01\x12>\n" +
 	"\x05Scrub\x12\x18.ringmod.v1.ScrubRequest\x1a\x19.ringmod.v1.ScrubResponse0\x01\x12>\n" +
 	"\x05Audit\x12\x18.ringmod.v1.AuditRequest\x1a\x19.ringmod.v1.AuditResponse0\x01\x129\n" +
-	"\x04Held\x12\x17.ringmod.v1.HeldRequest\x1a\x18.ringmod.v1.HeldResponse\x12B\n" +
-	"\aSetSpec\x12\x1a.ringmod.v1.SetSpecRequest\x1a\x1b.ringmod.v1.SetSpecResponse\x12C\n" +
+	"\x04Held\x12\x17.ringmod.v1.HeldRequest\x1a\x18.ringmod.v1.HeldResponse\x12G\n" +
+	"\aSetSpec\x12\x1a.ringmod.v1.SetSpecRequest\x1a\x1b.ringmod.v1.SetSpecResponse\"\x03\x88\x02\x01\x12C\n" +
 	"\x06Import\x12\x19.ringmod.v1.ImportRequest\x1a\x1a.ringmod.v1.ImportResponse(\x010\x01\x12B\n" +
 	"\aRefresh\x12\x1a.ringmod.v1.RefreshRequest\x1a\x1b.ringmod.v1.RefreshResponse\x12D\n" +
 	"\aPublish\x12\x1a.ringmod.v1.PublishRequest\x1a\x1b.ringmod.v1.PublishResponse(\x01B7Z5github.com/ringmod/ringmod/proto/ringmod/v1;ringmodv1b\x06proto3"

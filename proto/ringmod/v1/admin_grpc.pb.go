@@ -38,49 +38,97 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// AdminService is what operators ask of the cluster through any of its members:
-// a call about another member is passed on to it. Only operators may call it,
-// and members that pass a call on.
+// AdminService manages the cluster through any member, which forwards requests about
+// other members to them.
+//
+// With mTLS, operators may call every RPC. Nodes may also call Drain, Scrub, Audit and
+// Held in order to forward them, and nodes and gateways may call Status, Explain,
+// Refresh and Publish. See CacheService for conventions.
 type AdminServiceClient interface {
-	// Status describes the cluster as the member sees it, or the member alone.
+	// Status returns the state of the cluster as this member sees it, or of this member
+	// alone. An unresponsive member is reported in the response and does not fail the
+	// RPC.
 	Status(ctx context.Context, in *StatusRequest, opts ...grpc.CallOption) (*StatusResponse, error)
-	// Explain tells where the objects of a module belong and which nodes hold them.
+	// Explain returns the placement of a module's objects and their state on each node.
+	//
+	// Errors: MALFORMED for an invalid subject; FailedPrecondition if the member has not
+	// joined a cluster yet.
 	Explain(ctx context.Context, in *ExplainRequest, opts ...grpc.CallOption) (*ExplainResponse, error)
-	// Drain takes a node out for good without losing a copy, and reports how much
-	// is left until it has gone. A caller that leaves does not stop it.
+	// Drain removes a node permanently after it has handed off its objects, and streams
+	// progress until it has left. Canceling the RPC does not stop the drain.
+	//
+	// Errors: InvalidArgument for a gateway or an invalid timeout; NotFound for an
+	// unknown ID; FailedPrecondition if the node is down or forgotten, or no other node
+	// can take its objects; Unavailable if it is unreachable; Aborted if it stops before
+	// it has left.
 	Drain(ctx context.Context, in *DrainRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[DrainResponse], error)
-	// SetState writes the state of a member that cannot do so itself, above all
-	// FORGOTTEN for one that will not come back.
+	// SetState marks a member that will not return as FORGOTTEN.
+	//
+	// Errors: InvalidArgument for any other state; NotFound for an unknown ID;
+	// FailedPrecondition if the member is the receiver itself, or is up and force is
+	// false.
 	SetState(ctx context.Context, in *SetStateRequest, opts ...grpc.CallOption) (*SetStateResponse, error)
-	// Purge removes objects from all members and keeps them removed, or takes
-	// that back.
+	// Purge deletes objects from all members and blocks them for 30 days, or lifts an
+	// earlier purge. Unreachable nodes are listed in the response and do not fail the
+	// RPC.
+	//
+	// Errors: MALFORMED for an invalid subject or text, or for lifting something that is
+	// not purged or is covered by a wider purge; BUSY if the purge cannot be recorded, or
+	// a lift cannot first delete the archived files; Unimplemented if the member stores
+	// no objects.
 	Purge(ctx context.Context, in *PurgeRequest, opts ...grpc.CallOption) (*PurgeResponse, error)
-	// Purges lists what has been purged, the latest first, and what was lifted within 30 days.
+	// Purges lists purges, newest first, including those lifted in the last 30 days.
+	//
+	// Errors: Unimplemented if the member stores no objects.
 	Purges(ctx context.Context, in *PurgesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[PurgesResponse], error)
-	// Scrub compares what nodes hold with its checksums; what is bad goes into
-	// quarantine and is pulled again. A caller that leaves stops it.
+	// Scrub verifies stored objects against their checksums. Corrupt objects are
+	// quarantined and replicated again. Canceling the RPC stops the scrub.
+	//
+	// Errors: MALFORMED for an unknown node or an invalid local request. A failure on one
+	// node is reported in ScrubResponse.error.
 	Scrub(ctx context.Context, in *ScrubRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ScrubResponse], error)
-	// Audit lists which versions upstream has moved or denies though nodes hold them,
-	// and has nodes ask it now if that is wanted. A caller that leaves stops it.
+	// Audit lists cached versions that have changed or disappeared upstream, and
+	// optionally checks upstream first. Canceling the RPC stops the check.
+	//
+	// Errors: MALFORMED for invalid or too many modules, or for a local request to a
+	// gateway. A failure on one node is reported in AuditResponse.error.
 	Audit(ctx context.Context, in *AuditRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[AuditResponse], error)
-	// Held tells which versions nodes hold of a module or below a path, and, where that is
-	// nothing, which names of what is held are like it.
+	// Held lists the cached versions of a module or of all modules below a path. If there
+	// are none, it can suggest similar names.
+	//
+	// Errors: MALFORMED for an invalid name or combination of options, or for a local
+	// request to a gateway.
 	Held(ctx context.Context, in *HeldRequest, opts ...grpc.CallOption) (*HeldResponse, error)
-	// SetSpec starts the transition to another ring spec. It ends by itself when
-	// all nodes have caught up.
+	// Deprecated: Do not use.
+	// SetSpec was intended to start a transition to another RingSpec. It has no
+	// implementation and always returns Unimplemented.
 	SetSpec(ctx context.Context, in *SetSpecRequest, opts ...grpc.CallOption) (*SetSpecResponse, error)
-	// Import stores the files of a bundle on the node that is asked, which verifies
-	// them as if an upstream had given them, checksums included; its replicas
-	// then get them. The files of checksum databases come first: what they prove
-	// is accepted without any way to the database. Or they come when they are wanted.
+	// Import stores a bundle's files on the receiving node, which verifies them like
+	// files from upstream and replicates them.
+	//
+	// Checksum database files let the node verify modules without network access. The
+	// caller sends them before the modules or, with ImportRequest.answers, on demand.
+	//
+	// Errors: MALFORMED if the receiver is a gateway or the stream is invalid; BUSY if
+	// the import does not fit on the disk. A failure of one file is reported in
+	// ImportResponse.error.
 	Import(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ImportRequest, ImportResponse], error)
-	// Refresh has all members ask upstream again for the mutable answers of modules
-	// and forget their remembered absences. Gateways call it, too, for code hosts that tell
-	// them of a push.
+	// Refresh invalidates the cached mutable data and not-found results for modules on
+	// all members. Gateways call it when they receive a push webhook.
+	//
+	// Errors: MALFORMED for an invalid subject; BUSY if too many refresh orders are
+	// active; Unimplemented if the member does not fetch from upstream. Upstream failures
+	// are reported in Refreshed.error.
 	Refresh(ctx context.Context, in *RefreshRequest, opts ...grpc.CallOption) (*RefreshResponse, error)
-	// Publish creates a version in the archive of the cluster, which decides between two
-	// that publish at the same time, and has all members look again. Sent again with the same
-	// content, it succeeds again. Gateways call it for clients whose token may.
+	// Publish creates a version in the cluster's archive and refreshes the module on all
+	// members. The archive decides between concurrent publishers. The RPC is idempotent
+	// for identical content, and different content yields PUBLISH_OUTCOME_CONFLICT.
+	// Gateways call it for clients whose token allows publishing.
+	//
+	// Errors: MALFORMED for an invalid version or zip, or if the receiver is a gateway;
+	// DENIED if the archive is missing, read-only or lacks conditional writes, or the
+	// version may not be published; PURGED if the version is purged; BUSY if the archive
+	// or checksum database is unavailable.
 	Publish(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[PublishRequest, PublishResponse], error)
 }
 
@@ -218,6 +266,7 @@ func (c *adminServiceClient) Held(ctx context.Context, in *HeldRequest, opts ...
 	return out, nil
 }
 
+// Deprecated: Do not use.
 func (c *adminServiceClient) SetSpec(ctx context.Context, in *SetSpecRequest, opts ...grpc.CallOption) (*SetSpecResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(SetSpecResponse)
@@ -268,49 +317,97 @@ type AdminService_PublishClient = grpc.ClientStreamingClient[PublishRequest, Pub
 // All implementations must embed UnimplementedAdminServiceServer
 // for forward compatibility.
 //
-// AdminService is what operators ask of the cluster through any of its members:
-// a call about another member is passed on to it. Only operators may call it,
-// and members that pass a call on.
+// AdminService manages the cluster through any member, which forwards requests about
+// other members to them.
+//
+// With mTLS, operators may call every RPC. Nodes may also call Drain, Scrub, Audit and
+// Held in order to forward them, and nodes and gateways may call Status, Explain,
+// Refresh and Publish. See CacheService for conventions.
 type AdminServiceServer interface {
-	// Status describes the cluster as the member sees it, or the member alone.
+	// Status returns the state of the cluster as this member sees it, or of this member
+	// alone. An unresponsive member is reported in the response and does not fail the
+	// RPC.
 	Status(context.Context, *StatusRequest) (*StatusResponse, error)
-	// Explain tells where the objects of a module belong and which nodes hold them.
+	// Explain returns the placement of a module's objects and their state on each node.
+	//
+	// Errors: MALFORMED for an invalid subject; FailedPrecondition if the member has not
+	// joined a cluster yet.
 	Explain(context.Context, *ExplainRequest) (*ExplainResponse, error)
-	// Drain takes a node out for good without losing a copy, and reports how much
-	// is left until it has gone. A caller that leaves does not stop it.
+	// Drain removes a node permanently after it has handed off its objects, and streams
+	// progress until it has left. Canceling the RPC does not stop the drain.
+	//
+	// Errors: InvalidArgument for a gateway or an invalid timeout; NotFound for an
+	// unknown ID; FailedPrecondition if the node is down or forgotten, or no other node
+	// can take its objects; Unavailable if it is unreachable; Aborted if it stops before
+	// it has left.
 	Drain(*DrainRequest, grpc.ServerStreamingServer[DrainResponse]) error
-	// SetState writes the state of a member that cannot do so itself, above all
-	// FORGOTTEN for one that will not come back.
+	// SetState marks a member that will not return as FORGOTTEN.
+	//
+	// Errors: InvalidArgument for any other state; NotFound for an unknown ID;
+	// FailedPrecondition if the member is the receiver itself, or is up and force is
+	// false.
 	SetState(context.Context, *SetStateRequest) (*SetStateResponse, error)
-	// Purge removes objects from all members and keeps them removed, or takes
-	// that back.
+	// Purge deletes objects from all members and blocks them for 30 days, or lifts an
+	// earlier purge. Unreachable nodes are listed in the response and do not fail the
+	// RPC.
+	//
+	// Errors: MALFORMED for an invalid subject or text, or for lifting something that is
+	// not purged or is covered by a wider purge; BUSY if the purge cannot be recorded, or
+	// a lift cannot first delete the archived files; Unimplemented if the member stores
+	// no objects.
 	Purge(context.Context, *PurgeRequest) (*PurgeResponse, error)
-	// Purges lists what has been purged, the latest first, and what was lifted within 30 days.
+	// Purges lists purges, newest first, including those lifted in the last 30 days.
+	//
+	// Errors: Unimplemented if the member stores no objects.
 	Purges(*PurgesRequest, grpc.ServerStreamingServer[PurgesResponse]) error
-	// Scrub compares what nodes hold with its checksums; what is bad goes into
-	// quarantine and is pulled again. A caller that leaves stops it.
+	// Scrub verifies stored objects against their checksums. Corrupt objects are
+	// quarantined and replicated again. Canceling the RPC stops the scrub.
+	//
+	// Errors: MALFORMED for an unknown node or an invalid local request. A failure on one
+	// node is reported in ScrubResponse.error.
 	Scrub(*ScrubRequest, grpc.ServerStreamingServer[ScrubResponse]) error
-	// Audit lists which versions upstream has moved or denies though nodes hold them,
-	// and has nodes ask it now if that is wanted. A caller that leaves stops it.
+	// Audit lists cached versions that have changed or disappeared upstream, and
+	// optionally checks upstream first. Canceling the RPC stops the check.
+	//
+	// Errors: MALFORMED for invalid or too many modules, or for a local request to a
+	// gateway. A failure on one node is reported in AuditResponse.error.
 	Audit(*AuditRequest, grpc.ServerStreamingServer[AuditResponse]) error
-	// Held tells which versions nodes hold of a module or below a path, and, where that is
-	// nothing, which names of what is held are like it.
+	// Held lists the cached versions of a module or of all modules below a path. If there
+	// are none, it can suggest similar names.
+	//
+	// Errors: MALFORMED for an invalid name or combination of options, or for a local
+	// request to a gateway.
 	Held(context.Context, *HeldRequest) (*HeldResponse, error)
-	// SetSpec starts the transition to another ring spec. It ends by itself when
-	// all nodes have caught up.
+	// Deprecated: Do not use.
+	// SetSpec was intended to start a transition to another RingSpec. It has no
+	// implementation and always returns Unimplemented.
 	SetSpec(context.Context, *SetSpecRequest) (*SetSpecResponse, error)
-	// Import stores the files of a bundle on the node that is asked, which verifies
-	// them as if an upstream had given them, checksums included; its replicas
-	// then get them. The files of checksum databases come first: what they prove
-	// is accepted without any way to the database. Or they come when they are wanted.
+	// Import stores a bundle's files on the receiving node, which verifies them like
+	// files from upstream and replicates them.
+	//
+	// Checksum database files let the node verify modules without network access. The
+	// caller sends them before the modules or, with ImportRequest.answers, on demand.
+	//
+	// Errors: MALFORMED if the receiver is a gateway or the stream is invalid; BUSY if
+	// the import does not fit on the disk. A failure of one file is reported in
+	// ImportResponse.error.
 	Import(grpc.BidiStreamingServer[ImportRequest, ImportResponse]) error
-	// Refresh has all members ask upstream again for the mutable answers of modules
-	// and forget their remembered absences. Gateways call it, too, for code hosts that tell
-	// them of a push.
+	// Refresh invalidates the cached mutable data and not-found results for modules on
+	// all members. Gateways call it when they receive a push webhook.
+	//
+	// Errors: MALFORMED for an invalid subject; BUSY if too many refresh orders are
+	// active; Unimplemented if the member does not fetch from upstream. Upstream failures
+	// are reported in Refreshed.error.
 	Refresh(context.Context, *RefreshRequest) (*RefreshResponse, error)
-	// Publish creates a version in the archive of the cluster, which decides between two
-	// that publish at the same time, and has all members look again. Sent again with the same
-	// content, it succeeds again. Gateways call it for clients whose token may.
+	// Publish creates a version in the cluster's archive and refreshes the module on all
+	// members. The archive decides between concurrent publishers. The RPC is idempotent
+	// for identical content, and different content yields PUBLISH_OUTCOME_CONFLICT.
+	// Gateways call it for clients whose token allows publishing.
+	//
+	// Errors: MALFORMED for an invalid version or zip, or if the receiver is a gateway;
+	// DENIED if the archive is missing, read-only or lacks conditional writes, or the
+	// version may not be published; PURGED if the version is purged; BUSY if the archive
+	// or checksum database is unavailable.
 	Publish(grpc.ClientStreamingServer[PublishRequest, PublishResponse]) error
 	mustEmbedUnimplementedAdminServiceServer()
 }

@@ -22,21 +22,21 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Mode says how far a node may go to answer. A value that the receiver does not
-// know is treated like ONLY_IF_CACHED.
+// Mode controls what a node may do on a cache miss. Unknown values are treated as
+// ONLY_IF_CACHED.
 type Mode int32
 
 const (
-	// The same as ONLY_IF_CACHED.
+	// Treated as ONLY_IF_CACHED.
 	Mode_MODE_UNSPECIFIED Mode = 0
-	// Answer from disk or join a fill that runs here; start none.
+	// Serve from disk or join a running fill, but do not start one.
 	Mode_MODE_ONLY_IF_CACHED Mode = 1
-	// Fill on a miss, by way of the coordinator of the home region.
+	// On a miss, fill through the coordinator in the object's home region.
 	Mode_MODE_ALLOW_FILL Mode = 2
-	// Fill on a miss from upstream itself: the receiver is the coordinator of the
-	// home region, and never forwards.
+	// On a miss, fill as the coordinator: the receiver may contact upstream and never
+	// forwards to another coordinator.
 	Mode_MODE_COORDINATE Mode = 3
-	// Read the disk only.
+	// Serve from disk only.
 	Mode_MODE_PEEK Mode = 4
 )
 
@@ -85,26 +85,26 @@ func (Mode) EnumDescriptor() ([]byte, []int) {
 	return file_ringmod_v1_cache_proto_rawDescGZIP(), []int{0}
 }
 
-// Source says where the bytes of an answer come from, seen from the sender. It
-// mirrors the sources of internal/cache, with the same numbers.
+// Source identifies where the sender obtained an object. The numbers match the sources
+// in internal/cache.
 type Source int32
 
 const (
-	// The sender left it out: count it as upstream.
+	// Treated as UPSTREAM.
 	Source_SOURCE_UNSPECIFIED Source = 0
 	// The sender's memory.
 	Source_SOURCE_MEMORY Source = 1
 	// The sender's disk.
 	Source_SOURCE_DISK Source = 2
-	// A fill that ran already when the request came.
+	// A fill that was already running when the request arrived.
 	Source_SOURCE_INFLIGHT Source = 3
-	// Another node of the sender's region.
+	// Another node in the sender's region.
 	Source_SOURCE_PEER Source = 4
-	// A node of another region.
+	// A node in another region.
 	Source_SOURCE_REGION Source = 5
 	// Upstream, fetched for this request.
 	Source_SOURCE_UPSTREAM Source = 6
-	// The archive, read for this request. Members of older versions count it as upstream.
+	// The archive, read for this request. Older members treat it as UPSTREAM.
 	Source_SOURCE_ARCHIVE Source = 7
 )
 
@@ -159,19 +159,19 @@ func (Source) EnumDescriptor() ([]byte, []int) {
 	return file_ringmod_v1_cache_proto_rawDescGZIP(), []int{1}
 }
 
-// FillPhase says what a fill is doing.
+// FillPhase is the stage of a fill. Nodes currently send only WAITING and RECEIVING.
 type FillPhase int32
 
 const (
-	// The sender left it out: only the sign of life counts.
+	// Unknown. The message is only a heartbeat.
 	FillPhase_FILL_PHASE_UNSPECIFIED FillPhase = 0
-	// Waiting for leave to start: limits of this node or of the upstream's host.
+	// Waiting for a concurrency or rate limit of the node or the upstream host.
 	FillPhase_FILL_PHASE_QUEUED FillPhase = 1
-	// Asked a node or an upstream, which has not begun to answer.
+	// Waiting for a node or an upstream to respond.
 	FillPhase_FILL_PHASE_WAITING FillPhase = 2
-	// Bytes are coming in.
+	// Receiving data.
 	FillPhase_FILL_PHASE_RECEIVING FillPhase = 3
-	// All bytes are here; hashes and structure are being checked.
+	// Verifying the hashes and structure of the complete object.
 	FillPhase_FILL_PHASE_VERIFYING FillPhase = 4
 )
 
@@ -226,7 +226,7 @@ type Scope int32
 const (
 	// All known versions.
 	Scope_SCOPE_UNSPECIFIED Scope = 0
-	// Versions that can be downloaded from the disks of the cluster.
+	// Versions that can be downloaded from the cluster's disks.
 	Scope_SCOPE_DOWNLOADABLE Scope = 1
 	// A list succeeds, possibly empty, if any file of the module is cached.
 	Scope_SCOPE_ANY_FILE Scope = 2
@@ -273,7 +273,7 @@ func (Scope) EnumDescriptor() ([]byte, []int) {
 	return file_ringmod_v1_cache_proto_rawDescGZIP(), []int{3}
 }
 
-// ArchivePresence is what a node's catalog says about a name in the archive.
+// ArchivePresence is the state of a name in a node's catalog of the archive.
 type ArchivePresence int32
 
 const (
@@ -281,7 +281,8 @@ const (
 	ArchivePresence_ARCHIVE_PRESENCE_UNSPECIFIED ArchivePresence = 0
 	// The node has seen the name in the archive or has tried to write it.
 	ArchivePresence_ARCHIVE_PRESENCE_POSSIBLE ArchivePresence = 1
-	// The name was not in the node's last complete listing, and the node has not written it since.
+	// The name was not in the node's last complete listing, and the node has not written
+	// it since.
 	ArchivePresence_ARCHIVE_PRESENCE_ABSENT ArchivePresence = 2
 )
 
@@ -326,52 +327,54 @@ func (ArchivePresence) EnumDescriptor() ([]byte, []int) {
 	return file_ringmod_v1_cache_proto_rawDescGZIP(), []int{4}
 }
 
-// GetRequest asks for one object.
+// GetRequest is the request of CacheService.Get.
 type GetRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Name of the object: its escaped target, at most 2048 bytes. Required.
+	// Required. The object's escaped target, at most 2048 bytes.
 	Target string `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
-	// How far the receiver may go.
+	// What the receiver may do on a miss.
 	Mode Mode `protobuf:"varint,2,opt,name=mode,proto3,enum=ringmod.v1.Mode" json:"mode,omitempty"`
-	// First byte wanted, counted from 0. Used to resume on another rank; only
-	// together with want_sha256.
+	// The zero-based byte offset to start at, for resuming a download from another node.
+	// A nonzero offset requires want_sha256.
 	Offset uint64 `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`
-	// SHA-256 that the object must have, 32 bytes; a node that holds other bytes
-	// answers NOT_CACHED. Empty: any.
+	// The SHA-256 that the object must have, 32 bytes. A node with different content
+	// returns NOT_CACHED. Implies whole. If empty, any content is accepted.
 	WantSha256 []byte `protobuf:"bytes,4,opt,name=want_sha256,json=wantSha256,proto3" json:"want_sha256,omitempty"`
-	// Largest object, in bytes, that may travel inside the header; the receiver
-	// has its own limit of 64 KiB. 0: chunks only.
+	// The largest object to send in Header.inline, in bytes. The receiver caps it at 64
+	// KiB. If 0, data is sent in chunks.
 	MaxInline uint32 `protobuf:"varint,5,opt,name=max_inline,json=maxInline,proto3" json:"max_inline,omitempty"`
-	// Answer only when the object is complete and verified, so that the header
-	// has size and digest.
+	// If true, the response starts only after the object is complete and verified, so the
+	// header includes its size and digest.
 	Whole bool `protobuf:"varint,6,opt,name=whole,proto3" json:"whole,omitempty"`
-	// How often the request may still be passed on to another node, at most 2. 0:
-	// the receiver answers, or fetches from upstream itself when the mode allows.
+	// How many more times the request may be forwarded, at most 2. If 0, the receiver
+	// serves it locally or, if the mode allows, fetches from upstream itself.
 	Hops uint32 `protobuf:"varint,7,opt,name=hops,proto3" json:"hops,omitempty"`
-	// Digest of the caller's view. Meaningless while view_seq is 0.
+	// The digest of the caller's view. Ignored if view_seq is 0.
 	ViewDigest uint64 `protobuf:"fixed64,8,opt,name=view_digest,json=viewDigest,proto3" json:"view_digest,omitempty"`
-	// Highest epoch in the caller's view. 0: the caller has no view yet.
+	// The highest epoch in the caller's view, or 0 if it has no view yet.
 	ViewSeq uint64 `protobuf:"varint,9,opt,name=view_seq,json=viewSeq,proto3" json:"view_seq,omitempty"`
-	// Identifies the developer's request in the logs of all hops, at most 64
-	// bytes. Empty: the receiver makes one up.
+	// An identifier for the client's request, at most 64 bytes. May be empty. Nodes
+	// currently check only its length.
 	RequestId string `protobuf:"bytes,10,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// Region of the caller, for metrics and cost. Empty: no region.
+	// The caller's region, or empty if it has none. Informational; nodes currently ignore
+	// it.
 	CallerRegion string `protobuf:"bytes,11,opt,name=caller_region,json=callerRegion,proto3" json:"caller_region,omitempty"`
-	// How old a mutable answer may be. Absent: the receiver's own limits.
+	// The maximum age of a mutable object. Nodes currently ignore it and apply their own
+	// limits.
 	Freshness *Freshness `protobuf:"bytes,12,opt,name=freshness,proto3" json:"freshness,omitempty"`
-	// Number of ranks that the caller spreads this object over, because a header of
-	// less than a minute ago said so, and that the receiver is one of without being a
-	// replica: it may get a copy from one. 0: the receiver is asked for any other reason.
+	// The number of ranks that the caller is spreading this hot object over, as allowed
+	// by Header.fanout within the last minute. Set if the receiver is one of those ranks
+	// but not a replica; it may then pull a copy from a replica. Otherwise 0.
 	Fanout uint32 `protobuf:"varint,13,opt,name=fanout,proto3" json:"fanout,omitempty"`
-	// Number of the latest order to refresh the module that the caller knows, see
-	// RefreshOrder: what the receiver remembers from before it is out of date. 0:
-	// the caller knows of none.
+	// The highest RefreshOrder.number that the caller knows for the module, or 0 if none.
+	// Mutable data that the receiver cached before that order is outdated.
 	Refresh uint64 `protobuf:"varint,14,opt,name=refresh,proto3" json:"refresh,omitempty"`
-	// No client waits for the object yet: the receiver fetches it after all that one
-	// waits for, from module proxies alone, or refuses. Of a zip it sends the header and
-	// no bytes.
+	// If true, this is a prefetch that no client is waiting for. The receiver fetches it
+	// at low priority and only from module proxies, or rejects it. For a zip, it sends
+	// the header without data.
 	Ahead bool `protobuf:"varint,15,opt,name=ahead,proto3" json:"ahead,omitempty"`
-	// Which versions a list, @latest or query considers. Only with MODE_ONLY_IF_CACHED. Older nodes ignore it.
+	// Which versions a list, @latest or query considers. Applies only to
+	// MODE_ONLY_IF_CACHED. Older nodes ignore it.
 	Scope         Scope `protobuf:"varint,16,opt,name=scope,proto3,enum=ringmod.v1.Scope" json:"scope,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -519,15 +522,16 @@ func (x *GetRequest) GetScope() Scope {
 	return Scope_SCOPE_UNSPECIFIED
 }
 
-// Freshness bounds the age of a mutable answer: list, latest, queries, the tree
-// head of a checksum database. It has no effect on immutable objects.
+// Freshness limits the age of a mutable object: a list, @latest, a query or a checksum
+// database's tree head. It does not apply to immutable objects. See
+// GetRequest.freshness.
 type Freshness struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Greatest age that counts as fresh. Absent: the receiver's TTL. Zero: ask
-	// upstream again.
+	// The maximum age that counts as fresh. If unset, the receiver's TTL applies. Zero
+	// requests revalidation with upstream.
 	MaxAge *durationpb.Duration `protobuf:"bytes,1,opt,name=max_age,json=maxAge,proto3" json:"max_age,omitempty"`
-	// An older copy is welcome when upstream cannot be asked, and while it is
-	// being asked.
+	// Whether a stale copy is acceptable while upstream is unavailable or being
+	// revalidated.
 	AllowStale    bool `protobuf:"varint,2,opt,name=allow_stale,json=allowStale,proto3" json:"allow_stale,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -577,11 +581,10 @@ func (x *Freshness) GetAllowStale() bool {
 	return false
 }
 
-// GetResponse is one message of the stream that answers a GetRequest.
+// GetResponse is one message in the response stream of CacheService.Get.
 type GetResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Which part of the answer this is. A part that the receiver does not know is
-	// a sign of life and nothing else.
+	// The message type. An unknown type is treated as a heartbeat.
 	//
 	// Types that are valid to be assigned to Part:
 	//
@@ -672,23 +675,22 @@ type isGetResponse_Part interface {
 }
 
 type GetResponse_Header struct {
-	// What is known at the start. Sent once, before any chunk.
+	// The object's metadata. Sent once, before any chunk.
 	Header *Header `protobuf:"bytes,1,opt,name=header,proto3,oneof"`
 }
 
 type GetResponse_Progress struct {
-	// Sign of life of a fill that has no bytes to send.
+	// A heartbeat from a fill that has no data to send.
 	Progress *Progress `protobuf:"bytes,2,opt,name=progress,proto3,oneof"`
 }
 
 type GetResponse_Chunk struct {
-	// Bytes of the object.
+	// Object data.
 	Chunk *Chunk `protobuf:"bytes,3,opt,name=chunk,proto3,oneof"`
 }
 
 type GetResponse_Trailer struct {
-	// What is known at the end. Sent once, last, unless the header held the
-	// whole object.
+	// The final metadata. Sent once as the last message, unless the object was inline.
 	Trailer *Trailer `protobuf:"bytes,4,opt,name=trailer,proto3,oneof"`
 }
 
@@ -700,12 +702,13 @@ func (*GetResponse_Chunk) isGetResponse_Part() {}
 
 func (*GetResponse_Trailer) isGetResponse_Part() {}
 
-// GetSmallRequest is one request among many of a stream.
+// GetSmallRequest is one request on a CacheService.GetSmall stream.
 type GetSmallRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Number that the answer carries, chosen by the caller, never 0.
+	// Required. A nonzero ID, chosen by the caller and echoed in the response.
 	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// What is asked for. Its mode counts as PEEK, and it wants the whole object.
+	// Required. The request, which must be for the whole object. Its mode is treated as
+	// PEEK.
 	Get           *GetRequest `protobuf:"bytes,2,opt,name=get,proto3" json:"get,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -755,12 +758,12 @@ func (x *GetSmallRequest) GetGet() *GetRequest {
 	return nil
 }
 
-// GetSmallResponse is the answer to one of them.
+// GetSmallResponse is the response to one GetSmallRequest.
 type GetSmallResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Number of the request. 0: the node stops.
+	// The request's ID, or 0 to announce that the node is shutting down.
 	Id uint64 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// The header, with the whole object inside. Absent: ask with Get.
+	// The header, with the whole object inline. If unset, retry with Get.
 	Header        *Header `protobuf:"bytes,2,opt,name=header,proto3" json:"header,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -810,49 +813,47 @@ func (x *GetSmallResponse) GetHeader() *Header {
 	return nil
 }
 
-// Header opens an answer.
+// Header describes an object at the start of a response.
 type Header struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Size of the whole object in bytes, whatever the offset. Absent: a fill has
-	// not learnt it.
+	// The size of the whole object in bytes, regardless of the offset. Unset if a fill
+	// does not know it yet.
 	Size *uint64 `protobuf:"varint,1,opt,name=size,proto3,oneof" json:"size,omitempty"`
-	// SHA-256 of the whole object, 32 bytes. Empty: the object is being filled,
-	// the trailer tells.
+	// The SHA-256 of the whole object, 32 bytes. Empty during a fill; see Trailer.sha256.
 	Sha256 []byte `protobuf:"bytes,2,opt,name=sha256,proto3" json:"sha256,omitempty"`
-	// Module hash of a zip or go.mod, as in go.sum: "h1:" and base64. Empty: not
-	// known yet, or the object has none.
+	// The go.sum hash of a zip or go.mod: "h1:" followed by base64. Empty if not known
+	// yet, and for other objects.
 	H1 string `protobuf:"bytes,3,opt,name=h1,proto3" json:"h1,omitempty"`
-	// Time since the object was stored. Absent: it is being filled.
+	// The time since the object was stored. Unset during a fill.
 	StoredAge *durationpb.Duration `protobuf:"bytes,4,opt,name=stored_age,json=storedAge,proto3" json:"stored_age,omitempty"`
-	// Time since upstream gave a mutable answer, all hops included. Absent: the
-	// object is immutable.
+	// The time since upstream returned a mutable object, including all hops. Unset for
+	// immutable objects.
 	Age *durationpb.Duration `protobuf:"bytes,5,opt,name=age,proto3" json:"age,omitempty"`
-	// How long from now a mutable answer counts as fresh. Absent or zero: not at
-	// all.
+	// How much longer a mutable object is fresh. Unset or zero if it is not fresh.
 	Ttl *durationpb.Duration `protobuf:"bytes,6,opt,name=ttl,proto3" json:"ttl,omitempty"`
-	// The answer is served beyond its time because upstream could not be asked,
-	// or is being asked.
+	// Whether the object is served past its TTL because upstream is unavailable or still
+	// being revalidated.
 	Stale bool `protobuf:"varint,7,opt,name=stale,proto3" json:"stale,omitempty"`
-	// The module matches the private patterns: shared caches must not keep it.
+	// Whether the module matches the private patterns. Shared caches must not store it.
 	Private bool `protobuf:"varint,8,opt,name=private,proto3" json:"private,omitempty"`
-	// Where the bytes come from.
+	// Where the sender obtained the object.
 	Source Source `protobuf:"varint,9,opt,name=source,proto3,enum=ringmod.v1.Source" json:"source,omitempty"`
-	// Number of ranks that callers may spread this object over for the next
-	// minute. 0: the replicas, as usual.
+	// The number of ranks that callers may spread requests for this hot object over for
+	// the next minute. If 0, they use the replicas.
 	Fanout uint32 `protobuf:"varint,10,opt,name=fanout,proto3" json:"fanout,omitempty"`
-	// Digest of the sender's view. Meaningless while view_seq is 0.
+	// The digest of the responder's view. Ignored if view_seq is 0.
 	ViewDigest uint64 `protobuf:"fixed64,11,opt,name=view_digest,json=viewDigest,proto3" json:"view_digest,omitempty"`
-	// Highest epoch in the sender's view. 0: the sender has no view yet.
+	// The highest epoch in the responder's view, or 0 if it has no view yet.
 	ViewSeq uint64 `protobuf:"varint,12,opt,name=view_seq,json=viewSeq,proto3" json:"view_seq,omitempty"`
-	// The whole object from the offset on, when it is complete, verified and not
-	// larger than max_inline; nothing follows. Absent: chunks follow.
+	// The object from the requested offset to its end, if it is complete, verified and no
+	// larger than GetRequest.max_inline. If set, no more messages follow.
 	Inline []byte `protobuf:"bytes,13,opt,name=inline,proto3,oneof" json:"inline,omitempty"`
-	// A checksum database confirmed the module hash. False: none covers the
-	// module, the object has no hash, or is being filled.
+	// Whether a checksum database confirmed h1. False if no database covers the module,
+	// if the object has no hash, or during a fill.
 	Verified bool `protobuf:"varint,14,opt,name=verified,proto3" json:"verified,omitempty"`
-	// The sender was to have a second node hold what it stores before it answers, and
-	// none has taken this object yet. False: one has, that was not asked for, or the
-	// object is being filled.
+	// Whether the sender should have replicated the object before responding, but no
+	// second node has accepted it yet. False during a fill, or if a second copy is not
+	// required.
 	Single        bool `protobuf:"varint,15,opt,name=single,proto3" json:"single,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -993,15 +994,15 @@ func (x *Header) GetSingle() bool {
 	return false
 }
 
-// Progress tells that a fill is alive. Sent every second while the fill has no
-// bytes for this stream.
+// Progress is a heartbeat, sent every second while a fill has no data for the stream.
 type Progress struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What the fill is doing.
+	// The stage of the fill.
 	Phase FillPhase `protobuf:"varint,1,opt,name=phase,proto3,enum=ringmod.v1.FillPhase" json:"phase,omitempty"`
-	// Bytes received from the source so far.
+	// The number of bytes that the fill has delivered so far, counted from the start of
+	// the object.
 	Fetched uint64 `protobuf:"varint,2,opt,name=fetched,proto3" json:"fetched,omitempty"`
-	// Bytes that the source announced. Absent: it did not say.
+	// The size in bytes declared by the source. Unset if unknown.
 	Total         *uint64 `protobuf:"varint,3,opt,name=total,proto3,oneof" json:"total,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1058,15 +1059,14 @@ func (x *Progress) GetTotal() uint64 {
 	return 0
 }
 
-// Chunk is a run of bytes of the object.
+// Chunk is a contiguous range of an object's data.
 type Chunk struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Place of the first byte in the object, counted from 0.
+	// The zero-based offset of the first byte within the object.
 	Offset uint64 `protobuf:"varint,1,opt,name=offset,proto3" json:"offset,omitempty"`
-	// The bytes, at most 256 KiB, never none.
+	// The data, from 1 byte to 256 KiB.
 	Data []byte `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"`
-	// CRC-32C (Castagnoli) of data. Absent: the transport's own checks are all
-	// there is.
+	// The CRC-32C (Castagnoli) of data. The receiver verifies it if set.
 	Crc32C        *uint32 `protobuf:"fixed32,3,opt,name=crc32c,proto3,oneof" json:"crc32c,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1123,17 +1123,17 @@ func (x *Chunk) GetCrc32C() uint32 {
 	return 0
 }
 
-// Trailer closes an answer. The receiver compares it with what it received.
+// Trailer ends a response. The receiver checks it against the data received.
 type Trailer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Size of the whole object in bytes.
+	// The size of the whole object in bytes.
 	Size uint64 `protobuf:"varint,1,opt,name=size,proto3" json:"size,omitempty"`
-	// SHA-256 of the whole object, 32 bytes.
+	// The SHA-256 of the whole object, 32 bytes.
 	Sha256 []byte `protobuf:"bytes,2,opt,name=sha256,proto3" json:"sha256,omitempty"`
-	// Module hash of a zip or go.mod, as in go.sum. Empty: the object has none.
+	// The go.sum hash of a zip or go.mod. Empty for other objects.
 	H1 string `protobuf:"bytes,3,opt,name=h1,proto3" json:"h1,omitempty"`
-	// A checksum database confirmed the module hash. False: none covers the
-	// module, or the object has no hash.
+	// Whether a checksum database confirmed h1. False if no database covers the module or
+	// the object has no hash.
 	Verified      bool `protobuf:"varint,4,opt,name=verified,proto3" json:"verified,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1197,14 +1197,14 @@ func (x *Trailer) GetVerified() bool {
 	return false
 }
 
-// StatRequest asks what a node holds.
+// StatRequest is the request of CacheService.Stat.
 type StatRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Escaped targets, 1 to 256.
+	// Required. From 1 to 256 escaped targets.
 	Targets []string `protobuf:"bytes,1,rep,name=targets,proto3" json:"targets,omitempty"`
-	// Digest of the caller's view. Meaningless while view_seq is 0.
+	// The digest of the caller's view. Ignored if view_seq is 0.
 	ViewDigest uint64 `protobuf:"fixed64,2,opt,name=view_digest,json=viewDigest,proto3" json:"view_digest,omitempty"`
-	// Highest epoch in the caller's view. 0: the caller has no view yet.
+	// The highest epoch in the caller's view, or 0 if it has no view yet.
 	ViewSeq       uint64 `protobuf:"varint,3,opt,name=view_seq,json=viewSeq,proto3" json:"view_seq,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1261,14 +1261,14 @@ func (x *StatRequest) GetViewSeq() uint64 {
 	return 0
 }
 
-// StatResponse answers a StatRequest.
+// StatResponse is the response of CacheService.Stat.
 type StatResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What is held, one for each target, in the order of the request.
+	// One entry for each target, in request order.
 	Holdings []*Holding `protobuf:"bytes,1,rep,name=holdings,proto3" json:"holdings,omitempty"`
-	// Digest of the sender's view. Meaningless while view_seq is 0.
+	// The digest of the responder's view. Ignored if view_seq is 0.
 	ViewDigest uint64 `protobuf:"fixed64,2,opt,name=view_digest,json=viewDigest,proto3" json:"view_digest,omitempty"`
-	// Highest epoch in the sender's view. 0: the sender has no view yet.
+	// The highest epoch in the responder's view, or 0 if it has no view yet.
 	ViewSeq       uint64 `protobuf:"varint,3,opt,name=view_seq,json=viewSeq,proto3" json:"view_seq,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1325,25 +1325,26 @@ func (x *StatResponse) GetViewSeq() uint64 {
 	return 0
 }
 
-// Holding is what one node has to say about one object.
+// Holding is one node's state for one object.
 type Holding struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Escaped target.
+	// The escaped target.
 	Target string `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
-	// The copy on this node's disk. Absent: it has none.
+	// The copy on the node's disk. Unset if there is none.
 	Copy *Copy `protobuf:"bytes,2,opt,name=copy,proto3" json:"copy,omitempty"`
-	// Remembered absence. Absent: none, or it has run out.
+	// The cached not-found result. Unset if there is none or it has expired.
 	Negative *Negative `protobuf:"bytes,3,opt,name=negative,proto3" json:"negative,omitempty"`
-	// A fill of the object runs here.
+	// Whether the node is filling the object.
 	Filling bool `protobuf:"varint,4,opt,name=filling,proto3" json:"filling,omitempty"`
-	// The last failure to get the object from upstream here, an absence that has
-	// run out included. Absent: none since the process started, or forgotten.
+	// The node's most recent failure to fetch the object from upstream, including an
+	// expired not-found result. Unset if it remembers none; failures are not kept across
+	// restarts.
 	LastError *ErrorDetail `protobuf:"bytes,5,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`
-	// Time since that failure. Absent: there is none.
+	// The time since last_error. Unset if there is none.
 	LastErrorAge *durationpb.Duration `protobuf:"bytes,6,opt,name=last_error_age,json=lastErrorAge,proto3" json:"last_error_age,omitempty"`
-	// Whether the archive may contain the object, according to this node's catalog.
+	// Whether the archive may contain the object, according to the node's catalog.
 	Archive ArchivePresence `protobuf:"varint,7,opt,name=archive,proto3,enum=ringmod.v1.ArchivePresence" json:"archive,omitempty"`
-	// The node has a copy that it has not yet confirmed to be in the archive.
+	// Whether the node has a copy that it has not yet confirmed to be in the archive.
 	Unarchived    bool `protobuf:"varint,8,opt,name=unarchived,proto3" json:"unarchived,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1438,35 +1439,35 @@ func (x *Holding) GetUnarchived() bool {
 // Copy describes an object on one node's disk.
 type Copy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Escaped target.
+	// The escaped target.
 	Target string `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`
-	// Size in bytes.
+	// The size in bytes.
 	Size uint64 `protobuf:"varint,2,opt,name=size,proto3" json:"size,omitempty"`
-	// SHA-256 of the bytes, 32 bytes.
+	// The SHA-256 of the content, 32 bytes.
 	Sha256 []byte `protobuf:"bytes,3,opt,name=sha256,proto3" json:"sha256,omitempty"`
-	// Module hash of a zip or go.mod, as in go.sum. Empty: the object has none.
+	// The go.sum hash of a zip or go.mod. Empty for other objects.
 	H1 string `protobuf:"bytes,4,opt,name=h1,proto3" json:"h1,omitempty"`
-	// A checksum database confirmed the module hash. False: none covers the
-	// module, or the object has no hash.
+	// Whether a checksum database confirmed h1. False if no database covers the module or
+	// the object has no hash.
 	Verified bool `protobuf:"varint,5,opt,name=verified,proto3" json:"verified,omitempty"`
-	// The module matches the private patterns.
+	// Whether the module matches the private patterns.
 	Private bool `protobuf:"varint,6,opt,name=private,proto3" json:"private,omitempty"`
-	// Host of the upstream that published the bytes. Empty: not known.
+	// The upstream host that supplied the content. Empty if unknown.
 	Upstream string `protobuf:"bytes,7,opt,name=upstream,proto3" json:"upstream,omitempty"`
-	// Time since the object was stored on this node.
+	// The time since the object was stored on this node.
 	StoredAge *durationpb.Duration `protobuf:"bytes,8,opt,name=stored_age,json=storedAge,proto3" json:"stored_age,omitempty"`
-	// Time since it was last asked for here. Absent: never since it was stored.
+	// The time since the object was last requested from this node. Unset if it has not
+	// been requested since it was stored.
 	UsedAge *durationpb.Duration `protobuf:"bytes,9,opt,name=used_age,json=usedAge,proto3" json:"used_age,omitempty"`
-	// Time since its bytes were last compared with their checksums. Absent: not
-	// since this process started.
+	// The time since the content was last verified against its checksums. Currently never
+	// set.
 	CheckedAge *durationpb.Duration `protobuf:"bytes,10,opt,name=checked_age,json=checkedAge,proto3" json:"checked_age,omitempty"`
-	// Time since upstream gave a mutable answer. Absent: the object is immutable.
+	// The time since upstream returned a mutable object. Unset for immutable objects.
 	Age *durationpb.Duration `protobuf:"bytes,11,opt,name=age,proto3" json:"age,omitempty"`
-	// How long from now a mutable answer counts as fresh. Absent or zero: not at
-	// all.
+	// How much longer a mutable object is fresh. Unset or zero if it is not fresh.
 	Ttl *durationpb.Duration `protobuf:"bytes,12,opt,name=ttl,proto3" json:"ttl,omitempty"`
-	// About how often its version was asked for here: a request counts half for every
-	// day that it lies back.
+	// The approximate number of requests to this node for the object's version, decayed
+	// with a half-life of one day.
 	Uses          float64 `protobuf:"fixed64,13,opt,name=uses,proto3" json:"uses,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1593,14 +1594,14 @@ func (x *Copy) GetUses() float64 {
 	return 0
 }
 
-// Negative is upstream's word, remembered, that there is no such object.
+// Negative is a cached upstream response that an object does not exist.
 type Negative struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// NOT_FOUND or GONE, with the source that said so and its words.
+	// The response, with reason NOT_FOUND or GONE, its source and its message.
 	Error *ErrorDetail `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"`
-	// Time since upstream said so.
+	// The time since upstream responded.
 	Age *durationpb.Duration `protobuf:"bytes,2,opt,name=age,proto3" json:"age,omitempty"`
-	// How long from now it is believed.
+	// The time until the entry expires.
 	Ttl           *durationpb.Duration `protobuf:"bytes,3,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1657,14 +1658,16 @@ func (x *Negative) GetTtl() *durationpb.Duration {
 	return nil
 }
 
-// ModuleIndexRequest asks for a page of the module index.
+// ModuleIndexRequest is the request of CacheService.ModuleIndex.
 type ModuleIndexRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// First time wanted, in microseconds since 1970.
+	// The earliest time to include, in Unix microseconds. If 0, the page starts at the
+	// beginning.
 	Since int64 `protobuf:"varint,1,opt,name=since,proto3" json:"since,omitempty"`
-	// How many versions are wanted, 1 to 2000. There may be a few more or less.
+	// The page size, clamped to the range 1 to 2000. A page may be shorter, or longer if
+	// several versions have the same time.
 	Limit uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
-	// Versions that match the private patterns, too.
+	// Whether to include versions that match the private patterns.
 	IncludePrivate bool `protobuf:"varint,3,opt,name=include_private,json=includePrivate,proto3" json:"include_private,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -1721,12 +1724,12 @@ func (x *ModuleIndexRequest) GetIncludePrivate() bool {
 	return false
 }
 
-// ModuleIndexResponse is a page of the module index.
+// ModuleIndexResponse is the response of CacheService.ModuleIndex.
 type ModuleIndexResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In the order of their times.
+	// The versions, oldest first.
 	Versions []*IndexedVersion `protobuf:"bytes,1,rep,name=versions,proto3" json:"versions,omitempty"`
-	// Time to go on from. 0: there is no more yet.
+	// The value of since for the next page, or 0 if there are no more versions yet.
 	Next          int64 `protobuf:"varint,2,opt,name=next,proto3" json:"next,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1776,12 +1779,12 @@ func (x *ModuleIndexResponse) GetNext() int64 {
 	return 0
 }
 
-// IndexedVersion is a module version in the module index.
+// IndexedVersion is an entry in the module index.
 type IndexedVersion struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// MODULE@VERSION, plain form.
+	// The unescaped MODULE@VERSION.
 	Version string `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
-	// When the cluster first had it, in microseconds since 1970.
+	// When the cluster first stored the version, in Unix microseconds.
 	Time          int64 `protobuf:"varint,2,opt,name=time,proto3" json:"time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

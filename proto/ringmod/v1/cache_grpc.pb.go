@@ -29,32 +29,53 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// CacheService is what a gateway, or a node that coordinates, asks of a node.
+// CacheService serves objects from a node to gateways, other nodes and operators.
 //
-// Objects are named by their target: the escaped GOPROXY request path without
-// its leading slash. Times are ages or durations measured on the sender's own
-// monotonic clock, never timestamps, so that wrong clocks cannot make old data
-// fresh. Requests and answers carry the sender's view; a difference never
-// rejects a call, it makes whoever is behind refresh.
+// These conventions apply to all services in this package:
+//
+//   - An object is named by its target: the escaped GOPROXY request path without the
+//     leading slash.
+//   - Freshness is expressed as ages and durations measured on the sender's monotonic
+//     clock, so clock skew cannot make old data fresh.
+//   - Many messages carry the digest and sequence number of the sender's view. A
+//     mismatch never fails an RPC; the member that is behind fetches the newer view.
+//   - Errors in upper case, such as NOT_CACHED, are Reason values in an ErrorDetail.
+//     Errors in mixed case, such as InvalidArgument, are gRPC status codes without a
+//     detail.
+//   - With mTLS, an RPC fails with PermissionDenied if the role in the caller's
+//     certificate may not call it.
+//   - A member that is too old for an RPC returns Unimplemented.
 type CacheServiceClient interface {
-	// Get streams one object: a header, progress while there are no bytes to
-	// send, chunks in order and without gaps, a trailer. A small object travels
-	// inside the header. The stream ends with OK only behind a complete answer; a
-	// failure at any point is a status with an ErrorDetail, and what was received
-	// until then must not be passed on as complete. While a fill runs, a message
-	// comes at least once a second: three seconds of silence mean a dead node.
+	// Get streams one object: a Header, contiguous Chunks in order, and a Trailer. A
+	// small object is sent inline in the Header instead.
+	//
+	// The stream ends with OK only after a complete response. It can fail at any point,
+	// and the caller must not treat the data received so far as complete. During a fill
+	// the node sends a message at least once a second, and the caller may treat 3 seconds
+	// of silence as a node failure.
+	//
+	// Errors: any Reason; InvalidArgument if a field other than target is invalid;
+	// DataLoss if the node's copy is corrupt; Unavailable if the node is shutting down or
+	// its disk is unreadable.
 	Get(ctx context.Context, in *GetRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[GetResponse], error)
-	// GetSmall answers from disk what is small and never changes, many requests
-	// over one stream, for a fraction of what as many calls of Get cost. Answers
-	// come in any order. Whatever it does not answer with a header is for Get,
-	// misses and trouble included. A node that stops sends an answer with id 0: it
-	// answers what it has received, and the caller closes its side.
+	// GetSmall serves small immutable objects from disk. It multiplexes many requests
+	// over one stream, which is much cheaper than one Get for each. Responses may arrive
+	// in any order.
+	//
+	// A miss or failure yields a response without a header, and the caller falls back to
+	// Get. A node that is shutting down sends a response with ID 0 and still responds to
+	// the requests it has received; the caller then closes its side.
 	GetSmall(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[GetSmallRequest, GetSmallResponse], error)
-	// Stat says what this node holds of up to 256 objects, without reading or
-	// filling any.
+	// Stat returns this node's state for up to 256 objects without reading or fetching
+	// them.
+	//
+	// Errors: MALFORMED for an invalid target; InvalidArgument for too few or too many
+	// targets; Unimplemented if the member stores no objects.
 	Stat(ctx context.Context, in *StatRequest, opts ...grpc.CallOption) (*StatResponse, error)
-	// ModuleIndex returns a page of the versions that the cluster has had, in the order in
-	// which they came.
+	// ModuleIndex returns one page of the module index, which lists versions in the order
+	// in which the cluster first stored them.
+	//
+	// Errors: INTERNAL if the index cannot be read.
 	ModuleIndex(ctx context.Context, in *ModuleIndexRequest, opts ...grpc.CallOption) (*ModuleIndexResponse, error)
 }
 
@@ -122,32 +143,53 @@ func (c *cacheServiceClient) ModuleIndex(ctx context.Context, in *ModuleIndexReq
 // All implementations must embed UnimplementedCacheServiceServer
 // for forward compatibility.
 //
-// CacheService is what a gateway, or a node that coordinates, asks of a node.
+// CacheService serves objects from a node to gateways, other nodes and operators.
 //
-// Objects are named by their target: the escaped GOPROXY request path without
-// its leading slash. Times are ages or durations measured on the sender's own
-// monotonic clock, never timestamps, so that wrong clocks cannot make old data
-// fresh. Requests and answers carry the sender's view; a difference never
-// rejects a call, it makes whoever is behind refresh.
+// These conventions apply to all services in this package:
+//
+//   - An object is named by its target: the escaped GOPROXY request path without the
+//     leading slash.
+//   - Freshness is expressed as ages and durations measured on the sender's monotonic
+//     clock, so clock skew cannot make old data fresh.
+//   - Many messages carry the digest and sequence number of the sender's view. A
+//     mismatch never fails an RPC; the member that is behind fetches the newer view.
+//   - Errors in upper case, such as NOT_CACHED, are Reason values in an ErrorDetail.
+//     Errors in mixed case, such as InvalidArgument, are gRPC status codes without a
+//     detail.
+//   - With mTLS, an RPC fails with PermissionDenied if the role in the caller's
+//     certificate may not call it.
+//   - A member that is too old for an RPC returns Unimplemented.
 type CacheServiceServer interface {
-	// Get streams one object: a header, progress while there are no bytes to
-	// send, chunks in order and without gaps, a trailer. A small object travels
-	// inside the header. The stream ends with OK only behind a complete answer; a
-	// failure at any point is a status with an ErrorDetail, and what was received
-	// until then must not be passed on as complete. While a fill runs, a message
-	// comes at least once a second: three seconds of silence mean a dead node.
+	// Get streams one object: a Header, contiguous Chunks in order, and a Trailer. A
+	// small object is sent inline in the Header instead.
+	//
+	// The stream ends with OK only after a complete response. It can fail at any point,
+	// and the caller must not treat the data received so far as complete. During a fill
+	// the node sends a message at least once a second, and the caller may treat 3 seconds
+	// of silence as a node failure.
+	//
+	// Errors: any Reason; InvalidArgument if a field other than target is invalid;
+	// DataLoss if the node's copy is corrupt; Unavailable if the node is shutting down or
+	// its disk is unreadable.
 	Get(*GetRequest, grpc.ServerStreamingServer[GetResponse]) error
-	// GetSmall answers from disk what is small and never changes, many requests
-	// over one stream, for a fraction of what as many calls of Get cost. Answers
-	// come in any order. Whatever it does not answer with a header is for Get,
-	// misses and trouble included. A node that stops sends an answer with id 0: it
-	// answers what it has received, and the caller closes its side.
+	// GetSmall serves small immutable objects from disk. It multiplexes many requests
+	// over one stream, which is much cheaper than one Get for each. Responses may arrive
+	// in any order.
+	//
+	// A miss or failure yields a response without a header, and the caller falls back to
+	// Get. A node that is shutting down sends a response with ID 0 and still responds to
+	// the requests it has received; the caller then closes its side.
 	GetSmall(grpc.BidiStreamingServer[GetSmallRequest, GetSmallResponse]) error
-	// Stat says what this node holds of up to 256 objects, without reading or
-	// filling any.
+	// Stat returns this node's state for up to 256 objects without reading or fetching
+	// them.
+	//
+	// Errors: MALFORMED for an invalid target; InvalidArgument for too few or too many
+	// targets; Unimplemented if the member stores no objects.
 	Stat(context.Context, *StatRequest) (*StatResponse, error)
-	// ModuleIndex returns a page of the versions that the cluster has had, in the order in
-	// which they came.
+	// ModuleIndex returns one page of the module index, which lists versions in the order
+	// in which the cluster first stored them.
+	//
+	// Errors: INTERNAL if the index cannot be read.
 	ModuleIndex(context.Context, *ModuleIndexRequest) (*ModuleIndexResponse, error)
 	mustEmbedUnimplementedCacheServiceServer()
 }

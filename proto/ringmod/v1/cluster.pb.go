@@ -23,23 +23,25 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// MemberState says how a member takes part in placement. Of two entries with
-// the same epoch the one with the higher number wins. A value that the receiver
-// does not know owns nothing.
+// MemberState is a member's lifecycle state, which determines its part in placement.
+// Between entries with the same epoch, the higher value wins. A member with an unknown
+// state owns nothing.
 type MemberState int32
 
 const (
-	// The sender left it out: owns nothing.
+	// The member owns nothing.
 	MemberState_MEMBER_STATE_UNSPECIFIED MemberState = 0
-	// Copies what it is going to own; not asked for objects yet.
+	// The member is replicating the partitions that it will own and does not receive
+	// requests yet.
 	MemberState_MEMBER_STATE_JOINING MemberState = 1
-	// Owns and serves.
+	// The member owns partitions and serves requests.
 	MemberState_MEMBER_STATE_ACTIVE MemberState = 2
-	// Hands its objects over; still serves, owns nothing new.
+	// The member is handing off its objects. It still serves requests but takes on no new
+	// partitions.
 	MemberState_MEMBER_STATE_LEAVING MemberState = 3
-	// Left for good, of its own accord.
+	// The member left the cluster permanently.
 	MemberState_MEMBER_STATE_LEFT MemberState = 4
-	// Declared gone by others, or by an operator.
+	// Other members or an operator removed the member.
 	MemberState_MEMBER_STATE_FORGOTTEN MemberState = 5
 )
 
@@ -90,16 +92,15 @@ func (MemberState) EnumDescriptor() ([]byte, []int) {
 	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{0}
 }
 
-// Role says what a member is. A value that the receiver does not know owns
-// nothing.
+// Role is a member's function. A member with an unknown role owns nothing.
 type Role int32
 
 const (
-	// The sender left it out: owns nothing.
+	// The member owns nothing.
 	Role_ROLE_UNSPECIFIED Role = 0
-	// Holds objects. A process that is node and gateway at once is a node.
+	// The member stores objects. A process that is both node and gateway has this role.
 	Role_ROLE_NODE Role = 1
-	// Serves developers and holds nothing.
+	// The member serves clients and stores no objects.
 	Role_ROLE_GATEWAY Role = 2
 )
 
@@ -144,24 +145,25 @@ func (Role) EnumDescriptor() ([]byte, []int) {
 	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{1}
 }
 
-// RingSpec says how objects are placed. It is the same on all members, fixed
-// but for a transition that an operator starts.
+// RingSpec configures object placement. It must be the same on all members.
 type RingSpec struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Number of the placement algorithm. 1: xxHash64 keys, consistent v1.0.0
-	// within a region, integer rendezvous for the further ranks. Required.
+	// Required. The placement algorithm. Algorithm 1 uses xxHash64 keys, the consistent
+	// package v1.0.0 for owners within a region, and integer rendezvous hashing for the
+	// other ranks.
 	Algorithm uint32 `protobuf:"varint,1,opt,name=algorithm,proto3" json:"algorithm,omitempty"`
-	// Number of partitions. Fixed for the life of a cluster. Required.
+	// Required. The number of partitions, fixed for the lifetime of the cluster.
 	Partitions uint32 `protobuf:"varint,2,opt,name=partitions,proto3" json:"partitions,omitempty"`
-	// Points on the ring for each unit of weight. Required.
+	// Required. The number of ring points per unit of weight.
 	VirtualNodes uint32 `protobuf:"varint,3,opt,name=virtual_nodes,json=virtualNodes,proto3" json:"virtual_nodes,omitempty"`
-	// Most partitions that a member may own, in thousandths of the mean: 1150 is
-	// 15 % above. More than 1000. Required.
+	// Required. The most partitions that a member may own, in thousandths of the mean;
+	// 1150 allows 15% above the mean. Must be greater than 1000.
 	LoadPerMille uint32 `protobuf:"varint,4,opt,name=load_per_mille,json=loadPerMille,proto3" json:"load_per_mille,omitempty"`
-	// Copies in each region, 1 to 5; fewer where there are fewer nodes. Required.
+	// Required. The replication factor in each region, from 1 to 5. A region with fewer
+	// nodes keeps fewer copies.
 	Replicas uint32 `protobuf:"varint,5,opt,name=replicas,proto3" json:"replicas,omitempty"`
-	// Weights of the regions in the choice of the home region, sorted by region.
-	// Empty: all the same.
+	// The weights for choosing an object's home region, sorted by region. If empty, all
+	// regions are equal.
 	HomeWeights   []*HomeWeight `protobuf:"bytes,6,rep,name=home_weights,json=homeWeights,proto3" json:"home_weights,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -239,12 +241,14 @@ func (x *RingSpec) GetHomeWeights() []*HomeWeight {
 	return nil
 }
 
-// HomeWeight is how readily a region becomes the one that talks to upstream.
+// HomeWeight sets how likely a region is to be an object's home region, which fetches
+// it from upstream.
 type HomeWeight struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Name of the region; a region that is not listed has weight 1.
+	// The region name. Unlisted regions have weight 1.
 	Region string `protobuf:"bytes,1,opt,name=region,proto3" json:"region,omitempty"`
-	// Relative weight. 0: never, for regions that cannot reach upstream.
+	// The relative weight. 0 excludes the region, for example one that cannot reach
+	// upstream.
 	Weight        uint32 `protobuf:"varint,2,opt,name=weight,proto3" json:"weight,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -294,45 +298,47 @@ func (x *HomeWeight) GetWeight() uint32 {
 	return 0
 }
 
-// Member is one entry of the member table. A member writes only its own, except
-// that others may declare it FORGOTTEN.
+// Member is an entry in the member table. Each member writes only its own entry, except
+// that others may mark it FORGOTTEN.
 type Member struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Identity on the ring, 1 to 64 bytes, kept over restarts. Required.
+	// Required. The member's identity on the ring, 1 to 64 bytes and stable across
+	// restarts.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Random number of this start of the process, never 0: tells a restarted
-	// member from one that came back.
+	// A nonzero random number chosen at process start. It distinguishes a restart from a
+	// reconnection.
 	BootId uint64 `protobuf:"fixed64,2,opt,name=boot_id,json=bootId,proto3" json:"boot_id,omitempty"`
-	// Lamport number of this entry: one more than the highest seen anywhere when
-	// it was written. Never 0.
+	// The entry's Lamport timestamp: one more than the highest epoch that the writer had
+	// seen. Never 0.
 	Epoch uint64 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	// How it takes part in placement.
+	// The lifecycle state.
 	State MemberState `protobuf:"varint,4,opt,name=state,proto3,enum=ringmod.v1.MemberState" json:"state,omitempty"`
-	// What it is.
+	// The role.
 	Role Role `protobuf:"varint,5,opt,name=role,proto3,enum=ringmod.v1.Role" json:"role,omitempty"`
-	// Region, at most 32 bytes. Required.
+	// Required. The region name, at most 32 bytes.
 	Region string `protobuf:"bytes,6,opt,name=region,proto3" json:"region,omitempty"`
-	// Failure domain within the region, at most 32 bytes. Empty: none known, all
-	// such members share one.
+	// The failure domain within the region, at most 32 bytes. Members with an empty zone
+	// share one domain.
 	Zone string `protobuf:"bytes,7,opt,name=zone,proto3" json:"zone,omitempty"`
-	// Share of the partitions relative to others, 1 to 16; 0 for gateways.
+	// The member's relative share of partitions, from 1 to 16. 0 for gateways.
 	Weight uint32 `protobuf:"varint,8,opt,name=weight,proto3" json:"weight,omitempty"`
-	// Where its gRPC services listen, host:port, at most 128 bytes. Empty: a
-	// gateway that others cannot call.
+	// The host:port of the member's gRPC services, at most 128 bytes. Empty for a gateway
+	// that accepts no RPCs.
 	GrpcAddress string `protobuf:"bytes,9,opt,name=grpc_address,json=grpcAddress,proto3" json:"grpc_address,omitempty"`
-	// Hash of the ring spec that it runs. A node with another one than the
-	// cluster's owns nothing.
+	// The hash of the member's RingSpec. A node whose hash differs from the cluster's
+	// owns nothing.
 	SpecHash uint32 `protobuf:"fixed32,10,opt,name=spec_hash,json=specHash,proto3" json:"spec_hash,omitempty"`
-	// Hash of the next ring spec under which it already holds its share. 0: none.
+	// Unused and always 0. Intended for transitions to View.next_spec.
 	CaughtUpSpecHash uint32 `protobuf:"fixed32,11,opt,name=caught_up_spec_hash,json=caughtUpSpecHash,proto3" json:"caught_up_spec_hash,omitempty"`
-	// Set of the optional abilities it has, one bit each; bits that the receiver
-	// does not know are ignored. Version 1 of the protocol defines none.
+	// A bit set of optional capabilities. Unknown bits are ignored. Protocol version 1
+	// defines none.
 	Features uint64 `protobuf:"varint,12,opt,name=features,proto3" json:"features,omitempty"`
-	// Stores nothing new because its disk is full or failing; still serves.
+	// Whether the member's disk is full or failing. It still serves cached objects but
+	// stores no new ones.
 	ReadOnly bool `protobuf:"varint,13,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
-	// Oldest version of this protocol that it speaks, from 1.
+	// The oldest protocol version that the member supports, at least 1.
 	ProtocolMin uint32 `protobuf:"varint,14,opt,name=protocol_min,json=protocolMin,proto3" json:"protocol_min,omitempty"`
-	// Newest version of this protocol that it speaks.
+	// The newest protocol version that the member supports.
 	ProtocolMax   uint32 `protobuf:"varint,15,opt,name=protocol_max,json=protocolMax,proto3" json:"protocol_max,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -473,20 +479,18 @@ func (x *Member) GetProtocolMax() uint32 {
 	return 0
 }
 
-// NodeMeta is what a member gossips with each sign of life. Encoded it takes at
-// most 512 bytes, which the limits on its fields and on those of Member
-// ensure.
+// NodeMeta is the metadata that a member gossips with its liveness messages. The limits
+// on its fields and on those of Member keep the encoding within 512 bytes.
 type NodeMeta struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The sender's own entry in the member table.
+	// The sender's entry in the member table.
 	Member *Member `protobuf:"bytes,1,opt,name=member,proto3" json:"member,omitempty"`
-	// How full its share of the disk is, in eighths of the limit, rounded up: 0
-	// to 8. Coarse, so that it seldom changes. 0 for gateways.
+	// Disk usage in eighths of the limit, rounded up, from 0 to 8. It is coarse so that
+	// it rarely changes. 0 for gateways.
 	DiskClass uint32 `protobuf:"varint,2,opt,name=disk_class,json=diskClass,proto3" json:"disk_class,omitempty"`
-	// How busy it is, in eighths of its limit on running fills, rounded up: 0 to
-	// 8. 0 for gateways.
+	// Running fills in eighths of the limit, rounded up, from 0 to 8. 0 for gateways.
 	LoadClass uint32 `protobuf:"varint,3,opt,name=load_class,json=loadClass,proto3" json:"load_class,omitempty"`
-	// Version of its program, at most 48 bytes. Empty: not told.
+	// The member's ringmod version, at most 48 bytes. Empty if not reported.
 	Version       string `protobuf:"bytes,4,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -550,26 +554,24 @@ func (x *NodeMeta) GetVersion() string {
 	return ""
 }
 
-// View is the member table as one process sees it. Members exchange it whole,
-// over GetView and in the push/pull of the gossip.
+// View is one process's copy of the member table. Members exchange it in full, through
+// GetView and in gossip push/pull.
 type View struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Name of the cluster.
+	// The cluster name.
 	Cluster string `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
-	// How objects are placed. Absent: not known yet.
+	// The placement configuration. Unset if not known yet.
 	Spec *RingSpec `protobuf:"bytes,2,opt,name=spec,proto3" json:"spec,omitempty"`
-	// How they will be placed once all nodes have caught up. Absent: no
-	// transition is running.
+	// Unused and never set. Intended for AdminService.SetSpec.
 	NextSpec *RingSpec `protobuf:"bytes,3,opt,name=next_spec,json=nextSpec,proto3" json:"next_spec,omitempty"`
-	// Lamport number of spec and next_spec together: the higher wins. 0: never
-	// changed by an operator.
+	// Unused and always 0. Intended for AdminService.SetSpec.
 	SpecEpoch uint64 `protobuf:"varint,4,opt,name=spec_epoch,json=specEpoch,proto3" json:"spec_epoch,omitempty"`
-	// The entries, sorted by id, those that are LEFT or FORGOTTEN included.
+	// All entries, including LEFT and FORGOTTEN ones, sorted by ID.
 	Members []*Member `protobuf:"bytes,5,rep,name=members,proto3" json:"members,omitempty"`
-	// Hash over spec and entries as far as they matter for placement: equal
-	// digests mean equal tables.
+	// A hash of the spec and of the entry fields that affect placement. Views with equal
+	// digests place objects identically.
 	ViewDigest uint64 `protobuf:"fixed64,6,opt,name=view_digest,json=viewDigest,proto3" json:"view_digest,omitempty"`
-	// Highest epoch seen anywhere; never falls.
+	// The highest epoch seen. It never decreases.
 	ViewSeq       uint64 `protobuf:"varint,7,opt,name=view_seq,json=viewSeq,proto3" json:"view_seq,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -654,25 +656,26 @@ func (x *View) GetViewSeq() uint64 {
 	return 0
 }
 
-// Tombstone keeps a purged object away. It outranks every copy.
+// Tombstone records a purge. It takes precedence over every copy of the objects that it
+// matches.
 type Tombstone struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Escaped target, or the beginning of targets when prefix is set, at most 2048
-	// bytes. A version takes one for each of its files: what begins with
-	// "<path>/@v/v1.0.0-rc." may be another version. Required.
+	// Required. An escaped target, or a target prefix if prefix is true, at most 2048
+	// bytes. Purging a version takes one tombstone for each file, because a prefix such
+	// as "<path>/@v/v1.0.0-rc." could match other versions.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// The name stands for all targets that begin with it.
+	// Whether the tombstone matches all targets that start with name.
 	Prefix bool `protobuf:"varint,2,opt,name=prefix,proto3" json:"prefix,omitempty"`
-	// Lamport number of the purge: for one name the highest wins. Never 0.
+	// The purge's Lamport timestamp. For each name, the highest epoch wins. Never 0.
 	Epoch uint64 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	// Time since the purge, which is in force for 30 days.
+	// The time since the purge. A purge is in force for 30 days.
 	Age *durationpb.Duration `protobuf:"bytes,4,opt,name=age,proto3" json:"age,omitempty"`
-	// An operator took the purge back: the objects may be stored again.
+	// Whether an operator lifted the purge, so that the objects may be stored again.
 	Lifted bool `protobuf:"varint,5,opt,name=lifted,proto3" json:"lifted,omitempty"`
-	// Why, in the operator's words, at most 512 bytes. Empty: none given.
+	// The operator's reason, at most 512 bytes. May be empty.
 	Text string `protobuf:"bytes,6,opt,name=text,proto3" json:"text,omitempty"`
-	// Name of the operator who gave the order, by the certificate, at most 64 bytes. Empty:
-	// not known.
+	// The name in the operator's certificate, at most 64 bytes. Empty if unknown,
+	// including when an older node relayed the tombstone.
 	Operator      string `protobuf:"bytes,7,opt,name=operator,proto3" json:"operator,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -757,20 +760,19 @@ func (x *Tombstone) GetOperator() string {
 	return ""
 }
 
-// RefreshOrder says that something may have changed upstream: what members
-// remember of modules from before it is out of date, and upstream is asked again
-// when a client asks.
+// RefreshOrder invalidates the mutable data and not-found results that members cached
+// for a module before the order. The next client request revalidates them with
+// upstream.
 type RefreshOrder struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Module path, or the beginning of some, plain form, at most 2048 bytes.
-	// Required.
+	// Required. An unescaped module path or path prefix, at most 2048 bytes.
 	Path string `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
-	// The order is for all modules below the path, too.
+	// Whether the order also applies to all modules below path.
 	Below bool `protobuf:"varint,2,opt,name=below,proto3" json:"below,omitempty"`
-	// Number of the order: of two for a module the higher is the later one. Never 0.
+	// The sequence number. For each module, a higher number is a later order. Never 0.
 	Number uint64 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`
-	// Time since it was given. It is forgotten after 2 minutes, when nothing is left
-	// from before it that counts as fresh.
+	// The time since the order was issued. Orders are dropped after 2 minutes, when all
+	// earlier data has expired.
 	Age           *durationpb.Duration `protobuf:"bytes,4,opt,name=age,proto3" json:"age,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -834,12 +836,12 @@ func (x *RefreshOrder) GetAge() *durationpb.Duration {
 	return nil
 }
 
-// GetViewRequest asks for the member table.
+// GetViewRequest is the request of ClusterService.GetView.
 type GetViewRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Digest of the caller's view. Meaningless while view_seq is 0.
+	// The digest of the caller's view. Ignored if view_seq is 0.
 	ViewDigest uint64 `protobuf:"fixed64,1,opt,name=view_digest,json=viewDigest,proto3" json:"view_digest,omitempty"`
-	// Highest epoch in the caller's view. 0: the caller has no view yet.
+	// The highest epoch in the caller's view, or 0 if it has no view yet.
 	ViewSeq       uint64 `protobuf:"varint,2,opt,name=view_seq,json=viewSeq,proto3" json:"view_seq,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -889,10 +891,10 @@ func (x *GetViewRequest) GetViewSeq() uint64 {
 	return 0
 }
 
-// GetViewResponse answers a GetViewRequest.
+// GetViewResponse is the response of ClusterService.GetView.
 type GetViewResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The sender's view. Absent: the same as the caller's, by its digest.
+	// The responder's view. Unset if its digest equals the caller's.
 	View          *View `protobuf:"bytes,1,opt,name=view,proto3" json:"view,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -935,13 +937,12 @@ func (x *GetViewResponse) GetView() *View {
 	return nil
 }
 
-// WatchViewRequest asks for the member table and its changes.
+// WatchViewRequest is the request of ClusterService.WatchView.
 type WatchViewRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Highest epoch of a purge that the caller has applied. 0: none, send all.
+	// Send only purges with a higher epoch. If 0, send all.
 	TombstoneEpoch uint64 `protobuf:"varint,1,opt,name=tombstone_epoch,json=tombstoneEpoch,proto3" json:"tombstone_epoch,omitempty"`
-	// Id of the caller, so that the receiver knows its followers. Empty:
-	// not said.
+	// The caller's ID, which the receiver uses to track its followers. May be empty.
 	Caller        string `protobuf:"bytes,2,opt,name=caller,proto3" json:"caller,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -991,25 +992,27 @@ func (x *WatchViewRequest) GetCaller() string {
 	return ""
 }
 
-// WatchViewResponse is the whole view or a change of it.
+// WatchViewResponse is one message in the response stream of ClusterService.WatchView.
 type WatchViewResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The first message of a stream holds the whole view. Later ones hold the
-	// entries that changed, the specs if they changed, and always digest and seq.
+	// The full view in the first message. Later messages contain only the changed entries
+	// and, if it changed, the spec. The digest and sequence number are always set.
 	View *View `protobuf:"bytes,1,opt,name=view,proto3" json:"view,omitempty"`
-	// Ids of the members that the sender cannot reach, replacing those of the
-	// message before. A hint on which members not to call, without effect on placement.
+	// The IDs of all members that the sender cannot reach, replacing the previous list.
+	// This is a routing hint and does not affect placement.
 	Down []string `protobuf:"bytes,2,rep,name=down,proto3" json:"down,omitempty"`
-	// Purges that the caller has not been told of: it drops what they name from
-	// its memory and answers as nodes do. At most 1024; more come with the next
-	// messages.
+	// Up to 1024 purges that the caller has not received; any others follow in later
+	// messages. The caller evicts matching objects from memory and rejects requests for
+	// them as nodes do.
 	Tombstones []*Tombstone `protobuf:"bytes,3,rep,name=tombstones,proto3" json:"tombstones,omitempty"`
-	// Orders to refresh that the caller has not been told of, at most 256.
+	// Up to 256 refresh orders that the caller has not received.
 	Refreshes []*RefreshOrder `protobuf:"bytes,4,rep,name=refreshes,proto3" json:"refreshes,omitempty"`
-	// Patterns of modules, as in GOPRIVATE, that are private to the sender, in each
-	// message: the caller asks no upstream about them by itself. Empty: none.
+	// The sender's private module patterns in GOPRIVATE syntax, repeated in every
+	// message. The caller must not request matching modules from an upstream itself.
+	// Empty if there are none.
 	Private string `protobuf:"bytes,5,opt,name=private,proto3" json:"private,omitempty"`
-	// The sender has an archive, so an upstream alone cannot confirm that a module is absent.
+	// Whether the sender has an archive. If so, an upstream alone cannot confirm that a
+	// module does not exist.
 	Archive       bool `protobuf:"varint,6,opt,name=archive,proto3" json:"archive,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1087,10 +1090,10 @@ func (x *WatchViewResponse) GetArchive() bool {
 	return false
 }
 
-// ReportGatewayRequest tells how a gateway does.
+// ReportGatewayRequest is the request of ClusterService.ReportGateway.
 type ReportGatewayRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What it says of itself. Required.
+	// Required. The gateway's status.
 	Report        *GatewayReport `protobuf:"bytes,1,opt,name=report,proto3" json:"report,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1133,7 +1136,7 @@ func (x *ReportGatewayRequest) GetReport() *GatewayReport {
 	return nil
 }
 
-// ReportGatewayResponse is empty: the report was taken.
+// ReportGatewayResponse is the response of ClusterService.ReportGateway.
 type ReportGatewayResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1170,37 +1173,38 @@ func (*ReportGatewayResponse) Descriptor() ([]byte, []int) {
 	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{12}
 }
 
-// GatewayReport is what a gateway says of itself, at most once in 10 seconds.
+// GatewayReport is a gateway's own status, reported at most every 10 seconds.
 type GatewayReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Id of the gateway. Required.
+	// Required. The gateway's ID.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Its region.
+	// The gateway's region.
 	Region string `protobuf:"bytes,2,opt,name=region,proto3" json:"region,omitempty"`
-	// Version of its program.
+	// The gateway's ringmod version.
 	Version string `protobuf:"bytes,3,opt,name=version,proto3" json:"version,omitempty"`
-	// It follows nodes (--view-from) and is no member itself.
+	// Whether the gateway follows nodes (--view-from) instead of being a member.
 	Follows bool `protobuf:"varint,4,opt,name=follows,proto3" json:"follows,omitempty"`
-	// Nodes that it can ask.
+	// The number of nodes that the gateway can reach.
 	Nodes uint32 `protobuf:"varint,5,opt,name=nodes,proto3" json:"nodes,omitempty"`
-	// Requests that it has finished within the last 5 minutes.
+	// The number of requests completed in the last 5 minutes.
 	Requests uint64 `protobuf:"varint,6,opt,name=requests,proto3" json:"requests,omitempty"`
-	// Those answered with a status from 500 on, or cut off before their end.
+	// The number of those requests that returned a 5xx status or were aborted.
 	Failures uint64 `protobuf:"varint,7,opt,name=failures,proto3" json:"failures,omitempty"`
-	// Why the last of these failed, one line. Empty: none did.
+	// The one-line error of the most recent failure. Empty if there was none.
 	LastError string `protobuf:"bytes,8,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`
-	// Its certificates.
+	// The gateway's certificates.
 	Certificates []*CertificateStatus `protobuf:"bytes,9,rep,name=certificates,proto3" json:"certificates,omitempty"`
-	// Its clock when it told this.
+	// The gateway's wall clock when it sent the report.
 	Clock *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=clock,proto3" json:"clock,omitempty"`
-	// Time since it told this, filled in by the member that passes it on.
+	// The time since the report was sent. Set by the member that relays it.
 	Age *durationpb.Duration `protobuf:"bytes,11,opt,name=age,proto3" json:"age,omitempty"`
-	// Name of the machine that it runs on. Gateways that follow may share an id: those of one
-	// certificate do.
+	// The machine's host name. Together with address, it distinguishes following gateways
+	// that share a certificate and therefore an ID.
 	Host string `protobuf:"bytes,12,opt,name=host,proto3" json:"host,omitempty"`
-	// Where it listens for clients there, host:port.
+	// The host:port on which the gateway listens for clients.
 	Address string `protobuf:"bytes,13,opt,name=address,proto3" json:"address,omitempty"`
-	// Time from the last of these failures until it told this. Absent: not told, or none.
+	// The time from the most recent failure to the report. Unset if there was none or it
+	// was not reported.
 	LastErrorAge  *durationpb.Duration `protobuf:"bytes,14,opt,name=last_error_age,json=lastErrorAge,proto3" json:"last_error_age,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1334,16 +1338,17 @@ func (x *GatewayReport) GetLastErrorAge() *durationpb.Duration {
 	return nil
 }
 
-// CertificateStatus tells when a certificate ends.
+// CertificateStatus describes a certificate's validity period.
 type CertificateStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What it is for: "member" (--peer-cert), "authority" (--peer-ca), "https" (--tls-cert).
+	// The purpose: "member" (--peer-cert), "authority" (--peer-ca) or "https"
+	// (--tls-cert).
 	Use string `protobuf:"bytes,1,opt,name=use,proto3" json:"use,omitempty"`
-	// File that it was read from.
+	// The file that the certificate was read from.
 	File string `protobuf:"bytes,2,opt,name=file,proto3" json:"file,omitempty"`
-	// When it ends.
+	// When the certificate expires.
 	NotAfter *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=not_after,json=notAfter,proto3" json:"not_after,omitempty"`
-	// When it begins. Absent: not told.
+	// When the certificate becomes valid. Unset if not reported.
 	NotBefore     *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=not_before,json=notBefore,proto3" json:"not_before,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

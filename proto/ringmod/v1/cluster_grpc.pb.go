@@ -28,18 +28,27 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// ClusterService tells which members the cluster has and how objects are placed. Every
-// member answers it, nodes and gateways alike.
+// ClusterService exposes cluster membership and the placement configuration. See
+// CacheService for conventions.
 type ClusterServiceClient interface {
-	// GetView returns the member table. Called by whoever finds that its view
-	// differs from another's.
+	// GetView returns the member table. A member calls it when it finds that its view
+	// differs from a peer's.
 	GetView(ctx context.Context, in *GetViewRequest, opts ...grpc.CallOption) (*GetViewResponse, error)
-	// WatchView sends the whole view first and every change as it comes, until
-	// the caller leaves. It is for gateways that do not gossip. A message without
-	// changes is sent every 10 seconds as a sign of life.
+	// WatchView streams the full view and then each change, until the caller cancels.
+	// Gateways also use it to receive purges and refresh orders, and those that do not
+	// gossip depend on it for membership. A message without changes is sent every 10
+	// seconds as a heartbeat.
+	//
+	// Errors: ResourceExhausted if the member already has 1024 watchers; Unavailable if
+	// it is shutting down.
 	WatchView(ctx context.Context, in *WatchViewRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchViewResponse], error)
-	// ReportGateway tells a node how a gateway does, every 10 seconds. Nodes pass it on
-	// to operators, who cannot ask gateways themselves.
+	// ReportGateway sends a gateway's status to a node, every 10 seconds. Nodes include
+	// these reports in AdminService.Status, because operators cannot query gateways
+	// directly. Only nodes and gateways may call it.
+	//
+	// Errors: InvalidArgument for an invalid ID; PermissionDenied if the ID does not
+	// match the caller's certificate; ResourceExhausted if 1024 gateways already report
+	// to the node.
 	ReportGateway(ctx context.Context, in *ReportGatewayRequest, opts ...grpc.CallOption) (*ReportGatewayResponse, error)
 }
 
@@ -94,18 +103,27 @@ func (c *clusterServiceClient) ReportGateway(ctx context.Context, in *ReportGate
 // All implementations must embed UnimplementedClusterServiceServer
 // for forward compatibility.
 //
-// ClusterService tells which members the cluster has and how objects are placed. Every
-// member answers it, nodes and gateways alike.
+// ClusterService exposes cluster membership and the placement configuration. See
+// CacheService for conventions.
 type ClusterServiceServer interface {
-	// GetView returns the member table. Called by whoever finds that its view
-	// differs from another's.
+	// GetView returns the member table. A member calls it when it finds that its view
+	// differs from a peer's.
 	GetView(context.Context, *GetViewRequest) (*GetViewResponse, error)
-	// WatchView sends the whole view first and every change as it comes, until
-	// the caller leaves. It is for gateways that do not gossip. A message without
-	// changes is sent every 10 seconds as a sign of life.
+	// WatchView streams the full view and then each change, until the caller cancels.
+	// Gateways also use it to receive purges and refresh orders, and those that do not
+	// gossip depend on it for membership. A message without changes is sent every 10
+	// seconds as a heartbeat.
+	//
+	// Errors: ResourceExhausted if the member already has 1024 watchers; Unavailable if
+	// it is shutting down.
 	WatchView(*WatchViewRequest, grpc.ServerStreamingServer[WatchViewResponse]) error
-	// ReportGateway tells a node how a gateway does, every 10 seconds. Nodes pass it on
-	// to operators, who cannot ask gateways themselves.
+	// ReportGateway sends a gateway's status to a node, every 10 seconds. Nodes include
+	// these reports in AdminService.Status, because operators cannot query gateways
+	// directly. Only nodes and gateways may call it.
+	//
+	// Errors: InvalidArgument for an invalid ID; PermissionDenied if the ID does not
+	// match the caller's certificate; ResourceExhausted if 1024 gateways already report
+	// to the node.
 	ReportGateway(context.Context, *ReportGatewayRequest) (*ReportGatewayResponse, error)
 	mustEmbedUnimplementedClusterServiceServer()
 }

@@ -22,10 +22,10 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Reason is the identity of a failure. It mirrors the reasons of
-// internal/cache, one for one, under the same names.
+// Reason classifies a failure. Its values correspond one to one to the reasons in
+// internal/cache.
 //
-// A status of gRPC carries the reason in an ErrorDetail:
+// A failed RPC carries the reason in an ErrorDetail and uses this gRPC status code:
 //
 //	NOT_FOUND, GONE, NOT_CACHED     NotFound
 //	PURGED                          NotFound
@@ -37,36 +37,36 @@ const (
 //	CHECKSUM_MISMATCH               FailedPrecondition
 //	INTERNAL                        Internal
 //
-// A status without an ErrorDetail is the transport's, not upstream's: the
-// caller asks the next rank and never takes it for absence. DataLoss without
-// detail says that the copy here was bad and is in quarantine.
+// A status without an ErrorDetail describes the peer or the transport, not upstream. A
+// caller that wants an object tries the next rank and must not treat the object as
+// missing. DataLoss without a detail means that the peer's copy is corrupt.
 type Reason int32
 
 const (
-	// The sender left it out: the same as INTERNAL.
+	// Treated as INTERNAL.
 	Reason_REASON_UNSPECIFIED Reason = 0
-	// Our own fault.
+	// An internal error in ringmod.
 	Reason_REASON_INTERNAL Reason = 1
-	// Every configured source answered 404.
+	// Every configured source returned 404.
 	Reason_REASON_NOT_FOUND Reason = 2
-	// A source answered 410 and the others 404.
+	// At least one source returned 410, and the others returned 404.
 	Reason_REASON_GONE Reason = 3
-	// Not on this member, and the mode did not allow a fill. Says nothing about
-	// upstream.
+	// The member does not have the object and was not allowed to fetch it. The object may
+	// exist upstream.
 	Reason_REASON_NOT_CACHED Reason = 4
-	// No object can have this name.
+	// The name or another argument is invalid.
 	Reason_REASON_MALFORMED Reason = 5
-	// A source or a policy refuses.
+	// A source or a policy denied the request.
 	Reason_REASON_DENIED Reason = 6
-	// Too much to do, here or at the source.
+	// The member or the source is overloaded or rate limited. Retry later.
 	Reason_REASON_BUSY Reason = 7
-	// The source cannot be reached or answers nonsense.
+	// The source is unreachable or returned an invalid response.
 	Reason_REASON_UPSTREAM_BROKEN Reason = 8
-	// The source did not answer in time.
+	// The source timed out.
 	Reason_REASON_UPSTREAM_SLOW Reason = 9
-	// The bytes are not what the checksum database says.
+	// The content does not match the checksum database or another recorded hash.
 	Reason_REASON_CHECKSUM_MISMATCH Reason = 10
-	// An operator has purged it. Final: no other node or source is asked.
+	// An operator purged the object. The caller must not try another node or source.
 	Reason_REASON_PURGED Reason = 11
 )
 
@@ -186,25 +186,26 @@ func (ProofPart) EnumDescriptor() ([]byte, []int) {
 	return file_ringmod_v1_error_proto_rawDescGZIP(), []int{1}
 }
 
-// ErrorDetail is the one detail message of a failed call, and describes past
-// failures in answers to operators.
+// ErrorDetail is the single detail message in the status of a failed RPC. Responses
+// also use it to report earlier or partial failures.
 type ErrorDetail struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Why; decides status, caching and blame.
+	// The failure class, which determines the HTTP status and whether the failure is
+	// cached.
 	Reason Reason `protobuf:"varint,1,opt,name=reason,proto3,enum=ringmod.v1.Reason" json:"reason,omitempty"`
-	// How long from now asking again makes sense. Absent: not said.
+	// How long to wait before retrying. Unset if there is no recommendation.
 	RetryAfter *durationpb.Duration `protobuf:"bytes,2,opt,name=retry_after,json=retryAfter,proto3" json:"retry_after,omitempty"`
-	// What failed: an upstream's host, a checksum database or the id of a node.
-	// Never holds credentials. Empty: the member that answers.
+	// What failed: an upstream host, a checksum database or a node ID. Never contains
+	// credentials. Empty for the responding member itself.
 	Source string `protobuf:"bytes,3,opt,name=source,proto3" json:"source,omitempty"`
-	// What the source said or did: one line for a developer's terminal, without
-	// control characters, at most 512 bytes. Empty: the reason says it all.
+	// A one-line message for the developer, at most 512 bytes and without control
+	// characters. May be empty. The wording is not stable.
 	Text string `protobuf:"bytes,4,opt,name=text,proto3" json:"text,omitempty"`
-	// HTTP status of the upstream. 0: none was received.
+	// The upstream's HTTP status code, or 0 if not reported. Currently never set.
 	UpstreamStatus uint32 `protobuf:"varint,5,opt,name=upstream_status,json=upstreamStatus,proto3" json:"upstream_status,omitempty"`
-	// Digest of the sender's view. Meaningless while view_seq is 0.
+	// The digest of the responder's view. Ignored if view_seq is 0.
 	ViewDigest uint64 `protobuf:"fixed64,6,opt,name=view_digest,json=viewDigest,proto3" json:"view_digest,omitempty"`
-	// Highest epoch in the sender's view. 0: the sender has no view yet.
+	// The highest epoch in the responder's view, or 0 if it has no view yet.
 	ViewSeq uint64 `protobuf:"varint,7,opt,name=view_seq,json=viewSeq,proto3" json:"view_seq,omitempty"`
 	// The part of a checksum proof that was missing. Older nodes leave it unset.
 	MissingProof ProofPart `protobuf:"varint,8,opt,name=missing_proof,json=missingProof,proto3,enum=ringmod.v1.ProofPart" json:"missing_proof,omitempty"`

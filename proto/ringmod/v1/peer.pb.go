@@ -22,20 +22,22 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Outcome is what a node does about an announced object.
+// Outcome is a node's decision about an announced object.
 type Outcome int32
 
 const (
-	// The sender left it out: the same as DECLINED.
+	// Treated as DECLINED.
 	Outcome_OUTCOME_UNSPECIFIED Outcome = 0
-	// It holds the same bytes already.
+	// The node already has the object.
 	Outcome_OUTCOME_HELD Outcome = 1
-	// It will pull the object.
+	// The node needs the object and pulls it. With AnnounceRequest.wait, the pull did not
+	// succeed.
 	Outcome_OUTCOME_WANTED Outcome = 2
-	// It will not: no room, evicted lately, purged, or not its partition.
+	// The node will not pull the object, for example because it has no space, recently
+	// evicted it, has purged it, or does not replicate its partition.
 	Outcome_OUTCOME_DECLINED Outcome = 3
-	// It holds other bytes under that name; both are kept and the alarm is
-	// raised.
+	// The node has different content under the same name. It reports the conflict, and
+	// Announce overwrites neither copy.
 	Outcome_OUTCOME_CONFLICT Outcome = 4
 )
 
@@ -84,17 +86,17 @@ func (Outcome) EnumDescriptor() ([]byte, []int) {
 	return file_ringmod_v1_peer_proto_rawDescGZIP(), []int{0}
 }
 
-// HostState is how an upstream host does.
+// HostState is the state of an upstream host.
 type HostState int32
 
 const (
-	// The sender left it out: the same as OK.
+	// Treated as OK.
 	HostState_HOST_STATE_UNSPECIFIED HostState = 0
-	// It may be asked.
+	// The host may receive requests.
 	HostState_HOST_STATE_OK HostState = 1
-	// It has asked to be left alone.
+	// The host is rate limiting requests.
 	HostState_HOST_STATE_HELD HostState = 2
-	// It cannot be reached.
+	// The host is unreachable.
 	HostState_HOST_STATE_DOWN HostState = 3
 )
 
@@ -141,19 +143,19 @@ func (HostState) EnumDescriptor() ([]byte, []int) {
 	return file_ringmod_v1_peer_proto_rawDescGZIP(), []int{1}
 }
 
-// AnnounceRequest tells of objects.
+// AnnounceRequest is the request of PeerService.Announce.
 type AnnounceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The objects, 1 to 1024, as the holder has them.
+	// Required. From 1 to 1024 objects, as stored on the holder.
 	Copies []*Copy `protobuf:"bytes,1,rep,name=copies,proto3" json:"copies,omitempty"`
-	// Id of the node to pull from. Required.
+	// Required. The ID of the node to pull from, which must not be the receiver.
 	Holder string `protobuf:"bytes,2,opt,name=holder,proto3" json:"holder,omitempty"`
-	// Answer only when everything WANTED has been pulled and is durable, so that
-	// the caller can count a second copy. The caller's deadline bounds the wait.
+	// If true, the receiver responds only after its pulls have finished, and reports HELD
+	// for each object that is now durable. The RPC deadline limits the wait.
 	Wait bool `protobuf:"varint,3,opt,name=wait,proto3" json:"wait,omitempty"`
-	// Digest of the caller's view. Meaningless while view_seq is 0.
+	// The digest of the caller's view. Ignored if view_seq is 0.
 	ViewDigest uint64 `protobuf:"fixed64,4,opt,name=view_digest,json=viewDigest,proto3" json:"view_digest,omitempty"`
-	// Highest epoch in the caller's view. 0: the caller has no view yet.
+	// The highest epoch in the caller's view, or 0 if it has no view yet.
 	ViewSeq       uint64 `protobuf:"varint,5,opt,name=view_seq,json=viewSeq,proto3" json:"view_seq,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -224,14 +226,14 @@ func (x *AnnounceRequest) GetViewSeq() uint64 {
 	return 0
 }
 
-// AnnounceResponse answers an AnnounceRequest.
+// AnnounceResponse is the response of PeerService.Announce.
 type AnnounceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One for each copy, in the order of the request.
+	// One outcome for each copy, in request order.
 	Outcomes []Outcome `protobuf:"varint,1,rep,packed,name=outcomes,proto3,enum=ringmod.v1.Outcome" json:"outcomes,omitempty"`
-	// Digest of the sender's view. Meaningless while view_seq is 0.
+	// The digest of the responder's view. Ignored if view_seq is 0.
 	ViewDigest uint64 `protobuf:"fixed64,2,opt,name=view_digest,json=viewDigest,proto3" json:"view_digest,omitempty"`
-	// Highest epoch in the sender's view. 0: the sender has no view yet.
+	// The highest epoch in the responder's view, or 0 if it has no view yet.
 	ViewSeq       uint64 `protobuf:"varint,3,opt,name=view_seq,json=viewSeq,proto3" json:"view_seq,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -288,21 +290,22 @@ func (x *AnnounceResponse) GetViewSeq() uint64 {
 	return 0
 }
 
-// PartitionDigest sums up what a node holds of a partition. Two nodes hold the
-// same if all fields are equal.
+// PartitionDigest summarizes a node's objects in one partition. Two nodes are in sync
+// if all fields are equal.
 type PartitionDigest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Number of the partition, from 0.
+	// The zero-based partition number.
 	Partition uint32 `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
-	// Objects held.
+	// The number of objects.
 	Count uint64 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
-	// Their sizes together, in bytes. Lookups, whose bytes may differ, have none.
+	// Their total size in bytes. Checksum lookups count as 0, because their content may
+	// differ between nodes.
 	Bytes uint64 `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	// Upper half of the sum, modulo 2^128, of the first 16 bytes, big endian, of
-	// SHA-256(target | 0 | SHA-256 of the object) for each object; of a lookup the
-	// latter is 32 zero bytes.
+	// The upper 64 bits of a sum modulo 2^128. Each object contributes the first 16
+	// bytes, big endian, of the SHA-256 of its target, a zero byte and its content's
+	// SHA-256. For a checksum lookup, 32 zero bytes replace the content's SHA-256.
 	SumHigh uint64 `protobuf:"fixed64,4,opt,name=sum_high,json=sumHigh,proto3" json:"sum_high,omitempty"`
-	// Lower half of that sum.
+	// The lower 64 bits of that sum.
 	SumLow        uint64 `protobuf:"fixed64,5,opt,name=sum_low,json=sumLow,proto3" json:"sum_low,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -373,21 +376,20 @@ func (x *PartitionDigest) GetSumLow() uint64 {
 	return 0
 }
 
-// DigestsRequest offers digests for comparison.
+// DigestsRequest is the request of PeerService.Digests.
 type DigestsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The caller's digests of the partitions that it wants to compare, at most
-	// one each.
+	// The caller's digests of the partitions to compare, at most one for each partition.
 	Digests []*PartitionDigest `protobuf:"bytes,1,rep,name=digests,proto3" json:"digests,omitempty"`
-	// Digest of the caller's view. Meaningless while view_seq is 0.
+	// The digest of the caller's view. Ignored if view_seq is 0.
 	ViewDigest uint64 `protobuf:"fixed64,2,opt,name=view_digest,json=viewDigest,proto3" json:"view_digest,omitempty"`
-	// Highest epoch in the caller's view. 0: the caller has no view yet.
+	// The highest epoch in the caller's view, or 0 if it has no view yet.
 	ViewSeq uint64 `protobuf:"varint,3,opt,name=view_seq,json=viewSeq,proto3" json:"view_seq,omitempty"`
-	// The caller has had more to announce than it could keep: the receiver compares
-	// soon as well.
+	// Whether the caller dropped announcements because its backlog overflowed. If so, the
+	// receiver starts its own anti-entropy round soon.
 	Unannounced bool `protobuf:"varint,4,opt,name=unannounced,proto3" json:"unannounced,omitempty"`
-	// Id of the caller, whose view the receiver fetches if it is newer. A certificate
-	// is believed before it. Empty: not said.
+	// The caller's ID, which the receiver uses to fetch a newer view. The ID in the
+	// caller's certificate takes precedence. May be empty.
 	Caller        string `protobuf:"bytes,5,opt,name=caller,proto3" json:"caller,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -458,15 +460,15 @@ func (x *DigestsRequest) GetCaller() string {
 	return ""
 }
 
-// DigestsResponse answers a DigestsRequest.
+// DigestsResponse is the response of PeerService.Digests.
 type DigestsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The sender's digests of those partitions that differ. A partition of the
-	// request that is missing here is equal.
+	// The responder's digests of the partitions that differ. Omitted partitions are
+	// equal.
 	Digests []*PartitionDigest `protobuf:"bytes,1,rep,name=digests,proto3" json:"digests,omitempty"`
-	// Digest of the sender's view. Meaningless while view_seq is 0.
+	// The digest of the responder's view. Ignored if view_seq is 0.
 	ViewDigest uint64 `protobuf:"fixed64,2,opt,name=view_digest,json=viewDigest,proto3" json:"view_digest,omitempty"`
-	// Highest epoch in the sender's view. 0: the sender has no view yet.
+	// The highest epoch in the responder's view, or 0 if it has no view yet.
 	ViewSeq       uint64 `protobuf:"varint,3,opt,name=view_seq,json=viewSeq,proto3" json:"view_seq,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -523,17 +525,17 @@ func (x *DigestsResponse) GetViewSeq() uint64 {
 	return 0
 }
 
-// KeysRequest asks for the keys of a partition.
+// KeysRequest is the request of PeerService.Keys.
 type KeysRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Number of the partition, from 0.
+	// The zero-based partition number.
 	Partition uint32 `protobuf:"varint,1,opt,name=partition,proto3" json:"partition,omitempty"`
-	// Hashes of the keys wanted, at most 1024; they come with their copies. Empty:
-	// all of the partition, without copies.
+	// The hashes of up to 1024 keys to return with Key.copy set. If empty, all keys in
+	// the partition are returned without it.
 	Hashes []uint64 `protobuf:"fixed64,2,rep,packed,name=hashes,proto3" json:"hashes,omitempty"`
-	// Digest of the caller's view. Meaningless while view_seq is 0.
+	// The digest of the caller's view. Ignored if view_seq is 0.
 	ViewDigest uint64 `protobuf:"fixed64,3,opt,name=view_digest,json=viewDigest,proto3" json:"view_digest,omitempty"`
-	// Highest epoch in the caller's view. 0: the caller has no view yet.
+	// The highest epoch in the caller's view, or 0 if it has no view yet.
 	ViewSeq       uint64 `protobuf:"varint,4,opt,name=view_seq,json=viewSeq,proto3" json:"view_seq,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -597,14 +599,14 @@ func (x *KeysRequest) GetViewSeq() uint64 {
 	return 0
 }
 
-// KeysResponse is one page of keys.
+// KeysResponse is one page in the response stream of PeerService.Keys.
 type KeysResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The keys, sorted by hash, at most 1024.
+	// Up to 1024 keys, sorted by hash.
 	Keys []*Key `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`
-	// Digest of the sender's view. Meaningless while view_seq is 0.
+	// The digest of the responder's view. Ignored if view_seq is 0.
 	ViewDigest uint64 `protobuf:"fixed64,2,opt,name=view_digest,json=viewDigest,proto3" json:"view_digest,omitempty"`
-	// Highest epoch in the sender's view. 0: the sender has no view yet.
+	// The highest epoch in the responder's view, or 0 if it has no view yet.
 	ViewSeq       uint64 `protobuf:"varint,3,opt,name=view_seq,json=viewSeq,proto3" json:"view_seq,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -661,18 +663,18 @@ func (x *KeysResponse) GetViewSeq() uint64 {
 	return 0
 }
 
-// Key is an object in short, for comparison.
+// Key is a compact description of an object for anti-entropy.
 type Key struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// xxHash64 of the target.
+	// The xxHash64 of the target.
 	Hash uint64 `protobuf:"fixed64,1,opt,name=hash,proto3" json:"hash,omitempty"`
-	// First 8 bytes of the object's SHA-256, big endian. 0 for a lookup.
+	// The first 8 bytes of the object's SHA-256, big endian. 0 for a checksum lookup.
 	Digest uint64 `protobuf:"fixed64,2,opt,name=digest,proto3" json:"digest,omitempty"`
-	// Size in bytes. 0 for a lookup.
+	// The size in bytes. 0 for a checksum lookup.
 	Size uint64 `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`
-	// Whole days since the object was last asked for. 0: today.
+	// The number of whole days since the object was last requested.
 	UnusedDays uint32 `protobuf:"varint,4,opt,name=unused_days,json=unusedDays,proto3" json:"unused_days,omitempty"`
-	// The object in full. Absent: its hash was not in the request.
+	// The full description. Set only for keys listed in KeysRequest.hashes.
 	Copy          *Copy `protobuf:"bytes,5,opt,name=copy,proto3" json:"copy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -743,15 +745,15 @@ func (x *Key) GetCopy() *Copy {
 	return nil
 }
 
-// TombstonesRequest tells of purges and asks for others.
+// TombstonesRequest is the request of PeerService.Tombstones.
 type TombstonesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Only purges with a higher epoch. 0: all.
+	// Return only purges with a higher epoch. If 0, return all.
 	SinceEpoch uint64 `protobuf:"varint,1,opt,name=since_epoch,json=sinceEpoch,proto3" json:"since_epoch,omitempty"`
-	// Sum of the hashes of the purges that the caller knows of. If those of the
-	// receiver have the same sum, none is answered.
+	// The sum of the hashes of the purges that the caller knows. If the receiver's sum is
+	// equal, it returns no purges.
 	Digest uint64 `protobuf:"fixed64,2,opt,name=digest,proto3" json:"digest,omitempty"`
-	// Purges that the receiver is to apply, at most 1024.
+	// Up to 1024 purges for the receiver to apply.
 	Tombstones    []*Tombstone `protobuf:"bytes,3,rep,name=tombstones,proto3" json:"tombstones,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -808,18 +810,18 @@ func (x *TombstonesRequest) GetTombstones() []*Tombstone {
 	return nil
 }
 
-// TombstonesResponse is one page of purges.
+// TombstonesResponse is one page in the response stream of PeerService.Tombstones.
 type TombstonesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The purges, sorted by epoch, at most 1024.
+	// Up to 1024 purges, sorted by epoch.
 	Tombstones []*Tombstone `protobuf:"bytes,1,rep,name=tombstones,proto3" json:"tombstones,omitempty"`
-	// Not set. Earlier versions forgot purges that had ended, and said here how long
-	// ago the latest of these was made: a node that had been away for longer removed
-	// all that it held. As purges are kept for ever, it can be told of each of them,
-	// and removes nothing else.
+	// No longer set or read. Older nodes discarded expired purges and sent the age of the
+	// newest discarded one, and a node that had been down for longer deleted all its
+	// objects. Expired purges are now retained, so a returning node deletes only the
+	// purged objects.
 	ForgottenAge *durationpb.Duration `protobuf:"bytes,2,opt,name=forgotten_age,json=forgottenAge,proto3" json:"forgotten_age,omitempty"`
-	// What the receiver held of the purges in the request when it learnt of them. In the
-	// first message. Absent: not known.
+	// The versions matching the request's purges that the receiver had when it learned of
+	// them. Set only in the first message, and unset if unknown.
 	Held          *HeldVersions `protobuf:"bytes,3,opt,name=held,proto3" json:"held,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -876,12 +878,12 @@ func (x *TombstonesResponse) GetHeld() *HeldVersions {
 	return nil
 }
 
-// HeldVersions are versions of which a node holds, or held, any file.
+// HeldVersions lists versions of which a node has, or had, at least one file.
 type HeldVersions struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// As MODULE@VERSION, plain form, sorted, at most 1000.
+	// Up to 1000 unescaped MODULE@VERSION names, sorted.
 	Versions []string `protobuf:"bytes,1,rep,name=versions,proto3" json:"versions,omitempty"`
-	// There are more.
+	// Whether the list is truncated.
 	More          bool `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -931,10 +933,10 @@ func (x *HeldVersions) GetMore() bool {
 	return false
 }
 
-// OutdateRequest brings orders.
+// OutdateRequest is the request of PeerService.Outdate.
 type OutdateRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The orders, 1 to 256.
+	// Required. From 1 to 256 refresh orders.
 	Orders        []*RefreshOrder `protobuf:"bytes,1,rep,name=orders,proto3" json:"orders,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -977,10 +979,10 @@ func (x *OutdateRequest) GetOrders() []*RefreshOrder {
 	return nil
 }
 
-// OutdateResponse says that they hold at the node.
+// OutdateResponse is the response of PeerService.Outdate.
 type OutdateResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Ids of the gateways that follow the node, sorted.
+	// The sorted IDs of the gateways that follow the node.
 	Followers     []string `protobuf:"bytes,1,rep,name=followers,proto3" json:"followers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1023,17 +1025,16 @@ func (x *OutdateResponse) GetFollowers() []string {
 	return nil
 }
 
-// HostHold tells how an upstream host does.
+// HostHold reports the state of one upstream host.
 type HostHold struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Name of the host, with its port where it is not the usual one, at most 255
-	// bytes. Required.
+	// Required. The host name, with the port if it is not the default, at most 255 bytes.
 	Host string `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
-	// How it does. DOWN is told within a region only.
+	// The host's state. DOWN applies only within the sender's region.
 	State HostState `protobuf:"varint,2,opt,name=state,proto3,enum=ringmod.v1.HostState" json:"state,omitempty"`
-	// How long from now it is not to be asked. 0: it may be tried.
+	// The time until requests may resume. If zero, the host may be probed.
 	Left *durationpb.Duration `protobuf:"bytes,3,opt,name=left,proto3" json:"left,omitempty"`
-	// What it said, or what was wrong. Absent: it is OK.
+	// The host's response or the connection error. Unset if the state is OK.
 	Error         *ErrorDetail `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1097,10 +1098,11 @@ func (x *HostHold) GetError() *ErrorDetail {
 	return nil
 }
 
-// HostsRequest tells of hosts.
+// HostsRequest is the request of PeerService.Hosts.
 type HostsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Those that have changed, at most 1024. Empty: the caller only asks.
+	// Up to 1024 hosts whose state changed. Empty if the caller only wants the receiver's
+	// states.
 	Holds         []*HostHold `protobuf:"bytes,1,rep,name=holds,proto3" json:"holds,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1143,10 +1145,10 @@ func (x *HostsRequest) GetHolds() []*HostHold {
 	return nil
 }
 
-// HostsResponse tells of hosts.
+// HostsResponse is the response of PeerService.Hosts.
 type HostsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Those that the receiver knows to be HELD or DOWN, at most 1024.
+	// Up to 1024 hosts that the responder considers HELD or DOWN.
 	Holds         []*HostHold `protobuf:"bytes,1,rep,name=holds,proto3" json:"holds,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1189,13 +1191,13 @@ func (x *HostsResponse) GetHolds() []*HostHold {
 	return nil
 }
 
-// FollowModuleIndexRequest sums up the caller's module index by hours.
+// FollowModuleIndexRequest summarizes the caller's module index by hour.
 type FollowModuleIndexRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Hours since 1970 in which the caller has versions.
+	// The hours since the Unix epoch in which the caller has entries.
 	Hours []uint32 `protobuf:"varint,1,rep,packed,name=hours,proto3" json:"hours,omitempty"`
-	// For each of them the XOR, over its versions, of xxHash64(version) * (time | 1), modulo
-	// 2^64, with the time in microseconds.
+	// One checksum for each element of hours: the XOR over that hour's entries of
+	// xxHash64(version) * (time | 1) modulo 2^64, with time in Unix microseconds.
 	Sums          []uint64 `protobuf:"fixed64,2,rep,packed,name=sums,proto3" json:"sums,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1245,13 +1247,14 @@ func (x *FollowModuleIndexRequest) GetSums() []uint64 {
 	return nil
 }
 
-// FollowModuleIndexResponse is some of the index.
+// FollowModuleIndexResponse is one batch in the response stream of
+// PeerService.FollowModuleIndex.
 type FollowModuleIndexResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// In the order of their times until complete, then as they come. The later time of a
-	// version counts.
+	// Index entries, oldest first until complete is set and in arrival order after that.
+	// If a version has two times, the later one wins.
 	Versions []*IndexedVersion `protobuf:"bytes,1,rep,name=versions,proto3" json:"versions,omitempty"`
-	// All that the caller lacked has been sent.
+	// Whether all entries that the caller lacked have now been sent.
 	Complete      bool `protobuf:"varint,2,opt,name=complete,proto3" json:"complete,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1301,13 +1304,13 @@ func (x *FollowModuleIndexResponse) GetComplete() bool {
 	return false
 }
 
-// PlaceRequest asks for a repository.
+// PlaceRequest is the request of PeerService.Place.
 type PlaceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Path of a module, or of a package in one.
+	// Required. A module or package path.
 	Path string `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
-	// The caller reads imports, and checks that a root covers the path before using it.
-	// Otherwise the response is empty.
+	// Whether the caller understands imports and verifies that root covers the path
+	// before using it. Older nodes do not set it and get an empty response.
 	ConfirmsRoot  bool `protobuf:"varint,2,opt,name=confirms_root,json=confirmsRoot,proto3" json:"confirms_root,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1357,16 +1360,18 @@ func (x *PlaceRequest) GetConfirmsRoot() bool {
 	return false
 }
 
-// PlaceResponse is where the repository is. Empty: the node does not know.
+// PlaceResponse is the response of PeerService.Place. It is empty if the node has no
+// record.
 type PlaceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Guessed from a module path by an older release. It may cover unrelated modules.
+	// A repository root that an older release guessed from a module path. It may cover
+	// unrelated modules. Empty if there is none.
 	Root string `protobuf:"bytes,1,opt,name=root,proto3" json:"root,omitempty"`
-	// Of the repository, which is one of git.
+	// The URL of the git repository for root.
 	Url string `protobuf:"bytes,2,opt,name=url,proto3" json:"url,omitempty"`
-	// Of root in the repository.
+	// The directory of root within the repository. Empty for the top level.
 	Subdir string `protobuf:"bytes,3,opt,name=subdir,proto3" json:"subdir,omitempty"`
-	// The tags that were served for the path and for its parents.
+	// The go-import tags recorded for the path and its parents.
 	Imports       []*GoImport `protobuf:"bytes,4,rep,name=imports,proto3" json:"imports,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1437,11 +1442,11 @@ type GoImport struct {
 	Path string `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
 	// The import prefix in the tag.
 	Prefix string `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`
-	// The version control system, or "mod".
+	// The version control system, or "mod" for a module proxy.
 	Vcs string `protobuf:"bytes,3,opt,name=vcs,proto3" json:"vcs,omitempty"`
 	// The URL of the repository or module proxy.
 	Url string `protobuf:"bytes,4,opt,name=url,proto3" json:"url,omitempty"`
-	// The subdirectory in the tag, if any.
+	// The subdirectory in the tag. Empty if there is none.
 	Subdir string `protobuf:"bytes,5,opt,name=subdir,proto3" json:"subdir,omitempty"`
 	// When the tag was last served, in Unix microseconds.
 	Seen          int64 `protobuf:"varint,6,opt,name=seen,proto3" json:"seen,omitempty"`

@@ -33,34 +33,59 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// PeerService is how nodes of a region keep their copies alike. Only nodes may
-// call it, except Announce, which gateways call for read repair. Bytes never
-// travel here: a node that wants an object pulls it with CacheService.Get and PEEK.
+// PeerService carries replication, anti-entropy and shared state between nodes. Only
+// nodes may call it, except for Announce, which gateways call for read repair.
+//
+// It transfers no object data: a node pulls objects with CacheService.Get in MODE_PEEK.
+// See CacheService for conventions.
 type PeerServiceClient interface {
-	// Announce tells a node of objects that it should hold. It pulls those it
-	// wants in its own time.
+	// Announce notifies a node of objects that it should replicate. The node pulls the
+	// ones it wants asynchronously, unless wait is set.
+	//
+	// Errors: InvalidArgument for an invalid holder or number of copies;
+	// ResourceExhausted if the pull queue is full.
 	Announce(ctx context.Context, in *AnnounceRequest, opts ...grpc.CallOption) (*AnnounceResponse, error)
-	// Digests compares partitions that both nodes hold.
+	// Digests compares partitions that both nodes replicate and returns those that
+	// differ.
+	//
+	// Errors: InvalidArgument for an unknown or repeated partition or an impossible
+	// digest; Internal if the node cannot read its index.
 	Digests(ctx context.Context, in *DigestsRequest, opts ...grpc.CallOption) (*DigestsResponse, error)
-	// Keys lists what a node holds of one partition, in pages of at most 1024
-	// keys, sorted by hash.
+	// Keys lists a node's objects in one partition, sorted by hash, in pages of at most
+	// 1024.
+	//
+	// Errors: InvalidArgument for an unknown partition or too many hashes; Internal if
+	// the node cannot read its index.
 	Keys(ctx context.Context, in *KeysRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[KeysResponse], error)
-	// Tombstones tells a node of purges, and streams those that it knows of,
-	// oldest epoch first. A node that was away applies them before it serves. An
-	// answer that ends with OK says that the purges of the request are durable
-	// there, and that what they name is gone.
+	// Tombstones sends purges to a node and streams back the ones it knows, lowest epoch
+	// first. OK means that the receiver has durably stored the request's purges and
+	// deleted the matching objects.
+	//
+	// A starting node calls it to catch up, but starts serving after 5 seconds even if no
+	// peer responds.
+	//
+	// Errors: InvalidArgument for invalid or too many tombstones; Internal if the purge
+	// is not complete yet, in which case the node keeps trying.
 	Tombstones(ctx context.Context, in *TombstonesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[TombstonesResponse], error)
-	// Outdate passes orders to refresh on to a node, which tells the gateways that
+	// Outdate delivers refresh orders to a node, which forwards them to the gateways that
 	// follow it.
+	//
+	// Errors: InvalidArgument for an invalid order or number of orders.
 	Outdate(ctx context.Context, in *OutdateRequest, opts ...grpc.CallOption) (*OutdateResponse, error)
-	// Hosts tells a node how upstream hosts do, so that no node asks one that has
-	// asked another node to be left alone, and returns what it knows itself.
+	// Hosts exchanges the states of upstream hosts, so that all nodes back off from a
+	// host that is rate limiting one of them.
 	Hosts(ctx context.Context, in *HostsRequest, opts ...grpc.CallOption) (*HostsResponse, error)
-	// FollowModuleIndex streams the module index: first what the caller lacks, then what
-	// comes. It ends when the caller is to compare again.
+	// FollowModuleIndex streams the module index entries that the caller lacks, followed
+	// by new entries as they are added. When the stream ends, the caller reconnects with
+	// fresh sums.
+	//
+	// Errors: InvalidArgument if hours and sums are invalid; Aborted if the caller fell
+	// too far behind; Unavailable if the node is shutting down; Internal if the index
+	// cannot be read.
 	FollowModuleIndex(ctx context.Context, in *FollowModuleIndexRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FollowModuleIndexResponse], error)
-	// Place tells where the host in a module's path has led a node's go command. The caller asks
-	// while that host does not answer.
+	// Place returns the repository locations that a node has recorded for an import path.
+	// A node calls it when the path's host is unavailable. An unknown or invalid path
+	// yields an empty response.
 	Place(ctx context.Context, in *PlaceRequest, opts ...grpc.CallOption) (*PlaceResponse, error)
 }
 
@@ -183,34 +208,59 @@ func (c *peerServiceClient) Place(ctx context.Context, in *PlaceRequest, opts ..
 // All implementations must embed UnimplementedPeerServiceServer
 // for forward compatibility.
 //
-// PeerService is how nodes of a region keep their copies alike. Only nodes may
-// call it, except Announce, which gateways call for read repair. Bytes never
-// travel here: a node that wants an object pulls it with CacheService.Get and PEEK.
+// PeerService carries replication, anti-entropy and shared state between nodes. Only
+// nodes may call it, except for Announce, which gateways call for read repair.
+//
+// It transfers no object data: a node pulls objects with CacheService.Get in MODE_PEEK.
+// See CacheService for conventions.
 type PeerServiceServer interface {
-	// Announce tells a node of objects that it should hold. It pulls those it
-	// wants in its own time.
+	// Announce notifies a node of objects that it should replicate. The node pulls the
+	// ones it wants asynchronously, unless wait is set.
+	//
+	// Errors: InvalidArgument for an invalid holder or number of copies;
+	// ResourceExhausted if the pull queue is full.
 	Announce(context.Context, *AnnounceRequest) (*AnnounceResponse, error)
-	// Digests compares partitions that both nodes hold.
+	// Digests compares partitions that both nodes replicate and returns those that
+	// differ.
+	//
+	// Errors: InvalidArgument for an unknown or repeated partition or an impossible
+	// digest; Internal if the node cannot read its index.
 	Digests(context.Context, *DigestsRequest) (*DigestsResponse, error)
-	// Keys lists what a node holds of one partition, in pages of at most 1024
-	// keys, sorted by hash.
+	// Keys lists a node's objects in one partition, sorted by hash, in pages of at most
+	// 1024.
+	//
+	// Errors: InvalidArgument for an unknown partition or too many hashes; Internal if
+	// the node cannot read its index.
 	Keys(*KeysRequest, grpc.ServerStreamingServer[KeysResponse]) error
-	// Tombstones tells a node of purges, and streams those that it knows of,
-	// oldest epoch first. A node that was away applies them before it serves. An
-	// answer that ends with OK says that the purges of the request are durable
-	// there, and that what they name is gone.
+	// Tombstones sends purges to a node and streams back the ones it knows, lowest epoch
+	// first. OK means that the receiver has durably stored the request's purges and
+	// deleted the matching objects.
+	//
+	// A starting node calls it to catch up, but starts serving after 5 seconds even if no
+	// peer responds.
+	//
+	// Errors: InvalidArgument for invalid or too many tombstones; Internal if the purge
+	// is not complete yet, in which case the node keeps trying.
 	Tombstones(*TombstonesRequest, grpc.ServerStreamingServer[TombstonesResponse]) error
-	// Outdate passes orders to refresh on to a node, which tells the gateways that
+	// Outdate delivers refresh orders to a node, which forwards them to the gateways that
 	// follow it.
+	//
+	// Errors: InvalidArgument for an invalid order or number of orders.
 	Outdate(context.Context, *OutdateRequest) (*OutdateResponse, error)
-	// Hosts tells a node how upstream hosts do, so that no node asks one that has
-	// asked another node to be left alone, and returns what it knows itself.
+	// Hosts exchanges the states of upstream hosts, so that all nodes back off from a
+	// host that is rate limiting one of them.
 	Hosts(context.Context, *HostsRequest) (*HostsResponse, error)
-	// FollowModuleIndex streams the module index: first what the caller lacks, then what
-	// comes. It ends when the caller is to compare again.
+	// FollowModuleIndex streams the module index entries that the caller lacks, followed
+	// by new entries as they are added. When the stream ends, the caller reconnects with
+	// fresh sums.
+	//
+	// Errors: InvalidArgument if hours and sums are invalid; Aborted if the caller fell
+	// too far behind; Unavailable if the node is shutting down; Internal if the index
+	// cannot be read.
 	FollowModuleIndex(*FollowModuleIndexRequest, grpc.ServerStreamingServer[FollowModuleIndexResponse]) error
-	// Place tells where the host in a module's path has led a node's go command. The caller asks
-	// while that host does not answer.
+	// Place returns the repository locations that a node has recorded for an import path.
+	// A node calls it when the path's host is unavailable. An unknown or invalid path
+	// yields an empty response.
 	Place(context.Context, *PlaceRequest) (*PlaceResponse, error)
 	mustEmbedUnimplementedPeerServiceServer()
 }
