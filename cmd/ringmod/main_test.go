@@ -38,13 +38,13 @@ func TestOneLineOfError(t *testing.T) {
 		},
 		{name: "limit without a unit that is known", exit: 2, want: `--disk-limit "5G"`, args: []string{"--disk-limit", "5G"}},
 		{
-			name: "credentials for what is not private", exit: 2, want: "opens.yaml: line 1: the pattern git.example.com is not private: add it to --private",
+			name: "credentials for what is not private", exit: 2, want: "opens.yaml: line 1: pattern git.example.com is not private: add it to --private",
 			args: []string{"--credentials", opens, "--private", "other.example.com"},
 		},
-		{name: "git configuration that git does not understand", exit: 2, want: "text.yaml: 'git config", args: []string{"--git-config", text}},
+		{name: "git configuration that git does not understand", exit: 2, want: "text.yaml: invalid git configuration", args: []string{"--git-config", text}},
 		{name: "limit beyond all", exit: 2, want: "--disk-limit", env: map[string]string{"RINGMOD_DISK_LIMIT": "101%"}},
 		{
-			name: "password of a checksum database", exit: 2, want: "sum.golang.org: its URL cannot be parsed",
+			name: "password of a checksum database", exit: 2, want: "sum.golang.org: invalid URL",
 			args: []string{"--sumdb", "sum.golang.org https://user:secret@host:port/"},
 		},
 	}

@@ -100,7 +100,7 @@ func refreshedAs(o *ringmodv1.Refreshed) string {
 		said += ", " + Words(o.GetVersion())
 	}
 	if o.Versions != nil {
-		said += fmt.Sprintf(", %d versions", o.GetVersions())
+		said += ", " + Number(int(o.GetVersions()), "version", "versions")
 	}
 	return said
 }
