@@ -25,7 +25,6 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
-	"math/rand/v2"
 	"sync"
 	"time"
 
@@ -186,19 +185,19 @@ func (c *Comparer) Left() (objects, bytes int64, known bool) {
 // Run compares until ctx is done.
 func (c *Comparer) Run(ctx context.Context) error {
 	c.mem.began = time.Now()
-	retry := firstRetry
+	backoff, failures := work.Backoff{Min: firstRetry, Max: c.cfg.Period}, 0
 	for ctx.Err() == nil {
 		view := c.cfg.View()
-		pause := time.Duration(float64(c.cfg.Period) * (0.8 + 0.4*rand.Float64()))
+		pause := work.Jitter(c.cfg.Period, 0.2)
 		if view != nil {
 			switch settled, hands := c.round(ctx, view); {
 			case hands:
 				pause = handPause
 			case settled:
-				retry = firstRetry
+				failures = 0
 			default:
-				pause = min(pause, retry)
-				retry = min(2*retry, c.cfg.Period)
+				pause = min(pause, backoff.Delay(failures))
+				failures++
 			}
 		}
 		c.rest(ctx, view, pause)

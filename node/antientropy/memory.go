@@ -3,6 +3,7 @@ package antientropy
 import (
 	"time"
 
+	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -37,7 +38,7 @@ type pair struct {
 }
 
 type failure struct {
-	pause time.Duration
+	count int
 	until time.Time
 }
 
@@ -74,7 +75,7 @@ func (m *memory) fail(hash uint64) {
 		clear(m.failed)
 	}
 	f := m.failed[hash]
-	f.pause = min(lastFailed, max(firstFailed, 2*f.pause))
-	f.until = time.Now().Add(f.pause)
+	f.until = time.Now().Add(work.Backoff{Min: firstFailed, Max: lastFailed}.Delay(f.count))
+	f.count++
 	m.failed[hash] = f
 }

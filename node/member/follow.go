@@ -21,20 +21,20 @@ import (
 )
 
 const (
-	firstWord    = 10 * time.Second // from the call to the first message
-	silence      = 25 * time.Second // afterwards, two signs of life are missing
-	followPause  = 500 * time.Millisecond
-	followPauses = 5 * time.Second // the longest, while no member answers
+	firstMessageTimeout = 10 * time.Second
+	messageTimeout      = 25 * time.Second // two missed heartbeats
 )
+
+var followBackoff = work.Backoff{Min: 500 * time.Millisecond, Max: 5 * time.Second}
 
 var errSilent = errors.New("no sign of life")
 
-// Watch calls hear with all that the member at the other end of conn tells by WatchView,
-// until the member falls silent, hear fails or ctx is done. self is the own id.
+// Watch subscribes to WatchView on conn and calls hear with each message, until the member stops
+// responding, hear fails or ctx is done. self is the caller's ID.
 func Watch(ctx context.Context, conn grpc.ClientConnInterface, self string, hear func(*ringmodv1.WatchViewResponse) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	watchdog := time.AfterFunc(firstWord, func() { cancel(errSilent) })
+	watchdog := time.AfterFunc(firstMessageTimeout, func() { cancel(errSilent) })
 	defer watchdog.Stop()
 	stream, err := ringmodv1.NewClusterServiceClient(conn).WatchView(ctx, &ringmodv1.WatchViewRequest{Caller: self})
 	for {
@@ -48,7 +48,7 @@ func Watch(ctx context.Context, conn grpc.ClientConnInterface, self string, hear
 		case err != nil:
 			return wire.FromStatus(err, "")
 		}
-		watchdog.Reset(silence)
+		watchdog.Reset(messageTimeout)
 		if err := hear(msg); err != nil {
 			return err
 		}
@@ -78,8 +78,7 @@ func (f *Follower) Run(ctx context.Context) error {
 		if f.round(ctx) {
 			rounds = 0
 		}
-		pause := min(followPause<<min(rounds, 10), followPauses)
-		_ = work.Sleep(ctx, pause/2+rand.N(pause))
+		_ = work.Sleep(ctx, followBackoff.Delay(rounds))
 	}
 	return nil
 }
@@ -165,12 +164,7 @@ func (f *Follower) follow(ctx context.Context, l lead) (followed bool, err error
 		if err := f.take(&t, msg); err != nil {
 			return err
 		}
-		f.cfg.OnPrivate(msg.GetPrivate()) // before what waits for OnTombstones goes on
-		if f.cfg.OnArchive != nil {
-			f.cfg.OnArchive(msg.GetArchive())
-		}
-		f.cfg.OnTombstones(ctx, msg.GetTombstones())
-		f.cfg.Refreshes.Hear(ctx, f.log.With("addr", l.addr), msg.GetRefreshes())
+		f.cfg.OnMessage(ctx, msg)
 		if !followed {
 			followed = true
 			f.log.InfoContext(ctx, "following a member", "addr", l.addr)

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/ringmod/ringmod/internal/refresh"
+	"github.com/ringmod/ringmod/internal/rpc/watch"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -48,6 +49,8 @@ type FollowerConfig struct {
 	OnPrivate func(patterns string)
 	// OnArchive is called likewise with whether the followed member has an archive.
 	OnArchive func(exists bool)
+	// OnMessage, if set, receives each message in place of the four fields above.
+	OnMessage func(ctx context.Context, msg *ringmodv1.WatchViewResponse)
 	// NewView builds views; nil means ring.NewView.
 	NewView func(ring.Spec, *ring.Members) (*ring.View, error)
 	// Logger takes what an operator should know; nil discards it.
@@ -81,11 +84,10 @@ func NewFollower(cfg FollowerConfig) (*Follower, error) {
 	if cfg.NewView == nil {
 		cfg.NewView = ring.NewView
 	}
-	if cfg.OnTombstones == nil {
-		cfg.OnTombstones = func(context.Context, []*ringmodv1.Tombstone) {}
-	}
-	if cfg.OnPrivate == nil {
-		cfg.OnPrivate = func(string) {}
+	if cfg.OnMessage == nil {
+		cfg.OnMessage = watch.Handler{
+			OnPrivate: cfg.OnPrivate, OnArchive: cfg.OnArchive, OnTombstones: cfg.OnTombstones, Refreshes: cfg.Refreshes, Logger: cfg.Logger,
+		}.Handle
 	}
 	switch {
 	case cfg.Cluster == "":

@@ -100,7 +100,7 @@ func TestFollowerGoesOn(t *testing.T) {
 			t.Errorf("complained %d times in 5m, want once for each", got)
 		}
 		ports.member(all[0])
-		took = within(t, 2*followPauses, func() bool { return f.logs.count("following a member") == 3 })
+		took = within(t, 2*followBackoff.Max, func() bool { return f.logs.count("following a member") == 3 })
 		t.Logf("follows again %s after the first is back", took)
 		if err := all[0].SetReadOnly(t.Context(), true); err != nil {
 			t.Fatal(err)
@@ -114,7 +114,7 @@ type teller struct {
 	ringmodv1.UnimplementedClusterServiceServer
 
 	says []*ringmodv1.WatchViewResponse
-	ends error // after that; nil: silence
+	ends error // after that; nil: messageTimeout
 }
 
 func (s *teller) WatchView(_ *ringmodv1.WatchViewRequest, stream grpc.ServerStreamingServer[ringmodv1.WatchViewResponse]) error {
@@ -156,7 +156,7 @@ func TestFollowerLeavesTheSilent(t *testing.T) {
 		f := ports.follow(nil, "10.0.0.8:1", "10.0.0.9:1")
 		start := time.Now()
 		<-f.Joined()
-		if took := time.Since(start); took > firstWord+time.Second {
+		if took := time.Since(start); took > firstMessageTimeout+time.Second {
 			t.Errorf("joined after %s", took)
 		}
 		time.Sleep(2 * time.Minute)
@@ -294,7 +294,7 @@ func TestFollowerResolves(t *testing.T) {
 				names.to["nodes.example.com"] = step.ip
 			}
 			names.mu.Unlock()
-			time.Sleep(2 * followPauses)
+			time.Sleep(2 * followBackoff.Max)
 			if got := f.logs.count(step.logged); got != 1 {
 				t.Errorf("%q is logged %d times, want once", step.logged, got)
 			}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"maps"
-	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"sync/atomic"
@@ -50,11 +49,11 @@ func newRejoiner(m *Membership) (*rejoiner, error) {
 func (r *rejoiner) run(ctx context.Context, join func(addr string) error) {
 	for rounds := 0; ctx.Err() == nil; rounds++ {
 		r.round(ctx, join)
-		pause := rejoinEvery
+		delay := work.Jitter(rejoinEvery, 0.5)
 		if !r.table.hasMet() {
-			pause = min(rejoinAlone, rejoinFirst<<min(rounds, 10))
+			delay = work.Backoff{Min: rejoinFirst, Max: rejoinAlone}.Delay(rounds)
 		}
-		_ = work.Sleep(ctx, pause/2+rand.N(pause))
+		_ = work.Sleep(ctx, delay)
 	}
 }
 
@@ -70,7 +69,7 @@ func (r *rejoiner) round(ctx context.Context, join func(addr string) error) {
 	slices.SortStableFunc(wanted, func(a, b netip.AddrPort) int { return r.attempts[a].last.Compare(r.attempts[b].last) })
 	for i, addr := range wanted {
 		a := r.attempts[addr]
-		backoff := min(first<<min(max(a.failures-1, 0), 10), backoffMax)
+		backoff := work.Backoff{Min: first, Max: backoffMax}.Delay(a.failures - 1)
 		if ctx.Err() != nil || i > 0 && a.failures > 0 && time.Since(a.last) < backoff || slices.Contains(r.table.living(), addr) {
 			continue
 		}

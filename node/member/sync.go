@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	syncPause    = time.Second // between two fetches from one member
+	syncPause    = time.Second // minimum between two fetches from one member
 	syncPauseMax = time.Minute // while it goes on to differ in the same way
 	syncLimit    = 5 * time.Second
 	syncsAtOnce  = 8
@@ -125,7 +125,7 @@ func (s *Syncer) next() (ids []string, wait time.Duration) {
 		case o.wanted && s.busy < syncsAtOnce:
 			s.busy++
 			o.busy, o.wanted = true, false
-			o.due = time.Now().Add(min(syncPause<<min(o.fetches, 10), syncPauseMax))
+			o.due = time.Now().Add(work.Backoff{Min: 2 * syncPause, Max: syncPauseMax}.Delay(o.fetches))
 			o.fetches++
 			ids = append(ids, id)
 		}

@@ -150,15 +150,15 @@ func TestSyncerIsPatient(t *testing.T) {
 			}
 		}
 		tell(9*time.Second, 1)
-		// At 0, 1, 3 and 7 s; the dead one takes 5 s each time.
-		if got := slow.count(); got != 4 {
-			t.Errorf("asked the slow one at %v, want 4 times", slow.calls)
+		// At 0 s and no earlier than 1, 3 and 7 s; the dead one takes 5 s each time.
+		if got := slow.count(); got < 3 || got > 4 {
+			t.Errorf("asked the slow one at %v, want 3 or 4 times", slow.calls)
 		}
 		if got := dead.count(); got != 2 {
 			t.Errorf("asked the dead one at %v, want twice", dead.calls)
 		}
 		tell(10*time.Minute, 1)
-		if got := slow.count(); got > 20 {
+		if got := slow.count(); got > 25 { // at least 30 s apart from the sixth on
 			t.Errorf("asked the slow one %d times in 10m", got)
 		}
 		before := slow.count()

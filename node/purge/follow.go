@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/refresh"
+	"github.com/ringmod/ringmod/internal/rpc/watch"
+	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/member"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -15,8 +17,8 @@ import (
 
 const followPause = time.Second
 
-// Follower learns of purges from one node after the other, for a gateway that gossips. One
-// that does not hears of them from its member.Follower, by Take.
+// Follower receives purges from one node at a time, for a gateway that gossips. A gateway that
+// does not gossip receives them through its member.Follower, which calls Take.
 type Follower struct {
 	Set     *Set
 	View    func() *ring.View // as Config.View and Changed
@@ -33,13 +35,16 @@ type Follower struct {
 	OnPrivate func(patterns string)
 	// OnArchive is called likewise with whether the node has an archive.
 	OnArchive func(exists bool)
+	// OnMessage, if set, receives each message in place of Refreshes, OnPrivate and OnArchive.
+	// It must pass the tombstones to Take.
+	OnMessage func(ctx context.Context, msg *ringmodv1.WatchViewResponse)
 
 	Logger *slog.Logger
 
 	heard atomic.Bool
 }
 
-// Heard reports whether a node has told what is purged.
+// Heard reports whether a node has sent its purges.
 func (f *Follower) Heard() bool { return f.heard.Load() }
 
 // Run follows until ctx is done.
@@ -54,7 +59,7 @@ func (f *Follower) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 		case <-changed:
-		case <-time.After(followPause/2 + rand.N(followPause)):
+		case <-time.After(work.Jitter(followPause, 0.5)):
 		}
 	}
 	return nil
@@ -72,26 +77,23 @@ func (f *Follower) choose() (id string) {
 	return id
 }
 
-// follow applies what a node tells until it falls silent.
+// follow applies a node's messages until the stream fails.
 func (f *Follower) follow(ctx context.Context, id string) error {
 	conn, err := f.Nodes.Conn(id)
 	if err != nil {
 		return err
 	}
+	handle := f.OnMessage
+	if handle == nil {
+		handle = watch.Handler{OnPrivate: f.OnPrivate, OnArchive: f.OnArchive, OnTombstones: f.Take, Refreshes: f.Refreshes, Logger: f.Logger}.Handle
+	}
 	return member.Watch(ctx, conn, f.Self, func(msg *ringmodv1.WatchViewResponse) error {
-		if f.OnPrivate != nil {
-			f.OnPrivate(msg.GetPrivate())
-		}
-		if f.OnArchive != nil {
-			f.OnArchive(msg.GetArchive())
-		}
-		f.Take(ctx, msg.GetTombstones())
-		f.Refreshes.Hear(ctx, f.Logger.With("peer", id), msg.GetRefreshes())
+		handle(ctx, msg)
 		return nil
 	})
 }
 
-// Take applies what a node has told.
+// Take applies tombstones received from a node.
 func (f *Follower) Take(ctx context.Context, told []*ringmodv1.Tombstone) {
 	f.Set.expire()
 	news, err := f.Set.learn(f.Told, decodeAll(ctx, f.Logger, told))

@@ -4,6 +4,8 @@ import (
 	"math/bits"
 	"sync"
 	"time"
+
+	"github.com/ringmod/ringmod/internal/work"
 )
 
 // When a breaker opens, and when the peer is asked how it is.
@@ -32,7 +34,7 @@ type breaker struct {
 	row   int    // failures since the last success
 	bad   uint32 // the last outcomes, the newest in bit 0; 1 = failure or flaw
 	known int    // how many of bad are outcomes
-	pause time.Duration
+	waits int    // calls of wait since the last success
 }
 
 // now returns the epoch for a call that begins.
@@ -57,7 +59,7 @@ func (b *breaker) success(epoch uint64) bool {
 	if epoch != b.epoch {
 		return false
 	}
-	b.row, b.pause = 0, 0
+	b.row, b.waits = 0, 0
 	b.note(0)
 	was := b.state
 	b.state = closed
@@ -112,8 +114,8 @@ func (b *breaker) answered() bool {
 func (b *breaker) wait() time.Duration {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.pause = min(max(minPause, 2*b.pause), maxPause)
-	return b.pause
+	b.waits++
+	return work.Backoff{Min: minPause, Max: maxPause}.Delay(b.waits - 1)
 }
 
 // begin starts anew in another state. b.mu is held.

@@ -75,18 +75,18 @@ func TestBreakerWaits(t *testing.T) {
 	t.Parallel()
 	var b breaker
 	for _, want := range []float64{1, 2, 4, 8, 10, 10} { // seconds
-		if got := b.wait().Seconds(); got != want {
-			t.Errorf("waits %v s, want %v s", got, want)
+		if got := b.wait().Seconds(); got < want/2 || got > want {
+			t.Errorf("waits %v s, want %v to %v s", got, want/2, want)
 		}
 	}
 	b.trip()
 	b.answered()
-	if got := b.wait(); got != maxPause {
-		t.Errorf("on trial: waits %v, want %v", got, maxPause)
+	if got := b.wait(); got < maxPause/2 {
+		t.Errorf("on trial: waits %v, want at least %v", got, maxPause/2)
 	}
 	b.success(b.now())
-	if got := b.wait(); got != minPause {
-		t.Errorf("after a success: waits %v, want %v", got, minPause)
+	if got := b.wait(); got > minPause {
+		t.Errorf("after a success: waits %v, want at most %v", got, minPause)
 	}
 }
 

@@ -100,11 +100,11 @@ func TestBreakerCloses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, n, _ := one(t, well())
 		breakIt(t, s, n)
-		time.Sleep(900 * time.Millisecond)
+		time.Sleep(490 * time.Millisecond)
 		if s.Usable("n1") {
 			t.Error("usable before the first probe")
 		}
-		time.Sleep(200 * time.Millisecond)
+		time.Sleep(610 * time.Millisecond)
 		if !s.Usable("n1") {
 			t.Fatal("not usable though its health is good")
 		}
@@ -112,11 +112,11 @@ func TestBreakerCloses(t *testing.T) {
 		if s.Usable("n1") {
 			t.Fatal("usable though the trial failed")
 		}
-		time.Sleep(1900 * time.Millisecond)
+		time.Sleep(990 * time.Millisecond)
 		if s.Usable("n1") {
 			t.Error("usable before the second pause")
 		}
-		time.Sleep(200 * time.Millisecond)
+		time.Sleep(1110 * time.Millisecond)
 		n.answer(well())
 		if _, err := fetch(t.Context(), t, s, "n1"); err != nil {
 			t.Fatal(err)
