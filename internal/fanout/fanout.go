@@ -6,11 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"log/slog"
 	"runtime/debug"
 	"sync"
 	"time"
 
 	"google.golang.org/grpc"
+
+	"github.com/ringmod/ringmod/internal/work"
 )
 
 // ErrNoNode is the result of Any for an empty list of nodes.
@@ -23,6 +26,7 @@ type Conns interface {
 
 // Call is a request with a response of type T.
 type Call[T any] struct {
+	// Conns may be nil if Remote connects by itself, in which case it receives no connection.
 	Conns Conns
 	// Remote sends the request to the node id.
 	Remote func(ctx context.Context, conn grpc.ClientConnInterface, id string) (T, error)
@@ -30,10 +34,12 @@ type Call[T any] struct {
 	Local func(ctx context.Context) (T, error)
 	Self  string
 	// Timeout limits the request to each node. Zero is for long-running streams, which only
-	// the context ends.
+	// the context ends. A Local call that outlasts it, such as on a hung disk, is left running.
 	Timeout time.Duration
 	// Final, if set, reports whether every node would return err, in which case Any stops.
 	Final func(err error) bool
+	// Logger, if set, logs panics with their stack.
+	Logger *slog.Logger
 }
 
 // Result is the response or the error of one node.
@@ -86,29 +92,46 @@ func Stream[T any](ctx context.Context, ids []string, call Call[T]) iter.Seq[Res
 	}
 }
 
-// send calls one node. It returns a panic as an error, because the caller cannot recover one
-// from the goroutines of All and Stream.
-func (c Call[T]) send(ctx context.Context, id string) (r Result[T]) {
-	r.ID = id
-	defer func() {
-		if p := recover(); p != nil {
-			r.Err = &PanicError{Value: p, Stack: debug.Stack()}
-		}
-	}()
+// send calls one node.
+func (c Call[T]) send(ctx context.Context, id string) Result[T] {
+	r := Result[T]{ID: id}
 	if c.Timeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, c.Timeout)
 		defer cancel()
 	}
-	if c.Local != nil && id == c.Self {
-		r.Value, r.Err = c.Local(ctx)
-		return r
-	}
-	var conn grpc.ClientConnInterface
-	if conn, r.Err = c.Conns.Conn(id); r.Err == nil {
-		r.Value, r.Err = c.Remote(ctx, conn, id)
+	if c.Timeout > 0 && c.isLocal(id) {
+		r.Value, r.Err = work.Within(c.Timeout, func() (T, error) { return c.invoke(ctx, id) }, func(T, error) {})
+	} else {
+		r.Value, r.Err = c.invoke(ctx, id)
 	}
 	return r
+}
+
+func (c Call[T]) isLocal(id string) bool { return c.Local != nil && id == c.Self }
+
+// invoke calls Local or Remote. It returns a panic as an error, because the caller cannot recover
+// one from another goroutine.
+func (c Call[T]) invoke(ctx context.Context, id string) (value T, err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			stack := debug.Stack()
+			err = &PanicError{Value: p, Stack: stack}
+			if c.Logger != nil {
+				c.Logger.ErrorContext(ctx, "panic while calling a node", "peer", id, "err", fmt.Sprint(p), "stack", string(stack))
+			}
+		}
+	}()
+	if c.isLocal(id) {
+		return c.Local(ctx)
+	}
+	var conn grpc.ClientConnInterface
+	if c.Conns != nil {
+		if conn, err = c.Conns.Conn(id); err != nil {
+			return value, err
+		}
+	}
+	return c.Remote(ctx, conn, id)
 }
 
 // PanicError is the error of a call that panicked.

@@ -3,7 +3,9 @@ package fanout_test
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -120,4 +122,31 @@ func TestLeavingAStreamCancelsTheOtherCalls(t *testing.T) {
 			t.Errorf("got %q after %v, want a immediately", got, time.Since(start))
 		}
 	})
+}
+
+func TestAHungLocalCallTimesOut(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, disk, start := call(), make(chan string), time.Now()
+		defer close(disk)
+		c.Local = func(context.Context) (string, error) { return <-disk, nil }
+		got := fanout.All(t.Context(), []string{"self", "a"}, c)
+		if got[0].Err == nil || got[1].Value != "a" || time.Since(start) != time.Second {
+			t.Errorf("got %v after %v, want an error and a after 1s", got, time.Since(start))
+		}
+	})
+}
+
+func TestPanicsAreLoggedWithTheirStack(t *testing.T) {
+	t.Parallel()
+	for _, id := range []string{"self", "panics"} {
+		var log strings.Builder
+		c := call()
+		c.Timeout, c.Logger = time.Minute, slog.New(slog.NewTextHandler(&log, nil))
+		c.Local = func(context.Context) (string, error) { panic("local") }
+		_, err := fanout.Any(t.Context(), []string{id}, c)
+		if _, ok := errors.AsType[*fanout.PanicError](err); !ok || !strings.Contains(log.String(), "fanout_test.go") {
+			t.Errorf("%s: got %v and log %q", id, err, &log)
+		}
+	}
 }

@@ -30,11 +30,9 @@ package admin
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"runtime/debug"
-	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -44,16 +42,10 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/life"
 	"github.com/ringmod/ringmod/node/member"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
-)
-
-const (
-	patience = 2 * time.Second // with all others together (admin.proto)
-	maxAsked = 256             // members at once
 )
 
 // Membership is the cluster as this member knows it; *member.Membership is one.
@@ -158,29 +150,4 @@ func (s *service) ups(members []member.Status) func(id string) bool {
 		up[m.Entry.ID] = up[m.Entry.ID] || m.Up
 	}
 	return func(id string) bool { return up[id] }
-}
-
-var errOther = errors.New("another member answers there, or not what it was asked")
-
-// askAll asks the members of these ids and returns the answers that came in time.
-func askAll[A any](ctx context.Context, s *service, ids []string, ask func(context.Context, grpc.ClientConnInterface, string) (A, error)) map[string]A {
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-	var mu sync.Mutex
-	answers := make(map[string]A, len(ids))
-	work.Each(ctx, maxAsked, ids, func(id string) {
-		conn, err := s.cfg.Conns.Conn(id)
-		var answer A
-		if err == nil {
-			answer, err = ask(ctx, conn, id)
-		}
-		if err != nil {
-			s.cfg.Logger.DebugContext(ctx, "member did not answer", "member", id, "err", err)
-			return
-		}
-		mu.Lock()
-		defer mu.Unlock()
-		answers[id] = answer
-	})
-	return answers
 }

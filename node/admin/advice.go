@@ -9,7 +9,6 @@ import (
 
 	"golang.org/x/mod/modfile"
 	"golang.org/x/mod/semver"
-	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
@@ -34,7 +33,7 @@ func (s *service) learn(ctx context.Context, v *ring.View, m *ringmodv1.ModuleVe
 	if m == nil {
 		return func() ([]*ringmodv1.AuditFinding, *ringmodv1.Advice) { return nil, nil }
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	var asking sync.WaitGroup
 	for _, ask := range []func(){
 		func() { findings = s.openFindings(ctx, m) },
@@ -53,27 +52,20 @@ func (s *service) learn(ctx context.Context, v *ring.View, m *ringmodv1.ModuleVe
 	}
 }
 
-// openFindings returns what all nodes have found about a module, or a version, and what
-// is so still.
+// openFindings returns the open audit findings of all nodes for a module or version.
 func (s *service) openFindings(ctx context.Context, m *ringmodv1.ModuleVersion) []*ringmodv1.AuditFinding {
 	req := &ringmodv1.AuditRequest{Modules: []string{m.GetPath()}, Local: true}
-	answers := askAll(ctx, s, s.others(), func(ctx context.Context, _ grpc.ClientConnInterface, id string) ([]*ringmodv1.AuditFinding, error) {
-		var all []*ringmodv1.AuditFinding
-		err := s.auditThere(ctx, id, req, func(r *ringmodv1.AuditResponse) error {
-			all = append(all, r.GetFindings()...)
-			return nil
-		})
-		return all, err
-	})
+	var mu sync.Mutex
 	var all []*ringmodv1.AuditFinding
-	for _, some := range answers {
-		all = append(all, some...)
-	}
-	if s.cfg.Auditor != nil {
-		_ = s.auditHere(ctx, req, func(r *ringmodv1.AuditResponse) error {
-			all = append(all, r.GetFindings()...)
-			return nil
-		})
+	for r := range relay(ctx, s, s.nodeIDs(), s.auditCall(req), func(r *ringmodv1.AuditResponse) error {
+		mu.Lock()
+		defer mu.Unlock()
+		all = append(all, r.GetFindings()...)
+		return nil
+	}) {
+		if r.Err != nil {
+			s.cfg.Logger.DebugContext(ctx, "request to member failed", "member", r.ID, "err", r.Err)
+		}
 	}
 	all = slices.DeleteFunc(MergeFindings(all), func(f *ringmodv1.AuditFinding) bool {
 		return f.GetClosedAge() != nil || m.GetVersion() != "" && f.GetModule().GetVersion() != m.GetVersion()

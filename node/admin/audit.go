@@ -11,21 +11,18 @@ import (
 	"time"
 
 	"golang.org/x/mod/module"
-	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/audit"
 	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
-	"github.com/ringmod/ringmod/ring"
 )
 
-// Auditor asks upstream about what this node holds; *audit.Auditor is one.
+// Auditor compares this node's cached versions with upstream. *audit.Auditor implements it.
 type Auditor interface {
 	AuditNow(ctx context.Context, modules []string, report func(audit.Progress) error) error
 	List(ctx context.Context, modules []string) []store.Finding
@@ -44,10 +41,7 @@ func (s *service) Audit(req *ringmodv1.AuditRequest, stream grpc.ServerStreaming
 		return err
 	}
 	if req.GetLocal() {
-		if s.cfg.Auditor == nil {
-			return malformed(s.cfg.Self + " is a gateway, which holds nothing")
-		}
-		return s.auditHere(ctx, req, stream.Send)
+		return s.auditLocal(ctx, req, stream.Send)
 	}
 	var mu sync.Mutex
 	send := func(r *ringmodv1.AuditResponse) error {
@@ -56,12 +50,42 @@ func (s *service) Audit(req *ringmodv1.AuditRequest, stream grpc.ServerStreaming
 		defer mu.Unlock()
 		return stream.Send(r)
 	}
-	return s.each(ctx, slices.Sorted(maps.Keys(s.nodes())), func(ctx context.Context, id string) error {
-		return s.auditOne(ctx, id, req, send)
-	})
+	for r := range relay(ctx, s, s.nodeIDs(), s.auditCall(req), send) {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		if last := r.Value; !last.GetDone() { // report the failure in the node's last message
+			if err := send(&ringmodv1.AuditResponse{
+				NodeId: r.ID, Looked: last.GetLooked(), Total: last.GetTotal(), Troubled: last.GetTroubled(), Trouble: last.GetTrouble(),
+				Done: true, Error: detailOf(cmp.Or(r.Err, errMismatch)),
+			}); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
-// checkAudit refuses names that cannot be modules, which a person has mistyped.
+// auditCall returns the call that audits a node, or only lists its findings.
+func (s *service) auditCall(req *ringmodv1.AuditRequest) streamCall[ringmodv1.AuditResponse] {
+	call := streamCall[ringmodv1.AuditResponse]{
+		local: func(ctx context.Context, send func(*ringmodv1.AuditResponse) error) error {
+			return s.auditLocal(ctx, req, send)
+		},
+		remote: func(ctx context.Context, client ringmodv1.AdminServiceClient, _ string) (grpc.ServerStreamingClient[ringmodv1.AuditResponse], error) {
+			return client.Audit(ctx, &ringmodv1.AuditRequest{Modules: req.GetModules(), Now: req.GetNow(), Local: true})
+		},
+		valid: func(r *ringmodv1.AuditResponse, id string) bool {
+			return r.GetNodeId() == id && len(r.GetFindings()) <= findingsAtOnce
+		},
+	}
+	if !req.GetNow() {
+		call.timeout = callTimeout
+	}
+	return call
+}
+
+// checkAudit validates the module arguments of an audit.
 func checkAudit(modules []string) error {
 	if len(modules) > maxAuditNames {
 		return malformed("too many modules: at most 1000, or none for all")
@@ -74,76 +98,10 @@ func checkAudit(modules []string) error {
 	return nil
 }
 
-// nodes returns the nodes that are in, and whether they are up.
-func (s *service) nodes() map[string]bool {
-	nodes := make(map[string]bool)
-	up := s.ups(s.cfg.Membership.Members())
-	for _, m := range s.cfg.Membership.Snapshot().GetMembers() {
-		if m.GetRole() == ringmodv1.Role_ROLE_NODE && !ring.State(m.GetState()).IsTombstone() {
-			nodes[m.GetId()] = up(m.GetId())
-		}
+func (s *service) auditLocal(ctx context.Context, req *ringmodv1.AuditRequest, send func(*ringmodv1.AuditResponse) error) error {
+	if s.cfg.Auditor == nil {
+		return s.errGateway()
 	}
-	return nodes
-}
-
-// others returns the ids of the other nodes that are in, sorted.
-func (s *service) others() []string {
-	nodes := s.nodes()
-	delete(nodes, s.cfg.Self)
-	return slices.Sorted(maps.Keys(nodes))
-}
-
-// each calls do for all nodes at once. The first error ends all.
-func (s *service) each(ctx context.Context, ids []string, do func(ctx context.Context, id string) error) error {
-	group, running := errgroup.WithContext(ctx)
-	for _, id := range ids {
-		group.Go(func() (err error) {
-			defer work.Recover(running, s.cfg.Logger, "answering", &err, "about", id)
-			return do(running, id)
-		})
-	}
-	return group.Wait()
-}
-
-// auditOne audits a node, or tells what it has found. Its trouble is told in its last
-// message; an error is that of the caller.
-func (s *service) auditOne(ctx context.Context, id string, req *ringmodv1.AuditRequest, send func(*ringmodv1.AuditResponse) error) error {
-	limited, cancel := ctx, context.CancelFunc(func() {})
-	if !req.GetNow() {
-		limited, cancel = context.WithTimeout(ctx, patience)
-	}
-	defer cancel()
-	last, refused := &ringmodv1.AuditResponse{NodeId: id}, error(nil)
-	pass := func(r *ringmodv1.AuditResponse) error {
-		last = r
-		if refused = send(r); refused == nil && ctx.Err() != nil {
-			refused = context.Cause(ctx)
-		}
-		return refused
-	}
-	var err error
-	if id == s.cfg.Self && s.cfg.Auditor != nil {
-		err = s.auditHere(limited, req, pass)
-	} else {
-		err = s.auditThere(limited, id, req, pass)
-	}
-	switch {
-	case ctx.Err() != nil:
-		return context.Cause(ctx)
-	case refused != nil || last.GetDone():
-		return refused
-	case err == nil:
-		err = errOther
-	case limited.Err() != nil:
-		err = &cache.Error{Reason: cache.Slow, Text: "no answer within " + patience.String(), Err: err}
-	}
-	return send(&ringmodv1.AuditResponse{
-		NodeId: id, Looked: last.GetLooked(), Total: last.GetTotal(), Troubled: last.GetTroubled(), Trouble: last.GetTrouble(),
-		Done: true, Error: detailOf(err),
-	})
-}
-
-func (s *service) auditHere(ctx context.Context, req *ringmodv1.AuditRequest, send func(*ringmodv1.AuditResponse) error) error {
 	last := &ringmodv1.AuditResponse{NodeId: s.cfg.Self}
 	next := func() *ringmodv1.AuditResponse {
 		return &ringmodv1.AuditResponse{NodeId: s.cfg.Self, Looked: last.GetLooked(), Total: last.GetTotal(), Troubled: last.GetTroubled(), Trouble: last.GetTrouble()}
@@ -188,7 +146,7 @@ func auditError(err error) error {
 }
 
 func findingOf(f store.Finding, now time.Time) *ringmodv1.AuditFinding {
-	t, _ := target.Parse(f.Name) // what is none has no module
+	t, _ := target.Parse(f.Name) // an invalid name yields an empty module
 	out := &ringmodv1.AuditFinding{
 		Target: f.Name, Module: &ringmodv1.ModuleVersion{Path: t.Path, Version: t.Version},
 		OldCommit: f.Old, NewCommit: f.New, Repository: f.Repository, Ref: f.Ref, Source: f.Source, Text: wire.Line(f.Text),
@@ -200,21 +158,14 @@ func findingOf(f store.Finding, now time.Time) *ringmodv1.AuditFinding {
 	return out
 }
 
-func (s *service) auditThere(ctx context.Context, id string, req *ringmodv1.AuditRequest, send func(*ringmodv1.AuditResponse) error) error {
-	return passOn(ctx, s, id, ringmodv1.AdminServiceClient.Audit, &ringmodv1.AuditRequest{Modules: req.GetModules(), Now: req.GetNow(), Local: true},
-		func(r *ringmodv1.AuditResponse) bool {
-			return r.GetNodeId() == id && len(r.GetFindings()) <= findingsAtOnce
-		}, send)
-}
-
-// addUses adds how often clients still ask for what was found, at all nodes together.
+// addUses adds the cluster-wide request counts to findings.
 func (s *service) addUses(ctx context.Context, findings []*ringmodv1.AuditFinding) {
 	v := s.cfg.Membership.View()
 	var targets []target.Target
 	for _, f := range findings {
 		t, err := target.Parse(f.GetTarget())
 		if err != nil {
-			return // that node is none of ours
+			return // the node sent an invalid target
 		}
 		targets = append(targets, t)
 	}
@@ -232,8 +183,8 @@ func (s *service) addUses(ctx context.Context, findings []*ringmodv1.AuditFindin
 	}
 }
 
-// MergeFindings makes one of what several nodes have found about a version: what the one
-// says that has looked last, and when it was first seen by any. They come sorted by target.
+// MergeFindings returns one finding per target, sorted by target: the most recently checked one,
+// with the earliest time at which any node saw it.
 func MergeFindings(all []*ringmodv1.AuditFinding) []*ringmodv1.AuditFinding {
 	byTarget := make(map[string]*ringmodv1.AuditFinding, len(all))
 	for _, f := range all {
@@ -253,13 +204,12 @@ func MergeFindings(all []*ringmodv1.AuditFinding) []*ringmodv1.AuditFinding {
 	return slices.SortedFunc(maps.Values(byTarget), func(a, b *ringmodv1.AuditFinding) int { return cmp.Compare(a.GetTarget(), b.GetTarget()) })
 }
 
-// CheckModules returns an error for what is neither the path of a module nor DIR/...; it is
-// made for the person who typed it.
+// CheckModules returns a user-facing error unless arg is a module path or DIR/....
 func CheckModules(arg string) error {
 	path, below := strings.CutSuffix(arg, "/...")
 	err := module.CheckPath(path)
 	if err != nil && below {
-		err = module.CheckImportPath(path) // below a host there are modules, though it is none
+		err = module.CheckImportPath(path) // a bare host is a valid prefix but not a module path
 	}
 	return err
 }

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -73,48 +74,43 @@ func (s *service) elsewhere(ctx context.Context, t target.Target, held map[strin
 	return s.look(ctx, n, true, slices.Sorted(maps.Keys(held))).GetNear(), archived
 }
 
-// holdings asks all nodes what they hold of targets. Those that do not answer are
-// missing.
+// holdings returns each node's state of targets. Nodes that fail or time out are omitted.
 func (s *service) holdings(ctx context.Context, v *ring.View, targets []target.Target) map[string][]*ringmodv1.Holding {
 	var ids, names []string
-	self := false
 	for _, m := range v.Members() {
-		if m.ID == s.cfg.Self {
-			self = s.cfg.Holder != nil
-			continue
-		}
 		ids = append(ids, m.ID)
 	}
 	for _, t := range targets {
 		names = append(names, t.String())
 	}
 	req := &ringmodv1.StatRequest{Targets: names, ViewDigest: v.Digest(), ViewSeq: v.Seq()}
-	held := askAll(ctx, s, ids, func(ctx context.Context, conn grpc.ClientConnInterface, _ string) ([]*ringmodv1.Holding, error) {
-		resp, err := ringmodv1.NewCacheServiceClient(conn).Stat(ctx, req)
-		if err != nil {
-			return nil, err
-		}
-		if !slices.EqualFunc(resp.GetHoldings(), names, func(h *ringmodv1.Holding, name string) bool { return h.GetTarget() == name }) {
-			return nil, errOther
-		}
-		return resp.GetHoldings(), nil
+	return collect(ctx, s, ids, fanout.Call[[]*ringmodv1.Holding]{
+		Local: func(ctx context.Context) ([]*ringmodv1.Holding, error) { return s.localHoldings(ctx, targets) },
+		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) ([]*ringmodv1.Holding, error) {
+			resp, err := ringmodv1.NewCacheServiceClient(conn).Stat(ctx, req)
+			if err != nil {
+				return nil, err
+			}
+			if !slices.EqualFunc(resp.GetHoldings(), names, func(h *ringmodv1.Holding, name string) bool { return h.GetTarget() == name }) {
+				return nil, errMismatch
+			}
+			return resp.GetHoldings(), nil
+		},
 	})
-	if self {
-		s.addOwn(ctx, held, targets)
-	}
-	return held
 }
 
-func (s *service) addOwn(ctx context.Context, held map[string][]*ringmodv1.Holding, targets []target.Target) {
-	var own []*ringmodv1.Holding
-	for _, t := range targets {
-		h, err := s.cfg.Holder.Holding(ctx, t)
-		if err != nil { // it has been logged where it happened
-			return
-		}
-		own = append(own, h)
+func (s *service) localHoldings(ctx context.Context, targets []target.Target) ([]*ringmodv1.Holding, error) {
+	if s.cfg.Holder == nil {
+		return nil, s.errGateway()
 	}
-	held[s.cfg.Self] = own
+	all := make([]*ringmodv1.Holding, len(targets))
+	for i, t := range targets {
+		var err error
+		if all[i], err = s.cfg.Holder.Holding(ctx, t); err != nil {
+			return nil, err
+		}
+	}
+	return all, nil
 }
 
 func explain(v *ring.View, up func(id string) bool, t target.Target, held func(id string) *ringmodv1.Holding) *ringmodv1.Explanation {

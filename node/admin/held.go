@@ -7,12 +7,13 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/node/inventory"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Inventory tells what this node holds; *inventory.Inventory is one.
+// Inventory lists this node's cached versions. *inventory.Inventory implements it.
 type Inventory interface {
 	Versions(ctx context.Context, n modname.Name) (versions []string, more bool, err error)
 	Near(ctx context.Context, n modname.Name) ([]modname.Name, error)
@@ -32,20 +33,20 @@ func (s *service) Held(ctx context.Context, req *ringmodv1.HeldRequest) (_ *ring
 	case req.GetDescribe() && (!req.GetLocal() || n.Below || n.Version != ""):
 		return nil, malformed("one node describes what it holds of MODULE")
 	case req.GetDescribe():
-		return s.describeHere(ctx, n.Path)
+		return s.describeLocal(ctx, n.Path)
 	case req.GetLocal():
-		return s.heldHere(ctx, n, req.GetNear())
+		return s.heldLocal(ctx, n, req.GetNear())
 	}
-	held := s.look(ctx, n, req.GetNear(), slices.Sorted(maps.Keys(s.nodes())))
+	held := s.look(ctx, n, req.GetNear(), s.nodeIDs())
 	if req.GetArchive() {
 		s.addArchived(ctx, n, held)
 	}
 	return held, nil
 }
 
-func (s *service) heldHere(ctx context.Context, n modname.Name, near bool) (*ringmodv1.HeldResponse, error) {
+func (s *service) heldLocal(ctx context.Context, n modname.Name, near bool) (*ringmodv1.HeldResponse, error) {
 	if s.cfg.Inventory == nil {
-		return nil, malformed(s.cfg.Self + " is a gateway, which holds nothing")
+		return nil, s.errGateway()
 	}
 	resp := &ringmodv1.HeldResponse{}
 	var err error
@@ -65,10 +66,10 @@ func texts(names []modname.Name) []string {
 	return all
 }
 
-// look tells what nodes hold of n, and, where that is nothing and near is set, which names of
-// what they hold are like it. These are only asked of nodes that have answered before.
+// look returns the versions of n that the nodes ids have cached. If there are none and near is
+// set, it adds similar names from the nodes that responded.
 func (s *service) look(ctx context.Context, n modname.Name, near bool, ids []string) *ringmodv1.HeldResponse {
-	answers := s.askHeld(ctx, ids, &ringmodv1.HeldRequest{Name: n.String(), Local: true})
+	answers := s.collectHeld(ctx, ids, &ringmodv1.HeldRequest{Name: n.String(), Local: true})
 	sum := &ringmodv1.HeldResponse{}
 	var lists [][]string
 	for _, id := range ids {
@@ -89,9 +90,9 @@ func (s *service) look(ctx context.Context, n modname.Name, near bool, ids []str
 	return sum
 }
 
-// near returns names of what these nodes hold that are like n.
+// near returns cached names that are similar to n.
 func (s *service) near(ctx context.Context, n modname.Name, ids []string) []string {
-	answers := s.askHeld(ctx, ids, &ringmodv1.HeldRequest{Name: n.String(), Near: true, Local: true})
+	answers := s.collectHeld(ctx, ids, &ringmodv1.HeldRequest{Name: n.String(), Near: true, Local: true})
 	return texts(modname.Nearest(n, func(yield func(modname.Name) bool) {
 		for _, a := range answers {
 			for _, text := range a.GetNear() {
@@ -103,44 +104,12 @@ func (s *service) near(ctx context.Context, n modname.Name, ids []string) []stri
 	}, inventory.MostNear))
 }
 
-// askHeld asks nodes, this one included. Those that do not answer in time, or do not know the
-// question, are missing.
-func (s *service) askHeld(ctx context.Context, ids []string, req *ringmodv1.HeldRequest) map[string]*ringmodv1.HeldResponse {
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-	own := make(chan *ringmodv1.HeldResponse, 1)
-	others := slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return id == s.cfg.Self })
-	if len(others) < len(ids) {
-		go func() {
-			if resp, err := s.Held(ctx, req); err == nil {
-				own <- resp
-			}
-			close(own)
-		}()
-	} else {
-		close(own)
-	}
-	answers := askAll(ctx, s, others, func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.HeldResponse, error) {
-		return ringmodv1.NewAdminServiceClient(conn).Held(ctx, req)
+// collectHeld sends a local HeldRequest to the nodes ids. Those that fail or time out are omitted.
+func (s *service) collectHeld(ctx context.Context, ids []string, req *ringmodv1.HeldRequest) map[string]*ringmodv1.HeldResponse {
+	return collect(ctx, s, ids, fanout.Call[*ringmodv1.HeldResponse]{
+		Local: func(ctx context.Context) (*ringmodv1.HeldResponse, error) { return s.Held(ctx, req) },
+		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.HeldResponse, error) {
+			return ringmodv1.NewAdminServiceClient(conn).Held(ctx, req)
+		},
 	})
-	if resp := await(ctx, own); resp != nil {
-		answers[s.cfg.Self] = resp
-	}
-	return answers
-}
-
-// await returns what comes from c, nil where that is nothing before ctx ends: the disk may hang.
-// What is there already counts, however late it is.
-func await[T any](ctx context.Context, c <-chan *T) *T {
-	select {
-	case t := <-c:
-		return t
-	default:
-	}
-	select {
-	case t := <-c:
-		return t
-	case <-ctx.Done():
-		return nil
-	}
 }

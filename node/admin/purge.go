@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"strings"
 
@@ -122,7 +121,7 @@ func (s *service) suggest(ctx context.Context, req *ringmodv1.PurgeRequest, held
 		return
 	}
 	n.Target = ""
-	ids := slices.DeleteFunc(slices.Collect(maps.Keys(s.nodes())), func(id string) bool { return slices.Contains(held.GetUnknown(), id) })
+	ids := slices.DeleteFunc(s.nodeIDs(), func(id string) bool { return slices.Contains(held.GetUnknown(), id) })
 	held.Near = s.near(ctx, n, ids)
 }
 

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/refresh"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
@@ -159,20 +160,22 @@ func (s *service) fetch(ctx context.Context, t target.Target, number uint64) ([]
 	return io.ReadAll(io.LimitReader(obj.Body, maxRead))
 }
 
-// outdate tells all other nodes of at most maxOrders orders, and returns the members that have heard of
-// them and those that have not. Gateways hear of them from the nodes that they follow.
+// outdate sends at most maxOrders orders to all nodes, and returns the members that confirmed them
+// and those that did not. Gateways receive them from the nodes that they follow.
 func (s *service) outdate(ctx context.Context, orders ...refresh.Order) (confirmed, unconfirmed []string) {
-	heard := map[string]bool{s.cfg.Self: true}
+	heard := map[string]bool{}
 	req := &ringmodv1.OutdateRequest{}
 	for _, order := range orders {
 		req.Orders = append(req.Orders, refresh.Encode(order))
 	}
-	told := askAll(ctx, s, s.others(), func(ctx context.Context, conn grpc.ClientConnInterface, _ string) ([]string, error) {
-		resp, err := ringmodv1.NewPeerServiceClient(conn).Outdate(ctx, req)
-		return resp.GetFollowers(), err
+	responses := collect(ctx, s, append(s.otherNodeIDs(), s.cfg.Self), fanout.Call[[]string]{
+		Local: func(context.Context) ([]string, error) { return s.cfg.Refreshes.followers(), nil },
+		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) ([]string, error) {
+			resp, err := ringmodv1.NewPeerServiceClient(conn).Outdate(ctx, req)
+			return resp.GetFollowers(), err
+		},
 	})
-	told[s.cfg.Self] = s.cfg.Refreshes.followers()
-	for id, followers := range told {
+	for id, followers := range responses {
 		heard[id] = true
 		for _, follower := range followers {
 			heard[follower] = true

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/plain"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
@@ -147,8 +148,10 @@ func (i *importer) checkRetained(ctx context.Context) error {
 		for _, name := range some {
 			lost[name] = true
 		}
-		answers := askAll(ctx, i.service, i.otherNodes(), func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.StatResponse, error) {
-			return ringmodv1.NewCacheServiceClient(conn).Stat(ctx, &ringmodv1.StatRequest{Targets: some})
+		answers := collect(ctx, i.service, i.otherNodeIDs(), fanout.Call[*ringmodv1.StatResponse]{
+			Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.StatResponse, error) {
+				return ringmodv1.NewCacheServiceClient(conn).Stat(ctx, &ringmodv1.StatRequest{Targets: some})
+			},
 		})
 		for _, answer := range answers {
 			for _, h := range answer.GetHoldings() {
@@ -163,8 +166,4 @@ func (i *importer) checkRetained(ctx context.Context) error {
 	}
 	return &cache.Error{Reason: cache.Busy, Text: fmt.Sprintf("the import does not fit: %d imported files, such as %s, were evicted again; "+
 		"raise --disk-limit, add nodes or configure --archive, then repeat the import", len(lost), slices.Min(slices.Collect(maps.Keys(lost))))}
-}
-
-func (s *service) otherNodes() []string {
-	return slices.DeleteFunc(slices.Collect(maps.Keys(s.nodes())), func(id string) bool { return id == s.cfg.Self })
 }

@@ -3,20 +3,18 @@ package admin
 import (
 	"context"
 	"errors"
-	"io"
 	"slices"
 	"sync"
 
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/node/scrub"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// Scrubber checks what this node holds; *scrub.Scrubber is one.
+// Scrubber verifies this node's stored objects. *scrub.Scrubber implements it.
 type Scrubber interface {
 	ScrubNow(ctx context.Context, rate int64, all bool, report func(scrub.Progress) error) error
 }
@@ -37,10 +35,36 @@ func (s *service) Scrub(req *ringmodv1.ScrubRequest, stream grpc.ServerStreaming
 		defer mu.Unlock()
 		return stream.Send(r)
 	}
-	return s.each(ctx, ids, func(ctx context.Context, id string) error { return s.scrubOne(ctx, id, req, send) })
+	progress := func(r *ringmodv1.ScrubResponse) error {
+		if r.GetDone() { // replaced by scrubResult
+			return nil
+		}
+		return send(r)
+	}
+	for r := range relay(ctx, s, ids, s.scrubCall(req), progress) {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		if err := send(scrubResult(r.ID, r.Value, r.Err)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
-// untilEnding returns a context that ends with this member, too.
+func (s *service) scrubCall(req *ringmodv1.ScrubRequest) streamCall[ringmodv1.ScrubResponse] {
+	return streamCall[ringmodv1.ScrubResponse]{
+		local: func(ctx context.Context, send func(*ringmodv1.ScrubResponse) error) error {
+			return s.scrubLocal(ctx, req, send)
+		},
+		remote: func(ctx context.Context, client ringmodv1.AdminServiceClient, id string) (grpc.ServerStreamingClient[ringmodv1.ScrubResponse], error) {
+			return client.Scrub(ctx, &ringmodv1.ScrubRequest{NodeIds: []string{id}, BytesPerSecond: req.GetBytesPerSecond(), All: req.GetAll(), Local: true})
+		},
+		valid: func(r *ringmodv1.ScrubResponse, id string) bool { return r.GetNodeId() == id },
+	}
+}
+
+// untilEnding returns a context that is also canceled when this member stops.
 func (s *service) untilEnding(parent context.Context) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(parent)
 	go func() {
@@ -82,26 +106,8 @@ func (s *service) toScrub(req *ringmodv1.ScrubRequest) ([]string, error) {
 
 func malformed(text string) error { return &cache.Error{Reason: cache.Malformed, Text: text} }
 
-// scrubOne scrubs a node. Its trouble is told in its last message; an error is that of the
-// caller.
-func (s *service) scrubOne(ctx context.Context, id string, req *ringmodv1.ScrubRequest, send func(*ringmodv1.ScrubResponse) error) error {
-	last := &ringmodv1.ScrubResponse{NodeId: id}
-	keep := func(r *ringmodv1.ScrubResponse) error {
-		last = r
-		if r.GetDone() {
-			return nil
-		}
-		return send(r)
-	}
-	var err error
-	if id == s.cfg.Self && s.cfg.Scrubber != nil {
-		err = s.scrubHere(ctx, req, keep)
-	} else {
-		err = s.scrubThere(ctx, id, req, keep)
-	}
-	if ctx.Err() != nil {
-		return context.Cause(ctx)
-	}
+// scrubResult returns the final message for a node, from the last one that it sent and its error.
+func scrubResult(id string, last *ringmodv1.ScrubResponse, err error) *ringmodv1.ScrubResponse {
 	end := &ringmodv1.ScrubResponse{
 		NodeId: id, ObjectsChecked: last.GetObjectsChecked(), ObjectsTotal: last.GetObjectsTotal(),
 		BytesChecked: last.GetBytesChecked(), BytesTotal: last.GetBytesTotal(), Done: true, Error: last.GetError(),
@@ -112,7 +118,7 @@ func (s *service) scrubOne(ctx context.Context, id string, req *ringmodv1.ScrubR
 	if err != nil {
 		end.Error = detailOf(err)
 	}
-	return send(end)
+	return end
 }
 
 func detailOf(err error) *ringmodv1.ErrorDetail {
@@ -126,7 +132,10 @@ func detailOf(err error) *ringmodv1.ErrorDetail {
 	return wire.Detail(e)
 }
 
-func (s *service) scrubHere(ctx context.Context, req *ringmodv1.ScrubRequest, send func(*ringmodv1.ScrubResponse) error) error {
+func (s *service) scrubLocal(ctx context.Context, req *ringmodv1.ScrubRequest, send func(*ringmodv1.ScrubResponse) error) error {
+	if s.cfg.Scrubber == nil {
+		return s.errGateway()
+	}
 	s.order(ctx).InfoContext(ctx, "scrub ordered", "all", req.GetAll())
 	rate := int64(min(req.GetBytesPerSecond(), 1<<40))
 	return s.cfg.Scrubber.ScrubNow(ctx, rate, req.GetAll(), func(p scrub.Progress) error {
@@ -139,38 +148,4 @@ func (s *service) scrubHere(ctx context.Context, req *ringmodv1.ScrubRequest, se
 		}
 		return send(r)
 	})
-}
-
-func (s *service) scrubThere(ctx context.Context, id string, req *ringmodv1.ScrubRequest, send func(*ringmodv1.ScrubResponse) error) error {
-	return passOn(ctx, s, id, ringmodv1.AdminServiceClient.Scrub, &ringmodv1.ScrubRequest{
-		NodeIds: []string{id}, BytesPerSecond: req.GetBytesPerSecond(), All: req.GetAll(), Local: true,
-	}, func(r *ringmodv1.ScrubResponse) bool { return r.GetNodeId() == id }, send)
-}
-
-// passOn calls a method of another node, and hands on what it answers while that fits.
-func passOn[Req, R any](
-	ctx context.Context, s *service, id string, call func(ringmodv1.AdminServiceClient, context.Context, Req, ...grpc.CallOption) (grpc.ServerStreamingClient[R], error),
-	req Req, fits func(*R) bool, send func(*R) error,
-) error {
-	conn, err := s.cfg.Conns.Conn(id)
-	if err != nil {
-		return err
-	}
-	stream, err := call(ringmodv1.NewAdminServiceClient(conn), identity.PassOn(ctx), req)
-	for err == nil {
-		var r *R
-		if r, err = stream.Recv(); err != nil {
-			break
-		}
-		if !fits(r) {
-			return errOther
-		}
-		if err := send(r); err != nil {
-			return err
-		}
-	}
-	if errors.Is(err, io.EOF) {
-		return nil
-	}
-	return wire.FromStatus(err, id)
 }

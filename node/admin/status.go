@@ -3,6 +3,7 @@ package admin
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/health"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/node/antientropy"
@@ -65,29 +67,24 @@ func describe(members []*ringmodv1.MemberStatus, known []member.Status) {
 	}
 }
 
-// report adds what the members say of themselves. Those without an address cannot
-// be asked, those that are out need not be.
+// report adds each member's own report, except for removed members and those without an address.
 func (s *service) report(ctx context.Context, members []*ringmodv1.MemberStatus) {
 	var ids []string
 	for _, m := range members {
 		e := m.GetMember()
-		if e.GetId() != s.cfg.Self && e.GetGrpcAddress() != "" && !ring.State(e.GetState()).IsTombstone() {
+		if e.GetId() == s.cfg.Self || e.GetGrpcAddress() != "" && !ring.State(e.GetState()).IsTombstone() {
 			ids = append(ids, e.GetId())
 		}
 	}
-	reports := askAll(ctx, s, ids, askReport)
-	if s.cfg.Reporter != nil {
-		reports[s.cfg.Self] = s.cfg.Reporter.Report()
-	}
+	reports := collect(ctx, s, ids, fanout.Call[*ringmodv1.MemberReport]{Local: s.localReport, Remote: remoteReport})
 	for _, m := range members {
 		m.Report = reports[m.GetMember().GetId()]
 	}
-	tellOnce(members)
+	dedupeGateways(members)
 }
 
-// tellOnce leaves the newest report of each gateway, which may have told several members of
-// itself.
-func tellOnce(members []*ringmodv1.MemberStatus) {
+// dedupeGateways keeps only the newest report of each gateway, which may have reported to several members.
+func dedupeGateways(members []*ringmodv1.MemberStatus) {
 	type gateway struct{ id, host, address string }
 	newest := make(map[gateway]*ringmodv1.GatewayReport)
 	for _, m := range members {
@@ -107,13 +104,20 @@ func tellOnce(members []*ringmodv1.MemberStatus) {
 	}
 }
 
-func askReport(ctx context.Context, conn grpc.ClientConnInterface, id string) (*ringmodv1.MemberReport, error) {
+func (s *service) localReport(context.Context) (*ringmodv1.MemberReport, error) {
+	if s.cfg.Reporter == nil {
+		return nil, errors.ErrUnsupported
+	}
+	return s.cfg.Reporter.Report(), nil
+}
+
+func remoteReport(ctx context.Context, conn grpc.ClientConnInterface, id string) (*ringmodv1.MemberReport, error) {
 	resp, err := ringmodv1.NewAdminServiceClient(conn).Status(ctx, &ringmodv1.StatusRequest{Local: true})
 	if err != nil {
 		return nil, err
 	}
 	if resp.GetMemberId() != id || len(resp.GetMembers()) != 1 {
-		return nil, errOther
+		return nil, errMismatch
 	}
 	return resp.GetMembers()[0].GetReport(), nil
 }

@@ -15,10 +15,10 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// describeHere tells all that this node holds of a module.
-func (s *service) describeHere(ctx context.Context, path string) (*ringmodv1.HeldResponse, error) {
+// describeLocal tells all that this node holds of a module.
+func (s *service) describeLocal(ctx context.Context, path string) (*ringmodv1.HeldResponse, error) {
 	if s.cfg.Inventory == nil {
-		return nil, malformed(s.cfg.Self + " is a gateway, which holds nothing")
+		return nil, s.errGateway()
 	}
 	versions, err := s.cfg.Inventory.Describe(ctx, path)
 	if err != nil {
@@ -45,8 +45,8 @@ func (s *service) versions(ctx context.Context, m *ringmodv1.ModuleVersion) func
 	go func() {
 		defer close(found)
 		defer work.Recover(ctx, s.cfg.Logger, "answering", nil, "about", m.GetPath())
-		ids := slices.Sorted(maps.Keys(s.nodes()))
-		found <- sumVersions(ids, s.askHeld(ctx, ids, &ringmodv1.HeldRequest{Name: m.GetPath(), Local: true, Describe: true}))
+		ids := s.nodeIDs()
+		found <- sumVersions(ids, s.collectHeld(ctx, ids, &ringmodv1.HeldRequest{Name: m.GetPath(), Local: true, Describe: true}))
 	}()
 	return func() *ringmodv1.HeldModule { return <-found }
 }

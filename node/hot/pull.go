@@ -2,17 +2,18 @@ package hot
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -83,9 +84,7 @@ func (k *Keys) Run(ctx context.Context) error {
 	return nil
 }
 
-var errNoCopy = errors.New("no replica has shown a copy")
-
-// pull brings a copy of t here from the disk of a replica, in any order.
+// pull copies t from the disk of any replica.
 func (k *Keys) pull(ctx context.Context, t target.Target) {
 	view := k.cfg.View()
 	var ids []string
@@ -96,27 +95,22 @@ func (k *Keys) pull(ctx context.Context, t target.Target) {
 			}
 		}
 	}
-	err, result := errNoCopy, "failed"
-	for _, i := range rand.Perm(len(ids)) {
-		if err = k.pullFrom(ctx, t, ids[i]); err == nil || ctx.Err() != nil {
-			break
-		}
-		k.log.DebugContext(ctx, "hot copy not pulled", "key", t.String(), "peer", ids[i], "err", err)
-	}
-	if err == nil {
-		result = "ok"
+	rand.Shuffle(len(ids), func(i, j int) { ids[i], ids[j] = ids[j], ids[i] })
+	_, err := fanout.Any(ctx, ids, fanout.Call[struct{}]{
+		Timeout: pullLimit, Logger: k.log,
+		Remote: func(ctx context.Context, _ grpc.ClientConnInterface, id string) (struct{}, error) {
+			obj, err := k.cfg.Nodes.Get(ctx, id, cache.Request{Target: t, Mode: cache.Peek, Hops: 1}, wire.Options{})
+			if err == nil {
+				err = k.node.TakeHot(ctx, t, obj)
+			}
+			return struct{}{}, err
+		},
+	})
+	result := "ok"
+	if err != nil {
+		result = "failed"
+		k.log.DebugContext(ctx, "failed to pull hot copy", "key", t.String(), "err", err)
 	}
 	k.pulls.end(t, err)
 	k.pulled.WithLabelValues(result).Inc()
-}
-
-func (k *Keys) pullFrom(ctx context.Context, t target.Target, id string) (err error) {
-	defer work.Recover(ctx, k.log, "pulling a hot copy", &err, "key", t.String(), "peer", id)
-	ctx, cancel := context.WithTimeout(ctx, pullLimit)
-	defer cancel()
-	obj, err := k.cfg.Nodes.Get(ctx, id, cache.Request{Target: t, Mode: cache.Peek, Hops: 1}, wire.Options{})
-	if err != nil {
-		return err
-	}
-	return k.node.TakeHot(ctx, t, obj)
 }

@@ -6,26 +6,26 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
-	"sync/atomic"
 	"time"
 
-	"github.com/ringmod/ringmod/internal/work"
-	"github.com/ringmod/ringmod/node/member"
+	"google.golang.org/grpc"
+
+	"github.com/ringmod/ringmod/internal/fanout"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
 
 const (
-	witnesses = 2           // other nodes that must have this one as active
-	maxAsked  = 8           // of which that many are asked
-	askLimit  = time.Second // all at once
+	witnesses    = 2 // other nodes that must list this one as active
+	maxQueried   = 8 // nodes queried to find them
+	queryTimeout = time.Second
 
-	// spread is how long gossip takes to tell the rest, gateways above all: they have no
-	// services and cannot be asked.
+	// spread is the time that gossip needs to reach the other members, especially gateways,
+	// which cannot be queried.
 	spread = 2 * time.Second
 )
 
-// Ready tells why a roll-out should not go on with the next node yet, nil if it may.
+// Ready returns nil if a rollout may continue with the next node, or else the reason to wait.
 func (l *Life) Ready() error {
 	if state := l.cfg.Membership.Entry().State; state != ring.Active {
 		return l.why(state)
@@ -35,7 +35,7 @@ func (l *Life) Ready() error {
 	return l.missing
 }
 
-// watch finds out whether the node is ready, until it is.
+// watch updates the readiness of a node that is not ready yet.
 func (l *Life) watch(ctx context.Context) {
 	l.mu.Lock()
 	was := l.missing
@@ -62,7 +62,7 @@ func (l *Life) watch(ctx context.Context) {
 	l.cfg.OnReady(true)
 }
 
-// check tells what an active node lacks to be ready.
+// check returns the reason why an active node is not ready, or nil.
 func (l *Life) check(ctx context.Context) error {
 	if !l.met() {
 		if time.Since(l.started) < seedPatience {
@@ -108,43 +108,38 @@ func (l *Life) partitions() int {
 	return n
 }
 
-// seen returns how many other nodes have this one as active, and how many should.
+// seen returns how many other nodes list this one as active, and how many must.
 func (l *Life) seen(ctx context.Context) (seen, wanted int) {
 	own := l.cfg.Membership.Entry()
-	var others []member.Status
+	var ids []string
 	for _, s := range l.cfg.Membership.Members() {
 		if s.Entry.ID != l.self && s.Up && s.Entry.Role == ring.Node && s.Entry.Addr != "" {
-			others = append(others, s)
+			ids = append(ids, s.Entry.ID)
 		}
 	}
-	rand.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
-	ctx, cancel := context.WithTimeout(ctx, askLimit)
-	defer cancel()
-	var n atomic.Int64
-	wanted = min(witnesses, len(others))
-	work.Each(ctx, maxAsked, others[:min(maxAsked, len(others))], func(s member.Status) {
-		if l.isSeen(ctx, s.Entry.ID, own) && n.Add(1) >= int64(wanted) {
-			cancel()
+	rand.Shuffle(len(ids), func(i, j int) { ids[i], ids[j] = ids[j], ids[i] })
+	wanted = min(witnesses, len(ids))
+	for r := range fanout.Stream(ctx, ids[:min(maxQueried, len(ids))], fanout.Call[*ringmodv1.GetViewResponse]{
+		Conns: l.cfg.Conns, Timeout: queryTimeout, Logger: l.log,
+		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.GetViewResponse, error) {
+			return ringmodv1.NewClusterServiceClient(conn).GetView(ctx, &ringmodv1.GetViewRequest{})
+		},
+	}) {
+		if r.Err != nil {
+			l.log.DebugContext(ctx, "failed to fetch view from member", "peer", r.ID, "err", r.Err)
+		} else if isActiveIn(r.Value.GetView(), own) {
+			seen++
 		}
-	})
-	return int(n.Load()), wanted
+		if seen == wanted {
+			break
+		}
+	}
+	return seen, wanted
 }
 
-// isSeen asks a node whether it has own as active.
-func (l *Life) isSeen(ctx context.Context, id string, own ring.Member) bool {
-	conn, err := l.cfg.Conns.Conn(id)
-	if err != nil {
-		return false
-	}
-	resp, err := ringmodv1.NewClusterServiceClient(conn).GetView(ctx, &ringmodv1.GetViewRequest{})
-	if err != nil {
-		l.log.DebugContext(ctx, "member did not tell its view", "peer", id, "err", err)
-		return false
-	}
-	for _, m := range resp.GetView().GetMembers() {
-		if m.GetId() == own.ID {
-			return fmt.Sprintf("%016x", m.GetBootId()) == own.Boot && m.GetState() == ringmodv1.MemberState_MEMBER_STATE_ACTIVE
-		}
-	}
-	return false
+// isActiveIn reports whether view lists this start of the node as active.
+func isActiveIn(view *ringmodv1.View, own ring.Member) bool {
+	return slices.ContainsFunc(view.GetMembers(), func(m *ringmodv1.Member) bool {
+		return m.GetId() == own.ID && fmt.Sprintf("%016x", m.GetBootId()) == own.Boot && m.GetState() == ringmodv1.MemberState_MEMBER_STATE_ACTIVE
+	})
 }

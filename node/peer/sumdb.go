@@ -4,7 +4,10 @@ import (
 	"context"
 	"io"
 
+	"google.golang.org/grpc"
+
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/sumdb"
 	"github.com/ringmod/ringmod/node/upstream"
@@ -26,23 +29,26 @@ func (l lookups) Fetch(ctx context.Context, t target.Target) ([]byte, error) {
 			return data, nil
 		}
 	}
+	var ids []string
 	for _, c := range coordinators {
 		if c.Self {
 			break
 		}
-		obj, err := l.peers.Coordinate(ctx, c.ID, cache.Request{Target: t, Mode: cache.Coordinate, Hops: 1})
-		if err == nil {
-			data, err := readAll(obj, t)
-			if err == nil {
-				return data, nil
+		ids = append(ids, c.ID)
+	}
+	missing := func(err error) bool { return cache.ReasonOf(err).Missing() }
+	data, err := fanout.Any(ctx, ids, fanout.Call[[]byte]{ // no Timeout: the stream has heartbeats
+		Final: missing, Logger: l.peers.cfg.Logger,
+		Remote: func(ctx context.Context, _ grpc.ClientConnInterface, id string) ([]byte, error) {
+			obj, err := l.peers.Coordinate(ctx, id, cache.Request{Target: t, Mode: cache.Coordinate, Hops: 1})
+			if err != nil {
+				return nil, err
 			}
-		}
-		if cache.ReasonOf(err).Missing() {
-			return nil, err
-		}
-		if ctx.Err() != nil {
-			break
-		}
+			return readAll(obj, t)
+		},
+	})
+	if err == nil || missing(err) {
+		return data, err
 	}
 	return nil, &cache.Error{Reason: cache.NotCached, Text: "no other node could answer for " + t.Describe()}
 }

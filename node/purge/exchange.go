@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"io"
-	"math/rand/v2"
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
 
+	"github.com/ringmod/ringmod/internal/fanout"
+	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -86,7 +88,7 @@ func (k *Keeper) due() (due []life) {
 		if l := (life{m.ID, m.Boot}); k.cfg.Nodes.Usable(m.ID) {
 			k.next[l] = before[l]
 			if !before[l].After(now) {
-				k.next[l] = now.Add(exchangeEvery*3/4 + rand.N(exchangeEvery/2))
+				k.next[l] = now.Add(work.Jitter(exchangeEvery, 0.25))
 				due = append(due, l)
 			}
 		}
@@ -102,7 +104,12 @@ func (k *Keeper) retry(l life) {
 }
 
 func (k *Keeper) exchange(ctx context.Context, id string) error {
-	theirs, err := k.ask(ctx, id, nil)
+	theirs, err := fanout.Any(ctx, []string{id}, fanout.Call[answer]{
+		Conns: k.cfg.Nodes, Timeout: exchangeLimit, Logger: k.log,
+		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, id string) (answer, error) {
+			return k.ask(ctx, conn, id, nil)
+		},
+	})
 	if err != nil {
 		k.log.DebugContext(ctx, "exchange of purges failed", "peer", id, "err", err)
 		return err
@@ -124,13 +131,7 @@ type answer struct {
 	held  *ringmodv1.HeldVersions // of those that it was told of; nil: not known
 }
 
-func (k *Keeper) ask(ctx context.Context, id string, tell []Tombstone) (a answer, err error) {
-	ctx, cancel := context.WithTimeout(ctx, exchangeLimit)
-	defer cancel()
-	conn, err := k.cfg.Nodes.Conn(id)
-	if err != nil {
-		return a, err
-	}
+func (k *Keeper) ask(ctx context.Context, conn grpc.ClientConnInterface, id string, tell []Tombstone) (a answer, err error) {
 	req := &ringmodv1.TombstonesRequest{Digest: k.cfg.Set.Digest()}
 	for _, t := range tell {
 		req.Tombstones = append(req.Tombstones, Encode(t))

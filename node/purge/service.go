@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -14,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/work"
@@ -72,20 +72,20 @@ func (k *Keeper) Tombstones(req *ringmodv1.TombstonesRequest, stream grpc.Server
 	}
 }
 
-// taken is how a node has taken a purge.
-type taken struct {
-	held *ringmodv1.HeldVersions // what it held of it; nil: not known
+// outcome is the result of a purge on one node.
+type outcome struct {
+	held *ringmodv1.HeldVersions // the versions that it deleted; nil if unknown
 	err  error
 }
 
 // take carries out what another node tells of.
-func (k *Keeper) take(ctx context.Context, told []Tombstone) taken {
+func (k *Keeper) take(ctx context.Context, told []Tombstone) outcome {
 	news, err := k.learn(ctx, told)
 	var held *ringmodv1.HeldVersions
 	if len(news) == len(told) { // else some of it may have been removed already
 		held = k.count(ctx, k.cfg.Held, inForce(news))
 	}
-	return taken{held, errors.Join(err, k.carryOut(ctx, news))}
+	return outcome{held, errors.Join(err, k.carryOut(ctx, news))}
 }
 
 // inForce returns what tombstones keep away.
@@ -146,14 +146,14 @@ func (k *Keeper) Purge(ctx context.Context, names []Name, lift bool, text string
 		archived = k.count(ctx, k.cfg.Archived, names)
 	}
 	var all []Tombstone
-	var outcomes map[string]taken
+	var outcomes map[string]outcome
 	for range maxWrites {
 		var err error
 		if all, err = k.cfg.Set.WriteFor(identity.OperatorOf(ctx), names, lift, text); err != nil {
 			return nil, &cache.Error{Reason: cache.Busy, Text: err.Error(), Err: err}
 		}
 		k.note(ctx, all)
-		outcomes = k.tellAll(ctx, all, outcomes)
+		outcomes = k.broadcast(ctx, all, outcomes)
 		if !slices.ContainsFunc(all, k.isBeaten) {
 			break
 		}
@@ -212,7 +212,7 @@ func (k *Keeper) isBeaten(t Tombstone) bool {
 }
 
 // report returns what the operator is told of a purge.
-func (k *Keeper) report(ctx context.Context, all []Tombstone, outcomes map[string]taken, lift bool) *ringmodv1.PurgeResponse {
+func (k *Keeper) report(ctx context.Context, all []Tombstone, outcomes map[string]outcome, lift bool) *ringmodv1.PurgeResponse {
 	resp := &ringmodv1.PurgeResponse{}
 	for _, t := range all {
 		resp.Tombstones = append(resp.Tombstones, Encode(t))
@@ -259,42 +259,35 @@ func (k *Keeper) check(names []Name, lift bool) error {
 	return &cache.Error{Reason: cache.Malformed, Text: "that is not purged, so nothing was lifted; 'ringmod purge --list' tells what is"}
 }
 
-// tellAll tells all nodes, this one included, and returns how each has taken it. before is
-// how they took the same purge as it was written first: what they held then is gone by now.
-func (k *Keeper) tellAll(ctx context.Context, all []Tombstone, before map[string]taken) map[string]taken {
-	var mu sync.Mutex
-	outcomes := make(map[string]taken)
-	var telling sync.WaitGroup
-	add := func(id string, do func() taken) {
-		telling.Go(func() {
-			t := do()
-			if held := before[id].held; held != nil {
-				t.held = union(held, t.held)
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			outcomes[id] = t
-		})
-	}
-	add(k.cfg.Self, func() taken { return taken{k.count(ctx, k.cfg.Held, inForce(all)), k.carryOut(ctx, all)} })
+// broadcast applies tombstones on all nodes and returns their outcomes. before has the outcomes of
+// an earlier write of the same purge, whose versions are already deleted.
+func (k *Keeper) broadcast(ctx context.Context, all []Tombstone, before map[string]outcome) map[string]outcome {
+	ids := []string{k.cfg.Self}
 	for _, m := range k.others() {
-		add(m.ID, func() taken { return k.tellOne(ctx, m.ID, all) })
+		ids = append(ids, m.ID)
 	}
-	telling.Wait()
+	outcomes := make(map[string]outcome, len(ids))
+	for _, r := range fanout.All(ctx, ids, fanout.Call[*ringmodv1.HeldVersions]{
+		Conns: k.cfg.Nodes, Self: k.cfg.Self, Timeout: patience + answerTime, Logger: k.log,
+		Local: func(ctx context.Context) (*ringmodv1.HeldVersions, error) {
+			return k.count(ctx, k.cfg.Held, inForce(all)), k.carryOut(ctx, all)
+		},
+		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, id string) (*ringmodv1.HeldVersions, error) {
+			theirs, err := k.ask(ctx, conn, id, all)
+			if err != nil {
+				return nil, err
+			}
+			news, err := k.learn(ctx, theirs.known)
+			k.queue(news)
+			return theirs.held, err
+		},
+	}) {
+		if held := before[r.ID].held; held != nil {
+			r.Value = union(held, r.Value)
+		}
+		outcomes[r.ID] = outcome{r.Value, r.Err}
+	}
 	return outcomes
-}
-
-// tellOne tells another node, and learns what that one knows.
-func (k *Keeper) tellOne(ctx context.Context, id string, all []Tombstone) taken {
-	limited, cancel := context.WithTimeout(ctx, patience+answerTime)
-	defer cancel()
-	theirs, err := k.ask(limited, id, all)
-	if err != nil {
-		return taken{err: err}
-	}
-	news, err := k.learn(ctx, theirs.known)
-	k.queue(news)
-	return taken{theirs.held, err}
 }
 
 // Explain returns the tombstone that keeps a target away, nil where there is none.

@@ -1,0 +1,124 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"io"
+	"iter"
+	"maps"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/fanout"
+	"github.com/ringmod/ringmod/internal/rpc/identity"
+	"github.com/ringmod/ringmod/internal/rpc/wire"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
+)
+
+// callTimeout limits a request to one member; see admin.proto.
+const callTimeout = 2 * time.Second
+
+var errMismatch = errors.New("the response is from a different member or does not match the request")
+
+// errGateway is the error for a request that only a node can serve.
+func (s *service) errGateway() error {
+	return malformed(s.cfg.Self + " is a gateway and stores no modules")
+}
+
+// nodes returns the nodes of the cluster, and whether each is up.
+func (s *service) nodes() map[string]bool {
+	nodes := make(map[string]bool)
+	up := s.ups(s.cfg.Membership.Members())
+	for _, m := range s.cfg.Membership.Snapshot().GetMembers() {
+		if m.GetRole() == ringmodv1.Role_ROLE_NODE && !ring.State(m.GetState()).IsTombstone() {
+			nodes[m.GetId()] = up(m.GetId())
+		}
+	}
+	return nodes
+}
+
+// nodeIDs returns the IDs of all nodes, sorted.
+func (s *service) nodeIDs() []string { return slices.Sorted(maps.Keys(s.nodes())) }
+
+// otherNodeIDs is nodeIDs without this member.
+func (s *service) otherNodeIDs() []string {
+	return slices.DeleteFunc(s.nodeIDs(), func(id string) bool { return id == s.cfg.Self })
+}
+
+// collect sends call, of which only Local and Remote are set, to the members ids and returns the
+// responses by ID. Members that fail or time out are logged and omitted.
+func collect[T any](ctx context.Context, s *service, ids []string, call fanout.Call[T]) map[string]T {
+	call.Conns, call.Self, call.Timeout, call.Logger = s.cfg.Conns, s.cfg.Self, callTimeout, s.cfg.Logger
+	responses := make(map[string]T, len(ids))
+	for _, r := range fanout.All(ctx, ids, call) {
+		if r.Err != nil {
+			s.cfg.Logger.DebugContext(ctx, "request to member failed", "member", r.ID, "err", r.Err)
+			continue
+		}
+		responses[r.ID] = r.Value
+	}
+	return responses
+}
+
+// streamCall is a server-streaming method of AdminService with messages of type R.
+type streamCall[R any] struct {
+	local  func(ctx context.Context, send func(*R) error) error
+	remote func(ctx context.Context, client ringmodv1.AdminServiceClient, id string) (grpc.ServerStreamingClient[R], error)
+	// valid reports whether a message is acceptable from the node id.
+	valid func(r *R, id string) bool
+	// timeout limits each stream, unless it is zero. It is not fanout's Timeout, which would
+	// abandon a local call that may still be sending.
+	timeout time.Duration
+}
+
+// relay runs call on the nodes ids and passes their messages to send, concurrently. When the
+// stream of a node ends, relay yields its last message, or nil, and its error.
+func relay[R any](ctx context.Context, s *service, ids []string, call streamCall[R], send func(*R) error) iter.Seq[fanout.Result[*R]] {
+	run := func(ctx context.Context, stream func(context.Context, func(*R) error) error) (last *R, err error) {
+		if call.timeout > 0 {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(ctx, call.timeout)
+			defer cancel()
+		}
+		err = stream(ctx, func(r *R) error {
+			last = r
+			return send(r)
+		})
+		if err != nil && call.timeout > 0 && ctx.Err() != nil {
+			err = &cache.Error{Reason: cache.Slow, Text: "no response within " + call.timeout.String(), Err: err}
+		}
+		return last, err
+	}
+	return fanout.Stream(ctx, ids, fanout.Call[*R]{
+		Conns: s.cfg.Conns, Self: s.cfg.Self, Logger: s.cfg.Logger,
+		Local: func(ctx context.Context) (*R, error) { return run(ctx, call.local) },
+		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, id string) (*R, error) {
+			return run(ctx, func(ctx context.Context, send func(*R) error) error { return call.receive(ctx, conn, id, send) })
+		},
+	})
+}
+
+// receive passes the messages of a remote node to send.
+func (c streamCall[R]) receive(ctx context.Context, conn grpc.ClientConnInterface, id string, send func(*R) error) error {
+	stream, err := c.remote(identity.PassOn(ctx), ringmodv1.NewAdminServiceClient(conn), id)
+	for err == nil {
+		var r *R
+		if r, err = stream.Recv(); err != nil {
+			break
+		}
+		if !c.valid(r, id) {
+			return errMismatch
+		}
+		if err := send(r); err != nil {
+			return err
+		}
+	}
+	if errors.Is(err, io.EOF) {
+		return nil
+	}
+	return wire.FromStatus(err, id)
+}
