@@ -1,4 +1,4 @@
-# What compose.yaml builds of a checkout where its image cannot be had.
+# compose.yaml builds this from the checkout if it cannot pull the image.
 FROM golang:1.26
 COPY . /src
 RUN cd /src && CGO_ENABLED=0 go build -buildvcs=false -o /usr/local/bin/ringmod ./cmd/ringmod

@@ -4,8 +4,8 @@
 #   go env -w GOPROXY=http://127.0.0.1:8080
 #   docker compose -f deploy/compose.yaml exec n1 ringmod status
 #
-# Modules come from where the go command has them from: GOPROXY=https://mirror.example.com docker compose … changes that.
-# Members have no certificates: keep them to this network. Alerts are at http://127.0.0.1:9090/alerts.
+# To use another upstream, run GOPROXY=https://mirror.example.com docker compose up.
+# mTLS is off, so do not expose the nodes outside this network. Alerts are at http://127.0.0.1:9090/alerts.
 
 name: ringmod
 
@@ -29,7 +29,7 @@ x-node: &node
 services:
   n1:
     <<: *node
-    build: {context: .., dockerfile: deploy/compose.Containerfile} # for all, where the image cannot be had
+    build: {context: .., dockerfile: deploy/compose.Containerfile} # builds the shared image if it cannot be pulled
     hostname: n1
     environment: {GOPROXY: "${GOPROXY:-}", RINGMOD_GRPC_ADDR: "n1:8082", RINGMOD_GOSSIP_ADDR: "n1:8083", RINGMOD_ADDR: "n1:8082"}
     volumes: ["n1:/var/lib/ringmod"]

@@ -1,37 +1,39 @@
-# Everything that may be set. values.schema.json refuses what is not here.
+# Default values for the ringmod chart. values.schema.json rejects unknown keys.
 
 image:
-  repository: ghcr.io/ringmod/ringmod # and ringmod-direct, for nodes that need git and a go command
-  tag: "" # default: the version that the chart is for
+  # Nodes that need git and go use this repository with the suffix -direct.
+  repository: ghcr.io/ringmod/ringmod
+  tag: "" # defaults to the chart's appVersion
 
-# Settings of nodes and gateways alike: the flags of docs/reference/configuration.md without their dashes.
+# Settings for both nodes and gateways. Keys are flag names without the leading dashes;
+# see docs/reference/configuration.md.
 settings:
   cluster: ringmod
-  upstream: "" # default: that of the go command, which is in the image of the nodes then
+  upstream: "" # if empty, nodes run the -direct image and use its go command's default
 
-# Each region has nodes and gateways of its own, and may say anew what stands here under settings, node, gateway and
-# ingress. The first one of a cluster is best called default: its objects have no region in their names.
+# Each region gets its own nodes and gateways, and can override settings, node, gateway and ingress.
+# Resources of the region named "default" have no region suffix, so use that name for the first one.
 regions:
   - name: default
 
 node:
-  replicas: 3
+  replicas: 3 # pods per region; the replication factor is node.settings.replicas
   settings: {} # flags of 'ringmod node', such as disk-limit and archive
-  env: {} # variables: HTTPS_PROXY: http://proxy.example.com:3128, or with valueFrom as pods have it
+  env: {} # environment variables: NAME: value, or NAME: {valueFrom: ...}
   storage:
     size: 100Gi
-    class: "" # default: that of the cluster
+    class: "" # defaults to the cluster's default StorageClass
   resources:
     requests: {cpu: 500m, memory: 512Mi}
-  spread: DoNotSchedule # two nodes on one machine; ScheduleAnyway allows it
-  pod: {} # more of the pod: nodeSelector, tolerations, affinity, serviceAccountName, imagePullSecrets…
+  spread: DoNotSchedule # one node per machine; ScheduleAnyway allows several
+  pod: {} # extra pod spec fields, such as nodeSelector, tolerations, affinity and imagePullSecrets
   podLabels: {}
   podAnnotations: {}
-  volumes: [] # as pods have them
+  volumes: [] # extra pod volumes
   volumeMounts: []
 
 gateway:
-  replicas: 2 # null leaves them to a HorizontalPodAutoscaler
+  replicas: 2 # set to null if a HorizontalPodAutoscaler manages the count
   settings: {} # flags of 'ringmod gateway'
   env: {}
   resources:
@@ -46,30 +48,30 @@ gateway:
     type: ClusterIP
     annotations: {}
 
-# Certificates by which members know each other.
+# Certificates for mTLS between members. See docs/deploy/kubernetes.md.
 certificates:
-  # secret: you make the Secrets RELEASE-node and RELEASE-gateway, see docs/deploy/systemd.md
-  # cert-manager: it makes them; RELEASE-node has the gossip key alone
-  # none: whatever reaches the pods is believed
+  # secret:       you create the Secrets RELEASE-node and RELEASE-gateway
+  # cert-manager: cert-manager issues the certificates; you create RELEASE-node with only the gossip key
+  # none:         mTLS is off, and peers are not authenticated
   from: secret
-  issuer: {} # of cert-manager: name, kind, group. Default: an authority of this release
+  issuer: {} # cert-manager issuer (name, kind, group); defaults to a CA created for this release
 
-# Names of Secrets that you have made.
+# Names of existing Secrets.
 secrets:
-  tokens: "" # its key tokens says who may read what, see docs/guides/access.md
-  hooks: "" # its key hooks has the secrets of code hosts, see docs/guides/webhooks.md
-  credentials: "" # credentials.yaml for private modules and the files that it names, see docs/guides/private-modules.md
-  archive: "" # its keys are variables: AWS_ACCESS_KEY_ID and others, see docs/guides/archive-stores.md
+  tokens: "" # the token file, under the key "tokens"; see docs/guides/access.md
+  hooks: "" # webhook secrets, under the key "hooks"; see docs/guides/webhooks.md
+  credentials: "" # credentials.yaml and the files it refers to; see docs/guides/private-modules.md
+  archive: "" # environment variables such as AWS_ACCESS_KEY_ID; see docs/guides/archive-stores.md
 
-# For developers outside the Kubernetes cluster.
+# Ingress for clients outside the Kubernetes cluster.
 ingress:
-  host: "" # such as go.example.com; without one there is no Ingress
+  host: "" # for example, go.example.com; if empty, no Ingress is created
   class: ""
   annotations: {}
-  tlsSecret: "" # default: RELEASE-tls, which cert-manager fills when an annotation names its issuer
+  tlsSecret: "" # defaults to RELEASE-tls, which cert-manager creates if an annotation names an issuer
 
-# For the Prometheus operator: what to scrape, and alert rules.
+# Scrape configuration and alerting rules for the Prometheus Operator.
 monitoring:
   enabled: false
-  dashboard: false # a ConfigMap for Grafana's sidecar, too
-  labels: {} # by which your Prometheus chooses: release: kube-prometheus-stack
+  dashboard: false # also create a ConfigMap for the Grafana dashboard sidecar
+  labels: {} # labels that your Prometheus selects, such as release: kube-prometheus-stack

@@ -1,5 +1,5 @@
-# A company with three regions in one Kubernetes cluster: certificates by cert-manager, an Ingress for each region,
-# private modules, tokens, an archive and alerts.
+# Three regions in one Kubernetes cluster, with cert-manager, an Ingress per region, private modules,
+# token authentication, an archive and alerts.
 #
 # Made from deploy/helm by make generate.
 
@@ -153,7 +153,7 @@ spec:
         app.kubernetes.io/part-of: ringmod
     spec:
       automountServiceAccountToken: false
-      enableServiceLinks: false # they would be variables that begin with RINGMOD_
+      enableServiceLinks: false # service links would add RINGMOD_* variables
       securityContext:
         runAsNonRoot: true
         runAsUser: 65534
@@ -173,7 +173,7 @@ spec:
       containers:
         - name: ringmod
           image: ghcr.io/ringmod/ringmod:0.1.0
-          args: # no --join: what follows the nodes is no member, and so all gateways can have one certificate
+          args: # --view-from instead of --join, so that all gateways can share one certificate
             - gateway
             - --view-from=ringmod-node-berlin:8082
             - --view-from=ringmod-node-lisbon:8082
@@ -202,15 +202,15 @@ spec:
               memory: 256Mi
           livenessProbe:
             httpGet: {path: /healthz, port: admin}
-            timeoutSeconds: 10 # a machine that is short of processor time is no reason to end all that runs there
+            timeoutSeconds: 10 # do not restart pods just because the machine is short of CPU
             failureThreshold: 6
           readinessProbe:
             httpGet: {path: /readyz, port: admin}
             periodSeconds: 5
-            failureThreshold: 10000 # once it has met the nodes: without them it still answers from the upstream
+            failureThreshold: 10000 # stay ready if the nodes go down: the gateway can still serve from upstream
           lifecycle:
             preStop:
-              sleep: {seconds: 5} # new connections come until the Service has heard that it goes
+              sleep: {seconds: 5} # keep accepting connections until the Service removes this endpoint
           volumeMounts:
             - {name: tmp, mountPath: /tmp}
             - {name: certs, mountPath: /etc/ringmod, readOnly: true}
@@ -246,7 +246,7 @@ spec:
         app.kubernetes.io/part-of: ringmod
     spec:
       automountServiceAccountToken: false
-      enableServiceLinks: false # they would be variables that begin with RINGMOD_
+      enableServiceLinks: false # service links would add RINGMOD_* variables
       securityContext:
         runAsNonRoot: true
         runAsUser: 65534
@@ -266,7 +266,7 @@ spec:
       containers:
         - name: ringmod
           image: ghcr.io/ringmod/ringmod:0.1.0
-          args: # no --join: what follows the nodes is no member, and so all gateways can have one certificate
+          args: # --view-from instead of --join, so that all gateways can share one certificate
             - gateway
             - --view-from=ringmod-node-berlin:8082
             - --view-from=ringmod-node-lisbon:8082
@@ -295,15 +295,15 @@ spec:
               memory: 256Mi
           livenessProbe:
             httpGet: {path: /healthz, port: admin}
-            timeoutSeconds: 10 # a machine that is short of processor time is no reason to end all that runs there
+            timeoutSeconds: 10 # do not restart pods just because the machine is short of CPU
             failureThreshold: 6
           readinessProbe:
             httpGet: {path: /readyz, port: admin}
             periodSeconds: 5
-            failureThreshold: 10000 # once it has met the nodes: without them it still answers from the upstream
+            failureThreshold: 10000 # stay ready if the nodes go down: the gateway can still serve from upstream
           lifecycle:
             preStop:
-              sleep: {seconds: 5} # new connections come until the Service has heard that it goes
+              sleep: {seconds: 5} # keep accepting connections until the Service removes this endpoint
           volumeMounts:
             - {name: tmp, mountPath: /tmp}
             - {name: certs, mountPath: /etc/ringmod, readOnly: true}
@@ -339,7 +339,7 @@ spec:
         app.kubernetes.io/part-of: ringmod
     spec:
       automountServiceAccountToken: false
-      enableServiceLinks: false # they would be variables that begin with RINGMOD_
+      enableServiceLinks: false # service links would add RINGMOD_* variables
       securityContext:
         runAsNonRoot: true
         runAsUser: 65534
@@ -359,7 +359,7 @@ spec:
       containers:
         - name: ringmod
           image: ghcr.io/ringmod/ringmod:0.1.0
-          args: # no --join: what follows the nodes is no member, and so all gateways can have one certificate
+          args: # --view-from instead of --join, so that all gateways can share one certificate
             - gateway
             - --view-from=ringmod-node-berlin:8082
             - --view-from=ringmod-node-lisbon:8082
@@ -388,15 +388,15 @@ spec:
               memory: 256Mi
           livenessProbe:
             httpGet: {path: /healthz, port: admin}
-            timeoutSeconds: 10 # a machine that is short of processor time is no reason to end all that runs there
+            timeoutSeconds: 10 # do not restart pods just because the machine is short of CPU
             failureThreshold: 6
           readinessProbe:
             httpGet: {path: /readyz, port: admin}
             periodSeconds: 5
-            failureThreshold: 10000 # once it has met the nodes: without them it still answers from the upstream
+            failureThreshold: 10000 # stay ready if the nodes go down: the gateway can still serve from upstream
           lifecycle:
             preStop:
-              sleep: {seconds: 5} # new connections come until the Service has heard that it goes
+              sleep: {seconds: 5} # keep accepting connections until the Service removes this endpoint
           volumeMounts:
             - {name: tmp, mountPath: /tmp}
             - {name: certs, mountPath: /etc/ringmod, readOnly: true}
@@ -424,7 +424,7 @@ metadata:
 spec:
   serviceName: ringmod-node-berlin
   replicas: 2
-  podManagementPolicy: Parallel # when all are down; a roll-out goes on one by one, as each is ready
+  podManagementPolicy: Parallel # start together after an outage; rolling updates are still one at a time
   selector:
     matchLabels: {app: ringmod-node-berlin}
   template:
@@ -434,7 +434,7 @@ spec:
         app.kubernetes.io/part-of: ringmod
     spec:
       automountServiceAccountToken: false
-      enableServiceLinks: false # they would be variables that begin with RINGMOD_
+      enableServiceLinks: false # service links would add RINGMOD_* variables
       securityContext:
         runAsNonRoot: true
         runAsUser: 65534
@@ -444,12 +444,12 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       nodeSelector:
         topology.kubernetes.io/region: berlin
-      terminationGracePeriodSeconds: 45 # downloads have 30 s to finish, then fetches 5 s
-      topologySpreadConstraints: # the two copies of a module must not be lost with one machine
+      terminationGracePeriodSeconds: 45 # downloads have 30 s to finish, then upstream fetches have 5 s
+      topologySpreadConstraints: # keep the replicas of a module on different machines
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
           whenUnsatisfiable: DoNotSchedule
-          minDomains: 1000 # more than there are: else two may share a machine where each has one
+          minDomains: 1000 # more than any cluster has; otherwise pods could double up once every machine has one
           labelSelector:
             matchLabels: {app: ringmod-node-berlin}
         - topologyKey: topology.kubernetes.io/zone
@@ -503,7 +503,7 @@ spec:
               memory: 512Mi
           livenessProbe:
             httpGet: {path: /healthz, port: admin}
-            timeoutSeconds: 10 # a machine that is short of processor time is no reason to end all that runs there
+            timeoutSeconds: 10 # do not restart pods just because the machine is short of CPU
             failureThreshold: 6
           readinessProbe:
             httpGet: {path: /readyz, port: admin}
@@ -549,7 +549,7 @@ metadata:
 spec:
   serviceName: ringmod-node-lisbon
   replicas: 2
-  podManagementPolicy: Parallel # when all are down; a roll-out goes on one by one, as each is ready
+  podManagementPolicy: Parallel # start together after an outage; rolling updates are still one at a time
   selector:
     matchLabels: {app: ringmod-node-lisbon}
   template:
@@ -559,7 +559,7 @@ spec:
         app.kubernetes.io/part-of: ringmod
     spec:
       automountServiceAccountToken: false
-      enableServiceLinks: false # they would be variables that begin with RINGMOD_
+      enableServiceLinks: false # service links would add RINGMOD_* variables
       securityContext:
         runAsNonRoot: true
         runAsUser: 65534
@@ -569,12 +569,12 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       nodeSelector:
         topology.kubernetes.io/region: lisbon
-      terminationGracePeriodSeconds: 45 # downloads have 30 s to finish, then fetches 5 s
-      topologySpreadConstraints: # the two copies of a module must not be lost with one machine
+      terminationGracePeriodSeconds: 45 # downloads have 30 s to finish, then upstream fetches have 5 s
+      topologySpreadConstraints: # keep the replicas of a module on different machines
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
           whenUnsatisfiable: DoNotSchedule
-          minDomains: 1000 # more than there are: else two may share a machine where each has one
+          minDomains: 1000 # more than any cluster has; otherwise pods could double up once every machine has one
           labelSelector:
             matchLabels: {app: ringmod-node-lisbon}
         - topologyKey: topology.kubernetes.io/zone
@@ -628,7 +628,7 @@ spec:
               memory: 512Mi
           livenessProbe:
             httpGet: {path: /healthz, port: admin}
-            timeoutSeconds: 10 # a machine that is short of processor time is no reason to end all that runs there
+            timeoutSeconds: 10 # do not restart pods just because the machine is short of CPU
             failureThreshold: 6
           readinessProbe:
             httpGet: {path: /readyz, port: admin}
@@ -674,7 +674,7 @@ metadata:
 spec:
   serviceName: ringmod-node-oslo
   replicas: 2
-  podManagementPolicy: Parallel # when all are down; a roll-out goes on one by one, as each is ready
+  podManagementPolicy: Parallel # start together after an outage; rolling updates are still one at a time
   selector:
     matchLabels: {app: ringmod-node-oslo}
   template:
@@ -684,7 +684,7 @@ spec:
         app.kubernetes.io/part-of: ringmod
     spec:
       automountServiceAccountToken: false
-      enableServiceLinks: false # they would be variables that begin with RINGMOD_
+      enableServiceLinks: false # service links would add RINGMOD_* variables
       securityContext:
         runAsNonRoot: true
         runAsUser: 65534
@@ -694,12 +694,12 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       nodeSelector:
         topology.kubernetes.io/region: oslo
-      terminationGracePeriodSeconds: 45 # downloads have 30 s to finish, then fetches 5 s
-      topologySpreadConstraints: # the two copies of a module must not be lost with one machine
+      terminationGracePeriodSeconds: 45 # downloads have 30 s to finish, then upstream fetches have 5 s
+      topologySpreadConstraints: # keep the replicas of a module on different machines
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
           whenUnsatisfiable: DoNotSchedule
-          minDomains: 1000 # more than there are: else two may share a machine where each has one
+          minDomains: 1000 # more than any cluster has; otherwise pods could double up once every machine has one
           labelSelector:
             matchLabels: {app: ringmod-node-oslo}
         - topologyKey: topology.kubernetes.io/zone
@@ -753,7 +753,7 @@ spec:
               memory: 512Mi
           livenessProbe:
             httpGet: {path: /healthz, port: admin}
-            timeoutSeconds: 10 # a machine that is short of processor time is no reason to end all that runs there
+            timeoutSeconds: 10 # do not restart pods just because the machine is short of CPU
             failureThreshold: 6
           readinessProbe:
             httpGet: {path: /readyz, port: admin}
@@ -1136,6 +1136,6 @@ spec:
     matchLabels: {app: ringmod-metrics}
   endpoints:
     - port: admin
-      relabelings: # as the rules and the dashboard want them
+      relabelings: # labels that the rules and the dashboard expect
         - {targetLabel: job, replacement: ringmod}
         - {sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance}

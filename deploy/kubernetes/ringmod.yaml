@@ -1,5 +1,5 @@
-# Three nodes with a volume each, and two gateways. docs/deploy/systemd.md says how to make the Secrets ringmod-node and
-# ringmod-gateway, which must be there first. Yours to change: image, --upstream, storage, replicas.
+# Three nodes with persistent volumes, and two gateways. First create the Secrets ringmod-node and ringmod-gateway
+# (see docs/deploy/kubernetes.md), and adjust the image, upstream, storage size and replica counts.
 #
 # Made from deploy/helm by make generate.
 
@@ -59,7 +59,7 @@ spec:
         app.kubernetes.io/part-of: ringmod
     spec:
       automountServiceAccountToken: false
-      enableServiceLinks: false # they would be variables that begin with RINGMOD_
+      enableServiceLinks: false # service links would add RINGMOD_* variables
       securityContext:
         runAsNonRoot: true
         runAsUser: 65534
@@ -77,7 +77,7 @@ spec:
       containers:
         - name: ringmod
           image: ghcr.io/ringmod/ringmod:0.1.0
-          args: # no --join: what follows the nodes is no member, and so all gateways can have one certificate
+          args: # --view-from instead of --join, so that all gateways can share one certificate
             - gateway
             - --view-from=ringmod-node:8082
             - --region=default
@@ -101,15 +101,15 @@ spec:
               memory: 256Mi
           livenessProbe:
             httpGet: {path: /healthz, port: admin}
-            timeoutSeconds: 10 # a machine that is short of processor time is no reason to end all that runs there
+            timeoutSeconds: 10 # do not restart pods just because the machine is short of CPU
             failureThreshold: 6
           readinessProbe:
             httpGet: {path: /readyz, port: admin}
             periodSeconds: 5
-            failureThreshold: 10000 # once it has met the nodes: without them it still answers from the upstream
+            failureThreshold: 10000 # stay ready if the nodes go down: the gateway can still serve from upstream
           lifecycle:
             preStop:
-              sleep: {seconds: 5} # new connections come until the Service has heard that it goes
+              sleep: {seconds: 5} # keep accepting connections until the Service removes this endpoint
           volumeMounts:
             - {name: tmp, mountPath: /tmp}
             - {name: certs, mountPath: /etc/ringmod, readOnly: true}
@@ -126,7 +126,7 @@ metadata:
 spec:
   serviceName: ringmod-node
   replicas: 3
-  podManagementPolicy: Parallel # when all are down; a roll-out goes on one by one, as each is ready
+  podManagementPolicy: Parallel # start together after an outage; rolling updates are still one at a time
   selector:
     matchLabels: {app: ringmod-node}
   template:
@@ -136,7 +136,7 @@ spec:
         app.kubernetes.io/part-of: ringmod
     spec:
       automountServiceAccountToken: false
-      enableServiceLinks: false # they would be variables that begin with RINGMOD_
+      enableServiceLinks: false # service links would add RINGMOD_* variables
       securityContext:
         runAsNonRoot: true
         runAsUser: 65534
@@ -144,12 +144,12 @@ spec:
         fsGroup: 65534
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
-      terminationGracePeriodSeconds: 45 # downloads have 30 s to finish, then fetches 5 s
-      topologySpreadConstraints: # the two copies of a module must not be lost with one machine
+      terminationGracePeriodSeconds: 45 # downloads have 30 s to finish, then upstream fetches have 5 s
+      topologySpreadConstraints: # keep the replicas of a module on different machines
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
           whenUnsatisfiable: DoNotSchedule
-          minDomains: 1000 # more than there are: else two may share a machine where each has one
+          minDomains: 1000 # more than any cluster has; otherwise pods could double up once every machine has one
           labelSelector:
             matchLabels: {app: ringmod-node}
         - topologyKey: topology.kubernetes.io/zone
@@ -196,7 +196,7 @@ spec:
               memory: 512Mi
           livenessProbe:
             httpGet: {path: /healthz, port: admin}
-            timeoutSeconds: 10 # a machine that is short of processor time is no reason to end all that runs there
+            timeoutSeconds: 10 # do not restart pods just because the machine is short of CPU
             failureThreshold: 6
           readinessProbe:
             httpGet: {path: /readyz, port: admin}

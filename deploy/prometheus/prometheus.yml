@@ -1,4 +1,4 @@
-# Of compose.yaml. docs/operate/monitoring.md has configurations for other clusters.
+# Used by compose.yaml. See docs/operate/monitoring.md for other deployments.
 global: {scrape_interval: 15s}
 rule_files: [alerts.yml]
 scrape_configs:

@@ -55,7 +55,7 @@ func newDeployment(t *testing.T, containers []container) *deployment {
 		members = append(members, member{c.args[0], c.name, "", c.addr})
 		hosts += c.addr + " " + c.name + " " + strings.Join(c.names, " ") + "\n"
 	}
-	d := &deployment{guide: newGuide(t, "deploy/systemd.md", members), containers: containers}
+	d := &deployment{guide: newGuide(t, "deploy/kubernetes.md", members), containers: containers}
 	d.sources = filepath.Join(d.machines["berlin developer"].Dir, "sources")
 	for name := range d.machines {
 		d.at(name, hosts+"END\n")
@@ -148,7 +148,7 @@ func (d *deployment) knowsAll(c container) error {
 		}
 	}
 	out, err := d.machines[c.machine()].Run(ask)
-	if err == nil && !strings.Contains(out, " All is well") {
+	if err == nil && !strings.Contains(out, "\nok ") {
 		err = errors.New("not all is well")
 	}
 	for _, other := range d.containers {

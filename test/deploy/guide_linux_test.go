@@ -16,6 +16,7 @@ import (
 
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness"
+	"github.com/ringmod/ringmod/test/internal/systest"
 	"github.com/ringmod/ringmod/test/wan"
 )
 
@@ -43,11 +44,7 @@ func newGuide(t *testing.T, page string, members []member) *guide {
 	if _, err := exec.LookPath("nft"); err != nil && os.Getenv("CI") != "true" {
 		t.Skipf("%v: install nftables", err)
 	}
-	text, err := os.ReadFile("../../docs/" + page)
-	if err != nil {
-		t.Fatal(err)
-	}
-	g := &guide{t: t, machines: map[string]*harness.Machine{}, members: members, page: string(text)}
+	g := &guide{t: t, machines: map[string]*harness.Machine{}, members: members, page: readPage(t, page)}
 	g.fake = upstreamtest.NewUnstarted(t, officeModules("first", "during", "alone")...)
 	for _, m := range regexp.MustCompile(`(?m)^\| (node|gateway) (\S+) \| (\S+) \| ([0-9.]+) \|$`).FindAllStringSubmatch(g.page, -1) {
 		g.members = append(g.members, member{m[1], m[2], m[3], m[4]})
@@ -72,6 +69,16 @@ func newGuide(t *testing.T, page string, members []member) *guide {
 			"RINGMOD_SUMDB="+g.fake.SumdbKey(), "GOSUMDB="+g.fake.SumdbKey(), "PROGRAM="+harness.Binary(t))
 	}
 	return g
+}
+
+// readPage returns a page of the manual.
+func readPage(t *testing.T, name string) string {
+	t.Helper()
+	text, err := os.ReadFile("../../docs/" + name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
 }
 
 // serveUpstream serves https://mirror.example.com, and returns its authority.
@@ -184,9 +191,9 @@ func (g *guide) failovers() (n int) {
 	return n
 }
 
-// isWell asks as the page says.
+// isWell returns an error unless the overall status is ok.
 func (g *guide) isWell() error {
-	if out := g.status(); !strings.Contains(out, " All is well") {
+	if out := g.status(); !strings.Contains(out, "\nok ") {
 		return fmt.Errorf("status says %s", out)
 	}
 	return nil
@@ -194,22 +201,14 @@ func (g *guide) isWell() error {
 
 func (g *guide) status() string {
 	g.t.Helper()
-	_, look, _ := strings.Cut(g.page, "export RINGMOD_ADDR")
+	_, look, _ := strings.Cut(readPage(g.t, "deploy/systemd.md"), "export RINGMOD_ADDR")
 	look, _, _ = strings.Cut(look, "```")
 	return g.at("berlin developer", "PATH=bin:$PATH\nexport RINGMOD_ADDR"+look)
 }
 
 func (g *guide) eventually(what string, check func() error) {
 	g.t.Helper()
-	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(time.Second) {
-		err := check()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			g.t.Fatalf("%s: not within 2 minutes: %v", what, err)
-		}
-	}
+	systest.Within(g.t, 2*time.Minute, what, check)
 }
 
 func officeModules(names ...string) (all []upstreamtest.Module) {

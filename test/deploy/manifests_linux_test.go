@@ -18,7 +18,7 @@ import (
 )
 
 // TestManifestsRun starts the pods of each manifest with the Secrets that it needs, those of members made as
-// docs/deploy/systemd.md says. The pods find each other by the names of the Services, and a developer builds by way of them.
+// docs/deploy/kubernetes.md says. The pods find each other by the names of the Services, and a developer builds by way of them.
 func TestManifestsRun(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("../../deploy/kubernetes/*.yaml")
@@ -59,7 +59,7 @@ kubectl() {
 func (d *deployment) makeSecrets(all manifest) {
 	d.t.Helper()
 	script := fakeKubectl
-	for _, line := range regexp.MustCompile(`(?m)^(ringmod certs .* # Kubernetes|secret.*)$`).FindAllString(d.page, -1) {
+	for _, line := range regexp.MustCompile(`(?m)^(ringmod certs .* --operator me|secret.*)$`).FindAllString(d.page, -1) {
 		script += line + "\n"
 	}
 	for _, o := range all { // what cert-manager does

@@ -2,7 +2,6 @@ package deploy
 
 import (
 	"errors"
-	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -31,8 +30,6 @@ func TestOperations(t *testing.T) {
 	g := newGuide(t, "deploy/systemd.md", []member{
 		{"node", "n1", "", "192.0.2.1"}, {"node", "n2", "", "192.0.2.2"}, {"node", "n3", "", "192.0.2.3"}, {"gateway", "ringmod", "", "192.0.2.10"},
 	})
-	certs := regexp.MustCompile(`(?m)^ringmod certs .* # systemd$`).FindString(g.page)
-	g.at("berlin developer", `install -D "$PROGRAM" bin/ringmod; PATH=bin:$PATH; `+certs)
 	g.follow(g.page)
 	g.eventually("all are well", g.isWell)
 	g.at("berlin developer", "go env -w GOPROXY=http://192.0.2.10:8080")
@@ -46,26 +43,22 @@ func TestOperations(t *testing.T) {
 // installByHand does what docs/deploy/systemd.md says in place of a package.
 func (g *guide) installByHand() {
 	g.t.Helper()
-	page, err := os.ReadFile("../../docs/deploy/systemd.md")
-	block := regexp.MustCompile("(?s)```sh\n(id -u ringmod .*?)```").FindSubmatch(page)
-	if err != nil || block == nil {
-		g.t.Fatalf("%v: the page has no such commands", err)
+	block := regexp.MustCompile("(?s)```sh\n(id -u ringmod .*?)```").FindStringSubmatch(readPage(g.t, "deploy/systemd.md"))
+	if block == nil {
+		g.t.Fatal("the page has no commands for a manual installation")
 	}
 	g.at("berlin developer", `install -D "$PROGRAM" bin/ringmod`)
-	g.atMembers("all", string(block[1]))
+	g.atMembers("all", block[1])
 }
 
 // addSecrets does what docs/guides/private-modules.md says of systemd.
 func (g *guide) addSecrets() {
 	g.t.Helper()
-	page, err := os.ReadFile("../../docs/guides/private-modules.md")
-	if err != nil {
-		g.t.Fatal(err)
-	}
-	_, files, _ := strings.Cut(string(page), "chmod 600 team.token\n")
+	page := readPage(g.t, "guides/private-modules.md")
+	_, files, _ := strings.Cut(page, "chmod 600 team.token\n")
 	files, _, _ = strings.Cut(files, "ringmod serve")
 	g.atMembers("node", "echo 0123456789abcdef >team.token\n"+files)
-	g.follow(string(page))
+	g.follow(page)
 }
 
 // newModule has both offices build with what no node holds: it crosses the upstream's line once.

@@ -15,7 +15,7 @@ import (
 	"github.com/ringmod/ringmod/test/wan"
 )
 
-// piece is what a CI system or BuildKit makes of a block of docs/getting-started.md.
+// piece is what a CI system or BuildKit makes of a block of docs/clients.md.
 type piece struct {
 	env    map[string]string
 	script []string
@@ -28,7 +28,7 @@ const ciToken = "ci-JX2wq5bTdcqHmS"
 // https://go.example.com that wants a token.
 func TestPiecesForCIBuild(t *testing.T) {
 	t.Parallel()
-	g := newGuide(t, "getting-started.md", []member{{"serve", "ringmod", "", "192.0.2.1"}})
+	g := newGuide(t, "clients.md", []member{{"serve", "ringmod", "", "192.0.2.1"}})
 	gateway := g.machines["ringmod serve"]
 	g.at("ringmod serve", "install \"$PROGRAM\" /usr/local/bin/ringmod\ninstall -d -o 65534 /var/lib/ringmod\n"+
 		"echo 'ci "+ciToken+" *' >/etc/tokens; chown 65534 /etc/tokens; chmod 600 /etc/tokens")
@@ -68,9 +68,9 @@ func endTLS(t *testing.T, site *wan.Site) {
 	t.Cleanup(server.Close)
 }
 
-// fenced returns the block of a page behind the first line that begins with this title.
+// fenced returns the first code block under the heading title.
 func fenced(page, title string) string {
-	_, rest, _ := strings.Cut(page, "\n**"+title+"**")
+	_, rest, _ := strings.Cut(page, "# "+title+"\n")
 	_, rest, _ = strings.Cut(rest, "\n```")
 	_, rest, _ = strings.Cut(rest, "\n")
 	text, _, _ := strings.Cut(rest, "```\n")

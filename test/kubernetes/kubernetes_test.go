@@ -1,7 +1,7 @@
 //go:build linux
 
-// Package kubernetes installs ringmod on a real Kubernetes, and has it upgraded, grown and shrunk as docs/deploy/systemd.md
-// says. 'make kubernetes-test' runs it; elsewhere it is skipped.
+// Package kubernetes runs the commands of docs/deploy/kubernetes.md against a real Kubernetes cluster. It is
+// skipped unless run by 'make kubernetes-test'.
 package kubernetes
 
 import (
@@ -41,7 +41,7 @@ func newOperator(t *testing.T) *operator {
 	if image == nil {
 		t.Skip("run by make kubernetes-test")
 	}
-	page, err := os.ReadFile("../../docs/deploy/systemd.md")
+	page, err := os.ReadFile("../../docs/deploy/kubernetes.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -160,7 +160,6 @@ func (o *operator) service() string {
 func TestOperator(t *testing.T) {
 	t.Parallel()
 	o := newOperator(t)
-	o.run(regexp.MustCompile("(?m)^ringmod certs .* # Kubernetes$").FindString(o.page))
 	o.follow("install")
 	o.ready()
 	o.run("until curl -fs " + o.service() + "/healthz; do sleep 0.2; done") // kube-proxy is told last

@@ -1,7 +1,7 @@
 //go:build linux
 
-// Package release holds what 'make release' makes to what its users do with it: they install, upgrade and
-// remove packages, and run images. 'make release-test' runs it, as root; without -tool its tests are skipped.
+// Package release tests the output of 'make release' by installing, upgrading and removing the packages and
+// running the images. 'make release-test' runs it as root; without -tool, the tests are skipped.
 package release
 
 import (

@@ -147,9 +147,9 @@ func (m *machine) leaves(deb string) {
 	m.t.Helper()
 	files := m.run("dpkg -L ringmod")
 	printed, orders := m.follow("end"), m.orders()
-	for _, left := range []string{"/etc/ringmod", "/var/lib/ringmod", "the user ringmod"} {
-		if !strings.Contains(printed, left+" is left") {
-			m.t.Errorf("the removal does not say that %s is left: %s", left, printed)
+	for _, command := range []string{"rm -r /etc/ringmod", "rm -r /var/lib/ringmod", "userdel ringmod"} {
+		if !strings.Contains(printed, command) {
+			m.t.Errorf("the removal output does not suggest %q: %s", command, printed)
 		}
 	}
 	if !strings.Contains(orders, "disable --now") {

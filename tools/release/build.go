@@ -63,7 +63,7 @@ func (r *release) identify(binary string) error {
 		}
 	}
 	if err == nil && (r.time.IsZero() || !strings.HasPrefix(r.version, "v")) {
-		err = errors.New("the go command knows no version of this folder: take a clone, not a worktree of another one")
+		err = errors.New("cannot determine the version of this checkout; build from a clone, not a linked worktree")
 	}
 	return err
 }

@@ -59,7 +59,7 @@ func addLicences(text *bytes.Buffer, name, dir string) error {
 		fmt.Fprintf(text, "==== %s: %s\n\n%s\n\n", name, entry.Name(), bytes.TrimSpace(data))
 	}
 	if !found {
-		return fmt.Errorf("%s has no licence in %s", name, dir)
+		return fmt.Errorf("no license file for %s in %s", name, dir)
 	}
 	return nil
 }

@@ -1,6 +1,6 @@
-// Command release makes the files of a version of ringmod out of a checkout: archives, packages for
-// Debian and Red Hat, container images, a bill of materials, notes and checksums. The same commit gives
-// the same bytes, wherever it is built. Run it in the root of the checkout.
+// Command release builds the release artifacts of ringmod: archives, Debian and RPM packages, container
+// images, an SBOM, release notes and checksums. The output is reproducible for a given commit. Run it
+// from the repository root.
 package main
 
 import (
@@ -15,12 +15,12 @@ import (
 func main() {
 	r := &release{debs: map[string]string{}}
 	var platforms, parts string
-	flag.StringVar(&r.out, "out", "dist", "folder for the files, emptied first")
-	flag.StringVar(&r.since, "since", "", "commit of the last release, for the notes; default: the last tag before this one")
-	flag.StringVar(&r.buildFlags, "buildflags", "", "more flags for go build, with white space between them")
+	flag.StringVar(&r.out, "out", "dist", "output directory; its contents are deleted first")
+	flag.StringVar(&r.since, "since", "", "commit of the previous release, for the release notes (default: the previous tag)")
+	flag.StringVar(&r.buildFlags, "buildflags", "", "additional go build flags, separated by spaces")
 	flag.StringVar(&platforms, "platforms",
-		"linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64", "what to build for")
-	flag.StringVar(&parts, "parts", "archives packages image direct", "what to make")
+		"linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64", "target platforms, separated by spaces")
+	flag.StringVar(&parts, "parts", "archives packages image direct", "artifacts to build, separated by spaces")
 	flag.Parse()
 	for each := range strings.FieldsSeq(platforms) {
 		os, arch, _ := strings.Cut(each, "/")
@@ -63,7 +63,7 @@ func (r *release) run(parts []string) (err error) {
 	makers := map[string]func() error{"archives": r.archives, "packages": r.packages, "image": r.image, "direct": r.directImage}
 	for _, part := range parts {
 		if makers[part] == nil {
-			return fmt.Errorf("-parts: there is no %q", part)
+			return fmt.Errorf("-parts: unknown part %q", part)
 		}
 		if err := makers[part](); err != nil {
 			return fmt.Errorf("%s: %w", part, err)

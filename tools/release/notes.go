@@ -31,8 +31,8 @@ func (r *release) notes() error {
 		return err
 	}
 	return create(filepath.Join(r.out, "NOTES.md"), func(w io.Writer) error {
-		fmt.Fprintf(w, "# ringmod %s\n\n## To do for an upgrade\n\n%s\n## Changes\n\n%s",
-			r.version, list(orders, "Nothing."), list(changes, "None."))
+		fmt.Fprintf(w, "# ringmod %s\n\n## Upgrade notes\n\n%s\n## Changes\n\n%s",
+			r.version, list(orders, "No action is required."), list(changes, "None."))
 		return nil
 	})
 }

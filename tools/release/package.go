@@ -30,8 +30,8 @@ func (r *release) packages() error {
 
 const summary = "distributed cache for Go modules"
 
-const description = `ringmod serves Go modules to the go command, fetches each file from upstream
-once, verifies it against the checksum database and keeps it.`
+const description = `ringmod is a caching Go module proxy. It fetches each file from upstream once,
+verifies it against the checksum database and replicates it across a cluster.`
 
 func (r *release) pack(p platform, format string) error {
 	script := func(name string) string { return "tools/release/package/" + name + ".sh" }

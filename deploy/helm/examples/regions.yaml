@@ -1,5 +1,5 @@
-# A company with three regions in one Kubernetes cluster: certificates by cert-manager, an Ingress for each region,
-# private modules, tokens, an archive and alerts.
+# Three regions in one Kubernetes cluster, with cert-manager, an Ingress per region, private modules,
+# token authentication, an archive and alerts.
 
 settings:
   upstream: https://mirror.example.com
@@ -14,13 +14,13 @@ regions:
     node: {pod: {nodeSelector: {topology.kubernetes.io/region: lisbon}}}
     gateway: {pod: {nodeSelector: {topology.kubernetes.io/region: lisbon}}}
     ingress: {host: go.lisbon.example.com}
-  - name: oslo # with less load
+  - name: oslo # a smaller site
     node: {pod: {nodeSelector: {topology.kubernetes.io/region: oslo}}}
     gateway: {replicas: 1, pod: {nodeSelector: {topology.kubernetes.io/region: oslo}}}
     ingress: {host: go.oslo.example.com}
 
 node:
-  replicas: 2 # of each region: two copies
+  replicas: 2 # per region, enough for a replication factor of 2
   settings:
     archive: s3://modules/go
 

@@ -1,5 +1,5 @@
-# Three nodes with a volume each, and two gateways. docs/deploy/systemd.md says how to make the Secrets ringmod-node and
-# ringmod-gateway, which must be there first. Yours to change: image, --upstream, storage, replicas.
+# Three nodes with persistent volumes, and two gateways. First create the Secrets ringmod-node and ringmod-gateway
+# (see docs/deploy/kubernetes.md), and adjust the image, upstream, storage size and replica counts.
 
 settings:
   upstream: https://mirror.example.com

@@ -1,15 +1,15 @@
-{{/* What the names of a region's objects end with. */}}
+{{/* Name suffix of a region's resources. */}}
 {{- define "ringmod.suffix" -}}
 {{ if ne .name "default" }}-{{ .name }}{{ end }}
 {{- end }}
 
-{{/* Settings as flags, lists with commas. */}}
+{{/* Renders settings as flags, joining lists with commas. */}}
 {{- define "ringmod.flags" -}}
 {{- range $name, $value := . }}
 {{- if kindIs "slice" $value }}
 {{- $value = join "," $value }}
 {{- else if and (kindIs "bool" $value) (ne $name "offline") }}
-{{- $value = ternary "on" "off" $value }}{{/* as it was written: YAML reads these words as true and false */}}
+{{- $value = ternary "on" "off" $value }}{{/* YAML parses on and off as booleans */}}
 {{- else if not (kindIs "string" $value) }}
 {{- $value = toJson $value }}
 {{- end }}
@@ -19,7 +19,7 @@
 {{- end }}
 {{- end }}
 
-{{/* The flags by which members know each other; the files are those of 'ringmod certs'. */}}
+{{/* mTLS flags, with the file names that 'ringmod certs' uses. */}}
 {{- define "ringmod.identity" -}}
 {{- if eq .from "none" }}
 - --insecure
@@ -30,7 +30,7 @@
 {{- end }}
 {{- end }}
 
-{{/* The files of a certificate of cert-manager, as a source of a projected volume. */}}
+{{/* Projected volume source for a cert-manager certificate. */}}
 {{- define "ringmod.certificate" -}}
 - secret:
     name: {{ .secret }}
@@ -53,7 +53,7 @@
 {{- end }}
 {{- end }}
 
-{{/* The labels and annotations of pods. */}}
+{{/* Pod labels and annotations. */}}
 {{- define "ringmod.metadata" -}}
 labels:
   {{- toYaml (merge (dict "app" .name "app.kubernetes.io/part-of" .release) (.of.podLabels | default dict)) | nindent 2 }}
@@ -63,10 +63,10 @@ annotations:
 {{- end }}
 {{- end }}
 
-{{/* What all pods have. */}}
+{{/* Fields common to all pods. */}}
 {{- define "ringmod.pod" -}}
 automountServiceAccountToken: false
-enableServiceLinks: false # they would be variables that begin with RINGMOD_
+enableServiceLinks: false # service links would add RINGMOD_* variables
 {{- if not .pod.securityContext }}
 securityContext:
   runAsNonRoot: true
@@ -90,6 +90,6 @@ resources:
   {{- toYaml .resources | nindent 2 }}
 livenessProbe:
   httpGet: {path: /healthz, port: admin}
-  timeoutSeconds: 10 # a machine that is short of processor time is no reason to end all that runs there
+  timeoutSeconds: 10 # do not restart pods just because the machine is short of CPU
   failureThreshold: 6
 {{- end }}

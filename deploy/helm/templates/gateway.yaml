@@ -43,7 +43,7 @@ spec:
       containers:
         - name: ringmod
           image: {{ $v.image.repository }}:{{ $v.image.tag | default $.Chart.AppVersion }}
-          args: # no --join: what follows the nodes is no member, and so all gateways can have one certificate
+          args: # --view-from instead of --join, so that all gateways can share one certificate
             - gateway
             {{- range $.Values.regions }}
             - --view-from={{ $.Release.Name }}-node{{ include "ringmod.suffix" . }}:8082
@@ -73,10 +73,10 @@ spec:
           readinessProbe:
             httpGet: {path: /readyz, port: admin}
             periodSeconds: 5
-            failureThreshold: 10000 # once it has met the nodes: without them it still answers from the upstream
+            failureThreshold: 10000 # stay ready if the nodes go down: the gateway can still serve from upstream
           lifecycle:
             preStop:
-              sleep: {seconds: 5} # new connections come until the Service has heard that it goes
+              sleep: {seconds: 5} # keep accepting connections until the Service removes this endpoint
           volumeMounts:
             - {name: tmp, mountPath: /tmp}
             {{- if ne $v.certificates.from "none" }}

@@ -26,7 +26,7 @@ spec:
     matchLabels: {app: {{ $name }}}
   endpoints:
     - port: admin
-      relabelings: # as the rules and the dashboard want them
+      relabelings: # labels that the rules and the dashboard expect
         - {targetLabel: job, replacement: ringmod}
         - {sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance}
 ---

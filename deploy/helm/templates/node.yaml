@@ -25,7 +25,7 @@ metadata:
 spec:
   serviceName: {{ $name }}
   replicas: {{ $v.node.replicas }}
-  podManagementPolicy: Parallel # when all are down; a roll-out goes on one by one, as each is ready
+  podManagementPolicy: Parallel # start together after an outage; rolling updates are still one at a time
   selector:
     matchLabels: {app: {{ $name }}}
   template:
@@ -33,13 +33,13 @@ spec:
       {{- include "ringmod.metadata" (dict "name" $name "release" $.Release.Name "of" $v.node) | nindent 6 }}
     spec:
       {{- include "ringmod.pod" $v.node | nindent 6 }}
-      terminationGracePeriodSeconds: 45 # downloads have 30 s to finish, then fetches 5 s
-      topologySpreadConstraints: # the two copies of a module must not be lost with one machine
+      terminationGracePeriodSeconds: 45 # downloads have 30 s to finish, then upstream fetches have 5 s
+      topologySpreadConstraints: # keep the replicas of a module on different machines
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
           whenUnsatisfiable: {{ $v.node.spread }}
           {{- if eq $v.node.spread "DoNotSchedule" }}
-          minDomains: 1000 # more than there are: else two may share a machine where each has one
+          minDomains: 1000 # more than any cluster has; otherwise pods could double up once every machine has one
           {{- end }}
           labelSelector:
             matchLabels: {app: {{ $name }}}

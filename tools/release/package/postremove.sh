@@ -1,13 +1,13 @@
 #!/bin/sh
-# After removal: certificates cannot be made again, so they go by hand only.
+# Runs after removal. Keeps configuration and data, because certificates cannot be recreated.
 set -e
 case $1 in remove | 0) ;; *) exit 0 ;; esac
 if [ -d /run/systemd/system ]; then
 	systemctl daemon-reload || true
 fi
-for left in /etc/ringmod /var/lib/ringmod; do
-	[ ! -d "$left" ] || echo "ringmod: $left is left: rm -r $left removes it"
+for dir in /etc/ringmod /var/lib/ringmod; do
+	[ ! -d "$dir" ] || echo "ringmod: kept $dir; to remove it, run: rm -r $dir"
 done
 if id -u ringmod >/dev/null 2>&1; then
-	echo "ringmod: the user ringmod is left: userdel ringmod removes it"
+	echo "ringmod: kept the user ringmod; to remove it, run: userdel ringmod"
 fi

@@ -1,8 +1,8 @@
 #!/bin/sh
-# Before the files of a new version replace the old ones: a configuration that nobody has changed is
-# written anew, so that it names the settings of the new version.
+# Runs before installation or upgrade. Removes an unmodified configuration file, so that postinstall
+# replaces it with one that lists the new settings.
 set -e
 config=/etc/ringmod/config.yaml
-if [ -e $config ] && [ "$(cat $config)" = "$(cat /usr/share/ringmod/config.yaml 2>/dev/null)" ]; then # cmp is not everywhere
+if [ -e $config ] && [ "$(cat $config)" = "$(cat /usr/share/ringmod/config.yaml 2>/dev/null)" ]; then # cmp may not be installed
 	rm $config
 fi

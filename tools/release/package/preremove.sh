@@ -1,5 +1,5 @@
 #!/bin/sh
-# Before removal; "upgrade" (Debian) and 1 (Red Hat) say that another version follows.
+# Runs before removal. Does nothing on an upgrade, when $1 is "upgrade" (Debian) or 1 (Red Hat).
 set -e
 case $1 in remove | 0) ;; *) exit 0 ;; esac
 if [ -d /run/systemd/system ]; then
