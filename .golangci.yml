@@ -54,32 +54,22 @@ linters:
     - thelper
     - usetesting
   settings:
-    # Direction: cmd -> internal/daemon, operate, bundle -> gateway, node -> ring,
-    # proto. A pattern without $ at its end denies everything that begins with it: net
-    # also denies net/http.
+    # The first rules are the layers in docs/design/architecture.md. A pattern without a final $
+    # matches as a prefix: net also denies net/http. In lax mode, the longest match decides.
     depguard:
       rules:
-        ring:
-          list-mode: original # what is denied stays so though $gostd allows it
-          files: ["${config-path}/ring/**.go", "!$test"]
-          allow:
-            - $gostd
-            - github.com/buraksezer/consistent
-            - github.com/cespare/xxhash/v2
-            - github.com/ringmod/ringmod/internal/target # the names of what is placed
+        wiring:
+          files: ["${config-path}/internal/daemon/**.go"]
           deny:
-            - pkg: net
-              desc: ring is arithmetic, it does no I/O
-            - pkg: os
-              desc: ring is arithmetic, it does no I/O
-            - pkg: syscall
-              desc: ring is arithmetic, it does no I/O
-            - pkg: log
-              desc: ring returns what there is to say
-            - pkg: time
-              desc: ring compares epochs, it reads no clock
-            - pkg: math/rand
-              desc: ring places the same everywhere
+            - pkg: github.com/ringmod/ringmod/cmd
+              desc: the command is the top layer
+        roles:
+          files: ["${config-path}/{gateway,node}/**.go"]
+          deny:
+            - pkg: github.com/ringmod/ringmod/cmd
+              desc: the command is the top layer
+            - pkg: github.com/ringmod/ringmod/internal/daemon
+              desc: the wiring layer is above the roles
         gateway:
           files: ["${config-path}/gateway/**.go"]
           deny:
@@ -89,24 +79,60 @@ linters:
           files: ["${config-path}/node/**.go"]
           deny:
             - pkg: github.com/ringmod/ringmod/gateway
-              desc: a node does not know its front door
-        internal:
-          files: ["${config-path}/internal/**.go", "!${config-path}/internal/daemon/*.go"]
-          deny:
-            - pkg: github.com/ringmod/ringmod/gateway
-              desc: internal is what gateway and node share
-            - pkg: github.com/ringmod/ringmod/node
-              desc: internal is what gateway and node share
-        cmd:
-          files: ["!${config-path}/cmd/**.go", "!${config-path}/test/**.go"]
-          deny:
-            - pkg: github.com/ringmod/ringmod/cmd
-              desc: commands are where things are put together
-        whole:
-          files: ["!${config-path}/cmd/**.go", "!${config-path}/test/**.go", "!${config-path}/internal/daemon/*.go"]
+              desc: nodes do not depend on gateways
+        cluster:
+          list-mode: lax
+          files: ["${config-path}/internal/{rpc,fanout,refresh,telemetry,health,testing}/**.go"]
+          allow:
+            - github.com/ringmod/ringmod/internal
+            - github.com/ringmod/ringmod/proto
+            - github.com/ringmod/ringmod/ring
           deny:
             - pkg: github.com/ringmod/ringmod/internal/daemon
-              desc: nothing below the commands knows the whole process
+              desc: the wiring layer is above the cluster layer
+            - pkg: github.com/ringmod/ringmod
+              desc: the cluster layer is shared by both roles
+        placement:
+          list-mode: original # a denied package stays denied although $gostd allows it
+          files: ["${config-path}/ring/**.go", "!$test"]
+          allow:
+            - $gostd
+            - github.com/buraksezer/consistent
+            - github.com/cespare/xxhash/v2
+            - github.com/ringmod/ringmod/internal/target
+          deny:
+            - pkg: net
+              desc: ring performs no I/O
+            - pkg: os
+              desc: ring performs no I/O
+            - pkg: syscall
+              desc: ring performs no I/O
+            - pkg: log
+              desc: ring returns errors instead of logging
+            - pkg: time
+              desc: ring compares epochs and reads no clock
+            - pkg: math/rand
+              desc: placement must be the same on every member
+        foundation:
+          list-mode: lax
+          files: ["${config-path}/internal/{cache,target,modules,config,sysfile,plain,work}/**.go"]
+          allow:
+            - github.com/ringmod/ringmod/internal/cache
+            - github.com/ringmod/ringmod/internal/config
+            - github.com/ringmod/ringmod/internal/modules
+            - github.com/ringmod/ringmod/internal/plain
+            - github.com/ringmod/ringmod/internal/sysfile
+            - github.com/ringmod/ringmod/internal/target
+            - github.com/ringmod/ringmod/internal/work
+            - github.com/ringmod/ringmod/proto
+          deny:
+            - pkg: github.com/ringmod/ringmod
+              desc: the foundation layer imports only itself and proto
+        protocol:
+          files: ["${config-path}/proto/**.go", "!$test"]
+          deny:
+            - pkg: github.com/ringmod/ringmod
+              desc: proto is the bottom layer
         test:
           files: ["!${config-path}/test/**.go", "!$test"]
           deny:
@@ -116,7 +142,7 @@ linters:
           files: ["!${config-path}/node/member/**.go"]
           deny:
             - pkg: github.com/hashicorp/memberlist
-              desc: gossip is the business of node/member
+              desc: only node/member uses memberlist
         everywhere:
           files: [$all]
           deny:
