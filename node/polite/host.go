@@ -286,7 +286,7 @@ func (h *Host) Refused(d time.Duration, told bool, text string) time.Duration {
 	h.note(now, text)
 	inForce := h.state == Held && h.until.After(now)
 	if !told {
-		d = min(firstHold<<min(h.fails, 10), longHold)
+		d = work.Backoff{Min: firstHold, Max: longHold}.Ceiling(h.fails)
 	}
 	d = min(max(d, 0), longest)
 	if !inForce {
@@ -330,7 +330,7 @@ func (h *Host) Failed(request string, began time.Time, met bool, err *cache.Erro
 	default:
 		h.fails = 0
 	}
-	h.become(Down, now.Add(min(firstDown<<min(h.fails, 10), longDown)), &cache.Error{Reason: err.Reason, Source: err.Source, Text: err.Text})
+	h.become(Down, now.Add(work.Backoff{Min: firstDown, Max: longDown}.Ceiling(h.fails)), &cache.Error{Reason: err.Reason, Source: err.Source, Text: err.Text})
 	h.set.tell(h.name)
 }
 
