@@ -115,13 +115,14 @@ linters:
               desc: placement must be the same on every member
         foundation:
           list-mode: lax
-          files: ["${config-path}/internal/{cache,target,modules,config,sysfile,plain,work}/**.go"]
+          files: ["${config-path}/internal/{cache,target,modules,config,sysfile,plain,table,work}/**.go"]
           allow:
             - github.com/ringmod/ringmod/internal/cache
             - github.com/ringmod/ringmod/internal/config
             - github.com/ringmod/ringmod/internal/modules
             - github.com/ringmod/ringmod/internal/plain
             - github.com/ringmod/ringmod/internal/sysfile
+            - github.com/ringmod/ringmod/internal/table
             - github.com/ringmod/ringmod/internal/target
             - github.com/ringmod/ringmod/internal/work
             - github.com/ringmod/ringmod/proto

@@ -91,7 +91,7 @@ func (l lastResort) fetch(ctx context.Context, req cache.Request) (*upstream.Res
 	}
 	spec, ok := l.specs[t.DB]
 	if !ok {
-		return nil, &cache.Error{Reason: cache.NotCached, Text: "checksum database " + t.DB + " is not served here"}
+		return nil, &cache.Error{Reason: cache.NotCached, Text: "checksum database " + t.DB + " is not served by this proxy"}
 	}
 	return remoteDatabase{l.outside, spec}.fetch(ctx, t)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
+	"github.com/ringmod/ringmod/internal/rpc/watch"
 	"github.com/ringmod/ringmod/node/member"
 	"github.com/ringmod/ringmod/node/polite"
 	"github.com/ringmod/ringmod/node/purge"
@@ -76,7 +77,8 @@ func (o *Options) OpenCertificate(log *slog.Logger) (*identity.Credentials, erro
 func (b *base) openMembership() (err error) {
 	if !b.Node {
 		f := &follower{}
-		f.Follower = &purge.Follower{Set: b.Purges, Region: b.Region, Told: b.drop, Self: b.ID, Refreshes: b.refreshes, Logger: b.log, OnPrivate: f.setPrivate, OnArchive: f.archive.Store}
+		f.Follower = &purge.Follower{Set: b.Purges, Region: b.Region, Told: b.drop, Self: b.ID, Logger: b.log}
+		f.OnMessage = watch.Handler{OnPrivate: f.setPrivate, OnArchive: f.archive.Store, OnTombstones: f.Take, Refreshes: b.refreshes, Logger: b.log}.Handle
 		b.follower = f
 	}
 	if b.Gossips() {
@@ -84,8 +86,7 @@ func (b *base) openMembership() (err error) {
 		b.members = b.Membership
 	} else {
 		b.members, err = member.NewFollower(member.FollowerConfig{
-			Cluster: b.Cluster, From: b.ViewFrom, Credentials: b.creds.Client, OnTombstones: b.follower.Take, OnPrivate: b.follower.setPrivate, OnArchive: b.follower.archive.Store, Self: b.ID,
-			Refreshes: b.refreshes, Logger: b.log,
+			Cluster: b.Cluster, From: b.ViewFrom, Credentials: b.creds.Client, OnMessage: b.follower.OnMessage, Self: b.ID, Logger: b.log,
 		})
 	}
 	if err != nil {

@@ -361,6 +361,9 @@ type pending struct {
 	end    func()
 }
 
+// Unwrap lets store.Survive reach the disk.
+func (p *pending) Unwrap() store.Pending { return p.Pending }
+
 func (p *pending) Open() (store.File, error) {
 	f, err := p.Pending.Open()
 	if err != nil {

@@ -326,8 +326,13 @@ func (z *zipFill) prove(ctx context.Context, s *route.Supply) (store.Proof, erro
 // survive has the next process store the zip if this one is killed now. A disk that is late must not keep clients.
 func (z *zipFill) survive(ctx context.Context, p store.Proof) {
 	pending := z.pending
+	if _, inMemory := pending.(*spool); inMemory {
+		return
+	}
 	_, err := work.Within(store.Patience, func() (any, error) { return nil, store.Survive(pending, p) }, func(any, error) {})
-	if err != nil {
+	if errors.Is(err, errors.ErrUnsupported) { // a store wrapper lacks Unwrap
+		z.fills.Log.WarnContext(ctx, "crash recovery is unavailable for this zip", "key", z.target.String(), "err", err)
+	} else if err != nil {
 		z.fills.Log.DebugContext(ctx, "failed to write crash recovery record for zip", "key", z.target.String(), "err", err)
 	}
 }
