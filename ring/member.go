@@ -105,13 +105,13 @@ func (m Member) Check() error {
 	}
 	switch {
 	case m.Epoch < 1 || m.Epoch > MaxEpoch:
-		return fmt.Errorf("member %s: epoch %d is not 1 to %d", m.ID, m.Epoch, uint64(MaxEpoch))
+		return fmt.Errorf("member %s: epoch %d must be between 1 and %d", m.ID, m.Epoch, uint64(MaxEpoch))
 	case m.State < Joining || m.State > Forgotten:
 		return fmt.Errorf("member %s: unknown state %d", m.ID, m.State)
 	case m.Role != Node && m.Role != Gateway:
 		return fmt.Errorf("member %s: unknown role %d", m.ID, m.Role)
 	case m.Weight < 1 || m.Weight > MaxWeight:
-		return fmt.Errorf("member %s: weight must be 1 to %d, not %d", m.ID, MaxWeight, m.Weight)
+		return fmt.Errorf("member %s: weight must be between 1 and %d, got %d", m.ID, MaxWeight, m.Weight)
 	case m.Addr == "" && m.Role == Node:
 		return fmt.Errorf("member %s: a node needs an address", m.ID)
 	}
@@ -135,11 +135,11 @@ func (m Member) checkStrings() error {
 		}
 	}
 	if len(m.Addr) > MaxAddrLen {
-		return fmt.Errorf("member %s: address of %d bytes, at most %d", m.ID, len(m.Addr), MaxAddrLen)
+		return fmt.Errorf("member %s: address is %d bytes long, the limit is %d", m.ID, len(m.Addr), MaxAddrLen)
 	}
 	for i := range len(m.Addr) {
 		if c := m.Addr[i]; c <= ' ' || c > '~' {
-			return fmt.Errorf("member %s: address %q holds more than printable ASCII", m.ID, m.Addr)
+			return fmt.Errorf("member %s: address %q must contain only printable ASCII", m.ID, m.Addr)
 		}
 	}
 	return nil
@@ -150,7 +150,7 @@ func (m Member) checkStrings() error {
 // pseudo-members, '~' in gossip names, '/' in certificates.
 func CheckName(what, s string, least, most int) error {
 	if len(s) < least || len(s) > most {
-		return fmt.Errorf("%s %q has %d bytes, not %d to %d", what, s, len(s), least, most)
+		return fmt.Errorf("%s %q is %d bytes long, must be %d to %d", what, s, len(s), least, most)
 	}
 	for i := range len(s) {
 		c := s[i]
@@ -158,7 +158,7 @@ func CheckName(what, s string, least, most int) error {
 		case 'a' <= c && c <= 'z', 'A' <= c && c <= 'Z', '0' <= c && c <= '9':
 		case c == '.', c == '_', c == '-':
 		default:
-			return fmt.Errorf("%s %q may hold letters, digits, '.', '_' and '-' only", what, s)
+			return fmt.Errorf("%s %q may contain only letters, digits, '.', '_' and '-'", what, s)
 		}
 	}
 	return nil

@@ -1,16 +1,14 @@
-// Package ring decides which nodes hold which keys, and nothing else: it is a
-// pure function from a set of members to tables. It does no I/O, reads no
-// clock, starts no goroutine and logs nothing, so that every process that holds
-// the same members computes the same tables, on every CPU.
+// Package ring computes which nodes store which keys. Placement is a pure function of the
+// member table, with no I/O, clock or goroutines, so all processes with the same members
+// compute the same tables on any CPU.
 //
-// A [Members] is the member table: it merges what members say about themselves.
-// A [View] is what follows from it: two immutable [Table] values, a digest and
-// a sequence number. [Plan] says what moves between two tables.
+// [Members] is the member table, merged from the entries that members publish. A [View] is
+// derived from it: two immutable [Table] values, a digest and a sequence number. [Plan] lists
+// the data that moves between two tables.
 //
-// What follows is the placement, algorithm 1, precise enough to write a second
-// implementation. It may never change under the same algorithm number: a member
-// that places keys elsewhere neither finds nor offers what the others hold. The
-// files in testdata freeze it.
+// The rest of this comment specifies placement algorithm 1. It must not change under that
+// number, because members that place keys differently cannot find each other's objects. The
+// files in testdata pin it.
 //
 // # Hash
 //
@@ -26,14 +24,13 @@
 //	0x02 | escaped path                           list, latest and queries of a module
 //	0x03 | database | rest                        checksum database, rest as in tile/8/0/000
 //
-// # What takes part
+// # Participants
 //
-// Only entries with role Node take part whose spec hash is that of the cluster's
-// spec with any number of Replicas. That number is not configured but counted: it is
-// the one that most of these entries have in their hash, tombstones left out, and of
-// two that as many have the higher one. The table Current is made of those that are
-// Active or Leaving, Next of those that are Active or Joining. Up or down does not matter here: a node that died stays in
-// the tables until it is written down as Forgotten.
+// An entry takes part if its role is Node and its spec hash matches the cluster's spec with
+// any value of Replicas. The cluster's Replicas is the most common value among these entries,
+// ignoring tombstones; the higher value wins a tie. The table Current contains the Active and
+// Leaving entries, and Next the Active and Joining ones. Liveness is irrelevant: a dead node
+// stays in the tables until it is marked Forgotten.
 //
 // Each region that has such members has its own ring, made of its own members
 // only. Members are sorted by the bytes of their id throughout.
@@ -83,5 +80,5 @@
 // # Limits
 //
 // The weights of a region add up to at most P/16 = 255. A cluster has at most 255
-// regions. What is beyond is an error and not a guess.
+// regions. Exceeding either limit is an error.
 package ring

@@ -51,7 +51,7 @@ func DefaultSpec() Spec {
 // author of the configuration.
 func (s Spec) Validate() error {
 	if s.Algorithm != algorithm {
-		return fmt.Errorf("placement algorithm %d is unknown, this program knows %d", s.Algorithm, algorithm)
+		return fmt.Errorf("unknown placement algorithm %d, this version supports %d", s.Algorithm, algorithm)
 	}
 	if s.Partitions != Partitions {
 		return fmt.Errorf("algorithm %d has %d partitions, not %d", algorithm, Partitions, s.Partitions)
@@ -66,7 +66,7 @@ func (s Spec) Validate() error {
 		{"number of home weights", len(s.HomeWeights), 0, maxRegions},
 	} {
 		if field.value < field.least || field.value > field.most {
-			return fmt.Errorf("%s must be %d to %d, not %d", field.name, field.least, field.most, field.value)
+			return fmt.Errorf("%s must be between %d and %d, got %d", field.name, field.least, field.most, field.value)
 		}
 	}
 	return s.validateHomeWeights()
@@ -78,7 +78,7 @@ func (s Spec) validateHomeWeights() error {
 			return fmt.Errorf("home weights: %w", err)
 		}
 		if w := s.HomeWeights[region]; w < 0 || w > MaxHomeWeight {
-			return fmt.Errorf("home weight of region %s must be 0 to %d, not %d", region, MaxHomeWeight, w)
+			return fmt.Errorf("home weight of region %s must be between 0 and %d, got %d", region, MaxHomeWeight, w)
 		}
 	}
 	return nil

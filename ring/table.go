@@ -141,7 +141,7 @@ func (u unit) String() string { return u.name }
 func owners(spec Spec, members []Member, in []Index) (owners []Index, err error) {
 	units := units(members, in)
 	if len(units) > maxUnits {
-		return nil, fmt.Errorf("weights add up to %d, at most %d fit %d partitions: give all nodes of the region lower weights",
+		return nil, fmt.Errorf("weights add up to %d, the limit is %d for %d partitions: lower the weights of all nodes in the region",
 			len(units), maxUnits, Partitions)
 	}
 	defer func() {

@@ -37,7 +37,7 @@ func NewView(spec Spec, table *Members) (*View, error) {
 	v := &View{spec: spec, seq: table.Seq(), members: placeable(spec, table)}
 	v.digest = digest(spec, v.members)
 	if len(v.members) > maxMembers {
-		return nil, fmt.Errorf("placing %d members, at most %d are possible", len(v.members), maxMembers)
+		return nil, fmt.Errorf("cannot place %d members, the limit is %d", len(v.members), maxMembers)
 	}
 	current := group(v.members, func(s State) bool { return s == Active || s == Leaving })
 	next := group(v.members, func(s State) bool { return s == Active || s == Joining })
@@ -71,7 +71,7 @@ func group(members []Member, in func(State) bool) map[string][]Index {
 // newTable builds the rings of all regions, but takes from base what is the same.
 func newTable(spec Spec, members []Member, regions map[string][]Index, base *Table) (*Table, error) {
 	if len(regions) > maxRegions {
-		return nil, fmt.Errorf("placing %d regions, at most %d are possible", len(regions), maxRegions)
+		return nil, fmt.Errorf("cannot place %d regions, the limit is %d", len(regions), maxRegions)
 	}
 	t := &Table{
 		members: members,

@@ -1,19 +1,17 @@
-// Package refresh holds orders to ask upstream again: an operator's, or those of a push
-// that a code host has told of.
+// Package refresh tracks orders to revalidate modules upstream, which come from operators and
+// push webhooks.
 //
-// An order says that something may have changed upstream about a module, or about all
-// modules below a path, and nothing else. What a process remembers from before it (lists,
-// @latest, queries, absences) is stale, and is fetched anew when it is next asked for. So an
-// order costs upstream one request for each thing that is wanted, however many processes
-// there are, and nothing for what is not.
+// An order covers a module, or all modules below a path. It marks the lists, @latest results,
+// queries and not-found results cached before it as stale, so they are fetched again on their
+// next request. An order therefore costs one upstream request per requested object, regardless
+// of the number of processes.
 //
-// Orders are numbered: of two for one module the one with the higher number is the later
-// one. A process that asks another one on behalf of a module names the latest order that it
-// knows, so that no answer is from before it, whatever way the order takes. Numbers begin
-// with the time in milliseconds, so that those of a cluster that was started anew go on
-// above; they are never taken for a time.
+// Orders are numbered, and the higher number is the later order. A request to another process
+// carries the latest known number for its module, so the response cannot predate that order.
+// Numbers start with the time in milliseconds so that they keep increasing across cluster
+// restarts, but are never used as timestamps.
 //
-// An order is forgotten after Keep: nothing from before it counts as fresh any more then.
+// An order expires after Keep, when everything cached before it is stale anyway.
 package refresh
 
 import (
@@ -63,10 +61,10 @@ type Order struct {
 
 var (
 	// ErrFull is returned when there are too many orders already.
-	ErrFull = errors.New("too many modules were to be refreshed within two minutes; try again later, or refresh what their paths have in common (PATH/...)")
+	ErrFull = errors.New("too many refreshes within two minutes; try again later, or refresh a common prefix (PATH/...)")
 
-	errPath   = errors.New("not the path of modules")
-	errNumber = errors.New("the number of an order is out of bounds")
+	errPath   = errors.New("not a module path or path prefix")
+	errNumber = errors.New("refresh number is out of range")
 )
 
 // Check returns what is wrong with a subject.
@@ -153,7 +151,7 @@ func (o *Orders) Hear(ctx context.Context, log *slog.Logger, told []*ringmodv1.R
 		return
 	}
 	if _, err := o.Take(Decode(told)...); err != nil {
-		log.WarnContext(ctx, "refresh order left out", "err", err)
+		log.WarnContext(ctx, "ignoring refresh from another member", "err", err)
 	}
 }
 

@@ -1,30 +1,19 @@
-// Package admin answers AdminService: what operators ask of the cluster, through
-// any of its members.
+// Package admin implements AdminService, the gRPC API behind the operator commands.
 //
-// Status and Explain describe the cluster as the answering member sees it: members
-// and placement come from its view, which of them are up from its own experience.
-// What only others know (how full they are, what they hold) it asks of all members
-// that are in, those that seem down included, all at once and for at most 2
-// seconds. Whoever has not answered by then is shown without, so that a cluster in
-// trouble is described as fast as a healthy one.
+// Status and Explain are read-only and work on nodes and gateways. Membership, placement and
+// liveness come from the serving member's view. Everything else is requested concurrently from
+// all members, including those that appear down, with a 2 s timeout, so an unhealthy cluster is
+// described almost as quickly as a healthy one. Held aggregates the nodes' inventories, and
+// lists nodes that do not respond as unknown rather than empty.
 //
-// They change nothing, and work on nodes and gateways alike, and on a member that has no
-// view yet, of which they tell just that.
+// Drain is forwarded to the node, which continues even if the client disconnects. Scrub and
+// Audit run on each node while the client stays connected, and the failure of one node does not
+// stop the others. Import verifies and stores the files that the client sends. Refresh
+// broadcasts an order (see internal/refresh) and fetches the named objects again. Purge and
+// Publish delegate to Config.Purger and Config.Publisher.
 //
-// Drain and SetState change the members. Drain is passed on to the node in question,
-// which leaves by itself: its caller may go and come back. Scrub has the named nodes
-// check what they hold, each on its own, for as long as its caller looks on; a node that
-// cannot says why, and the others go on. Audit does the same with what upstream says of
-// these versions, or tells what is known of that. Held adds up what all nodes hold of a module,
-// and names what they hold under a name like it; nodes that do not say are named, never taken to
-// hold nothing. Purge is passed on to Config.Purger. Import has
-// this node fetch files from what its caller sends, verified as ever. Refresh gives an
-// order (internal/refresh), tells all nodes of it, and has upstream asked for what its
-// caller wants to see. Publish passes a version to Config.Publisher, and gives such an order.
-//
-// Whatever a caller or another member sends ends that call, or leaves out that
-// member, and nothing else. Who may call is for the server's interceptors to say. Orders are logged
-// with the operator who gave them, where there are certificates.
+// Invalid input from a client or member fails only that call or omits that member. The server's
+// interceptors authorize calls. With mTLS, commands are logged with the operator's name.
 package admin
 
 import (
@@ -104,7 +93,7 @@ type Config struct {
 	Filler    Filler          // nil = a gateway, into which nothing can be imported
 	Refreshes *Refreshes      // nil = nothing can be refreshed
 	Publisher Publisher       // nil = a gateway, which publishes nothing itself
-	Ending    <-chan struct{} // closed when this member stops; nil = never
+	Ending    <-chan struct{} // closed when the member is stopping; nil = never
 	Logger    *slog.Logger    // nil = silent
 }
 
@@ -132,8 +121,8 @@ type service struct {
 // end turns what ended a call into its status.
 func (s *service) end(ctx context.Context, method string, err *error) {
 	if p := recover(); p != nil {
-		s.cfg.Logger.ErrorContext(ctx, "panic in a call", "method", method, "err", fmt.Sprint(p), "stack", string(debug.Stack()))
-		*err = &cache.Error{Reason: cache.Internal, Text: "the member failed while answering"}
+		s.cfg.Logger.ErrorContext(ctx, "panic while serving an admin request", "method", method, "err", fmt.Sprint(p), "stack", string(debug.Stack()))
+		*err = &cache.Error{Reason: cache.Internal, Text: "internal error while serving the request"}
 	}
 	*err = wire.Status(*err)
 }

@@ -41,7 +41,7 @@ func (s *service) learn(ctx context.Context, v *ring.View, m *ringmodv1.ModuleVe
 	} {
 		asking.Go(func() {
 			var err error
-			defer work.Recover(ctx, s.cfg.Logger, "answering", &err, "about", m.GetPath())
+			defer work.Recover(ctx, s.cfg.Logger, "serving an admin request", &err, "about", m.GetPath())
 			ask()
 		})
 	}
@@ -120,7 +120,7 @@ func concerns(r *modfile.Retract, version string) bool {
 	return version == "" || semver.IsValid(version) && resolve.Covers(r.VersionInterval, version)
 }
 
-var errNotHeld = errors.New("no node that answers holds it")
+var errNotHeld = errors.New("not cached on any reachable node")
 
 // readHeld reads what nodes hold, of lists the one that was got last.
 func (s *service) readHeld(ctx context.Context, v *ring.View, t target.Target) ([]byte, error) {

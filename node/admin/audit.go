@@ -88,7 +88,7 @@ func (s *service) auditCall(req *ringmodv1.AuditRequest) streamCall[ringmodv1.Au
 // checkAudit validates the module arguments of an audit.
 func checkAudit(modules []string) error {
 	if len(modules) > maxAuditNames {
-		return malformed("too many modules: at most 1000, or none for all")
+		return malformed("too many modules: name at most 1000, or none to audit all")
 	}
 	for _, m := range modules {
 		if err := CheckModules(m); err != nil {
@@ -107,7 +107,7 @@ func (s *service) auditLocal(ctx context.Context, req *ringmodv1.AuditRequest, s
 		return &ringmodv1.AuditResponse{NodeId: s.cfg.Self, Looked: last.GetLooked(), Total: last.GetTotal(), Troubled: last.GetTroubled(), Trouble: last.GetTrouble()}
 	}
 	if req.GetNow() {
-		s.order(ctx).InfoContext(ctx, "audit ordered", "modules", len(req.GetModules()))
+		s.order(ctx).InfoContext(ctx, "audit requested", "modules", len(req.GetModules()))
 		err := s.cfg.Auditor.AuditNow(ctx, req.GetModules(), func(p audit.Progress) error {
 			last = &ringmodv1.AuditResponse{
 				NodeId: s.cfg.Self, Looked: uint32(p.Looked), Total: uint32(p.Total), Troubled: uint32(p.Troubled), Trouble: wire.Line(p.Trouble),

@@ -24,7 +24,7 @@ const (
 func (s *service) Drain(req *ringmodv1.DrainRequest, stream grpc.ServerStreamingServer[ringmodv1.DrainResponse]) (err error) {
 	defer s.end(stream.Context(), "Drain", &err)
 	if wait := req.GetStreamTimeout().AsDuration(); wait < 0 || wait > maxPatience {
-		return status.Errorf(codes.InvalidArgument, "streams may take from nothing to %v, not %v", maxPatience, wait)
+		return status.Errorf(codes.InvalidArgument, "the stream timeout must be between 0 and %v, got %v", maxPatience, wait)
 	}
 	if req.GetNodeId() == s.cfg.Self {
 		return s.drainSelf(req, stream)
@@ -41,7 +41,7 @@ func (s *service) drainSelf(req *ringmodv1.DrainRequest, stream grpc.ServerStrea
 	err := s.cfg.Leaver.Drain(context.WithoutCancel(ctx), req.GetStreamTimeout().AsDuration())
 	switch {
 	case errors.Is(err, life.ErrLast):
-		return status.Errorf(codes.FailedPrecondition, "%s cannot leave: %v; start another node and drain then, or just stop this one", s.cfg.Self, err)
+		return status.Errorf(codes.FailedPrecondition, "%s cannot leave: %v; start another node first, or stop this one without draining", s.cfg.Self, err)
 	case err != nil:
 		return status.Errorf(codes.Internal, "%s cannot leave: %v", s.cfg.Self, err)
 	}
@@ -80,19 +80,19 @@ func (s *service) passDrain(req *ringmodv1.DrainRequest, stream grpc.ServerStrea
 	m, known := s.member(id)
 	switch {
 	case !known:
-		return status.Errorf(codes.NotFound, "there is no member %q", id)
+		return status.Errorf(codes.NotFound, "unknown member %q", id)
 	case m.Entry.State == ring.Left:
 		return stream.Send(progress(life.Handover{Known: true, Gone: true}))
 	case m.Entry.State == ring.Forgotten:
-		return status.Errorf(codes.FailedPrecondition, "%s has been forgotten: it owns nothing any more", id)
+		return status.Errorf(codes.FailedPrecondition, "%s has been forgotten and owns no data", id)
 	case m.Entry.Role != ring.Node:
 		return errHoldsNothing(id)
 	case !m.Up:
-		return status.Errorf(codes.FailedPrecondition, "%s is down and cannot hand anything over: start it again to drain it, or forget it if it will not come back", id)
+		return status.Errorf(codes.FailedPrecondition, "%s is down and cannot hand over its data: restart it to drain it, or forget it if it will not come back", id)
 	}
 	conn, err := s.cfg.Conns.Conn(id)
 	if err != nil {
-		return status.Errorf(codes.Unavailable, "%s cannot be reached: %v", id, err)
+		return status.Errorf(codes.Unavailable, "%s is unreachable: %v", id, err)
 	}
 	from, err := ringmodv1.NewAdminServiceClient(conn).Drain(identity.PassOn(ctx), req)
 	for err == nil {
@@ -120,7 +120,7 @@ func (s *service) member(id string) (member.Status, bool) {
 }
 
 func errHoldsNothing(id string) error {
-	return status.Errorf(codes.InvalidArgument, "%s is a gateway and holds nothing: just stop it", id)
+	return status.Errorf(codes.InvalidArgument, "%s is a gateway and stores no modules: stop it without draining", id)
 }
 
 // SetState implements AdminService. A member writes its own states itself; that it will
@@ -129,16 +129,16 @@ func (s *service) SetState(ctx context.Context, req *ringmodv1.SetStateRequest) 
 	defer s.end(ctx, "SetState", &err)
 	id := req.GetMemberId()
 	if req.GetState() != ringmodv1.MemberState_MEMBER_STATE_FORGOTTEN {
-		return nil, status.Error(codes.InvalidArgument, "only FORGOTTEN can be written about a member; a node that is to leave is drained")
+		return nil, status.Error(codes.InvalidArgument, "the state must be FORGOTTEN; use Drain to remove a running node")
 	}
 	err = s.cfg.Membership.Forget(ctx, id, req.GetForce())
 	switch {
 	case errors.Is(err, member.ErrUp):
-		return nil, status.Errorf(codes.FailedPrecondition, "%s is up: drain it if it is to leave for good; forget it by force only if it seems up and is not", id)
+		return nil, status.Errorf(codes.FailedPrecondition, "%s is up: drain it to remove it permanently; use --force only if it is wrongly reported as up", id)
 	case errors.Is(err, member.ErrUnknown):
-		return nil, status.Errorf(codes.NotFound, "there is no member %q", id)
+		return nil, status.Errorf(codes.NotFound, "unknown member %q", id)
 	case errors.Is(err, member.ErrSelf):
-		return nil, status.Errorf(codes.FailedPrecondition, "%s is the member that was asked, and runs: drain it, or ask another member", id)
+		return nil, status.Errorf(codes.FailedPrecondition, "%s is serving this request and cannot forget itself: drain it, or send the request to another member", id)
 	case err != nil:
 		return nil, err
 	}

@@ -131,14 +131,14 @@ func TestDrainRefuses(t *testing.T) {
 		code codes.Code
 		want string
 	}{
-		{"n9", nil, nil, codes.NotFound, "no member"},
+		{"n9", nil, nil, codes.NotFound, "unknown member"},
 		{"g1", nil, nil, codes.InvalidArgument, "gateway"},
 		{"n2", func(c *scrubbed) { c.down = []string{"n2"} }, nil, codes.FailedPrecondition, "is down"},
 		{"n2", state("n2", ring.Forgotten), nil, codes.FailedPrecondition, "forgotten"},
 		{"n2", state("n2", ring.Left), nil, codes.OK, ""},
 		{"n2", nil, func(l *leaver) { l.refuses = life.ErrLast }, codes.FailedPrecondition, "no other active node"},
 		{"n2", nil, func(l *leaver) { l.refuses = errors.New("disk") }, codes.Internal, "disk"},
-		{"n2", nil, func(l *leaver) { l.stops = time.Second }, codes.Aborted, "goes on leaving"},
+		{"n2", nil, func(l *leaver) { l.stops = time.Second }, codes.Aborted, "drain resumes"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c, _ := drained(t, func(l *leaver) {
@@ -179,9 +179,9 @@ func TestSetState(t *testing.T) {
 		{"n3", forgotten, false, codes.OK, ""},
 		{"n2", forgotten, false, codes.FailedPrecondition, "is up"},
 		{"n2", forgotten, true, codes.OK, ""},
-		{"n9", forgotten, true, codes.NotFound, "no member"},
-		{"n3", ringmodv1.MemberState_MEMBER_STATE_LEFT, true, codes.InvalidArgument, "drained"},
-		{"n3", 0, false, codes.InvalidArgument, "drained"},
+		{"n9", forgotten, true, codes.NotFound, "unknown member"},
+		{"n3", ringmodv1.MemberState_MEMBER_STATE_LEFT, true, codes.InvalidArgument, "Drain"},
+		{"n3", 0, false, codes.InvalidArgument, "Drain"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newScrubbed(t)

@@ -27,7 +27,7 @@ func (s *service) Explain(ctx context.Context, req *ringmodv1.ExplainRequest) (_
 	}
 	v := s.cfg.Membership.View()
 	if v == nil {
-		return nil, status.Error(codes.FailedPrecondition, "this member knows no cluster yet: it has met no other member")
+		return nil, status.Error(codes.FailedPrecondition, "this member has not joined a cluster yet")
 	}
 	up := s.ups(s.cfg.Membership.Members())
 	about := s.learn(ctx, v, req.GetModule())

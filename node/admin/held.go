@@ -31,7 +31,7 @@ func (s *service) Held(ctx context.Context, req *ringmodv1.HeldRequest) (_ *ring
 	}
 	switch {
 	case req.GetDescribe() && (!req.GetLocal() || n.Below || n.Version != ""):
-		return nil, malformed("one node describes what it holds of MODULE")
+		return nil, malformed("describe requires local and a module path without a version")
 	case req.GetDescribe():
 		return s.describeLocal(ctx, n.Path)
 	case req.GetLocal():

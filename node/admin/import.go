@@ -46,9 +46,9 @@ func (s *service) Import(stream grpc.BidiStreamingServer[ringmodv1.ImportRequest
 	defer cancel()
 	defer s.end(ctx, "Import", &err)
 	if s.cfg.Filler == nil {
-		return malformed("this is a gateway, which stores nothing: give --addr of a node")
+		return malformed("this is a gateway and stores no modules: set --addr to a node")
 	}
-	s.order(ctx).InfoContext(ctx, "import ordered")
+	s.order(ctx).InfoContext(ctx, "import requested")
 	i := &importer{service: s, fill: s.cfg.Filler, stream: stream, proofs: proofs{files: map[string][]byte{}}, named: map[string]bool{}}
 	i.along = &i.proofs
 	i.ways.SetLimit(importWays)
@@ -142,7 +142,7 @@ func (b *brought) Fetch(ctx context.Context, t target.Target) (*upstream.Respons
 	}
 	body, err := b.open()
 	if err != nil {
-		return nil, &cache.Error{Reason: cache.Internal, Text: "reading what was brought along", Err: err}
+		return nil, &cache.Error{Reason: cache.Internal, Text: "failed to read the imported file", Err: err}
 	}
 	return response(body, b.size), nil
 }
@@ -155,7 +155,7 @@ func (b *brought) Check(t target.Target, h1 string) error {
 	if b.h1 == "" || b.h1 == h1 || t.String() != b.target.String() {
 		return nil
 	}
-	return &cache.Error{Reason: cache.Mismatch, Source: "import", Text: "its bytes hash to " + h1 + ", the file of its hash beside it says " + b.h1}
+	return &cache.Error{Reason: cache.Mismatch, Source: "import", Text: "it has hash " + h1 + ", but its hash file says " + b.h1}
 }
 
 func (i *importer) run(ctx context.Context) error {
@@ -174,7 +174,7 @@ func (i *importer) run(ctx context.Context) error {
 		}
 		t, err := target.Parse(req.GetTarget())
 		if err != nil {
-			return malformed("not a name of the GOPROXY protocol: " + req.GetTarget())
+			return malformed("not a GOPROXY protocol path: " + req.GetTarget())
 		}
 		if err := i.file(ctx, t, req); err != nil && !errors.Is(err, errTakenBack) {
 			return err
@@ -190,7 +190,7 @@ func (i *importer) file(ctx context.Context, t target.Target, first *ringmodv1.I
 	case t.Kind == target.Zip:
 		return i.zip(ctx, b, in)
 	case !t.Kind.Immutable():
-		return malformed("a bundle holds only what never changes, not " + t.String())
+		return malformed("a bundle may contain only immutable files, not " + t.String())
 	}
 	data, err := io.ReadAll(in)
 	if err != nil {
@@ -257,7 +257,7 @@ func (i *importer) tell(ctx context.Context, t target.Target, get func() (held b
 	var held bool
 	var err error
 	func() {
-		defer work.Recover(ctx, i.cfg.Logger, "answering", &err, "about", t.String())
+		defer work.Recover(ctx, i.cfg.Logger, "serving an admin request", &err, "about", t.String())
 		held, err = get()
 	}()
 	if namer, ok := i.fill.(Namer); ok && err == nil && !held && t.Kind == target.Info {
@@ -272,7 +272,7 @@ func (i *importer) tell(ctx context.Context, t target.Target, get func() (held b
 	if err != nil {
 		failed, ok := errors.AsType[*cache.Error](err)
 		if !ok {
-			failed = &cache.Error{Reason: cache.Internal, Text: "the node failed while storing it", Err: err}
+			failed = &cache.Error{Reason: cache.Internal, Text: "internal error while storing the file", Err: err}
 		}
 		resp.Error = wire.Detail(failed)
 	}
@@ -379,7 +379,7 @@ func (b *brought) compare(ctx context.Context, cached string) error {
 }
 
 // errTakenBack ends a file that the caller could not read to its end.
-var errTakenBack = errors.New("taken back")
+var errTakenBack = errors.New("file withdrawn by the client")
 
 // incoming reads one file.
 type incoming struct {
@@ -401,12 +401,12 @@ func (in *incoming) Read(p []byte) (int, error) {
 			var err error
 			if req, err = in.recv(); err != nil {
 				if errors.Is(err, io.EOF) {
-					err = malformed("the last file of the bundle is cut short")
+					err = malformed("the last file of the bundle is truncated")
 				}
 				return 0, err
 			}
 			if req.GetTarget() != "" {
-				return 0, malformed("a file begins before the one before it has ended: " + req.GetTarget())
+				return 0, malformed("a file starts before the previous one has ended: " + req.GetTarget())
 			}
 		}
 		if req.GetAbsent() {

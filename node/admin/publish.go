@@ -35,7 +35,7 @@ func (s *service) Publish(stream grpc.ClientStreamingServer[ringmodv1.PublishReq
 	defer cancel()
 	defer s.end(ctx, "Publish", &err)
 	if s.cfg.Publisher == nil {
-		return malformed("this is a gateway, which stores nothing: give --addr of a node")
+		return malformed("this is a gateway and stores no modules: set --addr to a node")
 	}
 	file, err := sysfile.NewTemp()
 	if err != nil {

@@ -31,7 +31,7 @@ type Lister interface {
 	List() []*ringmodv1.PurgeRecord
 }
 
-var errNoPurges = status.Error(codes.Unimplemented, "this member holds nothing that could be purged")
+var errNoPurges = status.Error(codes.Unimplemented, "this member stores no modules and cannot run purges")
 
 func (s *service) Purge(ctx context.Context, req *ringmodv1.PurgeRequest) (_ *ringmodv1.PurgeResponse, err error) {
 	defer s.end(ctx, "Purge", &err)

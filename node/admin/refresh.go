@@ -67,7 +67,7 @@ const maxOrders = 256 // of a request (peer.proto)
 func (s *service) Refresh(ctx context.Context, req *ringmodv1.RefreshRequest) (_ *ringmodv1.RefreshResponse, err error) {
 	defer s.end(ctx, "Refresh", &err)
 	if s.cfg.Refreshes == nil {
-		return nil, status.Error(codes.Unimplemented, "this member asks no upstream")
+		return nil, status.Error(codes.Unimplemented, "this member has no upstream to refresh from")
 	}
 	subject, targets, err := refreshed(req)
 	if err == nil {
@@ -80,7 +80,7 @@ func (s *service) Refresh(ctx context.Context, req *ringmodv1.RefreshRequest) (_
 	if err != nil {
 		return nil, &cache.Error{Reason: cache.Busy, Text: err.Error(), RetryAfter: refresh.Keep, Err: err}
 	}
-	s.order(ctx).InfoContext(ctx, "refresh ordered", "module", modname.Name{Path: subject.Path, Below: subject.Below}.String())
+	s.order(ctx).InfoContext(ctx, "refresh requested", "module", modname.Name{Path: subject.Path, Below: subject.Below}.String())
 	resp := &ringmodv1.RefreshResponse{Objects: make([]*ringmodv1.Refreshed, len(targets))}
 	var asking sync.WaitGroup
 	wanted := req.GetModule().GetVersion() == latestQuery || req.GetTarget() != ""
@@ -132,7 +132,7 @@ func (s *service) renew(ctx context.Context, t target.Target, number uint64, wan
 		changed = true
 	}
 	if err != nil && ctx.Err() != nil {
-		err = &cache.Error{Reason: cache.Slow, Text: "no answer from upstream within " + renewLimit.String() + "; it is waited for in the background"}
+		err = &cache.Error{Reason: cache.Slow, Text: "no response from upstream within " + renewLimit.String() + "; the request continues in the background"}
 	}
 	if body == nil || err != nil {
 		return nil

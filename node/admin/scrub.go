@@ -81,7 +81,7 @@ func (s *service) untilEnding(parent context.Context) (context.Context, func()) 
 func (s *service) toScrub(req *ringmodv1.ScrubRequest) ([]string, error) {
 	if req.GetLocal() {
 		if !slices.Equal(req.GetNodeIds(), []string{s.cfg.Self}) || s.cfg.Scrubber == nil {
-			return nil, malformed("this is " + s.cfg.Self + ", not the node that is to be scrubbed")
+			return nil, malformed("this is " + s.cfg.Self + ", not the node to scrub")
 		}
 		return req.GetNodeIds(), nil
 	}
@@ -89,7 +89,7 @@ func (s *service) toScrub(req *ringmodv1.ScrubRequest) ([]string, error) {
 	var ids []string
 	for _, id := range req.GetNodeIds() {
 		if _, known := nodes[id]; !known {
-			return nil, malformed("no node of the cluster is called " + id)
+			return nil, malformed("the cluster has no node named " + id)
 		}
 		ids = append(ids, id)
 	}
@@ -136,7 +136,7 @@ func (s *service) scrubLocal(ctx context.Context, req *ringmodv1.ScrubRequest, s
 	if s.cfg.Scrubber == nil {
 		return s.errGateway()
 	}
-	s.order(ctx).InfoContext(ctx, "scrub ordered", "all", req.GetAll())
+	s.order(ctx).InfoContext(ctx, "scrub requested", "all", req.GetAll())
 	rate := int64(min(req.GetBytesPerSecond(), 1<<40))
 	return s.cfg.Scrubber.ScrubNow(ctx, rate, req.GetAll(), func(p scrub.Progress) error {
 		r := &ringmodv1.ScrubResponse{

@@ -44,7 +44,7 @@ func (s *service) versions(ctx context.Context, m *ringmodv1.ModuleVersion) func
 	found := make(chan *ringmodv1.HeldModule, 1)
 	go func() {
 		defer close(found)
-		defer work.Recover(ctx, s.cfg.Logger, "answering", nil, "about", m.GetPath())
+		defer work.Recover(ctx, s.cfg.Logger, "serving an admin request", nil, "about", m.GetPath())
 		ids := s.nodeIDs()
 		found <- sumVersions(ids, s.collectHeld(ctx, ids, &ringmodv1.HeldRequest{Name: m.GetPath(), Local: true, Describe: true}))
 	}()

@@ -1,24 +1,21 @@
-// Package antientropy compares what the nodes of a region hold, and brings this node
-// what it lacks: the way for a copy to be found that no announcement has brought.
-// docs/design/replication.md tells how and why.
+// Package antientropy compares the contents of a region's nodes and pulls missing replicas.
+// It repairs what announcements missed; see docs/design/replication.md.
 //
-// A partition is ours where this node is one of its replicas in View.Next. Its partners
-// there are the other replicas of Next, and those of Current, which hold what a node
-// that joins is to get. A round compares with all partners, and each side looks for what it
-// lacks. Nothing is pulled
+// A node owns the partitions of which it is a replica in View.Next. Each round compares them
+// with its partners: the other replicas in Next and those in Current. It does not pull:
 //
-//   - that was not used within 7 days;
-//   - while the disk is read-only or fuller than eviction leaves it;
-//   - of what Config.Declines refuses, above all what was evicted here lately;
-//   - of what has failed of late, for a time that doubles from 1 minute to 1 day.
+//   - objects unused for 7 days;
+//   - anything while the disk is read-only or above the eviction target;
+//   - objects that Config.Declines rejects, such as recently evicted ones;
+//   - objects that failed recently, with a backoff of up to 1 day.
 //
-// Where this node is no replica any more, or is Leaving, the replicas of Next are its heirs:
-// what none of them holds is announced to all of them, until one says that it has it. A
-// partition that has been foreign for 24 hours and that an heir holds whole is Orphaned.
+// When a node is Leaving or no longer owns a partition, it hands the partition over to the
+// replicas in Next, its heirs: it announces each object that none of them has until one confirms
+// it. A partition is Orphaned once it has been unowned for 24 hours and an heir has all of it.
 //
-// A peer can make this node ask in vain, for 5 minutes a round, and hold some 20 MiB. What it
-// says is believed only as to where to look: names are parsed and must lie in the partition
-// and have the hash that was asked for, and bytes are verified when they are stored.
+// A faulty peer can waste at most 5 minutes per round and about 20 MiB of memory. Names from
+// peers must parse and match the requested partition and hash, and content is verified when it
+// is stored.
 package antientropy
 
 import (
@@ -41,7 +38,7 @@ import (
 // Times of rounds.
 const (
 	DefaultPeriod = 5 * time.Minute
-	settle        = time.Second      // after the placement has changed, or Wake was called
+	settle        = time.Second      // after the placement changed, or Wake was called
 	firstRetry    = 5 * time.Second  // after a round that has left something, doubling up to the period
 	handPause     = time.Second      // between rounds of a node that is Leaving
 	patience      = 15 * time.Second // after the start, for partners that are not known to be up

@@ -55,7 +55,7 @@ func (r *round) disagree(ctx context.Context, ch check, hashes []uint64) error {
 		if err != nil || entry.SHA256 == sum {
 			return
 		}
-		r.log.ErrorContext(ctx, "two copies differ", "key", t.String(), "peer", ch.key.peer)
+		r.log.ErrorContext(ctx, "replicas differ", "key", t.String(), "peer", ch.key.peer)
 		r.metrics.conflicts.Inc()
 		r.cfg.OnConflict(t, ch.key.peer, theirs)
 	})

@@ -114,7 +114,7 @@ func (r *round) hand(ctx context.Context, p ring.Partition, all heirs) remains {
 			return left
 		}
 	}
-	r.log.DebugContext(ctx, "partition not handed over", "partition", p, "err", err)
+	r.log.DebugContext(ctx, "partition handover failed", "partition", p, "err", err)
 	r.again()
 	return remains{r.sums[p].Objects, r.sums[p].Bytes}
 }
@@ -206,7 +206,7 @@ func (r *round) tell(ctx context.Context, id string, req *ringmodv1.AnnounceRequ
 		switch outcome {
 		case ringmodv1.Outcome_OUTCOME_CONFLICT:
 			if t, err := target.Parse(req.GetCopies()[n].GetTarget()); err == nil {
-				r.log.ErrorContext(ctx, "two copies differ", "key", t.String(), "peer", id)
+				r.log.ErrorContext(ctx, "replicas differ", "key", t.String(), "peer", id)
 				r.metrics.conflicts.Inc()
 			}
 			held[n] = true

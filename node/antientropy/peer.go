@@ -22,7 +22,7 @@ const (
 	maxKeys   = 1 << 20          // of a partition
 )
 
-var errRules = errors.New("an answer that breaks the rules")
+var errRules = errors.New("invalid response")
 
 func digestOf(p ring.Partition, s store.Sum) *ringmodv1.PartitionDigest {
 	return &ringmodv1.PartitionDigest{
@@ -68,7 +68,7 @@ func (c *Comparer) digests(ctx context.Context, id string, parts []ring.Partitio
 	for _, d := range resp.GetDigests() {
 		p, s, ok := sumOf(d)
 		if !ok || !asked[p] {
-			return nil, fmt.Errorf("%w: the digest of a partition that was not asked for", errRules)
+			return nil, fmt.Errorf("%w: digest of a partition that was not requested", errRules)
 		}
 		if differing[p] = s; s == sums[p] {
 			delete(differing, p)
@@ -83,7 +83,7 @@ func (c *Comparer) keysOf(ctx context.Context, id string, p ring.Partition, visi
 	last, n := uint64(0), 0
 	return c.keys(ctx, id, p, nil, func(k *ringmodv1.Key) error {
 		if n++; k.GetHash() < last || n > maxKeys {
-			return fmt.Errorf("%w: keys out of order or without end", errRules)
+			return fmt.Errorf("%w: keys are out of order or too many", errRules)
 		}
 		last = k.GetHash()
 		return visit(k)
@@ -95,7 +95,7 @@ func (c *Comparer) copiesOf(ctx context.Context, id string, p ring.Partition, ha
 	n := 0
 	return c.keys(ctx, id, p, hashes, func(k *ringmodv1.Key) error {
 		if n++; n > 2*maxPage {
-			return fmt.Errorf("%w: more copies than were asked for", errRules)
+			return fmt.Errorf("%w: more copies than requested", errRules)
 		}
 		visit(k.GetHash(), k.GetCopy())
 		return nil

@@ -110,7 +110,7 @@ func (r *round) pullOne(ctx context.Context, w *want, theirs *ringmodv1.Copy) {
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		if ctx.Err() == nil {
-			r.log.DebugContext(ctx, "a copy was not pulled", "key", t.String(), "peer", w.holder, "err", err)
+			r.log.DebugContext(ctx, "failed to pull replica", "key", t.String(), "peer", w.holder, "err", err)
 		}
 		r.mu.Lock()
 		defer r.mu.Unlock()

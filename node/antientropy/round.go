@@ -75,7 +75,7 @@ func (c *Comparer) round(ctx context.Context, view *ring.View) (settled, hands b
 	var err error
 	if r.sums, err = c.sums(ctx); err != nil {
 		if ctx.Err() == nil {
-			c.log.ErrorContext(ctx, "reading the index", "err", err)
+			c.log.ErrorContext(ctx, "failed to read the index", "err", err)
 		}
 		return false, false
 	}
@@ -122,7 +122,7 @@ func (r *round) compareWith(ctx context.Context, id string) {
 
 // failed notes that a partner could not be compared.
 func (r *round) failed(ctx context.Context, id string, err error) {
-	r.log.DebugContext(ctx, "not compared", "peer", id, "err", err)
+	r.log.DebugContext(ctx, "anti-entropy comparison failed", "peer", id, "err", err)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.alone, r.unsettled = true, true

@@ -24,9 +24,9 @@ import (
 // Digests is that of PeerService.
 func (c *Comparer) Digests(ctx context.Context, req *ringmodv1.DigestsRequest) (_ *ringmodv1.DigestsResponse, err error) {
 	defer c.end(ctx, &err)
-	defer work.Recover(ctx, c.log, "answering Digests", &err)
+	defer work.Recover(ctx, c.log, "serving Digests", &err)
 	if n := len(req.GetDigests()); n > ring.Partitions {
-		return nil, status.Errorf(codes.InvalidArgument, "digests of %d partitions, there are %d", n, ring.Partitions)
+		return nil, status.Errorf(codes.InvalidArgument, "got digests of %d partitions, the limit is %d", n, ring.Partitions)
 	}
 	c.compareViews(cmp.Or(c.cfg.Caller(ctx), req.GetCaller()), req.GetViewDigest(), req.GetViewSeq())
 	if req.GetUnannounced() {
@@ -41,7 +41,7 @@ func (c *Comparer) Digests(ctx context.Context, req *ringmodv1.DigestsRequest) (
 	for _, d := range req.GetDigests() {
 		p, theirs, ok := sumOf(d)
 		if !ok || seen[p] {
-			return nil, status.Errorf(codes.InvalidArgument, "partition %d is none, comes twice or holds more than can be", d.GetPartition())
+			return nil, status.Errorf(codes.InvalidArgument, "partition %d is out of range, duplicated or implausibly large", d.GetPartition())
 		}
 		if seen[p] = true; theirs != sums[p] {
 			resp.Digests = append(resp.Digests, digestOf(p, sums[p]))
@@ -66,9 +66,9 @@ func (c *Comparer) sums(ctx context.Context) ([]store.Sum, error) {
 func (c *Comparer) Keys(req *ringmodv1.KeysRequest, stream grpc.ServerStreamingServer[ringmodv1.KeysResponse]) (err error) {
 	ctx := stream.Context()
 	defer c.end(ctx, &err)
-	defer work.Recover(ctx, c.log, "answering Keys", &err)
+	defer work.Recover(ctx, c.log, "serving Keys", &err)
 	if req.GetPartition() >= ring.Partitions || len(req.GetHashes()) > maxPage {
-		return status.Errorf(codes.InvalidArgument, "partition %d and %d hashes, want less than %d and at most %d",
+		return status.Errorf(codes.InvalidArgument, "got partition %d and %d hashes, want a partition below %d and at most %d hashes",
 			req.GetPartition(), len(req.GetHashes()), ring.Partitions, maxPage)
 	}
 	c.compareViews(c.cfg.Caller(ctx), req.GetViewDigest(), req.GetViewSeq())
@@ -192,7 +192,7 @@ func (c *Comparer) end(ctx context.Context, err *error) {
 	case ctx.Err() != nil:
 		*err = status.FromContextError(ctx.Err()).Err()
 	default:
-		c.log.ErrorContext(ctx, "index not read", "err", *err)
+		c.log.ErrorContext(ctx, "failed to read the index", "err", *err)
 		*err = status.Error(codes.Internal, "the node cannot read its index")
 	}
 }

@@ -1,15 +1,16 @@
-// Package hot keeps a module version that many ask for from wearing out the nodes that
-// own it: others of the region help. docs/design/hot-versions.md tells how and why.
+// Package hot spreads requests for popular module versions over additional nodes of a region.
+// See docs/design/hot-versions.md.
 //
-// A version (its .info, .mod and .zip together) is hot at a node by what that node sends.
-// Answers then say over how many ranks callers may spread it for a minute. The number grows
-// while that is too few, and is forgotten when all of it would be half the replicas' limit.
+// A node marks a version (its .info, .mod and .zip together) as hot based on the traffic that it
+// serves. Its responses then state over how many ranks callers may spread requests for a minute.
+// The number grows with the load, and is dropped when the total load falls to half of the
+// replicas' limit.
 //
-// A spare rank that is asked and has not got the object pulls it from a replica's disk: each
-// object once at a time, two at a time, a failure not again for 5 s.
+// A spare rank that lacks a requested object pulls it from a replica's disk. It runs two pulls
+// at a time, one per object, and waits 5 s after a failure.
 //
-// Counting takes no lock and tells versions apart by three of 4096 places each; two
-// that share all of these count as one.
+// Counting is lock-free. Each version uses three of 4096 counters, and versions that share all
+// three are counted together.
 package hot
 
 import (
@@ -98,10 +99,10 @@ func New(cfg Config) *Keys {
 	to := counts.To(cfg.Metrics)
 	k := &Keys{
 		cfg: cfg, log: cfg.Logger, sketch: newSketch(time.Now()), pulls: pulls{queue: make(chan target.Target, maxPulls), known: map[string]time.Time{}},
-		pulled: to.Counters("ringmod_hot_pulls_total", "Copies of hot objects of other nodes by result (ok, failed).", "result", "ok", "failed"),
+		pulled: to.Counters("ringmod_hot_pulls_total", "Pulls of hot objects from other nodes, by result (ok, failed).", "result", "ok", "failed"),
 	}
 	k.hot.Store(&map[module.Version]*spread{})
-	to.Gauge("ringmod_hot_versions", "Module versions that many ask this node for, so that callers are told to ask others, too.",
+	to.Gauge("ringmod_hot_versions", "Number of hot module versions whose requests this node spreads over additional nodes.",
 		func() float64 { return float64(k.count()) })
 	return k
 }

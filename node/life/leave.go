@@ -30,7 +30,7 @@ func (l *Life) Drain(ctx context.Context, streams time.Duration) error {
 	if err != nil {
 		return err
 	}
-	identity.LogOf(l.log, identity.OperatorOf(ctx)).InfoContext(ctx, "leaving for good by order")
+	identity.LogOf(l.log, identity.OperatorOf(ctx)).InfoContext(ctx, "drain requested")
 	l.cfg.OnReady(false)
 	l.wake.Notify()
 	return nil
@@ -70,9 +70,9 @@ func (l *Life) leave(ctx context.Context) bool {
 		l.compare()
 		return false
 	}
-	l.log.InfoContext(ctx, "everything has been handed over")
+	l.log.InfoContext(ctx, "handover complete")
 	if err := l.cfg.Membership.Leave(ctx); err != nil {
-		l.log.WarnContext(ctx, "left, but others may not have heard", "err", err)
+		l.log.WarnContext(ctx, "left the cluster, but failed to notify other members", "err", err)
 	}
 	if l.cfg.Membership.Entry().State != ring.Left || ctx.Err() != nil {
 		return false

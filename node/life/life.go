@@ -1,32 +1,26 @@
-// Package life takes a node through its states, Joining, Active, Leaving and Left, and
-// tells whether it is ready. What a restarted node begins as is for package member to
-// say.
+// Package life moves a node through the states Joining, Active, Leaving and Left, and reports
+// its readiness. Package member decides the state in which a restarted node starts.
 //
 // # Joining
 //
-// A node that is Joining pulls what it is going to hold, and is not asked for it yet. It
-// becomes Active when 95 % of the bytes that were used within 7 days are here, and after
-// 15 min whatever is here: the rest is found at the nodes that had it before. It does so at
-// once where no node of its region is up that holds anything: when all others are
-// Joining as well, as in a cluster whose nodes were started together, and after 3 s in
-// which no seed has answered.
+// A Joining node pulls its share of the data and receives no requests for it. It becomes Active
+// when it has 95% of the bytes used in the last 7 days, or after 15 min; the previous owners
+// supply the rest on demand. It becomes Active immediately if no node with data is up in its
+// region, as in a new cluster, and after 3 s if no seed responds.
 //
 // # Leaving
 //
-// Drain makes it Leaving: it goes on answering while its successors pull what they lack.
-// When they hold everything, it is Left and says goodbye, so that it is not asked any
-// more; the streams that run may finish; then Gone is closed, and the process ends. A
-// node that has no successor does not begin to leave. One that is stopped or killed
-// while it leaves goes on when it is started again.
+// Drain makes a node Leaving. It keeps serving while its successors pull the objects that they
+// lack. It then becomes Left, announces its departure, lets running streams finish and closes
+// Gone, which ends the process. A node without a successor refuses to drain. An interrupted
+// drain resumes after a restart.
 //
-// # Ready
+// # Readiness
 //
-// A node is ready for the roll-out to go on with the next one when it is Active, two
-// other nodes have had it so in their views for 2 s (all of them where there are fewer;
-// gateways have heard of it by then), and 99 % of its partitions lack nothing that was
-// used within 7 days and that another node has. After 15 min it is ready all the same, and
-// the log says what was missing. Once ready it stays ready until it leaves: what happens
-// to others is no reason to take this one out.
+// A node is ready when it is Active, two other nodes (or all, if there are fewer) have listed it
+// as active for 2 s, and 99% of its partitions have all objects that were used in the last 7 days
+// and exist on another node. After 15 min it reports ready anyway and logs the failed check. It
+// then stays ready until it leaves, regardless of the state of other nodes.
 package life
 
 import (
@@ -49,7 +43,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-// Times and shares (cluster.md 4.5).
+// Times and shares.
 const (
 	joinPatience  = 3 * time.Second  // without an answer of a seed, before a node that joins is on its own
 	seedPatience  = 15 * time.Second // and before it is ready: the first of a cluster has no other to meet
@@ -57,7 +51,7 @@ const (
 	readyMax      = 15 * time.Minute // until a node is ready whatever is missing
 	joinMissing   = 50               // of 1000 bytes that may be missing when joining ends
 	readyMissing  = 10               // of 1000 partitions that may lack something when the node is ready
-	streamTimeout = 30 * time.Second // for those that run when everything has been handed over
+	streamTimeout = 30 * time.Second // for those that run when handover complete
 
 	look      = time.Second            // between looks at how far things are
 	shortLook = 100 * time.Millisecond // while the node joins: mostly there is nothing to wait for
@@ -124,11 +118,11 @@ type Handover struct {
 }
 
 // ErrLast says that no node could take over what this one holds.
-var ErrLast = errors.New("no other active node of its region is up to take over what it holds")
+var ErrLast = errors.New("no other active node in its region is up to take over its data")
 
 // ErrEnded says that the process ends before the node has left. It goes on with it
 // when it is started again.
-var ErrEnded = errors.New("the process of the node ends; the node goes on leaving when it is started again")
+var ErrEnded = errors.New("the node is shutting down; the drain resumes when it restarts")
 
 var errStarting = errors.New("starting")
 
@@ -153,13 +147,13 @@ func New(cfg Config) *Life {
 
 func (l *Life) register() {
 	to := counts.To(l.cfg.Metrics)
-	to.Gauge("ringmod_node_ready", "1 when a roll-out may go on with the next node, as /readyz says, else 0.", func() float64 {
+	to.Gauge("ringmod_node_ready", "Whether a rollout may continue with the next node (1) or not (0), as reported by /readyz.", func() float64 {
 		if l.Ready() != nil {
 			return 0
 		}
 		return 1
 	})
-	to.Gauge("ringmod_node_moved_ratio", "While the node joins or leaves, the part of the bytes to move that has moved; else 1.", func() float64 {
+	to.Gauge("ringmod_node_moved_ratio", "Fraction of bytes transferred while the node is joining or leaving; 1 otherwise.", func() float64 {
 		if moved, ok := l.Moved(); ok {
 			return float64(moved) / 1000
 		}
@@ -224,7 +218,7 @@ func (l *Life) join(ctx context.Context) {
 		return
 	}
 	if err := l.cfg.Membership.SetState(ctx, ring.Active); err != nil {
-		l.log.ErrorContext(ctx, "cannot become active", "err", err)
+		l.log.ErrorContext(ctx, "failed to become active", "err", err)
 		return
 	}
 	l.log.InfoContext(ctx, "node has joined", "reason", why, "duration_ms", time.Since(l.started).Milliseconds())
@@ -323,5 +317,5 @@ func (l *Life) Moved() (perMille int, ok bool) {
 // why says how far a state is that is not Active.
 func (l *Life) why(state ring.State) error {
 	moved, _ := l.Moved()
-	return fmt.Errorf("the node is %s, %d %% is done", state, moved/10)
+	return fmt.Errorf("the node is %s, %d%% done", state, moved/10)
 }

@@ -132,9 +132,9 @@ func TestReady(t *testing.T) {
 			after  time.Duration
 			want   string // of the reason; "": ready
 		}{
-			{func(*copies) {}, 10 * time.Second, "compared"},
-			{func(c *copies) { c.known = true }, 10 * time.Second, "missing"},
-			{func(*copies) {}, 14 * time.Minute, "missing"},
+			{func(*copies) {}, 10 * time.Second, "anti-entropy"},
+			{func(c *copies) { c.known = true }, 10 * time.Second, "not yet replicated"},
+			{func(*copies) {}, 14 * time.Minute, "not yet replicated"},
 			{func(*copies) {}, time.Minute, ""},
 		} {
 			c.set(step.change)

@@ -48,7 +48,7 @@ func (l *Life) watch(ctx context.Context) {
 		return
 	}
 	if missing != nil && time.Since(l.started) >= readyMax {
-		l.log.WarnContext(ctx, "ready although not all is well, as it has taken too long", "err", missing)
+		l.log.WarnContext(ctx, "readiness checks timed out, reporting ready anyway", "err", missing)
 		missing = nil
 	}
 	l.mu.Lock()
@@ -66,7 +66,7 @@ func (l *Life) watch(ctx context.Context) {
 func (l *Life) check(ctx context.Context) error {
 	if !l.met() {
 		if time.Since(l.started) < seedPatience {
-			return errors.New("no member of --join has answered yet")
+			return errors.New("no member in --join has responded yet")
 		}
 		return nil
 	}
@@ -76,12 +76,12 @@ func (l *Life) check(ctx context.Context) error {
 	switch seen, wanted := l.seen(ctx); {
 	case seen < wanted:
 		l.known = time.Time{}
-		return fmt.Errorf("%d of the other nodes have this one in their views as active, want %d", seen, wanted)
+		return fmt.Errorf("%d other nodes list this node as active, need %d", seen, wanted)
 	case wanted > 0 && l.known.IsZero():
 		l.known = time.Now()
 	}
 	if !l.known.IsZero() && time.Since(l.known) < spread {
-		return errors.New("others are still hearing of this node")
+		return errors.New("waiting for gossip to reach the other members")
 	}
 	if l.cfg.Copies == nil {
 		return nil
@@ -89,9 +89,9 @@ func (l *Life) check(ctx context.Context) error {
 	p, known := l.cfg.Copies.Progress()
 	switch {
 	case !known:
-		return errors.New("what this node holds has not been compared with other nodes yet")
+		return errors.New("the first anti-entropy round has not finished")
 	case p.Partitions*1000 > l.partitions()*readyMissing:
-		return fmt.Errorf("other nodes hold %d bytes that are missing here, in %d partitions", p.Missing, p.Partitions)
+		return fmt.Errorf("%d bytes in %d partitions are not yet replicated to this node", p.Missing, p.Partitions)
 	}
 	return nil
 }

@@ -286,7 +286,7 @@ func TestForget(t *testing.T) {
 			})
 		})
 		t.Logf("forgotten by all after %s", took)
-		if rest[0].View().Digest() == digest || rest[0].logs.count("forgotten by order") != 1 {
+		if rest[0].View().Digest() == digest || rest[0].logs.count("forgotten by operator") != 1 {
 			t.Error("placement is as before, or it was not logged once")
 		}
 		back := w.start(w.config(4), at(4))

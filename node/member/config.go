@@ -18,7 +18,7 @@ import (
 func (c *Config) complete() (netip.AddrPort, error) {
 	var none netip.AddrPort
 	if n := len(c.Cluster); n < 1 || n > memberlist.LabelMaxSize {
-		return none, fmt.Errorf("cluster name %q has %d bytes, not 1 to %d", c.Cluster, n, memberlist.LabelMaxSize)
+		return none, fmt.Errorf("cluster name %q is %d bytes long, must be 1 to %d", c.Cluster, n, memberlist.LabelMaxSize)
 	}
 	if c.Transport == nil {
 		return none, errors.New("membership needs a transport")
@@ -34,7 +34,7 @@ func (c *Config) complete() (netip.AddrPort, error) {
 		return none, err
 	}
 	if c.Entry.State.IsTombstone() {
-		return none, fmt.Errorf("member %s: no member starts as %s", c.Entry.ID, c.Entry.State)
+		return none, fmt.Errorf("member %s: cannot start in state %s", c.Entry.ID, c.Entry.State)
 	}
 	c.Version = c.Version[:min(len(c.Version), maxVersion)]
 	if err := checkMetaSize(c.Entry, c.Version); err != nil {
@@ -52,7 +52,7 @@ func (c *Config) advertise() (netip.AddrPort, error) {
 	addr = addr.Unmap().WithZone("")
 	if !addr.IsValid() || addr.IsUnspecified() || addr.IsMulticast() {
 		return netip.AddrPort{}, fmt.Errorf(
-			"gossip listens on %s and %s is no address that others can reach: set the advertise address to one IP of this machine",
+			"gossip listens on %s and %s is not reachable by other members: set --advertise-addr to an IP address of this machine",
 			listen, addr)
 	}
 	return netip.AddrPortFrom(addr, listen.Port()), nil
@@ -67,10 +67,10 @@ func checkMetaSize(e ring.Member, version string) error {
 	e.Epoch, e.ReadOnly, e.State = ring.MaxEpoch, true, ring.Forgotten
 	b, err := proto.Marshal(meta{e, maxClass, maxClass, version}.encode())
 	if err != nil {
-		return fmt.Errorf("encoding the own entry: %w", err)
+		return fmt.Errorf("encoding the local member entry: %w", err)
 	}
 	if len(b) > memberlist.MetaMaxSize {
-		return fmt.Errorf("member %s: gossip metadata takes %d bytes, at most %d: shorten id, region, zone or address",
+		return fmt.Errorf("member %s: gossip metadata is %d bytes, the limit is %d: shorten the ID, region, zone or address",
 			e.ID, len(b), memberlist.MetaMaxSize)
 	}
 	return nil

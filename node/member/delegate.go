@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-const refusedTable = "table of a member was refused"
+const refusedTable = "rejected member table"
 
 // delegate is called by memberlist, mostly with its lock held: nothing here calls
 // memberlist or keeps what it was given.
@@ -28,7 +28,7 @@ func (d delegate) NodeMeta(int) []byte { return d.encode(d.m.ownMeta().encode())
 func (d delegate) encode(m proto.Message) []byte {
 	b, err := proto.Marshal(m)
 	if err != nil {
-		d.m.log.Error("cannot encode what gossip tells", "err", err)
+		d.m.log.Error("failed to encode gossip state", "err", err)
 	}
 	return b
 }
@@ -50,7 +50,7 @@ func (d delegate) NotifyUpdate(n *memberlist.Node) {
 		return // NotifyAlive has counted it
 	}
 	if err := d.m.join(n.Name, addr, md); err != nil {
-		d.m.refuse("entry of a member was refused", err)
+		d.m.refuse("rejected member entry", err)
 	}
 }
 
@@ -99,7 +99,7 @@ func decodeNode(n *memberlist.Node) (netip.AddrPort, meta, error) {
 	ip, ok := netip.AddrFromSlice(n.Addr)
 	ip = ip.Unmap()
 	if !ok || n.Port == 0 || ip.IsUnspecified() || ip.IsMulticast() {
-		return netip.AddrPort{}, meta{}, fmt.Errorf("%s port %d is no address", n.Addr, n.Port)
+		return netip.AddrPort{}, meta{}, fmt.Errorf("invalid gossip address %s port %d", n.Addr, n.Port)
 	}
 	md, err := decodeMeta(n.Name, n.Meta)
 	return netip.AddrPortFrom(ip, n.Port), md, err

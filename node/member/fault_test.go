@@ -96,7 +96,7 @@ func TestPartialCuts(t *testing.T) {
 					time.Sleep(time.Second)
 					for _, p := range all {
 						if p.View().Digest() != digest {
-							t.Fatal("placement has changed")
+							t.Fatal("placement changed")
 						}
 						deaths += len(all) - len(p.sees())
 					}
@@ -139,10 +139,10 @@ func TestForeignersAreRefused(t *testing.T) {
 		edit           func(*Config)
 		we, theForeign string // say once
 	}{
-		{"another cluster", func(c *Config) { c.Cluster = "other" }, "it is of another cluster", hungUp},
-		{"another key", func(c *Config) { c.KeyFile = key("theirs", 2) }, "the other end has another gossip key", "the other end has another gossip key"},
-		{"no key", func(c *Config) { c.KeyFile = "" }, "the other end has no gossip key", "the other end has a gossip key and this process has none"},
-		{"another cluster and no key", func(c *Config) { c.Cluster, c.KeyFile = "other", "" }, "it is of another cluster", hungUp},
+		{"another cluster", func(c *Config) { c.Cluster = "other" }, "the peer belongs to another cluster", hungUp},
+		{"another key", func(c *Config) { c.KeyFile = key("theirs", 2) }, "the peer has a different gossip key", "the peer has a different gossip key"},
+		{"no key", func(c *Config) { c.KeyFile = "" }, "the peer has no gossip key", "the peer has a gossip key and this process has none"},
+		{"another cluster and no key", func(c *Config) { c.Cluster, c.KeyFile = "other", "" }, "the peer belongs to another cluster", hungUp},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
@@ -188,7 +188,7 @@ func TestSeedOfAnotherCluster(t *testing.T) {
 			t.Error("one cluster knows of the other")
 		}
 		for _, p := range all {
-			if got := p.logs.count("hung up"); got != 1 {
+			if got := p.logs.count("--gossip-key-file"); got != 1 {
 				t.Errorf("%s said %d times that a seed hangs up, want once", p.id, got)
 			}
 			if got := p.logs.count("i/o timeout"); got != 1 {
@@ -237,7 +237,7 @@ func TestKeysRotate(t *testing.T) {
 		if err := all[0].ReloadKeys(); err == nil || !strings.Contains(err.Error(), "line 1") {
 			t.Errorf("reloading nonsense: %v", err)
 		}
-		if !converged(all...) || all[0].logs.count("cannot reload") != 1 {
+		if !converged(all...) || all[0].logs.count("failed to reload") != 1 {
 			t.Error("a bad file has changed something, or was not said once")
 		}
 	})
@@ -266,7 +266,7 @@ func TestDuplicateStops(t *testing.T) {
 					addr, _ := all[0].Addr("n3")
 					return addr == "10.0.0.3:8082" && converged(all...)
 				})
-				if all[2].logs.count(`level=WARN msg="another process with this node id`) != 1 {
+				if all[2].logs.count(`level=WARN msg="another process with this node ID`) != 1 {
 					t.Error("the older one has not said so")
 				}
 			})
@@ -312,7 +312,7 @@ func TestEpochsSurvive(t *testing.T) {
 		within(t, repaired, func() bool {
 			return converged(append(all, p)...) && all[0].status("n4").Gossip == at(6)
 		})
-		if p.logs.count("cannot read the state") != 1 {
+		if p.logs.count("failed to read membership state") != 1 {
 			t.Error("the broken file was not logged")
 		}
 	})

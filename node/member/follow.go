@@ -27,7 +27,7 @@ const (
 
 var followBackoff = work.Backoff{Min: 500 * time.Millisecond, Max: 5 * time.Second}
 
-var errSilent = errors.New("no sign of life")
+var errSilent = errors.New("no heartbeat received")
 
 // Watch subscribes to WatchView on conn and calls hear with each message, until the member stops
 // responding, hear fails or ctx is done. self is the caller's ID.
@@ -87,9 +87,9 @@ func (f *Follower) Run(ctx context.Context) error {
 func followText(text string) string {
 	switch {
 	case strings.Contains(text, "server preface"), strings.Contains(text, "HTTP/1"):
-		return text + ": that is no gRPC port: --view-from takes the one of --grpc-addr, 8082 by default"
+		return text + ": not a gRPC port: --view-from needs the port of a node's --grpc-addr, 8082 by default"
 	case strings.Contains(text, "connection refused"):
-		return text + ": no node listens there; does it run, and is that its --grpc-addr?"
+		return text + ": check that the node is running and that this is its --grpc-addr"
 	default:
 		return text
 	}
@@ -107,13 +107,13 @@ func (f *Follower) round(ctx context.Context) bool {
 		}
 		if followed {
 			t.err = ""
-			f.log.WarnContext(ctx, "lost the followed member", "addr", l.addr, "err", err)
+			f.log.WarnContext(ctx, "lost connection to the followed member", "addr", l.addr, "err", err)
 			return true
 		}
 		f.failed.Add(1)
 		if text := err.Error(); text != t.err {
 			t.err = text
-			f.log.WarnContext(ctx, "member cannot be followed, trying another", "addr", l.addr, "err", followText(text))
+			f.log.WarnContext(ctx, "failed to follow member, trying another", "addr", l.addr, "err", followText(text))
 		}
 	}
 	return false

@@ -91,9 +91,9 @@ func NewFollower(cfg FollowerConfig) (*Follower, error) {
 	}
 	switch {
 	case cfg.Cluster == "":
-		return nil, errors.New("following a cluster needs its name")
+		return nil, errors.New("cannot follow a cluster without its name")
 	case len(cfg.From) == 0:
-		return nil, errors.New("following a cluster needs the address of a member")
+		return nil, errors.New("cannot follow a cluster without the address of a member")
 	}
 	seeds, err := newSeeds(cfg.From, cfg.Resolver, cfg.Logger)
 	if err != nil {
@@ -168,7 +168,7 @@ func (f *Follower) checkCluster(v *ringmodv1.View) error {
 		return nil
 	}
 	f.refused.Add(1)
-	return fmt.Errorf("it is a member of cluster %q, this is one of %q", v.GetCluster(), f.cfg.Cluster)
+	return fmt.Errorf("the member belongs to cluster %q, not %q", v.GetCluster(), f.cfg.Cluster)
 }
 
 // decode adds the entries of v to what was told, but for what is wrong with them.
@@ -182,7 +182,7 @@ func (f *Follower) decode(t *telling, v *ringmodv1.View) {
 			_, err = t.members.Put(e)
 		}
 		if err != nil {
-			f.refuse("entry of a member was refused", err)
+			f.refuse("rejected member entry", err)
 		}
 	}
 	t.members.Observe(v.GetViewSeq())
@@ -197,7 +197,7 @@ func (t *telling) respec(p *ringmodv1.RingSpec, known *ring.Members) error {
 	}
 	spec, err := decodeSpec(p)
 	if err != nil {
-		return fmt.Errorf("its placement settings are unknown here: %w", err)
+		return fmt.Errorf("unsupported placement settings: %w", err)
 	}
 	all := known.Clone()
 	all.Merge(&t.members)
@@ -211,7 +211,7 @@ func (t *telling) respec(p *ringmodv1.RingSpec, known *ring.Members) error {
 		}
 	}
 	if same < others {
-		return fmt.Errorf("%d nodes place objects as it does and %d otherwise: it is of a version that does not fit theirs", same, others)
+		return fmt.Errorf("the member runs an incompatible version: %d nodes share its placement settings and %d do not", same, others)
 	}
 	t.spec = spec
 	return nil

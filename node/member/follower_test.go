@@ -96,7 +96,7 @@ func TestFollowerGoesOn(t *testing.T) {
 		stops[2]()
 		time.Sleep(5 * time.Minute)
 		check("all away")
-		if got := f.logs.count("cannot be followed"); got != 3 {
+		if got := f.logs.count("failed to follow"); got != 3 {
 			t.Errorf("complained %d times in 5m, want once for each", got)
 		}
 		ports.member(all[0])
@@ -160,7 +160,7 @@ func TestFollowerLeavesTheSilent(t *testing.T) {
 			t.Errorf("joined after %s", took)
 		}
 		time.Sleep(2 * time.Minute)
-		if got := f.logs.count("no sign of life"); got < 3 || got > 5 {
+		if got := f.logs.count("no heartbeat received"); got < 3 || got > 5 {
 			t.Errorf("left the silent %d times in 2m", got)
 		}
 		if f.up() != "n1 n2" {
@@ -180,15 +180,15 @@ func TestFollowerRefuses(t *testing.T) {
 		says func(*ringmodv1.WatchViewResponse)
 		want string
 	}{
-		{"no view", func(m *ringmodv1.WatchViewResponse) { m.View = nil }, "it is a member of cluster"},
-		{"another cluster", func(m *ringmodv1.WatchViewResponse) { m.View.Cluster = "staging" }, `it is a member of cluster \"staging\", this is one of \"test\"`},
+		{"no view", func(m *ringmodv1.WatchViewResponse) { m.View = nil }, "belongs to cluster"},
+		{"another cluster", func(m *ringmodv1.WatchViewResponse) { m.View.Cluster = "staging" }, `belongs to cluster \"staging\", not \"test\"`},
 		{"no spec", func(m *ringmodv1.WatchViewResponse) { m.View.Spec = nil }, "placement settings are missing"},
-		{"unknown algorithm", func(m *ringmodv1.WatchViewResponse) { m.View.Spec.Algorithm = 9 }, "algorithm 9 is unknown"},
+		{"unknown algorithm", func(m *ringmodv1.WatchViewResponse) { m.View.Spec.Algorithm = 9 }, "algorithm 9"},
 		{"negative numbers", func(m *ringmodv1.WatchViewResponse) { m.View.Spec.Replicas = 1<<32 - 1 }, "replicas must be"},
 		{"another spec than the others", func(m *ringmodv1.WatchViewResponse) {
 			m.View.Spec = encodeSpec(otherSpec)
 			m.View.Members = append(m.View.Members, encodeMember(odd))
-		}, "1 nodes place objects as it does and 2 otherwise"},
+		}, "1 nodes share its placement settings and 2 do not"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
@@ -287,7 +287,7 @@ func TestFollowerResolves(t *testing.T) {
 		})
 		f := ports.follow(func(c *FollowerConfig) { c.Resolver = names }, "nodes.example.com:8082")
 		for _, step := range []struct{ ip, logged string }{
-			{"", "seed cannot be resolved"}, {"10.0.0.8", "connection refused"}, {"10.0.0.9", "following a member"},
+			{"", "failed to resolve seed"}, {"10.0.0.8", "connection refused"}, {"10.0.0.9", "following a member"},
 		} {
 			names.mu.Lock()
 			if step.ip != "" {
@@ -308,7 +308,7 @@ func TestFollowerConfigIsChecked(t *testing.T) {
 		cfg  FollowerConfig
 		want string
 	}{
-		{FollowerConfig{From: []string{"h:1"}}, "needs its name"},
+		{FollowerConfig{From: []string{"h:1"}}, "its name"},
 		{FollowerConfig{Cluster: "c"}, "address of a member"},
 		{FollowerConfig{Cluster: "c", From: []string{"h"}}, "not host:port"},
 		{FollowerConfig{Cluster: "c", From: []string{"h:0"}}, "not host:port"},
@@ -372,7 +372,7 @@ func TestFollowerChecksIdentity(t *testing.T) {
 		<-f.Joined()
 		stop()
 		time.Sleep(time.Minute)
-		if got := f.logs.count("it names node n3, not node n2"); got != 1 {
+		if got := f.logs.count("node n3, not node n2"); got != 1 {
 			t.Errorf("said %d times that another member answers, want once", got)
 		}
 		serve("n1:8082", "n1")

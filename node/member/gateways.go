@@ -42,14 +42,14 @@ type heard struct {
 // ReportGateway implements ClusterService. A gateway speaks for itself alone.
 func (s *service) ReportGateway(ctx context.Context, req *ringmodv1.ReportGatewayRequest) (*ringmodv1.ReportGatewayResponse, error) {
 	r := req.GetReport()
-	if err := ring.CheckName("id of the gateway", r.GetId(), 1, ring.MaxIDLen); err != nil {
+	if err := ring.CheckName("gateway id", r.GetId(), 1, ring.MaxIDLen); err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
 	if caller, known := identity.Caller(ctx); known && caller.ID != r.GetId() {
-		return nil, status.Errorf(codes.PermissionDenied, "%s reports for gateway %s", caller, r.GetId())
+		return nil, status.Errorf(codes.PermissionDenied, "%s may not report for gateway %s", caller, r.GetId())
 	}
 	if !s.m.gateways.hear(r) {
-		return nil, status.Errorf(codes.ResourceExhausted, "%d gateways report to this member already", maxGateways)
+		return nil, status.Errorf(codes.ResourceExhausted, "too many gateways report to this member, the limit is %d", maxGateways)
 	}
 	return &ringmodv1.ReportGatewayResponse{}, nil
 }

@@ -75,13 +75,13 @@ func (t *table) judge(c claim, age time.Duration) error {
 		if in != nil {
 			where = in.gossip.String()
 		}
-		return fmt.Errorf("%w: %s at %s has run for %s: give this one another --node-id or stop that one",
+		return fmt.Errorf("%w: %s at %s has been running for %s: stop it, or use a different --node-id",
 			ErrDuplicate, t.id, where, c.age.Round(time.Second))
 	}
 	if in != nil && !in.rival.beaten {
 		in.rival.beaten = true
 		t.guard.Notify()
-		t.log.Error("another process uses this node id and has to stop",
+		t.log.Error("another process uses this node ID and must stop",
 			"member", t.id, "gossip", in.gossip.String())
 	}
 	return nil
@@ -105,7 +105,7 @@ func (t *table) rivals(ctx context.Context) map[uint64]memberlist.Node {
 			if time.Since(t.started) < time.Minute { // it may be what is left of the last life
 				level = slog.LevelInfo
 			}
-			t.log.Log(ctx, level, "another process with this node id seems alive", "member", t.id, "gossip", in.gossip.String())
+			t.log.Log(ctx, level, "another process with this node ID appears to be running", "member", t.id, "gossip", in.gossip.String())
 		}
 		in.rival.asked = time.Now()
 		due[bootNumber(in.boot)] = memberlist.Node{Name: name, Addr: net.IP(in.gossip.Addr().AsSlice()), Port: in.gossip.Port()}
@@ -172,11 +172,11 @@ func (m *Membership) guardOwn(ctx context.Context, list *memberlist.Memberlist) 
 func (m *Membership) rewrite(ctx context.Context) {
 	was := m.Entry().Epoch
 	if err := m.write(ctx, m.inherit); err != nil {
-		m.log.ErrorContext(ctx, "cannot write the own entry", "err", err)
+		m.log.ErrorContext(ctx, "failed to update the local member entry", "err", err)
 		return
 	}
 	own := m.Entry()
-	m.log.InfoContext(ctx, "wrote the own entry anew", "state", own.State.String(), "epoch", own.Epoch, "epoch_before", was)
+	m.log.InfoContext(ctx, "local member entry updated", "state", own.State.String(), "epoch", own.Epoch, "epoch_before", was)
 }
 
 // update gives memberlist the metadata of now. Waiting longer than a moment is of
@@ -185,6 +185,6 @@ func (m *Membership) update(ctx context.Context, list *memberlist.Memberlist, wa
 	m.updating.lock()
 	defer m.updating.unlock()
 	if err := list.UpdateNode(wait); err != nil && wait > time.Nanosecond {
-		m.log.WarnContext(ctx, "own entry may not have been heard", "err", err)
+		m.log.WarnContext(ctx, "failed to broadcast the local member entry", "err", err)
 	}
 }

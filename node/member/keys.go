@@ -49,7 +49,7 @@ func (k *keyring) refresh(ctx context.Context) {
 		}
 	case err.Error() != k.failed:
 		k.failed = err.Error()
-		k.log.ErrorContext(ctx, "cannot reload the gossip keys, keeping those before", "err", err)
+		k.log.ErrorContext(ctx, "failed to reload gossip keys, keeping the previous ones", "err", err)
 	}
 }
 
@@ -119,7 +119,7 @@ func parseKeys(text string) ([][]byte, error) {
 		keys = append(keys, key)
 	}
 	if len(keys) == 0 {
-		return nil, errors.New("no key in it: copy the file of another member; a new cluster gets one by 'ringmod certs DIR'")
+		return nil, errors.New("no key found: copy the file from another member, or run 'ringmod certs DIR' for a new cluster")
 	}
 	return keys, nil
 }
@@ -136,7 +136,7 @@ func parseKey(text string) ([]byte, error) {
 	}
 	what := "is not base64"
 	if notBase64 == nil {
-		what = fmt.Sprintf("has %d bytes in base64, not 16, 24 or 32", len(key))
+		what = fmt.Sprintf("decodes to %d bytes, not 16, 24 or 32", len(key))
 	}
-	return nil, fmt.Errorf("%s: a key was damaged or cut off; copy it from another member, since a new one would fit none of them", what)
+	return nil, fmt.Errorf("%s: the key is corrupt or truncated; copy it from another member, because a new key would not match theirs", what)
 }

@@ -47,9 +47,9 @@ func TestGossipKeysAreReadInEveryForm(t *testing.T) {
 func TestADamagedGossipKeyIsNotToBeReplacedByANewOne(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
-		"":                         "no key in it",
-		"# nothing":                "no key in it",
-		"\nQUJDREVGR0g=":           "line 2 has 8 bytes in base64, not 16, 24 or 32",
+		"":                         "no key found",
+		"# nothing":                "no key found",
+		"\nQUJDREVGR0g=":           "line 2 decodes to 8 bytes, not 16, 24 or 32",
 		"QUJDREVGR0hJSktMTU5P UFE": "line 1 is not base64",
 	} {
 		_, err := parseKeys(text)

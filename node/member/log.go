@@ -23,11 +23,11 @@ const (
 
 // hints are what memberlist's words mean to an operator. It has no error values for them.
 var hints = [...]struct{ words, hint string }{
-	{"with unacceptable label", "it is of another cluster"},
-	{"received invalid msgType", "that is no gossip port: --join takes the one of --gossip-addr, 8083 by default"},
-	{"encryption is configured but remote state is not encrypted", "the other end has no gossip key" + sameKey},
-	{"encryption is not configured", "the other end has a gossip key and this process has none" + sameKey},
-	{"no installed keys could decrypt", "the other end has another gossip key" + sameKey},
+	{"with unacceptable label", "the peer belongs to another cluster"},
+	{"received invalid msgType", "not a gossip port: --join needs the port of a member's --gossip-addr, 8083 by default"},
+	{"encryption is configured but remote state is not encrypted", "the peer has no gossip key" + sameKey},
+	{"encryption is not configured", "the peer has a gossip key and this process has none" + sameKey},
+	{"no installed keys could decrypt", "the peer has a different gossip key" + sameKey},
 	{"EOF", hungUp},
 	{"connection reset", hungUp},
 	{"broken pipe", hungUp},
@@ -35,7 +35,7 @@ var hints = [...]struct{ words, hint string }{
 
 const sameKey = ": all members need the same --gossip-key-file"
 
-const hungUp = "it hung up: --cluster or --gossip-key-file are not the same there"
+const hungUp = "the peer closed the connection: its --cluster or --gossip-key-file differs"
 
 func explain(text string) string {
 	for _, h := range hints {
@@ -57,7 +57,7 @@ func joinText(err error, addr string) string {
 	}
 	text := explain(strings.TrimPrefix(err.Error(), "failed to join "+addr+": "))
 	if strings.HasSuffix(text, "connection refused") {
-		text += ": no member gossips there; does it run, and is that its --gossip-addr?"
+		text += ": check that the member is running and that this is its --gossip-addr"
 	}
 	return text
 }
@@ -92,7 +92,7 @@ func (w *logWriter) Write(b []byte) (int, error) {
 		w.log.Log(ctx, level, "memberlist", "text", explain(text))
 	}
 	if dropped > 0 {
-		w.log.WarnContext(ctx, "memberlist said more than fits", "lines", dropped)
+		w.log.WarnContext(ctx, "memberlist log lines suppressed", "lines", dropped)
 	}
 	return len(b), nil
 }

@@ -1,30 +1,27 @@
-// Package member keeps a process in its cluster: it finds the other members,
-// says what this one is, and publishes the placement as immutable snapshots.
-// Nodes and gateways use it alike; docs/design/placement.md and lifecycle.md tell why.
+// Package member maintains cluster membership by gossip and publishes the placement as
+// immutable snapshots. Nodes and gateways both use it; see docs/design/placement.md and
+// docs/design/lifecycle.md.
 //
-// A member is in by its entry, which alone decides placement, and up by memberlist, which
-// tells which member to call. One that dies stays in for Config.OutAfter; then a member that
-// has watched it being down all that time, while at least half of the nodes of its region
-// were up, writes it down as Forgotten.
+// A member's entry alone determines placement; memberlist determines whether it is up. A dead
+// member keeps its entry for Config.OutAfter. It is then marked Forgotten by a member that saw
+// it down for that whole time while at least half of the region's nodes were up.
 //
-// The own entry travels in memberlist's metadata, the whole table (a ringmodv1.View) with
-// each push/pull. What [ring.Member.Check] refuses never enters, nor do more than 4096
-// entries, nor epochs that would use up all numbers at a stroke. Tombstones are kept for
-// 24 h, and for another 24 h what they stood for is not learnt again.
+// The local entry travels in memberlist's metadata, and the whole table (a ringmodv1.View) in
+// each push/pull. The table rejects entries that fail [ring.Member.Check], entries beyond 4096
+// and implausibly high epochs. Tombstones are kept for 24 h, and the entries that they replaced
+// are rejected for another 24 h.
 //
-// The name in gossip is "<node id>~<boot id>" with 16 hex digits drawn at each start:
-// memberlist refuses a name on a new address for a minute. Two processes with one node id
-// send each other a claim, the age of the process, and the younger one stops with
-// ErrDuplicate. Nothing else that a remote sends ends the process. Without a key file each
-// process that reaches the gossip address is believed; with one, each that holds a key.
+// The gossip name is "<node id>~<boot id>", with 16 random hex digits per start, because
+// memberlist rejects a known name at a new address for a minute. Two processes with the same
+// node ID exchange their ages, and the younger one stops with ErrDuplicate. No other remote
+// input stops the process. Without a key file, peers are not authenticated.
 //
-// memberlist never heals a split by itself. So each process, every 15 s, joins what
-// should be there and is not: seeds, whose names are resolved each time, and members that are
-// down and have not left. The members known last are saved, and are seeds after a restart.
+// memberlist does not heal network partitions, so about every 15 s each process rejoins its
+// seeds, resolving their names again, and the members that are down but have not left. The last
+// known members are saved and serve as seeds after a restart.
 //
-// [Register] offers the table over gRPC, and a [Follower] knows the cluster from there
-// alone: a gateway has it where it must not hold the gossip key, and gossips elsewhere, as
-// only members that gossip are probed and seen by all others.
+// [Register] serves the table over gRPC. A [Follower] reads it from there, for gateways that
+// must not have the gossip key. Only members that gossip are probed by the others.
 package member
 
 import (
@@ -291,7 +288,7 @@ func (m *Membership) Stats() Stats {
 // change. On an error the keys stay as they are.
 func (m *Membership) ReloadKeys() error {
 	if m.keys == nil {
-		return errors.New("gossip has no key file")
+		return errors.New("no gossip key file is configured")
 	}
 	return m.keys.reload()
 }
@@ -305,7 +302,7 @@ func (m *Membership) write(ctx context.Context, change func(*ring.Member)) error
 	change(&own)
 	m.keeper.reserve(ctx, own)
 	if err := m.writeOwn(own); err != nil {
-		return fmt.Errorf("writing the own entry: %w", err)
+		return fmt.Errorf("updating the local member entry: %w", err)
 	}
 	m.announce.Notify()
 	return nil

@@ -39,9 +39,9 @@ func tellMembers(o Observed, tell counts.Tell) {
 	for role := ring.Node; role <= ring.Gateway; role++ {
 		for state := ring.Joining; state <= ring.Forgotten; state++ {
 			g := group{state, role}
-			tell("ringmod_members", "Members in the table by state and role.", float64(all[g]), "state", "role", state.String(), role.String())
+			tell("ringmod_members", "Number of known members, by state and role.", float64(all[g]), "state", "role", state.String(), role.String())
 			if !state.IsTombstone() {
-				tell("ringmod_members_up", "Members that are in and reachable, by state and role.", float64(up[g]), "state", "role", state.String(), role.String())
+				tell("ringmod_members_up", "Number of reachable members, by state and role.", float64(up[g]), "state", "role", state.String(), role.String())
 			}
 		}
 	}
@@ -52,13 +52,13 @@ func tellMembers(o Observed, tell counts.Tell) {
 		}
 	}
 	s := o.Stats()
-	tell("ringmod_view", "Always 1; the digest is the same wherever placement is.", 1, "digest", fmt.Sprintf("%016x", o.View().Digest()))
-	tell("ringmod_view_moving_nodes", "Nodes that join or leave, as the placement in use has them.", moving)
-	tell("ringmod_view_replicas", "Copies that a region keeps, as most nodes were started with.", float64(o.View().Spec().Replicas))
-	tell("ringmod_view_changes_total", "Changes of the placement.", float64(s.ViewChanges))
-	tell("ringmod_view_errors_total", "Views that could not be built; the one before stayed in use.", float64(s.ViewErrors))
-	tell("ringmod_rejoins_total", "Attempts to join members that should be there and are not.", float64(s.Joins))
-	tell("ringmod_rejoin_failures_total", "Those attempts that failed.", float64(s.JoinFailures))
-	tell("ringmod_membership_refused_total", "Entries and tables from others that were refused.", float64(s.Refused))
-	tell("ringmod_gossip_health_score", "How late this process is at gossip: 0 is well.", float64(max(s.Health, 0)))
+	tell("ringmod_view", "Always 1; members with the same placement have the same digest label.", 1, "digest", fmt.Sprintf("%016x", o.View().Digest()))
+	tell("ringmod_view_moving_nodes", "Number of nodes that are joining or leaving in the current placement.", moving)
+	tell("ringmod_view_replicas", "Replication factor per region, as configured on most nodes.", float64(o.View().Spec().Replicas))
+	tell("ringmod_view_changes_total", "Placement changes.", float64(s.ViewChanges))
+	tell("ringmod_view_errors_total", "Failures to build a view, after which the previous view stayed in use.", float64(s.ViewErrors))
+	tell("ringmod_rejoins_total", "Attempts to join seeds and unreachable members.", float64(s.Joins))
+	tell("ringmod_rejoin_failures_total", "Failed attempts to join seeds and unreachable members.", float64(s.JoinFailures))
+	tell("ringmod_membership_refused_total", "Member entries and tables from other members that were rejected.", float64(s.Refused))
+	tell("ringmod_gossip_health_score", "Gossip health score of this process; 0 is healthy, and higher values mean missed probe deadlines.", float64(max(s.Health, 0)))
 }

@@ -112,10 +112,10 @@ func TestWrongMetadataIsRefused(t *testing.T) {
 		meta []byte
 		want string
 	}{
-		{"nothing", nil, "it speaks protocol 0 to 0"},
+		{"nothing", nil, "versions 0 to 0"},
 		{"garbage", []byte("garbage"), "reading metadata"},
 		{"as much garbage as fits", bytes.Repeat([]byte{0xff}, memberlist.MetaMaxSize), "reading metadata"},
-		{"a later version", encode(func(m *ringmodv1.Member) { m.ProtocolMin, m.ProtocolMax = 2, 3 }), "it speaks protocol 2 to 3, this process 1"},
+		{"a later version", encode(func(m *ringmodv1.Member) { m.ProtocolMin, m.ProtocolMax = 2, 3 }), "versions 2 to 3, but this process uses 1"},
 		{"another name", encode(func(m *ringmodv1.Member) { m.Id = "n1" }), "metadata belongs to n1"},
 		{"no region", encode(func(m *ringmodv1.Member) { m.Region = "" }), "region"},
 	} {
@@ -180,8 +180,8 @@ func TestSeedsAreResolvedEachTime(t *testing.T) {
 		cfg.Seeds, cfg.Resolver = []string{"seeds:8083"}, dns
 		p := w.start(cfg, at(1))
 		time.Sleep(5 * time.Minute)
-		if got := p.logs.count("seed cannot be resolved"); got != 1 {
-			t.Errorf("said %d times that a seed cannot be resolved, want once", got)
+		if got := p.logs.count("failed to resolve seed"); got != 1 {
+			t.Errorf("said %d times that a failed to resolve seed, want once", got)
 		}
 		dns.set(nil, at(1).Addr()) // itself
 		time.Sleep(5 * time.Minute)
@@ -290,7 +290,7 @@ func TestOtherSpecOwnsNothing(t *testing.T) {
 		if all[0].owns("n3") || other.owns("n1") {
 			t.Error("a member of another spec is an owner")
 		}
-		if all[0].logs.count("other placement settings") != 1 {
+		if all[0].logs.count("different placement settings") != 1 {
 			t.Error("it was not logged once")
 		}
 	})

@@ -97,7 +97,7 @@ func (r *rejoiner) complain(ctx context.Context, addr netip.AddrPort, a attempt,
 	if a.failures == seedPatience && slices.Contains(r.named, addr) {
 		level = slog.LevelWarn
 	}
-	r.table.log.Log(ctx, level, "cannot join, retrying", "gossip", addr.String(), "err", joinText(err, addr.String()))
+	r.table.log.Log(ctx, level, "failed to join, retrying", "gossip", addr.String(), "err", joinText(err, addr.String()))
 }
 
 // wanted returns the addresses that should be alive and are not, each once.

@@ -44,7 +44,7 @@ func TestNodesAgreeOnReplicas(t *testing.T) {
 			all[i] = w.start(cfg, at(20+i))
 			check(cfg.Entry.ID+" has 3", want)
 		}
-		if gateway.logs.count("owns nothing") > 0 {
+		if gateway.logs.count("owns no partitions") > 0 {
 			t.Error("a node is said to own nothing")
 		}
 	})

@@ -154,12 +154,12 @@ func (k *roster) replace(ctx context.Context) {
 	old := k.View()
 	if err := k.build(ctx); err != nil {
 		k.failures.Add(1)
-		k.log.ErrorContext(ctx, "cannot build a view, keeping the one before", "err", err)
+		k.log.ErrorContext(ctx, "failed to build view, keeping the previous one", "err", err)
 		return
 	}
 	if v := k.View(); v.Digest() != old.Digest() {
 		k.changes.Add(1)
-		k.log.InfoContext(ctx, "placement has changed", "members", len(v.Members()), "replicas", v.Spec().Replicas, "epoch", v.Seq(),
+		k.log.InfoContext(ctx, "placement changed", "members", len(v.Members()), "replicas", v.Spec().Replicas, "epoch", v.Seq(),
 			"digest", fmt.Sprintf("%016x", v.Digest()), "added", missing(v, old), "removed", missing(old, v))
 	}
 	k.changed.Notify()

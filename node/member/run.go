@@ -90,10 +90,10 @@ func (m *Membership) goDown(list *memberlist.Memberlist) {
 	defer m.leaving.unlock()
 	m.down = true
 	if err := list.Leave(goodbyeTime); err != nil {
-		m.log.Debug("goodbye may not have been heard", "err", err)
+		m.log.Debug("failed to announce shutdown", "err", err)
 	}
 	if err := list.Shutdown(); err != nil {
-		m.log.Warn("cannot shut gossip down", "err", err)
+		m.log.Warn("failed to shut down gossip", "err", err)
 	}
 }
 
@@ -109,7 +109,7 @@ func (m *Membership) Leave(ctx context.Context) error {
 		return nil
 	}
 	if err := m.tellLeft(ctx, list); err != nil {
-		return fmt.Errorf("leaving, which no other member may have heard: %w", err)
+		return fmt.Errorf("announcing departure to other members: %w", err)
 	}
 	return work.Sleep(ctx, leavePause)
 }

@@ -63,9 +63,9 @@ func (s *seeds) resolve(ctx context.Context) (all []netip.AddrPort) {
 		switch {
 		case text == each.err:
 		case err != nil:
-			s.log.WarnContext(ctx, "seed cannot be resolved, retrying", "seed", each.host, "err", err)
+			s.log.WarnContext(ctx, "failed to resolve seed, retrying", "seed", each.host, "err", err)
 		default:
-			s.log.InfoContext(ctx, "seed can be resolved again", "seed", each.host)
+			s.log.InfoContext(ctx, "seed resolves again", "seed", each.host)
 		}
 		each.err = text
 		for _, a := range addrs {

@@ -52,7 +52,7 @@ func (s *service) GetView(_ context.Context, req *ringmodv1.GetViewRequest) (*ri
 func (s *service) WatchView(req *ringmodv1.WatchViewRequest, stream grpc.ServerStreamingServer[ringmodv1.WatchViewResponse]) error {
 	defer s.watchers.Add(-1)
 	if s.watchers.Add(1) > maxWatchers {
-		return status.Errorf(codes.ResourceExhausted, "%d watch this member already", maxWatchers)
+		return status.Errorf(codes.ResourceExhausted, "too many watchers on this member, the limit is %d", maxWatchers)
 	}
 	defer s.m.watchers.add(req.GetCaller())()
 	tick := time.NewTicker(signOfLife)
@@ -75,7 +75,7 @@ func (s *service) WatchView(req *ringmodv1.WatchViewRequest, stream grpc.ServerS
 		case <-stream.Context().Done():
 			return status.FromContextError(stream.Context().Err()).Err()
 		case <-s.m.stopped.Opened():
-			return status.Error(codes.Unavailable, "this member stops")
+			return status.Error(codes.Unavailable, "the member is stopping")
 		case <-changed:
 		case <-purged:
 		case <-ordered:

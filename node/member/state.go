@@ -81,7 +81,7 @@ func (k *keeper) load(ctx context.Context) (s Saved) {
 	if k.state != nil {
 		var err error
 		if s, err = k.state.Load(); err != nil {
-			k.log.WarnContext(ctx, "cannot read the state of membership, starting without", "err", err)
+			k.log.WarnContext(ctx, "failed to read membership state, starting without it", "err", err)
 			s = Saved{}
 		}
 	}
@@ -132,7 +132,7 @@ func (k *keeper) update(ctx context.Context, change func(*Saved) bool) {
 		return
 	}
 	if err := k.state.Save(next); err != nil {
-		k.log.ErrorContext(ctx, "cannot save the state of membership", "err", err)
+		k.log.ErrorContext(ctx, "failed to save membership state", "err", err)
 		return
 	}
 	k.saved.Store(&next)

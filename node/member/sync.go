@@ -143,7 +143,7 @@ func (s *Syncer) fetch(ctx context.Context, id string) {
 		resp, err = ringmodv1.NewClusterServiceClient(conn).GetView(ctx, &ringmodv1.GetViewRequest{ViewDigest: own.Digest(), ViewSeq: own.Seq()})
 	}
 	if err != nil || resp.GetView() == nil {
-		s.log.DebugContext(ctx, "fetched no view", "member", id, "err", err)
+		s.log.DebugContext(ctx, "no view fetched from member", "member", id, "err", err)
 		return
 	}
 	if err := s.table.Merge(resp.GetView()); err != nil {

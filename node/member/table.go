@@ -22,7 +22,7 @@ const (
 	tombstoneAge = 24 * time.Hour
 )
 
-var errFull = fmt.Errorf("the table holds %d entries already", maxEntries)
+var errFull = fmt.Errorf("the member table is full (%d entries)", maxEntries)
 
 // table is the roster of a process that gossips. It is changed from within memberlist's
 // callbacks, so no method may call memberlist.
@@ -79,7 +79,7 @@ func (t *table) put(m ring.Member) error {
 	case !known && t.members.Len() >= maxEntries:
 		return errFull
 	case !t.plausible(m.Epoch):
-		return fmt.Errorf("member %q: epoch %d is far above all others", m.ID, m.Epoch)
+		return fmt.Errorf("member %q: epoch %d is implausibly high", m.ID, m.Epoch)
 	case m.Epoch <= t.dropped[m.ID].epoch:
 		return nil
 	}
@@ -93,7 +93,7 @@ func (t *table) put(m ring.Member) error {
 	}
 	t.entries.Notify()
 	if m.Role == ring.Node && !m.State.IsTombstone() && !t.spec.Places(m) && (!known || old.Spec != m.Spec) {
-		t.log.Warn("member has other placement settings and owns nothing", "member", m.ID)
+		t.log.Warn("member has different placement settings and owns no partitions", "member", m.ID)
 	}
 	r := t.records[m.ID]
 	if r == nil {
@@ -179,7 +179,7 @@ func (t *table) leave(name string) {
 func (t *table) merge(cluster string, v *ringmodv1.View) error {
 	if v.GetCluster() != cluster {
 		t.refused.Add(1)
-		return fmt.Errorf("table of cluster %q, this is %q", v.GetCluster(), cluster)
+		return fmt.Errorf("the member table belongs to cluster %q, not %q", v.GetCluster(), cluster)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -189,7 +189,7 @@ func (t *table) merge(cluster string, v *ringmodv1.View) error {
 			err = t.put(m)
 		}
 		if err != nil {
-			t.refuse("entry of a table was refused", err)
+			t.refuse("rejected entry in member table", err)
 		}
 	}
 	if t.plausible(v.GetViewSeq()) {
@@ -326,7 +326,7 @@ func (t *table) sweep(ctx context.Context, dt, outAfter time.Duration) {
 			r.absent = 0
 		default:
 			if r.absent += dt; r.absent >= outAfter {
-				_ = t.forget(ctx, e, "member was down for too long and is forgotten") // or at the next sweep
+				_ = t.forget(ctx, e, "member forgotten after being down too long") // or at the next sweep
 			}
 		}
 	}
@@ -358,7 +358,7 @@ func (t *table) forgetByOrder(ctx context.Context, id string, force bool) error 
 	case t.records[id].Up && !force:
 		return ErrUp
 	}
-	return t.forget(ctx, e, "member is forgotten by order")
+	return t.forget(ctx, e, "member forgotten by operator")
 }
 
 // drop ends a tombstone. Its epoch stays known for as long again, or else others

@@ -117,7 +117,7 @@ func TestWrongTablesAreRefused(t *testing.T) {
 				t.Errorf("refused %d, want 2", got)
 			}
 			if err := a.writeOwn(a.Entry()); err != nil || a.Entry().Epoch != 10 {
-				t.Errorf("writing the own entry: %v, epoch %d, want 10", err, a.Entry().Epoch)
+				t.Errorf("updating the local member entry: %v, epoch %d, want 10", err, a.Entry().Epoch)
 			}
 		})
 	}
@@ -166,11 +166,11 @@ func TestConfigIsChecked(t *testing.T) {
 		{"no spec", func(c *Config) { c.Spec = ring.Spec{} }, "algorithm"},
 		{"long id", func(c *Config) { c.Entry.ID = strings.Repeat("i", 65) }, "65 bytes"},
 		{"separator", func(c *Config) { c.Entry.ID = "a~b" }, "a~b"},
-		{"starts left", func(c *Config) { c.Entry.State = ring.Left }, "no member starts as left"},
+		{"starts left", func(c *Config) { c.Entry.State = ring.Left }, "state left"},
 		{"seed without port", func(c *Config) { c.Seeds = []string{"example.com"} }, "not host:port"},
 		{"seed with port 0", func(c *Config) { c.Seeds = []string{"example.com:0"} }, "not host:port"},
 		{"no key file", func(c *Config) { c.KeyFile = "/nowhere/keys" }, "--gossip-key-file"},
-		{"advertises nothing", func(c *Config) { c.Advertise = netip.IPv4Unspecified() }, "advertise address"},
+		{"advertises nothing", func(c *Config) { c.Advertise = netip.IPv4Unspecified() }, "--advertise-addr"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()

@@ -79,7 +79,7 @@ func (m meta) encode() *ringmodv1.NodeMeta {
 func decodeMeta(name string, b []byte) (meta, error) {
 	var none meta
 	if len(b) > memberlist.MetaMaxSize {
-		return none, fmt.Errorf("metadata of %d bytes, at most %d", len(b), memberlist.MetaMaxSize)
+		return none, fmt.Errorf("metadata is %d bytes, the limit is %d", len(b), memberlist.MetaMaxSize)
 	}
 	var p ringmodv1.NodeMeta
 	if err := proto.Unmarshal(b, &p); err != nil {
@@ -87,7 +87,7 @@ func decodeMeta(name string, b []byte) (meta, error) {
 	}
 	least, most := p.GetMember().GetProtocolMin(), p.GetMember().GetProtocolMax()
 	if least > protocol || most < protocol {
-		return none, fmt.Errorf("it speaks protocol %d to %d, this process %d", least, most, protocol)
+		return none, fmt.Errorf("the member supports protocol versions %d to %d, but this process uses %d", least, most, protocol)
 	}
 	e, err := decodeMember(p.GetMember())
 	if err != nil {
@@ -138,11 +138,11 @@ func decodeSpec(p *ringmodv1.RingSpec) (ring.Spec, error) {
 
 func decodeView(b []byte) (*ringmodv1.View, error) {
 	if len(b) > maxStateSize {
-		return nil, fmt.Errorf("table of %d bytes, at most %d", len(b), maxStateSize)
+		return nil, fmt.Errorf("member table is %d bytes, the limit is %d", len(b), maxStateSize)
 	}
 	var v ringmodv1.View
 	if err := proto.Unmarshal(b, &v); err != nil {
-		return nil, fmt.Errorf("reading a table: %w", err)
+		return nil, fmt.Errorf("decoding member table: %w", err)
 	}
 	return &v, nil
 }

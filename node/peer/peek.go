@@ -63,7 +63,7 @@ func (p *Peers) peek(ctx context.Context, t target.Target, wanted func(*cache.Ob
 		return p.peek(ctx, t, wanted) // others have gone on meanwhile, and may have it by now
 	}
 	if best == nil {
-		return nil, &cache.Error{Reason: cache.NotCached, Text: "no other node of the region has " + t.Describe()}
+		return nil, &cache.Error{Reason: cache.NotCached, Text: "no other node in the region has " + t.Describe()}
 	}
 	best.obj.Body = body{best.obj.Body, best.cancel}
 	return best.obj, nil

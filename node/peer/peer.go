@@ -1,27 +1,16 @@
-// Package peer chooses, for the fills of one node, which of the other nodes to
-// ask: by the tables of package ring, and without those that are known to be
-// away. It implements route.Peers and the ways to a checksum database that lead
-// through other members.
+// Package peer selects the nodes that a node contacts on a cache miss. It implements route.Peers
+// and the routes to checksum databases through other members, and skips nodes that are down.
 //
-// # Which
+// A search for a copy concurrently queries the partition's ranks in the region, including spare
+// ones, in the current and next tables, and its replicas of the last 30 min. A process younger
+// than that queries up to 16 nodes of its region. For 30 min after a region becomes reachable
+// again, its coordinators are queried too, because it may have fetched the object in the
+// meantime. A node with a read-only disk queries the coordinators of all regions. A search never
+// waits for a fill and never queries a node twice.
 //
-// The copies of a region are looked for at all of its ranks of the partition, spare
-// ones included, in the table of now and in the one that is coming, and at those that
-// were replicas in the last 30 min, all at once. A process that is younger than that does
-// not know them and looks at up to 16 of its region, whatever they are.
-// A region that was out of reach may have filled by itself meanwhile: for 30 min
-// after it is back its coordinators are looked at as well, which costs a round trip
-// between regions and saves upstream the second request. A node whose disk takes nothing
-// looks at those of all regions: what it has got for its own lies there at best.
-//
-// The coordinators of an object are, for each region that may be its home, home
-// first, the two lowest ranks that are ACTIVE and usable, four nodes in all; those
-// whose disk takes nothing come after the others of their region. Which
-// of them is the one, two nodes may see differently for a while: a fill more is
-// the worst that comes of it.
-//
-// It never waits for a fill when it looks for copies, and never asks a node
-// twice for one call.
+// The coordinators of an object are the two lowest active and usable ranks of each possible home
+// region, home first, up to four nodes. Read-only nodes come last within their region. Nodes may
+// briefly disagree on the coordinator, which at worst causes an extra fill.
 package peer
 
 import (
@@ -46,7 +35,7 @@ const (
 	farPeekLimit    = 2 * time.Second        // the same in another region
 	asleep          = time.Second            // by which a look takes longer only in a process that was stopped
 	watchEvery      = time.Second            // for regions that are out of reach
-	warmTime        = 30 * time.Minute       // for which they may hold what others do not (cluster.md 4.5)
+	warmTime        = 30 * time.Minute       // for which they may hold what others do not
 	perRegion       = 2                      // coordinators of a region that are tried
 	maxCoordinators = 4
 	maxYoung        = 16 // nodes that are peeked at by a process that does not know the replicas of before

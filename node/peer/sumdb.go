@@ -50,7 +50,7 @@ func (l lookups) Fetch(ctx context.Context, t target.Target) ([]byte, error) {
 	if err == nil || missing(err) {
 		return data, err
 	}
-	return nil, &cache.Error{Reason: cache.NotCached, Text: "no other node could answer for " + t.Describe()}
+	return nil, &cache.Error{Reason: cache.NotCached, Text: "no other node could serve " + t.Describe()}
 }
 
 // Copies returns a way to checksum databases that looks for lookups and tiles at

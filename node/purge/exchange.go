@@ -33,7 +33,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 		select {
 		case <-k.ready.Opened():
 		default:
-			k.log.WarnContext(ctx, "no other node could be asked what was purged meanwhile, serving what is here", "duration_ms", patience.Milliseconds())
+			k.log.WarnContext(ctx, "failed to sync purges with any node, serving anyway", "duration_ms", patience.Milliseconds())
 			k.ready.Open()
 		}
 	})
@@ -111,7 +111,7 @@ func (k *Keeper) exchange(ctx context.Context, id string) error {
 		},
 	})
 	if err != nil {
-		k.log.DebugContext(ctx, "exchange of purges failed", "peer", id, "err", err)
+		k.log.DebugContext(ctx, "failed to sync purges", "peer", id, "err", err)
 		return err
 	}
 	news, err := k.learn(ctx, theirs.known)

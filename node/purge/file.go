@@ -66,7 +66,7 @@ func EncodeState(s State) ([]byte, error) {
 	return b, nil
 }
 
-var errFormat = errors.New("not a file of tombstones, or of a newer version of ringmod")
+var errFormat = errors.New("not a tombstone file, or written by a newer version of ringmod")
 
 // DecodeState reads a file and returns how many lines are damaged and so left out. The error
 // says that it is no such file.
@@ -91,7 +91,7 @@ func DecodeState(b []byte) (s State, damaged int, err error) {
 	return s, damaged, nil
 }
 
-var errDamaged = errors.New("a damaged line")
+var errDamaged = errors.New("corrupt line")
 
 func parseRecord(line []byte) (r record, err error) {
 	sum, text, ok := bytes.Cut(bytes.TrimSuffix(line, []byte("\n")), []byte(" "))
@@ -130,17 +130,17 @@ func (f File) Load(log *slog.Logger) (State, error) {
 		return State{}, nil
 	}
 	if err != nil {
-		return State{}, fmt.Errorf("reading what has been purged: %w", err)
+		return State{}, fmt.Errorf("reading purges: %w", err)
 	}
 	s, damaged, err := DecodeState(b)
 	if err != nil {
-		return State{}, fmt.Errorf("reading what has been purged from %s: %w; remove the file to begin without", string(f), err)
+		return State{}, fmt.Errorf("reading purges from %s: %w; remove the file to start without them", string(f), err)
 	}
 	if damaged > 0 {
 		aside := string(f) + ".damaged"
-		log.Error("lines are damaged of the file of what has been purged: purges that no other node knows are lost", "path", string(f), "aside", aside, "lines", damaged)
+		log.Error("tombstone file has corrupt lines; their purges are lost unless another node has them", "path", string(f), "aside", aside, "lines", damaged)
 		if err := store.ReplaceFile(aside, b); err != nil {
-			log.Error("damaged file not kept", "path", aside, "err", err)
+			log.Error("failed to keep a copy of the corrupt file", "path", aside, "err", err)
 		}
 	}
 	// Times from the future come from a clock that was set back.

@@ -53,7 +53,7 @@ func (f *Follower) Run(ctx context.Context) error {
 		changed := f.Changed()
 		if id := f.choose(); id != "" {
 			err := f.follow(ctx, id)
-			f.Logger.DebugContext(ctx, "node no longer followed", "peer", id, "err", err)
+			f.Logger.DebugContext(ctx, "stopped following node", "peer", id, "err", err)
 			changed = nil // there may be many at once
 		}
 		select {
@@ -98,7 +98,7 @@ func (f *Follower) Take(ctx context.Context, told []*ringmodv1.Tombstone) {
 	f.Set.expire()
 	news, err := f.Set.learn(f.Told, decodeAll(ctx, f.Logger, told))
 	if err != nil {
-		f.Logger.ErrorContext(ctx, "purges left out", "err", err)
+		f.Logger.ErrorContext(ctx, "failed to apply some purges", "err", err)
 	}
 	f.heard.Store(true)
 	tellPurged(f.Told, news)

@@ -237,11 +237,11 @@ func (k *Keeper) save(ctx context.Context) error {
 	state.Heard = heard
 	err := k.cfg.File.Save(state)
 	if err != nil {
-		k.log.ErrorContext(ctx, "purges not saved, retrying", "path", string(k.cfg.File), "err", err)
+		k.log.ErrorContext(ctx, "failed to save purges, retrying", "path", string(k.cfg.File), "err", err)
 		k.mu.Lock()
 		defer k.mu.Unlock()
 		k.unsaved = true
-		return fmt.Errorf("writing what has been purged: %w", err)
+		return fmt.Errorf("saving purges: %w", err)
 	}
 	return nil
 }
@@ -251,7 +251,7 @@ func (k *Keeper) removeAll(ctx context.Context, ended bool) (err error) {
 	lists := map[string]bool{}
 	for _, t := range k.undone(ended) {
 		if bad := k.remove(ctx, t); bad != nil {
-			k.log.ErrorContext(ctx, "purged objects not removed, retrying", "key", t.Name.Name, "err", bad)
+			k.log.ErrorContext(ctx, "failed to remove purged objects, retrying", "key", t.Name.Name, "err", bad)
 			err = errors.Join(err, bad)
 			continue
 		}
@@ -266,7 +266,7 @@ func (k *Keeper) removeAll(ctx context.Context, ended bool) (err error) {
 	}
 	for name := range lists {
 		if bad := k.shorten(name); bad != nil {
-			k.log.WarnContext(ctx, "list on the disk still names a purged version", "key", name, "err", bad)
+			k.log.WarnContext(ctx, "failed to remove a purged version from a cached list", "key", name, "err", bad)
 		}
 	}
 	return err
@@ -334,7 +334,7 @@ func decodeAll(ctx context.Context, log *slog.Logger, page []*ringmodv1.Tombston
 	for _, p := range page {
 		t, err := Decode(p)
 		if err != nil {
-			log.WarnContext(ctx, "purge of another node left out", "err", err)
+			log.WarnContext(ctx, "ignoring invalid purge from another node", "err", err)
 			continue
 		}
 		all = append(all, t)

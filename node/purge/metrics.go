@@ -11,9 +11,9 @@ type metrics struct{ objects, bytes prometheus.Counter }
 
 func newMetrics(reg prometheus.Registerer, set *Set) *metrics {
 	to := counts.To(reg)
-	to.Gauge("ringmod_tombstones", "Purges that are remembered, lifted ones included.", func() float64 { return float64(set.Len()) })
+	to.Gauge("ringmod_tombstones", "Number of purge records, including lifted ones.", func() float64 { return float64(set.Len()) })
 	return &metrics{
-		objects: to.Counter("ringmod_purged_objects_total", "Objects removed because they were purged."),
-		bytes:   to.Counter("ringmod_purged_bytes_total", "Bytes of the objects removed because they were purged."),
+		objects: to.Counter("ringmod_purged_objects_total", "Objects removed by purges."),
+		bytes:   to.Counter("ringmod_purged_bytes_total", "Bytes removed by purges."),
 	}
 }

@@ -1,22 +1,19 @@
-// Package purge keeps removed what an operator has removed: a takedown, a secret that
-// was published, a private module that has leaked. docs/design/purge.md tells how and why.
+// Package purge removes modules from all nodes and keeps them from being served again. See
+// docs/design/purge.md.
 //
-// A purge is a Tombstone: a target, or the beginning of targets, with an epoch, which is
-// a Lamport number. Of two for one name the higher epoch wins; at the same epoch a purge
-// wins over one that was lifted, then the greater text. So a Set is merged in any order,
-// any number of times, with the same end. Several may name an object; all must be lifted. The
-// records of checksum databases are proof and never purged.
+// A purge is a Tombstone: a target or target prefix with an epoch, which is a Lamport timestamp.
+// For the same name, the higher epoch wins, then a purge over a lift, then the greater text, so
+// merging a Set is commutative and idempotent. An object stays purged until all tombstones that
+// cover it are lifted. Checksum database records are never purged.
 //
-// A tombstone is in force for 30 days and kept for ever, so that a node that was away for
-// longer still removes the copies that it has from before. The oldest that have ended make
-// room for new ones. Nodes tell each other ages, not times, and each keeps the age by which it
-// has learnt of a purge.
+// A tombstone is in force for 30 days. It is kept afterwards, so that a node that was down for
+// longer still removes its old copies; the oldest expired tombstones are evicted when the set is
+// full. Nodes exchange ages rather than times.
 //
-// A purge is sent to all nodes that are in, each of which confirms it when it is saved and what
-// it names is gone. Each node also asks every other one for what it does not know, when that
-// one comes up and once a minute. A node that starts does so before it serves, but waits for
-// 5 s at most: its copies may be all that can be reached. One that never had company does not
-// wait.
+// A purge is sent to all nodes, and each confirms it after saving it and deleting the objects.
+// Each node also syncs with every other node when that node comes up, and once a minute. A
+// starting node syncs before it serves, but waits at most 5 s, because its copies may be the only
+// reachable ones. A node that has never had peers does not wait.
 package purge
 
 import (
@@ -67,10 +64,10 @@ type Tombstone struct {
 }
 
 var (
-	errSumdb  = errors.New("the records of a checksum database are not purged")
-	errPrefix = errors.New("a prefix must have a slash, and nothing that a target cannot have")
-	errEpoch  = errors.New("its epoch is out of bounds")
-	errQuery  = errors.New("only a canonical version can be purged, such as v1.2.3; a branch or tag stands for one, see 'ringmod explain'")
+	errSumdb  = errors.New("checksum database records cannot be purged")
+	errPrefix = errors.New("a prefix must contain a slash and only characters that are valid in a target")
+	errEpoch  = errors.New("epoch is out of range")
+	errQuery  = errors.New("only a canonical version can be purged, such as v1.2.3; use 'ringmod explain' to resolve a branch or tag")
 )
 
 // Check returns what is wrong with a name, in words for the operator.

@@ -39,7 +39,7 @@ const (
 // Tombstones implements that method of PeerService.
 func (k *Keeper) Tombstones(req *ringmodv1.TombstonesRequest, stream grpc.ServerStreamingServer[ringmodv1.TombstonesResponse]) (err error) {
 	ctx := stream.Context()
-	defer work.Recover(ctx, k.log, "answering Tombstones", &err)
+	defer work.Recover(ctx, k.log, "serving Tombstones", &err)
 	if n := len(req.GetTombstones()); n > maxPage {
 		return status.Errorf(codes.InvalidArgument, "%d tombstones, want at most %d", n, maxPage)
 	}
@@ -53,7 +53,7 @@ func (k *Keeper) Tombstones(req *ringmodv1.TombstonesRequest, stream grpc.Server
 	if len(told) > 0 {
 		t := k.take(context.WithoutCancel(ctx), told)
 		if t.err != nil {
-			return status.Error(codes.Internal, "not all of the purge is done here yet; it goes on")
+			return status.Error(codes.Internal, "the purge is incomplete on this node and continues in the background")
 		}
 		resp.Held = t.held
 	}
@@ -109,7 +109,7 @@ func (k *Keeper) count(ctx context.Context, of Counter, names []Name) *ringmodv1
 	for _, n := range names {
 		versions, more, err := of(ctx, n.Name, n.Prefix)
 		if err != nil {
-			k.log.WarnContext(ctx, "purged versions not counted", "key", n.Name, "err", err)
+			k.log.WarnContext(ctx, "failed to count purged versions", "key", n.Name, "err", err)
 			return nil
 		}
 		all = union(all, &ringmodv1.HeldVersions{Versions: versions, More: more})
@@ -253,10 +253,10 @@ func (k *Keeper) check(names []Name, lift bool) error {
 	}
 	for _, n := range names {
 		if t, purged := k.cfg.Set.Find(n.Name); purged {
-			return &cache.Error{Reason: cache.Malformed, Text: fmt.Sprintf("that is purged with all that begins with %q: lift that", t.Name.Name)}
+			return &cache.Error{Reason: cache.Malformed, Text: fmt.Sprintf("covered by the purge of prefix %q: lift that purge instead", t.Name.Name)}
 		}
 	}
-	return &cache.Error{Reason: cache.Malformed, Text: "that is not purged, so nothing was lifted; 'ringmod purge --list' tells what is"}
+	return &cache.Error{Reason: cache.Malformed, Text: "not purged, so nothing was lifted; run 'ringmod purge --list' to see the purges"}
 }
 
 // broadcast applies tombstones on all nodes and returns their outcomes. before has the outcomes of

@@ -19,7 +19,7 @@ import (
 )
 
 // ErrFull is returned when MaxTombstones are in force.
-var ErrFull = errors.New("too many purges are known; each is kept for 30 days: purge what names have in common")
+var ErrFull = errors.New("too many purges; each is kept for 30 days: purge a common prefix instead")
 
 // Set is what has been purged. Its methods may be called concurrently; those that look
 // something up take no lock.

@@ -1,46 +1,38 @@
-// Package conns keeps the connections of a process to the nodes of its cluster,
-// and knows how each of them does.
+// Package conns manages a process's gRPC connections to nodes and tracks their health.
 //
-// A member is dialled when it is first asked for something, and a second time when that
-// connection is busy, so that one stream's loss does not stall all. Small objects of nodes in
-// the own region are asked for over a wire.Lane, and by a call when that does not answer. A
-// member's address, boot id, role and region make one life of it; when any of them changes, it
-// is dialled anew and all that was known of it is forgotten. Connections of a life that has
-// ended are closed once the last call on them has.
+// A member is dialed on first use, and a second time when that connection is busy, so that packet
+// loss on one stream does not stall all others. Small objects in the same region are requested
+// over a wire.Lane, with a regular call as the fallback. When a member's address, boot ID, role
+// or region changes, it is dialed again and its state is reset. The old connections close after
+// their last call.
 //
-// # Breakers
+// # Circuit breakers
 //
 // Each Get has one outcome, at the end of its body:
 //
-//   - A success: the object, or any *cache.Error: the node is there and says what
-//     is the matter. So is a body that the caller closes before its end.
-//   - A failure: a *wire.PeerError.
-//   - A flaw: a *wire.PeerError with DataLoss, a bad copy or an answer that breaks
-//     the rules. The node is there, but what it sends is no good: half a failure.
-//   - Nothing: overload (ResourceExhausted, wire.ErrCrowded), for busy is not dead,
-//     and the end of the caller's context.
+//   - Success: the object, any *cache.Error, or a body that the caller closes early.
+//   - Failure: a *wire.PeerError.
+//   - Flaw: a *wire.PeerError with DataLoss, for a corrupt copy or an invalid response.
+//   - None: overload (ResourceExhausted, wire.ErrCrowded) or a canceled context.
 //
-// The breaker of a peer opens after 5 failures in a row, flaws not counted, or
-// when 10 of the last 20 outcomes were failures or flaws. Run then asks for the
-// peer's health, after 1 s and then at growing distances of up to 10 s. An answer puts the
-// breaker on trial: the peer is usable, a success closes the breaker and the first failure
-// opens it again. What began before the breaker changed has no say any more.
+// A breaker opens after 5 consecutive failures, not counting flaws, or when 10 of the last 20
+// outcomes were failures or flaws. Run then sends health checks, the first within 1 s, backing
+// off to 10 s. A response makes the breaker half-open: the peer is usable, a success closes the
+// breaker and a failure opens it again. Calls that began before a state change are ignored.
 //
-// A call that its caller gave up before the peer had answered, as hedging does, is not held
-// against it; nor is a first message that did not come within a limit of less than 1 s, or of
-// less than wire.Silence where there was no connection yet. But Run asks for the peer's health
-// within a second, and silence opens the breaker.
+// A call that is canceled before the peer responds, as in hedging, is not a failure. Neither is
+// a first-message timeout below 1 s, or below wire.Silence without an established connection.
+// In these cases Run sends a health check within a second, and a timeout opens the breaker.
 //
-// # Peers that stop
+// # Frozen peers
 //
-// A peer that is stopped keeps its connections, and says nothing. Where anything is awaited and
-// nothing comes at all for 0.1 s, on none of them, the peer is asked for its health. If nothing has
-// come 0.3 s and four round trips later, the breaker opens, and all calls of Get that wait for the
-// peer end in wire.ErrSilent, so that their callers ask others. Calls that begin after that have
-// the time that their callers give them. As soon as the peer goes on it answers, and is on trial.
+// A frozen peer keeps its connections open but sends nothing. If a response is pending and no
+// data arrives on any connection for 0.1 s, the peer gets a health check. After another 0.3 s
+// plus four round trips without data, the breaker opens and all pending Get calls fail with
+// wire.ErrSilent, so that callers fail over. Later calls use their own timeouts. The breaker
+// becomes half-open as soon as the peer responds.
 //
-// An open breaker refuses nothing: it is advice, see Usable. A Set never retries, and never
-// asks another peer.
+// An open breaker is advisory and rejects no calls; see Usable. A Set never retries or fails over.
 package conns
 
 import (
@@ -67,7 +59,7 @@ import (
 
 // ErrUnknown is returned for a member that cannot be asked: it is not in, has no
 // address, or is this process itself. It is wrapped in a *wire.PeerError.
-var ErrUnknown = errors.New("not a member that can be asked")
+var ErrUnknown = errors.New("unknown member, or member without a gRPC address")
 
 // ErrClosed is returned once Run has ended. It is wrapped in a *wire.PeerError.
 var ErrClosed = errors.New("connections are closed")

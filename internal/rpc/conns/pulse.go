@@ -25,7 +25,7 @@ const (
 )
 
 // errStopped is why the calls to a peer end that has stopped.
-var errStopped = errors.New("it has stopped: nothing comes from it, not even its health")
+var errStopped = errors.New("the peer is unresponsive, even to health checks")
 
 // pulse notices within some 0.4 s that a peer has stopped, whatever is awaited of it. A disk that
 // hangs, an upstream or a build beside it is no such thing: its health comes all the same.

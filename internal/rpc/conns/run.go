@@ -161,7 +161,7 @@ func (p *peer) healthy(ctx context.Context, limit time.Duration) error {
 		r, err = &health.HealthCheckResponse{Status: health.HealthCheckResponse_SERVING}, nil
 	}
 	if err == nil && r.GetStatus() != health.HealthCheckResponse_SERVING {
-		err = fmt.Errorf("its health is %v", r.GetStatus())
+		err = fmt.Errorf("health check returned %v", r.GetStatus())
 	}
 	result := resultOK
 	if err != nil {
@@ -172,11 +172,11 @@ func (p *peer) healthy(ctx context.Context, limit time.Duration) error {
 }
 
 func (p *peer) opened(err error) {
-	p.set.log.Warn("peer does not answer, asking others", "peer", p.id, "err", err)
+	p.set.log.Warn("peer is unresponsive, failing over", "peer", p.id, "err", err)
 	p.set.wake.Notify()
 }
 
-func (p *peer) closed() { p.set.log.Info("peer answers again", "peer", p.id) }
+func (p *peer) closed() { p.set.log.Info("peer recovered", "peer", p.id) }
 
 // suspect lets Run ask the peer for its health, now.
 func (p *peer) suspect() {

@@ -59,7 +59,7 @@ func Open(cfg Config) (*Credentials, error) {
 	c := &Credentials{cfg: cfg, log: cfg.Logger}
 	c.files = &reload.Files{
 		Names: []string{cfg.Cert, cfg.Key, cfg.CA}, Use: c.use,
-		Unread: func(_ int, err error) error { return fmt.Errorf("certificates between members: %w", err) },
+		Unread: func(_ int, err error) error { return fmt.Errorf("mTLS certificates: %w", err) },
 	}
 	return c, c.Reload()
 }
@@ -102,11 +102,11 @@ func (c *Credentials) Run(ctx context.Context) error {
 	c.warn(ctx)
 	c.files.Watch(ctx, func(changed bool, err error) {
 		if err != nil {
-			c.log.ErrorContext(ctx, "cannot reload the certificates, keeping those before", "err", err)
+			c.log.ErrorContext(ctx, "failed to reload certificates, keeping the previous ones", "err", err)
 		}
 		if changed {
 			now := c.now.Load()
-			c.log.InfoContext(ctx, "certificates were reloaded", "file", c.cfg.Cert, "identity", now.self.URI(),
+			c.log.InfoContext(ctx, "certificates reloaded", "file", c.cfg.Cert, "identity", now.self.URI(),
 				"expires", now.cert.Leaf.NotAfter)
 		}
 		c.warn(ctx)
@@ -123,9 +123,9 @@ func (c *Credentials) warn(ctx context.Context) {
 	if left > early {
 		return
 	}
-	level, msg := slog.LevelWarn, "certificate expires soon, replace the file and it will be read"
+	level, msg := slog.LevelWarn, "certificate expires soon; replace the file, which is reloaded automatically"
 	if left <= 0 {
-		level, msg = slog.LevelError, "certificate has expired, replace the file and it will be read"
+		level, msg = slog.LevelError, "certificate has expired; replace the file, which is reloaded automatically"
 	}
 	if said := msg + stamp(leaf.NotAfter); said != c.warned {
 		c.warned = said
@@ -205,7 +205,7 @@ func parseCA(name string, b []byte) (*x509.CertPool, error) {
 	roots := x509.NewCertPool()
 	for _, cert := range found {
 		if !cert.IsCA {
-			return nil, fmt.Errorf("%s: the certificate of %q in it is none of a CA", name, cert.Subject.CommonName)
+			return nil, fmt.Errorf("%s: the certificate of %q is not a CA certificate", name, cert.Subject.CommonName)
 		}
 		roots.AddCert(cert)
 	}
@@ -220,7 +220,7 @@ func (m *material) identify(chain []*x509.Certificate, usage x509.ExtKeyUsage) (
 		return Identity{}, err
 	}
 	if leaf.IsCA {
-		return Identity{}, fmt.Errorf("the certificate of %s is one of a CA", id)
+		return Identity{}, fmt.Errorf("the certificate of %s is a CA certificate", id)
 	}
 	if _, err := m.verify(chain, usage); err != nil {
 		return Identity{}, explain(id, leaf, err)
@@ -243,16 +243,16 @@ func explain(id Identity, leaf *x509.Certificate, err error) error {
 	invalid, _ := errors.AsType[x509.CertificateInvalidError](err)
 	switch {
 	case now.After(leaf.NotAfter):
-		return fmt.Errorf("the certificate of %s expired at %s and it is %s: make a new one, or set the clock",
+		return fmt.Errorf("the certificate of %s expired at %s (current time %s): issue a new one, or correct the clock",
 			id, stamp(leaf.NotAfter), stamp(now))
 	case now.Before(leaf.NotBefore):
-		return fmt.Errorf("the certificate of %s is not valid before %s and it is %s: set the clock",
+		return fmt.Errorf("the certificate of %s is not valid before %s (current time %s): correct the clock",
 			id, stamp(leaf.NotBefore), stamp(now))
 	case invalid.Cert != nil && invalid.Reason == x509.IncompatibleUsage:
-		return fmt.Errorf("the certificate of %s is not for both clients and servers: make one that has both extended key usages", id)
+		return fmt.Errorf("the certificate of %s is not valid for both client and server authentication: issue one with both extended key usages", id)
 	}
 	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
-		return fmt.Errorf("the certificate of %s was not made by our CA (its issuer is %q)", id, leaf.Issuer)
+		return fmt.Errorf("the certificate of %s is not signed by a CA in --peer-ca (issuer %q)", id, leaf.Issuer)
 	}
 	return fmt.Errorf("the certificate of %s: %w", id, err)
 }
@@ -263,9 +263,9 @@ func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 func (i Identity) matches(want Identity) error {
 	switch {
 	case want.Cluster != "" && i.Cluster != want.Cluster:
-		return fmt.Errorf("%s is of cluster %s, not %s", i, i.Cluster, want.Cluster)
+		return fmt.Errorf("%s belongs to cluster %s, not %s", i, i.Cluster, want.Cluster)
 	case want.Role != "" && i.Role != want.Role, want.ID != "" && i.ID != want.ID:
-		return fmt.Errorf("it names %s, not %s", i, want.wanted())
+		return fmt.Errorf("issued to %s, not %s", i, want.wanted())
 	}
 	return nil
 }

@@ -40,36 +40,36 @@ func TestWrongFiles(t *testing.T) {
 		{name: "as it should be", pair: good, self: Identity{"ringmod", Node, "n1"}},
 		{name: "anything goes", pair: good},
 		{name: "two CAs", pair: good, ca: slices.Concat(other.bundle(t), ours.bundle(t))},
-		{name: "no certificate", pair: pair{[]byte("hello"), good.key}, want: "cert.pem holds no certificate"},
-		{name: "key in place of the certificate", pair: pair{good.key, good.key}, want: "holds no certificate"},
-		{name: "no key", pair: pair{good.cert, good.cert}, want: "key.pem holds no private key but a certificate"},
+		{name: "no certificate", pair: pair{[]byte("hello"), good.key}, want: "cert.pem contains no PEM"},
+		{name: "key in place of the certificate", pair: pair{good.key, good.key}, want: "must contain a certificate"},
+		{name: "no key", pair: pair{good.cert, good.cert}, want: "key.pem must contain a private key"},
 		{name: "broken certificate", pair: pair{bytes.Replace(good.cert, []byte("MII"), []byte("MIX"), 1), good.key}, want: "cert.pem"},
 		{name: "another key", pair: pair{good.cert, ours.issue(t, node).key}, want: "private key does not match"},
 		{name: "empty CA file", pair: good, ca: []byte{}, want: "ca.pem is empty"},
-		{name: "no CA in the CA file", pair: good, ca: good.cert, want: "none of a CA"},
-		{name: "another CA", pair: good, ca: other.bundle(t), want: "not made by our CA"},
+		{name: "no CA in the CA file", pair: good, ca: good.cert, want: "not a CA"},
+		{name: "another CA", pair: good, ca: other.bundle(t), want: "--peer-ca"},
 		{name: "expired", pair: dated(-2*time.Hour, -time.Hour), want: "certificate of node n1 expired at"},
 		{name: "not valid yet", pair: dated(time.Hour, 2*time.Hour), want: "not valid before"},
-		{name: "no member", pair: ours.forge(t, nil), want: "it names no member"},
+		{name: "no member", pair: ours.forge(t, nil), want: "no URI"},
 		{name: "two names", pair: ours.forge(t, nil, node, node), want: "2 URIs"},
 		{name: "another kind of URI", pair: ours.forge(t, nil, "https://example.com/"), want: "not of the form"},
 		{name: "a CA", pair: pair{ours.bundle(t), caKey}, want: "not of the form"},
 		{
-			name: "a member that is a CA", want: "one of a CA",
+			name: "a member that is a CA", want: "is a CA",
 			pair: ours.forge(t, func(c *x509.Certificate) { c.IsCA, c.KeyUsage = true, x509.KeyUsageCertSign }, node),
 		},
 		{
-			name: "for clients alone", want: "both clients and servers",
+			name: "for clients alone", want: "extended key usages",
 			pair: ours.forge(t, func(c *x509.Certificate) { c.ExtKeyUsage = c.ExtKeyUsage[1:] }, node),
 		},
 		{
 			name: "operator for clients alone",
 			pair: ours.forge(t, func(c *x509.Certificate) { c.ExtKeyUsage = c.ExtKeyUsage[1:] }, "spiffe://ringmod/operator/me"),
 		},
-		{name: "another cluster", pair: good, self: Identity{Cluster: "staging"}, want: `node n1 is of cluster ringmod, not staging`},
-		{name: "another role", pair: good, self: Identity{"ringmod", Gateway, "n1"}, want: "names node n1, not gateway n1"},
-		{name: "another id", pair: good, self: Identity{"ringmod", Node, "n2"}, want: "names node n1, not node n2"},
-		{name: "no gateway", pair: good, self: Identity{Role: Gateway}, want: "names node n1, not a gateway"},
+		{name: "another cluster", pair: good, self: Identity{Cluster: "staging"}, want: `node n1 belongs to cluster ringmod, not staging`},
+		{name: "another role", pair: good, self: Identity{"ringmod", Gateway, "n1"}, want: "issued to node n1, not gateway n1"},
+		{name: "another id", pair: good, self: Identity{"ringmod", Node, "n2"}, want: "issued to node n1, not node n2"},
+		{name: "no gateway", pair: good, self: Identity{Role: Gateway}, want: "issued to node n1, not a gateway"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
@@ -133,9 +133,9 @@ func TestFilesAreReadAgain(t *testing.T) {
 			pair pair
 			want string
 		}{
-			{"garbage", pair{[]byte("garbage"), []byte("garbage")}, "no certificate"},
-			{"another member", ca.issue(t, "spiffe://ringmod/node/n2"), "names node n2"},
-			{"another CA", newCA(t, "ringmod").issue(t, "spiffe://ringmod/node/n1"), "not made by our CA"},
+			{"garbage", pair{[]byte("garbage"), []byte("garbage")}, "no PEM certificate"},
+			{"another member", ca.issue(t, "spiffe://ringmod/node/n2"), "issued to node n2"},
+			{"another CA", newCA(t, "ringmod").issue(t, "spiffe://ringmod/node/n1"), "--peer-ca"},
 		} {
 			write(t, cfg, broken.pair, ca.bundle(t))
 			time.Sleep(time.Minute)
@@ -156,7 +156,7 @@ func TestFilesAreReadAgain(t *testing.T) {
 		write(t, cfg, second, ca.bundle(t))
 		time.Sleep(reload.WatchEvery)
 		synctest.Wait()
-		if c.now.Load() == first || logs.count("certificates were reloaded") != 1 {
+		if c.now.Load() == first || logs.count("certificates reloaded") != 1 {
 			t.Error("new files are not in use after 5s, or the log does not tell")
 		}
 		// Written one after the other, with a look between the two.
@@ -167,7 +167,7 @@ func TestFilesAreReadAgain(t *testing.T) {
 		write(t, cfg, third, ca.bundle(t))
 		time.Sleep(reload.WatchEvery)
 		synctest.Wait()
-		if logs.count("level=ERROR") != 4 || logs.count("certificates were reloaded") != 2 {
+		if logs.count("level=ERROR") != 4 || logs.count("certificates reloaded") != 2 {
 			t.Error("files that were being replaced were taken for broken ones")
 		}
 		if t.Failed() {

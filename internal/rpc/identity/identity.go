@@ -1,41 +1,34 @@
-// Package identity lets members know each other: mutual TLS in which a certificate
-// names its bearer, and what each may ask of the others.
+// Package identity authenticates members and operators with mutual TLS and authorizes their calls.
 //
 // # Names
 //
-// The name of a process is the one URI among the alternative names of its
-// certificate:
+// A process is identified by the single URI in its certificate's subject alternative names:
 //
 //	spiffe://<cluster>/node/<id>
 //	spiffe://<cluster>/gateway/<id>
 //	spiffe://<cluster>/operator/<name>
 //
-// Id and name are 1 to 64 letters, digits, '.', '_' and '-', as ring ids are; so is
-// the cluster, 1 to 63 of them without an empty part between dots. Host names and
-// addresses in a certificate mean nothing. A process that is node and gateway at
-// once is a node.
+// IDs and names have 1 to 64 letters, digits, '.', '_' and '-'. Cluster names have 1 to 63 of
+// them, with no empty label between dots. Host names and IP addresses in certificates are
+// ignored. A process that is both node and gateway has the role node.
 //
-// # Checks
+// # Verification
 //
-// Both sides want TLS 1.3 and a certificate that leads to a certificate in the CA
-// file, is valid now, may be used for its side (client or server) and names a
-// process of the own cluster. A client checks further that the server is
-// exactly the member that it dialled: the gossip key is enough to forge gossip. An operator is never a server.
+// Both sides require TLS 1.3 and a certificate that chains to the CA file, is currently valid,
+// permits its use as client or server, and belongs to the same cluster. A client also checks
+// that the server is the member that it dialed, because anyone with the gossip key can forge
+// addresses. An operator is never a server.
 //
-// # Files
+// # Reloading
 //
-// The files are read again every 5 s. What is new is used for connections made from then
-// on; those that stand are left alone. While new files are broken, or do not
-// belong together, the ones before stay in use. To replace a CA, put both into the
-// CA file of all members, then replace the certificates, then take the old
-// one out.
+// The files are reloaded every 5 s and apply to new connections. Invalid or mismatched files
+// leave the previous ones in use. To replace a CA, add the new one to every member's CA file,
+// replace the certificates, and then remove the old CA.
 //
-// # Rights
+// # Authorization
 //
-// See the table in authorize.go. A method that is not in it is refused to all.
-//
-// A nil *Credentials stands for a cluster without certificates: connections are
-// not encrypted, and every client may ask everything.
+// The table in authorize.go lists the roles that may call each method. Unlisted methods are
+// denied. A nil *Credentials disables encryption and authorization.
 package identity
 
 import (
@@ -83,7 +76,7 @@ func (i Identity) Check() error {
 	switch i.Role {
 	case Node, Gateway, Operator:
 	default:
-		return fmt.Errorf("role %q is none of node, gateway and operator", i.Role)
+		return fmt.Errorf("role %q must be node, gateway or operator", i.Role)
 	}
 	return ring.CheckName("id of "+string(i.Role), i.ID, 1, ring.MaxIDLen)
 }
@@ -95,7 +88,7 @@ func checkCluster(name string) error {
 	}
 	for part := range strings.SplitSeq(name, ".") {
 		if part == "" {
-			return fmt.Errorf("cluster %q has an empty part beside a dot", name)
+			return fmt.Errorf("cluster %q must not start or end with a dot, or contain consecutive dots", name)
 		}
 	}
 	return nil
@@ -119,17 +112,17 @@ func Parse(uri string) (Identity, error) {
 func Of(cert *x509.Certificate) (Identity, error) {
 	switch len(cert.URIs) {
 	case 0:
-		return Identity{}, errors.New("it names no member: it has no URI such as spiffe://CLUSTER/node/ID among its alternative names")
+		return Identity{}, errors.New("no URI such as spiffe://CLUSTER/node/ID in the subject alternative names")
 	case 1:
 		return Parse(cert.URIs[0].String())
 	}
-	return Identity{}, fmt.Errorf("it has %d URIs among its alternative names, not one", len(cert.URIs))
+	return Identity{}, fmt.Errorf("%d URIs in the subject alternative names, want exactly one", len(cert.URIs))
 }
 
 // CheckFiles reports whether the flags of a process or command name a certificate.
 func CheckFiles(cert, key, ca string) (given bool, err error) {
 	if given = cert != ""; given != (key != "") || given != (ca != "") {
-		return false, errors.New("--peer-cert, --peer-key and --peer-ca go together")
+		return false, errors.New("--peer-cert, --peer-key and --peer-ca must be set together")
 	}
 	return given, nil
 }

@@ -65,7 +65,7 @@ func TestNamesFitCertificates(t *testing.T) {
 			t.Parallel()
 			ca := newCA(t, tt.want.Cluster)
 			if got := ca.Cluster(); got != tt.want.Cluster {
-				t.Errorf("CA is of cluster %q, want %q", got, tt.want.Cluster)
+				t.Errorf("CA belongs to cluster %q, want %q", got, tt.want.Cluster)
 			}
 			if got := ca.member(t, tt.uri).Self(); got != tt.want {
 				t.Errorf("got %+v, want %+v", got, tt.want)

@@ -67,7 +67,7 @@ func ReadCA(certName string, cert []byte, keyName string, key []byte) (*CA, erro
 	case !ok:
 		return nil, fmt.Errorf("%s: the key cannot sign", keyName)
 	case !pair.Leaf.IsCA:
-		return nil, fmt.Errorf("%s: the certificate of %q is none of a CA", certName, pair.Leaf.Subject.CommonName)
+		return nil, fmt.Errorf("%s: the certificate of %q is not a CA certificate", certName, pair.Leaf.Subject.CommonName)
 	case time.Now().After(pair.Leaf.NotAfter):
 		return nil, fmt.Errorf("%s: the CA expired at %s", certName, stamp(pair.Leaf.NotAfter))
 	}

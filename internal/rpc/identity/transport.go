@@ -63,7 +63,7 @@ func (c *Credentials) transport(usage x509.ExtKeyUsage, want Identity) credentia
 // verify returns why the other end is refused.
 func (c *Credentials) verify(s tls.ConnectionState, usage x509.ExtKeyUsage, want Identity) error {
 	if len(s.PeerCertificates) == 0 {
-		return errors.New("the other end has no certificate")
+		return errors.New("the peer presented no certificate")
 	}
 	now := c.now.Load()
 	id, err := now.identify(s.PeerCertificates, usage)
@@ -75,7 +75,7 @@ func (c *Credentials) verify(s tls.ConnectionState, usage x509.ExtKeyUsage, want
 		err = fmt.Errorf("%s cannot be a member", id)
 	}
 	if err != nil {
-		return fmt.Errorf("the other end is refused: %w", err)
+		return fmt.Errorf("peer rejected: %w", err)
 	}
 	return nil
 }
@@ -150,20 +150,20 @@ func (c *Credentials) tellRefused(conn net.Conn, err error) {
 	remote := conn.RemoteAddr().String()
 	dropped, ok := c.noes.take(remote)
 	if dropped > 0 {
-		c.log.Warn("more connections were refused than fit in here", "connections", dropped)
+		c.log.Warn("log lines about rejected connections suppressed", "connections", dropped)
 	}
 	if ok {
-		c.log.Warn("connection was refused", "remote", remote, "err", blame(err))
+		c.log.Warn("connection rejected", "remote", remote, "err", blame(err))
 	}
 }
 
 // blame says what TLS means.
 func blame(err error) error {
 	if _, ok := errors.AsType[tls.RecordHeaderError](err); ok {
-		return fmt.Errorf("the other end runs without certificates: %w", err)
+		return fmt.Errorf("the peer does not use mTLS: %w", err)
 	}
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" { // an alert of TLS
-		return fmt.Errorf("the other end does not accept our certificate, and knows why: %w", err)
+		return fmt.Errorf("the peer rejected our certificate; see its log for the reason: %w", err)
 	}
 	return err
 }

@@ -63,23 +63,23 @@ func TestWhoMayConnect(t *testing.T) {
 		{name: "gateway to any node", server: strict(n1), client: strict("spiffe://ringmod/gateway/g1"), role: ring.Node},
 		{
 			name: "another member", server: strict(n1), client: strict(n2), id: "n3", role: ring.Node,
-			says: "names node n1, not node n3",
+			says: "issued to node n1, not node n3",
 		},
 		{
 			name: "another member with a longer id", server: strict("spiffe://ringmod/node/n11"), client: strict(n2), id: "n1", role: ring.Node,
-			says: "names node n11, not node n1",
+			says: "issued to node n11, not node n1",
 		},
 		{
 			name: "node certificate used as gateway", server: strict(n1), client: strict(n2), id: "n1", role: ring.Gateway,
-			says: "names node n1, not gateway n1",
+			says: "issued to node n1, not gateway n1",
 		},
 		{
 			name: "gateway certificate used as node", server: strict("spiffe://ringmod/gateway/n1"), client: strict(n2), id: "n1", role: ring.Node,
-			says: "names gateway n1, not node n1",
+			says: "issued to gateway n1, not node n1",
 		},
 		{
 			name: "gateway where any node will do", server: strict("spiffe://ringmod/gateway/g1"), client: strict(n2), role: ring.Node,
-			says: "names gateway g1, not a node",
+			says: "issued to gateway g1, not a node",
 		},
 		{
 			name: "operator certificate used by a server", server: strict("spiffe://ringmod/operator/me"), client: strict(n2),
@@ -87,16 +87,16 @@ func TestWhoMayConnect(t *testing.T) {
 		},
 		{
 			name: "server of another CA", server: node(other), client: strict(n2), id: "n1", role: ring.Node,
-			says: "node n1 was not made by our CA",
+			says: "node n1 is not signed by a CA",
 		},
 		{
 			name: "client of another CA", server: strict(n1), client: node(other), id: "n1", role: ring.Node,
-			says: refused, logs: "node n1 was not made by our CA",
+			says: refused, logs: "node n1 is not signed by a CA",
 		},
 		{
 			name: "server of another cluster of the same CA", client: node(ours), id: "n1", role: ring.Node,
 			server: trusting(ours.issue(t, "spiffe://staging/node/n1")),
-			says:   `node n1 is of cluster staging, not ringmod`,
+			says:   `node n1 belongs to cluster staging, not ringmod`,
 		},
 		{
 			name: "client of another cluster of the same CA", server: node(ours), id: "n1", role: ring.Node,
@@ -107,7 +107,7 @@ func TestWhoMayConnect(t *testing.T) {
 				c.now.Store(&m)
 				return c
 			}(),
-			says: refused, logs: `gateway g1 is of cluster staging, not ringmod`,
+			says: refused, logs: `gateway g1 belongs to cluster staging, not ringmod`,
 		},
 		{
 			name: "expired server", server: with(stale()), client: strict(n2), id: "n1", role: ring.Node,
@@ -119,17 +119,17 @@ func TestWhoMayConnect(t *testing.T) {
 		},
 		{
 			name: "no member", server: strict(n1), client: with(ours.forge(t, nil)), id: "n1", role: ring.Node,
-			says: refused, logs: "it names no member",
+			says: refused, logs: "no URI",
 		},
 		{
 			name: "client certificate for servers alone", server: strict(n1), id: "n1", role: ring.Node,
 			client: with(ours.forge(t, func(c *x509.Certificate) { c.ExtKeyUsage = c.ExtKeyUsage[:1] }, n2)),
-			says:   refused, logs: "not for both",
+			says:   refused, logs: "extended key usages",
 		},
 		{
 			name: "server certificate for clients alone", client: strict(n2), id: "n1", role: ring.Node,
 			server: with(ours.forge(t, func(c *x509.Certificate) { c.ExtKeyUsage = c.ExtKeyUsage[1:] }, n1)),
-			says:   "not for both",
+			says:   "extended key usages",
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -171,7 +171,7 @@ func TestNoCertificateIsRefused(t *testing.T) {
 			t.Errorf("%s: got %v, want Unavailable", name, err)
 		}
 	}
-	if !logs.comes("connection was refused") || logs.count("connection was refused") != 1 {
+	if !logs.comes("connection rejected") || logs.count("connection rejected") != 1 {
 		t.Errorf("not one line about refused connections from one place:\n%s", logs)
 	}
 	// A client that has certificates does not talk to a server that has none.

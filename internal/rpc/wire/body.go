@@ -164,7 +164,7 @@ func (b *Body) receive() error {
 	case err != nil:
 		return err
 	case m.header != nil:
-		return b.stream.wrong("a second header came")
+		return b.stream.wrong("duplicate header")
 	case m.trailer != nil:
 		return b.verify(m)
 	case m.chunk != nil:
@@ -198,22 +198,22 @@ func (b *Body) accept(c *inChunk) error {
 func (b *Body) check(c *inChunk) error {
 	switch n := c.data.Len(); {
 	case n == 0 || n > ChunkSize:
-		return b.stream.wrong("a chunk of %d bytes", n)
+		return b.stream.wrong("invalid chunk size %d", n)
 	case c.offset != uint64(b.received):
-		return b.stream.wrong("a chunk at byte %d where %d was due", c.offset, b.received)
+		return b.stream.wrong("chunk at offset %d, expected %d", c.offset, b.received)
 	case b.size >= 0 && int64(n) > b.size-b.received:
-		return b.stream.wrong("more than %d bytes", b.size)
+		return b.stream.wrong("received more than %d bytes", b.size)
 	case c.crc == nil && b.hash != nil:
 		return nil
 	case c.crc == nil:
-		return b.stream.wrong("a chunk without a CRC")
+		return b.stream.wrong("chunk has no CRC")
 	}
 	var crc uint32
 	for _, each := range c.data {
 		crc = crcOf(crc, each.ReadOnlyData())
 	}
 	if crc != *c.crc {
-		return b.stream.wrong("damaged bytes from %d on", b.received)
+		return b.stream.wrong("CRC mismatch at offset %d", b.received)
 	}
 	return nil
 }
@@ -223,13 +223,13 @@ func (b *Body) check(c *inChunk) error {
 func (b *Body) verify(m *message) error {
 	t := m.trailer
 	if t.GetSize() != uint64(b.received) || (b.size >= 0 && b.received != b.size) {
-		return b.stream.wrong("%d bytes came of %d", b.received, t.GetSize())
+		return b.stream.wrong("received %d of %d bytes", b.received, t.GetSize())
 	}
 	if got := b.digest(); !bytes.Equal(t.GetSha256(), got[:]) || (b.sum != [32]byte{} && b.sum != got) {
-		return b.stream.wrong("the bytes do not have their digest")
+		return b.stream.wrong("SHA-256 mismatch")
 	}
 	if h1 := t.GetH1(); len(h1) > maxH1 || (b.h1 != "" && h1 != "" && b.h1 != h1) {
-		return b.stream.wrong("a module hash that cannot be right")
+		return b.stream.wrong("invalid module hash")
 	} else if h1 != "" {
 		b.h1, b.verified = h1, t.GetVerified()
 	}
@@ -240,7 +240,7 @@ func (b *Body) verify(m *message) error {
 	if m.chunk != nil {
 		m.chunk.data.Free()
 	}
-	return b.stream.wrong("more came behind the trailer")
+	return b.stream.wrong("unexpected message after the trailer")
 }
 
 // digest returns that of all bytes received, or what the header says of them
@@ -268,20 +268,20 @@ func (s *stream) inline(obj *cache.Object, data []byte, from Resume) (io.ReadClo
 		h = newHash()
 	}
 	if h == nil {
-		return nil, s.wrong("bytes came with the header that had to come in chunks")
+		return nil, s.wrong("unexpected inline data in the header")
 	}
 	h.Write(data)
 	switch size := from.Offset + int64(len(data)); {
 	case len(data) > MaxInline:
-		return nil, s.wrong("%d bytes came with the header", len(data))
+		return nil, s.wrong("inline data is too large (%d bytes)", len(data))
 	case obj.Size != size:
-		return nil, s.wrong("%d bytes came of %d", size, obj.Size)
+		return nil, s.wrong("received %d of %d bytes", size, obj.Size)
 	case obj.SHA256 != [32]byte(h.Sum(nil)):
-		return nil, s.wrong("the bytes do not have their digest")
+		return nil, s.wrong("SHA-256 mismatch")
 	}
 	switch _, err := s.next(); {
 	case err == nil:
-		return nil, s.wrong("more came behind the whole object")
+		return nil, s.wrong("unexpected message after an inline object")
 	case !errors.Is(err, io.EOF):
 		return nil, err
 	}

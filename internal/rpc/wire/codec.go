@@ -183,7 +183,7 @@ func crcOf(crc uint32, data []byte) uint32 {
 // been made with ServerOptions. buf must not be empty, nor larger than ChunkSize.
 func SendChunk(stream grpc.ServerStream, pool *Pool, offset uint64, buf *[]byte) error {
 	if len(*buf) == 0 || len(*buf) > ChunkSize {
-		return fmt.Errorf("a chunk of %d bytes", len(*buf))
+		return fmt.Errorf("invalid chunk size %d", len(*buf))
 	}
 	return stream.SendMsg(outChunk{offset: offset, crc: crcOf(0, *buf), data: chunkBuffer(pool, buf)})
 }

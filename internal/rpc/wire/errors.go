@@ -48,13 +48,13 @@ func known(r cache.Reason) cache.Reason {
 var (
 	// ErrSilent says that the node sent nothing for too long: it is dead or
 	// stopped, which a slow upstream never looks like.
-	ErrSilent = errors.New("no sign of life")
+	ErrSilent = errors.New("no heartbeat received")
 	// ErrCrowded says that the connection stands and all of its streams are taken:
 	// the node is busy, not dead.
-	ErrCrowded = errors.New("no stream is free")
+	ErrCrowded = errors.New("no stream available")
 	// ErrProtocol says that the node's messages or bytes are not what they must
 	// be.
-	ErrProtocol = errors.New("the answer is not right")
+	ErrProtocol = errors.New("invalid response")
 )
 
 // PeerError is trouble with a node or the way to it. It says nothing of the
@@ -74,9 +74,9 @@ func (e *PeerError) Error() string {
 	}
 	text = cmp.Or(text, e.Code.String())
 	if e.Node == "" {
-		return "asking a node: " + text
+		return "request to node failed: " + text
 	}
-	return "asking node " + e.Node + ": " + text
+	return "request to node " + e.Node + " failed: " + text
 }
 
 // Unwrap returns the cause.

@@ -253,7 +253,7 @@ func (s *stream) object(o Options) (*cache.Object, error) {
 	}
 	if o.Resume != nil {
 		if obj.SHA256 != o.Resume.SHA256 || (obj.Size >= 0 && obj.Size < o.Resume.Offset) {
-			return nil, s.wrong("other bytes than those asked for")
+			return nil, s.wrong("the content differs from the requested object")
 		}
 		resume = *o.Resume
 	}
@@ -277,7 +277,7 @@ func (s *stream) header() (*ringmodv1.Header, error) {
 		case m.header != nil:
 			return m.header, nil
 		case m.chunk != nil || m.trailer != nil:
-			return nil, s.wrong("bytes came before the header")
+			return nil, s.wrong("data before the header")
 		}
 	}
 }
@@ -289,11 +289,11 @@ func (s *stream) describe(h *ringmodv1.Header) (*cache.Object, error) {
 		H1: h.GetH1(), Verified: h.GetVerified(), Source: sourceOf(h.GetSource()),
 	}
 	if len(obj.H1) > maxH1 {
-		return nil, s.wrong("a module hash of %d bytes", len(obj.H1))
+		return nil, s.wrong("module hash is too long (%d bytes)", len(obj.H1))
 	}
 	if h.Size != nil {
 		if h.GetSize() > math.MaxInt64 {
-			return nil, s.wrong("a size of %d bytes", h.GetSize())
+			return nil, s.wrong("invalid size %d", h.GetSize())
 		}
 		obj.Size = int64(h.GetSize())
 	}
@@ -305,7 +305,7 @@ func (s *stream) describe(h *ringmodv1.Header) (*cache.Object, error) {
 	case sha256.Size:
 		obj.SHA256 = [32]byte(h.GetSha256())
 	default:
-		return nil, s.wrong("a digest of %d bytes", len(h.GetSha256()))
+		return nil, s.wrong("invalid digest length %d", len(h.GetSha256()))
 	}
 	return obj, nil
 }

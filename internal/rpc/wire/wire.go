@@ -1,22 +1,18 @@
-// Package wire is how members speak CacheService.Get to each other: the codec of
-// the data stream, the settings of servers and clients, what errors are on the
-// wire, and the client's side of a stream.
+// Package wire implements the CacheService.Get protocol between members: the stream codec, gRPC
+// options, error mapping and the client side of a stream.
 //
-// What it promises:
+// It guarantees the following:
 //
-//   - Everything on the wire is the protobuf of ringmod.v1, so that any gRPC
-//     client can talk to our servers and ours to any server. Only how it is made
-//     and read differs: the bytes of a chunk are never copied through protobuf.
-//   - A body that Get returns reaches io.EOF only when the node has ended the
-//     stream well and order, CRC-32C, size and SHA-256 of all bytes are right.
-//     Where the size is known, the bytes that complete the object are not handed
-//     out before that.
-//   - Absence is only what a node says in so many words. Whatever else goes
-//     wrong is a *PeerError: trouble with the node or the way to it, which says
-//     nothing of the object, so that the caller asks the next rank.
-//   - A stream holds at most one chunk beside what gRPC's windows let in.
+//   - Messages are standard ringmod.v1 protobuf, compatible with any gRPC client or server.
+//     The codec only avoids copying chunk data.
+//   - A body returned by Get reaches io.EOF only if the stream ended normally and the order,
+//     CRC-32C, size and SHA-256 of the data are correct. If the size is known, the last bytes
+//     are withheld until then.
+//   - An object is missing only if the node says so explicitly. Any other failure is a
+//     *PeerError, after which the caller should try the next rank.
+//   - A stream buffers at most one chunk beyond gRPC's flow-control windows.
 //
-// What it never does: retry, choose a node, keep a connection, read a disk.
+// The package does not retry, select nodes, manage connections or read from disk.
 package wire
 
 import "time"

@@ -1,13 +1,11 @@
-// Package membertest is a network in memory for many members in one process. It
-// works inside testing/synctest: nothing here stays blocked once the
-// transports are shut down, and time is that of package time.
+// Package membertest provides an in-memory gossip network for tests. It works inside
+// testing/synctest: nothing stays blocked once the transports are shut down.
 //
-// A packet arrives after the delay, or never: it is lost by chance, by a cut, or
-// because none listens or the receiver's 1024 places are taken. A stream is
-// reliable; when a cut meets bytes on their way, it falls silent in that direction for good,
-// and its reader waits for a deadline. A dial needs both directions. It is refused at
-// once where a transport was shut down, and ends with its timeout where none ever
-// was or a cut is between.
+// A packet arrives after the configured delay, or is dropped by random loss, a partition, a
+// missing listener or a full receive queue (1024 packets). Streams are reliable, but a partition
+// that hits bytes in flight stalls that direction permanently, until the reader's deadline. A dial
+// needs both directions. It is refused immediately if the transport was shut down, and times out
+// if none ever existed or a partition is in between.
 package membertest
 
 import (
