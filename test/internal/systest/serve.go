@@ -75,7 +75,7 @@ func WantNoRefetch(t *testing.T, c *harness.Cluster, requests []string, disabled
 // loggedUnresponsive reports whether p has logged that it stopped sending requests to node.
 func loggedUnresponsive(p *harness.Process, node string) bool {
 	for line := range strings.Lines(p.Log()) {
-		if strings.Contains(line, "peer does not answer") && strings.Contains(line, `"peer":"`+node+`"`) {
+		if strings.Contains(line, "peer is unresponsive") && strings.Contains(line, `"peer":"`+node+`"`) {
 			return true
 		}
 	}
