@@ -1,6 +1,6 @@
 # For kind, minikube and k3d: one node, one gateway, no certificates.
 #
-# Made from deploy/helm by make generate.
+# Generated from deploy/helm by make generate.
 
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -1,7 +1,7 @@
 # Three regions in one Kubernetes cluster, with cert-manager, an Ingress per region, private modules,
 # token authentication, an archive and alerts.
 #
-# Made from deploy/helm by make generate.
+# Generated from deploy/helm by make generate.
 
 apiVersion: policy/v1
 kind: PodDisruptionBudget

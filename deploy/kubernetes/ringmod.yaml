@@ -1,7 +1,7 @@
 # Three nodes with persistent volumes, and two gateways. First create the Secrets ringmod-node and ringmod-gateway
 # (see docs/deploy/kubernetes.md), and adjust the image, upstream, storage size and replica counts.
 #
-# Made from deploy/helm by make generate.
+# Generated from deploy/helm by make generate.
 
 apiVersion: policy/v1
 kind: PodDisruptionBudget

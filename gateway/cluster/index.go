@@ -17,7 +17,7 @@ const indexTimeout = 5 * time.Second // per node
 // Errors are *cache.Error.
 func (c *Cluster) ModuleIndex(ctx context.Context, req *ringmodv1.ModuleIndexRequest) (*ringmodv1.ModuleIndexResponse, error) {
 	resp, err := fanout.Any(ctx, c.nearest(), fanout.Call[*ringmodv1.ModuleIndexResponse]{
-		Conns: c.cfg.Conns, Timeout: indexTimeout,
+		Conns: c.cfg.Conns, Timeout: indexTimeout, Logger: c.log,
 		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, id string) (*ringmodv1.ModuleIndexResponse, error) {
 			resp, err := ringmodv1.NewCacheServiceClient(conn).ModuleIndex(ctx, req)
 			return resp, c.callError(ctx, "ModuleIndex", id, err)

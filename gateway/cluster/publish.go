@@ -48,7 +48,7 @@ func (c *Cluster) Publish(ctx context.Context, m module.Version, zip io.ReaderAt
 func (c *Cluster) publishOnce(ctx context.Context, m module.Version, zip io.ReaderAt, size int64) (*ringmodv1.PublishResponse, error) {
 	nodes, old := c.publishers(m), 0
 	resp, err := fanout.Any(ctx, nodes, fanout.Call[*ringmodv1.PublishResponse]{
-		Conns: c.cfg.Conns,
+		Conns: c.cfg.Conns, Logger: c.log,
 		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, id string) (*ringmodv1.PublishResponse, error) {
 			resp, err := wire.Publish(ctx, conn, m, io.NewSectionReader(zip, 0, size))
 			if err = c.callError(ctx, "Publish", id, err); isUnimplemented(err) {

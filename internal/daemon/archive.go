@@ -86,7 +86,7 @@ func (n *NodeRole) askCatalogs(ctx context.Context, name string) []ringmodv1.Arc
 	}
 	var presences []ringmodv1.ArchivePresence
 	for _, r := range fanout.All(ctx, others, fanout.Call[*ringmodv1.StatResponse]{
-		Conns: usableConns{n.conns}, Timeout: catalogTimeout,
+		Conns: usableConns{n.conns}, Timeout: catalogTimeout, Logger: n.log,
 		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.StatResponse, error) {
 			return ringmodv1.NewCacheServiceClient(conn).Stat(ctx, &ringmodv1.StatRequest{Targets: []string{name}})
 		},

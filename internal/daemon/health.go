@@ -79,7 +79,7 @@ func (g *gatewayRole) pageHealth(ctx context.Context) *ringmodv1.Health {
 func (g *gatewayRole) clusterStatus(ctx context.Context) *ringmodv1.StatusResponse {
 	ids := g.otherNodes(true)
 	call := fanout.Call[*ringmodv1.StatusResponse]{
-		Conns: g.conns, Timeout: statusTimeout,
+		Conns: g.conns, Timeout: statusTimeout, Logger: g.log,
 		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.StatusResponse, error) {
 			return ringmodv1.NewAdminServiceClient(conn).Status(ctx, &ringmodv1.StatusRequest{})
 		},

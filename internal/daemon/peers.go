@@ -55,7 +55,7 @@ func (n *NodeRole) inventories(ctx context.Context, path string, allRegions bool
 		timeout = clusterInventoryTimeout
 	}
 	results := fanout.All(ctx, n.otherNodes(allRegions), fanout.Call[*ringmodv1.HeldResponse]{
-		Conns: n.conns, Timeout: timeout,
+		Conns: n.conns, Timeout: timeout, Logger: n.log,
 		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.HeldResponse, error) {
 			return ringmodv1.NewAdminServiceClient(conn).Held(ctx, &ringmodv1.HeldRequest{Name: path, Local: true, Describe: true})
 		},

@@ -70,7 +70,7 @@ func (k *Keeper) secure(ctx context.Context, t target.Target) error {
 
 // secureAtAny returns nil when one of those nodes has a copy.
 func (k *Keeper) secureAtAny(ctx context.Context, ids []string, c *ringmodv1.Copy) error {
-	call := fanout.Call[struct{}]{Conns: k.cfg.Nodes, Remote: func(ctx context.Context, conn grpc.ClientConnInterface, id string) (struct{}, error) {
+	call := fanout.Call[struct{}]{Conns: k.cfg.Nodes, Logger: k.log, Remote: func(ctx context.Context, conn grpc.ClientConnInterface, id string) (struct{}, error) {
 		return struct{}{}, k.secureAt(ctx, conn, id, c)
 	}}
 	var all []error

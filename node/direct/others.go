@@ -43,6 +43,7 @@ func (d *Direct) askOthers(ctx context.Context, path string) {
 	for r := range fanout.Stream(ctx, ids, fanout.Call[*ringmodv1.PlaceResponse]{
 		Conns:   peers,
 		Timeout: placeTimeout,
+		Logger:  d.cfg.Logger,
 		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.PlaceResponse, error) {
 			return ringmodv1.NewPeerServiceClient(conn).Place(ctx, &ringmodv1.PlaceRequest{Path: path, ConfirmsRoot: true})
 		},
