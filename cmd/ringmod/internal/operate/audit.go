@@ -127,6 +127,8 @@ func (v *auditView) end() error {
 	for _, id := range slices.Sorted(maps.Keys(v.nodes)) {
 		r := v.nodes[id]
 		switch {
+		case r.GetError().GetReason() == ringmodv1.Reason_REASON_UPSTREAM_SLOW:
+			trouble = append(trouble, Words(id)+" did not respond in time")
 		case r.GetError() != nil:
 			trouble = append(trouble, Words(id)+" did not respond: "+Words(Failure(r.GetError())))
 		case !r.GetDone():

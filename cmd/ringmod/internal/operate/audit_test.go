@@ -57,6 +57,11 @@ func TestAuditView(t *testing.T) {
 			[]*ringmodv1.AuditResponse{done("n1"), {NodeId: "n2", Done: true, Error: &ringmodv1.ErrorDetail{Text: "no response"}}},
 			nil, "n2 did not respond: no response",
 		},
+		{
+			"one that timed out",
+			[]*ringmodv1.AuditResponse{{NodeId: "n2", Done: true, Error: &ringmodv1.ErrorDetail{Reason: ringmodv1.Reason_REASON_UPSTREAM_SLOW, Text: "no response within 2s"}}},
+			nil, "n2 did not respond in time",
+		},
 		{"one that did not finish", []*ringmodv1.AuditResponse{{NodeId: "n1"}}, nil, "n1 did not finish"},
 		{"upstream away", []*ringmodv1.AuditResponse{troubled}, nil, "n1 failed to check 2 versions upstream; last error: connection refused"},
 		{"no node", nil, nil, "the cluster has no nodes"},
