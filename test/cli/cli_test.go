@@ -54,7 +54,7 @@ func TestBadCommandLinesAreExplained(t *testing.T) {
 		{name: "bad address", args: []string{"serve", "--http-addr", "8080"}, status: 2, want: "host:port"},
 		{name: "bad port", args: []string{"serve", "--offline", "--http-addr", "127.0.0.1:99999"}, status: 2, want: "65535"},
 		{name: "bad level", args: serve("--log-level", "loud"), status: 2, want: "debug, info, warn"},
-		{name: "bad format", args: serve("--log-format", "xml"), status: 2, want: "text nor json"},
+		{name: "bad format", args: serve("--log-format", "xml"), status: 2, want: "text or json"},
 		{name: "bad sumdb", args: append(serve("--offline", "--data-dir", dir)[:9], "--sumdb", "unknown.example.com"), status: 2, want: "unknown.example.com"},
 		{name: "bad upstream", args: serve("--upstream", "ftp://mirror.example.com"), status: 2, want: "ftp"},
 		{name: "bad environment", env: []string{"RINGMOD_OFFLINE=perhaps"}, args: serve(), status: 2, want: "RINGMOD_OFFLINE"},
@@ -64,7 +64,7 @@ func TestBadCommandLinesAreExplained(t *testing.T) {
 		{name: "bad replicas", args: serve("--offline", "--replicas", "9"), status: 2, want: "--replicas"},
 		{name: "bad node id", args: serve("--offline", "--data-dir", t.TempDir(), "--node-id", "a|b"), status: 2, want: "node id"},
 		{name: "no configuration", args: serve("--config", filepath.Join(dir, "none")), status: 2, want: "no such file"},
-		{name: "no go command", env: []string{"PATH=" + dir}, args: serve("--data-dir", dir), status: 2, want: "give --upstream"},
+		{name: "no go command", env: []string{"PATH=" + dir}, args: serve("--data-dir", dir), status: 2, want: "set --upstream"},
 		{name: "certificate without key", args: serve("--tls-cert", file), status: 2, want: "--tls-key"},
 		{name: "address in use", args: serve("--http-addr", busy.Addr().String(), "--offline"), status: 1, want: "in use by another process"},
 		{name: "data folder is a file", args: serve("--offline", "--data-dir", file), status: 1, want: file},
@@ -96,8 +96,8 @@ func TestOwnAddressAsUpstreamIsRefused(t *testing.T) {
 	addr := reserve.Address(t)
 	status, _, stderr := harness.Run(t, nil, "serve", "--http-addr", addr, "--grpc-addr", "127.0.0.1:0", "--admin-addr", "127.0.0.1:0", "--gossip-addr", "127.0.0.1:0",
 		"--data-dir", t.TempDir(), "--upstream", "http://"+addr)
-	if status != 2 || !strings.Contains(stderr, "leads back") {
-		t.Errorf("exit status %d, stderr %q, want 2 and a line that says that the upstream leads back here", status, stderr)
+	if status != 2 || !strings.Contains(stderr, "points back") {
+		t.Errorf("exit status %d, stderr %q, want 2 and a line that says that the upstream points back here", status, stderr)
 	}
 }
 
@@ -106,7 +106,7 @@ func TestOwnAddressAsUpstreamIsRefused(t *testing.T) {
 func TestOwnAddressInGOPROXYIsNoUpstream(t *testing.T) {
 	t.Parallel()
 	p := harness.ServeEnv(t, []string{"GOPROXY=http://127.0.0.1:1,direct", "RINGMOD_LOG_FORMAT=json"}, "--data-dir", t.TempDir())
-	if got := p.Log(); strings.Contains(got, "leads back") {
+	if got := p.Log(); strings.Contains(got, "points back") {
 		t.Errorf("an upstream elsewhere was taken for ourselves: %s", got)
 	}
 	p.Stop()
@@ -151,7 +151,7 @@ func TestNodeTakesAnotherNameUntilItHasMetOthers(t *testing.T) {
 	})
 	n1.Stop()
 	n2.Stop()
-	want := fmt.Sprintf("the data folder %s belongs to node %q, not %q", dir, "n1", "n3")
+	want := fmt.Sprintf("the data directory %s belongs to node %q, not %q", dir, "n1", "n3")
 	if status, _, said := harness.Run(t, nil, append(node, dir, "--node-id", "n3")...); status != 2 || !strings.Contains(said, want) {
 		t.Errorf("%d: %s, want %s", status, said, want)
 	}

@@ -20,9 +20,9 @@ func TestStatusSaysWhatIsWrong(t *testing.T) {
 		c.StartNode(harness.Spec{Name: name})
 	}
 	gateway := c.StartGateway(harness.Spec{Name: "g1"})
-	wantStatus(t, c, 0, "\nok        All is well: 4 members are up")
+	wantStatus(t, c, 0, "\nok        4 members are up")
 	systest.Eventually(t, "the page to say so as well", func() bool { // its gateway hears of the last node by itself
-		return strings.Contains(textOf(t, gateway.URL()+"/"), "<h2>All is well</h2>")
+		return strings.Contains(textOf(t, gateway.URL()+"/"), "<h2>Healthy</h2>")
 	})
 
 	for _, name := range []string{"a", "b", "c", "d", "e", "f", "g", "h"} {
@@ -38,7 +38,7 @@ func TestStatusSaysWhatIsWrong(t *testing.T) {
 	})
 
 	c.Member("n3").Kill()
-	wantStatus(t, c, 1, "\ndegraded  Node n3 has been down", "or now by `ringmod forget n3`")
+	wantStatus(t, c, 1, "\ndegraded  Node n3 has been down", "or now with `ringmod forget n3`")
 	if got := c.Member("n1").Metric(`ringmod_health{reason="node-down"}`); got != 1 {
 		t.Errorf("the metric of node-down is %v", got)
 	}

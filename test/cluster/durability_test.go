@@ -95,7 +95,7 @@ func TestDurabilityTwoWorksWithOneNode(t *testing.T) {
 	if got := n1.Metric(`ringmod_replication_secured_total{result="alone"}`) + n1.Metric(`ringmod_replication_secured_total{result="failed"}`); got != float64(len(objects)+1) {
 		t.Errorf("%v objects are counted as not secured, want %d", got, len(objects)+1)
 	}
-	systest.Eventually(t, "the log tells", func() bool { return strings.Contains(n1.Log(), "stored at this node only") })
+	systest.Eventually(t, "the log tells", func() bool { return strings.Contains(n1.Log(), "object has only one copy") })
 	c.Restart("n2")
 	for name := range objects {
 		systest.Eventually(t, name+" at both nodes", func() bool {
@@ -128,7 +128,7 @@ func TestReplicationLagEndsAtZero(t *testing.T) {
 		if now > 0 && !shown {
 			began := time.Now()
 			_, text, _ := harness.Run(t, nil, "status", "--addr", c.Member("n1").GRPC)
-			shown = strings.Contains(text, "COPIES LAG")
+			shown = strings.Contains(text, "REPLICATION LAG")
 			// Status must show a lag only if one copy was pending for the whole command.
 			after := lag()
 			took := time.Since(began)

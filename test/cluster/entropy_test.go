@@ -89,7 +89,7 @@ func TestLostForGood(t *testing.T) { //nolint:paralleltest // a long one reports
 		systest.Eventually(t, n.Name+" to lack nothing", func() bool { return n.Metric("ringmod_antientropy_missing_bytes") == 0 })
 	}
 	systest.Within(t, systest.Timeout, "a healthy status", func() error {
-		if _, out, _ := harness.Run(t, nil, "status", "--addr", c.Member("n1").GRPC); !strings.Contains(out, "All is well") {
+		if _, out, _ := harness.Run(t, nil, "status", "--addr", c.Member("n1").GRPC); !strings.Contains(out, "\nok ") {
 			return fmt.Errorf("status says\n%s", out)
 		}
 		return nil

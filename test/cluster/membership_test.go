@@ -79,7 +79,7 @@ func TestSecondProcessOfANodeIDEnds(t *testing.T) {
 	c, works := small(t)
 	time.Sleep(6 * time.Second) // processes that start at the same time draw lots
 	twin := c.StartNode(harness.Spec{Name: "twin", Flags: []string{"--node-id", "n1"}})
-	if err := twin.Wait(); err == nil || !strings.Contains(twin.Log(), "node id is in use by another process: n1 at ") || !strings.Contains(twin.Log(), "give this one another --node-id") {
+	if err := twin.Wait(); err == nil || !strings.Contains(twin.Log(), "node id is in use by another process: n1 at ") || !strings.Contains(twin.Log(), "use a different --node-id") {
 		t.Errorf("the second process of the id ended with %v, want it to say that the id is in use, and what to do", err)
 	}
 	if !c.Member("n1").Running() {
@@ -99,7 +99,7 @@ func TestNodeWorksWithoutItsSeeds(t *testing.T) {
 	c.WaitConverged()
 	systest.ReadAll(t, gateway, systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", 1, 10<<10)))
 	systest.Eventually(t, "a line about the seed", func() bool {
-		return strings.Contains(c.Member("n1").Log(), "seed cannot be resolved")
+		return strings.Contains(c.Member("n1").Log(), "failed to resolve seed")
 	})
 }
 

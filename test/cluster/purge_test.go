@@ -90,7 +90,7 @@ func TestPurgedVersionIsGoneAndStaysAway(t *testing.T) {
 	wantGone(t, c, fake, asked, bad)
 
 	status, out, errOut = harness.Run(t, nil, "explain", "example.com/m0@v1.0.0", "--addr", c.Running()[0].GRPC)
-	if status != 0 || !strings.Contains(out, "PURGED by an operator") || !strings.Contains(out, "leaked") || !strings.Contains(out, "held by no node") {
+	if status != 0 || !strings.Contains(out, "PURGED by an operator") || !strings.Contains(out, "leaked") || !strings.Contains(out, "not cached on any node") {
 		t.Errorf("explain ended with %d:\n%s%s", status, out, errOut)
 	}
 	status, out, errOut = harness.Run(t, nil, "purge", "example.com/m0@v1.0.0", "--lift", "--addr", c.Running()[2].GRPC)

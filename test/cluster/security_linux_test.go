@@ -72,7 +72,7 @@ func TestCertificateOfAnother(t *testing.T) {
 				args = append(args, "--http-addr", "127.0.0.1:0")
 			}
 			status, _, stderr := harness.Run(t, nil, args...)
-			if status != 2 || strings.Count(stderr, "\n") != 1 || !strings.Contains(stderr, "it names") {
+			if status != 2 || strings.Count(stderr, "\n") != 1 || !strings.Contains(stderr, "issued to") {
 				t.Errorf("exit status %d and %q, want 2 and one line that says whose the certificate is", status, stderr)
 			}
 		})
