@@ -30,8 +30,8 @@ func TestTokensOpenWhatTheyMayRead(t *testing.T) {
 		{"of a team, elsewhere", team, "example.com/old@latest", "403 Forbidden"},
 		{"for everything", ci, "example.com/top@latest", "added example.com/old v2.0.0+incompatible"},
 		{"in the URL", "url " + ci, "example.com/m@latest", "added example.com/m v1.2.0"},
-		{"none", "", "example.com/m@latest", "this cache wants a token for it"},
-		{"unknown", "guess", "example.com/m@latest", "does not know the token"},
+		{"none", "", "example.com/m@latest", "authentication required"},
+		{"unknown", "guess", "example.com/m@latest", "unknown token"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			netrc := filepath.Join(t.TempDir(), "netrc")

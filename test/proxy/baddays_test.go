@@ -50,8 +50,8 @@ func TestUpstreamBadDays(t *testing.T) {
 		{name: "wrong length", fault: upstreamtest.Fault{WrongLength: true, NoRange: true}},
 		{name: "cut body", fault: upstreamtest.Fault{CutAfter: 200_000, NoRange: true}},
 		{name: "cut body of a .mod", target: bdMod, fault: upstreamtest.Fault{CutAfter: 3, NoRange: true}, status: 502, text: bdModule},
-		{name: "endless .mod", target: bdMod, fault: upstreamtest.Fault{Endless: true}, status: 502, text: "larger than"},
-		{name: "endless list", target: bdList, fault: upstreamtest.Fault{Endless: true}, status: 502, text: "larger than"},
+		{name: "endless .mod", target: bdMod, fault: upstreamtest.Fault{Endless: true}, status: 502, text: "MiB limit"},
+		{name: "endless list", target: bdList, fault: upstreamtest.Fault{Endless: true}, status: 502, text: "MiB limit"},
 		{name: "stalled body", fault: upstreamtest.Fault{StallAfter: 200_000, NoRange: true}},
 		{name: "stalled .mod", target: bdMod, fault: upstreamtest.Fault{StallAfter: 3, NoRange: true}, status: 504, text: bdModule},
 		{name: "no answer", fault: upstreamtest.Fault{DelayHeader: time.Minute}, status: 504, text: bdModule},
@@ -131,7 +131,7 @@ func (b badDay) checkAfter(t *testing.T, stack *harness.Stack) {
 		want = b.status
 	}
 	got, err := systest.Fetch(t, stack.URL+"/"+b.path())
-	for err == nil && got.Status != want && strings.Contains(got.Body, "not asked again yet") {
+	for err == nil && got.Status != want && strings.Contains(got.Body, "not retried yet") {
 		<-time.After(100 * time.Millisecond)
 		got, err = systest.Fetch(t, stack.URL+"/"+b.path())
 	}

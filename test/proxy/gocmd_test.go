@@ -112,10 +112,10 @@ func TestTroubleInTerminal(t *testing.T) {
 		{name: "404", fault: upstreamtest.Fault{Status: 404, Body: "not found: no tag v1.0.0"}, status: "404 Not Found", text: []string{"not found: example.com/m@v1.0.0", "no tag v1.0.0"}, past: true},
 		{name: "410", fault: upstreamtest.Fault{Status: 410, Body: "withdrawn by its author"}, status: "410 Gone", text: []string{"not found: example.com/m@v1.0.0", "withdrawn by its author"}, past: true},
 		{name: "403", fault: upstreamtest.Fault{Status: 403, Body: "license not approved"}, status: "403 Forbidden", text: []string{"example.com/m@v1.0.0: denied", "license not approved"}},
-		{name: "502", fault: upstreamtest.Fault{Status: 500, Body: "out of disk"}, status: "502 Bad Gateway", text: []string{"example.com/m@v1.0.0", "failing, not this proxy", "500 Internal Server Error: out of disk"}},
-		{name: "502 for a dropped connection", fault: upstreamtest.Fault{Drop: true}, status: "502 Bad Gateway", text: []string{"example.com/m@v1.0.0", "failing, not this proxy", "connection reset"}},
-		{name: "503", fault: upstreamtest.Fault{Status: 429, Header: http.Header{"Retry-After": {"90"}}}, status: "503 Service Unavailable", text: []string{"example.com/m@v1.0.0", "too much to do", "in 90 s"}},
-		{name: "504", fault: upstreamtest.Fault{Block: make(chan struct{})}, status: "504 Gateway Timeout", text: []string{"example.com/m@v1.0.0", "did not answer in time"}},
+		{name: "502", fault: upstreamtest.Fault{Status: 500, Body: "out of disk"}, status: "502 Bad Gateway", text: []string{"example.com/m@v1.0.0", "upstream error", "500 Internal Server Error: out of disk"}},
+		{name: "502 for a dropped connection", fault: upstreamtest.Fault{Drop: true}, status: "502 Bad Gateway", text: []string{"example.com/m@v1.0.0", "upstream error", "connection reset"}},
+		{name: "503", fault: upstreamtest.Fault{Status: 429, Header: http.Header{"Retry-After": {"90"}}}, status: "503 Service Unavailable", text: []string{"example.com/m@v1.0.0", "overloaded", "in 90 s"}},
+		{name: "504", fault: upstreamtest.Fault{Block: make(chan struct{})}, status: "504 Gateway Timeout", text: []string{"example.com/m@v1.0.0", "timed out"}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
@@ -168,7 +168,7 @@ func TestMismatchInTerminal(t *testing.T) {
 	p := systest.ServeVerifying(t, fake, t.TempDir())
 	g := systest.NewGo(t, fake, p.URL()+","+other.URL)
 	out, err := g.Run("mod", "download", "example.com/m@v1.0.0")
-	for _, want := range []string{"502 Bad Gateway", "server response: example.com/m@v1.0.0: checksum mismatch, nothing was kept", "sum.upstream.test"} {
+	for _, want := range []string{"502 Bad Gateway", "server response: example.com/m@v1.0.0: checksum mismatch, download discarded", "sum.upstream.test"} {
 		if err == nil || !strings.Contains(out, want) {
 			t.Errorf("go mod download: %v, printed %q, want it to contain %q", err, out, want)
 		}

@@ -157,7 +157,7 @@ func TestClusterKeepsToWhatAHostAllows(t *testing.T) {
 	name := strings.TrimPrefix(srv.URL, "http://")
 	n := 0
 	for got := range refusals {
-		if n++; !strings.Contains(got.Body, name+" has too much to do; try again in "+got.Header.Get("Retry-After")+" s") {
+		if n++; !strings.Contains(got.Body, name+" is overloaded; try again in "+got.Header.Get("Retry-After")+" s") {
 			t.Errorf("a client was told %q with Retry-After %q", got.Body, got.Header.Get("Retry-After"))
 		}
 	}

@@ -155,7 +155,7 @@ func TestPrivateRepositories(t *testing.T) {
 		t.Errorf("the program printed %q", got)
 	}
 	out, err := g.Run("get", pvMore+"@latest") // for which there are no credentials
-	for _, want := range []string{"403 Forbidden", "this node has no credentials for it", "adds git.example.com/private", "--credentials"} {
+	for _, want := range []string{"403 Forbidden", "this node has no credentials", "add git.example.com/private", "--credentials"} {
 		if err == nil || !strings.Contains(out, want) {
 			t.Errorf("without credentials: %v, %q, want %q", err, out, want)
 		}
@@ -169,7 +169,7 @@ func TestPrivateRepositories(t *testing.T) {
 	next := "glpat-" + rand.Text()
 	s.Guard("git.example.com/", "bot", next)
 	out, err = g.Run("list", "-m", pvTeam+"@v1.2.0")
-	if err == nil || !strings.Contains(out, "does not accept the credentials of "+pvTeam) {
+	if err == nil || !strings.Contains(out, "rejected the credentials for "+pvTeam) {
 		t.Errorf("with the former token: %v, %q", err, out)
 	}
 	write("token", next)
@@ -283,9 +283,9 @@ func TestCredentialHelperAndSSHOpenRepositories(t *testing.T) {
 	}{
 		{"netrc", pvTeam, []string{"NETRC=" + write("netrc", "machine git.example.com login bot password "+token+"\n")}, nil, ""},
 		{"credential helper", pvTeam, nil, []string{"--git-config", write("helper", helper("git.example.com"))}, ""},
-		{"helper of another host", pvTeam, nil, []string{"--git-config", write("elsewhere", helper("other.example.com"))}, "no credentials for it"},
+		{"helper of another host", pvTeam, nil, []string{"--git-config", write("elsewhere", helper("other.example.com"))}, "has no credentials"},
 		{"unknown host key", pvSSH, nil, []string{"--credentials", write("unknown.yaml", entry(ssh.Key, known+" "+string(other)))}, "'ssh-keyscan HOST'"},
-		{"key that is not let in", pvSSH, nil, []string{"--credentials", write("stranger.yaml", entry(ssh.OtherKey, ssh.KnownHosts))}, "does not accept the credentials of git.example.com"},
+		{"key that is not let in", pvSSH, nil, []string{"--credentials", write("stranger.yaml", entry(ssh.OtherKey, ssh.KnownHosts))}, "rejected the credentials for git.example.com"},
 		{"authority that is not known", pvTeam, []string{"SSL_CERT_FILE=" + write("none.pem", ""), "GIT_SSL_CAINFO="}, nil, "certificate"},
 	} {
 		t.Run(test.name, func(t *testing.T) {

@@ -121,7 +121,7 @@ func TestPushMakesANewVersionKnown(t *testing.T) {
 		lacksTag(t, g, pushed)
 	}
 	lists := asked(fake, pushed+"/@v/list")
-	if got := tellPush(t, listening, hookSecret, "v1.1.0"); !strings.HasPrefix(got, "200 looking again") {
+	if got := tellPush(t, listening, hookSecret, "v1.1.0"); !strings.HasPrefix(got, "200 refreshing") {
 		t.Fatal(got)
 	}
 	for _, g := range gateways {
@@ -138,7 +138,7 @@ func TestPushMakesANewVersionKnown(t *testing.T) {
 	if got := tellPush(t, listening, hookSecret+"?", "v1.2.0"); !strings.HasPrefix(got, "403 ") {
 		t.Errorf("a bad signature: %s", got)
 	}
-	if got := tellPush(t, listening, hookSecret, "v1.1.0"); !strings.Contains(got, "seen before") {
+	if got := tellPush(t, listening, hookSecret, "v1.1.0"); !strings.Contains(got, "duplicate delivery") {
 		t.Errorf("the same hook again: %s", got)
 	}
 	for _, g := range gateways {
@@ -147,7 +147,7 @@ func TestPushMakesANewVersionKnown(t *testing.T) {
 		}
 	}
 	status, out, errOut := harness.Run(t, nil, "refresh", pushed, "example.com/none", "--addr", c.Running()[0].GRPC)
-	if status != 1 || !strings.Contains(out, "new, 3 versions") || !strings.Contains(out, "Told: g1, g2, g3, n1, n2 and n3.") || strings.Contains(out, "NOT TOLD") {
+	if status != 1 || !strings.Contains(out, "updated, 3 versions") || !strings.Contains(out, "Notified: g1, g2, g3, n1, n2 and n3.") || strings.Contains(out, "NOT NOTIFIED") {
 		t.Errorf("refresh ended with %d:\n%s%s", status, out, errOut)
 	}
 	for _, g := range gateways {

@@ -179,7 +179,7 @@ func TestRealCluster(t *testing.T) { //nolint:paralleltest // needs the machine 
 			t.Errorf("status shows no member %s that is up:\n%s", member, stdout)
 		}
 	}
-	if status != 0 || stderr != "" || !strings.Contains(stdout, "All is well: 5 members") {
+	if status != 0 || stderr != "" || !strings.Contains(stdout, "5 members are up, and all modules are fully replicated") {
 		t.Errorf("exit status %d, stderr %q, and the verdict of\n%s", status, stderr, stdout)
 	}
 }

@@ -97,9 +97,9 @@ func TestLyingChecksumDatabase(t *testing.T) {
 			if n := p.Metric(`ringmod_sumdb_refused_total{reason="` + test.reason + `"`); n == 0 {
 				t.Errorf("ringmod_sumdb_refused_total does not count %q", test.reason)
 			}
-			systest.Eventually(t, "a line in the log", func() bool { return strings.Contains(p.Log(), "checksum database contradicts itself") })
+			systest.Eventually(t, "a line in the log", func() bool { return strings.Contains(p.Log(), "checksum database returned inconsistent data") })
 			status, out, _ := harness.Run(t, nil, "status", "--addr", p.GRPC)
-			if status != 1 || !strings.Contains(out, "\nfailing   Checksum database "+systest.SumdbName+" was refused") || !strings.Contains(out, "("+test.reason+")") {
+			if status != 1 || !strings.Contains(out, "\nfailing   Checksum database "+systest.SumdbName+" failed verification") || !strings.Contains(out, "("+test.reason+")") {
 				t.Errorf("ringmod status: %d\n%s", status, out)
 			}
 			t.Logf("ringmod status: %s", systest.Tail(strings.TrimSpace(out), 1))
@@ -142,9 +142,9 @@ func TestOlderTreeHeadIsRefused(t *testing.T) {
 	if n := p.Metric(`ringmod_sumdb_refused_total{reason="older"`); n != 1 {
 		t.Errorf("%v older heads were counted, want 1", n)
 	}
-	systest.Eventually(t, "a line in the log", func() bool { return strings.Contains(p.Log(), "checksum database gives an older tree head") })
+	systest.Eventually(t, "a line in the log", func() bool { return strings.Contains(p.Log(), "outdated tree head") })
 	_, out, _ := harness.Run(t, nil, "status", "--addr", p.GRPC)
-	if want := "it answers with a tree head of 2 records, and one of 3 is known (older)"; !strings.Contains(out, want) {
+	if want := "tree head of 2 records, older than the known head of 3 records (older)"; !strings.Contains(out, want) {
 		t.Errorf("ringmod status does not say %q:\n%s", want, out)
 	}
 	checkKnown(t, p, fake)

@@ -139,10 +139,10 @@ func TestTraceTroubleHarmsNoRequest(t *testing.T) {
 		env  []string
 		want string
 	}{
-		{"an exporter of another kind", []string{"OTEL_TRACES_EXPORTER=zipkin"}, `no traces are sent.*OTEL_TRACES_EXPORTER.*otlp, or to none`},
-		{"no URL", []string{"OTEL_EXPORTER_OTLP_ENDPOINT=collector:4318"}, `no traces are sent.*OTEL_EXPORTER_OTLP_ENDPOINT is no http or https URL`},
-		{"a protocol of another kind", []string{"OTEL_EXPORTER_OTLP_ENDPOINT=" + gone, "OTEL_EXPORTER_OTLP_PROTOCOL=http/json"}, `no traces are sent.*http/protobuf or grpc`},
-		{"no collector there", []string{"OTEL_EXPORTER_OTLP_ENDPOINT=" + gone, "OTEL_BSP_SCHEDULE_DELAY=50", "OTEL_EXPORTER_OTLP_TIMEOUT=1000"}, `traces are lost`},
+		{"an exporter of another kind", []string{"OTEL_TRACES_EXPORTER=zipkin"}, `tracing is disabled.*OTEL_TRACES_EXPORTER.*otlp, or to none`},
+		{"no URL", []string{"OTEL_EXPORTER_OTLP_ENDPOINT=collector:4318"}, `tracing is disabled.*OTEL_EXPORTER_OTLP_ENDPOINT must be an http or https URL`},
+		{"a protocol of another kind", []string{"OTEL_EXPORTER_OTLP_ENDPOINT=" + gone, "OTEL_EXPORTER_OTLP_PROTOCOL=http/json"}, `tracing is disabled.*http/protobuf or grpc`},
+		{"no collector there", []string{"OTEL_EXPORTER_OTLP_ENDPOINT=" + gone, "OTEL_BSP_SCHEDULE_DELAY=50", "OTEL_EXPORTER_OTLP_TIMEOUT=1000"}, `cannot export traces`},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()

@@ -17,10 +17,10 @@ func TestWrongAddressInGOPROXYIsExplained(t *testing.T) {
 	secure, open := systest.ServeVerifying(t, fake, t.TempDir(), "--tls-cert", cert, "--tls-key", key), systest.ServeVerifying(t, fake, t.TempDir())
 	for goproxy, want := range map[string]string{
 		"https://" + secure.HTTP:            "added example.com/m v1.0.0",
-		"http://" + secure.HTTP:             "server response: this address speaks HTTPS, not HTTP; run: go env -w GOPROXY=https://" + secure.HTTP + "\n",
+		"http://" + secure.HTTP:             "server response: this address requires HTTPS; run: go env -w GOPROXY=https://" + secure.HTTP + "\n",
 		"http://" + secure.HTTP + ",direct": "run: go env -w GOPROXY=https://" + secure.HTTP + "\n",
 		"https://" + open.HTTP:              "https://" + open.HTTP + `/example.com/m/@v/list": http: server gave HTTP response to HTTPS client`,
-		"http://" + open.Admin + ",direct":  "server response: this port is for operators (--admin-addr); GOPROXY takes the one of the gateway (--http-addr)\n",
+		"http://" + open.Admin + ",direct":  "server response: this is the admin port (--admin-addr); set GOPROXY to the gateway port (--http-addr)\n",
 		"http://" + open.HTTP + "," + "off": "added example.com/m v1.0.0",
 	} {
 		if got, _ := systest.NewGo(t, fake, goproxy, "SSL_CERT_FILE="+cert).Run("get", "example.com/m"); !strings.Contains(got, want) {
