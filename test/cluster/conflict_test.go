@@ -56,7 +56,7 @@ func TestTwoCopiesThatDisagree(t *testing.T) {
 		t.Errorf("quarantine of n2 holds %q, %v", data, err)
 	}
 	n2 := c.Member("n2")
-	systest.Eventually(t, "n2 to log the conflict", func() bool { return strings.Contains(n2.Log(), "replicas differ") })
+	systest.Eventually(t, "n2 to log the conflict", func() bool { return strings.Contains(n2.Log(), "conflicting replicas compared") })
 	const replaced = `ringmod_scrub_conflicts_total{outcome="replaced"}`
 	systest.Eventually(t, "n2 to count the replacement", func() bool { return n2.Metric(replaced) > 0 })
 	if n := n2.Metric(replaced); n != 1 {
