@@ -73,7 +73,7 @@ func (g *gatewayRole) build() error {
 		Index: g.index(), VanityHosts: g.VanityHosts, Ours: g.isOurs,
 		Cache: objects, Access: readers, Purges: g.Purges, Refreshes: g.refreshes, PublicURL: g.public, Sumdbs: sumdbs, Via: g.via,
 		Handlers: map[string]http.Handler{"/-/hooks/push": hooks, publish.Prefix: g.publishing(readers)},
-		Region: g.Region, Node: g.ID, Private: g.Private, Readahead: g.Readahead && !g.Offline, Ready: g.ready, Version: Version(), Regions: g.regions, Health: g.pageHealth, Upstreams: g.upstream.Entries(),
+		Region:   g.Region, Node: g.ID, Private: g.Private, Readahead: g.Readahead && !g.Offline, Ready: g.ready, Version: Version(), Regions: g.regions, Health: g.pageHealth, Upstreams: g.upstream.Entries(),
 		Memory: g.machine.Memory, Logger: g.accessLog, Metrics: g.Metrics,
 	})
 	if err != nil {

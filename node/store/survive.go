@@ -47,7 +47,7 @@ func unwrap(p Pending) Pending {
 func (p *pending) survive(proof Proof) error {
 	f := p.current()
 	if f == nil || p.hot || p.failed != nil {
-		return nil
+		return nil //nolint:nilerr // there is nothing to recover, and Commit reports the failure
 	}
 	p.survives.Store(true)
 	return os.WriteFile(f.Name()+wholeSuffix, append([]byte(p.name+"\n"), p.sum.record(p.name, proof).write().value...), 0o666)

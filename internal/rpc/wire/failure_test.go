@@ -69,7 +69,7 @@ func wrongStreams() map[string][]*ringmodv1.GetResponse {
 		"two trailers":             {headerOf(data), chunk(0, data), trailerOf(data), trailerOf(data)},
 		"chunk after trailer":      {headerOf(data), chunk(0, data), trailerOf(data), chunk(1000, data)},
 		"size beyond int64":        {header(&ringmodv1.Header{Size: new(uint64(1 << 63))}), chunk(0, data), trailerOf(data)},
-		"digest length 5":        {header(&ringmodv1.Header{Size: new(uint64(1000)), Sha256: data[:5]}), chunk(0, data), trailerOf(data)},
+		"digest length 5":          {header(&ringmodv1.Header{Size: new(uint64(1000)), Sha256: data[:5]}), chunk(0, data), trailerOf(data)},
 		"inline short":             {inline(data, func(h *ringmodv1.Header) { h.Inline = h.GetInline()[:999] })},
 		"inline other bytes":       {inline(data, func(h *ringmodv1.Header) { h.Inline = other })},
 		"inline without digest":    {inline(data, func(h *ringmodv1.Header) { h.Sha256 = nil })},
