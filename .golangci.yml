@@ -55,7 +55,8 @@ linters:
     - usetesting
   settings:
     # The first rules are the layers in docs/design/architecture.md. A pattern without a final $
-    # matches as a prefix: net also denies net/http. In lax mode, the longest match decides.
+    # matches as a prefix: net also denies net/http. No entry of a list may be a prefix of
+    # another, or depguard misses imports.
     depguard:
       rules:
         wiring:
@@ -81,16 +82,15 @@ linters:
             - pkg: github.com/ringmod/ringmod/gateway
               desc: nodes do not depend on gateways
         cluster:
-          list-mode: lax
           files: ["${config-path}/internal/{rpc,fanout,refresh,telemetry,health,testing}/**.go"]
-          allow:
-            - github.com/ringmod/ringmod/internal
-            - github.com/ringmod/ringmod/proto
-            - github.com/ringmod/ringmod/ring
           deny:
+            - pkg: github.com/ringmod/ringmod/cmd
+              desc: the command is the top layer
             - pkg: github.com/ringmod/ringmod/internal/daemon
               desc: the wiring layer is above the cluster layer
-            - pkg: github.com/ringmod/ringmod
+            - pkg: github.com/ringmod/ringmod/gateway
+              desc: the cluster layer is shared by both roles
+            - pkg: github.com/ringmod/ringmod/node
               desc: the cluster layer is shared by both roles
         placement:
           list-mode: original # a denied package stays denied although $gostd allows it

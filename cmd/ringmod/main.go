@@ -1,5 +1,5 @@
-// Command ringmod runs and administers a distributed cache for Go modules. It runs nodes and gateways and
-// administers a cluster. Run "ringmod --help" for the list of commands.
+// Command ringmod runs and administers a distributed cache for Go modules.
+// Run "ringmod --help" for the list of commands.
 //
 // The exit status is 0 on success, 1 on failure, and 2 if the command line, the environment
 // or the configuration file is invalid. Errors are printed as one line on standard error.
