@@ -252,12 +252,12 @@ func (c *chaos) settle() {
 	}
 	systest.Within(c.t, whole, "all to be well", func() error {
 		status, text := c.cluster.Member(c.nodes[0]).Command(c.t.Context(), "status")
-		for _, trouble := range []string{"LACKS", "joining", "leaving", "read-only"} {
+		for _, trouble := range []string{"MISSING", "joining", "leaving", "read-only"} {
 			if strings.Contains(text, trouble) {
 				status = 1
 			}
 		}
-		if status != 0 || !strings.Contains(text, "All is well") {
+		if status != 0 || !strings.Contains(text, "all modules are fully replicated") {
 			time.Sleep(300 * time.Millisecond)
 			return fmt.Errorf("ringmod status says:\n%s", text)
 		}

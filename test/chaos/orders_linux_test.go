@@ -93,7 +93,7 @@ func (c *chaos) lose() {
 	c.cluster.Remove(name)
 	c.remove(name)
 	c.logf("lose %s, %s joins", name, c.begin(b.site, b.kind))
-	c.operate("loss of "+name, name, "is forgotten", func() {}, "forget", name)
+	c.operate("loss of "+name, name, "was removed from the cluster", func() {}, "forget", name)
 }
 
 // empty kills a node, once all have their copies, and starts it with an empty disk.
@@ -209,7 +209,7 @@ func (c *chaos) decree(path, asked string, lift bool) {
 			c.logf("purge %s (lift: %v), %s says with status %d: %s", path, lift, p.Name, status, strings.Join(strings.Fields(text), " "))
 			return
 		}
-		if strings.Contains(text, "that is not purged") {
+		if strings.Contains(text, "nothing was lifted") {
 			c.takedowns.retract(path)
 		}
 	}

@@ -141,7 +141,7 @@ func TestClusterStartsAnewFromItsArchive(t *testing.T) {
 					continue
 				}
 				const m0 = "example.com/Lib/m0@v1.1.0"
-				if _, said := p.Command(t.Context(), "explain", m0); !strings.Contains(said, "The archive has "+m0) {
+				if _, said := p.Command(t.Context(), "explain", m0); !strings.Contains(said, "In the archive, and restored on the next request: "+m0) {
 					t.Errorf("explain says of what the archive has\n%s", said)
 				}
 			}

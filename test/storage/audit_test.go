@@ -134,7 +134,7 @@ func TestAuditListsWhatAProxyHasMovedOrRemoved(t *testing.T) {
 		p := c.Member(node)
 		systest.Within(t, systest.Timeout, "audit by way of "+node, func() error { // it omits nodes that take more than 2 s
 			status, out, stderr := harness.Run(t, nil, "audit", "--addr", p.GRPC)
-			if status != 0 || !strings.Contains(out, "moved") || !strings.Contains(out, "vanished") || !strings.Contains(out, "2 versions have changed") {
+			if status != 0 || !strings.Contains(out, "moved") || !strings.Contains(out, "deleted") || !strings.Contains(out, "2 versions have changed") {
 				return fmt.Errorf("status %d\n%s%s", status, out, stderr)
 			}
 			if node == "n1" {
@@ -146,19 +146,19 @@ func TestAuditListsWhatAProxyHasMovedOrRemoved(t *testing.T) {
 	systest.Eventually(t, "two events in the logs", func() bool {
 		events := 0
 		for _, node := range []string{"n1", "n2", "n3"} {
-			events += strings.Count(c.Member(node).Log(), "version has changed upstream")
+			events += strings.Count(c.Member(node).Log(), "version changed upstream")
 		}
 		return events == 2
 	})
 	if got, err := systest.Fetch(t, gateways[0].URL()+"/"+path+"/@v/list"); err != nil || got.Status != http.StatusOK {
 		t.Fatalf("list: %d, %v", got.Status, err)
 	}
-	explained(t, n1, path+"@v1.0.0", "HAS MOVED upstream from commit aaaaaaaaaaaa to ffffffffffff", "RETRACTED by the go.mod of v1.2.0: loses data")
-	explained(t, c.Member("n2"), path, path+"@v1.1.0 HAS VANISHED upstream, it was commit bbbbbbbbbbbb", "v1.0.0 RETRACTED")
+	explained(t, n1, path+"@v1.0.0", "MOVED upstream from commit aaaaaaaaaaaa to ffffffffffff", "RETRACTED by the go.mod of v1.2.0: loses data")
+	explained(t, c.Member("n2"), path, path+"@v1.1.0 was DELETED upstream, previously commit bbbbbbbbbbbb", "v1.0.0 RETRACTED")
 
 	c.Member("n3").Kill()
 	status, out, stderr := harness.Run(t, nil, "audit", "--addr", n1.GRPC)
-	if status != 1 || !strings.Contains(stderr, "n3 did not answer") {
+	if status != 1 || !strings.Contains(stderr, "n3 did not respond") {
 		t.Errorf("with n3 dead: status %d\n%s%s", status, out, stderr)
 	}
 }
@@ -210,14 +210,14 @@ func TestAuditListsWhatARepositoryHasMovedOrRemoved(t *testing.T) {
 	checkFiles(t, "after a restart", filesOf(t, p, path, "v1.0.0", "v1.1.0"), before)
 	status, out, stderr := harness.Run(t, nil, "audit", "--addr", p.GRPC)
 	t.Logf("ringmod audit:\n%s%s", out, stderr)
-	if status != 0 || !strings.Contains(out, second[:12]) || !strings.Contains(out, "vanished") {
+	if status != 0 || !strings.Contains(out, second[:12]) || !strings.Contains(out, "deleted") {
 		t.Errorf("after a restart: status %d\n%s%s", status, out, stderr)
 	}
 	r.Git("tag", "-f", "v1.0.0", first)
 	want[path+"@v1.0.0"] += " closed"
 	checkFound(t, "restored", auditNow(t, p, 2), want)
 	systest.Eventually(t, "the log to tell of the tag that is back", func() bool {
-		return strings.Contains(p.Log(), "version is upstream again as it is held")
+		return strings.Contains(p.Log(), "matches the cached copy again")
 	})
 	var info struct{ Origin struct{ Hash string } }
 	if err := json.Unmarshal([]byte(before[path+"/@v/v1.0.0.info"]), &info); err != nil || info.Origin.Hash != first {

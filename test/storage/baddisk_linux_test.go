@@ -28,7 +28,7 @@ func TestDiskFailsToWrite(t *testing.T) {
 	d.FailWrites(syscall.EIO)
 	v.readAll(t, p)
 	wantReadOnly(t, p, true)
-	if _, status, _ := harness.Run(t, nil, "status", "--addr", p.GRPC); !strings.Contains(status, "fails (") || !strings.Contains(status, "Look at the system's log") {
+	if _, status, _ := harness.Run(t, nil, "status", "--addr", p.GRPC); !strings.Contains(status, "is failing (") || !strings.Contains(status, "Check the system log") {
 		t.Errorf("status does not say what is wrong:\n%s", status)
 	}
 	v.readAll(t, p)
@@ -85,7 +85,7 @@ func TestDiskDies(t *testing.T) {
 			t.Logf("NOT_SERVING after %v", found)
 			systest.Within(t, systest.Timeout, "n2 to report the disk of n1", func() error {
 				_, status, _ := harness.Run(t, nil, "status", "--addr", c.Member("n2").GRPC)
-				if !strings.Contains(status, "cannot be read (") || !strings.Contains(status, "n1 stores nothing new") {
+				if !strings.Contains(status, "cannot be read (") || !strings.Contains(status, "n1 cannot store new modules") {
 					return fmt.Errorf("status does not say what is wrong:\n%s", status)
 				}
 				return nil

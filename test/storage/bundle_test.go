@@ -119,8 +119,8 @@ func TestBundleIsStoredWhereThereIsNoUpstream(t *testing.T) {
 	if err := os.WriteFile(short, data[:len(data)/2], 0o600); err != nil {
 		t.Fatal(err)
 	}
-	runs(t, n1, 1, "cut short", "import", short)
-	runs(t, n1, 1, "no tar archive", "import", os.Args[0])
+	runs(t, n1, 1, "truncated", "import", short)
+	runs(t, n1, 1, "not a tar archive", "import", os.Args[0])
 	runs(t, n1, 2, "no such file", "import", bundle+"x")
 
 	runs(t, n1, 0, " 0 failed", "import", bundle)
@@ -164,7 +164,7 @@ func TestBundlesAreTakenInAnyOrder(t *testing.T) {
 	runs(t, one, 1, "yet: example.com/b@v1.0.0.\nTheir proofs are in first.tar", "import", second)
 	runs(t, one, 0, "3 stored", "import", first)
 	runs(t, one, 0, "3 stored", "import", second)
-	runs(t, one, 0, "0 stored (0B), 6 held", "import", second, first)
+	runs(t, one, 0, "0 stored (0B), 6 already present", "import", second, first)
 	runs(t, two, 0, "6 stored", "import", second, first)
 	runs(t, three, 1, "--private", "import", bare)
 	runs(t, three, 0, " 0 failed", "import", bare, second, first)
@@ -195,7 +195,7 @@ func TestBundleHasWhatGoModTidyNeeds(t *testing.T) {
 	g.Write("go.sum", string(sums)+"example.com/vanished v1.0.0 h1:47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU=\n")
 	bundle := filepath.Join(t.TempDir(), "deps.tar")
 	status, out, stderr := harness.Run(t, nil, "export", "--addr", outside.GRPC, "-o", bundle, filepath.Join(g.Dir, "go.mod"))
-	if status != 0 || !strings.Contains(out, "example.com/vanished/@v/v1.0.0.zip: ") || !strings.Contains(out, " 0 failed, 4 left out") {
+	if status != 0 || !strings.Contains(out, "example.com/vanished/@v/v1.0.0.zip: ") || !strings.Contains(out, " 0 failed, 4 skipped") {
 		t.Fatalf("status %d\n%s%s", status, out, stderr)
 	}
 
@@ -232,7 +232,7 @@ func TestBundleOfPrivateModulesIsTakenWhereTheyArePrivate(t *testing.T) {
 	_, there := cluster("--private", "example.com/*")
 	_, elsewhere := cluster()
 	bundle := filepath.Join(t.TempDir(), "private.tar")
-	runs(t, n1, 1, "say --with-private", "export", "-o", bundle, "example.com/secret@v1.0.0")
+	runs(t, n1, 1, "use --with-private", "export", "-o", bundle, "example.com/secret@v1.0.0")
 	runs(t, n1, 0, "3 packed", "export", "--with-private", "-o", bundle, "example.com/secret@v1.0.0")
 	runs(t, there, 0, " 0 failed", "import", bundle)
 	runs(t, elsewhere, 1, "3 failed", "import", bundle)

@@ -111,7 +111,7 @@ func wantReadOnly(t *testing.T, p *harness.Process, want bool) {
 	deadline := time.Now().Add(time.Minute)
 	for {
 		_, status, _ := harness.Run(t, nil, "status", "--addr", p.GRPC)
-		shown := strings.Contains(status, "read-only") && strings.Contains(status, "stores nothing new")
+		shown := strings.Contains(status, ", read-only") && strings.Contains(status, "(disk-read-only)")
 		if shown == want && p.Metric("ringmod_disk_read_only") == value {
 			return
 		}

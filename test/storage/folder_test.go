@@ -120,7 +120,7 @@ func TestModuleCacheIsImported(t *testing.T) {
 	replace(t, secret, []byte("h1:47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU="))
 	replace(t, old, fake.Zip("example.com/old", "v1.2.0")[:100])
 	replace(t, filepath.Join(download, "!big", "!lib", "@v", "v1.0.0-!r!c1.info"), nil)
-	imports(t, n1, outside.ModCache, 1, "the file of its hash beside it says h1:47DEQ", "example.com/old/@v/v1.2.0.zip: ", "it came from upstream in its place", " 2 failed")
+	imports(t, n1, outside.ModCache, 1, "its hash file says h1:47DEQ", "example.com/old/@v/v1.2.0.zip: ", "fetched from upstream instead", " 2 failed")
 	if log := n1.Log(); strings.Contains(log, "checksum_mismatch") {
 		t.Errorf("what a folder has damaged is no error of the node:\n%s", log)
 	}
@@ -269,7 +269,7 @@ func TestDamagedProofsInAFolderDoNoHarm(t *testing.T) {
 	}
 	node := systest.ServeVerifying(t, fake, t.TempDir(), "--private", "example.com/secret", "--private-upstream", "off")
 	imports(t, node, outside.ModCache, 0, " 0 failed")
-	if status, said := node.Command(t.Context(), "status"); status != 0 || strings.Contains(said, "Checksum database") {
+	if status, said := node.Command(t.Context(), "status"); status != 0 || strings.Contains(said, "(sumdb-") {
 		t.Errorf("status %d:\n%s", status, said)
 	}
 }

@@ -121,7 +121,7 @@ func TestScrubSaysWhatItCannotRepair(t *testing.T) {
 	p = fill(fake.URL, "--offline")
 	status, out, stderr := harness.Run(t, nil, "scrub", "--all", "--addr", p.GRPC)
 	t.Logf("offline: status %d\n%s%s", status, out, stderr)
-	if status != 1 || !strings.Contains(out, "only: "+name+": NOT repaired") || !strings.Contains(stderr, "1 bad copy was not repaired") {
+	if status != 1 || !strings.Contains(out, "only: "+name+": NOT repaired") || !strings.Contains(stderr, "1 corrupt copy was not repaired") {
 		t.Errorf("offline: status %d\n%s%s", status, out, stderr)
 	}
 	p.Stop()
@@ -129,7 +129,7 @@ func TestScrubSaysWhatItCannotRepair(t *testing.T) {
 	p = fill(other.URL)
 	systest.Eventually(t, "upstream to be asked", func() bool { return other.Count(name) > 0 })
 	systest.Eventually(t, "its answer to be refused", func() bool {
-		return strings.Contains(p.Log(), "other bytes than those of the copy that was set aside")
+		return strings.Contains(p.Log(), "differs from the recorded hash of the quarantined copy")
 	})
 	if got, err := systest.Fetch(t, p.URL()+"/"+name); err != nil || got.Status != http.StatusOK {
 		t.Errorf("a client meanwhile: %d, %v", got.Status, err)
@@ -143,7 +143,7 @@ func TestScrubSaysWhatItCannotRepair(t *testing.T) {
 		got, err := os.ReadFile(file)
 		return err == nil && bytes.Equal(got, good)
 	})
-	if status, out, stderr := harness.Run(t, nil, "scrub", "n9", "--addr", p.GRPC); status != 1 || !strings.Contains(stderr, "no node of the cluster is called n9") {
+	if status, out, stderr := harness.Run(t, nil, "scrub", "n9", "--addr", p.GRPC); status != 1 || !strings.Contains(stderr, "no node named n9") {
 		t.Errorf("a node that is not there: status %d\n%s%s", status, out, stderr)
 	}
 }
