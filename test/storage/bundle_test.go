@@ -169,6 +169,7 @@ func TestBundlesAreTakenInAnyOrder(t *testing.T) {
 	runs(t, three, 1, "--private", "import", bare)
 	runs(t, three, 0, " 0 failed", "import", bare, second, first)
 	runs(t, other, 1, "them again with --sumdb", "import", first)
+	runs(t, other, 1, " 0 already present, 5 failed", "import", first)
 }
 
 // A tidy project can be made tidy again where there is no upstream: its go.sum tells which modules

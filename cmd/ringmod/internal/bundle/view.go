@@ -57,6 +57,9 @@ func (v *view) done(t target.Target, held bool, size int64, err error) {
 		v.say(t.String(), "left out", size, fmt.Errorf("%w; skipped because only some go commands need it", err))
 	case err != nil:
 		v.failed++
+		if v.sizes != nil && t.Kind.Sumdb() {
+			v.total++ // expect does not count proofs as files
+		}
 		if !together || v.json {
 			v.say(t.String(), "failed", size, err)
 		}
