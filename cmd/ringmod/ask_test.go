@@ -175,7 +175,7 @@ func TestAskingInVain(t *testing.T) {
 		{"too much to explain", []string{"explain", "example.com/a", "example.com/b"}, 2, "ringmod explain MODULE"},
 		{"no address", []string{"status", "--addr", "8082"}, 2, "host:port"},
 		{"no time", []string{"status", "--timeout", "0s"}, 2, "--timeout"},
-		{"part of the certificates", []string{"status", "--peer-ca", "ca.pem"}, 2, "go together"},
+		{"part of the certificates", []string{"status", "--peer-ca", "ca.pem"}, 2, "must be set together"},
 		{"certificates that are not there", []string{"status", "--peer-ca", "x", "--peer-cert", "x", "--peer-key", "x"}, 2, "--peer-cert"},
 		{"an argument", []string{"status", "n1"}, 2, "n1"},
 	}

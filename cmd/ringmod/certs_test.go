@@ -147,7 +147,7 @@ func TestCertsRefuses(t *testing.T) {
 			edit: func(path func(string) string) error { return os.Remove(path("node-n1-key.pem")) },
 		},
 		{
-			name: "certificate of another CA", args: "--node n1 --node n9", exit: 1, want: "not made by our CA",
+			name: "certificate of another CA", args: "--node n1 --node n9", exit: 1, want: "not signed by",
 			edit: func(path func(string) string) error {
 				ca, err := identity.NewCA("ringmod")
 				if err != nil {
