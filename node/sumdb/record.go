@@ -2,6 +2,7 @@ package sumdb
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
 )
 
 // record is a parsed answer to a lookup.
@@ -127,24 +129,35 @@ func (d *DB) parse(m module.Version, data []byte) (record, error) {
 	return record{id, text, h}, nil
 }
 
-// verify proves that rec is in the tree and its head on our timeline.
+// verify proves that rec is in the tree and that its head is consistent with the newest one. The two
+// proofs run concurrently, so that their tiles cost one round trip.
 func (d *DB) verify(ctx context.Context, rec record) error {
-	if err := d.merge(ctx, rec.head); err != nil {
-		return err
-	}
-	now, err := d.current(ctx)
+	newest, err := d.current(ctx)
 	if err != nil {
 		return err
 	}
+	if rec.head.N > newest.N {
+		newest = rec.head // not trusted until merge succeeds
+	}
+	merged := make(chan error, 1)
+	go func() {
+		var err error
+		defer func() { merged <- err }()
+		defer work.Recover(ctx, d.log, "verifying a tree head of "+d.name, &err)
+		err = d.merge(ctx, rec.head)
+	}()
 	var found []tlog.Hash
-	r, err := d.prove(ctx, now.Tree, func(r tlog.HashReader) (err error) {
+	r, err := d.prove(ctx, newest.Tree, func(r tlog.HashReader) (err error) {
 		found, err = r.ReadHashes([]int64{tlog.StoredHashIndex(0, rec.id)})
 		return err
 	})
-	if err != nil {
+	mergeErr := <-merged
+	if err == nil {
+		r.finish(mergeErr == nil)
+	}
+	if err := cmp.Or(mergeErr, err); err != nil { // a fork also fails the other proof, and is the cause
 		return err
 	}
-	r.finish(true)
 	// Not before: the edge of the newest tree is fetched by the first proof in it.
 	d.keepEdge(ctx, rec.head)
 	if found[0] != tlog.RecordHash(rec.text) {
