@@ -11,6 +11,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/fault"
+	"github.com/ringmod/ringmod/node/internal/gate"
 	"github.com/ringmod/ringmod/node/internal/local"
 	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/node/store"
@@ -44,10 +45,14 @@ func (n *Node) checksum(ctx context.Context, req cache.Request) (*cache.Object, 
 	if !route.MayFill(req.Mode) {
 		return nil, fault.NotCached(t)
 	}
+	if req.Ahead { // a request without Ahead raises the priority by joining the lookup
+		ctx = gate.Ahead(ctx, context.WithoutCancel(ctx))
+	}
 	asked := time.Now()
 	data, err := askDatabase(ctx, db, t, req.Mode)
 	if err != nil {
-		if t.Kind == target.SumdbLookup { // a tile that is absent now may be complete in a moment
+		// A tile that is absent now may be complete in a moment, and a failed prefetch affects no client.
+		if t.Kind == target.SumdbLookup && (!req.Ahead || cache.ReasonOf(err).Missing()) {
 			n.jobs.Remember(t, err, asked)
 		}
 		return nil, err

@@ -186,7 +186,8 @@ func (n *Node) Fills() int { return n.fills.Running() }
 func (n *Node) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	t := req.Target
 	n.cfg.Refreshes.Learn(t.Path, req.Refresh)
-	if req.Ahead && (t.Kind.Sumdb() || !t.Kind.Immutable()) {
+	forwardedLookup := t.Kind == target.SumdbLookup && req.Mode == cache.Coordinate
+	if req.Ahead && !forwardedLookup && (t.Kind.Sumdb() || !t.Kind.Immutable()) {
 		return nil, fault.NotAhead(t)
 	}
 	if t.Kind.Sumdb() { // which is never purged

@@ -10,6 +10,7 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -24,7 +25,7 @@ func (p *Peers) PeekSame(ctx context.Context, t target.Target, sum [32]byte) (*c
 }
 
 func (p *Peers) peek(ctx context.Context, t target.Target, wanted func(*cache.Object) bool) (*cache.Object, error) {
-	began, near := time.Now(), p.holders(t)
+	began, near := time.Now(), p.holders(ctx, t)
 	ids := append(near, p.elsewhere(t)...)
 	longest := peekLimit
 	if len(ids) > len(near) {
@@ -95,8 +96,8 @@ func (p *Peers) look(ctx context.Context, id string, t target.Target, limit time
 
 // holders returns the ids of the other usable nodes of the region that may have t: its
 // ranks, those that were its replicas lately, and any while this process has not
-// seen for itself which were.
-func (p *Peers) holders(t target.Target) []string {
+// seen for itself which were. The tiles that prove a forwarded lookup are also at its coordinators.
+func (p *Peers) holders(ctx context.Context, t target.Target) []string {
 	view := p.cfg.View()
 	if view == nil {
 		return nil
@@ -111,6 +112,13 @@ func (p *Peers) holders(t target.Target) []string {
 	for _, table := range []*ring.Table{view.Next(), view.Current()} {
 		for _, i := range table.Ranks(p.cfg.Region, partition) {
 			add(table.Member(i))
+		}
+	}
+	if lookup, ok := route.LookupOf(ctx); ok {
+		for _, c := range p.coordinators(view, p.cfg.Region, ring.OfTarget(lookup)) {
+			if i, ok := view.Find(c.ID); ok {
+				add(view.Member(i))
+			}
 		}
 	}
 	past, young := p.past(now)

@@ -9,6 +9,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/internal/gate"
 	"github.com/ringmod/ringmod/node/sumdb"
 	"github.com/ringmod/ringmod/node/upstream"
 )
@@ -40,17 +41,35 @@ func (l lookups) Fetch(ctx context.Context, t target.Target) ([]byte, error) {
 	data, err := fanout.Any(ctx, ids, fanout.Call[[]byte]{ // no Timeout: the stream has heartbeats
 		Final: missing, Logger: l.peers.cfg.Logger,
 		Remote: func(ctx context.Context, _ grpc.ClientConnInterface, id string) ([]byte, error) {
-			obj, err := l.peers.Coordinate(ctx, id, cache.Request{Target: t, Mode: cache.Coordinate, Hops: 1})
-			if err != nil {
-				return nil, err
-			}
-			return readAll(obj, t)
+			return l.forward(ctx, id, t)
 		},
 	})
 	if err == nil || missing(err) {
 		return data, err
 	}
 	return nil, &cache.Error{Reason: cache.NotCached, Text: "no other node could serve " + t.Describe()}
+}
+
+// forward sends a lookup to a coordinator with the priority of ctx. When a client begins to wait for a
+// prefetch, a second request joins the first one at the coordinator and raises its priority.
+func (l lookups) forward(ctx context.Context, id string, t target.Target) ([]byte, error) {
+	send := func(ctx context.Context, ahead bool) ([]byte, error) {
+		obj, err := l.peers.Coordinate(ctx, id, cache.Request{Target: t, Mode: cache.Coordinate, Hops: 1, Ahead: ahead})
+		if err != nil {
+			return nil, err
+		}
+		return readAll(obj, t)
+	}
+	waiting, end := gate.UntilWanted(ctx)
+	defer end()
+	if gate.IsAhead(ctx) {
+		data, err := send(waiting, true)
+		unsupported := cache.ReasonOf(err) == cache.NotCached // by older releases
+		if err == nil || gate.IsAhead(ctx) && !unsupported {
+			return data, err
+		}
+	}
+	return send(ctx, false)
 }
 
 // Copies returns a way to checksum databases that looks for lookups and tiles at

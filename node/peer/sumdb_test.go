@@ -28,8 +28,9 @@ const dbName = "sum.example.com"
 
 // database is a checksum database in memory that counts what it is asked.
 type database struct {
-	server *xsumdb.Server
-	spec   sumdb.Spec
+	server  *xsumdb.Server
+	spec    sumdb.Spec
+	observe func(ctx context.Context, rest string) // called with each request, unless nil
 
 	mu    sync.Mutex
 	asked map[string]int
@@ -56,7 +57,10 @@ func (d *database) Fetch(ctx context.Context, t target.Target) ([]byte, error) {
 	d.mu.Lock()
 	d.asked[t.Rest]++
 	d.mu.Unlock()
-	if err := wait(ctx, time.Second); err != nil {
+	if d.observe != nil {
+		d.observe(ctx, t.Rest)
+	}
+	if err := wait(ctx, roundTrip); err != nil {
 		return nil, &cache.Error{Reason: cache.Slow, Err: err}
 	}
 	rec := httptest.NewRecorder()

@@ -15,6 +15,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/internal/route"
 )
 
 // record is a parsed answer to a lookup.
@@ -68,7 +69,7 @@ func (d *DB) lookupBy(ctx context.Context, m module.Version, members Remote) ([]
 		if members == nil {
 			return d.lookup(ctx, d.cfg.Remote, m, rest)
 		}
-		data, err := d.lookup(ctx, members, m, rest)
+		data, err := d.lookup(route.WithLookup(ctx, t), members, m, rest)
 		if err == nil || cache.ReasonOf(err).Missing() {
 			return data, err
 		}

@@ -1,0 +1,141 @@
+package peer_test
+
+import (
+	"context"
+	"io"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/testing/ringtest"
+	"github.com/ringmod/ringmod/node"
+	"github.com/ringmod/ringmod/node/internal/fault"
+	"github.com/ringmod/ringmod/node/internal/gate"
+	"github.com/ringmod/ringmod/node/peer"
+	"github.com/ringmod/ringmod/node/sumdb"
+	"github.com/ringmod/ringmod/ring"
+)
+
+// roundTrip is how long database takes to respond.
+const roundTrip = time.Second
+
+// forwarded is a lookup, its coordinator and another node.
+type forwarded struct {
+	module      module.Version
+	coordinator string
+	other       string
+}
+
+func newForwarded(view *ring.View, path string) forwarded {
+	lookup := target.MustParse("sumdb/" + dbName + "/lookup/" + path + "@v1.0.0")
+	ranks := view.Next().Ranks("a", ring.OfTarget(lookup))
+	return forwarded{lookup.Module(), view.Member(ranks[0]).ID, view.Member(ranks[1]).ID}
+}
+
+// startWithDatabase starts all members of view and returns their clients of the database.
+func (w *world) startWithDatabase(t *testing.T, view *ring.View, d *database) map[string]*sumdb.DB {
+	t.Helper()
+	clients := map[string]*sumdb.DB{}
+	for _, m := range view.Members() {
+		w.start(m.ID, view, func(cfg *node.Config) {
+			d.client(t)(cfg)
+			clients[m.ID] = cfg.Databases[0]
+		})
+	}
+	return clients
+}
+
+// The node that forwards a lookup gets the tiles from the coordinator, also if the cluster is so large
+// that the coordinator is not among the ranks of the tiles.
+func TestForwardedLookupTakesTwoRoundTrips(t *testing.T) {
+	t.Parallel()
+	for _, nodes := range []int{3, 24} {
+		synctest.Test(t, func(t *testing.T) {
+			d := newDatabase(t)
+			view := ringtest.View(t, members(nodes, "a")...)
+			clients := newWorld(t, nil).startWithDatabase(t, view, d)
+			time.Sleep(time.Hour) // a new process searches more nodes
+			for _, name := range []string{"a", "b", "c", "d"} {
+				f := newForwarded(view, "example.com/"+name)
+				start, tiles := time.Now(), d.count("tile/")
+				if _, err := clients[f.other].Lookup(t.Context(), f.module); err != nil {
+					t.Fatal(err)
+				}
+				if took, fetched := time.Since(start)/roundTrip, d.count("tile/")-tiles; took != 2 || fetched != 1 {
+					t.Errorf("%d nodes, %v: %d round trips and %d tile requests, want 2 and 1", nodes, f.module, took, fetched)
+				}
+			}
+		})
+	}
+}
+
+// A lookup for a prefetch has low priority at its coordinator until a client waits for it.
+func TestForwardedLookupKeepsItsPriority(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		d := newDatabase(t)
+		var mu sync.Mutex
+		ahead := map[string]bool{}
+		d.observe = func(ctx context.Context, rest string) {
+			mu.Lock()
+			defer mu.Unlock()
+			kind, _, _ := strings.Cut(rest, "/")
+			ahead[kind] = gate.IsAhead(ctx)
+		}
+		view := ringtest.View(t, members(3, "a")...)
+		clients := newWorld(t, nil).startWithDatabase(t, view, d)
+		f := newForwarded(view, "example.com/m")
+		wanted, want := context.WithCancel(t.Context())
+		time.AfterFunc(roundTrip/2, want)
+		start := time.Now()
+		if _, err := clients[f.other].Lookup(gate.Ahead(t.Context(), wanted), f.module); err != nil {
+			t.Fatal(err)
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		if !ahead["lookup"] || ahead["tile"] {
+			t.Errorf("low priority: %v, want the lookup but not the tile", ahead)
+		}
+		if took, lookups := time.Since(start)/roundTrip, d.count("lookup/"); took != 2 || lookups != 1 {
+			t.Errorf("%d round trips and %d lookups, want 2 and 1", took, lookups)
+		}
+	})
+}
+
+// A coordinator of an older release rejects low-priority lookups, and gets a normal one.
+func TestLookupForPrefetchAtOlderCoordinator(t *testing.T) {
+	t.Parallel()
+	view := ringtest.View(t, members(3, "a")...)
+	f := newForwarded(view, "example.com/m")
+	lookup, err := target.ForLookup(dbName, f.module)
+	if err != nil {
+		t.Fatal(err)
+	}
+	peers := peer.New(peer.Config{Self: f.other, Region: "a", View: func() *ring.View { return view }, Nodes: olderNodes{}})
+	data, err := peers.Lookups().Fetch(gate.Ahead(t.Context(), t.Context()), lookup)
+	if err != nil || string(data) != f.coordinator {
+		t.Errorf("Fetch = %q, %v, want the response of %s", data, err, f.coordinator)
+	}
+}
+
+// olderNodes have nothing cached, reject prefetches of lookups, and otherwise respond with their ID.
+type olderNodes struct{ peer.Nodes }
+
+func (olderNodes) Usable(string) bool { return true }
+
+func (olderNodes) Get(_ context.Context, id string, req cache.Request, _ wire.Options) (*cache.Object, error) {
+	switch {
+	case req.Mode == cache.Peek:
+		return nil, fault.NotCached(req.Target)
+	case req.Ahead:
+		return nil, fault.NotAhead(req.Target)
+	}
+	return &cache.Object{Body: io.NopCloser(strings.NewReader(id))}, nil
+}
