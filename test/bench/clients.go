@@ -17,7 +17,7 @@ const manyClients = 50
 // clientsRow is about many clients at once, each with a go.mod of its own. What
 // readahead is off for is exactly what they want.
 func clientsRow(ctx context.Context, b *bench) ([]contest, error) {
-	return b.travel(ctx, nearDelay, func(ctx context.Context, j *journey) ([]contest, error) {
+	return b.travel(ctx, prom, nearDelay, func(ctx context.Context, j *journey) ([]contest, error) {
 		all, err := j.errands(ctx, manyClients)
 		if err != nil {
 			return nil, err
@@ -65,7 +65,7 @@ func partOf(random *rand.Rand, all []module.Version) []byte {
 
 // together runs all errands at once.
 func (j *journey) together(ctx context.Context, s side, all []errand) ([]float64, error) {
-	servers, err := j.launch(ctx, s)
+	servers, err := j.launch(ctx, s, "off")
 	if err != nil {
 		return nil, err
 	}

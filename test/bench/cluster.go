@@ -84,7 +84,7 @@ func (b *bench) setTroupe(ctx context.Context) (t *troupe, err error) {
 	data := filepath.Join(b.dir, "cluster")
 	objects := filepath.Join(data, "objects")
 	t = &troupe{bench: b, ours: side{name: clusterPair}, naive: side{name: naivePair}, nginx: side{name: "nginx"}}
-	if t.ours.node, err = b.startMember(ctx, "node", "--offline", "--grpc-addr", anyPort, "--data-dir", data); err != nil {
+	if t.ours.node, err = b.startMember(ctx, "node", "--offline", "--sumdb", "off", "--grpc-addr", anyPort, "--data-dir", data); err != nil {
 		return t, err
 	}
 	if t.ours.proc, err = t.newGateway(ctx); err != nil {
@@ -110,14 +110,14 @@ const anyPort = "127.0.0.1:0"
 // startMember starts one process of a cluster.
 func (b *bench) startMember(ctx context.Context, command string, args ...string) (*process, error) {
 	args = append([]string{
-		command, "--gossip-addr", anyPort, "--admin-addr", anyPort, "--sumdb", "off", "--log-level", b.logLevel,
+		command, "--gossip-addr", anyPort, "--admin-addr", anyPort, "--log-level", b.logLevel,
 	}, args...)
 	return spawnReady(ctx, b.ringmod, args...)
 }
 
 // newGateway starts a gateway and waits until it knows the node.
 func (t *troupe) newGateway(ctx context.Context) (*process, error) {
-	p, err := t.startMember(ctx, "gateway", "--offline", "--http-addr", anyPort, "--join", t.ours.node.ready["gossip"])
+	p, err := t.startMember(ctx, "gateway", "--offline", "--sumdb", "off", "--http-addr", anyPort, "--join", t.ours.node.ready["gossip"])
 	if err != nil {
 		return nil, err
 	}

@@ -34,13 +34,13 @@ func (f fleet) metered(run func() error) (usage, error) {
 
 // startCluster starts a gateway and nodes below data, and waits until they know
 // each other.
-func (b *bench) startCluster(ctx context.Context, data, upstream string, nodes int) (f fleet, err error) {
+func (b *bench) startCluster(ctx context.Context, data, upstream, sumdb string, nodes int) (f fleet, err error) {
 	defer func() {
 		if err != nil {
 			f.stop()
 		}
 	}()
-	join := []string{"--upstream", upstream}
+	join := []string{"--upstream", upstream, "--sumdb", sumdb}
 	var members fleet
 	for i := range nodes {
 		id := "n" + strconv.Itoa(i+1)

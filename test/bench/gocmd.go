@@ -1,14 +1,17 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net/http"
 	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 )
@@ -17,8 +20,9 @@ import (
 type workload struct{ name, path, version string }
 
 var (
-	small = workload{"small", "sigs.k8s.io/controller-runtime", "v0.25.2"}
-	prom  = workload{"prom", "github.com/prometheus/prometheus", "v0.315.0"}
+	small  = workload{"small", "sigs.k8s.io/controller-runtime", "v0.25.2"}
+	prom   = workload{"prom", "github.com/prometheus/prometheus", "v0.315.0"}
+	restic = workload{"restic", "github.com/restic/restic", "v0.18.1"}
 )
 
 func findWorkload(name string) (workload, bool) {
@@ -102,6 +106,7 @@ func status(ctx context.Context, u *url.URL) int {
 type project struct {
 	mod, sum []byte   // go.mod and go.sum
 	args     []string // of go mod download
+	source   fs.FS    // the whole module; nil if it has no packages
 }
 
 // project returns a module that requires w alone. It asks for all, for without
@@ -111,33 +116,67 @@ func (w workload) project() project {
 	return project{mod: mod, args: []string{"all"}}
 }
 
-// toolRun is what a go command took.
-type toolRun struct{ seconds, cpu float64 }
+// command is a client that downloads modules.
+type command struct {
+	name    string
+	args    []string
+	ringmod bool // the binary is ringmod instead of go
+	source  bool // it reads the project's packages
+}
 
-// download runs go mod download into an empty module cache. What it downloaded is
-// removed.
-func (b *bench) download(ctx context.Context, p project, proxyList, sumdb string) (took toolRun, err error) {
-	dir, err := os.MkdirTemp(b.cache, "go-")
+var (
+	goDownload      = command{name: "go-download", args: []string{"mod", "download"}}
+	ringmodDownload = command{name: "ringmod-download", args: []string{"download"}, ringmod: true}
+	goTidy          = command{name: "go-tidy", args: []string{"mod", "tidy"}, source: true}
+	// goBuild downloads the same files as a build, but does not compile.
+	goBuild = command{name: "go-build", args: []string{"build", "-n", "./..."}, source: true}
+)
+
+// toolRun is the duration, CPU seconds and peak memory in MB of a command.
+type toolRun struct{ seconds, cpu, rss float64 }
+
+// runCommand runs c in a copy of p with an empty module cache, and then removes both.
+func (b *bench) runCommand(ctx context.Context, c command, p project, proxyList, sumdb string) (took toolRun, err error) {
+	root, err := os.MkdirTemp(b.cache, "go-")
 	if err != nil {
 		return took, err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	err = errors.Join(
-		os.WriteFile(filepath.Join(dir, "go.mod"), p.mod, 0o644),
-		os.WriteFile(filepath.Join(dir, "go.sum"), p.sum, 0o644))
+	defer func() { err = errors.Join(err, os.RemoveAll(root)) }()
+	dir := filepath.Join(root, "project")
+	if c.source {
+		err = os.CopyFS(dir, p.source)
+	} else {
+		err = errors.Join(os.Mkdir(dir, 0o755),
+			os.WriteFile(filepath.Join(dir, "go.mod"), p.mod, 0o644),
+			os.WriteFile(filepath.Join(dir, "go.sum"), p.sum, 0o644))
+	}
 	if err != nil {
 		return took, err
 	}
-	cmd := exec.CommandContext(ctx, "go", append([]string{"mod", "download"}, p.args...)...)
+	binary, flags := "go", "-modcacherw"
+	if c.ringmod {
+		binary = b.ringmod
+	}
+	if p.sum == nil {
+		flags += " -mod=mod"
+	}
+	cmd := exec.CommandContext(ctx, binary, slices.Concat(c.args, p.args)...)
 	cmd.Dir = dir
-	cmd.Env = append(os.Environ(), "PWD="+dir, "GOENV=off", "GOWORK=off", "GOTOOLCHAIN=local", "GOFLAGS=-mod=mod -modcacherw",
+	cmd.Env = append(os.Environ(), "PWD="+dir, "GOENV=off", "GOWORK=off", "GOTOOLCHAIN=local", "GOFLAGS="+flags,
 		"GOPROXY="+proxyList, "GOSUMDB="+sumdb, "GOPRIVATE=", "GONOPROXY=", "GONOSUMDB=",
-		"GOPATH="+filepath.Join(dir, "gopath"), "GOMODCACHE="+filepath.Join(dir, "gopath", "pkg", "mod"))
+		"GOPATH="+filepath.Join(root, "gopath"), "GOMODCACHE="+filepath.Join(root, "gopath", "pkg", "mod"))
+	var output bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &output, &output
 	start := time.Now()
-	if text, err := cmd.CombinedOutput(); err != nil {
-		return took, fmt.Errorf("running go mod download: %w: %.1000s", err, text)
+	if err := cmd.Start(); err != nil {
+		return took, err
 	}
-	took.seconds = time.Since(start).Seconds()
+	peak := watchPeak(cmd.Process.Pid)
+	err = cmd.Wait()
+	took.seconds, took.rss = time.Since(start).Seconds(), peak()
+	if err != nil {
+		return took, fmt.Errorf("running %s: %w: %s", c.name, err, output.Bytes()[max(0, output.Len()-1000):])
+	}
 	took.cpu = (cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()).Seconds()
 	return took, nil
 }
@@ -154,7 +193,7 @@ func downloadMetrics(name string, atMost float64) []metric {
 func (b *bench) meteredDownload(ctx context.Context, p *process, m project, proxyList, sumdb string) ([]float64, error) {
 	var took toolRun
 	u, err := metered(p, func() (err error) {
-		took, err = b.download(ctx, m, proxyList, sumdb)
+		took, err = b.runCommand(ctx, goDownload, m, proxyList, sumdb)
 		return err
 	})
 	return []float64{took.seconds, u.cpu, u.rss}, err
@@ -212,7 +251,7 @@ func coldRow(ctx context.Context, b *bench) ([]contest, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := b.download(ctx, b.workload.project(), b.proxy.list, sumdb); err != nil {
+	if _, err := b.runCommand(ctx, goDownload, b.workload.project(), b.proxy.list, sumdb); err != nil {
 		return nil, err
 	}
 	name := fmt.Sprintf("cold go mod download, %s, sumdb %s", b.workload.name, sumdb)

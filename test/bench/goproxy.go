@@ -14,13 +14,9 @@ var goproxySide = side{name: "goproxy"}
 
 // goproxyRow compares ringmod with a module proxy of one process.
 func goproxyRow(ctx context.Context, b *bench) (done []contest, err error) {
-	if err := b.buildGoproxy(ctx); err != nil {
-		return nil, err
-	}
 	for _, play := range []func() ([]contest, error){
 		func() ([]contest, error) { return b.warm(ctx, goproxyRival, 1) },
 		func() ([]contest, error) { return b.zips(ctx, goproxyRival, 0.90) },
-		func() ([]contest, error) { return b.travel(ctx, nearDelay, besideGoproxy) },
 	} {
 		some, err := play()
 		done = append(done, some...)
@@ -29,15 +25,6 @@ func goproxyRow(ctx context.Context, b *bench) (done []contest, err error) {
 		}
 	}
 	return done, nil
-}
-
-func besideGoproxy(ctx context.Context, j *journey) ([]contest, error) {
-	cold, err := j.race(ctx, goproxySide, ringmodSide, 1)
-	if err != nil {
-		return nil, err
-	}
-	warm, err := j.again(ctx, goproxySide, ringmodSide, 1)
-	return []contest{cold, warm}, err
 }
 
 // buildGoproxy builds the program out of a module of its own, so that ringmod's
@@ -57,17 +44,22 @@ func (b *bench) buildGoproxy(ctx context.Context) error {
 }
 
 func goproxyRival(ctx context.Context, b *bench, dir, _ string, u *fakeUpstream) (side, error) {
-	p, err := b.startGoproxy(ctx, dir, u.URL)
+	p, err := b.startGoproxy(ctx, dir, u.URL, "off")
 	return side{name: goproxySide.name, proc: p}, err
 }
 
-// startGoproxy runs it below dir, without a checksum database as ringmod here.
-func (b *bench) startGoproxy(ctx context.Context, dir, upstream string) (*process, error) {
+// startGoproxy runs goproxy with dir as its cache, and builds it on first use.
+func (b *bench) startGoproxy(ctx context.Context, dir, upstream, sumdb string) (*process, error) {
+	if b.goproxy == "" {
+		if err := b.buildGoproxy(ctx); err != nil {
+			return nil, err
+		}
+	}
 	addr, err := freeAddr()
 	if err != nil {
 		return nil, err
 	}
-	p, err := spawn(ctx, "env", "GOPROXY="+upstream, "GOSUMDB=off", "GOPRIVATE=", "GONOPROXY=", "GONOSUMDB=",
+	p, err := spawn(ctx, "env", "GOPROXY="+upstream, "GOSUMDB="+sumdb, "GOPRIVATE=", "GONOPROXY=", "GONOSUMDB=",
 		b.goproxy, "server", "--address", addr, "--cacher-dir", dir, "--temp-dir", b.dir)
 	if err != nil {
 		return nil, err

@@ -19,17 +19,20 @@
 //   - Requests/s for .info: at least 0.22 of nginx on a miss in the gateway's memory, and 0.80 on a hit.
 //   - Peak gateway memory while 64 fast and slow connections download zips: at most 120 MB.
 //
-// The remaining rows run only if -rows names them. They download the 249 modules listed by
-// github.com/prometheus/prometheus into an empty cache, from a local upstream that adds latency to
-// each request and sends 25 MB/s:
+// The remaining rows run only if -rows names them:
 //
-//	near      25 ms latency                             at most 0.45 of using upstream directly
-//	far       200 ms latency                            at most 0.20, or 0.25 for three nodes
-//	goproxy   warm, zip, cold and warm go mod download  no slower than github.com/goproxy/goproxy
+//	projects   downloads of two real projects' dependencies   see comparisons in results.go
+//	goproxy    the warm and zip rows                          no slower than github.com/goproxy/goproxy
+//	neighbour  effect of readahead on another client          at most 1.05 of readahead off
+//	clients    50 clients with different go.mod files         no slower than readahead off
 //
-// Upstream may send 5% more data than for a direct download, and no file twice. It serves a copy of
-// the responses of the proxy in `go env GOPROXY`, stored on demand in the -mirror directory, so the
-// first run takes longer. Neither side uses a checksum database in these rows.
+// All but goproxy use a local upstream that adds latency to each request and sends 25 MB/s. It serves
+// a copy of the responses of the proxy in `go env GOPROXY`, stored on demand in the -mirror directory,
+// so the first run takes longer.
+//
+// The projects row runs with the checksum database on. It measures each scenario separately, under the
+// name PROJECT/SETUP/SERVER/COMMAND, such as prom/cold/cluster/go-download. -only selects scenarios, and
+// -results merges them into a file, so that a slow baseline needs to be measured only once.
 //
 // Each measurement shows min/median/max for both sides, the server's CPU seconds and peak memory
 // (summed over its processes), and the share of the machine used by other work. A pair of runs is
@@ -52,6 +55,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -79,6 +83,8 @@ type options struct {
 	mirror   string
 	profile  string
 	check    bool
+	only     *regexp.Regexp
+	results  string
 }
 
 // bench is what the rows share: the options, the tools found and a folder that
@@ -131,8 +137,14 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	fs.DurationVar(&o.time, "time", 3*time.Second, "length of a run in the rows warm, zip and cluster")
 	fs.StringVar(&o.ringmod, "ringmod", "", "path of the ringmod program (default: build ./cmd/ringmod)")
 	fs.StringVar(&o.logLevel, "log-level", "warn", "ringmod's log level; warn is without access lines, as nginx runs here")
-	fs.StringVar(&o.profile, "profile", "", "file for a CPU profile of our side in the rows cluster and near, for cmd/ringmod/default.pgo; it slows that side down")
+	fs.StringVar(&o.profile, "profile", "", "file for a CPU profile of our side in the rows cluster and projects, for cmd/ringmod/default.pgo; it slows that side down")
 	fs.StringVar(&o.mirror, "mirror", defaultMirror(), "folder that keeps real modules for the rows that are about them")
+	o.only = regexp.MustCompile("")
+	fs.Func("only", "run only the scenarios of the projects row whose names match this `regexp`", func(s string) (err error) {
+		o.only, err = regexp.Compile(s)
+		return err
+	})
+	fs.StringVar(&o.results, "results", "", "JSON `file` that the projects row reads earlier results from and adds its results to")
 	fs.BoolVar(&o.check, "check", false, "exit with 1 when a goal is missed")
 	if err := fs.Parse(args); err != nil {
 		return o, err
@@ -231,8 +243,7 @@ func rows() []row {
 		{name: "download", run: downloadRow},
 		{name: "cold", run: coldRow},
 		{name: "herd", run: herdRow},
-		{name: "near", run: nearRow, extra: true},
-		{name: "far", run: farRow, extra: true},
+		{name: "projects", run: projectsRow, extra: true},
 		{name: "goproxy", run: goproxyRow, extra: true},
 		{name: "neighbour", run: neighbourRow, extra: true},
 		{name: "clients", run: clientsRow, extra: true},

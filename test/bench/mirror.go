@@ -6,63 +6,52 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
-	"sync/atomic"
 )
 
-// mirror has the files of real modules, in a folder that outlives the bench. What it
-// lacks a ringmod gets from the module proxy of go env GOPROXY, and keeps: so an
-// answer is what that proxy says, also for what no build needs.
+// mirror records the responses of a module proxy in a directory, including those of its checksum
+// database. Each path is fetched once, so later runs see the same versions and signed tree heads and
+// need no network. Several processes can share the directory.
 type mirror struct {
-	dir   string // the ringmod's
-	start func() (*process, error)
-
-	once   sync.Once
-	keeper *process // nil until something is lacking
-	err    error
-	grown  atomic.Int64 // files that were added
+	dir   string
+	proxy proxy
 }
 
-func (b *bench) openMirror(ctx context.Context) *mirror {
-	return &mirror{dir: b.mirror, start: func() (*process, error) {
-		return b.startRingmod(ctx, node{dataDir: b.mirror, upstream: b.proxy.list, sumdb: "off", flags: []string{"--readahead", "off"}})
-	}}
-}
-
-func (m *mirror) close() {
-	if m.keeper != nil {
-		m.keeper.stop()
-	}
-}
-
-// open returns the answer for a path of the GOPROXY protocol and its status.
+// open returns the body and status of the response for a path of the GOPROXY protocol.
 func (m *mirror) open(ctx context.Context, path string) (io.ReadSeekCloser, int, error) {
-	if !strings.Contains(path, "/@v/") || strings.HasSuffix(path, "/list") {
-		return m.ask(ctx, path)
+	for _, status := range []int{http.StatusOK, http.StatusNotFound} {
+		if f, err := os.Open(m.file(path, status)); err == nil {
+			return f, status, nil
+		}
 	}
-	f, err := os.Open(filepath.Join(m.dir, "objects", filepath.FromSlash(filepath.Clean("/"+path))))
-	if err == nil || !errors.Is(err, fs.ErrNotExist) {
-		return f, http.StatusOK, err
+	body, status, err := m.fetch(ctx, path)
+	if err == nil && (status == http.StatusOK || status == http.StatusNotFound) {
+		err = writeAtomically(m.file(path, status), body)
 	}
-	body, status, err := m.ask(ctx, path)
-	if err == nil && status == http.StatusOK {
-		m.grown.Add(1)
+	if err != nil {
+		return nil, 0, fmt.Errorf("adding %s to the mirror: %w", path, err)
 	}
-	return body, status, err
+	return memAnswer{bytes.NewReader(body)}, status, nil
 }
 
-// ask has the keeper answer.
-func (m *mirror) ask(ctx context.Context, path string) (io.ReadSeekCloser, int, error) {
-	keeper, err := m.awake()
-	if err != nil {
-		return nil, 0, fmt.Errorf("getting %s for the mirror: %w", path, err)
+// file returns the location of a recorded response.
+func (m *mirror) file(path string, status int) string {
+	tree := "found"
+	if status == http.StatusNotFound {
+		tree = "missing"
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+keeper.addr+path, nil)
+	return filepath.Join(m.dir, tree, filepath.FromSlash(filepath.Clean("/"+path)))
+}
+
+func (m *mirror) fetch(ctx context.Context, path string) ([]byte, int, error) {
+	urls := m.proxy.urls()
+	if len(urls) == 0 {
+		return nil, 0, errors.New("go env GOPROXY names no module proxy")
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimSuffix(urls[0].String(), "/")+path, nil)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -73,15 +62,26 @@ func (m *mirror) ask(ctx context.Context, path string) (io.ReadSeekCloser, int, 
 	defer resp.Body.Close()
 	body, err := io.ReadAll(resp.Body)
 	if resp.StatusCode >= http.StatusInternalServerError {
-		err = fmt.Errorf("getting %s for the mirror: %s: %.300s", path, resp.Status, body)
+		err = fmt.Errorf("%s: %.300s", resp.Status, body)
 	}
-	return memAnswer{bytes.NewReader(body)}, resp.StatusCode, err
+	return body, resp.StatusCode, err
 }
 
-// awake starts the keeper once: where another bench has the folder it stays an error.
-func (m *mirror) awake() (*process, error) {
-	m.once.Do(func() { m.keeper, m.err = m.start() })
-	return m.keeper, m.err
+// writeAtomically replaces a file so that readers never see part of it.
+func writeAtomically(name string, data []byte) error {
+	if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
+		return err
+	}
+	f, err := os.CreateTemp(filepath.Dir(name), ".tmp-")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(f.Name())
+	_, err = f.Write(data)
+	if err := errors.Join(err, f.Chmod(0o644), f.Close()); err != nil {
+		return err
+	}
+	return os.Rename(f.Name(), name)
 }
 
 // memAnswer is an answer in memory.

@@ -22,7 +22,7 @@ const (
 // predicted of its zips. The other client asks for the same in all runs: only the time at
 // which that is fetched differs.
 func neighbourRow(ctx context.Context, b *bench) ([]contest, error) {
-	return b.travel(ctx, nearDelay, func(ctx context.Context, j *journey) ([]contest, error) {
+	return b.travel(ctx, prom, nearDelay, func(ctx context.Context, j *journey) ([]contest, error) {
 		zips, err := j.stockNeighbour()
 		if err != nil {
 			return nil, err
@@ -74,7 +74,7 @@ func (j *journey) stockNeighbour() (zips []string, err error) {
 
 // neighbours runs both clients.
 func (j *journey) neighbours(ctx context.Context, s side, other errand, zips []string) ([]float64, error) {
-	servers, err := j.launch(ctx, s)
+	servers, err := j.launch(ctx, s, "off")
 	if err != nil {
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // ticks is USER_HZ, the unit of CPU times in /proc: 100 a second wherever Go
@@ -57,6 +58,29 @@ func parsePeak(status string) (float64, error) {
 		return kib * 1024 / 1e6, nil
 	}
 	return 0, nil
+}
+
+// watchPeak polls the peak memory of one process, without its children. The returned function stops
+// polling and returns the peak in MB.
+func watchPeak(pid int) func() float64 {
+	stop, last := make(chan struct{}), make(chan float64)
+	go func() {
+		tick := time.NewTicker(10 * time.Millisecond)
+		defer tick.Stop()
+		for peak := 0.0; ; {
+			text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid)) // fails after the process exits
+			if mb, err := parsePeak(string(text)); err == nil {
+				peak = max(peak, mb)
+			}
+			select {
+			case <-stop:
+				last <- peak
+				return
+			case <-tick.C:
+			}
+		}
+	}()
+	return func() float64 { close(stop); return <-last }
 }
 
 // machine is what /proc/stat says about all CPUs together.

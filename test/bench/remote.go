@@ -8,6 +8,7 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -22,19 +23,25 @@ type remote struct {
 	made   string // folder of modules that are made up; "" = none
 	delay  time.Duration
 
+	instant atomic.Bool // suspends the delay
+
 	mu     sync.Mutex
 	tally  tally
 	seen   map[string]bool
 	active int
-	last   time.Time // when the last answer ended
-	err    error     // what it could not answer
+	late   time.Duration // total delay beyond the configured one
+	last   time.Time     // when the last answer ended
+	err    error         // what it could not answer
 }
 
-// tally is what a remote was asked for.
+// tally counts the requests to a remote.
 type tally struct {
-	requests, repeated int
-	bytes              int64
+	requests, repeated int   // for module files
+	bytes              int64 // of module files
+	sumdb              int   // requests for the checksum database
 }
+
+func isSumDB(path string) bool { return strings.HasPrefix(path, "/sumdb/") }
 
 func newRemote(t *mirror, delay time.Duration) *remote {
 	u := &remote{mirror: t, delay: delay, seen: map[string]bool{}}
@@ -47,15 +54,18 @@ func (u *remote) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	due := time.Now().Add(u.delay)
 	u.begin(r.URL.Path)
 	p := &paced{ResponseWriter: w}
-	defer func() { u.end(p.sent) }()
 	body, status, err := u.open(r)
+	late := max(0, time.Since(due))
+	defer func() { u.end(r.URL.Path, p.sent, late) }()
 	if err != nil {
 		u.fail(r.Context(), err)
 		http.Error(w, err.Error(), http.StatusBadGateway)
 		return
 	}
 	defer body.Close()
-	time.Sleep(time.Until(due))
+	if !u.instant.Load() {
+		time.Sleep(time.Until(due))
+	}
 	p.start = time.Now()
 	if status != http.StatusOK {
 		w.WriteHeader(status)
@@ -79,6 +89,10 @@ func (u *remote) begin(path string) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.active++
+	if isSumDB(path) {
+		u.tally.sumdb++
+		return
+	}
 	u.tally.requests++
 	if u.seen[path] {
 		u.tally.repeated++
@@ -86,11 +100,14 @@ func (u *remote) begin(path string) {
 	u.seen[path] = true
 }
 
-func (u *remote) end(sent int64) {
+func (u *remote) end(path string, sent int64, late time.Duration) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.active--
-	u.tally.bytes += sent
+	u.late += late
+	if !isSumDB(path) {
+		u.tally.bytes += sent
+	}
 	u.last = time.Now()
 }
 
@@ -107,7 +124,14 @@ func (u *remote) fail(ctx context.Context, err error) {
 func (u *remote) reset() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.tally, u.seen, u.err = tally{}, map[string]bool{}, nil
+	u.tally, u.seen, u.late, u.err = tally{}, map[string]bool{}, 0, nil
+}
+
+// lateness returns the total time that responses since the last reset waited for the mirror.
+func (u *remote) lateness() time.Duration {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.late
 }
 
 // calm is how long a remote is asked for nothing when a run is over for it.

@@ -16,12 +16,12 @@ import (
 	"time"
 )
 
-// newMirror returns a mirror of files that lacks everything else for good.
+// newMirror returns a mirror that contains files and has no proxy.
 func newMirror(t *testing.T, files map[string]string) *mirror {
 	t.Helper()
-	m := &mirror{dir: t.TempDir(), start: func() (*process, error) { return nil, errors.New("no module proxy") }}
+	m := &mirror{dir: t.TempDir()}
 	for path, text := range files {
-		file := filepath.Join(m.dir, "objects", path)
+		file := m.file(path, http.StatusOK)
 		if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o755), os.WriteFile(file, []byte(text), 0o644)); err != nil {
 			t.Fatal(err)
 		}
@@ -29,48 +29,41 @@ func newMirror(t *testing.T, files map[string]string) *mirror {
 	return m
 }
 
-func TestMirrorGrowsOnce(t *testing.T) {
+func TestMirrorReplaysResponsesWithoutTheProxy(t *testing.T) {
 	t.Parallel()
-	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	upstream := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasSuffix(r.URL.Path, "/none.mod") {
-			http.Error(w, "not found", http.StatusNotFound)
-			return
+			w.WriteHeader(http.StatusNotFound)
 		}
-		fmt.Fprint(w, "of the proxy")
+		fmt.Fprint(w, r.URL.Path)
 	}))
-	t.Cleanup(proxy.Close)
-	m := newMirror(t, map[string]string{"/a.example/@v/v1.0.0.mod": "of the folder", "/a.example/@v/list": "old"})
-	started := 0
-	m.start = func() (*process, error) { started++; return &process{addr: proxy.Listener.Addr().String()}, nil }
-	tests := []struct {
-		path, want string
-		status     int
-	}{
-		{"/a.example/@v/v1.0.0.mod", "of the folder", http.StatusOK},
-		{"/a.example/@v/v1.0.0.info", "of the proxy", http.StatusOK},
-		{"/a.example/@v/list", "of the proxy", http.StatusOK},
-		{"/a.example/@latest", "of the proxy", http.StatusOK},
-		{"/a.example/@v/none.mod", "not found\n", http.StatusNotFound},
-	}
-	for _, tt := range tests {
-		body, status, err := m.open(t.Context(), tt.path)
-		if err != nil {
-			t.Fatal(err)
+	t.Cleanup(upstream.Close)
+	m := &mirror{dir: t.TempDir(), proxy: proxy{upstream.URL + ",direct"}}
+	for range 2 {
+		for path, want := range map[string]int{
+			"/a.example/@v/v1.0.0.mod":               http.StatusOK,
+			"/a.example/@v/none.mod":                 http.StatusNotFound,
+			"/sumdb/sum.golang.org/latest":           http.StatusOK,
+			"/sumdb/sum.golang.org/tile/8/0/001":     http.StatusOK,
+			"/sumdb/sum.golang.org/tile/8/0/001.p/7": http.StatusOK,
+		} {
+			body, status, err := m.open(t.Context(), path)
+			if err != nil {
+				t.Fatal(err)
+			}
+			text, err := io.ReadAll(body)
+			body.Close()
+			if string(text) != path || status != want || err != nil {
+				t.Errorf("%s: got %d, %q, %v; want %d and the path", path, status, text, err, want)
+			}
 		}
-		text, err := io.ReadAll(body)
-		body.Close()
-		if string(text) != tt.want || status != tt.status || err != nil {
-			t.Errorf("%s: got %d, %q, %v; want %d, %q", tt.path, status, text, err, tt.status, tt.want)
-		}
-	}
-	if started != 1 || m.grown.Load() != 1 {
-		t.Errorf("got %d starts and %d new files, want 1 and 1", started, m.grown.Load())
+		upstream.Close()
 	}
 }
 
 func TestRemoteCounts(t *testing.T) {
 	t.Parallel()
-	u := newRemote(newMirror(t, map[string]string{"/a.example/@v/v1.0.0.mod": "12345"}), 0)
+	u := newRemote(newMirror(t, map[string]string{"/a.example/@v/v1.0.0.mod": "12345", "/sumdb/db/latest": "tree"}), 0)
 	defer u.Close()
 	u.made = t.TempDir()
 	if err := os.MkdirAll(filepath.Join(u.made, "bench.example"), 0o755); err != nil {
@@ -80,13 +73,13 @@ func TestRemoteCounts(t *testing.T) {
 		t.Fatal(err)
 	}
 	addr := u.Listener.Addr().String()
-	for _, path := range []string{"/a.example/@v/v1.0.0.mod", "/bench.example/b.zip", "/a.example/@v/v1.0.0.mod"} {
+	for _, path := range []string{"/a.example/@v/v1.0.0.mod", "/bench.example/b.zip", "/sumdb/db/latest", "/a.example/@v/v1.0.0.mod"} {
 		if _, err := fetch(t.Context(), addr, path); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if got, err := u.settled(t.Context()); err != nil || got != (tally{requests: 3, repeated: 1, bytes: 13}) {
-		t.Errorf("got %+v, %v; want 3 requests, one of them again, 13 bytes", got, err)
+	if got, err := u.settled(t.Context()); err != nil || got != (tally{requests: 3, repeated: 1, bytes: 13, sumdb: 1}) {
+		t.Errorf("got %+v, %v; want 3 requests, one of them again, 13 bytes, 1 sumdb request", got, err)
 	}
 	u.reset()
 	if _, err := fetch(t.Context(), addr, "/c.example/@latest"); err == nil {

@@ -1,0 +1,237 @@
+package main
+
+import (
+	"archive/zip"
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"slices"
+	"time"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/sumdb/dirhash"
+)
+
+// setup is the state of a server's cache and the latencies around it.
+type setup struct {
+	name     string
+	warm     bool
+	upstream time.Duration // latency between the server and its upstream
+	client   time.Duration // latency between the client and the server
+}
+
+var (
+	coldFar   = setup{name: "cold", upstream: farDelay}
+	coldNear  = setup{name: "cold-25ms", upstream: nearDelay}
+	warmLocal = setup{name: "warm", warm: true, upstream: farDelay}
+	warmNear  = setup{name: "warm-25ms", warm: true, upstream: farDelay, client: nearDelay}
+)
+
+// scenario is a command that fills an empty module cache through a server.
+type scenario struct {
+	setup   setup
+	server  side
+	command command
+}
+
+// name identifies a measurement in -only and in the results file.
+func (s scenario) name(w workload) string {
+	return w.name + "/" + s.setup.name + "/" + s.server.name + "/" + s.command.name
+}
+
+// scenarios are measured for each of projects.
+var scenarios = []scenario{
+	{coldFar, ringmodSide, goDownload},
+	{coldFar, ringmodSide, ringmodDownload},
+	{coldFar, clusterSide, goDownload},
+	{coldFar, clusterSide, ringmodDownload},
+	{coldFar, ringmodSide, goBuild},
+	{coldFar, ringmodSide, goTidy},
+	{coldFar, directSide, goDownload},
+	{coldFar, directSide, goBuild},
+	{coldFar, directSide, goTidy},
+	{coldFar, nginxSide, goDownload},
+	{coldFar, goproxySide, goDownload},
+	{coldNear, ringmodSide, goDownload},
+	{coldNear, directSide, goDownload},
+	{warmLocal, nginxSide, goDownload},
+	{warmLocal, goproxySide, goDownload},
+	{warmLocal, ringmodSide, goDownload},
+	{warmLocal, ringmodSide, ringmodDownload},
+	{warmNear, ringmodSide, goDownload},
+	{warmNear, ringmodSide, ringmodDownload},
+}
+
+// projects are the workloads of the projects row.
+var projects = []workload{prom, restic}
+
+// projectsRow measures the scenarios that -only selects, and compares them with each other and with
+// the stored results.
+func projectsRow(ctx context.Context, b *bench) ([]contest, error) {
+	all, err := readResults(b.results)
+	if err != nil {
+		return nil, err
+	}
+	for _, w := range projects {
+		for _, s := range scenarios {
+			if !b.only.MatchString(s.name(w)) {
+				continue
+			}
+			_, err := b.travel(ctx, w, s.setup.upstream, func(ctx context.Context, j *journey) ([]contest, error) {
+				return nil, b.measure(all, s.name(w), func() (result, error) { return j.run(ctx, s) })
+			})
+			if err != nil {
+				return all.contests(), err
+			}
+		}
+	}
+	if b.only.MatchString(largeName) {
+		err = b.measure(all, largeName, func() (result, error) { return b.large(ctx) })
+	}
+	return all.contests(), err
+}
+
+// measure calls run -runs times, and prints and stores the result with the median duration.
+func (b *bench) measure(all results, name string, run func() (result, error)) error {
+	var runs []result
+	for range b.runs {
+		watch, err := watchOthers()
+		if err != nil {
+			return err
+		}
+		r, err := run()
+		if err != nil {
+			return fmt.Errorf("measuring %s: %w", name, err)
+		}
+		if r.OtherWork, err = watch(); err != nil {
+			return err
+		}
+		fmt.Fprintf(b.out, "%s: %s\n", name, r)
+		runs = append(runs, r)
+	}
+	slices.SortFunc(runs, func(a, b result) int { return cmp.Compare(a.Seconds, b.Seconds) })
+	all[name] = runs[len(runs)/2]
+	return storeResult(b.results, name, all[name])
+}
+
+// maxLate is the total delay that filling the mirror may add to the responses of a run.
+const maxLate = time.Second
+
+// run measures a scenario. It repeats a run that had to wait for the mirror.
+func (j *journey) run(ctx context.Context, s scenario) (result, error) {
+	const attempts = 4
+	for range attempts {
+		r, err := j.runOnce(ctx, s)
+		if err != nil || j.from.lateness() < maxLate {
+			return r, err
+		}
+		fmt.Fprintln(j.out, "the mirror was incomplete; repeating the run")
+	}
+	return result{}, fmt.Errorf("the mirror is still incomplete after %d runs", attempts)
+}
+
+func (j *journey) runOnce(ctx context.Context, s scenario) (result, error) {
+	servers, err := j.launch(ctx, s.server, defaultSumDB)
+	if err != nil {
+		return result{}, err
+	}
+	defer servers.stop()
+	addr := j.from.Listener.Addr().String()
+	if len(servers) > 0 {
+		addr = servers[0].addr
+	}
+	if s.setup.warm {
+		if err := j.warmUp(ctx, addr); err != nil {
+			return result{}, fmt.Errorf("warming the cache: %w", err)
+		}
+	}
+	if s.setup.client > 0 {
+		link := slowLink(addr, s.setup.client)
+		defer link.Close()
+		addr = link.Listener.Addr().String()
+	}
+	j.from.reset()
+	var took toolRun
+	var asked tally
+	spent, err := servers.metered(func() (err error) {
+		defer j.profiledCold(ctx, servers)(&err)
+		if took, err = j.runCommand(ctx, s.command, j.main, "http://"+addr, defaultSumDB); err == nil {
+			asked, err = j.from.settled(ctx)
+		}
+		return err
+	})
+	if len(servers) == 0 {
+		spent = usage{}
+	}
+	return result{
+		Seconds: took.seconds, ClientCPU: took.cpu, ClientPeakMB: took.rss, ServerCPU: spent.cpu,
+		ModuleRequests: asked.requests, SumDBRequests: asked.sumdb, Repeated: asked.repeated, ModuleMB: float64(asked.bytes) / 1e6,
+	}, err
+}
+
+// warmUp loads the project's files into the server at addr. The upstream responds immediately meanwhile.
+func (j *journey) warmUp(ctx context.Context, addr string) error {
+	j.from.instant.Store(true)
+	defer j.from.instant.Store(false)
+	if _, err := newClient(addr).visit(ctx, newLap(j.files...), 16); err != nil {
+		return err
+	}
+	_, err := j.from.settled(ctx)
+	return err
+}
+
+// slowLink forwards requests to addr with the latency and the rate of a remote.
+func slowLink(addr string, delay time.Duration) *httptest.Server {
+	forward := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: addr})
+	forward.Transport = &http.Transport{MaxIdleConnsPerHost: 256}
+	return httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		time.Sleep(delay)
+		forward.ServeHTTP(&paced{ResponseWriter: w, start: time.Now()}, r)
+	}))
+}
+
+const (
+	largeName = "large/ringmod-download"
+	largeSize = 500e6 // bytes; the go command accepts 500 MiB
+)
+
+// large measures ringmod download for a project that requires one generated module of largeSize.
+func (b *bench) large(ctx context.Context) (result, error) {
+	u := newFakeUpstream(0)
+	defer u.Close()
+	m := module.Version{Path: "bench.example/large", Version: "v1.0.0"}
+	if err := u.add(m, largeSize); err != nil {
+		return result{}, err
+	}
+	sum, err := goSum(m, u.files[filePath(m, ".zip")])
+	if err != nil {
+		return result{}, err
+	}
+	p := project{mod: workload{path: m.Path, version: m.Version}.project().mod, sum: sum}
+	took, err := b.runCommand(ctx, ringmodDownload, p, u.URL, "off")
+	return result{Seconds: took.seconds, ClientCPU: took.cpu, ClientPeakMB: took.rss}, err
+}
+
+// goSum returns the go.sum lines of a generated module.
+func goSum(m module.Version, zipData []byte) ([]byte, error) {
+	z, err := zip.NewReader(bytes.NewReader(zipData), int64(len(zipData)))
+	if err != nil {
+		return nil, err
+	}
+	var names []string
+	for _, f := range z.File {
+		names = append(names, f.Name)
+	}
+	zipHash, err := dirhash.Hash1(names, func(name string) (io.ReadCloser, error) { return z.Open(name) })
+	if err != nil {
+		return nil, err
+	}
+	modHash, err := dirhash.Hash1([]string{"go.mod"}, func(string) (io.ReadCloser, error) { return memFile{data: goMod(m)}.Open() })
+	return fmt.Appendf(nil, "%[1]s %[2]s %[3]s\n%[1]s %[2]s/go.mod %[4]s\n", m.Path, m.Version, zipHash, modHash), err
+}

@@ -1,0 +1,124 @@
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math"
+	"os"
+)
+
+// result is one measurement of the projects row. The counts are those of the upstream.
+type result struct {
+	Seconds        float64 `json:"seconds"`
+	ClientCPU      float64 `json:"client_cpu_seconds"` // including child processes
+	ClientPeakMB   float64 `json:"client_peak_mb"`     // excluding child processes
+	ServerCPU      float64 `json:"server_cpu_seconds"`
+	ModuleRequests int     `json:"module_requests"`
+	SumDBRequests  int     `json:"sumdb_requests"`
+	Repeated       int     `json:"repeated_module_requests"`
+	ModuleMB       float64 `json:"module_mb"`
+	OtherWork      float64 `json:"other_work"` // share of the machine's CPU time, 0 to 1
+}
+
+// String returns the result as one line.
+func (r result) String() string {
+	return fmt.Sprintf("%.1f s; upstream: %d module requests (%d repeated, %.0f MB), %d sumdb requests; "+
+		"client: %.1f s CPU, %.0f MB peak; server: %.1f s CPU; other work: %.0f%%",
+		r.Seconds, r.ModuleRequests, r.Repeated, r.ModuleMB, r.SumDBRequests, r.ClientCPU, r.ClientPeakMB, r.ServerCPU, 100*r.OtherWork)
+}
+
+// results are measurements by name.
+type results map[string]result
+
+// readResults reads a results file. It returns no results if the name is empty or the file does not exist.
+func readResults(file string) (results, error) {
+	all := results{}
+	text, err := os.ReadFile(file)
+	if errors.Is(err, fs.ErrNotExist) {
+		return all, nil
+	}
+	if err == nil {
+		err = json.Unmarshal(text, &all)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("reading %s: %w", file, err)
+	}
+	return all, nil
+}
+
+// storeResult sets one entry of a results file, unless its name is empty.
+func storeResult(file, name string, r result) error {
+	all, err := readResults(file)
+	if err != nil || file == "" {
+		return err
+	}
+	for _, v := range []*float64{&r.Seconds, &r.ClientCPU, &r.ClientPeakMB, &r.ServerCPU, &r.ModuleMB, &r.OtherWork} {
+		*v = math.Round(*v*100) / 100
+	}
+	all[name] = r
+	text, err := json.MarshalIndent(all, "", "  ")
+	if err != nil {
+		return err
+	}
+	return writeAtomically(file, append(text, '\n'))
+}
+
+// comparison is the duration of one scenario relative to another.
+type comparison struct {
+	label      string
+	ours, base scenario
+	atMost     float64 // the goal; zero means none
+}
+
+var comparisons = []comparison{
+	{"`ringmod download`, cold cluster ÷ `go mod download` directly", scenario{coldFar, clusterSide, ringmodDownload}, scenario{coldFar, directSide, goDownload}, 0.10},
+	{"`ringmod download`, cold server ÷ `go mod download` directly", scenario{coldFar, ringmodSide, ringmodDownload}, scenario{coldFar, directSide, goDownload}, 0},
+	{"`go mod download`, cold cluster ÷ directly", scenario{coldFar, clusterSide, goDownload}, scenario{coldFar, directSide, goDownload}, 0.25},
+	{"`go mod download`, cold server ÷ directly", scenario{coldFar, ringmodSide, goDownload}, scenario{coldFar, directSide, goDownload}, 0},
+	{"`go mod download`, cold server ÷ directly, upstream at 25 ms", scenario{coldNear, ringmodSide, goDownload}, scenario{coldNear, directSide, goDownload}, 0},
+	{"`go build -n ./...`, cold server ÷ directly", scenario{coldFar, ringmodSide, goBuild}, scenario{coldFar, directSide, goBuild}, 0},
+	{"`go mod tidy`, cold server ÷ directly", scenario{coldFar, ringmodSide, goTidy}, scenario{coldFar, directSide, goTidy}, 0},
+	{"`ringmod download` ÷ `go mod download`, warm server at 25 ms", scenario{warmNear, ringmodSide, ringmodDownload}, scenario{warmNear, ringmodSide, goDownload}, 0.20},
+	{"`ringmod download` ÷ `go mod download`, warm server on loopback", scenario{warmLocal, ringmodSide, ringmodDownload}, scenario{warmLocal, ringmodSide, goDownload}, 0.50},
+}
+
+const (
+	maxDownloadMB = 150  // goal for the peak memory of ringmod download
+	maxTraffic    = 1.05 // goal for the bytes that a cold go mod download fetches, relative to direct
+)
+
+// contests returns the comparisons for which both sides have a result, and the memory goals.
+func (all results) contests() []contest {
+	var done []contest
+	add := func(m metric, base, ours, other float64) {
+		done = append(done, contest{base: "base", ours: "ringmod", metrics: []metric{m}, pairs: []pair{{[]float64{base}, []float64{ours}, other}}})
+	}
+	memory := func(name string, r result) {
+		add(metric{name: name + ", peak memory", unit: "MB", ceiling: maxDownloadMB}, math.NaN(), r.ClientPeakMB, r.OtherWork)
+	}
+	for _, w := range projects {
+		for _, c := range comparisons {
+			name := c.ours.name(w)
+			ours, ok := all[name]
+			base, baseOK := all[c.base.name(w)]
+			if !ok || !baseOK {
+				continue
+			}
+			other := max(ours.OtherWork, base.OtherWork)
+			add(metric{name: name, unit: "s", atMost: c.atMost}, base.Seconds, ours.Seconds, other)
+			switch c.ours.command.name {
+			case ringmodDownload.name:
+				memory(name, ours)
+			case goDownload.name:
+				add(metric{name: name + ", from upstream", unit: "MB", atMost: maxTraffic}, base.ModuleMB, ours.ModuleMB, other)
+				add(metric{name: name + ", repeated requests", never: true}, math.NaN(), float64(ours.Repeated), other)
+			}
+		}
+	}
+	if r, ok := all[largeName]; ok {
+		memory(largeName, r)
+	}
+	return done
+}
