@@ -82,7 +82,7 @@ it across nodes.`,
 	addGroup(root, "server", "Server Commands:", serveCommand(), nodeCommand(), gatewayCommand(), devCommand())
 	addGroup(root, "cluster", "Cluster Commands:", statusCommand(), drainCommand(), forgetCommand(), scrubCommand(), certsCommand())
 	addGroup(root, "module", "Module Commands:", explainCommand(), refreshCommand(), purgeCommand(), publishCommand(), auditCommand())
-	addGroup(root, "transfer", "Prefetch and Transfer Commands:", warmCommand(), exportCommand(), importCommand())
+	addGroup(root, "transfer", "Prefetch and Transfer Commands:", downloadCommand(), warmCommand(), exportCommand(), importCommand())
 	root.AddCommand(doctorCommand(), versionCommand(), filesCommand())
 	for _, cmd := range root.Commands() {
 		settings.Lenient(cmd.Flags())

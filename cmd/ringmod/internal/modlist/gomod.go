@@ -118,36 +118,55 @@ func (l *List) addSums(name string) error {
 	return nil
 }
 
-// addWork adds a workspace, and each member on its own, which is how "go mod tidy" loads it.
-func (l *List) addWork(name string, data []byte) error {
+// member is a module of a workspace.
+type member struct {
+	dir  string
+	file *modfile.File
+}
+
+// readWorkspace parses a go.work and reads the go.mod of each of its modules.
+func readWorkspace(name string, data []byte) (*build, *modfile.WorkFile, []member, error) {
 	work, err := modfile.ParseWork(name, data, nil)
 	if err != nil {
-		return firstErrors(err)
+		return nil, nil, nil, firstErrors(err)
 	}
 	if len(work.Use) == 0 {
-		return errors.New(name + " has no use directive: add modules with 'go work use'")
+		return nil, nil, nil, errors.New(name + " has no use directive: add modules with 'go work use'")
 	}
 	workspace := newBuild()
 	workspace.workspace = true
 	workspace.addReplacements(filepath.Dir(name), work.Replace)
-	l.builds = append(l.builds, workspace)
+	var members []member
 	for _, use := range work.Use {
 		dir := relativeTo(filepath.Dir(name), use.Path)
 		goMod := filepath.Join(dir, "go.mod")
 		data, err := textfile.List.ReadFile(goMod)
 		if err != nil {
 			// The cause is not wrapped: callers must not conclude that the go.work itself is missing.
-			return fmt.Errorf("%s:%d: %s: correct the use directive, or run 'go work use -r .'", name, use.Syntax.Start.Line, err.Error())
+			return nil, nil, nil, fmt.Errorf("%s:%d: %s: correct the use directive, or run 'go work use -r .'", name, use.Syntax.Start.Line, err.Error())
 		}
 		f, err := parseGoMod(goMod, textfile.Decode(data))
 		if err != nil {
-			return err
+			return nil, nil, nil, err
 		}
 		workspace.addMain(dir, f)
-		alone := newBuild().addMain(dir, f)
+		members = append(members, member{dir, f})
+	}
+	return workspace, work, members, nil
+}
+
+// addWork adds a workspace, and each member on its own, which is how "go mod tidy" loads it.
+func (l *List) addWork(name string, data []byte) error {
+	workspace, work, members, err := readWorkspace(name, data)
+	if err != nil {
+		return err
+	}
+	l.builds = append(l.builds, workspace)
+	for _, m := range members {
+		alone := newBuild().addMain(m.dir, m.file)
 		alone.optional = true // a member need not build outside its workspace
 		l.builds = append(l.builds, alone)
-		if err := l.addGoSum(goMod, f); err != nil {
+		if err := l.addGoSum(filepath.Join(m.dir, "go.mod"), m.file); err != nil {
 			return err
 		}
 	}

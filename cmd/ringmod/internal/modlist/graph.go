@@ -95,18 +95,8 @@ func (b *build) actual(m module.Version) module.Version {
 func (l *List) Graph(ctx context.Context, parallel int, fetch FetchMod, progress func()) error {
 	read := map[module.Version]modgraph.Mod{}
 	for _, b := range l.builds {
-		w := &walk{build: b, list: l, read: read, selected: map[string]string{}, seen: map[step]bool{}}
-		for _, root := range b.roots {
-			w.reach(root)
-			if !b.workspace {
-				w.want(root.of, resolve.Complete, true)
-			}
-		}
-		var providers map[string]bool
-		for more := true; more; more = len(w.todo) > 0 {
-			w.run(ctx, parallel, fetch, progress)
-			providers = w.providers()
-		}
+		w := newWalk(b, l, read)
+		providers := w.traverse(ctx, parallel, fetch, progress)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -124,6 +114,25 @@ type walk struct {
 	todo     []step
 	seen     map[step]bool
 	read     map[module.Version]modgraph.Mod // by actual version
+}
+
+func newWalk(b *build, l *List, read map[module.Version]modgraph.Mod) *walk {
+	return &walk{build: b, list: l, read: read, selected: map[string]string{}, seen: map[step]bool{}}
+}
+
+// traverse reads the whole graph and returns the paths of the modules that can provide packages.
+func (w *walk) traverse(ctx context.Context, parallel int, fetch FetchMod, progress func()) (providers map[string]bool) {
+	for _, root := range w.roots {
+		w.reach(root)
+		if !w.workspace {
+			w.want(root.of, resolve.Complete, true)
+		}
+	}
+	for more := true; more; more = len(w.todo) > 0 {
+		w.run(ctx, parallel, fetch, progress)
+		providers = w.providers()
+	}
+	return providers
 }
 
 // step is a go.mod to be read, as whole or not, see [modgraph.Mod.Next].

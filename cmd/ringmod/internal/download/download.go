@@ -1,0 +1,205 @@
+// Package download fills the module cache with a project's dependencies, concurrently.
+//
+// It stores only what it can verify against go.sum. The caller runs "go mod download" afterwards,
+// which fetches the rest and reports errors, so the result is that of the go command.
+package download
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"golang.org/x/mod/module"
+	modzip "golang.org/x/mod/zip"
+
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/modcache"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/proxyclient"
+	"github.com/ringmod/ringmod/internal/target"
+)
+
+// DefaultParallel is the default of Downloader.Parallel.
+const DefaultParallel = 32
+
+const maxInfo = 1 << 20 // bytes
+
+// ErrNoSum means that go.sum has no hash for a version, or conflicting ones.
+var ErrNoSum = errors.New("not in go.sum")
+
+// Downloader downloads the dependencies of one project.
+type Downloader struct {
+	Env *Env
+	// Parallel limits the concurrent requests for each of zips, go.mod files and .info files.
+	Parallel  int
+	UserAgent string
+	Transport http.RoundTripper // optional
+
+	// Progress may be read while Run is running.
+	Progress Progress
+
+	cache   *modcache.Cache
+	proxies *proxyclient.Client
+	sums    sums
+	abort   context.CancelCauseFunc
+	mu      sync.Mutex
+	result  Result
+}
+
+// Progress counts module versions and the bytes received.
+type Progress struct{ Total, Done, Bytes atomic.Int64 }
+
+// Result describes a run.
+type Result struct {
+	Downloaded, Cached int
+	// Skipped lists the versions that are left to the go command, sorted.
+	Skipped []Skipped
+}
+
+// Skipped is a version whose source was not added to the cache.
+type Skipped struct {
+	Module module.Version
+	Reason error
+}
+
+// SecurityError reports a file that does not match go.sum or is not a valid module zip.
+type SecurityError struct {
+	File    string // such as "example.com/m@v1.0.0/go.mod"
+	SumFile string
+	Err     error // a *modcache.MismatchError or *modcache.InvalidZipError
+}
+
+func (e *SecurityError) Error() string {
+	what := e.Err.Error()
+	if mismatch, ok := errors.AsType[*modcache.MismatchError](e.Err); ok {
+		what = fmt.Sprintf("checksum mismatch: downloaded %s, but %s has %s", mismatch.Got, e.SumFile, mismatch.Want)
+	}
+	return fmt.Sprintf("SECURITY ERROR: %s: %s. The download was discarded. The version may have been altered at its origin or by a proxy; see 'go help module-auth'", e.File, what)
+}
+
+func (e *SecurityError) Unwrap() error { return e.Err }
+
+// ProjectError means that nothing was downloaded, because the project could not be read. The go
+// command may be able to, for example if it is newer.
+type ProjectError struct{ Err error }
+
+func (e *ProjectError) Error() string { return e.Err.Error() }
+func (e *ProjectError) Unwrap() error { return e.Err }
+
+// Run downloads the dependencies. It returns a *SecurityError, a *ProjectError or the context's
+// error. After any other failure, it skips the version and continues.
+func (d *Downloader) Run(ctx context.Context) (Result, error) {
+	project, err := d.Env.loadProject()
+	if err == nil {
+		d.sums, err = readSums(project.SumFiles)
+	}
+	if err == nil && !filepath.IsAbs(d.Env.GOMODCACHE) {
+		err = errors.New("GOMODCACHE is not an absolute path")
+	}
+	if err != nil {
+		return Result{}, &ProjectError{err}
+	}
+	d.cache = modcache.New(d.Env.GOMODCACHE, d.Env.writableCache())
+	d.proxies = proxyclient.New(proxyclient.Config{
+		GOPROXY: d.Env.GOPROXY, GONOPROXY: d.Env.GONOPROXY, GOAUTH: d.Env.GOAUTH, Netrc: d.Env.Netrc,
+		UserAgent: d.UserAgent, Transport: d.Transport, Received: func(n int) { d.Progress.Bytes.Add(int64(n)) },
+	})
+	defer d.proxies.Close()
+	ctx, d.abort = context.WithCancelCause(ctx)
+	defer d.abort(nil)
+
+	var tasks sync.WaitGroup
+	start := func(slots chan struct{}, task func()) {
+		tasks.Go(func() {
+			slots <- struct{}{}
+			defer func() { <-slots }()
+			if ctx.Err() == nil {
+				task()
+			}
+		})
+	}
+	zips, infos := make(chan struct{}, d.Parallel), make(chan struct{}, d.Parallel)
+	project.Downloads(ctx, d.Parallel, d.goMod, func(m module.Version) {
+		d.Progress.Total.Add(1)
+		start(zips, func() { d.source(ctx, m) })
+		start(infos, func() { d.info(ctx, m) })
+	})
+	tasks.Wait()
+	slices.SortFunc(d.result.Skipped, func(a, b Skipped) int { return cmp.Compare(a.Module.String(), b.Module.String()) })
+	return d.result, context.Cause(ctx)
+}
+
+// goMod returns a go.mod file, and caches it if go.sum confirms it. An unconfirmed file only
+// influences which confirmed ones are downloaded.
+func (d *Downloader) goMod(ctx context.Context, m module.Version) ([]byte, error) {
+	entry, t, err := d.locate(m, target.Mod)
+	if err != nil {
+		return nil, err
+	}
+	if data, err := entry.Mod(); err == nil {
+		return data, nil
+	}
+	data, err := d.proxies.Get(ctx, t, modzip.MaxGoMod)
+	if sum := d.sums.mod(m); err == nil && sum.hash != "" {
+		err = entry.AddMod(ctx, data, sum.hash)
+		d.abortIfInsecure(m.String()+"/go.mod", sum, err)
+	}
+	return data, err
+}
+
+// info caches a .info file. If that fails, the go command fetches it.
+func (d *Downloader) info(ctx context.Context, m module.Version) {
+	entry, t, err := d.locate(m, target.Info)
+	if err != nil || entry.HasInfo() {
+		return
+	}
+	if data, err := d.proxies.Get(ctx, t, maxInfo); err == nil {
+		_ = entry.AddInfo(data)
+	}
+}
+
+// source caches and extracts a zip, and records the outcome.
+func (d *Downloader) source(ctx context.Context, m module.Version) {
+	entry, t, err := d.locate(m, target.Zip)
+	cached := err == nil && entry.HasSource()
+	switch sum := d.sums.zip(m); {
+	case err != nil || cached:
+	case sum.hash == "":
+		err = ErrNoSum
+	default:
+		err = entry.AddSource(ctx, sum.hash, func(f *os.File) error { return d.proxies.Download(ctx, t, f, modzip.MaxZipFile) })
+		d.abortIfInsecure(m.String(), sum, err)
+	}
+	d.Progress.Done.Add(1)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	switch {
+	case err != nil:
+		d.result.Skipped = append(d.result.Skipped, Skipped{m, err})
+	case cached:
+		d.result.Cached++
+	default:
+		d.result.Downloaded++
+	}
+}
+
+func (d *Downloader) locate(m module.Version, kind target.Kind) (*modcache.Entry, target.Target, error) {
+	t, err := target.ForVersion(m, kind)
+	if err != nil {
+		return nil, t, err
+	}
+	entry, err := d.cache.Entry(m)
+	return entry, t, err
+}
+
+// abortIfInsecure ends the run if err shows that a file is not the one that go.sum describes.
+func (d *Downloader) abortIfInsecure(file string, sum sum, err error) {
+	if modcache.IsVerificationError(err) {
+		d.abort(&SecurityError{File: file, SumFile: sum.file, Err: err})
+	}
+}

@@ -1,0 +1,78 @@
+package download
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/modlist"
+	"github.com/ringmod/ringmod/internal/config/netrc"
+)
+
+// Env holds the go command's settings for one directory.
+type Env struct {
+	GOMOD, GOWORK, GOMODCACHE, GOFLAGS string
+	GOPROXY, GONOPROXY, GOAUTH         string
+
+	Dir   string `json:"-"`
+	Netrc string `json:"-"`
+}
+
+// ReadEnv runs "go env" in dir. The go command may first download a toolchain, which it reports on stderr.
+func ReadEnv(ctx context.Context, dir string, stderr io.Writer) (*Env, error) {
+	cmd := exec.CommandContext(ctx, "go", "env", "-json", "GOMOD", "GOWORK", "GOMODCACHE", "GOFLAGS", "GOPROXY", "GONOPROXY", "GOAUTH")
+	cmd.Dir, cmd.Stderr = dir, stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return nil, fmt.Errorf("'go env' failed: %w", err)
+	}
+	env := &Env{Dir: dir, Netrc: os.Getenv("NETRC")}
+	if err := json.Unmarshal(out, env); err != nil {
+		return nil, fmt.Errorf("cannot parse the output of 'go env': %w", err)
+	}
+	env.GOAUTH = cmp.Or(env.GOAUTH, "netrc") // empty before Go 1.24
+	if home, err := os.UserHomeDir(); err == nil && env.Netrc == "" {
+		env.Netrc = netrc.InHome(home)
+	}
+	return env, nil
+}
+
+// HasProject reports whether the directory is in a module or a workspace.
+func (e *Env) HasProject() bool { return e.inWorkspace() || e.GOMOD != "" && e.GOMOD != os.DevNull }
+
+func (e *Env) inWorkspace() bool { return e.GOWORK != "" && e.GOWORK != "off" }
+
+func (e *Env) loadProject() (*modlist.Project, error) {
+	if e.inWorkspace() {
+		return modlist.LoadWorkspace(e.GOWORK)
+	}
+	file := cmp.Or(e.flag("modfile"), e.GOMOD)
+	if !filepath.IsAbs(file) {
+		file = filepath.Join(e.Dir, file)
+	}
+	return modlist.LoadModule(filepath.Dir(e.GOMOD), file)
+}
+
+func (e *Env) writableCache() bool {
+	writable, _ := strconv.ParseBool(e.flag("modcacherw"))
+	return writable
+}
+
+// flag returns the last value of a flag in GOFLAGS: "true" if it has none, and "" if it is absent.
+func (e *Env) flag(name string) (value string) {
+	for word := range strings.FieldsSeq(e.GOFLAGS) {
+		if key, v, hasValue := strings.Cut(strings.TrimLeft(strings.Trim(word, `"'`), "-"), "="); key == name {
+			if value = v; !hasValue {
+				value = "true"
+			}
+		}
+	}
+	return value
+}

@@ -1,0 +1,188 @@
+// Package proxyclient downloads module files from the proxies in GOPROXY.
+//
+// It selects proxies and credentials by the go command's rules. Unlike the go command, it retries
+// failed requests and resumes interrupted transfers.
+package proxyclient
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"path"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/target"
+)
+
+// ErrNoProxy means that the go command would not download a module from a proxy, because GONOPROXY
+// matches it or the list has reached "direct" or "off".
+var ErrNoProxy = errors.New("no proxy serves it")
+
+// Config configures a Client. The fields in capitals are the go command's settings.
+type Config struct {
+	GOPROXY, GONOPROXY, GOAUTH string
+
+	Netrc     string // path of the netrc file, which need not exist
+	UserAgent string
+	Transport http.RoundTripper // nil selects one that honors HTTPS_PROXY
+	Received  func(bytes int)   // optional; reports progress
+}
+
+// Client downloads module files. Its methods may be called concurrently.
+type Client struct {
+	cfg     Config
+	proxies []*proxy
+	http    *http.Client
+	auth    *authenticator
+}
+
+// proxy is an entry of GOPROXY.
+type proxy struct {
+	url     *url.URL // nil for "direct", "off" and entries that the go command rejects
+	onError bool     // followed by "|": any error falls through to the next entry
+	// failures counts the files that have exhausted their retries since the last response.
+	failures atomic.Int64
+}
+
+// New returns a Client. It runs GOAUTH commands only when it first needs credentials.
+func New(cfg Config) *Client {
+	if cfg.Transport == nil {
+		cfg.Transport = &http.Transport{
+			Proxy: http.ProxyFromEnvironment, DialContext: (&net.Dialer{Timeout: connectTimeout}).DialContext, TLSHandshakeTimeout: connectTimeout,
+			ForceAttemptHTTP2: true, MaxIdleConnsPerHost: 256,
+			DisableCompression: true, // offsets in Range headers must count the bytes as stored
+		}
+	}
+	if cfg.Received == nil {
+		cfg.Received = func(int) {}
+	}
+	c := &Client{cfg: cfg, proxies: parseList(cfg.GOPROXY), auth: newAuthenticator(cfg.GOAUTH, cfg.Netrc)}
+	c.http = &http.Client{Transport: cfg.Transport, CheckRedirect: checkRedirect}
+	return c
+}
+
+// Close closes idle connections.
+func (c *Client) Close() { c.http.CloseIdleConnections() }
+
+// parseList parses GOPROXY. The go command reports invalid entries, so they only end the list here.
+func parseList(list string) (proxies []*proxy) {
+	for list != "" {
+		text, p := list, &proxy{}
+		if i := strings.IndexAny(list, ",|"); i >= 0 {
+			text, p.onError, list = list[:i], list[i] == '|', list[i+1:]
+		} else {
+			list = ""
+		}
+		if text = strings.TrimSpace(text); text == "" {
+			continue
+		}
+		if strings.ContainsAny(text, ".:/") && !strings.Contains(text, ":/") && !filepath.IsAbs(text) && !path.IsAbs(text) {
+			text = "https://" + text
+		}
+		// The go command refuses to send a password without TLS.
+		if u, err := url.Parse(text); err == nil && (u.Scheme == "https" || u.User == nil && (u.Scheme == "http" || u.Scheme == "file")) {
+			p.url = u
+		}
+		proxies = append(proxies, p)
+	}
+	return proxies
+}
+
+// File receives a download. *os.File implements it.
+type File interface {
+	io.WriterAt
+	Truncate(size int64) error
+}
+
+// Download writes the file t, of at most limit bytes, to f.
+func (c *Client) Download(ctx context.Context, t target.Target, f File, limit int64) error {
+	if module.MatchPrefixPatterns(c.cfg.GONOPROXY, t.Path) {
+		return ErrNoProxy
+	}
+	err := ErrNoProxy
+	for _, p := range c.proxies {
+		if p.url == nil {
+			return ErrNoProxy
+		}
+		d := &transfer{client: c, file: f, limit: limit}
+		if p.url.Scheme == "file" {
+			err = d.copyFile(filepath.Join(sysfile.FromURL(p.url.Path), t.String()))
+		} else {
+			err = d.run(ctx, p, t)
+		}
+		if err == nil {
+			return nil
+		}
+		err = fmt.Errorf("%s: %w", p.url.Host+p.url.Path, err)
+		if ctx.Err() != nil || !p.onError && !errors.Is(err, fs.ErrNotExist) {
+			break
+		}
+	}
+	return err
+}
+
+// Get returns the content of the small file t, of at most limit bytes.
+func (c *Client) Get(ctx context.Context, t target.Target, limit int64) ([]byte, error) {
+	var b buffer
+	err := c.Download(ctx, t, &b, limit)
+	return b.data, err
+}
+
+// buffer is a File in memory that is written sequentially.
+type buffer struct{ data []byte }
+
+func (b *buffer) WriteAt(p []byte, offset int64) (int, error) {
+	b.data = append(b.data[:offset], p...)
+	return len(p), nil
+}
+
+func (b *buffer) Truncate(size int64) error {
+	b.data = b.data[:size]
+	return nil
+}
+
+func (d *transfer) copyFile(name string) error {
+	f, err := os.Open(name)
+	if err != nil {
+		return err
+	}
+	defer f.Close() //nolint:errcheck // only read
+	if err := d.file.Truncate(0); err != nil {
+		return err
+	}
+	return d.receive(f, func() {})
+}
+
+const (
+	connectTimeout = 15 * time.Second
+	maxRedirects   = 10
+)
+
+var errRedirect = errors.New("redirect from HTTPS to HTTP, or too many redirects")
+
+// checkRedirect keeps TLS, and keeps credentials from other hosts.
+func checkRedirect(req *http.Request, via []*http.Request) error {
+	if len(via) >= maxRedirects || via[0].URL.Scheme == "https" && req.URL.Scheme != "https" {
+		return errRedirect
+	}
+	if req.URL.Host != via[0].URL.Host {
+		for name := range req.Header {
+			if name != "Range" && name != "If-Range" && name != "User-Agent" {
+				delete(req.Header, name)
+			}
+		}
+	}
+	return nil
+}
