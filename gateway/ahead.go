@@ -2,6 +2,10 @@ package gateway
 
 import (
 	"context"
+	"errors"
+	"net/http"
+	"strings"
+	"sync/atomic"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -10,17 +14,54 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
+	"github.com/ringmod/ringmod/internal/work"
 )
 
-// follow tells package readahead of a request. Those that must not cause a fetch, and those for
-// private modules, are not followed.
-func (g *Gateway) follow(x *exchange, mode cache.Mode, held bool) *readahead.Question {
-	if !g.ahead.Follows(x.target.Kind, held) || mode != cache.AllowFill || x.private || g.isPrivate(x.target) {
+// downloadAgent is the prefix of the User-Agent of ringmod download.
+const downloadAgent = "ringmod-download/"
+
+// follow reports a request to package readahead, unless it is for a private module. hit is the
+// entry that serves it from memory, or nil.
+func (g *Gateway) follow(x *exchange, mode cache.Mode, hit *entry) *readahead.Question {
+	// The first hit on a prefetched entry must be reported even if no run is active.
+	repeat := hit != nil && !hit.claim()
+	if !g.ahead.Follows(x.target.Kind, repeat) {
 		return nil
 	}
-	q := g.ahead.Ask(clientOf(x), x.target, held)
+	predicts := mode == cache.AllowFill && !knowsItsFiles(x.r)
+	if repeat && !predicts || x.private || g.isPrivate(x.target) {
+		return nil
+	}
+	var client readahead.Client
+	if predicts {
+		client = clientOf(x)
+	}
+	q := g.ahead.Ask(client, x.target, hit != nil)
 	x.ahead = q != nil && q.Ahead
 	return q
+}
+
+// knowsItsFiles reports whether r is from a client that requests all of its files concurrently,
+// and so gains nothing from readahead.
+func knowsItsFiles(r *http.Request) bool {
+	agent := r.Header["User-Agent"]
+	return len(agent) > 0 && strings.HasPrefix(agent[0], downloadAgent)
+}
+
+// startedFetch reports whether obj was fetched for the request that returned it. Other requests
+// that share the fetch, through any gateway, get another source.
+func startedFetch(obj *cache.Object) bool {
+	return obj.Source == cache.Upstream || obj.Source == cache.Archive
+}
+
+// countFetch adds obj to the fetched bytes of the waste budget, if it was fetched for this request.
+// It runs after the response, because a streamed fetch may fail or have no declared size. A fetch
+// continues if the client disconnects.
+func countFetch(x *exchange, q *readahead.Question, obj *cache.Object) {
+	_, failed := errors.AsType[*cache.Error](x.err)
+	if startedFetch(obj) && !failed {
+		q.Answer(nil, max(obj.Size, x.bytes), true)
+	}
 }
 
 // clientOf tells go commands apart by address and token, behind a proxy by what that says.
@@ -48,19 +89,27 @@ func (g *Gateway) neverAhead(t target.Target) bool {
 
 // fetchAhead has the Cache fetch t after all that clients wait for. What is small is kept in
 // memory; of a zip no byte comes here.
-func (g *Gateway) fetchAhead(ctx context.Context, t target.Target) (readahead.Object, error) {
+func (g *Gateway) fetchAhead(ctx context.Context, t target.Target) (_ readahead.Object, err error) {
+	defer work.Recover(ctx, g.log, "prefetching", &err)
 	req := cache.Request{Target: t, Mode: cache.AllowFill, Ahead: true, Whole: t.Kind == target.Zip, Refresh: g.cfg.Refreshes.Latest(t.Path).Number}
-	ctx = spans.Off(ctx)
-	if t.Kind == target.Zip {
-		obj, err := g.cfg.Cache.Get(ctx, req)
-		if err != nil {
-			return readahead.Object{}, err
-		}
-		return readahead.Object{Size: obj.Size, Fetched: obj.Source == cache.Upstream || obj.Source == cache.Archive}, obj.Body.Close()
-	}
-	e, o, err := g.fly(ctx, req)
-	if err != nil || e == nil {
+	obj, err := g.cfg.Cache.Get(spans.Off(ctx), req)
+	if err != nil {
 		return readahead.Object{}, err
 	}
-	return readahead.Object{Text: e.body, Size: int64(len(e.body)), Fetched: o.outcome == miss}, nil
+	defer obj.Body.Close()
+	result := readahead.Object{Size: max(obj.Size, 0), Fetched: startedFetch(obj)}
+	if t.Kind == target.Zip {
+		return result, nil
+	}
+	e, err := g.readSmall(t, obj)
+	if e == nil {
+		return result, err
+	}
+	if !e.unverified {
+		e.unclaimed = new(atomic.Bool)
+		e.unclaimed.Store(result.Fetched)
+		g.immutable.put(e)
+	}
+	result.Text, result.Size = e.body, int64(len(e.body))
+	return result, nil
 }

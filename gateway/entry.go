@@ -7,6 +7,7 @@ import (
 	"errors"
 	"net/http"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
@@ -18,7 +19,7 @@ import (
 const staleFor = time.Second
 
 // entry is an object in memory with its headers, ready to be sent many times.
-// It never changes once another goroutine can see it.
+// Except for unclaimed, it never changes once another goroutine can see it.
 type entry struct {
 	target target.Target
 	header header
@@ -35,6 +36,14 @@ type entry struct {
 	order      uint64 // number of the latest order to refresh the module when it was asked for
 
 	unverified bool // it is for the requests of its flight, and not to be kept
+
+	// unclaimed is true from a prefetch until the first hit, and nil for other entries.
+	unclaimed *atomic.Bool
+}
+
+// claim reports whether this is the first hit on a prefetched entry.
+func (e *entry) claim() bool {
+	return e.unclaimed != nil && e.unclaimed.Load() && e.unclaimed.Swap(false)
 }
 
 var errDigest = errors.New("object content does not match its digest")
@@ -175,14 +184,28 @@ func (g *Gateway) load(ctx context.Context, req cache.Request) (*entry, origin, 
 		return nil, origin{}, err
 	}
 	defer obj.Body.Close()
-	var e *entry
-	if err = g.unpurged(req.Target, obj); err == nil {
-		e, err = readEntry(req.Target, obj, g.isPrivate(req.Target), cache.MaxText)
-	}
-	if errors.Is(err, cache.ErrLong) {
+	e, err := g.readSmall(req.Target, obj)
+	if e == nil && err == nil {
 		return nil, origin{}, nil
 	}
-	return e, originOf(obj), err
+	o := originOf(obj)
+	// A list may have been revalidated rather than transferred.
+	if e != nil && req.Target.Kind.Immutable() && startedFetch(obj) {
+		o.fetchedBytes = int64(len(e.body))
+	}
+	return e, o, err
+}
+
+// readSmall reads an object other than a zip. A nil entry without an error means that the object
+// is too large for memory.
+func (g *Gateway) readSmall(t target.Target, obj *cache.Object) (e *entry, err error) {
+	if err = g.unpurged(t, obj); err == nil {
+		e, err = readEntry(t, obj, g.isPrivate(t), cache.MaxText)
+	}
+	if errors.Is(err, cache.ErrLong) {
+		err = nil
+	}
+	return e, err
 }
 
 // newest keeps and returns the newer of what memory and the Cache say of a

@@ -41,7 +41,8 @@ type flight struct {
 type flyFunc func(context.Context, cache.Request) (*entry, origin, error)
 
 // do returns what fly returns for req, shared with concurrent requests for the same. One
-// that may not fill joins the flight of one that may, but never the other way round.
+// that may not fill joins the flight of one that may, but never the other way round. Only the
+// request that starts a flight gets its fetchedBytes, even if it is canceled.
 func (fs *flights) do(ctx context.Context, req cache.Request, fly flyFunc) (*entry, origin, error) {
 	key, f, own := fs.join(ctx, req)
 	if own != nil {
@@ -53,7 +54,7 @@ func (fs *flights) do(ctx context.Context, req cache.Request, fly flyFunc) (*ent
 		fs.mu.Unlock()
 		close(f.done)
 		if !stay() {
-			return nil, origin{}, ctx.Err()
+			return nil, f.origin, ctx.Err()
 		}
 		return f.entry, f.origin, f.err
 	}

@@ -143,30 +143,32 @@ var readAhead = [outcomes][]string{
 type origin struct {
 	status  []string
 	outcome outcome
+
+	fetchedBytes int64 // size of a small file that was fetched for this request, else 0
 }
 
 // fetched reports whether the request has had to wait for a fetch.
 func (o origin) fetched() bool { return o.outcome == miss || o.outcome == coalesced }
 
 var sources = [...]origin{
-	cache.Memory:   {[]string{"ringmod; hit; detail=memory"}, hit},
-	cache.Disk:     {[]string{"ringmod; hit; detail=disk"}, hit},
-	cache.Inflight: {[]string{"ringmod; fwd=miss; collapsed; detail=inflight"}, coalesced},
-	cache.Peer:     {[]string{"ringmod; hit; detail=peer"}, hit},
-	cache.Region:   {[]string{"ringmod; hit; detail=region"}, hit},
-	cache.Upstream: {[]string{"ringmod; fwd=miss; stored; detail=upstream"}, miss},
-	cache.Archive:  {[]string{"ringmod; fwd=miss; stored; detail=archive"}, miss},
+	cache.Memory:   {status: []string{"ringmod; hit; detail=memory"}, outcome: hit},
+	cache.Disk:     {status: []string{"ringmod; hit; detail=disk"}, outcome: hit},
+	cache.Inflight: {status: []string{"ringmod; fwd=miss; collapsed; detail=inflight"}, outcome: coalesced},
+	cache.Peer:     {status: []string{"ringmod; hit; detail=peer"}, outcome: hit},
+	cache.Region:   {status: []string{"ringmod; hit; detail=region"}, outcome: hit},
+	cache.Upstream: {status: []string{"ringmod; fwd=miss; stored; detail=upstream"}, outcome: miss},
+	cache.Archive:  {status: []string{"ringmod; fwd=miss; stored; detail=archive"}, outcome: miss},
 }
 
 // originOf describes where obj came from; a source without a name counts as a miss.
 func originOf(obj *cache.Object) origin {
 	switch source := obj.Source; {
 	case obj.Stale:
-		return origin{[]string{"ringmod; fwd=stale; detail=" + source.String()}, stale}
+		return origin{status: []string{"ringmod; fwd=stale; detail=" + source.String()}, outcome: stale}
 	case obj.Single:
-		return origin{[]string{`ringmod; fwd=miss; detail="` + source.String() + `, one copy"`}, miss}
+		return origin{status: []string{`ringmod; fwd=miss; detail="` + source.String() + `, one copy"`}, outcome: miss}
 	case source == 0 || int(source) >= len(sources) || obj.Unverified:
-		return origin{[]string{"ringmod; fwd=miss; detail=" + source.String()}, miss}
+		return origin{status: []string{"ringmod; fwd=miss; detail=" + source.String()}, outcome: miss}
 	default:
 		return sources[source]
 	}

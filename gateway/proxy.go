@@ -39,7 +39,7 @@ func (g *Gateway) serveProxy(x *exchange, res resource) {
 	// Only names that target.Parse accepted are in memory.
 	if e := g.remembered(res.object, x.start); e != nil && scopeOf(e.target, res.mode) == cache.AllVersions {
 		x.about(e.target)
-		g.follow(x, res.mode, true).Answer(e.body, int64(len(e.body)), false)
+		g.follow(x, res.mode, e).Answer(e.body, 0, false)
 		e.serve(x, e.origin())
 		return
 	}

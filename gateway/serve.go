@@ -27,16 +27,16 @@ func (g *Gateway) fetch(x *exchange, mode cache.Mode) {
 		return
 	}
 	req := cache.Request{Target: x.target, Mode: mode, Scope: scopeOf(x.target, mode), Whole: needsWhole(x.r), Refresh: g.cfg.Refreshes.Latest(x.target.Path).Number}
-	q := g.follow(x, mode, false)
+	q := g.follow(x, mode, nil)
 	if x.target.Kind != target.Zip {
 		e, how, err := g.flights.do(x.r.Context(), req, g.fly)
 		if err != nil {
-			q.Failed()
+			q.Answer(nil, how.fetchedBytes, how.fetchedBytes > 0) // the flight may have outlived its client
 			x.fail(err)
 			return
 		}
 		if e != nil {
-			q.Answer(e.body, int64(len(e.body)), how.fetched())
+			q.Answer(e.body, how.fetchedBytes, how.fetched())
 			e.serve(x, how)
 			return
 		}
@@ -74,7 +74,8 @@ func (g *Gateway) pass(x *exchange, req cache.Request, q *readahead.Question) {
 	}
 	defer obj.Body.Close()
 	o := originOf(obj)
-	q.Answer(nil, obj.Size, o.fetched())
+	q.Answer(nil, 0, o.fetched())
+	defer countFetch(x, q, obj)
 	_, whole := obj.Body.(io.ReadSeeker)
 	if !whole || obj.Unverified || req.Target.Kind != target.Zip || obj.Size > cache.MaxSmallZip || !g.immutable.takes(obj.Size) {
 		x.setOrigin(o)

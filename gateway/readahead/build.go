@@ -20,7 +20,8 @@ type build struct {
 	pairs  int
 	zips   []module.Version // that were asked for before their go.mod, while it is not clear that this is a build
 	newest versions
-	votes  map[module.Version]int // modules whose zip was asked for and that require this one
+	votes  map[module.Version]int  // modules whose zip was asked for and that require this one
+	voters map[module.Version]bool // whose requirements are counted in votes
 }
 
 // askZip knows that more zips follow, and that a build wants the small files of each.
@@ -42,11 +43,16 @@ func (c *run) askZip(m module.Version) {
 
 // vote takes the requirements of a module. What several of them require in the same version, the
 // newest so far, is mostly what the main module wants as well.
-func (c *run) vote(requires []module.Version) {
+// A module votes once, however often its go.mod is read.
+func (c *run) vote(m module.Version, requires []module.Version) {
 	b := &c.build
-	if b.votes == nil {
-		b.votes = make(map[module.Version]int)
+	if len(requires) == 0 || b.voters[m] || len(b.voters) >= maxNames {
+		return
 	}
+	if b.votes == nil {
+		b.votes, b.voters = make(map[module.Version]int), make(map[module.Version]bool)
+	}
+	b.voters[m] = true
 	for _, need := range requires {
 		b.newest.learn(need)
 		if len(b.votes) < maxNames {

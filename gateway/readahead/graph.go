@@ -84,7 +84,7 @@ func (c *run) read(m module.Version, text []byte, depth int, sure bool) {
 	case err != nil:
 		return
 	case c.graph.mods == 0:
-		c.vote(mod.Require)
+		c.vote(m, mod.Require)
 		return
 	}
 	if sure {

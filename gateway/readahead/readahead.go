@@ -88,7 +88,8 @@ func (r *Reader) Close() {
 	r.fetches.Wait()
 }
 
-// Client tells a go command from others.
+// Client identifies a go command. Requests of the zero Client use prefetched objects and add to the
+// fetched bytes, but never start or steer a run.
 type Client struct {
 	ID   uint64 // of all its requests
 	Conn uint64 // of those on the same connection, one after the other; 0: not known
@@ -100,6 +101,7 @@ type Question struct {
 	client Client
 	target target.Target
 	noted  *run // that knows of it
+	done   bool // Answer has been called
 
 	// Ahead reports that the object was fetched ahead, and is asked for the first time.
 	Ahead bool
@@ -135,8 +137,12 @@ func (r *Reader) stay(c *run) {
 	r.sweep(now)
 }
 
-// Answer notes how the request was answered: text is all of it but for a zip, and missed says that
-// it had to be fetched. It or Failed must be called once.
+// Answer records the response. text is its body, or nil for a zip. missed reports that the request
+// waited for a fetch; size is then added to the fetched bytes, so it must be 0 for all but one of
+// the requests that share a fetch.
+//
+// Answer or Failed must be called for each Question. Later calls only add their size, which lets a
+// caller report it when a transfer ends.
 func (q *Question) Answer(text []byte, size int64, missed bool) {
 	if q == nil {
 		return
@@ -144,9 +150,13 @@ func (q *Question) Answer(text []byte, size int64, missed bool) {
 	r := q.reader
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if missed && !q.Ahead {
+	if missed {
 		r.ledger.fetch(size)
 	}
+	if q.done || q.client == (Client{}) {
+		return
+	}
+	q.done = true
 	c := q.noted
 	if c == nil && missed {
 		if c = r.begin(q.client.ID); c != nil {

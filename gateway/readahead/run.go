@@ -86,7 +86,7 @@ func (c *run) refused(err error) {
 
 // names is how much the run remembers.
 func (c *run) names() int {
-	return len(c.asked) + len(c.graph.selected) + len(c.graph.newest) + len(c.graph.whole) + len(c.build.votes)
+	return len(c.asked) + len(c.graph.selected) + len(c.graph.newest) + len(c.graph.whole) + len(c.build.votes) + len(c.build.voters)
 }
 
 // versions are the newest known ones of modules, by path.

@@ -1,0 +1,260 @@
+package gateway_test
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ringmod/ringmod/gateway"
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/target"
+)
+
+const (
+	sharedZip     = "example.com/shared/@v/v1.0.0.zip"
+	sharedMod     = "example.com/shared/@v/v1.0.0.mod"
+	downloadAgent = "ringmod-download/v1.2.3"
+	// largeSize is a number of fetched bytes that earns the budget for a speculative zip.
+	largeSize = 300 << 20
+)
+
+// coldCache fetches every object on each request, except for those that answer provides.
+type coldCache struct {
+	answer func(cache.Request) *cache.Object
+
+	mu         sync.Mutex
+	prefetches []target.Target
+}
+
+func (c *coldCache) Get(_ context.Context, req cache.Request) (*cache.Object, error) {
+	if req.Ahead {
+		c.mu.Lock()
+		c.prefetches = append(c.prefetches, req.Target)
+		c.mu.Unlock()
+	}
+	if c.answer != nil {
+		if obj := c.answer(req); obj != nil {
+			return obj, nil
+		}
+	}
+	return whole([]byte("module "+req.Target.Path+"\n"), cache.Object{Source: cache.Upstream}), nil
+}
+
+// prefetched waits for all prefetches, and counts those of the given kinds.
+func (c *coldCache) prefetched(kinds ...target.Kind) (n int) {
+	synctest.Wait()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, t := range c.prefetches {
+		if slices.Contains(kinds, t.Kind) {
+			n++
+		}
+	}
+	return n
+}
+
+func newPrefetchingGateway(t *testing.T, c *coldCache) *gateway.Gateway {
+	t.Helper()
+	g := newGateway(t, gateway.Config{Cache: c, Readahead: true})
+	t.Cleanup(g.Close)
+	return g
+}
+
+// readGraph requests enough go.mod files to predict their .info files and, if the budget allows,
+// their zips.
+func readGraph(g http.Handler, header ...string) {
+	for i := range 40 {
+		do(g, http.MethodGet, fmt.Sprintf("/example.com/m%02d/@v/v1.0.0.mod", i), header...)
+	}
+}
+
+// getAborted sends a request whose response may be aborted.
+func getAborted(ctx context.Context, g http.Handler, name string) {
+	defer func() { _ = recover() }()
+	w := httptest.NewRecorder()
+	w.Body = nil
+	g.ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodGet, "/"+name, nil))
+}
+
+func TestSharedFetchEarnsWasteBudgetOnce(t *testing.T) {
+	t.Parallel()
+	content := bytes.Repeat([]byte{0}, cache.MaxText)
+	for name, row := range map[string]struct {
+		object, method string
+		header         []string
+		single         bool
+	}{
+		"zip":              {object: sharedZip, method: http.MethodGet},
+		"HEAD":             {object: sharedZip, method: http.MethodHead},
+		"range":            {object: sharedZip, method: http.MethodGet, header: []string{"Range", "bytes=0-0"}},
+		"unreplicated zip": {object: sharedZip, method: http.MethodHead, single: true},
+		"go.mod":           {object: sharedMod, method: http.MethodHead},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				first := make(chan cache.Source, 1)
+				first <- cache.Upstream
+				c := &coldCache{answer: func(req cache.Request) *cache.Object {
+					if req.Target.String() != row.object {
+						return nil
+					}
+					obj := &cache.Object{Source: cache.Inflight, Single: row.single, Size: int64(len(content)), Body: seeker{bytes.NewReader(content)}}
+					select {
+					case obj.Source = <-first:
+					default:
+					}
+					time.Sleep(time.Second)
+					return obj
+				}}
+				g := newPrefetchingGateway(t, c)
+				var clients sync.WaitGroup
+				for range largeSize / len(content) {
+					clients.Go(func() { do(g, row.method, "/"+row.object, row.header...) })
+				}
+				clients.Wait()
+				readGraph(g)
+				if n := c.prefetched(target.Zip); n > 0 {
+					t.Errorf("%d zips were prefetched after one fetch of %d bytes", n, len(content))
+				}
+			})
+		})
+	}
+}
+
+func TestOnlyCompletedFetchesEarnWasteBudget(t *testing.T) {
+	t.Parallel()
+	parts := slices.Repeat([][]byte{make([]byte, 1<<20)}, largeSize>>20)
+	for name, row := range map[string]struct {
+		size  int64
+		body  fill
+		earns bool
+	}{
+		"complete":        {largeSize, fill{parts: slices.Clone(parts)}, true},
+		"unknown size":    {-1, fill{parts: slices.Clone(parts)}, true},
+		"client left":     {largeSize, fill{parts: [][]byte{{0}}, err: context.Canceled}, true},
+		"upstream failed": {largeSize, fill{parts: [][]byte{{0}}, err: &cache.Error{Reason: cache.Broken}}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				c := &coldCache{answer: func(req cache.Request) *cache.Object {
+					if req.Target.String() != sharedZip {
+						return nil
+					}
+					return &cache.Object{Source: cache.Upstream, Size: row.size, Body: &row.body}
+				}}
+				g := newPrefetchingGateway(t, c)
+				getAborted(t.Context(), g, sharedZip)
+				readGraph(g)
+				if n := c.prefetched(target.Zip); (n > 0) != row.earns {
+					t.Errorf("%d zips were prefetched, want any: %t", n, row.earns)
+				}
+			})
+		})
+	}
+}
+
+func TestRepeatedGoModPredictsNoZips(t *testing.T) {
+	t.Parallel()
+	for name, row := range map[string]struct {
+		modules []string
+		want    int
+	}{
+		"one module twice": {[]string{"c", "c"}, 0},
+		"two modules":      {[]string{"c", "d"}, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				c := &coldCache{answer: func(req cache.Request) *cache.Object {
+					if req.Target.Kind != target.Mod || req.Target.Path < "example.com/c" {
+						return nil
+					}
+					return whole([]byte("module "+req.Target.Path+"\nrequire example.com/dep v1.0.0\n"), cache.Object{Source: cache.Upstream})
+				}}
+				g := newPrefetchingGateway(t, c)
+				for _, m := range slices.Concat([]string{"a", "b"}, row.modules) {
+					do(g, http.MethodGet, "/example.com/"+m+"/@v/v1.0.0.zip")
+					synctest.Wait()
+					do(g, http.MethodGet, "/example.com/"+m+"/@v/v1.0.0.mod")
+				}
+				if n := c.prefetched(target.Zip); n != row.want {
+					t.Errorf("%d zips were prefetched, want %d", n, row.want)
+				}
+			})
+		})
+	}
+}
+
+func TestDownloadClientCausesNoPrefetches(t *testing.T) {
+	t.Parallel()
+	for name, row := range map[string]struct {
+		agent     string
+		duringRun bool
+		predicts  bool
+	}{
+		"alone":               {agent: downloadAgent},
+		"beside a go command": {agent: downloadAgent, duringRun: true},
+		"go command":          {agent: "Go-http-client/1.1", predicts: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				c := &coldCache{}
+				g := newPrefetchingGateway(t, c)
+				if row.duringRun {
+					do(g, http.MethodGet, "/"+sharedMod)
+				}
+				readGraph(g, "User-Agent", row.agent)
+				readGraph(g, "User-Agent", row.agent) // from memory
+				if n := c.prefetched(target.Info, target.Mod, target.Zip); (n > 0) != row.predicts {
+					t.Errorf("%d objects were prefetched, want any: %t", n, row.predicts)
+				}
+			})
+		})
+	}
+}
+
+func TestAnyClientUsesPrefetchedObjects(t *testing.T) {
+	t.Parallel()
+	for name, header := range map[string][]string{
+		"go command":       nil,
+		"ringmod download": {"User-Agent", downloadAgent},
+		"cached only":      {"Disable-Module-Fetch", "true"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				c := &coldCache{answer: func(req cache.Request) *cache.Object {
+					if req.Target.String() != sharedZip {
+						return nil
+					}
+					return &cache.Object{Source: cache.Upstream, Size: largeSize, Body: seeker{bytes.NewReader(nil)}}
+				}}
+				g := newPrefetchingGateway(t, c)
+				do(g, http.MethodHead, "/"+sharedZip)
+				readGraph(g)
+				synctest.Wait()
+				time.Sleep(time.Minute)
+				do(g, http.MethodGet, "/example.com/m00/@v/v1.0.0.mod", "X-Forwarded-For", "192.0.2.1") // ends the idle run
+				for _, path := range []string{"/example.com/m00/@v/v1.0.0.info", "/example.com/m00/@v/v1.0.0.zip"} {
+					for _, want := range []bool{true, false} {
+						status := do(g, http.MethodGet, path, header...).Header.Get("Cache-Status")
+						if strings.HasSuffix(status, "detail=readahead") != want {
+							t.Errorf("%s: Cache-Status is %q, want detail=readahead: %t", path, status, want)
+						}
+					}
+				}
+			})
+		})
+	}
+}
