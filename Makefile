@@ -71,7 +71,7 @@ test-long: $(BIN)/versitygw $(BIN)/pkgsite ## run all tests, including the long 
 
 # Packages whose behavior differs on Windows, mainly in file and directory handling.
 WINDOWS ?= ./ring ./internal/sysfile ./cmd/ringmod/internal/bundle ./internal/config/reload ./cmd/ringmod/internal/winsvc \
-	./node/store ./node/upstream ./gateway ./gateway/publish
+	./node/store ./node/upstream ./gateway ./gateway/publish ./cmd/ringmod/internal/download ./cmd/ringmod/internal/modcache ./cmd/ringmod/internal/proxyclient
 # These tests are platform-independent, and their I/O takes minutes under Wine.
 WINDOWSSKIP = ^(TestUnusedTimeOfWhatGoes|TestFlippedIndex)$$
 .PHONY: test-windows

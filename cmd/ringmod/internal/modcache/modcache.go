@@ -52,7 +52,7 @@ type Entry struct {
 
 // Entry returns the entry for m, which must be a canonical version of a valid module path.
 func (c *Cache) Entry(m module.Version) (*Entry, error) {
-	if m.Version != module.CanonicalVersion(m.Version) {
+	if m.Version == "" || m.Version != module.CanonicalVersion(m.Version) {
 		return nil, fmt.Errorf("%s is not a canonical version", m)
 	}
 	path, pathErr := module.EscapePath(m.Path)
