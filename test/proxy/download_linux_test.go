@@ -1,10 +1,16 @@
 package proxy
 
 import (
+	"fmt"
 	"os"
+	"os/exec"
+	"regexp"
 	"strings"
 	"testing"
 
+	"go.yaml.in/yaml/v3"
+
+	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
@@ -27,5 +33,46 @@ func TestDownloadOntoAFullDiskLeavesASoundCache(t *testing.T) {
 		if complete := p.wantSound(t, g); complete == modules {
 			t.Errorf("%d bytes were enough for all modules", size)
 		}
+	}
+}
+
+func TestDownloadGuideStepsRun(t *testing.T) {
+	t.Parallel()
+	page, err := os.ReadFile("../../docs/guides/download.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	// A release archive has one directory with the binary. A script stands in for it, to keep the archive small.
+	release := t.TempDir()
+	pack := exec.Command("bash", "-c", `install -D /dev/stdin top/ringmod <<<"#!/bin/sh
+exec '$0' \"\$@\"" && tar -czf release.tar.gz top`, harness.Binary(t))
+	pack.Dir = release
+	if out, err := pack.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	p := newDownloadProject(t, 1)
+	blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllSubmatch(page, -1)
+	if len(blocks) != 2 {
+		t.Fatalf("the page has %d YAML blocks, want those for GitHub and GitLab", len(blocks))
+	}
+	for _, block := range blocks {
+		var steps []any
+		if err := yaml.Unmarshal(block[1], &steps); err != nil {
+			t.Fatal(err)
+		}
+		script := "set -euo pipefail\n"
+		for _, step := range steps {
+			if fields, ok := step.(map[string]any); ok {
+				step = fields["run"]
+			}
+			script += strings.ReplaceAll(fmt.Sprintln(step), "/tmp", "$RUNNER_TEMP")
+		}
+		g := p.newGo(t, p.fake.URL, "RUNNER_TEMP="+t.TempDir(), "RELEASE_URL=file://"+release+"/release.tar.gz")
+		job := exec.Command("bash", "-c", script)
+		job.Dir, job.Env = g.Dir, g.Env
+		if out, err := job.CombinedOutput(); err != nil {
+			t.Fatalf("%v\n%s%s", err, script, out)
+		}
+		systest.WantSameFiles(t, "module cache", systest.Snapshot(t, g.ModCache), p.cache)
 	}
 }

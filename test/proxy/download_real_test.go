@@ -35,7 +35,7 @@ func TestRealProjectsDownloadAsWithTheGoCommand(t *testing.T) { //nolint:paralle
 			systest.WantSameFiles(t, "project", systest.Snapshot(t, ours.Dir), systest.Snapshot(t, theirs.Dir))
 			ours.Must("mod", "verify")
 			ours.Env = append(ours.Env, "GOPROXY=off")
-			ours.Must(append([]string{"build", "-trimpath"}, packages...)...)
+			ours.Must(append([]string{"build"}, packages...)...)
 		})
 	}
 }
