@@ -144,8 +144,13 @@ func TestDirectoriesAreReadOnlyByDefault(t *testing.T) {
 	if err := e.AddSource(t.Context(), sum, serve(data)); err != nil {
 		t.Fatal(err)
 	}
+	probe := t.TempDir()
+	if err := os.Chmod(probe, 0o555); err != nil {
+		t.Fatal(err)
+	}
+	onlyFiles := strings.Contains(tree(t, probe)["."], "w") // Wine has no read-only directories
 	for name, state := range tree(t, e.dir) {
-		if mode, _, _ := strings.Cut(state, " "); strings.Contains(mode, "w") {
+		if mode, _, _ := strings.Cut(state, " "); strings.Contains(mode, "w") && !(onlyFiles && mode[0] == 'd') {
 			t.Errorf("%s has mode %s", name, mode)
 		}
 	}
@@ -219,7 +224,9 @@ func TestInterruptedStatesAreRepaired(t *testing.T) {
 			return map[string]string{e.base + ".zip": string(data), e.base + ".ziphash": sum, e.base + ".partial": "", e.dir + "/stale.go": ""}
 		},
 		"directory without a hash": func(e *Entry) map[string]string { return map[string]string{e.dir + "/stale.go": ""} },
-		"wrong hash without a zip": func(e *Entry) map[string]string { return map[string]string{e.base + ".ziphash": "h1:a longer, wrong hash" + sum} },
+		"wrong hash without a zip": func(e *Entry) map[string]string {
+			return map[string]string{e.base + ".ziphash": "h1:a longer, wrong hash" + sum}
+		},
 		"temporary files": func(e *Entry) map[string]string {
 			return map[string]string{e.base + ".zip123.tmp": "PK", e.base + ".ziphash45.tmp": "h1", e.dir + ".tmp-67/b/a.go": "pack"}
 		},

@@ -58,7 +58,7 @@ func TestCredentialsGoWhereTheGoCommandSendsThem(t *testing.T) {
 	} {
 		n := &network{handler: func(w http.ResponseWriter, r *http.Request) {
 			_, password, _ := r.BasicAuth()
-			io.WriteString(w, password+r.Header.Get("X-Token"))
+			fmt.Fprint(w, password+r.Header.Get("X-Token"))
 		}}
 		if got, err := get(t.Context(), New(Config{GOPROXY: tc.proxy, GOAUTH: tc.goauth, Netrc: file, Transport: n})); got != tc.want || err != nil {
 			t.Errorf("%+v: sent %q, %v", tc, got, err)
@@ -124,7 +124,7 @@ func TestRedirectsLeakNoCredentials(t *testing.T) {
 				http.Redirect(w, r, tc.to, http.StatusFound)
 				return
 			}
-			io.WriteString(w, r.Header.Get("X-Token"))
+			fmt.Fprint(w, r.Header.Get("X-Token"))
 		}}
 		if got, err := get(t.Context(), New(Config{GOPROXY: "https://proxy.test/go", GOAUTH: command, Transport: n})); got != tc.want || !errors.Is(err, tc.err) {
 			t.Errorf("%+v: sent %q, %v", tc, got, err)

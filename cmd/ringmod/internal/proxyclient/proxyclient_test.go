@@ -3,6 +3,7 @@ package proxyclient
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"net/http"
@@ -52,7 +53,7 @@ func get(ctx context.Context, c *Client) (string, error) {
 func byHost(w http.ResponseWriter, r *http.Request) {
 	status, _ := strconv.Atoi(r.URL.Host[:3])
 	w.WriteHeader(status)
-	io.WriteString(w, r.URL.String())
+	fmt.Fprint(w, r.URL.String())
 }
 
 func TestProxyListFollowsTheGoCommand(t *testing.T) {
