@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -24,6 +25,9 @@ var (
 	prom   = workload{"prom", "github.com/prometheus/prometheus", "v0.315.0"}
 	restic = workload{"restic", "github.com/restic/restic", "v0.18.1"}
 )
+
+// title returns the last element of the module path.
+func (w workload) title() string { return path.Base(w.path) }
 
 func findWorkload(name string) (workload, bool) {
 	for _, w := range []workload{small, prom} {
@@ -124,6 +128,14 @@ type command struct {
 	source  bool // it reads the project's packages
 }
 
+// String returns the command line.
+func (c command) String() string {
+	if c.ringmod {
+		return "ringmod " + strings.Join(c.args, " ")
+	}
+	return "go " + strings.Join(c.args, " ")
+}
+
 var (
 	goDownload      = command{name: "go-download", args: []string{"mod", "download"}}
 	ringmodDownload = command{name: "ringmod-download", args: []string{"download"}, ringmod: true}
@@ -175,7 +187,7 @@ func (b *bench) runCommand(ctx context.Context, c command, p project, proxyList,
 	err = cmd.Wait()
 	took.seconds, took.rss = time.Since(start).Seconds(), peak()
 	if err != nil {
-		return took, fmt.Errorf("running %s: %w: %s", c.name, err, output.Bytes()[max(0, output.Len()-1000):])
+		return took, fmt.Errorf("running %s: %w: %s", c, err, output.Bytes()[max(0, output.Len()-1000):])
 	}
 	took.cpu = (cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()).Seconds()
 	return took, nil

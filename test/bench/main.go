@@ -32,7 +32,8 @@
 //
 // The projects row runs with the checksum database on. It measures each scenario separately, under the
 // name PROJECT/SETUP/SERVER/COMMAND, such as prom/cold/cluster/go-download. -only selects scenarios, and
-// -results merges them into a file, so that a slow baseline needs to be measured only once.
+// -results merges them into a file, so that a slow baseline needs to be measured only once. -render
+// generates the chart and the tables of docs/reference/benchmarks.md from that file.
 //
 // Each measurement shows min/median/max for both sides, the server's CPU seconds and peak memory
 // (summed over its processes), and the share of the machine used by other work. A pair of runs is
@@ -85,6 +86,7 @@ type options struct {
 	check    bool
 	only     *regexp.Regexp
 	results  string
+	render   bool
 }
 
 // bench is what the rows share: the options, the tools found and a folder that
@@ -118,6 +120,13 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	if err != nil {
 		return 2
 	}
+	if opts.render {
+		if err := render(opts.results); err != nil {
+			fmt.Fprintln(stderr, "bench:", err)
+			return 1
+		}
+		return 0
+	}
 	b := &bench{options: opts, start: time.Now(), out: stdout}
 	defer b.close()
 	if err := b.prepare(ctx, stderr); err != nil {
@@ -145,6 +154,7 @@ func parse(args []string, stderr io.Writer) (options, error) {
 		return err
 	})
 	fs.StringVar(&o.results, "results", "", "JSON `file` that the projects row reads earlier results from and adds its results to")
+	fs.BoolVar(&o.render, "render", false, "measure nothing; update the chart NAME.svg and the tables in NAME.md from -results NAME.json")
 	fs.BoolVar(&o.check, "check", false, "exit with 1 when a goal is missed")
 	if err := fs.Parse(args); err != nil {
 		return o, err
@@ -177,6 +187,8 @@ func (o options) validate(workloadKnown bool) error {
 	switch {
 	case !workloadKnown:
 		return errors.New("-workload is small or prom")
+	case o.render && o.results == "":
+		return errors.New("-render requires -results")
 	case o.runs < 1:
 		return errors.New("-runs must be at least 1")
 	case o.time < time.Second:

@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -72,29 +73,31 @@ var scenarios = []scenario{
 var projects = []workload{prom, restic}
 
 // projectsRow measures the scenarios that -only selects, and compares them with each other and with
-// the stored results.
+// the stored results. A failed scenario does not stop the others.
 func projectsRow(ctx context.Context, b *bench) ([]contest, error) {
 	all, err := readResults(b.results)
 	if err != nil {
 		return nil, err
 	}
+	var failed error
 	for _, w := range projects {
 		for _, s := range scenarios {
-			if !b.only.MatchString(s.name(w)) {
+			if !b.only.MatchString(s.name(w)) || ctx.Err() != nil {
 				continue
 			}
 			_, err := b.travel(ctx, w, s.setup.upstream, func(ctx context.Context, j *journey) ([]contest, error) {
 				return nil, b.measure(all, s.name(w), func() (result, error) { return j.run(ctx, s) })
 			})
-			if err != nil {
-				return all.contests(), err
+			if errors.Is(err, errSkipped) {
+				return all.contests(), cmp.Or(failed, err)
 			}
+			failed = errors.Join(failed, err)
 		}
 	}
-	if b.only.MatchString(largeName) {
-		err = b.measure(all, largeName, func() (result, error) { return b.large(ctx) })
+	if b.only.MatchString(largeName) && ctx.Err() == nil {
+		failed = errors.Join(failed, b.measure(all, largeName, func() (result, error) { return b.large(ctx) }))
 	}
-	return all.contests(), err
+	return all.contests(), failed
 }
 
 // measure calls run -runs times, and prints and stores the result with the median duration.
@@ -205,17 +208,21 @@ const (
 func (b *bench) large(ctx context.Context) (result, error) {
 	u := newFakeUpstream(0)
 	defer u.Close()
-	m := module.Version{Path: "bench.example/large", Version: "v1.0.0"}
-	if err := u.add(m, largeSize); err != nil {
-		return result{}, err
-	}
-	sum, err := goSum(m, u.files[filePath(m, ".zip")])
+	p, err := generatedProject(u, module.Version{Path: "bench.example/large", Version: "v1.0.0"}, largeSize)
 	if err != nil {
 		return result{}, err
 	}
-	p := project{mod: workload{path: m.Path, version: m.Version}.project().mod, sum: sum}
 	took, err := b.runCommand(ctx, ringmodDownload, p, u.URL, "off")
 	return result{Seconds: took.seconds, ClientCPU: took.cpu, ClientPeakMB: took.rss}, err
+}
+
+// generatedProject adds a module of size bytes to u and returns a project that requires it.
+func generatedProject(u *fakeUpstream, m module.Version, size int) (project, error) {
+	if err := u.add(m, size); err != nil {
+		return project{}, err
+	}
+	sum, err := goSum(m, u.files[filePath(m, ".zip")])
+	return project{mod: workload{path: m.Path, version: m.Version}.project().mod, sum: sum}, err
 }
 
 // goSum returns the go.sum lines of a generated module.

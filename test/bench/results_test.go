@@ -1,0 +1,98 @@
+package main
+
+import (
+	"io"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"golang.org/x/mod/module"
+)
+
+const committedResults = "../../docs/reference/benchmarks.json"
+
+func TestPageAndChartMatchTheResults(t *testing.T) {
+	t.Parallel()
+	files, err := rendered(committedResults)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, want := range files {
+		if got, err := os.ReadFile(name); err != nil || string(got) != want {
+			t.Errorf("%s is out of date (error: %v); run go run ./test/bench -render -results docs/reference/benchmarks.json", name, err)
+		}
+	}
+}
+
+func TestComparisonsUseMeasuredScenarios(t *testing.T) {
+	t.Parallel()
+	for _, c := range comparisons {
+		for _, s := range []scenario{c.ours, c.base} {
+			if !slices.ContainsFunc(scenarios, func(have scenario) bool { return have.name(prom) == s.name(prom) }) {
+				t.Errorf("%s: no scenario %s", c.label, s.name(prom))
+			}
+		}
+	}
+}
+
+func TestStoredResultsMerge(t *testing.T) {
+	t.Parallel()
+	file := filepath.Join(t.TempDir(), "results.json")
+	for i, name := range []string{"a", "b", "a"} {
+		if err := storeResult(file, name, result{Seconds: float64(i + 1)}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	want := results{"a": {Seconds: 3}, "b": {Seconds: 2}}
+	if got, err := readResults(file); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %v, %v; want %v", got, err, want)
+	}
+}
+
+func TestGoalsAreCheckedAgainstTheBaseline(t *testing.T) {
+	t.Parallel()
+	const ours = "prom/cold/cluster/ringmod-download"
+	for _, tt := range []struct {
+		r      result
+		missed bool
+	}{
+		{result{Seconds: 9, ClientPeakMB: 100}, false},
+		{result{Seconds: 11, ClientPeakMB: 100}, true},
+		{result{Seconds: 9, ClientPeakMB: 200}, true},
+	} {
+		all := results{"prom/cold/direct/go-download": {Seconds: 100}, ours: tt.r}
+		if got := printContests(io.Discard, "projects", all.contests()); got != tt.missed {
+			t.Errorf("%v: got missed = %t, want %t", tt.r, got, tt.missed)
+		}
+	}
+}
+
+func TestBarsAreProportionalToDurations(t *testing.T) {
+	t.Parallel()
+	svg := results{"prom/cold/direct/go-download": {Seconds: 90}, "prom/cold/ringmod/go-download": {Seconds: 30}}.panel(prom, coldFar, bars)
+	for _, want := range []string{`width="210"`, `width="70"`, ">90.0 s<", ">30.0 s<"} {
+		if !strings.Contains(svg, want) {
+			t.Errorf("no %s in:\n%s", want, svg)
+		}
+	}
+}
+
+func TestGoCommandAcceptsAGeneratedGoSum(t *testing.T) {
+	t.Parallel()
+	u := newFakeUpstream(0)
+	defer u.Close()
+	m := module.Version{Path: "bench.example/large", Version: "v1.0.0"}
+	p, err := generatedProject(u, m, 1000)
+	if err != nil {
+		t.Fatal(err)
+	}
+	link := slowLink(u.Listener.Addr().String(), 0)
+	defer link.Close()
+	b := &bench{cache: t.TempDir()}
+	if _, err := b.runCommand(t.Context(), goDownload, p, link.URL, "off"); err != nil || u.zips.Load() != 1 {
+		t.Errorf("got %d zip requests, %v; want 1", u.zips.Load(), err)
+	}
+}
