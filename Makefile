@@ -104,7 +104,7 @@ bench: ## run the ring benchmarks, then compare ringmod with nginx
 profile: ## regenerate cmd/ringmod/default.pgo, the profile for profile-guided optimization
 	@.ci/need nginx nginx
 	@.ci/need wrk wrk
-	go run ./test/bench -rows cluster,near -runs 2 -time 5s -profile cmd/ringmod/default.pgo
+	go run ./test/bench -rows cluster,projects -only prom/cold-25ms/ringmod -runs 2 -time 5s -profile cmd/ringmod/default.pgo
 
 .PHONY: lint
 lint: $(BIN)/golangci-lint $(BIN)/buf ## check style, import rules, proto files and go.mod
