@@ -40,7 +40,7 @@ build: ## compile all packages and write a static binary to bin/
 
 # -pgo=off avoids compiling everything a second time with cmd/ringmod/default.pgo. go vet runs in lint.
 .PHONY: test
-test: ## run the short tests; needs no network and takes about 7 minutes on two cores
+test: ## run the short tests; needs no network and takes about 10 minutes on two cores
 	@.ci/need git git ca-certificates
 	@.ci/need curl curl ca-certificates
 	@.ci/need zip zip

@@ -281,7 +281,7 @@ func TestRealGoproxyStoreIsImported(t *testing.T) {
 		t.Skip("the go command may have to fetch the program; run without -short (make e2e)")
 	}
 	program := filepath.Join(t.TempDir(), "goproxy")
-	if out, err := exec.Command("go", "build", "-C", "bench/goproxy", "-o", program, "github.com/goproxy/goproxy/cmd/goproxy").CombinedOutput(); err != nil {
+	if out, err := exec.Command("go", "build", "-C", "../bench/goproxy", "-o", program, "github.com/goproxy/goproxy/cmd/goproxy").CombinedOutput(); err != nil {
 		t.Fatalf("building goproxy: %v\n%s", err, out)
 	}
 	fake := upstreamtest.New(t, others()...)
