@@ -170,7 +170,7 @@ release-test: ## install, upgrade, run and remove the release artifacts for this
 	export GOTOOLCHAIN=$(RELEASE_GO); $(build-release) && go test -count=1 -pgo=off -v ./test/release -tool '$(CURDIR)/$(BIN)/release'
 
 .PHONY: kubernetes-test
-kubernetes-test: ## install, upgrade and scale the chart on a local Kubernetes cluster; needs root
+kubernetes-test: ## install, upgrade and scale the chart on a local Kubernetes cluster; needs root and micromamba
 	export GOTOOLCHAIN=$(RELEASE_GO); $(build-release) && $(BIN)/release -out .tmp/images -platforms linux/$$(go env GOARCH) -parts image
 	IMAGES=$$(realpath .tmp/images/*_image.tar) .ci/kubernetes go test -count=1 -pgo=off -v -timeout 30m ./test/kubernetes
 
