@@ -115,10 +115,9 @@ func (c Call[T]) isLocal(id string) bool { return c.Local != nil && id == c.Self
 func (c Call[T]) invoke(ctx context.Context, id string) (value T, err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			stack := debug.Stack()
-			err = &PanicError{Value: p, Stack: stack}
+			err = &PanicError{Value: p}
 			if c.Logger != nil {
-				c.Logger.ErrorContext(ctx, "panic while calling a node", "peer", id, "err", fmt.Sprint(p), "stack", string(stack))
+				c.Logger.ErrorContext(ctx, "panic while calling a node", "peer", id, "err", fmt.Sprint(p), "stack", string(debug.Stack()))
 			}
 		}
 	}()
@@ -135,9 +134,6 @@ func (c Call[T]) invoke(ctx context.Context, id string) (value T, err error) {
 }
 
 // PanicError is the error of a call that panicked.
-type PanicError struct {
-	Value any
-	Stack []byte
-}
+type PanicError struct{ Value any }
 
 func (e *PanicError) Error() string { return fmt.Sprintf("panic: %v", e.Value) }

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"net/url"
+	"os"
 	"path/filepath"
 	"regexp"
 	"runtime"
@@ -32,6 +33,16 @@ func InHome(home string) string {
 		return filepath.Join(home, "_netrc")
 	}
 	return filepath.Join(home, ".netrc")
+}
+
+// Path returns the file that the go command reads: NETRC, or else the one in the home directory.
+// It returns "" if there is no home directory.
+func Path() string {
+	name := os.Getenv("NETRC")
+	if home, err := os.UserHomeDir(); err == nil && name == "" {
+		return InHome(home)
+	}
+	return name
 }
 
 // Open reads the file at path, and again when it changes: tools that renew tokens write them

@@ -39,7 +39,7 @@ func This(ctx context.Context) (*Machine, error) {
 	if err != nil {
 		return nil, err
 	}
-	m := &Machine{Getenv: os.Getenv, Netrc: os.Getenv("NETRC"), Dial: (&net.Dialer{Timeout: patience}).DialContext, Now: time.Now, Shell: shell.Here()}
+	m := &Machine{Getenv: os.Getenv, Netrc: netrc.Path(), Dial: (&net.Dialer{Timeout: patience}).DialContext, Now: time.Now, Shell: shell.Here()}
 	if err := json.Unmarshal(out, &m.Go); err != nil {
 		return nil, fmt.Errorf("cannot parse the output of 'go env -json': %w", err)
 	}
@@ -47,9 +47,6 @@ func This(ctx context.Context) (*Machine, error) {
 		return nil, err
 	}
 	m.Default = strings.TrimSpace(string(out))
-	if home, err := os.UserHomeDir(); err == nil && m.Netrc == "" {
-		m.Netrc = netrc.InHome(home)
-	}
 	return m, nil
 }
 

@@ -33,14 +33,11 @@ func ReadEnv(ctx context.Context, dir string, stderr io.Writer) (*Env, error) {
 	if err != nil {
 		return nil, fmt.Errorf("'go env' failed: %w", err)
 	}
-	env := &Env{Dir: dir, Netrc: os.Getenv("NETRC")}
+	env := &Env{Dir: dir, Netrc: netrc.Path()}
 	if err := json.Unmarshal(out, env); err != nil {
 		return nil, fmt.Errorf("cannot parse the output of 'go env': %w", err)
 	}
 	env.GOAUTH = cmp.Or(env.GOAUTH, "netrc") // empty before Go 1.24
-	if home, err := os.UserHomeDir(); err == nil && env.Netrc == "" {
-		env.Netrc = netrc.InHome(home)
-	}
 	return env, nil
 }
 

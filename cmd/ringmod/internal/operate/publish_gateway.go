@@ -10,7 +10,6 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"os"
 	"strings"
 	"time"
 	"unicode"
@@ -62,10 +61,7 @@ func findToken(ctx context.Context, u *url.URL, opts PublishOptions) (string, er
 	if token := cmp.Or(opts.Token, password); token != "" {
 		return token, nil
 	}
-	name := os.Getenv("NETRC")
-	if home, err := os.UserHomeDir(); name == "" && err == nil {
-		name = netrc.InHome(home)
-	}
+	name := netrc.Path()
 	logins, err := netrc.Open(name, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return "", err
