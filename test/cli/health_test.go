@@ -29,7 +29,7 @@ func TestStatusSaysWhatIsWrong(t *testing.T) {
 		textOf(t, gateway.URL()+"/example.com/"+name+"/@v/list")
 	}
 	wantStatus(t, c, 1, "\nfailing   Upstream "+upstream+" cannot be reached")
-	systest.Eventually(t, "a node to tell of the upstream", func() bool {
+	systest.Eventually(t, "a node to report the upstream failure", func() bool {
 		sum := 0.0
 		for _, name := range []string{"n1", "n2", "n3"} {
 			sum += c.Member(name).Metric(`ringmod_health{reason="upstream-down"}`)
@@ -42,7 +42,7 @@ func TestStatusSaysWhatIsWrong(t *testing.T) {
 	if got := c.Member("n1").Metric(`ringmod_health{reason="node-down"}`); got != 1 {
 		t.Errorf("the metric of node-down is %v", got)
 	}
-	systest.Eventually(t, "the page to tell of the node, and not its name", func() bool {
+	systest.Eventually(t, "the page to report the failed node without naming it", func() bool {
 		page := textOf(t, gateway.URL()+"/")
 		return strings.Contains(page, "A node has been down") && !strings.Contains(page, "n3")
 	})

@@ -216,7 +216,7 @@ func TestAuditListsWhatARepositoryHasMovedOrRemoved(t *testing.T) {
 	r.Git("tag", "-f", "v1.0.0", first)
 	want[path+"@v1.0.0"] += " closed"
 	checkFound(t, "restored", auditNow(t, p, 2), want)
-	systest.Eventually(t, "the log to tell of the tag that is back", func() bool {
+	systest.Eventually(t, "the restored tag to be logged", func() bool {
 		return strings.Contains(p.Log(), "matches the cached copy again")
 	})
 	var info struct{ Origin struct{ Hash string } }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 )
@@ -87,7 +88,7 @@ func TestRejectedCredentialsAreRenewedOnce(t *testing.T) {
 }
 
 func TestGitCredentialHelperIsAskedAfterARejection(t *testing.T) {
-	if _, err := exec.LookPath("git"); err != nil {
+	if _, err := exec.LookPath("git"); err != nil && (runtime.GOOS == "windows" || os.Getenv("CI") != "true") {
 		t.Skip("needs git, which Wine lacks")
 	}
 	dir := t.TempDir()
