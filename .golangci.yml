@@ -64,6 +64,13 @@ linters:
           deny:
             - pkg: github.com/ringmod/ringmod/cmd
               desc: the command is the top layer
+        features:
+          files: ["${config-path}/internal/catalog/**.go"]
+          deny:
+            - pkg: github.com/ringmod/ringmod/cmd
+              desc: the command is the top layer
+            - pkg: github.com/ringmod/ringmod/internal/daemon
+              desc: the wiring layer is above the features
         roles:
           files: ["${config-path}/{gateway,node}/**.go"]
           deny:
@@ -71,6 +78,8 @@ linters:
               desc: the command is the top layer
             - pkg: github.com/ringmod/ringmod/internal/daemon
               desc: the wiring layer is above the roles
+            - pkg: github.com/ringmod/ringmod/internal/catalog
+              desc: features are above the roles
         gateway:
           files: ["${config-path}/gateway/**.go"]
           deny:
@@ -88,6 +97,8 @@ linters:
               desc: the command is the top layer
             - pkg: github.com/ringmod/ringmod/internal/daemon
               desc: the wiring layer is above the cluster layer
+            - pkg: github.com/ringmod/ringmod/internal/catalog
+              desc: features are above the cluster layer
             - pkg: github.com/ringmod/ringmod/gateway
               desc: the cluster layer is shared by both roles
             - pkg: github.com/ringmod/ringmod/node
@@ -115,7 +126,7 @@ linters:
               desc: placement must be the same on every member
         foundation:
           list-mode: lax
-          files: ["${config-path}/internal/{cache,target,modules,config,sysfile,plain,table,work}/**.go"]
+          files: ["${config-path}/internal/{cache,target,modules,config,sysfile,plain,table,viewer,vulndb,work}/**.go"]
           allow:
             - github.com/ringmod/ringmod/internal/cache
             - github.com/ringmod/ringmod/internal/config
@@ -124,6 +135,8 @@ linters:
             - github.com/ringmod/ringmod/internal/sysfile
             - github.com/ringmod/ringmod/internal/table
             - github.com/ringmod/ringmod/internal/target
+            - github.com/ringmod/ringmod/internal/viewer
+            - github.com/ringmod/ringmod/internal/vulndb
             - github.com/ringmod/ringmod/internal/work
             - github.com/ringmod/ringmod/proto
           deny:

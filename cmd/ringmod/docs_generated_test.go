@@ -174,6 +174,7 @@ func packageGroups() []struct{ title, dirs string } {
 		{"Testing and tools", `(test|tools|internal/testing)/.*|.*/\w+test`},
 		{"Command", `cmd/.*`},
 		{"Wiring", `internal/daemon(/.*)?`},
+		{"Inventory and vulnerabilities", `internal/(catalog|vulndb)(/.*)?`},
 		{"Gateway", `gateway(/.*)?`},
 		{"Node: request handling", `node|node/internal/(document|fault|fill|gate|jobs|local|route|serve)`},
 		{"Node: fetching", `node/(upstream|direct|credentials|polite|sumdb|verify|audit|internal/findings)(/.*)?`},

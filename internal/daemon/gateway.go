@@ -32,6 +32,9 @@ type gatewayRole struct {
 	server   *http.Server
 	reporter *report.Reporter
 
+	vulns gatewayVulnDB
+	usage gatewayUsage
+
 	localStatus func() *ringmodv1.StatusResponse
 	health      cachedHealth
 }
@@ -65,6 +68,8 @@ func (g *gatewayRole) build() error {
 			return settings.Usagef("--auth-file: %w", err)
 		}
 	}
+	g.openVulnDB()
+	g.openUsage()
 	var sumdbs []string
 	for _, spec := range g.specs() {
 		sumdbs = append(sumdbs, spec.Name)

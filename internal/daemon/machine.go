@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/antientropy"
@@ -60,6 +61,7 @@ type Disk interface {
 
 	Evicted(name string) time.Time
 	Hot() *store.HotArea
+	Tables() table.DB
 	Room(ctx context.Context) (bytes, perObject int64, err error)
 	Usage() store.Usage
 	Used(name string) (last time.Time, recent float64)

@@ -72,6 +72,11 @@ type NodeRole struct {
 	archiver  *archiver.Keeper                // nil without --archive
 	archiving atomic.Pointer[archiver.Keeper] // archiver, for the disk's goroutines
 
+	vulns     nodeVulnDB
+	usage     nodeUsage
+	inventory nodeInventory
+	impact    nodeImpact
+
 	grpc         *grpc.Server
 	health       *grpchealth.Server
 	operator     ringmodv1.AdminServiceServer
@@ -161,6 +166,12 @@ func (n *NodeRole) build(ctx context.Context, log *slog.Logger) error {
 	n.tasks = append(n.tasks, n.Purger.Run, n.modules.Run, others.Run, n.Scrubber.Run, n.hot.Run, func(ctx context.Context) error { return n.watchDisk(ctx, compared.Wake) },
 		func(ctx context.Context) error { return n.Purges.WatchLifted(ctx, compared.Wake) })
 	n.services(copied, compared, held, n.auditor(others))
+	if err := n.openVulnDB(); err != nil {
+		return err
+	}
+	n.openUsage()
+	n.openInventory()
+	n.openImpact()
 	return nil
 }
 

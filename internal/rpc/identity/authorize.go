@@ -57,6 +57,18 @@ var callers = map[string][]Role{
 	ringmodv1.AdminService_Refresh_FullMethodName:  {Gateway, Node, Operator}, // gateways are told of pushes
 	ringmodv1.AdminService_Publish_FullMethodName:  {Gateway, Node, Operator}, // gateways hold clients to their tokens
 
+	// Gateways restrict these results to their client's token.
+	ringmodv1.InventoryService_ListVersions_FullMethodName:  all,
+	ringmodv1.InventoryService_ListModules_FullMethodName:   all,
+	ringmodv1.InventoryService_ScanInventory_FullMethodName: nodes,
+	ringmodv1.ImpactService_Vulns_FullMethodName:            all,
+	ringmodv1.ImpactService_Uses_FullMethodName:             all,
+	ringmodv1.ImpactService_ScanRequirements_FullMethodName: nodes,
+
+	ringmodv1.UsageService_RecordUsage_FullMethodName: members,
+	ringmodv1.VulnDBService_GetVulnDB_FullMethodName:  all,
+	ringmodv1.VulnDBService_PutVulnDB_FullMethodName:  operators,
+
 	healthpb.Health_Check_FullMethodName: all,
 	healthpb.Health_List_FullMethodName:  all,
 	healthpb.Health_Watch_FullMethodName: all,

@@ -1,0 +1,25 @@
+package patterns
+
+import (
+	"strings"
+
+	"golang.org/x/mod/module"
+)
+
+// Set selects modules by two comma-separated lists of GOPRIVATE patterns. The zero Set is empty.
+type Set struct{ Include, Exclude string }
+
+// Match reports whether the set contains a module.
+func (s Set) Match(path string) bool {
+	return module.MatchPrefixPatterns(s.Include, path) && !s.excludes(path)
+}
+
+// excludes also matches other letter cases and a .git suffix, because most code hosts serve a
+// repository under those names too.
+func (s Set) excludes(path string) bool {
+	if s.Exclude == "" {
+		return false
+	}
+	alias := strings.ToLower(strings.TrimSuffix(strings.ReplaceAll(path+"/", ".git/", "/"), "/"))
+	return module.MatchPrefixPatterns(s.Exclude, path) || module.MatchPrefixPatterns(strings.ToLower(s.Exclude), alias)
+}

@@ -1,0 +1,5 @@
+package daemon
+
+type nodeImpact struct{}
+
+func (n *NodeRole) openImpact() {}

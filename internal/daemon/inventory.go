@@ -1,0 +1,5 @@
+package daemon
+
+type nodeInventory struct{}
+
+func (n *NodeRole) openInventory() {}
