@@ -1,0 +1,177 @@
+package vulndb
+
+import (
+	"bytes"
+	"compress/gzip"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/config/textfile"
+	"github.com/ringmod/ringmod/internal/plain"
+)
+
+// Source describes where records came from.
+type Source struct {
+	// Name identifies the source, without credentials.
+	Name string `json:"name"`
+	// Revision changes when the source does. It is empty if the source cannot provide one.
+	Revision string `json:"revision,omitempty"`
+	// Modified is when the source last changed.
+	Modified time.Time `json:"modified"`
+	// Skipped counts the malformed records.
+	Skipped int `json:"skipped,omitempty"`
+}
+
+// Database is the immutable set of records from one source.
+type Database struct {
+	source  Source
+	entries []*entry // sorted by ID
+}
+
+// Source describes the database.
+func (d *Database) Source() Source { return d.source }
+
+// usage counts records against the limits of a snapshot.
+type usage struct{ records, compressed, decompressed int }
+
+func (u *usage) add(e *entry) error {
+	u.records++
+	u.compressed += len(e.gzip)
+	u.decompressed += e.size
+	switch {
+	case u.records > MaxRecords:
+		return fmt.Errorf("%w: more than %d records", ErrTooLarge, MaxRecords)
+	case u.compressed > MaxSize:
+		return fmt.Errorf("%w: more than %s compressed", ErrTooLarge, plain.Size(MaxSize))
+	case u.decompressed > MaxDecompressedSize:
+		return fmt.Errorf("%w: more than %s of records", ErrTooLarge, plain.Size(MaxDecompressedSize))
+	}
+	return nil
+}
+
+var errRecordSize = fmt.Errorf("%w: a record exceeds %s", ErrTooLarge, plain.Size(MaxRecordSize))
+
+// Builder collects the records of one source.
+type Builder struct {
+	previous *Snapshot
+	now      time.Time
+	entries  map[string]*entry
+	usage    usage
+	newest   time.Time
+	writer   *gzip.Writer
+	reader   decompressor
+}
+
+// NewBuilder returns a Builder. Records keep their FirstSeen time from previous, which may be nil.
+func NewBuilder(previous *Snapshot, now time.Time) *Builder {
+	return &Builder{previous: previous, now: now.UTC(), entries: map[string]*entry{}, writer: gzip.NewWriter(nil)}
+}
+
+// Add adds an OSV document in UTF-8 or UTF-16. If the document has no modification time, it keeps the
+// time it had in the previous snapshot or, if it has changed, gets modified.
+//
+// After [ErrTooLarge], discard the Builder. Any other error concerns only this document.
+func (b *Builder) Add(data []byte, modified time.Time) error {
+	if len(data) > MaxRecordSize {
+		return errRecordSize
+	}
+	data = textfile.Decode(data)
+	e, replace, err := parse(data)
+	if err != nil {
+		return err
+	}
+	if b.entries[e.ID] != nil {
+		return fmt.Errorf("another file also has the id %s", e.ID)
+	}
+	firstSeen, undated := b.now, e.Modified.IsZero()
+	if old := b.previous.find(e.ID); old != nil {
+		firstSeen = old.FirstSeen
+		if undated {
+			replace["modified"] = old.Modified
+		}
+		stored, err := replaceFields(data, replace)
+		if err != nil {
+			return err
+		}
+		if before, err := b.reader.decompress(old.gzip); err == nil && bytes.Equal(before, stored) {
+			return b.add(old)
+		}
+		if !modified.After(old.Modified) {
+			modified = old.Modified.Add(time.Second)
+		}
+	}
+	if undated {
+		replace["modified"] = modified.UTC()
+	}
+	if data, err = replaceFields(data, replace); err != nil {
+		return err
+	}
+	if len(data) > MaxRecordSize {
+		return errRecordSize
+	}
+	// Parse the stored form, so that every snapshot that can be built can also be decoded.
+	if e, _, err = parse(data); err != nil {
+		return err
+	}
+	var buf bytes.Buffer
+	b.writer.Reset(&buf)
+	_, err = b.writer.Write(data)
+	if err := errors.Join(err, b.writer.Close()); err != nil {
+		return err
+	}
+	e.FirstSeen, e.gzip, e.size = firstSeen, bytes.Clone(buf.Bytes()), len(data)
+	return b.add(e)
+}
+
+func (b *Builder) add(e *entry) error {
+	b.entries[e.ID] = e
+	if e.Modified.After(b.newest) {
+		b.newest = e.Modified
+	}
+	return b.usage.add(e)
+}
+
+// Newest returns the latest modification time of the records added so far.
+func (b *Builder) Newest() time.Time { return b.newest }
+
+// Database returns the records added so far. Having none is an error, because govulncheck reports
+// an empty database as "no vulnerabilities".
+func (b *Builder) Database(source Source) (*Database, error) {
+	if len(b.entries) == 0 {
+		return nil, errors.New("no valid OSV records for Go modules")
+	}
+	source.Modified = source.Modified.UTC()
+	return &Database{source: source, entries: slices.SortedFunc(maps.Values(b.entries), compareIDs)}, nil
+}
+
+// Merge returns a snapshot of a main database and extra ones. If several have a record with the same
+// ID, the first is used.
+func Merge(checked time.Time, main *Database, extra ...*Database) (*Snapshot, error) {
+	s := &Snapshot{meta: Meta{Checked: checked.UTC()}}
+	var total usage
+	seen := map[string]bool{}
+	for _, d := range append([]*Database{main}, extra...) {
+		kept := &Database{source: d.source}
+		for _, e := range d.entries {
+			if seen[e.ID] {
+				continue
+			}
+			seen[e.ID] = true
+			if err := total.add(e); err != nil {
+				return nil, err
+			}
+			kept.entries = append(kept.entries, new(*e)) // encode points the copy into s.data
+		}
+		s.databases = append(s.databases, kept)
+	}
+	if err := s.index(); err != nil {
+		return nil, err
+	}
+	if err := s.encode(total); err != nil {
+		return nil, err
+	}
+	return s, nil
+}

@@ -1,0 +1,146 @@
+// Package vulndb parses OSV records and matches module versions against an immutable snapshot of them.
+package vulndb
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// Limits of a snapshot. The Go database uses about 5% of each.
+const (
+	// MaxSize is the size of an encoded snapshot.
+	MaxSize = 64 << 20
+	// MaxRecords is the number of records.
+	MaxRecords = 100_000
+	// MaxRecordSize is the size of one OSV document.
+	MaxRecordSize = 4 << 20
+	// MaxDecompressedSize is the total size of the OSV documents.
+	MaxDecompressedSize = 256 << 20
+
+	maxModules = 1000   // per record
+	maxEvents  = 10_000 // per element of the "affected" list
+)
+
+var (
+	// ErrUnavailable means that no snapshot has been loaded.
+	ErrUnavailable = errors.New("the vulnerability database is not available")
+	// ErrDisabled means that the database is turned off.
+	ErrDisabled = errors.New("the vulnerability database is disabled (--vulndb off)")
+	// ErrTooLarge means that a source or snapshot exceeds a limit.
+	ErrTooLarge = errors.New("the vulnerability database is too large")
+)
+
+// Meta describes a snapshot.
+type Meta struct {
+	// Sources names the sources, without credentials. The first is the main database.
+	Sources []string
+	// Modified is when the main database last changed.
+	Modified time.Time
+	// Checked is when the sources were last read.
+	Checked time.Time
+	// Records counts the stored records, and Skipped the malformed ones.
+	Records, Skipped int
+	// Digest identifies the content. It does not depend on Checked.
+	Digest string
+}
+
+// Newer reports whether m replaces than. Snapshots are ordered by Modified, Checked and Digest.
+// The zero Meta stands for no snapshot.
+func (m Meta) Newer(than Meta) bool {
+	return cmp.Or(m.Modified.Compare(than.Modified), m.Checked.Compare(than.Checked), strings.Compare(m.Digest, than.Digest)) > 0
+}
+
+// Snapshot is an immutable set of records. The OSV documents stay compressed in memory.
+type Snapshot struct {
+	data      []byte
+	meta      Meta
+	databases []*Database
+	entries   []*entry // sorted by ID
+	byModule  map[string][]*entry
+	modules   []string
+}
+
+// Bytes returns the encoded snapshot. Callers must not modify it.
+func (s *Snapshot) Bytes() []byte { return s.data }
+
+// Meta describes the snapshot. It returns the zero Meta for nil.
+func (s *Snapshot) Meta() Meta {
+	if s == nil {
+		return Meta{}
+	}
+	return s.meta
+}
+
+// Newer reports whether s replaces than. Either may be nil.
+func (s *Snapshot) Newer(than *Snapshot) bool { return s.Meta().Newer(than.Meta()) }
+
+// Info describes the snapshot for API responses. It returns nil for nil.
+func (s *Snapshot) Info(now time.Time) *ringmodv1.VulnDBInfo {
+	if s == nil {
+		return nil
+	}
+	return &ringmodv1.VulnDBInfo{
+		Sources:  slices.Clone(s.meta.Sources),
+		Modified: timestamppb.New(s.meta.Modified),
+		Age:      durationpb.New(max(0, now.Sub(s.meta.Modified)).Truncate(time.Second)),
+		Checked:  timestamppb.New(s.meta.Checked),
+	}
+}
+
+// Databases returns the snapshot's records by source, for reuse in [Merge]. It returns nil for nil.
+func (s *Snapshot) Databases() []*Database {
+	if s == nil {
+		return nil
+	}
+	return slices.Clone(s.databases)
+}
+
+// index derives the lookup structures and counts from s.databases.
+func (s *Snapshot) index() error {
+	s.meta.Modified = s.databases[0].source.Modified
+	for _, d := range s.databases {
+		s.meta.Sources = append(s.meta.Sources, d.source.Name)
+		s.meta.Skipped += d.source.Skipped
+		s.entries = append(s.entries, d.entries...)
+	}
+	s.meta.Records = len(s.entries)
+	if s.meta.Modified.IsZero() || len(s.databases[0].entries) == 0 {
+		return errors.New("the main database has no records or no modification time")
+	}
+	slices.SortFunc(s.entries, compareIDs)
+	s.byModule = map[string][]*entry{}
+	for i, e := range s.entries {
+		if i > 0 && s.entries[i-1].ID == e.ID {
+			return errors.New("duplicate record " + e.ID)
+		}
+		for _, path := range e.Modules {
+			if slices.Contains(goModules, path) {
+				s.indexModule(path, e)
+				path = toolchainModule
+			}
+			s.indexModule(path, e)
+		}
+	}
+	slices.Sort(s.modules)
+	return nil
+}
+
+func (s *Snapshot) indexModule(path string, e *entry) {
+	list := s.byModule[path]
+	if len(list) == 0 && !slices.Contains(goModules, path) {
+		s.modules = append(s.modules, path)
+	}
+	if len(list) == 0 || list[len(list)-1] != e {
+		s.byModule[path] = append(list, e)
+	}
+}
+
+func compareIDs(a, b *entry) int { return strings.Compare(a.ID, b.ID) }
