@@ -229,11 +229,20 @@ func (g *Gateway) finish(x *exchange) {
 	took := time.Since(x.start)
 	g.metrics.observe(x, took)
 	g.tally.count(x)
+	if g.cfg.Downloaded != nil && x.downloadedZip() {
+		g.cfg.Downloaded(x.target.Module(), x.reader, x.start)
+	}
 	g.logRequest(x, took)
 	x.trace()
 	if x.cut {
 		panic(http.ErrAbortHandler)
 	}
+}
+
+// downloadedZip reports whether the client received a zip or a range of it, or revalidated its copy.
+func (x *exchange) downloadedZip() bool {
+	return x.kind == uint8(target.Zip) && x.r.Method == http.MethodGet && !x.cut &&
+		(x.status == http.StatusOK || x.status == http.StatusPartialContent || x.status == http.StatusNotModified)
 }
 
 // recovered turns a panic into an answer, or into a cut where one has begun.

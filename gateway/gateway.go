@@ -34,6 +34,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/gateway/access"
 	"github.com/ringmod/ringmod/gateway/internal/authz"
@@ -103,6 +104,9 @@ type Config struct {
 	Regions func() []Region
 	// Health returns the cluster health, which the home page shows to everyone. If nil, it is omitted.
 	Health func(context.Context) *ringmodv1.Health
+	// Downloaded, if set, is called after each successful GET of a zip, with the reader's name (empty
+	// for anonymous clients) and the start of the request. It must not block.
+	Downloaded func(m module.Version, reader string, at time.Time)
 	// Logger receives the access log. If nil, nothing is logged.
 	Logger *slog.Logger
 	// Metrics registers the gateway's metrics, unless nil.
