@@ -61,6 +61,7 @@ type Builder struct {
 	entries  map[string]*entry
 	usage    usage
 	newest   time.Time
+	reverted bool
 	writer   *gzip.Writer
 	reader   decompressor
 }
@@ -89,6 +90,7 @@ func (b *Builder) Add(data []byte, modified time.Time) error {
 	firstSeen, undated := b.now, e.Modified.IsZero()
 	if old := b.previous.find(e.ID); old != nil {
 		firstSeen = old.FirstSeen
+		b.reverted = b.reverted || !undated && e.Modified.Before(old.Modified)
 		if undated {
 			replace["modified"] = old.Modified
 		}
@@ -136,6 +138,9 @@ func (b *Builder) add(e *entry) error {
 
 // Newest returns the latest modification time of the records added so far.
 func (b *Builder) Newest() time.Time { return b.newest }
+
+// Reverted reports whether a record added so far is older than it was in the previous snapshot.
+func (b *Builder) Reverted() bool { return b.reverted }
 
 // Database returns the records added so far. Having none is an error, because govulncheck reports
 // an empty database as "no vulnerabilities".

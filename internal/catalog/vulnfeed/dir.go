@@ -1,0 +1,131 @@
+package vulnfeed
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/internal/vulndb"
+)
+
+// Limits of a directory, including the records of other ecosystems.
+const (
+	maxDirEntries = 2_000_000
+	maxDirSize    = 4 << 30
+)
+
+func (r *refresh) readExtraDir(ctx context.Context, src source) (*vulndb.Database, error) {
+	w, err := r.walk(ctx, src)
+	if err != nil {
+		return nil, err
+	}
+	return w.database(ctx, vulndb.Source{Name: src.name, Modified: w.builder.Newest()})
+}
+
+// readMainDir reads a directory as the main database. Its time is that of index/db.json or else of
+// its newest record.
+func (r *refresh) readMainDir(ctx context.Context, src source) (*vulndb.Database, error) {
+	w, err := r.walk(ctx, src)
+	if err != nil {
+		return nil, err
+	}
+	modified, err := readIndexFile(os.DirFS(w.root))
+	if err != nil {
+		modified = w.builder.Newest()
+		before := r.previous.Meta()
+		if modified.After(r.now) {
+			modified = r.now
+		}
+		// Deleting the newest record is a change, unlike restoring an old copy of the directory.
+		if modified.Before(before.Modified) && r.previous != nil && before.Sources[0] == src.name && !w.builder.Reverted() {
+			modified = before.Modified
+		}
+	}
+	d, err := w.database(ctx, vulndb.Source{Name: src.name, Modified: modified})
+	if err != nil {
+		return nil, err
+	}
+	return d, r.checkModified(modified)
+}
+
+// walker reads the .json files in a directory tree. It skips hidden files and follows symbolic links,
+// which Kubernetes uses for the files of a volume.
+type walker struct {
+	*collector
+	root    string
+	now     time.Time
+	visited map[string]bool // the targets of links to directories
+	entries int
+	size    int64
+}
+
+func (r *refresh) walk(ctx context.Context, src source) (*walker, error) {
+	root, err := filepath.EvalSymlinks(sysfile.FromURL(src.url.Path))
+	if err != nil {
+		return nil, err
+	}
+	w := &walker{collector: r.newCollector(src.name), root: root, now: r.now, visited: map[string]bool{root: true}}
+	return w, w.dir(ctx, "")
+}
+
+func (w *walker) dir(ctx context.Context, dir string) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	entries, err := os.ReadDir(filepath.Join(w.root, dir))
+	if err != nil {
+		return err
+	}
+	if w.entries += len(entries); w.entries > maxDirEntries {
+		return fmt.Errorf("%w: the directory has more than %d files", vulndb.ErrTooLarge, maxDirEntries)
+	}
+	for _, e := range entries {
+		name := path.Join(dir, e.Name())
+		if strings.HasPrefix(e.Name(), ".") || name == indexFile || name == "index/modules.json" || name == "index/vulns.json" {
+			continue
+		}
+		if err := w.entry(ctx, name, e.Type()&fs.ModeSymlink != 0); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (w *walker) entry(ctx context.Context, name string, isLink bool) error {
+	file := filepath.Join(w.root, name)
+	info, err := os.Stat(file)
+	switch {
+	case errors.Is(err, fs.ErrNotExist) && !isLink: // deleted since it was listed
+		return nil
+	case err != nil:
+		return err
+	case info.IsDir():
+		if isLink {
+			target, err := filepath.EvalSymlinks(file)
+			if err != nil || w.visited[target] {
+				return err
+			}
+			w.visited[target] = true
+		}
+		return w.dir(ctx, name)
+	case !info.Mode().IsRegular() || !isRecordFile(name):
+		return nil
+	}
+	if w.size += info.Size(); w.size > maxDirSize {
+		return fmt.Errorf("%w: the directory exceeds %s", vulndb.ErrTooLarge, plain.Size(maxDirSize))
+	}
+	modified := info.ModTime()
+	if modified.After(w.now) {
+		modified = w.now
+	}
+	return w.add(ctx, name, modified, func() (io.ReadCloser, error) { return sysfile.Open(file) })
+}
