@@ -1,0 +1,106 @@
+// Package catalog provides what the cluster-wide queries share: calling all nodes, reporting
+// coverage and paging.
+package catalog
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/ringmod/ringmod/internal/fanout"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
+)
+
+const (
+	// NodeTimeout limits each call to a node.
+	NodeTimeout = 2 * time.Second
+	// skipFor is how long a node is not called after a timeout, so that it delays only one page.
+	skipFor = 15 * time.Second
+)
+
+// Cluster is the set of nodes that a query covers. It is safe for concurrent use.
+type Cluster struct {
+	Self   string
+	View   func() *ring.View
+	Conns  fanout.Conns // should fail immediately for nodes that are known to be down
+	Logger *slog.Logger // may be nil
+
+	skipped sync.Map // node ID to the time.Time until which it is skipped
+}
+
+// Nodes returns the IDs of the nodes that may store modules, including Self.
+func (c *Cluster) Nodes() []string {
+	ids := []string{c.Self}
+	if view := c.View(); view != nil {
+		for _, m := range view.Members() {
+			if m.ID != c.Self && m.Role == ring.Node && m.State < ring.Left {
+				ids = append(ids, m.ID)
+			}
+		}
+	}
+	return ids
+}
+
+// All calls every node concurrently: local for this one, and remote for the others. It returns the
+// successful results, and a gap for each other node.
+func All[T any](ctx context.Context, c *Cluster, local func(context.Context) (T, error),
+	remote func(context.Context, grpc.ClientConnInterface) (T, error),
+) (results []fanout.Result[T], gaps []*ringmodv1.Gap) {
+	ids := slices.DeleteFunc(c.Nodes(), func(id string) bool {
+		until, _ := c.skipped.Load(id)
+		if until, ok := until.(time.Time); ok && time.Now().Before(until) {
+			gaps = append(gaps, &ringmodv1.Gap{Reason: ringmodv1.GapReason_GAP_REASON_UNREACHABLE, Member: id})
+			return true
+		}
+		return false
+	})
+	start := time.Now()
+	for r := range fanout.Stream(ctx, ids, fanout.Call[T]{
+		Conns: c.Conns, Self: c.Self, Local: local, Timeout: NodeTimeout, Logger: c.Logger,
+		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (T, error) {
+			return remote(ctx, conn)
+		},
+	}) {
+		if r.Err == nil {
+			results = append(results, r)
+			continue
+		}
+		reason := ringmodv1.GapReason_GAP_REASON_UNREACHABLE
+		if status.Code(r.Err) == codes.Unimplemented {
+			reason = ringmodv1.GapReason_GAP_REASON_OLD_RELEASE
+		} else if ctx.Err() == nil && time.Since(start) >= NodeTimeout*9/10 { // the node's own deadline can expire first
+			c.skipped.Store(r.ID, time.Now().Add(skipFor))
+		}
+		gaps = append(gaps, &ringmodv1.Gap{Reason: reason, Member: r.ID})
+	}
+	slices.SortFunc(results, func(a, b fanout.Result[T]) int { return strings.Compare(a.ID, b.ID) })
+	return results, gaps
+}
+
+// Coverage returns the coverage of a result with the given gaps, sorted and without duplicates.
+// Unless admin is set, it reveals neither the IDs nor the number of members.
+func Coverage(admin bool, gaps ...*ringmodv1.Gap) *ringmodv1.Coverage {
+	var all []*ringmodv1.Gap
+	for _, g := range gaps {
+		gap := &ringmodv1.Gap{Reason: g.GetReason()}
+		if admin {
+			gap.Member = g.GetMember()
+		}
+		all = append(all, gap)
+	}
+	compare := func(a, b *ringmodv1.Gap) int {
+		return cmp.Or(cmp.Compare(a.GetReason(), b.GetReason()), strings.Compare(a.GetMember(), b.GetMember()))
+	}
+	slices.SortFunc(all, compare)
+	all = slices.CompactFunc(all, func(a, b *ringmodv1.Gap) bool { return compare(a, b) == 0 })
+	return &ringmodv1.Coverage{Partial: len(all) > 0, Gaps: all}
+}
