@@ -18,6 +18,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/table"
+	"github.com/ringmod/ringmod/ring"
 )
 
 // RetentionDays is the number of UTC days, including today, for which a download is remembered.
@@ -54,18 +55,10 @@ func NewStore(db table.DB, purged func(module.Version) error) *Store {
 
 // row is a decoded table row. It has no readers if it is expired, purged or invalid.
 type row struct {
-	key     string
-	version module.Version
-	readers []reader // newest first
-}
-
-func keyOf(m module.Version) (string, error) {
-	path, err := module.EscapePath(m.Path)
-	if err != nil {
-		return "", err
-	}
-	version, err := module.EscapeVersion(m.Version)
-	return path + separator + version, err
+	key       string
+	version   module.Version
+	partition ring.Partition
+	readers   []reader // newest first
 }
 
 func (s *Store) decode(stored table.Row, today day) row {
@@ -75,7 +68,7 @@ func (s *Store) decode(stored table.Row, today day) row {
 	r.version.Path, errPath = module.UnescapePath(path)
 	r.version.Version, errVersion = module.UnescapeVersion(version)
 	if errPath == nil && errVersion == nil && s.purged(r.version) == nil {
-		r.readers = decodeRow(stored.Value, today)
+		r.partition, r.readers = ring.OfVersion(path, version), decodeRow(stored.Value, today)
 	}
 	return r
 }
@@ -142,9 +135,26 @@ func (s *Store) Modules(ctx context.Context, fromEscaped string, visit func(esca
 	return cmp.Or(err, ctx.Err())
 }
 
+// get visits the rows with the given keys, until visit returns false.
+func (s *Store) get(keys []string, visit func(row) bool) error {
+	today := dayOf(time.Now())
+	for keys := range slices.Chunk(keys, pageRows) {
+		values, err := s.db.Get(tableName, keys...)
+		if err != nil {
+			return err
+		}
+		for i, key := range keys {
+			if !visit(s.decode(table.Row{Key: key, Value: values[i]}, today)) {
+				return nil
+			}
+		}
+	}
+	return nil
+}
+
 // merge adds readers to the rows with the given keys. It writes only the rows that change, and
-// reports whether there were any.
-func (s *Store) merge(ctx context.Context, added map[string][]reader) (changed bool, err error) {
+// returns their keys.
+func (s *Store) merge(ctx context.Context, added map[string][]reader) (changed []string, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	today := dayOf(time.Now())
@@ -170,7 +180,9 @@ func (s *Store) merge(ctx context.Context, added map[string][]reader) (changed b
 		if err := s.db.Apply(changes...); err != nil {
 			return changed, err
 		}
-		changed = true
+		for _, c := range changes {
+			changed = append(changed, c.Key)
+		}
 		s.rows += created
 	}
 	if s.rows > s.maxRows {

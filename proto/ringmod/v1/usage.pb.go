@@ -25,7 +25,10 @@ const (
 type RecordUsageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The downloads.
-	Downloads     []*Download `protobuf:"bytes,1,rep,name=downloads,proto3" json:"downloads,omitempty"`
+	Downloads []*Download `protobuf:"bytes,1,rep,name=downloads,proto3" json:"downloads,omitempty"`
+	// A gateway's clock, in seconds since the Unix epoch. The node shifts the days by the difference
+	// from its own clock, rounded to whole days. Zero in requests from nodes.
+	SentUnix      int64 `protobuf:"varint,2,opt,name=sent_unix,json=sentUnix,proto3" json:"sent_unix,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -65,6 +68,13 @@ func (x *RecordUsageRequest) GetDownloads() []*Download {
 		return x.Downloads
 	}
 	return nil
+}
+
+func (x *RecordUsageRequest) GetSentUnix() int64 {
+	if x != nil {
+		return x.SentUnix
+	}
+	return 0
 }
 
 // Download records that a client downloaded a zip.
@@ -173,9 +183,10 @@ var File_ringmod_v1_usage_proto protoreflect.FileDescriptor
 const file_ringmod_v1_usage_proto_rawDesc = "" +
 	"\n" +
 	"\x16ringmod/v1/usage.proto\x12\n" +
-	"ringmod.v1\x1a\x1aringmod/v1/inventory.proto\"H\n" +
+	"ringmod.v1\x1a\x1aringmod/v1/inventory.proto\"e\n" +
 	"\x12RecordUsageRequest\x122\n" +
-	"\tdownloads\x18\x01 \x03(\v2\x14.ringmod.v1.DownloadR\tdownloads\"h\n" +
+	"\tdownloads\x18\x01 \x03(\v2\x14.ringmod.v1.DownloadR\tdownloads\x12\x1b\n" +
+	"\tsent_unix\x18\x02 \x01(\x03R\bsentUnix\"h\n" +
 	"\bDownload\x12\x16\n" +
 	"\x06module\x18\x01 \x01(\tR\x06module\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12*\n" +

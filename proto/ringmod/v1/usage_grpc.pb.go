@@ -28,7 +28,8 @@ const (
 //
 // UsageService stores which clients downloaded which zips.
 type UsageServiceClient interface {
-	// RecordUsage stores downloads. It is idempotent.
+	// RecordUsage stores downloads. It is idempotent. If some are invalid, it stores the others and
+	// returns INVALID_ARGUMENT.
 	RecordUsage(ctx context.Context, in *RecordUsageRequest, opts ...grpc.CallOption) (*RecordUsageResponse, error)
 }
 
@@ -56,7 +57,8 @@ func (c *usageServiceClient) RecordUsage(ctx context.Context, in *RecordUsageReq
 //
 // UsageService stores which clients downloaded which zips.
 type UsageServiceServer interface {
-	// RecordUsage stores downloads. It is idempotent.
+	// RecordUsage stores downloads. It is idempotent. If some are invalid, it stores the others and
+	// returns INVALID_ARGUMENT.
 	RecordUsage(context.Context, *RecordUsageRequest) (*RecordUsageResponse, error)
 	mustEmbedUnimplementedUsageServiceServer()
 }

@@ -1,0 +1,205 @@
+package usage
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/fanout"
+	"github.com/ringmod/ringmod/internal/work"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
+)
+
+const (
+	resendInterval = time.Hour
+	maxResendDelay = 5 * time.Minute // after failures
+	maxChanged     = 10_000          // keys; beyond that, the whole table is sent
+)
+
+// ReplicatorConfig configures a Replicator.
+type ReplicatorConfig struct {
+	Self    string
+	Store   *Store
+	Cluster Cluster
+	Conns   fanout.Conns
+	Logger  *slog.Logger // may be nil
+}
+
+// Replicator serves UsageService on a node, and sends the node's records to the replicas of their
+// versions in every region.
+type Replicator struct {
+	ringmodv1.UnimplementedUsageServiceServer
+
+	cfg ReplicatorConfig
+
+	mu       sync.Mutex
+	changed  map[string]struct{} // keys of rows to forward
+	overflow bool                // some changed rows are missing from changed
+	sending  bool
+	// stranded is set if a row may exist only on this node, in the view with the given digest.
+	stranded bool
+	digest   uint64
+}
+
+// NewReplicator returns a Replicator, which sends nothing until Run is called.
+func NewReplicator(cfg ReplicatorConfig) *Replicator {
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	return &Replicator{cfg: cfg, changed: make(map[string]struct{})}
+}
+
+func (r *Replicator) markChanged(keys []string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, key := range keys {
+		if len(r.changed) >= maxChanged {
+			r.overflow = true
+			return
+		}
+		r.changed[key] = struct{}{}
+	}
+}
+
+// HandedOver reports whether a draining node may leave: every record has been sent to its replicas
+// in the current view, or no other node supports records.
+func (r *Replicator) HandedOver() bool {
+	digest := r.cfg.Cluster.View().Digest()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.digest == digest && !r.stranded && !r.sending && !r.overflow && len(r.changed) == 0
+}
+
+// Run replicates and prunes the table until ctx is done. It forwards changed rows every second.
+// It sends all rows after a placement change, when a node restarts or comes back, after a failure,
+// and every hour.
+func (r *Replicator) Run(ctx context.Context) error {
+	var (
+		digest            uint64
+		boots             map[string]string
+		resendAt, pruneAt time.Time
+		failures          int
+	)
+	backoff := work.Backoff{Min: sendInterval, Max: maxResendDelay}
+	for work.Sleep(ctx, sendInterval) == nil {
+		if !time.Now().Before(pruneAt) {
+			if err := r.cfg.Store.prune(ctx); err != nil && ctx.Err() == nil {
+				r.cfg.Logger.WarnContext(ctx, "failed to delete old download records", "err", err)
+			}
+			pruneAt = time.Now().Add(work.Jitter(resendInterval, 0.1))
+		}
+		view := r.cfg.Cluster.View()
+		if view == nil {
+			continue
+		}
+		var returned bool
+		boots, returned = r.bootsOf(view, boots)
+		if returned || view.Digest() != digest {
+			digest, resendAt, failures = view.Digest(), time.Time{}, 0
+		}
+		all := !time.Now().Before(resendAt)
+		ok := r.replicate(ctx, view, all)
+		switch retryAt := time.Now().Add(backoff.Delay(failures)); {
+		case ok && all:
+			resendAt, failures = time.Now().Add(work.Jitter(resendInterval, 0.1)), 0
+		case !ok && (all || retryAt.Before(resendAt)):
+			resendAt = retryAt
+			failures++
+		}
+	}
+	return nil
+}
+
+// bootsOf returns the boot IDs of the nodes that are up, and whether any is missing from previous.
+// Such a node may have missed records or lost its table.
+func (r *Replicator) bootsOf(view *ring.View, previous map[string]string) (boots map[string]string, returned bool) {
+	boots = make(map[string]string, len(previous))
+	for _, m := range view.Members() {
+		if entry, ok := r.cfg.Cluster.Member(m.ID); ok && r.cfg.Cluster.Up(m.ID) {
+			boot, known := previous[m.ID]
+			boots[m.ID], returned = entry.Boot, returned || !known || boot != entry.Boot
+		}
+	}
+	return boots, returned
+}
+
+// replicate sends the changed rows, or all rows, and reports whether no retry is needed.
+func (r *Replicator) replicate(ctx context.Context, view *ring.View, all bool) bool {
+	r.mu.Lock()
+	keys := slices.Collect(maps.Keys(r.changed))
+	all = all || r.overflow
+	clear(r.changed)
+	r.overflow, r.sending = false, true
+	r.mu.Unlock()
+
+	s := sender{cluster: r.cfg.Cluster, conns: r.cfg.Conns, self: r.cfg.Self}
+	var (
+		batch    [][]*delivery // per row
+		size     int
+		stranded bool
+	)
+	flush := func() {
+		s.send(ctx, slices.Concat(batch...))
+		for _, deliveries := range batch {
+			stranded = stranded || !slices.ContainsFunc(deliveries, func(d *delivery) bool { return d.stored > 0 })
+		}
+		batch, size = nil, 0
+	}
+	visit := func(each row) bool {
+		if len(each.readers) > 0 {
+			batch = append(batch, r.deliveriesOf(view, each))
+			if size += len(each.readers); size >= flushRecords {
+				flush()
+			}
+		}
+		return ctx.Err() == nil
+	}
+	var err error
+	switch {
+	case len(view.Members()) < 2:
+	case all:
+		err = r.cfg.Store.scan("", visit)
+	default:
+		err = r.cfg.Store.get(keys, visit)
+	}
+	flush()
+	if err = cmp.Or(err, s.err); err != nil {
+		r.cfg.Logger.DebugContext(ctx, "failed to replicate download records", "err", err)
+	}
+	// Waiting helps neither with an unreadable table nor if all reachable nodes lack the service.
+	stranded = stranded && (s.err != nil || len(s.failed) == 0)
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.sending = false
+	if all {
+		r.digest, r.stranded = view.Digest(), false
+	}
+	r.stranded = r.stranded || stranded
+	return err == nil
+}
+
+// deliveriesOf returns one delivery per region. A lower-ranked node substitutes for a replica that
+// is down or lacks the service.
+func (r *Replicator) deliveriesOf(view *ring.View, each row) []*delivery {
+	downloads := make([]*ringmodv1.Download, len(each.readers))
+	for i, reader := range each.readers {
+		downloads[i] = &ringmodv1.Download{Module: each.version.Path, Version: each.version.Version, Reader: reader.proto()}
+	}
+	table := view.Next()
+	var deliveries []*delivery
+	for _, region := range table.Regions() {
+		d := &delivery{downloads: downloads, candidates: appendRanks(nil, table, region, each.partition), want: table.ReplicaCount(region)}
+		if i := slices.Index(d.candidates, r.cfg.Self); i >= 0 {
+			d.candidates = slices.Delete(d.candidates, i, i+1)
+			if i < d.want {
+				d.want--
+			}
+		}
+		deliveries = append(deliveries, d)
+	}
+	return deliveries
+}
