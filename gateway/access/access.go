@@ -14,10 +14,10 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/mod/module"
-
+	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/config/reload"
 	"github.com/ringmod/ringmod/internal/config/textfile"
+	"github.com/ringmod/ringmod/internal/viewer"
 )
 
 const (
@@ -49,7 +49,7 @@ type Verdict struct {
 // Judge decides about a request for a module, path "" for what names none.
 func (l *List) Judge(ctx context.Context, h http.Header, path string) Verdict {
 	t := l.file.Now(ctx)
-	v := Verdict{Open: t.anyone.allow(path)}
+	v := Verdict{Open: allows(t.anyone.read, path)}
 	v.Allowed = v.Open
 	token, shown := tokenOf(h)
 	if v.Shown = shown; !shown {
@@ -57,7 +57,7 @@ func (l *List) Judge(ctx context.Context, h http.Header, path string) Verdict {
 	}
 	if r, ok := t.reader(token); ok {
 		v.Name = r.name
-		v.Allowed = v.Open || r.allow(path)
+		v.Allowed = v.Open || allows(r.read, path)
 	} else {
 		v.Unknown = token != "" // CI systems leave secrets empty in jobs of forks
 	}
@@ -72,7 +72,23 @@ func (l *List) MayPublish(ctx context.Context, h http.Header, path string) Verdi
 	if !shown || !known {
 		return Verdict{Shown: shown}
 	}
-	return Verdict{Name: r.name, Shown: true, Allowed: r.publishes != nil && r.publishes.allow(path)}
+	return Verdict{Name: r.name, Shown: true, Allowed: allows(r.publish, path)}
+}
+
+// Viewer returns the permissions of a request: those of the anonymous entry, plus those of its
+// token if the token is known.
+func (l *List) Viewer(ctx context.Context, h http.Header) viewer.Viewer {
+	t := l.file.Now(ctx)
+	var v viewer.Viewer
+	if token, shown := tokenOf(h); shown {
+		if r, known := t.reader(token); known {
+			v = viewer.Viewer{Name: r.name, Read: []patterns.Set{r.read}, Admin: r.admin}
+		}
+	}
+	if allows(t.anyone.read, "") {
+		v.Read = append(v.Read, t.anyone.read)
+	}
+	return v
 }
 
 // tokenOf returns the token that a request shows.
@@ -102,26 +118,17 @@ func (t *table) reader(token string) (r rule, ok bool) {
 	return r, ok
 }
 
-// rule says what a token opens. The zero rule opens nothing.
+// rule is a line of the token file. The zero rule grants nothing.
 type rule struct {
-	name      string
-	may, not  string // patterns as in GOPRIVATE
-	publishes *rule  // what it may publish; nil = nothing
+	name          string
+	read, publish patterns.Set
+	admin         bool
 }
 
-func (r rule) allow(path string) bool {
+// allows reports whether s contains a module, or any module if path is empty.
+func allows(s patterns.Set, path string) bool {
 	if path == "" {
-		return r.may != ""
+		return s.Include != ""
 	}
-	return module.MatchPrefixPatterns(r.may, path) && !r.closes(path)
-}
-
-// closes reports whether a path is taken out. Most hosts give a repository in capitals
-// and with .git, too, so that these names are closed with it.
-func (r rule) closes(path string) bool {
-	if r.not == "" {
-		return false
-	}
-	other := strings.ToLower(strings.TrimSuffix(strings.ReplaceAll(path+"/", ".git/", "/"), "/"))
-	return module.MatchPrefixPatterns(r.not, path) || module.MatchPrefixPatterns(strings.ToLower(r.not), other)
+	return s.Match(path)
 }

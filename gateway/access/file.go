@@ -18,7 +18,8 @@ import (
 const (
 	minToken = 16 // characters: shorter ones can be guessed
 	noToken  = "-"
-	publish  = "publish=" // begins the fourth word
+	publish  = "publish="
+	admin    = "admin"
 )
 
 var errExposed = errors.New("the file contains plaintext tokens and is world-readable: run chmod o= on it, or replace the tokens with sha256: hashes")
@@ -43,7 +44,7 @@ func parse(data []byte, exposed bool) (*table, error) {
 			return nil, fmt.Errorf("line %d: %w", n, err)
 		}
 	}
-	if len(t.readers) == 0 && t.anyone.may == "" {
+	if len(t.readers) == 0 && t.anyone.read.Include == "" {
 		return nil, errors.New("the file grants no access: add a line with a name, a token and module patterns, such as *")
 	}
 	return t, nil
@@ -51,26 +52,24 @@ func parse(data []byte, exposed bool) (*table, error) {
 
 // add takes one line. plain: it holds a token as it is.
 func (t *table) add(fields []string) (plain bool, err error) {
-	publishes, may := "", len(fields) == 4 && strings.HasPrefix(fields[3], publish)
-	if may {
-		fields, publishes = fields[:3], strings.TrimPrefix(fields[3], publish)
-	}
-	if len(fields) != 3 {
-		return false, fmt.Errorf("expected 3 fields (name, token, module patterns), found %d; separate patterns with commas and no spaces", len(fields))
+	if len(fields) < 3 || slices.ContainsFunc(fields[3:], func(f string) bool { return f != admin && !strings.HasPrefix(f, publish) }) {
+		return false, fmt.Errorf("expected 3 fields (name, token, module patterns), found %d; separate patterns with commas and no spaces; only publish= and admin may follow", len(fields))
 	}
 	name, token := fields[0], textfile.Unquote(fields[1])
 	if strings.HasPrefix(name, ";") || strings.HasPrefix(name, "//") || strings.IndexFunc(name, hidden) == 0 {
 		return false, errors.New("name starts with an invalid character; use # to comment out a line")
 	}
 	r, err := ruleOf(name, token, fields[2])
-	if err == nil && may {
-		r.publishes, err = publisherOf(token, publishes)
-	}
 	if err != nil {
 		return false, err
 	}
+	for _, field := range fields[3:] {
+		if err := r.grant(token, field); err != nil {
+			return false, err
+		}
+	}
 	if token == noToken {
-		if t.anyone.may != "" {
+		if t.anyone.read.Include != "" {
 			return false, errors.New("duplicate anonymous entry (-): combine the patterns on one line")
 		}
 		t.anyone = r
@@ -87,18 +86,31 @@ func (t *table) add(fields []string) (plain bool, err error) {
 	return plain, nil
 }
 
-// publisherOf reads what a token may publish.
-func publisherOf(token, text string) (*rule, error) {
-	may, not, err := patterns.Rule(text)
+// grant applies a field that follows the module patterns: admin or publish=.
+func (r *rule) grant(token, field string) error {
+	if field == admin {
+		switch {
+		case token == noToken:
+			return errors.New("admin requires a token: replace - with one")
+		case r.admin:
+			return errors.New("duplicate admin: remove one")
+		}
+		r.admin = true
+		return nil
+	}
+	include, exclude, err := patterns.Rule(strings.TrimPrefix(field, publish))
 	switch {
 	case token == noToken:
-		return nil, errors.New("publish= requires a token: replace - with one")
+		return errors.New("publish= requires a token: replace - with one")
+	case r.publish.Include != "":
+		return errors.New("duplicate publish=: separate its patterns with commas")
 	case err != nil:
-		return nil, fmt.Errorf("publish= must list GOPRIVATE patterns: %w", err)
-	case may == "":
-		return nil, errors.New("publish= has only exclusions (!): add a pattern for the modules that may be published")
+		return fmt.Errorf("publish= must list GOPRIVATE patterns: %w", err)
+	case include == "":
+		return errors.New("publish= has only exclusions (!): add a pattern for the modules that may be published")
 	}
-	return &rule{may: may, not: not}, nil
+	r.publish = patterns.Set{Include: include, Exclude: exclude}
+	return nil
 }
 
 // hidden reports what no editor shows, such as the byte-order mark of a file that was
@@ -133,7 +145,7 @@ func ruleOf(name, token, text string) (rule, error) {
 		return rule{}, errors.New("module patterns have only exclusions (!): add a pattern to include, such as *")
 	}
 	if err == nil {
-		return rule{name: name, may: may, not: not}, nil
+		return rule{name: name, read: patterns.Set{Include: may, Exclude: not}}, nil
 	}
 	if _, other := patterns.Parse(token); other == nil || !strings.Contains(text, ".") {
 		return rule{}, errors.New("the third field, after name and token, must list GOPRIVATE patterns, such as git.example.com/team, or * for all")

@@ -1,0 +1,24 @@
+package patterns_test
+
+import (
+	"testing"
+
+	"github.com/ringmod/ringmod/internal/config/patterns"
+)
+
+func TestSetExcludesOtherSpellingsButIncludesOnlyExactOnes(t *testing.T) {
+	t.Parallel()
+	s := patterns.Set{Include: "a.example,b.example/Team", Exclude: "a.example/Secret"}
+	for path, want := range map[string]bool{
+		"a.example/lib": true, "a.example/Secrets": true, "b.example/Team/lib": true,
+		"b.example/team/lib": false, "c.example": false, "a.example/Secret": false,
+		"a.example/secret/v2": false, "a.example/Secret.git": false, "a.example/SECRET.git/sub": false,
+	} {
+		if got := s.Match(path); got != want {
+			t.Errorf("%s: got %t, want %t", path, got, want)
+		}
+		if (patterns.Set{}).Match(path) {
+			t.Errorf("the zero Set matches %s", path)
+		}
+	}
+}
