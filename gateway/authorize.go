@@ -16,6 +16,10 @@ func (g *Gateway) authorize(x *exchange, c check, res resource) bool {
 	switch c {
 	case checkPublic, checkPublish, checkSignature:
 		return true
+	case checkOptional:
+		x.reader = g.authz.Viewer(x.r.Context(), x.r.Header).Name
+		x.guarded = x.reader != ""
+		return true
 	case checkEnumerate:
 		req.Action = authz.Enumerate
 	case checkRead:
@@ -31,6 +35,7 @@ func (g *Gateway) authorize(x *exchange, c check, res resource) bool {
 // deny responds to a request that Authorize rejected. The response to a rejected token does not
 // reveal whether the module exists.
 func (g *Gateway) deny(x *exchange, res resource, reason error) {
+	refuseBody(x)
 	if res.object != "" && !g.identify(x, res.object) {
 		return
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/ringmod/ringmod/gateway/internal/reply"
 	"github.com/ringmod/ringmod/gateway/publish"
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/viewer"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -19,6 +20,8 @@ const (
 	indexPath        = "/-/index"
 	privateIndexPath = "/-/index/private" // include=private, for clients that append their own query string
 	athensIndexPath  = "/index"
+	apiPrefix        = "/-/api/v1/"
+	vulnDBPath       = "/-/vulndb"
 )
 
 // routeTable returns every route of the client port. The first match wins. No module path starts
@@ -27,6 +30,9 @@ func routeTable() []route {
 	return []route{
 		{path: hookPath, method: http.MethodPost, kind: kindHook, check: checkSignature},
 		{path: publish.Prefix, method: http.MethodPut, kind: kindPublish, check: checkPublish},
+		{path: apiPrefix, method: http.MethodPost, kind: kindIndex, check: checkEnumerate}, // the handler also accepts GET
+		{path: vulnDBPath, kind: kindIndex, check: checkOptional},
+		{path: vulnDBPath + "/", kind: kindIndex, check: checkOptional},
 		{path: "/PACKAGE?go-get=1", kind: kindPage, check: checkRead, enabled: hasVanityHosts, match: (*Gateway).isVanity, parse: (*Gateway).parseVanity, serve: (*Gateway).serveVanity},
 		{path: "/", kind: kindPage, check: checkPublic, serve: (*Gateway).servePage},
 		{path: "/robots.txt", kind: kindPage, check: checkPublic, serve: (*Gateway).serveRobots},
@@ -48,6 +54,9 @@ type check uint8
 const (
 	// checkPublic requires nothing. The response must not name modules.
 	checkPublic check = iota + 1
+	// checkOptional requires nothing, and treats an unknown token as none. The handler filters
+	// its results.
+	checkOptional
 	// checkRead requires read access to the resource that the route's parse function returns.
 	checkRead
 	// checkEnumerate requires read access to any module. The handler filters its results.
@@ -134,7 +143,7 @@ func newRouter(table []route, cfg *Config) (router, error) {
 			return router{}, err
 		}
 		if rt.serve == nil {
-			rt.serve = mount(handlers[rt.path])
+			rt.serve = mount(handlers[rt.path], rt.check)
 			delete(handlers, rt.path)
 		}
 		if rt.serve == nil || rt.enabled != nil && !rt.enabled(cfg) {
@@ -156,11 +165,23 @@ func newRouter(table []route, cfg *Config) (router, error) {
 }
 
 // mount adapts the handler of another package. It returns nil if h is nil.
-func mount(h http.Handler) func(*Gateway, *exchange, resource) {
+//
+// A handler that filters its results finds the client's permissions in [viewer.FromContext], and
+// receives the path without the prefix of the public URL.
+func mount(h http.Handler, c check) func(*Gateway, *exchange, resource) {
 	if h == nil {
 		return nil
 	}
-	return func(_ *Gateway, x *exchange, _ resource) { h.ServeHTTP(x, x.r) }
+	if c != checkEnumerate && c != checkOptional {
+		return func(_ *Gateway, x *exchange, _ resource) { h.ServeHTTP(x, x.r) }
+	}
+	return func(g *Gateway, x *exchange, _ resource) {
+		ctx, u := x.r.Context(), *x.r.URL
+		u.Path, u.RawPath = g.pathOf(x.r), ""
+		r := x.r.WithContext(viewer.NewContext(ctx, g.authz.Viewer(ctx, x.r.Header)))
+		r.URL = &u
+		h.ServeHTTP(x, r)
+	}
 }
 
 // findRoute returns the first route that matches r.

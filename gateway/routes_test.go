@@ -3,6 +3,7 @@ package gateway_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"os"
@@ -19,6 +20,7 @@ import (
 	"github.com/ringmod/ringmod/gateway/publish"
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/refresh"
+	"github.com/ringmod/ringmod/internal/viewer"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -58,6 +60,7 @@ func fullGateway(t *testing.T) http.Handler {
 			return &ringmodv1.ModuleIndexResponse{Versions: []*ringmodv1.IndexedVersion{{Version: secretModule + "@v1.0.0"}}}, nil
 		},
 		Handlers: map[string]http.Handler{
+			"/-/api/v1/": http.HandlerFunc(listVisible), "/-/vulndb": http.HandlerFunc(listVisible), "/-/vulndb/": http.HandlerFunc(listVisible),
 			"/-/hooks/push": hook.New(hook.Config{Secrets: secrets, Refresh: func(context.Context, refresh.Subject) error { return errors.New("unexpected refresh") }}),
 			publish.Prefix: publish.New(publish.Config{Access: tokens, Send: func(context.Context, module.Version, io.ReaderAt, int64) (*ringmodv1.PublishResponse, error) {
 				return &ringmodv1.PublishResponse{Outcome: ringmodv1.PublishOutcome_PUBLISH_OUTCOME_HELD}, nil
@@ -66,11 +69,43 @@ func fullGateway(t *testing.T) http.Handler {
 	})
 }
 
+// listVisible responds with the request path and with what the viewer may see.
+func listVisible(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Cache-Control", "no-store")
+	fmt.Fprint(w, r.URL.Path)
+	v := viewer.FromContext(r.Context())
+	if v.CanRead(secretModule) {
+		fmt.Fprint(w, " ", secretModule)
+	}
+	if v.Admin {
+		fmt.Fprint(w, " admin")
+	}
+}
+
+func TestMountedHandlerGetsAnAdminWithoutATokenFileAndThePathWithoutThePrefix(t *testing.T) {
+	t.Parallel()
+	public, err := gateway.ParsePublicURL("https://example.com/go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	h := http.HandlerFunc(listVisible)
+	g := newGateway(t, gateway.Config{Cache: newFakeCache(t), PublicURL: public, Handlers: map[string]http.Handler{"/-/api/v1/": h, "/-/vulndb": h, "/-/vulndb/": h}})
+	for _, path := range []string{"/-/api/v1/versions", "/-/vulndb", "/-/vulndb/index/db.json"} {
+		for _, prefix := range []string{"", "/go"} {
+			if got, want := body(t, do(g, http.MethodGet, prefix+path)), path+" "+secretModule+" admin"; got != want {
+				t.Errorf("%s%s: got %q, want %q", prefix, path, got, want)
+			}
+		}
+	}
+}
+
 func TestEveryRouteEnforcesItsCheck(t *testing.T) {
 	t.Parallel()
 	// Requests for secretModule, for the routes whose path is a pattern.
 	examples := map[string][]string{
 		publish.Prefix:      {publish.Prefix + secretModule + "/@v/v1.0.0.zip"},
+		"/-/api/v1/":        {"/-/api/v1/vulns"},
+		"/-/vulndb/":        {"/-/vulndb/", "/-/vulndb/index/db.json"},
 		"/PACKAGE?go-get=1": {"https://git.example.com/secret?go-get=1", "https://git.example.com/secret"},
 		"/MODULE/@v/": {
 			"/" + secretModule + "/@v/list", "/" + secretModule + "/@latest", "/" + secretModule + "/@v/main.info",
@@ -82,6 +117,7 @@ func TestEveryRouteEnforcesItsCheck(t *testing.T) {
 	tokens := [...]string{adminToken, "", "an-unknown-token-0000", teamToken}
 	statuses := map[string][len(tokens)]int{
 		"public":    {200, 200, 200, 200},
+		"optional":  {200, 200, 200, 200},
 		"read":      {200, 401, 401, 403},
 		"enumerate": {200, 401, 401, 200},
 		"publish":   {200, 401, 401, 403},

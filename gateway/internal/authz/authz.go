@@ -11,6 +11,7 @@ import (
 
 	"github.com/ringmod/ringmod/gateway/access"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/viewer"
 )
 
 // The reasons why a token is rejected.
@@ -80,6 +81,15 @@ func (a *Authorizer) Authorize(ctx context.Context, req *Request) (d Decision) {
 		d.Err = a.Purged(req.Object)
 	}
 	return d
+}
+
+// Viewer returns the permissions by which a handler filters its results. It rejects nothing: an
+// unknown token gets the anonymous permissions. Without a token file, every client is an admin.
+func (a *Authorizer) Viewer(ctx context.Context, h http.Header) viewer.Viewer {
+	if a.Tokens == nil {
+		return viewer.Unrestricted()
+	}
+	return a.Tokens.Viewer(ctx, h)
 }
 
 func (a *Authorizer) checkToken(ctx context.Context, req *Request) Decision {

@@ -1,0 +1,137 @@
+// Package api serves the inventory as JSON under /-/api/v1/, and provides the client through which
+// a gateway queries the nodes. See docs/reference/inventory-api.md.
+package api
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/ringmod/ringmod/internal/fanout"
+	"github.com/ringmod/ringmod/internal/viewer"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+const (
+	nodeTimeout = 30 * time.Second
+	// maxFailures is the number of nodes that may fail before a query does. Nodes of an older
+	// release do not count.
+	maxFailures = 3
+
+	noNodes    = "no node could answer the query; retry, or ask the operator to run 'ringmod status'"
+	noDatabase = "the vulnerability database is not loaded or no node could answer the query; retry, or ask the operator to check --vulndb and run 'ringmod status'"
+)
+
+// Client queries the inventory of the whole cluster through one node.
+//
+// Its methods replace the Viewer of a request with [viewer.FromContext], so a context without a
+// viewer sees nothing. Errors are gRPC status errors that the viewer may see: only an admin's
+// contain node IDs or addresses.
+type Client struct {
+	// Inventory and Impact are the services of the node in this process. If they are nil, the
+	// client calls Nodes.
+	Inventory ringmodv1.InventoryServiceServer
+	Impact    ringmodv1.ImpactServiceServer
+	// Nodes returns the IDs of the usable nodes in order of preference.
+	Nodes func() []string
+	Conns fanout.Conns
+	// Logger receives the errors of nodes. It may be nil.
+	Logger *slog.Logger
+}
+
+// ListVersions returns a page of versions.
+func (c *Client) ListVersions(ctx context.Context, req *ringmodv1.ListVersionsRequest) (*ringmodv1.ListVersionsResponse, error) {
+	req = proto.CloneOf(req)
+	req.Viewer = viewer.FromContext(ctx).Proto()
+	return query(ctx, c, noNodes, func(ctx context.Context, conn grpc.ClientConnInterface) (*ringmodv1.ListVersionsResponse, error) {
+		if conn == nil {
+			return c.Inventory.ListVersions(ctx, req)
+		}
+		return ringmodv1.NewInventoryServiceClient(conn).ListVersions(ctx, req)
+	})
+}
+
+// ListModules returns a page of modules.
+func (c *Client) ListModules(ctx context.Context, req *ringmodv1.ListModulesRequest) (*ringmodv1.ListModulesResponse, error) {
+	req = proto.CloneOf(req)
+	req.Viewer = viewer.FromContext(ctx).Proto()
+	return query(ctx, c, noNodes, func(ctx context.Context, conn grpc.ClientConnInterface) (*ringmodv1.ListModulesResponse, error) {
+		if conn == nil {
+			return c.Inventory.ListModules(ctx, req)
+		}
+		return ringmodv1.NewInventoryServiceClient(conn).ListModules(ctx, req)
+	})
+}
+
+// Vulns returns a page of findings.
+func (c *Client) Vulns(ctx context.Context, req *ringmodv1.VulnsRequest) (*ringmodv1.VulnsResponse, error) {
+	req = proto.CloneOf(req)
+	req.Viewer = viewer.FromContext(ctx).Proto()
+	return query(ctx, c, noDatabase, func(ctx context.Context, conn grpc.ClientConnInterface) (*ringmodv1.VulnsResponse, error) {
+		if conn == nil {
+			return c.Impact.Vulns(ctx, req)
+		}
+		return ringmodv1.NewImpactServiceClient(conn).Vulns(ctx, req)
+	})
+}
+
+// Uses returns a page of the users of a module.
+func (c *Client) Uses(ctx context.Context, req *ringmodv1.UsesRequest) (*ringmodv1.UsesResponse, error) {
+	req = proto.CloneOf(req)
+	req.Viewer = viewer.FromContext(ctx).Proto()
+	return query(ctx, c, noNodes, func(ctx context.Context, conn grpc.ClientConnInterface) (*ringmodv1.UsesResponse, error) {
+		if conn == nil {
+			return c.Impact.Uses(ctx, req)
+		}
+		return ringmodv1.NewImpactServiceClient(conn).Uses(ctx, req)
+	})
+}
+
+// query calls send for one node after another until one answers. The connection is nil for the
+// local node. unavailable is the message if none answers.
+func query[T any](ctx context.Context, c *Client, unavailable string, send func(context.Context, grpc.ClientConnInterface) (T, error)) (T, error) {
+	var failures []error
+	call := fanout.Call[T]{
+		Timeout: nodeTimeout, Logger: c.Logger,
+		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (T, error) { return send(ctx, conn) },
+		Final: func(err error) bool {
+			if status.Code(err) != codes.Unimplemented {
+				failures = append(failures, err)
+			}
+			return isRejection(err) || len(failures) == maxFailures
+		},
+	}
+	nodes := []string{"local"}
+	if c.Inventory == nil {
+		nodes, call.Conns = c.Nodes(), c.Conns
+	}
+	resp, err := fanout.Any(ctx, nodes, call)
+	switch {
+	case err == nil || isRejection(err):
+		return resp, err
+	case ctx.Err() != nil:
+		return resp, status.FromContextError(ctx.Err()).Err()
+	case len(failures) > 0:
+		err = failures[0]
+	case len(nodes) > 0:
+		return resp, status.Error(codes.Unimplemented, "all reachable nodes run a release without the inventory: upgrade them")
+	}
+	cmp.Or(c.Logger, slog.New(slog.DiscardHandler)).WarnContext(ctx, "inventory query failed", "err", err)
+	if viewer.FromContext(ctx).Admin {
+		unavailable += ": " + status.Convert(err).Message()
+	}
+	return resp, status.Error(codes.Unavailable, unavailable)
+}
+
+// isRejection reports whether err describes the request or the configuration rather than the state
+// of a node. Every node would return it, and any viewer may see it.
+func isRejection(err error) bool {
+	code := status.Code(err)
+	return code == codes.InvalidArgument || code == codes.NotFound || code == codes.FailedPrecondition
+}
