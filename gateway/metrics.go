@@ -20,11 +20,13 @@ const (
 	kindHook    = kindHealth + 1
 	kindPublish = kindHook + 1
 	kindIndex   = kindPublish + 1
-	kinds       = kindIndex + 1
+	kindAPI     = kindIndex + 1
+	kindVulnDB  = kindAPI + 1
+	kinds       = kindVulnDB + 1
 )
 
 func kindName(kind uint8) string {
-	if name := [kinds]string{0: "none", kindPage: "page", kindHealth: "health", kindHook: "hook", kindPublish: "publish", kindIndex: "index"}[kind]; name != "" {
+	if name := [kinds]string{0: "none", kindPage: "page", kindHealth: "health", kindHook: "hook", kindPublish: "publish", kindIndex: "index", kindAPI: "api", kindVulnDB: "vulndb"}[kind]; name != "" {
 		return name
 	}
 	return target.Kind(kind).String()
