@@ -94,13 +94,22 @@ and the exit status is 1.`,
 		Example: "  ringmod export --output deps.tar go.mod\n" +
 			"  ringmod export --output deps.tar --platform linux/amd64,darwin/arm64 go.work\n" +
 			"  ringmod export --output tools.tar golang.org/x/tools/cmd/stringer@latest\n" +
-			"  ringmod export --output more.tar --since deps.tar go.mod",
+			"  ringmod export --output more.tar --since deps.tar go.mod\n" +
+			"  ringmod export --output vulndb.tar --with-vulndb",
 		RunE: interruptible(x.Client, x.Export),
 	}
 	bindWarm(cmd, &x.Warmer)
 	cmd.Flags().StringVarP(&x.Output, "output", "o", "", "bundle `file` to write")
 	cmd.Flags().StringArrayVar(&x.Since, "since", nil, "omit files that are in this earlier `bundle` (repeatable)")
 	cmd.Flags().BoolVar(&x.WithPrivate, "with-private", false, "include private modules; anyone who has the bundle can read them")
+	cmd.Flags().BoolVar(&x.WithVulnDB, "with-vulndb", false, "include the cluster's vulnerability database; modules are then optional")
+	modules := cmd.Args
+	cmd.Args = func(cmd *cobra.Command, args []string) error {
+		if x.WithVulnDB && len(args) == 0 {
+			return nil
+		}
+		return modules(cmd, args)
+	}
 	return cmd
 }
 
@@ -115,6 +124,7 @@ can repeat an import or resume it after an interruption.
 
 Bundles from 'ringmod export' include checksum proofs and need no internet access. Pass
 incremental bundles (--since) in one command, in any order. Use '-' for standard input.
+A bundle's vulnerability database is imported if it is newer than the cluster's.
 
 A directory can be a module cache ('go env GOMODCACHE'), goproxy or Athens storage, any
 other tree in the GOPROXY layout, or part of one. The format is detected automatically,

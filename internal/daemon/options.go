@@ -7,6 +7,7 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"net/http"
 	"net/netip"
 	"net/url"
 	"os"
@@ -15,6 +16,7 @@ import (
 	"strings"
 
 	"github.com/ringmod/ringmod/gateway"
+	"github.com/ringmod/ringmod/internal/catalog/vulnfeed"
 	"github.com/ringmod/ringmod/internal/config/pemfile"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
@@ -75,6 +77,10 @@ type Options struct {
 	HostRequests      int
 	Readahead         bool
 	clients, fills    int // at a time; 0: any number of clients, node.DefaultFills
+
+	VulnDB          string
+	vulnSources     vulnfeed.Sources  // parsed from VulnDB
+	VulnDBTransport http.RoundTripper // replaces the network in simulations
 
 	TLSCert, TLSKey string
 	https           *pemfile.Server // nil: HTTP
@@ -141,7 +147,7 @@ func (o *Options) Resolve() error {
 
 // Check finds mistakes in what is said, wherever that comes from.
 func (o *Options) Check() error {
-	for _, check := range []func() error{o.checkSecurity, o.checkAdvertise, o.checkSeeds, o.checkSources, o.checkArchive, o.checkPlacement} {
+	for _, check := range []func() error{o.checkSecurity, o.checkAdvertise, o.checkSeeds, o.checkSources, o.checkArchive, o.checkVulnDB, o.checkPlacement} {
 		if err := check(); err != nil {
 			return err
 		}

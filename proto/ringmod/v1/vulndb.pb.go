@@ -96,16 +96,179 @@ func (x *VulnDBInfo) GetChecked() *timestamppb.Timestamp {
 	return nil
 }
 
-// GetVulnDBRequest asks for the snapshot.
+// VulnDBVersion identifies a snapshot and orders it among others.
+type VulnDBVersion struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// When the main database last changed.
+	Modified *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=modified,proto3" json:"modified,omitempty"`
+	// When a node last read the sources successfully.
+	Checked *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=checked,proto3" json:"checked,omitempty"`
+	// The digest of everything in the snapshot except checked.
+	Digest        string `protobuf:"bytes,3,opt,name=digest,proto3" json:"digest,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VulnDBVersion) Reset() {
+	*x = VulnDBVersion{}
+	mi := &file_ringmod_v1_vulndb_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VulnDBVersion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VulnDBVersion) ProtoMessage() {}
+
+func (x *VulnDBVersion) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_vulndb_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VulnDBVersion.ProtoReflect.Descriptor instead.
+func (*VulnDBVersion) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_vulndb_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *VulnDBVersion) GetModified() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Modified
+	}
+	return nil
+}
+
+func (x *VulnDBVersion) GetChecked() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Checked
+	}
+	return nil
+}
+
+func (x *VulnDBVersion) GetDigest() string {
+	if x != nil {
+		return x.Digest
+	}
+	return ""
+}
+
+// VulnDBStatus is the state of the vulnerability database on one node.
+type VulnDBStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The node's snapshot. Unset if it has none.
+	Version *VulnDBVersion `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
+	// The database has been used in this cluster, so it is kept up to date.
+	Used bool `protobuf:"varint,2,opt,name=used,proto3" json:"used,omitempty"`
+	// The node has no snapshot, but expects one soon.
+	Loading bool `protobuf:"varint,3,opt,name=loading,proto3" json:"loading,omitempty"`
+	// The node has sources to read.
+	HasSources bool `protobuf:"varint,4,opt,name=has_sources,json=hasSources,proto3" json:"has_sources,omitempty"`
+	// The node is reading its sources.
+	Fetching bool `protobuf:"varint,5,opt,name=fetching,proto3" json:"fetching,omitempty"`
+	// The node's last attempt to read its sources failed.
+	Failed        bool `protobuf:"varint,6,opt,name=failed,proto3" json:"failed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VulnDBStatus) Reset() {
+	*x = VulnDBStatus{}
+	mi := &file_ringmod_v1_vulndb_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VulnDBStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VulnDBStatus) ProtoMessage() {}
+
+func (x *VulnDBStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_vulndb_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VulnDBStatus.ProtoReflect.Descriptor instead.
+func (*VulnDBStatus) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_vulndb_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *VulnDBStatus) GetVersion() *VulnDBVersion {
+	if x != nil {
+		return x.Version
+	}
+	return nil
+}
+
+func (x *VulnDBStatus) GetUsed() bool {
+	if x != nil {
+		return x.Used
+	}
+	return false
+}
+
+func (x *VulnDBStatus) GetLoading() bool {
+	if x != nil {
+		return x.Loading
+	}
+	return false
+}
+
+func (x *VulnDBStatus) GetHasSources() bool {
+	if x != nil {
+		return x.HasSources
+	}
+	return false
+}
+
+func (x *VulnDBStatus) GetFetching() bool {
+	if x != nil {
+		return x.Fetching
+	}
+	return false
+}
+
+func (x *VulnDBStatus) GetFailed() bool {
+	if x != nil {
+		return x.Failed
+	}
+	return false
+}
+
+// GetVulnDBRequest asks for the node's status and snapshot.
 type GetVulnDBRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The caller's snapshot, if any. A node with an older one looks for it among its peers.
+	Version *VulnDBVersion `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
+	// The database has been used, so the node must load it and keep it up to date.
+	Used bool `protobuf:"varint,2,opt,name=used,proto3" json:"used,omitempty"`
+	// Return only the status.
+	StatusOnly bool `protobuf:"varint,3,opt,name=status_only,json=statusOnly,proto3" json:"status_only,omitempty"`
+	// The caller has failed to read the sources, so another node should try.
+	Failed        bool `protobuf:"varint,4,opt,name=failed,proto3" json:"failed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetVulnDBRequest) Reset() {
 	*x = GetVulnDBRequest{}
-	mi := &file_ringmod_v1_vulndb_proto_msgTypes[1]
+	mi := &file_ringmod_v1_vulndb_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -117,7 +280,7 @@ func (x *GetVulnDBRequest) String() string {
 func (*GetVulnDBRequest) ProtoMessage() {}
 
 func (x *GetVulnDBRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_vulndb_proto_msgTypes[1]
+	mi := &file_ringmod_v1_vulndb_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -130,19 +293,51 @@ func (x *GetVulnDBRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVulnDBRequest.ProtoReflect.Descriptor instead.
 func (*GetVulnDBRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_vulndb_proto_rawDescGZIP(), []int{1}
+	return file_ringmod_v1_vulndb_proto_rawDescGZIP(), []int{3}
 }
 
-// GetVulnDBResponse is a part of the snapshot.
+func (x *GetVulnDBRequest) GetVersion() *VulnDBVersion {
+	if x != nil {
+		return x.Version
+	}
+	return nil
+}
+
+func (x *GetVulnDBRequest) GetUsed() bool {
+	if x != nil {
+		return x.Used
+	}
+	return false
+}
+
+func (x *GetVulnDBRequest) GetStatusOnly() bool {
+	if x != nil {
+		return x.StatusOnly
+	}
+	return false
+}
+
+func (x *GetVulnDBRequest) GetFailed() bool {
+	if x != nil {
+		return x.Failed
+	}
+	return false
+}
+
+// GetVulnDBResponse is the status or a part of the snapshot.
 type GetVulnDBResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Set in the first message only.
+	Status *VulnDBStatus `protobuf:"bytes,1,opt,name=status,proto3" json:"status,omitempty"`
+	// The next bytes of the snapshot.
+	Data          []byte `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetVulnDBResponse) Reset() {
 	*x = GetVulnDBResponse{}
-	mi := &file_ringmod_v1_vulndb_proto_msgTypes[2]
+	mi := &file_ringmod_v1_vulndb_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -154,7 +349,7 @@ func (x *GetVulnDBResponse) String() string {
 func (*GetVulnDBResponse) ProtoMessage() {}
 
 func (x *GetVulnDBResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_vulndb_proto_msgTypes[2]
+	mi := &file_ringmod_v1_vulndb_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -167,19 +362,35 @@ func (x *GetVulnDBResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVulnDBResponse.ProtoReflect.Descriptor instead.
 func (*GetVulnDBResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_vulndb_proto_rawDescGZIP(), []int{2}
+	return file_ringmod_v1_vulndb_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *GetVulnDBResponse) GetStatus() *VulnDBStatus {
+	if x != nil {
+		return x.Status
+	}
+	return nil
+}
+
+func (x *GetVulnDBResponse) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
 }
 
 // PutVulnDBRequest is a part of a snapshot.
 type PutVulnDBRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The next bytes of the snapshot.
+	Data          []byte `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PutVulnDBRequest) Reset() {
 	*x = PutVulnDBRequest{}
-	mi := &file_ringmod_v1_vulndb_proto_msgTypes[3]
+	mi := &file_ringmod_v1_vulndb_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -191,7 +402,7 @@ func (x *PutVulnDBRequest) String() string {
 func (*PutVulnDBRequest) ProtoMessage() {}
 
 func (x *PutVulnDBRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_vulndb_proto_msgTypes[3]
+	mi := &file_ringmod_v1_vulndb_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -204,19 +415,30 @@ func (x *PutVulnDBRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutVulnDBRequest.ProtoReflect.Descriptor instead.
 func (*PutVulnDBRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_vulndb_proto_rawDescGZIP(), []int{3}
+	return file_ringmod_v1_vulndb_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *PutVulnDBRequest) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
 }
 
 // PutVulnDBResponse is the result of an import.
 type PutVulnDBResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// False if the node already had this snapshot or a newer one.
+	Stored bool `protobuf:"varint,1,opt,name=stored,proto3" json:"stored,omitempty"`
+	// The snapshot that the node has now.
+	Info          *VulnDBInfo `protobuf:"bytes,2,opt,name=info,proto3" json:"info,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PutVulnDBResponse) Reset() {
 	*x = PutVulnDBResponse{}
-	mi := &file_ringmod_v1_vulndb_proto_msgTypes[4]
+	mi := &file_ringmod_v1_vulndb_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -228,7 +450,7 @@ func (x *PutVulnDBResponse) String() string {
 func (*PutVulnDBResponse) ProtoMessage() {}
 
 func (x *PutVulnDBResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_vulndb_proto_msgTypes[4]
+	mi := &file_ringmod_v1_vulndb_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -241,7 +463,21 @@ func (x *PutVulnDBResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutVulnDBResponse.ProtoReflect.Descriptor instead.
 func (*PutVulnDBResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_vulndb_proto_rawDescGZIP(), []int{4}
+	return file_ringmod_v1_vulndb_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *PutVulnDBResponse) GetStored() bool {
+	if x != nil {
+		return x.Stored
+	}
+	return false
+}
+
+func (x *PutVulnDBResponse) GetInfo() *VulnDBInfo {
+	if x != nil {
+		return x.Info
+	}
+	return nil
 }
 
 var File_ringmod_v1_vulndb_proto protoreflect.FileDescriptor
@@ -255,11 +491,33 @@ const file_ringmod_v1_vulndb_proto_rawDesc = "" +
 	"\asources\x18\x01 \x03(\tR\asources\x126\n" +
 	"\bmodified\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\bmodified\x12+\n" +
 	"\x03age\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03age\x124\n" +
-	"\achecked\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\achecked\"\x12\n" +
-	"\x10GetVulnDBRequest\"\x13\n" +
-	"\x11GetVulnDBResponse\"\x12\n" +
-	"\x10PutVulnDBRequest\"\x13\n" +
-	"\x11PutVulnDBResponse2\xa7\x01\n" +
+	"\achecked\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\achecked\"\x95\x01\n" +
+	"\rVulnDBVersion\x126\n" +
+	"\bmodified\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\bmodified\x124\n" +
+	"\achecked\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\achecked\x12\x16\n" +
+	"\x06digest\x18\x03 \x01(\tR\x06digest\"\xc6\x01\n" +
+	"\fVulnDBStatus\x123\n" +
+	"\aversion\x18\x01 \x01(\v2\x19.ringmod.v1.VulnDBVersionR\aversion\x12\x12\n" +
+	"\x04used\x18\x02 \x01(\bR\x04used\x12\x18\n" +
+	"\aloading\x18\x03 \x01(\bR\aloading\x12\x1f\n" +
+	"\vhas_sources\x18\x04 \x01(\bR\n" +
+	"hasSources\x12\x1a\n" +
+	"\bfetching\x18\x05 \x01(\bR\bfetching\x12\x16\n" +
+	"\x06failed\x18\x06 \x01(\bR\x06failed\"\x94\x01\n" +
+	"\x10GetVulnDBRequest\x123\n" +
+	"\aversion\x18\x01 \x01(\v2\x19.ringmod.v1.VulnDBVersionR\aversion\x12\x12\n" +
+	"\x04used\x18\x02 \x01(\bR\x04used\x12\x1f\n" +
+	"\vstatus_only\x18\x03 \x01(\bR\n" +
+	"statusOnly\x12\x16\n" +
+	"\x06failed\x18\x04 \x01(\bR\x06failed\"Y\n" +
+	"\x11GetVulnDBResponse\x120\n" +
+	"\x06status\x18\x01 \x01(\v2\x18.ringmod.v1.VulnDBStatusR\x06status\x12\x12\n" +
+	"\x04data\x18\x02 \x01(\fR\x04data\"&\n" +
+	"\x10PutVulnDBRequest\x12\x12\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\"W\n" +
+	"\x11PutVulnDBResponse\x12\x16\n" +
+	"\x06stored\x18\x01 \x01(\bR\x06stored\x12*\n" +
+	"\x04info\x18\x02 \x01(\v2\x16.ringmod.v1.VulnDBInfoR\x04info2\xa7\x01\n" +
 	"\rVulnDBService\x12J\n" +
 	"\tGetVulnDB\x12\x1c.ringmod.v1.GetVulnDBRequest\x1a\x1d.ringmod.v1.GetVulnDBResponse0\x01\x12J\n" +
 	"\tPutVulnDB\x12\x1c.ringmod.v1.PutVulnDBRequest\x1a\x1d.ringmod.v1.PutVulnDBResponse(\x01B7Z5github.com/ringmod/ringmod/proto/ringmod/v1;ringmodv1b\x06proto3"
@@ -276,29 +534,37 @@ func file_ringmod_v1_vulndb_proto_rawDescGZIP() []byte {
 	return file_ringmod_v1_vulndb_proto_rawDescData
 }
 
-var file_ringmod_v1_vulndb_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_ringmod_v1_vulndb_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_ringmod_v1_vulndb_proto_goTypes = []any{
 	(*VulnDBInfo)(nil),            // 0: ringmod.v1.VulnDBInfo
-	(*GetVulnDBRequest)(nil),      // 1: ringmod.v1.GetVulnDBRequest
-	(*GetVulnDBResponse)(nil),     // 2: ringmod.v1.GetVulnDBResponse
-	(*PutVulnDBRequest)(nil),      // 3: ringmod.v1.PutVulnDBRequest
-	(*PutVulnDBResponse)(nil),     // 4: ringmod.v1.PutVulnDBResponse
-	(*timestamppb.Timestamp)(nil), // 5: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 6: google.protobuf.Duration
+	(*VulnDBVersion)(nil),         // 1: ringmod.v1.VulnDBVersion
+	(*VulnDBStatus)(nil),          // 2: ringmod.v1.VulnDBStatus
+	(*GetVulnDBRequest)(nil),      // 3: ringmod.v1.GetVulnDBRequest
+	(*GetVulnDBResponse)(nil),     // 4: ringmod.v1.GetVulnDBResponse
+	(*PutVulnDBRequest)(nil),      // 5: ringmod.v1.PutVulnDBRequest
+	(*PutVulnDBResponse)(nil),     // 6: ringmod.v1.PutVulnDBResponse
+	(*timestamppb.Timestamp)(nil), // 7: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 8: google.protobuf.Duration
 }
 var file_ringmod_v1_vulndb_proto_depIdxs = []int32{
-	5, // 0: ringmod.v1.VulnDBInfo.modified:type_name -> google.protobuf.Timestamp
-	6, // 1: ringmod.v1.VulnDBInfo.age:type_name -> google.protobuf.Duration
-	5, // 2: ringmod.v1.VulnDBInfo.checked:type_name -> google.protobuf.Timestamp
-	1, // 3: ringmod.v1.VulnDBService.GetVulnDB:input_type -> ringmod.v1.GetVulnDBRequest
-	3, // 4: ringmod.v1.VulnDBService.PutVulnDB:input_type -> ringmod.v1.PutVulnDBRequest
-	2, // 5: ringmod.v1.VulnDBService.GetVulnDB:output_type -> ringmod.v1.GetVulnDBResponse
-	4, // 6: ringmod.v1.VulnDBService.PutVulnDB:output_type -> ringmod.v1.PutVulnDBResponse
-	5, // [5:7] is the sub-list for method output_type
-	3, // [3:5] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	7,  // 0: ringmod.v1.VulnDBInfo.modified:type_name -> google.protobuf.Timestamp
+	8,  // 1: ringmod.v1.VulnDBInfo.age:type_name -> google.protobuf.Duration
+	7,  // 2: ringmod.v1.VulnDBInfo.checked:type_name -> google.protobuf.Timestamp
+	7,  // 3: ringmod.v1.VulnDBVersion.modified:type_name -> google.protobuf.Timestamp
+	7,  // 4: ringmod.v1.VulnDBVersion.checked:type_name -> google.protobuf.Timestamp
+	1,  // 5: ringmod.v1.VulnDBStatus.version:type_name -> ringmod.v1.VulnDBVersion
+	1,  // 6: ringmod.v1.GetVulnDBRequest.version:type_name -> ringmod.v1.VulnDBVersion
+	2,  // 7: ringmod.v1.GetVulnDBResponse.status:type_name -> ringmod.v1.VulnDBStatus
+	0,  // 8: ringmod.v1.PutVulnDBResponse.info:type_name -> ringmod.v1.VulnDBInfo
+	3,  // 9: ringmod.v1.VulnDBService.GetVulnDB:input_type -> ringmod.v1.GetVulnDBRequest
+	5,  // 10: ringmod.v1.VulnDBService.PutVulnDB:input_type -> ringmod.v1.PutVulnDBRequest
+	4,  // 11: ringmod.v1.VulnDBService.GetVulnDB:output_type -> ringmod.v1.GetVulnDBResponse
+	6,  // 12: ringmod.v1.VulnDBService.PutVulnDB:output_type -> ringmod.v1.PutVulnDBResponse
+	11, // [11:13] is the sub-list for method output_type
+	9,  // [9:11] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_vulndb_proto_init() }
@@ -312,7 +578,7 @@ func file_ringmod_v1_vulndb_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ringmod_v1_vulndb_proto_rawDesc), len(file_ringmod_v1_vulndb_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   5,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

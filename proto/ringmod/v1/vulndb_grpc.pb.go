@@ -29,7 +29,8 @@ const (
 //
 // VulnDBService distributes the snapshot of the vulnerability database.
 type VulnDBServiceClient interface {
-	// GetVulnDB returns the node's snapshot if it is newer than the caller's.
+	// GetVulnDB returns the node's status, followed by its snapshot if that is newer than the caller's.
+	// Both methods fail with FAILED_PRECONDITION on a node with --vulndb off.
 	GetVulnDB(ctx context.Context, in *GetVulnDBRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[GetVulnDBResponse], error)
 	// PutVulnDB imports a snapshot. The node keeps its own if that is newer.
 	PutVulnDB(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[PutVulnDBRequest, PutVulnDBResponse], error)
@@ -81,7 +82,8 @@ type VulnDBService_PutVulnDBClient = grpc.ClientStreamingClient[PutVulnDBRequest
 //
 // VulnDBService distributes the snapshot of the vulnerability database.
 type VulnDBServiceServer interface {
-	// GetVulnDB returns the node's snapshot if it is newer than the caller's.
+	// GetVulnDB returns the node's status, followed by its snapshot if that is newer than the caller's.
+	// Both methods fail with FAILED_PRECONDITION on a node with --vulndb off.
 	GetVulnDB(*GetVulnDBRequest, grpc.ServerStreamingServer[GetVulnDBResponse]) error
 	// PutVulnDB imports a snapshot. The node keeps its own if that is newer.
 	PutVulnDB(grpc.ClientStreamingServer[PutVulnDBRequest, PutVulnDBResponse]) error

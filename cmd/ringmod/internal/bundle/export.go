@@ -18,6 +18,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/sysfile"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/work"
 )
 
@@ -28,6 +29,7 @@ type Exporter struct {
 	Output      string   // file of the bundle
 	Since       []string // earlier bundles, whose files are left out
 	WithPrivate bool
+	WithVulnDB  bool
 }
 
 // Export writes a bundle of what args name, as Warm takes them. The file appears when it is
@@ -57,8 +59,14 @@ func (x *Exporter) Export(ctx context.Context, args []string, stdin io.Reader) e
 	if err != nil {
 		return err
 	}
-	if v.total == 0 {
+	if v.total == 0 && !x.WithVulnDB {
 		return errors.New("nothing to export: no module versions specified")
+	}
+	var vulns *vulndb.Snapshot
+	if x.WithVulnDB {
+		if vulns, err = downloadVulnDB(ctx, x.Client); err != nil {
+			return err
+		}
 	}
 	err = sysfile.FillAtomic(x.Output, 0o644, func(to io.Writer) error {
 		b := &bundler{tar: tar.NewWriter(to), had: had, since: x.Since, private: x.WithPrivate}
@@ -81,10 +89,18 @@ func (x *Exporter) Export(ctx context.Context, args []string, stdin io.Reader) e
 			}
 			v.done(t, had[t.String()], size, err)
 		}
+		if vulns != nil {
+			if err := b.vulnDB(vulns); err != nil {
+				return err
+			}
+		}
 		return errors.Join(v.end(), b.tar.Close())
 	})
 	if _, ours := errors.AsType[*fs.PathError](err); ours {
 		return fmt.Errorf("--output: %w", err)
+	}
+	if err == nil && vulns != nil {
+		v.vulnDB(v.verb, len(vulns.Bytes()), vulns.Info(time.Now()))
 	}
 	return err
 }
@@ -96,7 +112,7 @@ func (x *Exporter) had() (map[string]bool, error) {
 		if err != nil {
 			return nil, settings.Usagef("--since: %w", err)
 		}
-		err = eachOf(opened, func(f file) error {
+		err = eachOf(opened, nil, func(f file) error {
 			had[f.String()] = true
 			return nil
 		})
@@ -133,13 +149,13 @@ func (b *bundler) proof(t target.Target, data []byte) {
 		return
 	}
 	b.had[t.String()] = true
-	if b.failed = b.head(t, int64(len(data)), time.Time{}); b.failed == nil {
+	if b.failed = b.head(t.String(), int64(len(data)), time.Time{}); b.failed == nil {
 		_, b.failed = b.tar.Write(data)
 	}
 }
 
-func (b *bundler) head(t target.Target, size int64, modified time.Time) error {
-	h := &tar.Header{Typeflag: tar.TypeReg, Name: t.String(), Size: size, Mode: 0o644, ModTime: modified, Format: tar.FormatPAX}
+func (b *bundler) head(name string, size int64, modified time.Time) error {
+	h := &tar.Header{Typeflag: tar.TypeReg, Name: name, Size: size, Mode: 0o644, ModTime: modified, Format: tar.FormatPAX}
 	if len(b.since) > 0 { // the first file tells
 		names := make([]string, len(b.since))
 		for i, name := range b.since {
@@ -169,7 +185,7 @@ func (b *bundler) file(ctx context.Context, nodes *cluster.Cluster, t target.Tar
 	if obj.Private && !b.private {
 		return 0, errPrivate
 	}
-	if err := b.head(t, obj.Size, obj.ModTime.Truncate(time.Second)); err != nil {
+	if err := b.head(t.String(), obj.Size, obj.ModTime.Truncate(time.Second)); err != nil {
 		b.failed = err
 		return 0, err
 	}
@@ -199,8 +215,8 @@ type file struct {
 	since   []string // earlier bundles that this one builds on, told by its first file
 }
 
-// eachOf calls do for each file of a bundle.
-func eachOf(r io.Reader, do func(file) error) error {
+// eachOf calls do for each file of a bundle, and vulns, if not nil, for its vulnerability database.
+func eachOf(r io.Reader, vulns func(*tar.Header, io.Reader) error, do func(file) error) error {
 	archive := tar.NewReader(r)
 	for n := 0; ; n++ {
 		h, err := archive.Next()
@@ -215,6 +231,14 @@ func eachOf(r io.Reader, do func(file) error) error {
 			return noBundle("not a tar archive")
 		case err != nil:
 			return err
+		}
+		if h.Name == vulnDBEntry {
+			if vulns != nil {
+				if err := vulns(h, archive); err != nil {
+					return err
+				}
+			}
+			continue
 		}
 		t, err := target.Parse(h.Name)
 		if err != nil || !t.Kind.Immutable() || h.Typeflag != tar.TypeReg {

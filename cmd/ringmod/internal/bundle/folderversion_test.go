@@ -99,7 +99,7 @@ func TestOtherFilesAreNoBundles(t *testing.T) {
 	for text, want := range map[string]string{
 		"": "the bundle is empty", "PK\x03\x04": "not a tar archive; to import", strings.Repeat("PK\x03\x04", 1000): "not a tar archive; to import",
 	} {
-		if err := eachOf(strings.NewReader(text), func(file) error { return nil }); err == nil || !strings.Contains(err.Error(), want) {
+		if err := eachOf(strings.NewReader(text), nil, func(file) error { return nil }); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.10q: %v, want %q", text, err, want)
 		}
 	}

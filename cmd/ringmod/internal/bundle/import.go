@@ -1,6 +1,7 @@
 package bundle
 
 import (
+	"archive/tar"
 	"bufio"
 	"context"
 	"errors"
@@ -16,6 +17,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/vulndb"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -49,10 +51,10 @@ func Import(ctx context.Context, c *operate.Client, names []string, stdin io.Rea
 		return i.view.broken(conn, err)
 	}
 	err = <-sent
-	if err != nil && i.view.total+i.view.proofs == 0 {
+	if err != nil && i.view.total+i.view.proofs == 0 && i.vulns == nil {
 		return err
 	}
-	err = errors.Join(err, i.view.end())
+	err = errors.Join(err, i.view.end(), i.uploadVulnDB(ctx, conn))
 	if !c.JSON {
 		i.lack.explain(c.Out)
 	}
@@ -64,6 +66,7 @@ type importer struct {
 	view    *view
 	lack    *lack
 	bundles []*source
+	vulns   *vulndb.Snapshot // nil if no bundle has one
 	holder  ringmodv1.CacheServiceClient
 	stream  grpc.BidiStreamingClient[ringmodv1.ImportRequest, ringmodv1.ImportResponse]
 }
@@ -136,7 +139,7 @@ func (i *importer) send(ctx context.Context) error {
 // prove sends the files of checksum databases, and finds out which of the others the node has.
 func (i *importer) prove(ctx context.Context, s *source) error {
 	var modules []string
-	err := eachOf(s.file, func(f file) error {
+	err := eachOf(s.file, i.readVulnDB, func(f file) error {
 		i.lack.note(f)
 		if f.Kind.Sumdb() {
 			i.view.expect(f.Target, f.size)
@@ -176,10 +179,11 @@ func heldOf(ctx context.Context, node ringmodv1.CacheServiceClient, targets []st
 // modules sends what prove has not.
 func (i *importer) modules(s *source) error {
 	from := s.file
+	var vulns func(*tar.Header, io.Reader) error
 	if s.again == nil {
-		from = bufio.NewReaderSize(from, 1<<20)
+		from, vulns = bufio.NewReaderSize(from, 1<<20), i.readVulnDB
 	}
-	return eachOf(from, func(f file) error {
+	return eachOf(from, vulns, func(f file) error {
 		if s.again != nil && f.Kind.Sumdb() {
 			return nil
 		}

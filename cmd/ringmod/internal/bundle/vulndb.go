@@ -1,0 +1,121 @@
+package bundle
+
+import (
+	"archive/tar"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
+	"github.com/ringmod/ringmod/internal/catalog/vulnsync"
+	"github.com/ringmod/ringmod/internal/vulndb"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// vulnDBEntry names the vulnerability database in a bundle. It is the last entry, so releases that do not
+// know it import all modules and then quote this name in their error.
+const vulnDBEntry = "vulndb/requires-ringmod-with-vulndb-support"
+
+// vulnDBTimeout allows for a cluster's first download of the database.
+const vulnDBTimeout = 15 * time.Minute
+
+// downloadVulnDB returns the cluster's vulnerability database.
+func downloadVulnDB(ctx context.Context, c *operate.Client) (*vulndb.Snapshot, error) {
+	conn, err := c.Dial()
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = conn.Close() }()
+	ctx, cancel := context.WithTimeout(ctx, vulnDBTimeout)
+	defer cancel()
+	s, err := vulnsync.Download(ctx, conn)
+	if err != nil {
+		return nil, fmt.Errorf("--with-vulndb: %w", explainVulnDB(conn, err))
+	}
+	return s, nil
+}
+
+func explainVulnDB(conn *operate.Conn, err error) error {
+	switch s := status.Convert(err); s.Code() {
+	case codes.Unimplemented:
+		return errors.New("the node does not support the vulnerability database; upgrade it or set --addr to an upgraded node")
+	case codes.FailedPrecondition, codes.InvalidArgument:
+		return errors.New(operate.Words(s.Message()))
+	case codes.Unknown:
+		return err
+	default:
+		return conn.Explain(err)
+	}
+}
+
+func (b *bundler) vulnDB(s *vulndb.Snapshot) error {
+	data := s.Bytes()
+	if err := b.head(vulnDBEntry, int64(len(data)), s.Meta().Checked.Truncate(time.Second)); err != nil {
+		return err
+	}
+	_, err := b.tar.Write(data)
+	return err
+}
+
+// readVulnDB keeps the newest database among the bundles.
+func (i *importer) readVulnDB(h *tar.Header, content io.Reader) error {
+	if h.Size > vulndb.MaxSize {
+		return vulndb.ErrTooLarge
+	}
+	data := make([]byte, h.Size)
+	if _, err := io.ReadFull(content, data); errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+		return errCutShort
+	} else if err != nil {
+		return err
+	}
+	s, err := vulndb.Decode(data)
+	if err != nil {
+		return fmt.Errorf("%w; copy the bundle again and retry", err)
+	}
+	if s.Newer(i.vulns) {
+		i.vulns = s
+	}
+	return nil
+}
+
+// uploadVulnDB imports the database, if the bundles have one.
+func (i *importer) uploadVulnDB(ctx context.Context, conn *operate.Conn) error {
+	if i.vulns == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, vulnDBTimeout)
+	defer cancel()
+	resp, err := vulnsync.Upload(ctx, conn, i.vulns)
+	switch {
+	case err != nil:
+		err = explainVulnDB(conn, err)
+		if i.view.json {
+			i.view.say("vulndb", "failed", 0, err)
+		}
+		return fmt.Errorf("cannot import the vulnerability database: %w", err)
+	case resp.GetStored():
+		i.view.vulnDB(i.view.verb, len(i.vulns.Bytes()), resp.GetInfo())
+	default:
+		i.view.vulnDB("held", len(i.vulns.Bytes()), resp.GetInfo())
+	}
+	return nil
+}
+
+// vulnDB prints the result for the vulnerability database.
+func (v *view) vulnDB(result string, size int, info *ringmodv1.VulnDBInfo) {
+	if v.json {
+		v.say("vulndb", result, int64(size), nil)
+		return
+	}
+	if result == "held" {
+		result = "not replaced, the node has the same or a newer one"
+	}
+	fmt.Fprintf(v.out, "Vulnerability database %s: from %s, last changed %s.\n", result,
+		operate.Words(strings.Join(info.GetSources(), ", ")), info.GetModified().AsTime().Format("2006-01-02 15:04 MST"))
+}

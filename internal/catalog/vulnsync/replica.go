@@ -1,0 +1,143 @@
+// Package vulnsync keeps the vulnerability database up to date on every member of a cluster.
+//
+// A [Keeper] runs on each node, and a [Follower] on each gateway without a node. Both are idle until
+// the database is first used. See docs/design/vulndb.md.
+package vulnsync
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/vulndb"
+	"github.com/ringmod/ringmod/internal/work"
+)
+
+const (
+	// loadWait limits how long a request waits for the first snapshot.
+	loadWait = 30 * time.Second
+	// failureTTL is how long requests reuse the result of a failed load.
+	failureTTL = time.Second
+	// maxSkew is how far in the future a snapshot may be dated.
+	maxSkew = time.Hour
+)
+
+var (
+	errLoading  = fmt.Errorf("%w: it is still loading; try again in a minute", vulndb.ErrUnavailable)
+	errNoNode   = fmt.Errorf("%w: no node that supports it is reachable; check 'ringmod status'", vulndb.ErrUnavailable)
+	errSources  = fmt.Errorf("%w: no node could read the --vulndb sources; see the node logs", vulndb.ErrUnavailable)
+	errNoSource = fmt.Errorf("%w: the cluster is offline; import a bundle from 'ringmod export --with-vulndb'", vulndb.ErrUnavailable)
+
+	errFuture = errors.New("the vulnerability database is dated in the future; check the clocks of this node and of its source")
+)
+
+// replica is one member's copy of the database.
+type replica struct {
+	current atomic.Pointer[vulndb.Snapshot]
+	used    atomic.Bool
+	wake    work.Signal // of the member's loop
+
+	changed   work.Broadcast // of current or failure
+	mu        sync.Mutex
+	failure   error // why no snapshot is expected; nil while one is
+	failureAt time.Time
+}
+
+// Current returns the snapshot, or nil. It does not block and does not count as use.
+func (r *replica) Current() *vulndb.Snapshot { return r.current.Load() }
+
+// Snapshot returns the snapshot. The first call starts loading it, and calls wait up to 30 s for that.
+// Errors wrap [vulndb.ErrUnavailable] or [vulndb.ErrDisabled].
+func (r *replica) Snapshot(ctx context.Context) (*vulndb.Snapshot, error) {
+	if s := r.Current(); s != nil {
+		return s, nil
+	}
+	r.used.Store(true)
+	r.mu.Lock()
+	if time.Since(r.failureAt) > failureTTL {
+		r.failure = nil
+		r.wake.Notify()
+	}
+	r.mu.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, loadWait)
+	defer cancel()
+	for {
+		changed := r.changed.Wait()
+		err := r.loadFailure()
+		if s := r.Current(); s != nil {
+			return s, nil
+		}
+		if err != nil {
+			return nil, err
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return nil, errLoading
+		}
+	}
+}
+
+func (r *replica) loadFailure() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.failure
+}
+
+// setLoadFailure records why no snapshot is expected, or with nil that one is.
+func (r *replica) setLoadFailure(err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.failure = err; err != nil {
+		r.failureAt = time.Now()
+		r.changed.Notify()
+	}
+}
+
+// baseline returns the snapshot that a replacement must be newer than. One that is dated in the
+// future, because the clock was set back, is still served but blocks nothing.
+func (r *replica) baseline() *vulndb.Snapshot {
+	if s := r.Current(); s != nil && !inFuture(s.Meta()) {
+		return s
+	}
+	return nil
+}
+
+// accepts reports whether a snapshot may replace the current one.
+func (r *replica) accepts(m vulndb.Meta) bool {
+	old := r.baseline()
+	return !inFuture(m) && (old == nil || m.Newer(old.Meta()))
+}
+
+// replace makes s the current snapshot if it is acceptable, and reports whether it did.
+func (r *replica) replace(s *vulndb.Snapshot) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.accepts(s.Meta()) {
+		return false
+	}
+	r.current.Store(s)
+	r.changed.Notify()
+	return true
+}
+
+func inFuture(m vulndb.Meta) bool {
+	limit := time.Now().Add(maxSkew)
+	return m.Modified.After(limit) || m.Checked.After(limit)
+}
+
+// sleep waits for d or a wake-up. It reports which of them came first.
+func (r *replica) sleep(ctx context.Context, d time.Duration) (woken bool) {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-r.wake:
+		return true
+	case <-timer.C:
+	case <-ctx.Done():
+	}
+	return false
+}
