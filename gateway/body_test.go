@@ -271,37 +271,7 @@ func (l *countingListener) Accept() (net.Conn, error) {
 	return countingConn{c.(*net.TCPConn), &l.readFrom}, nil
 }
 
-// TestSendfile proves that a file's bytes reach the connection as a file, whole
-// and in ranges, apart from the first KiB.
-func TestSendfile(t *testing.T) {
-	t.Parallel()
-	content := bytes.Repeat([]byte("0123456789abcdef"), 3<<20/16)
-	c := holders(t, content)["file"]
-	tcp, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	l := &countingListener{Listener: tcp}
-	addr := startOn(t, l, gateway.Server(newGateway(t, gateway.Config{Cache: c}), nil))
-	for rng, want := range map[string][]byte{"": content, "Range: bytes=1000000-2999999\r\n": content[1e6:3e6]} {
-		before := l.readFrom.Load()
-		r := raw(t, addr, "GET /"+zipName+" HTTP/1.1\r\nHost: x\r\n"+rng+"\r\n")
-		if got := body(t, r); got != string(want) {
-			t.Errorf("%q: got %d bytes, want %d, or other ones", rng, len(got), len(want))
-		}
-		// The client may have the last bytes before the server has counted them.
-		counted := func() int64 { return l.readFrom.Load() - before }
-		for deadline := time.Now().Add(10 * time.Second); counted() < int64(len(want))-2<<10; {
-			if time.Now().After(deadline) {
-				t.Fatalf("%q: got %d bytes by ReadFrom, want nearly all of %d", rng, counted(), len(want))
-			}
-			<-time.After(time.Millisecond)
-		}
-	}
-}
-
-// spooled is a fill that hands its bytes on out of a file, as a node does that
-// lets waiters read the growing temporary file.
+// spooled is a fill that hands its bytes on out of a file, as the spool does.
 type spooled struct {
 	*os.File
 
@@ -322,7 +292,7 @@ func (s *spooled) WriteTo(w io.Writer) (n int64, err error) {
 	return n, s.err
 }
 
-// TestSendfileOfFills proves the same for a fill, whose last byte is held back.
+// TestSendfileOfFills checks that a spool file reaches the connection as a file, except for its last byte.
 func TestSendfileOfFills(t *testing.T) {
 	t.Parallel()
 	content := bytes.Repeat([]byte("0123456789abcdef"), 3<<20/16)

@@ -179,7 +179,7 @@ func (g *Gateway) fly(ctx context.Context, req cache.Request) (e *entry, o origi
 
 // load asks the Cache and reads what it answers.
 func (g *Gateway) load(ctx context.Context, req cache.Request) (*entry, origin, error) {
-	obj, err := g.cfg.Cache.Get(ctx, req)
+	obj, err := g.get(ctx, req)
 	if err != nil {
 		return nil, origin{}, err
 	}

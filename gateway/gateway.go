@@ -18,7 +18,7 @@
 // # Resource use
 //
 // Small responses are kept in a memory cache of bounded size, and concurrent misses for one object
-// share one request to the Cache. Files are sent with sendfile. A client that stalls for a minute
+// share one request to the Cache. Spool files are sent with sendfile. A client that stalls for a minute
 // is disconnected; a slow one is not.
 package gateway
 

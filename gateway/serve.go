@@ -5,7 +5,6 @@ import (
 	"io"
 	"math"
 	"net/http"
-	"os"
 	"slices"
 	"strconv"
 
@@ -66,7 +65,7 @@ func partial(h http.Header) bool {
 // pass answers from the Cache without holding the object in memory, unless it
 // is a small one that the Cache has whole.
 func (g *Gateway) pass(x *exchange, req cache.Request, q *readahead.Question) {
-	obj, err := g.cfg.Cache.Get(x.r.Context(), req)
+	obj, err := g.get(x.r.Context(), req)
 	if err != nil {
 		q.Failed()
 		x.fail(err)
@@ -133,12 +132,9 @@ func (x *exchange) serveContent(h *header, content io.ReadSeeker) {
 // is there, so that an early failure can still be told.
 func (x *exchange) copyBody(obj *cache.Object) {
 	var err error
-	switch f, ok := obj.Body.(*os.File); {
-	case ok:
-		_, err = x.ReadFrom(f)
-	case obj.Size <= 0:
+	if obj.Size <= 0 {
 		err = copyAll(x, obj.Body)
-	default: // it may turn out to be broken at its end
+	} else { // it may turn out to be broken at its end
 		t := &tail{x: x, left: obj.Size}
 		if err = copyAll(t, obj.Body); err == nil {
 			err = t.end()

@@ -116,7 +116,7 @@ type Object struct {
 	Source  Source
 
 	// Body yields the bytes. It may have more abilities, found by assertion:
-	//   - an *os.File or another io.ReadSeeker: the object is complete and
+	//   - an io.ReadSeeker: the object is complete and
 	//     verified and Body stands at its start;
 	//   - io.WriterTo: a fill that hands its bytes on as they come;
 	//   - Proof() (h1 string, verified bool): H1 and Verified as the end of a fill
@@ -125,6 +125,10 @@ type Object struct {
 	// copies Body must abort its own answer, not end it.
 	Body io.ReadCloser
 }
+
+// ErrCorrupt is returned by a read from a local copy that is damaged. The bytes read before it are
+// correct, and a new request does not return the same copy.
+var ErrCorrupt = errors.New("stored copy is corrupt")
 
 // What is wrong with a Body that ReadAll cannot return.
 var (

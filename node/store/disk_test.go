@@ -178,7 +178,7 @@ func TestChecksAreBounded(t *testing.T) {
 	f := newCheckedFiles()
 	var c checkedFile
 	for i := range maxChecked + 5 {
-		c.entry.Name = fmt.Sprint(i)
+		c.record = &record{Entry: Entry{Name: fmt.Sprint(i)}}
 		c.at = c.id.changed.Add(clockStep)
 		f.remember(c)
 	}

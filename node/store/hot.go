@@ -71,15 +71,18 @@ func (h *HotArea) Open(ctx context.Context, name string) (*Object, error) {
 		h.drop(name, o)
 		return nil, notExist(name)
 	}
+	corrupt := func(cause error) {
+		h.disk.logger.WarnContext(ctx, "removed corrupt hot copy", "key", name, "err", cause)
+		h.drop(name, o)
+	}
 	if err = h.check(ctx, f, o); err == nil {
-		return &Object{Entry: o.record.Entry, File: f}, nil
+		return &Object{Entry: o.record.Entry, File: &verifiedFile{file: f, want: o.record, buffers: &h.disk.buffers, corrupt: corrupt}}, nil
 	}
 	f.Close() //nolint:errcheck // only read
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
-	h.disk.logger.WarnContext(ctx, "removed corrupt hot copy", "key", name, "err", err)
-	h.drop(name, o)
+	corrupt(err)
 	return nil, &CorruptError{Name: name, Err: err}
 }
 

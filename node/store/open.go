@@ -136,7 +136,7 @@ func (d *Disk) openChecked(name, path string) *Object {
 		f.Close() //nolint:errcheck // only read
 		return nil
 	}
-	return &Object{Entry: c.entry, File: f}
+	return &Object{Entry: c.Entry, File: d.verified(name, f, c.record)}
 }
 
 // openSmall is openChecked for a small file: it comes from memory while the one on
@@ -146,15 +146,15 @@ func (d *Disk) openSmall(c checkedFile, path string) *Object {
 	if err != nil || identityOf(info) != c.id {
 		return nil
 	}
-	data := d.small.get(c.entry.Name, c.id)
+	data := d.small.get(c.Name, c.id)
 	if data == nil {
 		data, err = sysfile.ReadFile(path)
-		if err != nil || sha256.Sum256(data) != c.entry.SHA256 {
+		if err != nil || sha256.Sum256(data) != c.SHA256 {
 			return nil
 		}
-		d.small.add(c.entry.Name, smallFile{c.id, data})
+		d.small.add(c.Name, smallFile{c.id, data})
 	}
-	return &Object{Entry: c.entry, File: smallReader{bytes.NewReader(data)}}
+	return &Object{Entry: c.Entry, File: smallReader{bytes.NewReader(data)}}
 }
 
 type smallReader struct{ *bytes.Reader }
@@ -177,12 +177,9 @@ func (d *Disk) openUnchecked(ctx context.Context, name, path string) (*Object, e
 	if err != nil {
 		return nil, d.unreadable(err)
 	}
-	entry, err := d.judge(ctx, name, f)
+	r, err := d.judge(ctx, name, f)
 	if err == nil {
-		_, err = f.Seek(0, io.SeekStart)
-	}
-	if err == nil {
-		return &Object{Entry: entry, File: f}, nil
+		return &Object{Entry: r.Entry, File: d.verified(name, f, r)}, nil
 	}
 	defer f.Close() //nolint:errcheck // only read
 	return nil, d.judged(ctx, name, path, err)
@@ -222,29 +219,29 @@ func (d *Disk) record(name string) (*record, error) {
 	return readOne(d.index, bucketObjects, name, decodeRecord)
 }
 
-// judge returns the entry of what f holds, or an error. It tries again when
+// judge returns the record of what f holds, or an error. It tries again when
 // the file changes meanwhile.
-func (d *Disk) judge(ctx context.Context, name string, f *os.File) (Entry, error) {
+func (d *Disk) judge(ctx context.Context, name string, f *os.File) (*record, error) {
 	for range 3 {
 		began := time.Now()
 		before, err := stat(f)
 		if err != nil {
-			return Entry{}, err
+			return nil, err
 		}
-		entry, err := d.judgeOnce(ctx, name, f, before)
+		r, err := d.judgeOnce(ctx, name, f, before)
 		after, statErr := stat(f)
 		if statErr != nil {
-			return Entry{}, statErr
+			return nil, statErr
 		}
 		if after != before {
 			continue
 		}
 		if err == nil {
-			d.checked.remember(checkedFile{entry: entry, id: before, at: began})
+			d.checked.remember(checkedFile{record: r, id: before, at: began})
 		}
-		return entry, err
+		return r, err
 	}
-	return Entry{}, fmt.Errorf("checking %s: %w", name, errChanging)
+	return nil, fmt.Errorf("checking %s: %w", name, errChanging)
 }
 
 func stat(f *os.File) (identity, error) {
@@ -258,25 +255,25 @@ func stat(f *os.File) (identity, error) {
 	return identityOf(info), nil
 }
 
-func (d *Disk) judgeOnce(ctx context.Context, name string, f *os.File, id identity) (Entry, error) {
+func (d *Disk) judgeOnce(ctx context.Context, name string, f *os.File, id identity) (*record, error) {
 	if err := d.step("check"); err != nil {
-		return Entry{}, err
+		return nil, err
 	}
 	r, err := d.record(name)
 	switch {
 	case err == nil:
-		return r.Entry, d.buffers.check(ctx, f, r, nil)
+		return r, d.buffers.check(ctx, f, r, nil)
 	case !errors.Is(err, fs.ErrNotExist) && (d.inspect == nil || errors.Is(err, fs.ErrClosed)):
-		return Entry{}, fmt.Errorf("reading the entry of %s: %w", name, err)
+		return nil, fmt.Errorf("reading the entry of %s: %w", name, err)
 	default: // also where no index is to be had: the content has to speak for itself
 		return d.adopt(ctx, name, f, id)
 	}
 }
 
 // adopt makes an entry for a file that has none.
-func (d *Disk) adopt(ctx context.Context, name string, f *os.File, id identity) (Entry, error) {
+func (d *Disk) adopt(ctx context.Context, name string, f *os.File, id identity) (*record, error) {
 	if d.inspect == nil {
-		return Entry{}, &badCopyError{errNoEntry}
+		return nil, &badCopyError{errNoEntry}
 	}
 	sum := newSummer()
 	err := d.buffers.read(ctx, f, id.size, func(_ int, chunk []byte) error {
@@ -284,17 +281,17 @@ func (d *Disk) adopt(ctx context.Context, name string, f *os.File, id identity) 
 		return nil
 	})
 	if err != nil {
-		return Entry{}, err
+		return nil, err
 	}
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
-		return Entry{}, err
+		return nil, err
 	}
 	proof, err := d.inspect(name, f)
 	if err != nil {
-		return Entry{}, &badCopyError{err}
+		return nil, &badCopyError{err}
 	}
 	if now, err := stat(f); err != nil || now != id {
-		return Entry{}, errChanging // judge sees it too and begins again
+		return nil, errChanging // judge sees it too and begins again
 	}
 	r := sum.record(name, proof)
 	// The file was put there by another program and may not be synced.
@@ -306,7 +303,7 @@ func (d *Disk) adopt(ctx context.Context, name string, f *os.File, id identity) 
 		// The content is right, so a full disk is no reason to withhold it.
 		d.logger.WarnContext(ctx, "failed to index object", "key", name, "err", err)
 	}
-	return r.Entry, nil
+	return r, nil
 }
 
 // setAside moves a bad copy to the quarantine. The caller has locked the name, so

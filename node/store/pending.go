@@ -28,6 +28,8 @@ type pending struct {
 	written  int64       // of these
 	survives atomic.Bool // see Survive
 
+	sumMu sync.Mutex // locked to change sum, and by readers
+
 	mu        sync.Mutex
 	file      *os.File // nil after the end
 	committed fs.FileInfo
@@ -110,7 +112,9 @@ func (p *pending) Write(b []byte) (int, error) {
 	if err == nil {
 		n, err = f.Write(b)
 	}
+	p.sumMu.Lock()
 	p.sum.add(b[:n])
+	p.sumMu.Unlock()
 	p.written += int64(n)
 	p.disk.budget.wrote(int64(n))
 	if err != nil {
@@ -138,6 +142,14 @@ func (p *pending) current() *os.File {
 }
 
 func (p *pending) Open() (File, error) {
+	f, err := p.open()
+	if err != nil {
+		return nil, err
+	}
+	return p.disk.verified(p.name, f, p), nil
+}
+
+func (p *pending) open() (*os.File, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.file != nil {
@@ -286,7 +298,7 @@ func (p *pending) publish(f *os.File, r *record) error {
 	}
 	// Not by the handle that has written: the name must lead to the object.
 	if info, err := os.Stat(p.path); err == nil && os.SameFile(info, p.committed) {
-		d.checked.remember(checkedFile{entry: r.Entry, id: identityOf(info), at: time.Now()})
+		d.checked.remember(checkedFile{record: r, id: identityOf(info), at: time.Now()})
 	}
 	return nil
 }

@@ -36,7 +36,7 @@ func TestSmallFileIsTheEntrys(t *testing.T) {
 		return ok
 	})
 	d.small = newSmallFiles()
-	c.entry.SHA256[0]++
+	c.SHA256[0]++
 	if o := d.openSmall(c, file(d, "a/1")); o != nil {
 		t.Error("bytes with another digest than the entry's are served")
 	}

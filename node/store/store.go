@@ -9,9 +9,9 @@
 //
 //   - An object is either complete or absent, even after a kill or a power failure. It is durable
 //     when Commit returns.
-//   - Open returns the committed bytes. Disk verifies a file's CRC-32C checksums first, and caches
-//     the result for a day unless the inode, size or change time changes. Corrupt files are
-//     quarantined.
+//   - Reads return the committed bytes or fail. Disk verifies the CRC-32C of every chunk that is
+//     read. Open also verifies the whole file, and caches that result for a day unless the inode,
+//     size or change time changes. Corrupt files are quarantined.
 //   - All methods are safe for concurrent use. An open file stays readable when its object is
 //     replaced or removed.
 //   - Disk evicts objects to stay within its limit. A full or failing disk still serves reads and
@@ -33,8 +33,8 @@ import (
 	"time"
 )
 
-// File is what readers get. Disk hands out an *os.File, so that an HTTP server
-// can let the kernel send it.
+// File is what readers get. A read from a Disk's file fails if the content is corrupt.
+// Only ReadAt and Close may be called concurrently with other methods.
 type File interface {
 	io.Reader
 	io.ReaderAt

@@ -127,16 +127,17 @@ type identity struct {
 // changed within clockStep of its check may be changed again without a new ctime.
 const clockStep = 25 * time.Millisecond
 
-// checkedFile is a file whose content was found to be entry's.
+// checkedFile is a file whose content was found to be its record's.
 type checkedFile struct {
-	entry Entry
-	id    identity
-	at    time.Time
+	*record
+
+	id identity
+	at time.Time
 }
 
 const (
 	checkLife  = 24 * time.Hour // a check counts that long
-	maxChecked = 1 << 16        // about 300 bytes each
+	maxChecked = 1 << 16        // about 300 bytes each, plus 4 per chunk
 )
 
 // checkedFiles remembers by name which files were checked, the most recently used ones.
@@ -152,9 +153,9 @@ func newCheckedFiles() checkedFiles {
 // remember keeps a check that began or, for a new file, whose writing ended at c.at.
 func (f checkedFiles) remember(c checkedFile) {
 	if c.at.Sub(c.id.changed) < clockStep {
-		f.Remove(c.entry.Name)
+		f.Remove(c.Name)
 	} else {
-		f.Add(c.entry.Name, c)
+		f.Add(c.Name, c)
 	}
 }
 

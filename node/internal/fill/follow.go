@@ -194,8 +194,7 @@ func (r *fillReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// WriteTo hands the bytes on as they come; from a file to a socket the kernel
-// does the copying.
+// WriteTo writes the bytes as they arrive.
 func (r *fillReader) WriteTo(w io.Writer) (int64, error) {
 	var total int64
 	for {

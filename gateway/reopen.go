@@ -1,0 +1,85 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"io"
+	"sync"
+
+	"github.com/ringmod/ringmod/internal/cache"
+)
+
+// get is Cache.Get with a Body that continues from a new copy if the local one turns out to be corrupt.
+func (g *Gateway) get(ctx context.Context, req cache.Request) (*cache.Object, error) {
+	obj, err := g.cfg.Cache.Get(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	body, whole := obj.Body.(io.ReadSeekCloser)
+	_, buffered := obj.Body.(io.WriterTo) // in memory or in the spool, not in the store
+	if !whole || buffered || !req.Target.Kind.Immutable() || obj.SHA256 == [32]byte{} {
+		return obj, nil
+	}
+	wrapped := *obj
+	wrapped.Body = &reopeningBody{ReadSeekCloser: body, digest: obj.SHA256, reopen: func() (*cache.Object, error) {
+		req.Whole = true
+		return g.cfg.Cache.Get(ctx, req)
+	}}
+	return &wrapped, nil
+}
+
+// reopeningBody reads a complete object. After the first cache.ErrCorrupt, it requests the object
+// again and continues at the same offset, provided that the digest is the same.
+type reopeningBody struct {
+	io.ReadSeekCloser
+
+	digest [32]byte
+	reopen func() (*cache.Object, error) // nil once used
+}
+
+func (b *reopeningBody) Read(p []byte) (int, error) {
+	n, err := b.ReadSeekCloser.Read(p)
+	if b.reopen == nil || !errors.Is(err, cache.ErrCorrupt) {
+		return n, err
+	}
+	if failed := b.replace(); failed != nil {
+		return n, &cache.Error{Reason: cache.Internal, Text: "the cached copy is corrupt and could not be replaced", Err: errors.Join(err, failed)}
+	}
+	if n > 0 {
+		return n, nil
+	}
+	return b.Read(p)
+}
+
+func (b *reopeningBody) replace() error {
+	reopen := b.reopen
+	b.reopen = nil
+	offset, err := b.Seek(0, io.SeekCurrent)
+	if err != nil {
+		return err
+	}
+	obj, err := reopen()
+	if err != nil {
+		return err
+	}
+	body, whole := obj.Body.(io.ReadSeekCloser)
+	if !whole || obj.SHA256 != b.digest {
+		return errors.Join(errDigest, obj.Body.Close())
+	}
+	if _, err := body.Seek(offset, io.SeekStart); err != nil {
+		return errors.Join(err, body.Close())
+	}
+	_ = b.Close()
+	b.ReadSeekCloser = body
+	return nil
+}
+
+// copyBuffers have the size of the store's chunks, which it verifies without an extra copy.
+var copyBuffers = sync.Pool{New: func() any { return new([128 << 10]byte) }}
+
+// WriteTo implements io.WriterTo.
+func (b *reopeningBody) WriteTo(w io.Writer) (int64, error) {
+	buf, _ := copyBuffers.Get().(*[128 << 10]byte)
+	defer copyBuffers.Put(buf)
+	return io.CopyBuffer(struct{ io.Writer }{w}, struct{ io.Reader }{b}, buf[:])
+}
