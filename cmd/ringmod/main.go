@@ -2,7 +2,8 @@
 // Run "ringmod --help" for the list of commands.
 //
 // The exit status is 0 on success, 1 on failure, and 2 if the command line, the environment
-// or the configuration file is invalid. Errors are printed as one line on standard error.
+// or the configuration file is invalid. "ringmod vuln" exits with 3 if it has findings.
+// Errors are printed as one line on standard error.
 package main
 
 import (
@@ -16,6 +17,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/inventory"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/winsvc"
 	"github.com/ringmod/ringmod/internal/config/settings"
@@ -52,6 +54,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	if errors.Is(err, operate.ErrFailing) {
 		return 1
 	}
+	if errors.Is(err, inventory.ErrFindings) {
+		return 3
+	}
 	// YAML's errors and several joined into one have a line each.
 	fmt.Fprintf(stderr, "ringmod: %s\n", strings.Join(strings.FieldsFunc(err.Error(), func(r rune) bool { return r == '\n' }), "; "))
 	if _, usage := errors.AsType[*settings.UsageError](err); usage || !started {
@@ -82,6 +87,7 @@ it across nodes.`,
 	addGroup(root, "server", "Server Commands:", serveCommand(), nodeCommand(), gatewayCommand(), devCommand())
 	addGroup(root, "cluster", "Cluster Commands:", statusCommand(), drainCommand(), forgetCommand(), scrubCommand(), certsCommand())
 	addGroup(root, "module", "Module Commands:", explainCommand(), refreshCommand(), purgeCommand(), publishCommand(), auditCommand())
+	addGroup(root, "inventory", "Inventory Commands:", listCommand(), vulnCommand(), usesCommand())
 	addGroup(root, "transfer", "Prefetch and Transfer Commands:", downloadCommand(), warmCommand(), exportCommand(), importCommand())
 	root.AddCommand(doctorCommand(), versionCommand(), filesCommand())
 	for _, cmd := range root.Commands() {

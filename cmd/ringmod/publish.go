@@ -5,6 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
 	"github.com/ringmod/ringmod/internal/config/settings"
 )
@@ -38,15 +39,22 @@ otherwise.`,
 	}
 	bindClient(cmd, c)
 	flags := cmd.Flags()
-	flags.Var(settings.Text(&opts.Gateway), "gateway", "`URL` of a gateway to publish through, instead of --addr")
-	flags.Var(settings.Path(&opts.TokenFile), "token-file", "`file` that contains the token for --gateway")
-	flags.Var(settings.Text(&opts.Token), "token", "`token` for --gateway; prefer RINGMOD_TOKEN, because other users can see command lines")
+	bindGateway(cmd, &opts.Flags, "`URL` of a gateway to publish through, instead of --addr")
 	flags.BoolVar(&opts.DryRun, "dry-run", false, "print the files and the hash without contacting the cluster")
 	flags.BoolVar(&opts.IncludeSecrets, "include-secrets", false, "publish git-ignored files that may contain secrets, such as .env")
 	flags.BoolVar(&opts.ExcludeIgnored, "exclude-ignored", false, "omit all git-ignored files, including generated code")
 	flags.BoolVar(&opts.NoGit, "no-git", false, "read every file from disk, even in a git checkout")
 	c.Timeout = 10 * time.Minute
 	flags.Lookup("timeout").DefValue = c.Timeout.String()
+	return cmd
+}
+
+// bindGateway adds the flags that select a gateway and a token. Call it after bindClient.
+func bindGateway(cmd *cobra.Command, opts *gatewayclient.Flags, usage string) {
+	flags := cmd.Flags()
+	flags.Var(settings.Text(&opts.Gateway), "gateway", usage)
+	flags.Var(settings.Path(&opts.TokenFile), "token-file", "`file` that contains the token for the gateway")
+	flags.Var(settings.Text(&opts.Token), "token", "`token` for the gateway; prefer RINGMOD_TOKEN, because other users can see command lines")
 
 	readEnvironment := cmd.PreRunE
 	cmd.PreRunE = func(cmd *cobra.Command, args []string) error {
@@ -60,5 +68,4 @@ otherwise.`,
 		}
 		return err
 	}
-	return cmd
 }

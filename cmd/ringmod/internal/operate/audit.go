@@ -157,15 +157,15 @@ func (v *auditView) print() {
 			continue
 		}
 		if f.GetClosedAge() != nil {
-			closed = append(closed, fmt.Sprintf("%s@%s matches upstream again, as of %s ago.", Words(f.GetModule().GetPath()), Words(f.GetModule().GetVersion()), age(f.GetClosedAge())))
+			closed = append(closed, fmt.Sprintf("%s@%s matches upstream again, as of %s ago.", Words(f.GetModule().GetPath()), Words(f.GetModule().GetVersion()), Age(f.GetClosedAge())))
 			continue
 		}
 		last := none
 		if f.GetUsedAge() != nil {
-			last = age(f.GetUsedAge()) + " ago"
+			last = Age(f.GetUsedAge()) + " ago"
 		}
 		t.Row(f.GetModule().GetPath(), f.GetModule().GetVersion(), changeOf(f), commit(f.GetOldCommit()), commit(f.GetNewCommit()),
-			age(f.GetFirstSeenAge())+" ago", last, fmt.Sprintf("%.0f", f.GetUses()), f.GetSource())
+			Age(f.GetFirstSeenAge())+" ago", last, fmt.Sprintf("%.0f", f.GetUses()), f.GetSource())
 	}
 	if len(*t) > 1 {
 		t.Print(v.out, "")

@@ -11,6 +11,9 @@ import (
 	"net"
 	"sync/atomic"
 	"time"
+	"unicode"
+	"unicode/utf16"
+	"unicode/utf8"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -172,7 +175,24 @@ func watch[Req, R any](ctx context.Context, c *Client, call method[Req, grpc.Ser
 // marshal returns m as JSON with the names of the fields in the .proto files. protojson
 // varies its spaces on purpose.
 func marshal(m proto.Message) ([]byte, error) {
-	return protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true}.Marshal(m)
+	data, err := protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true}.Marshal(m)
+	return escapeControls(data), err
+}
+
+// escapeControls escapes the characters that JSON allows in strings but terminals interpret, such as
+// C1 controls and bidirectional overrides.
+func escapeControls(data []byte) []byte {
+	escaped := make([]byte, 0, len(data))
+	for _, r := range string(data) {
+		if r < '\x7f' || unicode.IsGraphic(r) {
+			escaped = utf8.AppendRune(escaped, r)
+			continue
+		}
+		for _, unit := range utf16.AppendRune(nil, r) {
+			escaped = fmt.Appendf(escaped, `\u%04x`, unit)
+		}
+	}
+	return escaped
 }
 
 func printJSONLine(out io.Writer, m proto.Message) error {
@@ -183,8 +203,8 @@ func printJSONLine(out io.Writer, m proto.Message) error {
 	return err
 }
 
-// print writes an answer as JSON, or as show does for people.
-func (c *Client) print(m proto.Message, show func()) error {
+// Print writes m as JSON with --json, and calls show otherwise.
+func (c *Client) Print(m proto.Message, show func()) error {
 	if !c.JSON {
 		show()
 		return nil

@@ -30,7 +30,7 @@ func (c *Client) Forget(ctx context.Context, node string, force bool) error {
 	if err != nil {
 		return err
 	}
-	return c.print(r, func() {
+	return c.Print(r, func() {
 		fmt.Fprintf(c.Out, "%s was removed from the cluster. The remaining nodes start re-replicating its data within seconds.\nRun 'ringmod status' to check progress.\n", Words(r.GetMember().GetId()))
 	})
 }

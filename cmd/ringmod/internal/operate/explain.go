@@ -26,7 +26,7 @@ func (c *Client) Explain(ctx context.Context, n modname.Name) error {
 	if err != nil {
 		return err
 	}
-	return c.print(r, func() { printExplain(c.Out, n, r) })
+	return c.Print(r, func() { printExplain(c.Out, n, r) })
 }
 
 func explainRequest(n modname.Name) (*ringmodv1.ExplainRequest, error) {
@@ -96,16 +96,16 @@ func summary(x *ringmodv1.Explanation) string {
 	if r := refuser(x); r != nil {
 		no := r.GetHolding().GetNegative()
 		told = append(told, fmt.Sprintf("%s got \"not found\" %s ago and caches that for another %s: %s",
-			Words(r.GetNodeId()), age(no.GetAge()), age(no.GetTtl()), Failure(no.GetError())))
+			Words(r.GetNodeId()), Age(no.GetAge()), Age(no.GetTtl()), Failure(no.GetError())))
 	}
 	if r := failed(x); r != nil {
-		told = append(told, fmt.Sprintf("%s failed to fetch it %s ago: %s", Words(r.GetNodeId()), age(r.GetLastErrorAge()), Failure(r.GetLastError())))
+		told = append(told, fmt.Sprintf("%s failed to fetch it %s ago: %s", Words(r.GetNodeId()), Age(r.GetLastErrorAge()), Failure(r.GetLastError())))
 	}
 	return strings.Join(append(told, absentees(x)...), "; ")
 }
 
 func buried(t *ringmodv1.Tombstone) string {
-	text := "PURGED by " + cmp.Or(Words(t.GetOperator()), "an operator") + " " + age(t.GetAge()) + " ago"
+	text := "PURGED by " + cmp.Or(Words(t.GetOperator()), "an operator") + " " + Age(t.GetAge()) + " ago"
 	if t.GetPrefix() {
 		text += ", as part of the prefix " + Words(t.GetName())
 	}
@@ -225,7 +225,7 @@ func Failure(e *ringmodv1.ErrorDetail) string {
 		text = Words(e.GetSource()) + ": " + text
 	}
 	if after := e.GetRetryAfter(); after.AsDuration() > 0 {
-		text += ", retry in " + age(after)
+		text += ", retry in " + Age(after)
 	}
 	return strings.TrimSuffix(text, ".")
 }
@@ -270,9 +270,9 @@ func cells(r *ringmodv1.Rank, mutable bool) []string {
 	case held == nil:
 		return append(row, none, none)
 	case mutable:
-		return append(row, short(held.GetSha256()), age(held.GetAge()), age(held.GetTtl()))
+		return append(row, short(held.GetSha256()), Age(held.GetAge()), Age(held.GetTtl()))
 	default:
-		return append(row, short(held.GetSha256()), age(held.GetStoredAge())+" ago")
+		return append(row, short(held.GetSha256()), Age(held.GetStoredAge())+" ago")
 	}
 }
 
@@ -317,10 +317,10 @@ func notes(x *ringmodv1.Explanation) []string {
 	}
 	for _, r := range x.GetRanks() {
 		if no := r.GetHolding().GetNegative(); no != nil {
-			lines = append(lines, fmt.Sprintf("%s: not found %s ago, cached for another %s: %s", Words(r.GetNodeId()), age(no.GetAge()), age(no.GetTtl()), Failure(no.GetError())))
+			lines = append(lines, fmt.Sprintf("%s: not found %s ago, cached for another %s: %s", Words(r.GetNodeId()), Age(no.GetAge()), Age(no.GetTtl()), Failure(no.GetError())))
 		}
 		if isNews(r) {
-			lines = append(lines, fmt.Sprintf("%s: last failure %s ago: %s", Words(r.GetNodeId()), age(r.GetLastErrorAge()), Failure(r.GetLastError())))
+			lines = append(lines, fmt.Sprintf("%s: last failure %s ago: %s", Words(r.GetNodeId()), Age(r.GetLastErrorAge()), Failure(r.GetLastError())))
 		}
 	}
 	return lines
@@ -387,15 +387,15 @@ func advised(subject string, r *ringmodv1.ExplainResponse) []string {
 func changedTo(f *ringmodv1.AuditFinding) string {
 	if f.GetModule().GetVersion() == "" { // the host in its path has named another repository
 		if f.GetClosedAge() != nil {
-			return "resolves to " + Words(f.GetOldCommit()) + " again, as of " + age(f.GetClosedAge()) + " ago"
+			return "resolves to " + Words(f.GetOldCommit()) + " again, as of " + Age(f.GetClosedAge()) + " ago"
 		}
 		if f.GetNewCommit() == "" {
 			return fmt.Sprintf("NO LONGER RESOLVES to a repository, previously %s (%s, first seen %s ago); cached versions are still served, "+
 				"but new versions cannot be found; if the host is gone, serve it from a gateway with --vanity-host",
-				Words(f.GetOldCommit()), Words(f.GetSource()), age(f.GetFirstSeenAge()))
+				Words(f.GetOldCommit()), Words(f.GetSource()), Age(f.GetFirstSeenAge()))
 		}
 		return fmt.Sprintf("RESOLVES TO A DIFFERENT REPOSITORY, %s, previously %s (%s, first seen %s ago); new versions come from the new repository, and cached versions are still served",
-			Words(f.GetNewCommit()), Words(f.GetOldCommit()), Words(f.GetSource()), age(f.GetFirstSeenAge()))
+			Words(f.GetNewCommit()), Words(f.GetOldCommit()), Words(f.GetSource()), Age(f.GetFirstSeenAge()))
 	}
 	what := "was DELETED upstream, previously commit " + commit(f.GetOldCommit())
 	switch {
@@ -404,6 +404,6 @@ func changedTo(f *ringmodv1.AuditFinding) string {
 	case f.GetOldCommit() == "":
 		what = "was DELETED upstream"
 	}
-	what += fmt.Sprintf(" (%s, first seen %s ago)", Words(f.GetSource()), age(f.GetFirstSeenAge()))
+	what += fmt.Sprintf(" (%s, first seen %s ago)", Words(f.GetSource()), Age(f.GetFirstSeenAge()))
 	return what + "; the cached version is still served"
 }

@@ -28,7 +28,7 @@ func membersOf(r *ringmodv1.StatusResponse) *Table {
 		if !m.GetUp() {
 			up = "DOWN "
 		}
-		row := []string{e.GetId(), lower(e.GetRole().String(), "ROLE_"), e.GetRegion(), e.GetZone(), state, up + age(m.GetSince()), roundTrip(m.GetRtt()), release(m)}
+		row := []string{e.GetId(), lower(e.GetRole().String(), "ROLE_"), e.GetRegion(), e.GetZone(), state, up + Age(m.GetSince()), roundTrip(m.GetRtt()), release(m)}
 		t.Row(slices.Concat(row, holdings(m), traffic(gateways[e.GetId()]))...)
 		delete(gateways, e.GetId())
 	}
@@ -37,7 +37,7 @@ func membersOf(r *ringmodv1.StatusResponse) *Table {
 		row := []string{id, "gateway", g.GetRegion(), "", "following", "up " + none, "", shortRelease(g.GetVersion())}
 		t.Row(slices.Concat(row, holdings(nil), traffic(g))...)
 	}
-	return t.compact()
+	return t.Compact()
 }
 
 // arrearsOf shows what members are still to get, or have wrong.
@@ -48,13 +48,13 @@ func arrearsOf(r *ringmodv1.StatusResponse) *Table {
 		if report.GetPartitionsLacking() > 0 {
 			lacks = Size(report.GetBytesLacking())
 		}
-		row := []string{opinion(r, m), some(report.GetQuarantined()), some(report.GetHints()), age(report.GetReplicationLag()), lacks, some(uint64(report.GetPartitionsLacking()))}
+		row := []string{opinion(r, m), some(report.GetQuarantined()), some(report.GetHints()), Age(report.GetReplicationLag()), lacks, some(uint64(report.GetPartitionsLacking()))}
 		row = append(row, toArchive(report.GetArchive())...)
 		if slices.ContainsFunc(row, func(cell string) bool { return cell != "" && cell != none }) {
 			t.Row(slices.Concat([]string{m.GetMember().GetId()}, row)...)
 		}
 	}
-	return t.compact()
+	return t.Compact()
 }
 
 // toArchive shows what a node is still to write to the archive.
@@ -62,7 +62,7 @@ func toArchive(a *ringmodv1.ArchiveReport) []string {
 	if a.GetObjects() == 0 {
 		return make([]string, 2)
 	}
-	return []string{Size(a.GetBytes()), age(a.GetLag())}
+	return []string{Size(a.GetBytes()), Age(a.GetLag())}
 }
 
 // gatewaysOf returns the reports of gateways by id.
@@ -155,15 +155,15 @@ func hostsOf(r *ringmodv1.StatusResponse) *Table {
 	for _, h := range hosts[:min(len(hosts), maxHostRows)] {
 		held := ""
 		if h.GetHeld() != nil {
-			held = age(h.GetHeld())
+			held = Age(h.GetHeld())
 		}
 		t.Row(h.GetHost(), hostState(h.GetState()), held, strconv.FormatUint(h.GetRequests(), 10), fmt.Sprintf("%.1f", h.GetRate()),
-			h.GetLastError(), age(h.GetLastErrorAge()))
+			h.GetLastError(), Age(h.GetLastErrorAge()))
 	}
 	if more := len(hosts) - maxHostRows; more > 0 {
 		t.Row(fmt.Sprintf("(%d more)", more), "", "", "", "", "", "")
 	}
-	return t.compact()
+	return t.Compact()
 }
 
 // sumHosts adds up what members report: the worst state, the longest hold, the latest error.

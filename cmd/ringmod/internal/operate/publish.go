@@ -15,6 +15,7 @@ import (
 	modzip "golang.org/x/mod/zip"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/config/textfile"
 	"github.com/ringmod/ringmod/internal/modules/modpack"
@@ -26,10 +27,9 @@ import (
 // PublishOptions are the settings of Publish.
 type PublishOptions struct {
 	modpack.Options
+	gatewayclient.Flags // without a gateway, Publish uses the node at Client.Addr
 
-	DryRun           bool
-	Gateway          string // base URL; "" publishes through the node at Client.Addr
-	Token, TokenFile string // for Gateway
+	DryRun bool
 }
 
 // Publish creates a version, MODULE@VERSION, from the files in dir.
@@ -102,10 +102,10 @@ func (c *Client) pack(ctx context.Context, file *sysfile.Temp, m module.Version,
 	}
 	defer func() { _ = contents.Close() }()
 	if contents.GitError != nil {
-		c.warn("cannot read the git checkout, so files are read from disk and the hash may differ from the tag's: %v", contents.GitError)
+		c.Warn("cannot read the git checkout, so files are read from disk and the hash may differ from the tag's: %v", contents.GitError)
 	}
 	if paths := replaced(dir); len(paths) > 0 {
-		c.warn("replace directives do not apply to users of this module: %s", Listed(paths))
+		c.Warn("replace directives do not apply to users of this module: %s", Listed(paths))
 	}
 	if err := contents.WriteZip(ctx, file); err != nil {
 		return nil, 0, err
@@ -155,20 +155,21 @@ func replaced(dir string) (paths []string) {
 	return paths
 }
 
-func (c *Client) warn(format string, args ...any) {
+// Warn prints a warning on standard error.
+func (c *Client) Warn(format string, args ...any) {
 	fmt.Fprintf(c.ErrOut, "ringmod: %s\n", Words(fmt.Sprintf(format, args...)))
 }
 
 func (c *Client) printReport(resp *ringmodv1.PublishResponse) {
 	for _, line := range modpack.Lines(resp) {
-		c.warn("%s", line)
+		c.Warn("%s", line)
 	}
 }
 
 // printOutcome prints the result, and returns an error if it is a conflict.
 func (c *Client) printOutcome(m module.Version, result *ringmodv1.PublishResponse) error {
 	h1 := Words(result.GetH1())
-	err := c.print(result, func() {
+	err := c.Print(result, func() {
 		switch result.GetOutcome() {
 		case ringmodv1.PublishOutcome_PUBLISH_OUTCOME_DRY_RUN:
 			for _, name := range result.GetFiles() {

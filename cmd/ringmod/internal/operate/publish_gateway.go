@@ -1,34 +1,26 @@
 package operate
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
-	"net"
 	"net/http"
 	"net/url"
 	"strings"
 	"time"
-	"unicode"
 
 	"golang.org/x/mod/module"
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/ringmod/ringmod/internal/config/netrc"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
 	"github.com/ringmod/ringmod/internal/config/settings"
-	"github.com/ringmod/ringmod/internal/config/textfile"
 	"github.com/ringmod/ringmod/internal/plain"
 	"github.com/ringmod/ringmod/internal/target"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-const (
-	maxTokenFile       = 64 << 10
-	maxPublishResponse = 8 << 20
-)
+const maxPublishResponse = 8 << 20
 
 // publishGateway publishes over HTTP with a token.
 type publishGateway struct {
@@ -37,51 +29,20 @@ type publishGateway struct {
 }
 
 func (c *Client) publishGateway(ctx context.Context, opts PublishOptions) (*publishGateway, error) {
-	u, err := url.Parse(opts.Gateway)
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.RawQuery != "" || strings.ContainsAny(opts.Gateway, ",|") {
-		return nil, settings.Usagef("--gateway must be one URL, such as https://go.example.com") // the value may contain a password
-	}
-	token, err := findToken(ctx, u, opts)
+	u, err := opts.URL()
 	if err != nil {
-		return nil, settings.Usagef("%w", err)
+		return nil, err
 	}
-	if u.Scheme == "http" && u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback() {
-		c.warn("sending the token to %s without encryption; use an https:// URL", u.Host)
+	token, err := opts.FindToken(ctx, u)
+	if err != nil {
+		return nil, err
 	}
+	if token == "" {
+		return nil, settings.Usagef("no token for %s: %s", u.Host, gatewayclient.TokenHint)
+	}
+	gatewayclient.WarnUnencrypted(u, c.Warn)
 	u.User = nil
 	return &publishGateway{url: u, token: token}, nil
-}
-
-// findToken returns the token from --token-file, RINGMOD_TOKEN, the URL or netrc, in that order.
-func findToken(ctx context.Context, u *url.URL, opts PublishOptions) (string, error) {
-	if opts.TokenFile != "" {
-		return readToken(opts.TokenFile)
-	}
-	password, _ := u.User.Password()
-	if token := cmp.Or(opts.Token, password); token != "" {
-		return token, nil
-	}
-	name := netrc.Path()
-	logins, err := netrc.Open(name, slog.New(slog.DiscardHandler))
-	if err != nil {
-		return "", err
-	}
-	if login, ok := logins.Now(ctx).For(u); ok {
-		return login.Password, nil
-	}
-	return "", fmt.Errorf("no token for %s: set RINGMOD_TOKEN, use --token-file, or add the host to your netrc file", u.Host)
-}
-
-func readToken(name string) (string, error) {
-	data, err := textfile.Limit{Bytes: maxTokenFile, Kind: "a token file"}.ReadFile(name)
-	if err != nil {
-		return "", fmt.Errorf("--token-file: %w", err)
-	}
-	token := settings.Clean(string(textfile.Decode(data)))
-	if token == "" || strings.ContainsFunc(token, unicode.IsSpace) {
-		return "", fmt.Errorf("--token-file: %s must contain one token and nothing else", name)
-	}
-	return token, nil
 }
 
 // put uploads the zip of m, whose hash is h1.

@@ -6,7 +6,6 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
-	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -15,6 +14,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -90,29 +90,9 @@ func TestPublishSucceedsOnlyIfTheGatewayConfirmsTheHash(t *testing.T) {
 			}))
 			defer gateway.Close()
 			c := &Client{Timeout: time.Minute, Out: io.Discard, ErrOut: io.Discard}
-			if err := c.Publish(t.Context(), dir, version, PublishOptions{Gateway: gateway.URL + "/go/", Token: "secret"}); (err == nil) != tt.ok {
+			if err := c.Publish(t.Context(), dir, version, PublishOptions{Flags: gatewayclient.Flags{Gateway: gateway.URL + "/go/", Token: "secret"}}); (err == nil) != tt.ok {
 				t.Errorf("got %v, want success: %v", err, tt.ok)
 			}
 		})
-	}
-}
-
-func TestTokenSourcesHavePrecedence(t *testing.T) {
-	dir := writeFiles(t, map[string]string{"netrc": "machine go.example.com login token password from-netrc\n", "token": "\ufefffrom-file\r\n", "empty": "\n"})
-	t.Setenv("NETRC", filepath.Join(dir, "netrc"))
-	for _, tt := range []struct {
-		host string
-		opts PublishOptions
-		want string // "" for an error
-	}{
-		{"go.example.com", PublishOptions{TokenFile: filepath.Join(dir, "token"), Token: "from-env"}, "from-file"},
-		{"go.example.com", PublishOptions{Token: "from-env"}, "from-env"},
-		{"go.example.com", PublishOptions{}, "from-netrc"},
-		{"go.example.com", PublishOptions{TokenFile: filepath.Join(dir, "empty")}, ""},
-		{"other.example.com", PublishOptions{}, ""},
-	} {
-		if got, err := findToken(t.Context(), &url.URL{Scheme: "https", Host: tt.host}, tt.opts); got != tt.want || (err != nil) != (tt.want == "") {
-			t.Errorf("%s, %+v: got %q, %v, want %q", tt.host, tt.opts, got, err, tt.want)
-		}
 	}
 }

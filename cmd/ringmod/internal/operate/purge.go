@@ -44,7 +44,7 @@ func (c *Client) Purge(ctx context.Context, n modname.Name, o PurgeOptions) erro
 	if err != nil {
 		return err
 	}
-	if err := c.print(r, func() { printPurge(c.Out, n, o.Lift, r) }); err != nil || len(r.GetUnconfirmed()) == 0 {
+	if err := c.Print(r, func() { printPurge(c.Out, n, o.Lift, r) }); err != nil || len(r.GetUnconfirmed()) == 0 {
 		return err
 	}
 	return fmt.Errorf("%w %s", errUnconfirmed, listed(wordsOf(r.GetUnconfirmed())))
@@ -59,7 +59,7 @@ func (c *Client) preview(ctx context.Context, n modname.Name, o PurgeOptions) er
 	case o.DryRun && err != nil:
 		return err
 	case o.DryRun:
-		return c.print(held, func() {
+		return c.Print(held, func() {
 			fmt.Fprintln(c.Out, covered(n, held))
 			if len(held.GetPublished()) > 0 {
 				fmt.Fprintln(c.Out, warning)

@@ -33,7 +33,7 @@ func (c *Client) Purges(ctx context.Context, args []string) error {
 		return err
 	}
 	all.Purges = slices.DeleteFunc(all.GetPurges(), func(p *ringmodv1.PurgeRecord) bool { return !concerns(p.GetName(), about) })
-	return c.print(all, func() { printPurges(c.Out, about, all.GetPurges()) })
+	return c.Print(all, func() { printPurges(c.Out, about, all.GetPurges()) })
 }
 
 // concerns tells whether the purge of that name is about n, a part of it, or more than it. All are
@@ -53,7 +53,7 @@ func printPurges(out io.Writer, about modname.Name, all []*ringmodv1.PurgeRecord
 	t := newTable("NAME", "STATE", "ISSUED", "OPERATOR", "REASON")
 	inForce, lifted, ended := 0, 0, 0
 	for _, p := range all {
-		state := "expires in " + age(p.GetLeft())
+		state := "expires in " + Age(p.GetLeft())
 		switch {
 		case p.GetLifted():
 			state = "LIFTED"
@@ -64,7 +64,7 @@ func printPurges(out io.Writer, about modname.Name, all []*ringmodv1.PurgeRecord
 		default:
 			inForce++
 		}
-		t.Row(p.GetName(), state, age(p.GetAge())+" ago", p.GetOperator(), p.GetText())
+		t.Row(p.GetName(), state, Age(p.GetAge())+" ago", p.GetOperator(), p.GetText())
 	}
 	if len(*t) > 1 {
 		t.Print(out, "")

@@ -35,7 +35,7 @@ func (c *Client) Refresh(ctx context.Context, names []modname.Name) error {
 	for _, n := range names {
 		r, err := ask(ctx, c, ringmodv1.AdminServiceClient.Refresh, refreshRequest(n))
 		if err == nil {
-			err = c.print(r, func() { printRefresh(c.Out, n.String(), r) })
+			err = c.Print(r, func() { printRefresh(c.Out, n.String(), r) })
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", n, err)

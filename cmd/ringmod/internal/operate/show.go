@@ -39,8 +39,8 @@ func (t *Table) Row(cells ...string) {
 	*t = append(*t, cells)
 }
 
-// compact leaves out columns in which nothing stands.
-func (t *Table) compact() *Table {
+// Compact removes the columns that are empty in every row.
+func (t *Table) Compact() *Table {
 	for column := range slices.Backward((*t)[0]) {
 		if len(*t) > 1 && !slices.ContainsFunc((*t)[1:], func(row []string) bool { return row[column] != none }) {
 			for i, row := range *t {
@@ -75,8 +75,8 @@ func wordsOf(texts []string) []string {
 	return clean
 }
 
-// age shows a time span by its two largest units.
-func age(d *durationpb.Duration) string {
+// Age shows a time span by its two largest units.
+func Age(d *durationpb.Duration) string {
 	if d == nil {
 		return none
 	}

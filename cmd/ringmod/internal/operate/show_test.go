@@ -106,8 +106,8 @@ func TestUnits(t *testing.T) {
 		-time.Second: "0s", 999 * time.Millisecond: "0s", 59 * time.Second: "59s", time.Minute: "1m", 754 * time.Second: "12m34s",
 		time.Hour: "1h", 192 * time.Minute: "3h12m", 25 * time.Hour: "1d1h", 1<<63 - 1: "106751d23h",
 	} {
-		if got := age(durationpb.New(d)); got != want {
-			t.Errorf("age(%v) = %s, want %s", d, got, want)
+		if got := Age(durationpb.New(d)); got != want {
+			t.Errorf("Age(%v) = %s, want %s", d, got, want)
 		}
 	}
 	for d, want := range map[time.Duration]string{0: "0.0ms", 420 * time.Microsecond: "0.4ms", 81 * time.Millisecond: "81ms", 2 * time.Second: "2000ms"} {
@@ -115,7 +115,7 @@ func TestUnits(t *testing.T) {
 			t.Errorf("roundTrip(%v) = %s, want %s", d, got, want)
 		}
 	}
-	if got := age(nil) + roundTrip(nil); got != none+none {
+	if got := Age(nil) + roundTrip(nil); got != none+none {
 		t.Errorf("got %q for what is not known", got)
 	}
 	for n, want := range map[int]string{0: "", 1: "a", 2: "a and a", 6: "a, a, a, a, a and a", 7: "a, a, a, a, a and 2 more"} {

@@ -26,7 +26,7 @@ func (c *Client) Status(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := c.print(r, func() { printStatus(c.Out, r, widthOf(c.Out)) }); err != nil {
+	if err := c.Print(r, func() { printStatus(c.Out, r, widthOf(c.Out)) }); err != nil {
 		return err
 	}
 	if r.GetHealth().GetVerdict() == ringmodv1.HealthVerdict_HEALTH_VERDICT_FAILING {
@@ -47,7 +47,7 @@ func (c *Client) Watch(ctx context.Context) error {
 		case err != nil:
 			fmt.Fprintf(&page, "%s\n", err)
 		case c.JSON:
-			_ = once.print(r, nil) // into memory
+			_ = once.Print(r, nil) // into memory
 		default:
 			printStatus(&page, r, widthOf(c.Out))
 		}

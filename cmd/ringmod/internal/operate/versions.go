@@ -36,7 +36,7 @@ func printVersions(out io.Writer, path string, r *ringmodv1.ExplainResponse) {
 			files = none
 		}
 		if v.GetUsedAge() != nil {
-			used = age(v.GetUsedAge()) + " ago"
+			used = Age(v.GetUsedAge()) + " ago"
 		}
 		t.Row(v.GetVersion(), files, size, used, listed(wordsOf(v.GetNodeIds())))
 	}

@@ -1,0 +1,206 @@
+package gatewayclient
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/proxyclient"
+	"github.com/ringmod/ringmod/internal/plain"
+)
+
+const (
+	probeTimeout = 10 * time.Second
+	maxResponse  = 64 << 20
+	maxMessage   = 600
+)
+
+// ErrNoGateway means that no proxy in GOPROXY responded as a ringmod gateway.
+var ErrNoGateway = errors.New("found no ringmod gateway in GOPROXY")
+
+// Client calls a server that has identified itself as a ringmod gateway.
+type Client struct {
+	url   *url.URL // without credentials
+	token string
+	http  *http.Client
+}
+
+// Connect returns a client for --gateway or, without that flag, for the first gateway in GOPROXY.
+// Other proxies in GOPROXY receive one request, which has no module name and only the credentials
+// that are configured for their own host.
+func Connect(ctx context.Context, o Flags, warn func(format string, args ...any)) (*Client, error) {
+	if o.Gateway != "" {
+		u, err := o.URL()
+		if err != nil {
+			return nil, err
+		}
+		c := newClient(u)
+		if err := c.authenticate(ctx, o, u, warn); err != nil {
+			return nil, err
+		}
+		isGateway, err := c.probe(ctx)
+		if err == nil && !isGateway {
+			err = fmt.Errorf("%s is not a ringmod gateway: set --gateway to the URL that you use in GOPROXY", c.url)
+		}
+		return c, err
+	}
+	for _, u := range proxyclient.URLs(goproxy(ctx)) {
+		if strings.HasSuffix(u.Hostname(), ".golang.org") { // the public mirror, which may be unreachable
+			continue
+		}
+		c := newClient(u)
+		if u.Scheme == "https" { // an ingress may require them; a netrc error is reported below
+			c.token, _ = Flags{}.FindToken(ctx, u)
+		}
+		switch isGateway, err := c.probe(ctx); {
+		case err != nil:
+			warn("skipping an entry of GOPROXY: %v", err)
+		case isGateway:
+			return c, c.authenticate(ctx, o, u, warn)
+		}
+	}
+	return nil, ErrNoGateway
+}
+
+// goproxy returns the go command's GOPROXY setting, or "" if Go is not installed.
+func goproxy(ctx context.Context) string {
+	if list := os.Getenv("GOPROXY"); list != "" {
+		return list
+	}
+	cmd := exec.CommandContext(ctx, "go", "env", "GOPROXY")
+	cmd.Env = append(os.Environ(), "GOTOOLCHAIN=local")
+	out, _ := cmd.Output()
+	return strings.TrimSpace(string(out))
+}
+
+func newClient(u *url.URL) *Client {
+	bare := *u
+	bare.User = nil
+	return &Client{url: &bare, http: &http.Client{
+		Transport: &http.Transport{Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true, IdleConnTimeout: time.Minute},
+		// A redirect could send module names to another host.
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}}
+}
+
+func (c *Client) authenticate(ctx context.Context, o Flags, u *url.URL, warn func(string, ...any)) (err error) {
+	if c.token, err = o.FindToken(ctx, u); c.token != "" {
+		WarnUnencrypted(u, warn)
+	}
+	return err
+}
+
+// Close closes idle connections.
+func (c *Client) Close() { c.http.CloseIdleConnections() }
+
+// probe reports whether the server is a ringmod gateway. It sends a request that the go command sends to every proxy.
+func (c *Client) probe(ctx context.Context) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	resp, err := c.do(ctx, http.MethodGet, c.url.JoinPath("sumdb/sum.golang.org/supported"), nil)
+	if err != nil {
+		return false, err
+	}
+	defer resp.Body.Close()
+	if fromGateway(resp) {
+		return true, nil
+	}
+	if resp.StatusCode >= http.StatusInternalServerError || resp.StatusCode/100 == 3 {
+		return false, c.statusError(resp, nil)
+	}
+	return false, nil
+}
+
+func fromGateway(resp *http.Response) bool {
+	return slices.ContainsFunc(resp.Header.Values("Cache-Status"), func(v string) bool { return strings.HasPrefix(v, "ringmod") })
+}
+
+func (c *Client) do(ctx context.Context, method string, u *url.URL, body []byte) (*http.Response, error) {
+	req, err := http.NewRequestWithContext(ctx, method, u.String(), bytes.NewReader(body))
+	if err != nil {
+		return nil, err
+	}
+	if c.token != "" {
+		req.SetBasicAuth("token", c.token)
+	}
+	if body != nil {
+		req.Header.Set("Content-Type", "application/json")
+	}
+	resp, err := c.http.Do(req)
+	if errors.Is(err, context.DeadlineExceeded) {
+		return nil, fmt.Errorf("no response from %s in time; check the URL or increase --timeout", c.url)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cannot connect to %s: %w", c.url, errors.Unwrap(err))
+	}
+	return resp, nil
+}
+
+// Call requests a route under /-/api/v1/ and decodes the response into result. It sends a GET
+// request, or a POST request if body is not nil. Empty query parameters are omitted.
+func (c *Client) Call(ctx context.Context, route string, query map[string]string, body, result proto.Message) error {
+	u, values := c.url.JoinPath("-/api/v1", route), url.Values{}
+	for name, value := range query {
+		if value != "" {
+			values.Set(name, value)
+		}
+	}
+	u.RawQuery = values.Encode()
+	method := http.MethodGet
+	var data []byte
+	if body != nil {
+		var err error
+		if data, err = (protojson.MarshalOptions{UseProtoNames: true}).Marshal(body); err != nil {
+			return err
+		}
+		method = http.MethodPost
+	}
+	resp, err := c.do(ctx, method, u, data)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if data, err = io.ReadAll(io.LimitReader(resp.Body, maxResponse)); err != nil {
+		return fmt.Errorf("reading the response of %s: %w", c.url, err)
+	}
+	if resp.StatusCode != http.StatusOK {
+		return c.statusError(resp, data)
+	}
+	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(data, result); err != nil {
+		return fmt.Errorf("%s returned an invalid response: %s", c.url, plain.Line(err.Error(), maxMessage))
+	}
+	return nil
+}
+
+func (c *Client) statusError(resp *http.Response, body []byte) error {
+	var api struct{ Error struct{ Message string } }
+	switch status := resp.StatusCode; {
+	case json.Unmarshal(body, &api) == nil && api.Error.Message != "":
+		return errors.New(plain.Line(api.Error.Message, maxMessage))
+	case status == http.StatusUnauthorized && c.token == "":
+		return fmt.Errorf("%s requires a token: %s", c.url, TokenHint)
+	case status == http.StatusUnauthorized:
+		return fmt.Errorf("%s rejected the token: check --token-file, RINGMOD_TOKEN and your netrc file", c.url)
+	case status/100 == 3:
+		return fmt.Errorf("%s redirects to %s; set --gateway to the gateway's own URL", c.url, plain.Line(resp.Header.Get("Location"), maxMessage))
+	case status == http.StatusNotFound || status == http.StatusMethodNotAllowed:
+		return fmt.Errorf("%s does not serve /-/api/v1/: upgrade the gateway, or forward that path to it", c.url)
+	case len(body) == 0:
+		return fmt.Errorf("%s returned %d", c.url, status)
+	default:
+		return fmt.Errorf("%s returned %d: %s", c.url, status, plain.Line(string(body), maxMessage))
+	}
+}

@@ -1,0 +1,83 @@
+package gatewayclient
+
+import (
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"os"
+	"path/filepath"
+	"testing"
+
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+func TestTokenSourcesHavePrecedence(t *testing.T) {
+	dir := t.TempDir()
+	for name, text := range map[string]string{"netrc": "machine go.example.com login token password from-netrc\n", "token": "\ufefffrom-file\r\n", "empty": "\n"} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	t.Setenv("NETRC", filepath.Join(dir, "netrc"))
+	for _, tt := range []struct {
+		host  string
+		flags Flags
+		want  string
+		fails bool
+	}{
+		{"go.example.com", Flags{TokenFile: filepath.Join(dir, "token"), Token: "from-env"}, "from-file", false},
+		{"go.example.com", Flags{Token: "from-env"}, "from-env", false},
+		{"go.example.com", Flags{}, "from-netrc", false},
+		{"go.example.com", Flags{TokenFile: filepath.Join(dir, "empty")}, "", true},
+		{"other.example.com", Flags{}, "", false},
+	} {
+		if got, err := tt.flags.FindToken(t.Context(), &url.URL{Scheme: "https", Host: tt.host}); got != tt.want || (err != nil) != tt.fails {
+			t.Errorf("%s, %+v: got %q, %v, want %q", tt.host, tt.flags, got, err, tt.want)
+		}
+	}
+}
+
+func TestOnlyGatewaysReceiveQueriesAndTokens(t *testing.T) {
+	other := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		if r.URL.RequestURI() != "/sumdb/sum.golang.org/supported" || r.Header.Get("Authorization") != "" {
+			t.Errorf("another proxy received %s with %v", r.URL, r.Header)
+		}
+	}))
+	defer other.Close()
+	gateway := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Cache-Status", "ringmod; fwd=bypass")
+		switch _, token, _ := r.BasicAuth(); {
+		case token != "secret":
+			w.WriteHeader(http.StatusUnauthorized)
+		case r.URL.Path == "/go/-/api/v1/uses":
+			w.Write([]byte(`{"retention_days": 90, "newer_field": 1}`))
+		default:
+			http.Redirect(w, r, other.URL+r.URL.RequestURI(), http.StatusTemporaryRedirect)
+		}
+	}))
+	defer gateway.Close()
+	t.Setenv("NETRC", filepath.Join(t.TempDir(), "netrc"))
+
+	t.Setenv("GOPROXY", other.URL+",off,"+gateway.URL)
+	if _, err := Connect(t.Context(), Flags{Token: "secret"}, t.Logf); !errors.Is(err, ErrNoGateway) {
+		t.Errorf("without a gateway before off: got %v", err)
+	}
+	if _, err := Connect(t.Context(), Flags{Gateway: other.URL}, t.Logf); err == nil {
+		t.Error("--gateway accepted another proxy")
+	}
+
+	t.Setenv("GOPROXY", other.URL+"|"+gateway.URL+"/go/")
+	c, err := Connect(t.Context(), Flags{Token: "secret"}, t.Logf)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	query, resp := map[string]string{"module": "corp.example.com/private"}, &ringmodv1.UsesResponse{}
+	if err := c.Call(t.Context(), "uses", query, nil, resp); err != nil || resp.GetRetentionDays() != 90 {
+		t.Errorf("got %v, %v", resp, err)
+	}
+	if err := c.Call(t.Context(), "moved", query, nil, resp); err == nil {
+		t.Error("a redirect succeeded")
+	}
+}

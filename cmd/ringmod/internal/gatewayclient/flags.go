@@ -1,0 +1,72 @@
+// Package gatewayclient finds a gateway and the user's token, and calls the gateway's JSON API.
+package gatewayclient
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"net"
+	"net/url"
+	"strings"
+	"unicode"
+
+	"github.com/ringmod/ringmod/internal/config/netrc"
+	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/config/textfile"
+)
+
+const maxTokenFile = 64 << 10
+
+// Flags are the values of --gateway, --token-file and --token.
+type Flags struct {
+	Gateway, TokenFile, Token string
+}
+
+// URL parses --gateway.
+func (o Flags) URL() (*url.URL, error) {
+	u, err := url.Parse(o.Gateway)
+	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.RawQuery != "" || strings.ContainsAny(o.Gateway, ",|") {
+		return nil, settings.Usagef("--gateway must be one URL, such as https://go.example.com") // the value may contain a password
+	}
+	return u, nil
+}
+
+// FindToken returns the token for u from --token-file, RINGMOD_TOKEN, the URL or netrc, in that
+// order. It returns "" if there is none.
+func (o Flags) FindToken(ctx context.Context, u *url.URL) (string, error) {
+	if o.TokenFile != "" {
+		return readToken(o.TokenFile)
+	}
+	password, _ := u.User.Password()
+	if token := cmp.Or(o.Token, password); token != "" {
+		return token, nil
+	}
+	logins, err := netrc.Open(netrc.Path(), slog.New(slog.DiscardHandler))
+	if err != nil {
+		return "", settings.Usagef("%w", err)
+	}
+	login, _ := logins.Now(ctx).For(u)
+	return login.Password, nil
+}
+
+func readToken(name string) (string, error) {
+	data, err := textfile.Limit{Bytes: maxTokenFile, Kind: "a token file"}.ReadFile(name)
+	if err != nil {
+		return "", settings.Usagef("--token-file: %w", err)
+	}
+	token := settings.Clean(string(textfile.Decode(data)))
+	if token == "" || strings.ContainsFunc(token, unicode.IsSpace) {
+		return "", settings.Usagef("--token-file: %s must contain one token and nothing else", name)
+	}
+	return token, nil
+}
+
+// TokenHint lists the ways to provide a token.
+const TokenHint = "set RINGMOD_TOKEN, use --token-file, or add the host to your netrc file"
+
+// WarnUnencrypted calls warn if a token that is sent to u crosses a network without TLS.
+func WarnUnencrypted(u *url.URL, warn func(format string, args ...any)) {
+	if u.Scheme == "http" && u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback() {
+		warn("sending the token to %s without encryption; use an https:// URL", u.Host)
+	}
+}

@@ -1,0 +1,143 @@
+package inventory
+
+import (
+	"bytes"
+	"context"
+	"encoding/csv"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// fakeNode returns one finding per page. Only its first page is partial.
+type fakeNode struct {
+	ringmodv1.UnimplementedImpactServiceServer
+	ringmodv1.UnimplementedInventoryServiceServer
+
+	findings []*ringmodv1.VulnFinding
+	inUse    []*ringmodv1.InventoryVersion
+	partial  bool
+}
+
+func (f *fakeNode) Vulns(_ context.Context, req *ringmodv1.VulnsRequest) (*ringmodv1.VulnsResponse, error) {
+	i, _ := strconv.Atoi(req.GetPageToken())
+	resp := &ringmodv1.VulnsResponse{
+		Findings: f.findings[i:min(i+1, len(f.findings))],
+		Coverage: &ringmodv1.Coverage{Partial: f.partial && i == 0},
+		Database: &ringmodv1.VulnDBInfo{Sources: []string{"module"}, Age: durationpb.New(48 * time.Hour)},
+	}
+	if i+1 < len(f.findings) {
+		resp.NextPageToken = strconv.Itoa(i + 1)
+	}
+	return resp, nil
+}
+
+func (f *fakeNode) ListVersions(context.Context, *ringmodv1.ListVersionsRequest) (*ringmodv1.ListVersionsResponse, error) {
+	return &ringmodv1.ListVersionsResponse{Versions: f.inUse}, nil
+}
+
+func (f *fakeNode) client(t *testing.T) (*Client, *bytes.Buffer) {
+	t.Helper()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := grpc.NewServer()
+	ringmodv1.RegisterImpactServiceServer(server, f)
+	ringmodv1.RegisterInventoryServiceServer(server, f)
+	go func() { _ = server.Serve(listener) }()
+	t.Cleanup(server.Stop)
+	out := &bytes.Buffer{}
+	return &Client{UseNode: true, Client: operate.Client{Addr: listener.Addr().String(), Timeout: time.Minute, Out: out, ErrOut: t.Output()}}, out
+}
+
+func TestVulnSucceedsOnlyOnACompleteCleanResult(t *testing.T) {
+	t.Parallel()
+	one, inUse := []*ringmodv1.VulnFinding{{Id: "GO-1"}}, []*ringmodv1.InventoryVersion{{Module: "a.test/a"}}
+	for name, tt := range map[string]struct {
+		node       fakeNode
+		arg, stdin string
+		maxAge     time.Duration
+		want       error
+	}{
+		"clean":                 {node: fakeNode{inUse: inUse}, arg: "a.test", maxAge: 49 * time.Hour},
+		"findings":              {node: fakeNode{findings: one, partial: true}, arg: "a.test", want: ErrFindings},
+		"partial":               {node: fakeNode{partial: true}, arg: "a.test", want: ErrInconclusive},
+		"unused pattern":        {arg: "a.test", want: ErrNoMatch},
+		"old database":          {node: fakeNode{inUse: inUse}, arg: "a.test", maxAge: time.Hour, want: ErrStale},
+		"missing file":          {node: fakeNode{inUse: inUse}, arg: "app/go.mod", want: os.ErrNotExist},
+		"no requirements":       {node: fakeNode{findings: one}, arg: "-", stdin: "module m.test/m\n"},
+		"old go.mod, no go.sum": {arg: "-", stdin: "module m.test/m\nrequire a.test/a v1.0.0\n", want: ErrInconclusive},
+	} {
+		c, _ := tt.node.client(t)
+		if err := c.Vuln(t.Context(), []string{tt.arg}, strings.NewReader(tt.stdin), tt.maxAge); !errors.Is(err, tt.want) {
+			t.Errorf("%s: got %v, want %v", name, err, tt.want)
+		}
+	}
+}
+
+func TestVulnMergesPagesAndOrdersByFixAndUse(t *testing.T) {
+	t.Parallel()
+	node := &fakeNode{partial: true, findings: []*ringmodv1.VulnFinding{
+		{Id: "c", LastUsed: timestamppb.Now()}, {Id: "b", Fixed: "v1.0.0"}, {Id: "a", Fixed: "v1.0.0", LastUsed: timestamppb.Now()},
+	}}
+	c, out := node.client(t)
+	c.JSON = true
+	err, got := c.Vuln(t.Context(), nil, nil, 0), &ringmodv1.VulnsResponse{}
+	if !errors.Is(err, ErrFindings) || protojson.Unmarshal(out.Bytes(), got) != nil {
+		t.Fatalf("got %v, %s", err, out)
+	}
+	if ids := strings.Join(names(got.GetFindings(), (*ringmodv1.VulnFinding).GetId), ""); ids != "abc" || !got.GetCoverage().GetPartial() || got.GetNextPageToken() != "" || len(got.GetDatabase().GetSources()) != 1 {
+		t.Errorf("got %v", got)
+	}
+}
+
+func TestUntrustedTextStaysText(t *testing.T) {
+	t.Parallel()
+	for _, format := range []string{"table", "json", "csv"} {
+		c, out := (&fakeNode{findings: []*ringmodv1.VulnFinding{{Id: "\t=1+1", Summary: "@a\x1b[2J\u009b\u202e\r;-2"}}}).client(t)
+		c.JSON, c.CSV = format == "json", format == "csv"
+		if err := c.Vuln(t.Context(), nil, nil, 0); !errors.Is(err, ErrFindings) || strings.ContainsAny(out.String(), "\x1b\u009b\u202e\r\t") {
+			t.Fatalf("%s: got %v, %q", format, err, out)
+		}
+		if c.CSV {
+			if rows, err := csv.NewReader(out).ReadAll(); err != nil || len(rows) != 2 || rows[1][2] != "'=1+1" || rows[1][11] != "'@a [2J ;'-2" {
+				t.Errorf("got %q, %v", rows, err)
+			}
+		}
+	}
+}
+
+func TestArgumentsAreClassified(t *testing.T) {
+	t.Chdir(t.TempDir())
+	if err := errors.Join(os.MkdirAll("a.test/org", 0o755), os.Mkdir("empty", 0o755), os.WriteFile("go.mod", []byte("module m.test/m\n"), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	for arg, want := range map[string]string{ // pattern|id|name, or "" for an error
+		"go.mod": "||go.mod", "./...": "||.", "a.test/a@v1.0.0": "||a.test/a@v1.0.0",
+		"cve-2023-1": "|cve-2023-1|", "GHSA-abcd-efgh-ijkl": "|GHSA-abcd-efgh-ijkl|", "https://a.test/vuln/GO-2024-1": "|GO-2024-1|",
+		"a.test/org": "a.test/org||", "a.test/x.json/...": "a.test/x.json||",
+		"go.sum": "", "../missing": "", "empty": "", "": "", "a.test/a@latest": "",
+	} {
+		got := ""
+		if s, err := parseSubject(arg, nil); err == nil {
+			got = fmt.Sprintf("%s|%s|%s", s.pattern, s.id, s.name)
+		}
+		if got != want {
+			t.Errorf("%q: got %q, want %q", arg, got, want)
+		}
+	}
+}

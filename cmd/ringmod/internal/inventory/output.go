@@ -1,0 +1,121 @@
+package inventory
+
+import (
+	"encoding/csv"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// ErrInconclusive means that a result is both empty and partial.
+var ErrInconclusive = errors.New("nothing was found, but the result is partial: fix the cause above and run the command again")
+
+// output prints a result in the selected format. rows returns the CSV header and records.
+func (c *Client) output(result proto.Message, rows func() [][]string, show func()) error {
+	if !c.CSV {
+		return c.Print(result, show)
+	}
+	all := rows()
+	for _, row := range all {
+		for i, text := range row {
+			row[i] = csvCell(text)
+		}
+	}
+	return csv.NewWriter(c.Out).WriteAll(all)
+}
+
+// csvCell removes control characters and keeps spreadsheets from evaluating text as a formula.
+// Some locales split rows at semicolons, so the text after each one is treated as a cell too.
+func csvCell(text string) string {
+	parts := strings.Split(operate.Words(text), ";")
+	for i, part := range parts {
+		if strings.IndexAny(strings.TrimLeft(part, ` "`), "=+-@＝＋－＠") == 0 {
+			parts[i] = "'" + part
+		}
+	}
+	return strings.Join(parts, ";")
+}
+
+// notef prints a line that explains a result: after the table, or on standard error with --json and --csv.
+func (c *Client) notef(format string, args ...any) {
+	out := c.Out
+	if c.JSON || c.CSV {
+		out = c.ErrOut
+	}
+	fmt.Fprintln(out, operate.Words(fmt.Sprintf(format, args...)))
+}
+
+// printTable prints a table and an empty line, unless the table has only a header.
+func (c *Client) printTable(t *operate.Table) {
+	if len(*t) > 1 {
+		t.Print(c.Out, "")
+		fmt.Fprintln(c.Out)
+	}
+}
+
+// checkCoverage warns about a partial result, and returns ErrInconclusive if it has no rows.
+func (c *Client) checkCoverage(coverage *ringmodv1.Coverage, rows int) error {
+	if !coverage.GetPartial() {
+		return nil
+	}
+	var causes []string
+	for _, gap := range coverage.GetGaps() {
+		member := gap.GetMember()
+		if member == "" {
+			member = "a cluster member"
+		}
+		switch gap.GetReason() {
+		case ringmodv1.GapReason_GAP_REASON_OLD_RELEASE:
+			causes = append(causes, member+" runs an older release")
+		case ringmodv1.GapReason_GAP_REASON_ARCHIVE:
+			causes = append(causes, "the archive has not been listed")
+		default:
+			causes = append(causes, member+" did not respond")
+		}
+	}
+	if slices.Sort(causes); len(causes) == 0 {
+		causes = []string{"some versions were not checked"}
+	}
+	c.Warn("the result is partial: %s", operate.Listed(slices.Compact(causes)))
+	if rows == 0 {
+		return ErrInconclusive
+	}
+	return nil
+}
+
+// formatTime formats t in UTC, and returns "" if it is absent.
+func formatTime(t *timestamppb.Timestamp, layout string) string {
+	if t == nil {
+		return ""
+	}
+	return t.AsTime().Format(layout)
+}
+
+func day(t *timestamppb.Timestamp) string { return formatTime(t, time.DateOnly) }
+
+func instant(t *timestamppb.Timestamp) string { return formatTime(t, time.RFC3339) }
+
+func readerName(r *ringmodv1.Reader) string {
+	if r.GetName() == "" {
+		return "(anonymous)"
+	}
+	return r.GetName()
+}
+
+func versionName(m *ringmodv1.ModuleVersion) string { return m.GetPath() + "@" + m.GetVersion() }
+
+func names[T any](items []T, name func(T) string) []string {
+	all := make([]string, len(items))
+	for i, item := range items {
+		all[i] = name(item)
+	}
+	return all
+}

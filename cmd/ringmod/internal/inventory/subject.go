@@ -1,0 +1,72 @@
+package inventory
+
+import (
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/modlist"
+	"github.com/ringmod/ringmod/internal/config/settings"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// subject is what the vuln command checks. The zero value selects all versions in use.
+type subject struct {
+	pattern, id string
+
+	name     string // of the file or MODULE@VERSION that versions come from
+	versions []*ringmodv1.ModuleVersion
+	partial  bool
+	notes    []string
+}
+
+var (
+	// identifier matches an OSV identifier, also at the end of an advisory's URL.
+	identifier = regexp.MustCompile(`^(?:https?://\S+/)?((?i:GO|CVE|GHSA|MAL)-[\w-]+)/?$|^([A-Za-z]\w*-[\w-]*\d[\w-]*)$`)
+	// fileName matches arguments that are much more likely to be files than module patterns.
+	fileName = regexp.MustCompile(`^[./~\\]|^[A-Za-z]:[\\/]|(?i)\.(mod|sum|work|txt|json|csv|tsv)$`)
+)
+
+// parseSubject interprets an argument as an existing file or project, an identifier, MODULE@VERSION
+// or a pattern, in that order.
+func parseSubject(arg string, stdin io.Reader) (*subject, error) {
+	name := arg
+	if fileName.MatchString(arg) {
+		name = strings.TrimSuffix(arg, "/...") // as in "govulncheck ./..."
+	}
+	if _, err := os.Stat(name); err == nil || name == "-" {
+		s, err := readSubject(name, stdin)
+		// A directory such as github.com/org may exist by coincidence.
+		if host, _, _ := strings.Cut(filepath.ToSlash(arg), "/"); !errors.Is(err, modlist.ErrNoProject) || fileName.MatchString(arg) || !strings.Contains(host, ".") {
+			return s, err
+		}
+	} else if fileName.MatchString(arg) && !strings.Contains(arg, "@") {
+		return nil, settings.Usagef("cannot read %s: %w; if it is a module path, add /... to it", arg, errors.Unwrap(err))
+	}
+	if m := identifier.FindStringSubmatch(strings.TrimSpace(arg)); m != nil {
+		return &subject{id: m[1] + m[2]}, nil
+	}
+	pattern, version, err := parseSelector(arg)
+	if version != nil {
+		return &subject{name: versionName(version), versions: []*ringmodv1.ModuleVersion{version}}, nil
+	}
+	return &subject{pattern: pattern}, err
+}
+
+func readSubject(name string, stdin io.Reader) (*subject, error) {
+	sources, err := modlist.ReadSources(name, stdin)
+	if err != nil {
+		return nil, err
+	}
+	s := &subject{name: name, partial: sources.Partial, notes: sources.Notes}
+	if name == "-" {
+		s.name = "standard input"
+	}
+	for _, m := range sources.Versions {
+		s.versions = append(s.versions, &ringmodv1.ModuleVersion{Path: m.Path, Version: m.Version})
+	}
+	return s, nil
+}

@@ -1,0 +1,82 @@
+package inventory
+
+import (
+	"context"
+	"strconv"
+
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
+	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/modules/modname"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// Uses prints the private modules that require a module, and the readers that downloaded it.
+func (c *Client) Uses(ctx context.Context, n modname.Name, allVersions bool) error {
+	if n.Below || n.Path == "" {
+		return settings.Usagef("specify one module; to find its path, use 'ringmod list'")
+	}
+	if n.Version != "" {
+		if err := n.Canonical(); err != nil {
+			return settings.Usagef("%w", err)
+		}
+	}
+	s, err := c.connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer s.close()
+	result := &ringmodv1.UsesResponse{}
+	if err := allPages(result, func(token string) (*ringmodv1.UsesResponse, error) {
+		return s.uses(ctx, &ringmodv1.UsesRequest{Module: n.Path, Version: n.Version, AllVersions: allVersions, PageSize: pageSize, PageToken: token})
+	}); err != nil {
+		return err
+	}
+	result.NextPageToken = ""
+	if err := c.output(result, func() [][]string { return useRows(n.Path, result) }, func() { c.showUses(result) }); err != nil {
+		return err
+	}
+	rows := len(result.GetRequirements()) + len(result.GetReaders())
+	if rows == 0 {
+		c.notef("No recorded use of %s. To check the module path, use 'ringmod list --search'.", modname.Name{Path: n.Path, Version: n.Version})
+	}
+	c.notef("Not included:")
+	c.notef("- Builds that use a warm module cache, a vendor directory or another proxy.")
+	c.notef("- Requirements of modules that the cluster does not store, such as most applications.")
+	if !allVersions {
+		c.notef("- Requirements of older versions of private modules; use --all-versions.")
+	}
+	if result.GetReadersHidden() {
+		c.notef("- Readers, which require a token with the admin grant, and modules that your token cannot read.")
+	} else {
+		c.notef("- Downloads more than %d days ago.", result.GetRetentionDays())
+	}
+	return c.checkCoverage(result.GetCoverage(), rows)
+}
+
+func useRows(path string, r *ringmodv1.UsesResponse) [][]string {
+	rows := [][]string{{"module", "version", "required_by", "required_by_version", "indirect", "reader", "last_day"}}
+	for _, q := range r.GetRequirements() {
+		rows = append(rows, []string{path, q.GetRequires().GetVersion(), q.GetBy().GetPath(), q.GetBy().GetVersion(), strconv.FormatBool(q.GetIndirect()), "", ""})
+	}
+	for _, v := range r.GetReaders() {
+		rows = append(rows, []string{path, v.GetVersion(), "", "", "", readerName(v.GetReader()), v.GetReader().GetLastDay()})
+	}
+	return rows
+}
+
+func (c *Client) showUses(r *ringmodv1.UsesResponse) {
+	requirements := &operate.Table{{"REQUIRED BY", "REQUIRES", "KIND"}}
+	for _, q := range r.GetRequirements() {
+		kind := "direct"
+		if q.GetIndirect() {
+			kind = "indirect"
+		}
+		requirements.Row(versionName(q.GetBy()), q.GetRequires().GetVersion(), kind)
+	}
+	c.printTable(requirements)
+	readers := &operate.Table{{"READER", "VERSION", "LAST DOWNLOAD"}}
+	for _, v := range r.GetReaders() {
+		readers.Row(readerName(v.GetReader()), v.GetVersion(), v.GetReader().GetLastDay())
+	}
+	c.printTable(readers)
+}

@@ -1,0 +1,184 @@
+package inventory
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
+	"github.com/ringmod/ringmod/internal/plain"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// Results of Vuln other than success.
+var (
+	ErrFindings = errors.New("affected versions found")
+	ErrNoMatch  = errors.New("nothing was checked")
+	ErrStale    = errors.New("the vulnerability database is too old")
+)
+
+const (
+	versionsPerRequest = 1000
+	maxSummary         = 100 // bytes in a table
+)
+
+// Vuln prints the findings for a file, pattern or identifier, or for all versions in use without
+// args. A positive maxAge limits the age of the database.
+func (c *Client) Vuln(ctx context.Context, args []string, stdin io.Reader, maxAge time.Duration) (err error) {
+	sub := &subject{}
+	if len(args) > 0 {
+		if sub, err = parseSubject(args[0], stdin); err != nil {
+			return err
+		}
+	}
+	for _, note := range sub.notes {
+		c.Warn("%s", operate.Words(note))
+	}
+	s, err := c.connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer s.close()
+	result, err := findings(ctx, s, sub)
+	if err != nil {
+		return err
+	}
+	found := len(result.GetFindings())
+	if found == 0 && sub.name == "" && !result.GetCoverage().GetPartial() {
+		if err := c.checkInUse(ctx, s, sub.pattern); err != nil {
+			return err
+		}
+	}
+	if err := c.output(result, func() [][]string { return findingRows(result) }, func() { c.showFindings(result, sub) }); err != nil {
+		return err
+	}
+	c.explainFindings(result, sub)
+	err = c.checkCoverage(result.GetCoverage(), found)
+	switch age := result.GetDatabase().GetAge(); {
+	case maxAge > 0 && age.AsDuration() > maxAge:
+		return fmt.Errorf("%w: it last changed %s ago, and --max-db-age is %s; check the nodes' --vulndb sources", ErrStale, operate.Age(age), operate.Age(durationpb.New(maxAge)))
+	case found > 0:
+		return ErrFindings
+	}
+	return err
+}
+
+// findings returns all findings, those with a fix and the most recently used first.
+func findings(ctx context.Context, s service, sub *subject) (*ringmodv1.VulnsResponse, error) {
+	result := &ringmodv1.VulnsResponse{Coverage: &ringmodv1.Coverage{Partial: sub.partial}}
+	batches := slices.Collect(slices.Chunk(sub.versions, versionsPerRequest))
+	var database *ringmodv1.VulnDBInfo
+	if sub.name == "" {
+		batches = append(batches, nil)
+	} else if len(batches) == 0 {
+		// A request without versions checks all versions in use, so only its database is relevant.
+		p, err := s.vulns(ctx, &ringmodv1.VulnsRequest{PageSize: 1})
+		if err != nil {
+			return nil, err
+		}
+		database = p.GetDatabase()
+	}
+	for _, batch := range batches {
+		if err := allPages(result, func(token string) (*ringmodv1.VulnsResponse, error) {
+			p, err := s.vulns(ctx, &ringmodv1.VulnsRequest{Pattern: sub.pattern, Id: sub.id, Versions: batch, PageSize: pageSize, PageToken: token})
+			if database == nil || p.GetDatabase().GetAge().AsDuration() > database.GetAge().AsDuration() {
+				database = p.GetDatabase()
+			}
+			return p, err
+		}); err != nil {
+			return nil, err
+		}
+	}
+	if database == nil {
+		return nil, errors.New("the response names no vulnerability database; check that the server is a ringmod gateway or node")
+	}
+	result.NextPageToken, result.Database, result.Total = "", database, uint32(len(result.GetFindings()))
+	unfixed := func(f *ringmodv1.VulnFinding) int {
+		if f.GetFixed() == "" {
+			return 1
+		}
+		return 0
+	}
+	slices.SortStableFunc(result.Findings, func(a, b *ringmodv1.VulnFinding) int {
+		return cmp.Or(unfixed(a)-unfixed(b), cmp.Compare(day(b.GetLastUsed()), day(a.GetLastUsed())), cmp.Compare(a.GetModule(), b.GetModule()))
+	})
+	return result, nil
+}
+
+// checkInUse keeps a query that covers no version from looking like a clean result.
+func (c *Client) checkInUse(ctx context.Context, s service, pattern string) error {
+	req := &ringmodv1.ListVersionsRequest{Pattern: pattern, InUse: true, PageSize: 1}
+	for {
+		p, err := s.versions(ctx, req)
+		if err != nil || len(p.GetVersions()) > 0 {
+			return err
+		}
+		if p.GetNextPageToken() == "" || p.GetNextPageToken() == req.GetPageToken() {
+			break
+		}
+		req.PageToken = p.GetNextPageToken()
+	}
+	if pattern != "" {
+		return fmt.Errorf("%w: %q is not a file, and matches no module in use; see 'ringmod list --in-use'", ErrNoMatch, pattern)
+	}
+	c.Warn("no version is in use, so nothing was checked; to check a project, run 'ringmod vuln go.mod'")
+	return nil
+}
+
+func findingRows(r *ringmodv1.VulnsResponse) [][]string {
+	rows := [][]string{{"module", "version", "id", "aliases", "fixed", "reviewed", "malware", "last_used", "readers", "required_by", "packages", "summary", "database_sources", "database_modified"}}
+	for _, f := range r.GetFindings() {
+		rows = append(rows, []string{
+			f.GetModule(), f.GetVersion(), f.GetId(), strings.Join(f.GetAliases(), " "), f.GetFixed(), strconv.FormatBool(f.GetReviewed()), strconv.FormatBool(f.GetMalware()),
+			instant(f.GetLastUsed()), strings.Join(names(f.GetReaders(), readerName), " "), strings.Join(names(f.GetRequiredBy(), versionName), " "),
+			strings.Join(f.GetPackages(), " "), f.GetSummary(), strings.Join(r.GetDatabase().GetSources(), " "), instant(r.GetDatabase().GetModified()),
+		})
+	}
+	return rows
+}
+
+func (c *Client) showFindings(r *ringmodv1.VulnsResponse, sub *subject) {
+	t := &operate.Table{{"MODULE", "VERSION", "ID", "FIXED IN", "LAST USED", "USERS", "PACKAGES", "SUMMARY"}}
+	for _, f := range r.GetFindings() {
+		summary := plain.Line(f.GetSummary(), maxSummary)
+		switch {
+		case f.GetMalware():
+			summary = "[malware] " + summary
+		case !f.GetReviewed():
+			summary = "[unreviewed] " + summary
+		}
+		var lastUsed, users, packages string
+		if sub.name == "" {
+			lastUsed, users = day(f.GetLastUsed()), plain.List(append(names(f.GetReaders(), readerName), names(f.GetRequiredBy(), versionName)...))
+		}
+		if sub.id != "" {
+			packages = plain.List(f.GetPackages())
+		}
+		t.Row(f.GetModule(), f.GetVersion(), f.GetId(), cmp.Or(f.GetFixed(), "no fix"), lastUsed, users, packages, summary)
+	}
+	c.printTable(t.Compact())
+}
+
+func (c *Client) explainFindings(r *ringmodv1.VulnsResponse, sub *subject) {
+	scope := "the versions in use"
+	if sub.name != "" {
+		scope = plain.Number(len(sub.versions), "version", "versions") + " from " + sub.name
+	}
+	if n := len(r.GetFindings()); n > 0 {
+		c.notef("%s in %s.", plain.Number(n, "finding", "findings"), scope)
+		c.notef("A finding means that a build requires an affected version, not that it calls the vulnerable code.")
+		c.notef("To check calls and the standard library, run govulncheck.")
+	} else {
+		c.notef("No findings in %s. To check the standard library, run govulncheck.", scope)
+	}
+	db := r.GetDatabase()
+	c.notef("Database: %s; last changed %s (%s ago).", strings.Join(db.GetSources(), ", "), day(db.GetModified()), operate.Age(db.GetAge()))
+}

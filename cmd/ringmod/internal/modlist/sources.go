@@ -1,0 +1,109 @@
+package modlist
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
+
+	"github.com/ringmod/ringmod/internal/config/textfile"
+	"github.com/ringmod/ringmod/internal/modules/resolve"
+)
+
+// Sources are the module versions whose code a project or a list can use.
+type Sources struct {
+	// Versions is sorted. Replaced versions appear as their replacements.
+	Versions []module.Version
+	// Partial reports that indirect dependencies may be missing. Notes has the cause.
+	Partial bool
+	Notes   []string
+}
+
+// ErrNoProject means that a directory has neither a go.work nor a go.mod.
+var ErrNoProject = errors.New("no go.mod or go.work in this directory")
+
+// ReadSources reads a project directory, any file that [List.Add] accepts, or stdin if name is "-".
+// It uses no network, and omits versions of which only go.mod is needed.
+func ReadSources(name string, stdin io.Reader) (*Sources, error) {
+	name, data, err := readInput(name, stdin)
+	if err != nil {
+		return nil, err
+	}
+	l := New()
+	if err := l.Add(name, data); err != nil {
+		return nil, err
+	}
+	if len(l.Queries) > 0 {
+		return nil, fmt.Errorf("%s: %s is not an exact version: list versions such as v1.2.3", name, l.Queries[0])
+	}
+	s := &Sources{Versions: withZip(l.required), Notes: l.Notes}
+	for _, b := range l.builds {
+		if !b.optional {
+			s.addBuild(name, b, withZip(l.optional))
+		}
+	}
+	module.Sort(s.Versions)
+	s.Versions = slices.Compact(s.Versions)
+	return s, nil
+}
+
+func readInput(name string, stdin io.Reader) (string, []byte, error) {
+	if name == "-" {
+		data, err := textfile.List.ReadAll("standard input", stdin)
+		return "standard input", data, err
+	}
+	if info, err := os.Stat(name); err != nil || !info.IsDir() {
+		data, err := textfile.List.ReadFile(name)
+		return name, data, err
+	}
+	for _, base := range []string{"go.work", "go.mod"} {
+		file := filepath.Join(name, base)
+		if data, err := textfile.List.ReadFile(file); !errors.Is(err, os.ErrNotExist) {
+			return file, data, err
+		}
+	}
+	return "", nil, fmt.Errorf("%s: %w", name, ErrNoProject)
+}
+
+func withZip(files map[module.Version]resolve.Files) []module.Version {
+	return slices.DeleteFunc(slices.Collect(maps.Keys(files)), func(m module.Version) bool { return files[m]&resolve.Zip == 0 })
+}
+
+// addBuild adds the highest required version of each module. A go.mod for Go 1.16 or earlier omits
+// most indirect dependencies, so those come from summed, the versions with a zip hash in go.sum.
+func (s *Sources) addBuild(name string, b *build, summed []module.Version) {
+	selected := map[string]string{}
+	raise := func(m module.Version) {
+		if !b.excluded[m] && !b.mains[m.Path] && semver.Compare(m.Version, selected[m.Path]) > 0 {
+			selected[m.Path] = m.Version
+		}
+	}
+	for _, root := range b.roots {
+		raise(root.of)
+	}
+	if b.whole && len(b.roots) > 0 {
+		listed := maps.Clone(selected)
+		for _, m := range summed {
+			if listed[m.Path] == "" || b.workspace {
+				raise(m)
+			}
+		}
+		if len(summed) == 0 {
+			s.Partial = true
+			s.Notes = append(s.Notes, name+" is for Go 1.16 or earlier and has no go.sum, so its indirect dependencies are unknown")
+		}
+	}
+	for _, path := range slices.Sorted(maps.Keys(selected)) {
+		if m := b.actual(module.Version{Path: path, Version: selected[path]}); m.Version != "" {
+			s.Versions = append(s.Versions, m)
+		} else {
+			s.Notes = append(s.Notes, fmt.Sprintf("%s is not checked, because the directory %s replaces it", path, m.Path))
+		}
+	}
+}

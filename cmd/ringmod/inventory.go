@@ -1,0 +1,133 @@
+package main
+
+import (
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/inventory"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
+	"github.com/ringmod/ringmod/internal/config/settings"
+)
+
+const inventoryConnection = `The command queries --gateway or --addr if one is set, otherwise the first ringmod gateway
+in GOPROXY, otherwise the node on this machine. For a gateway, it takes the token from
+--token-file, RINGMOD_TOKEN or your netrc file.`
+
+// bindInventory adds the connection and output flags of the inventory commands.
+func bindInventory(cmd *cobra.Command, c *inventory.Client) *cobra.Command {
+	bindClient(cmd, &c.Client)
+	bindGateway(cmd, &c.Flags, "`URL` of a gateway to query, instead of --addr or the gateway in GOPROXY")
+	flags := cmd.Flags()
+	flags.BoolVar(&c.CSV, "csv", false, "print output as CSV")
+	c.Timeout = time.Minute // the first query waits for the vulnerability database
+	flags.Lookup("timeout").DefValue = c.Timeout.String()
+
+	readEnvironment := cmd.PreRunE
+	cmd.PreRunE = func(cmd *cobra.Command, args []string) error {
+		json, csv := c.JSON, c.CSV
+		if err := readEnvironment(cmd, args); err != nil {
+			return err
+		}
+		if json != csv { // the command line overrides RINGMOD_JSON and RINGMOD_CSV
+			c.JSON, c.CSV = json, csv
+		}
+		if c.JSON && c.CSV {
+			return settings.Usagef("use either --json or --csv")
+		}
+		c.UseNode = c.Gateway == "" && (flags.Changed("addr") || c.PeerCert != "")
+		return nil
+	}
+	return cmd
+}
+
+func listCommand() *cobra.Command {
+	c := &inventory.Client{}
+	var o inventory.ListOptions
+	cmd := &cobra.Command{
+		Use:   "list [PATTERN]",
+		Short: "List cached, archived and published module versions",
+		Long: `List the module versions in the cluster, with their size, first and last use, and number
+of replicas. PATTERN is a comma-separated list of GOPRIVATE patterns, or MODULE@VERSION.
+
+` + inventoryConnection + `
+
+Exit status: 1 if the query fails or a partial result is empty, 0 otherwise.`,
+		Example: "  ringmod list\n" +
+			"  ringmod list 'golang.org/x/*' --in-use\n" +
+			"  ringmod list --search yaml --csv",
+		Args: arguments(0, 1, settings.Usagef("specify at most one argument, with commas between patterns: ringmod list [PATTERN]")),
+		RunE: func(cmd *cobra.Command, args []string) error { return c.List(cmd.Context(), args, o) },
+	}
+	cmd.Flags().Var(settings.Text(&o.Search), "search", "list only modules whose path contains this `text`, ignoring case")
+	cmd.Flags().BoolVar(&o.InUse, "in-use", false, "list only versions whose zip a client downloaded recently")
+	return bindInventory(cmd, c)
+}
+
+func vulnCommand() *cobra.Command {
+	c := &inventory.Client{}
+	var maxAge time.Duration
+	cmd := &cobra.Command{
+		Use:   "vuln [FILE|PATTERN|ID]",
+		Short: "List module versions with known vulnerabilities",
+		Long: `List the versions in use that have a known vulnerability, with the fixed version and
+their users. A version is in use if a client downloaded its zip recently.
+
+  FILE      check a project directory, go.mod, go.work, go.sum or list instead; - is stdin
+  PATTERN   check only modules that match these GOPRIVATE patterns, or one MODULE@VERSION
+  ID        check only one GO, CVE or GHSA identifier
+
+A finding means that a build requires an affected version. To check whether it calls the
+vulnerable code, run govulncheck.
+
+` + inventoryConnection + `
+
+Exit status: 3 if there are findings and 0 if there are none. It is 1 if the query fails,
+a partial result has no findings, PATTERN matches no module in use, or the database is
+older than --max-db-age.`,
+		Example: "  ringmod vuln\n" +
+			"  ringmod vuln CVE-2023-45288\n" +
+			"  ringmod vuln go.mod --max-db-age 336h\n" +
+			"  go version -m ./app | ringmod vuln -",
+		Args: arguments(0, 1, settings.Usagef("specify at most one argument: ringmod vuln [FILE|PATTERN|ID]")),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if maxAge < 0 {
+				return settings.Usagef("--max-db-age must not be negative, got %v", maxAge)
+			}
+			return c.Vuln(cmd.Context(), args, cmd.InOrStdin(), maxAge)
+		},
+	}
+	cmd.Flags().DurationVar(&maxAge, "max-db-age", 0, "fail if the vulnerability database last changed longer ago than this; 0 disables the check")
+	return bindInventory(cmd, c)
+}
+
+func usesCommand() *cobra.Command {
+	c := &inventory.Client{}
+	var allVersions bool
+	cmd := &cobra.Command{
+		Use:   "uses MODULE[@VERSION]",
+		Short: "Show who requires or downloaded a module",
+		Long: `List the private modules whose newest version requires a module, and the readers (token
+names) that downloaded it, with the day of their last download. Through a gateway,
+readers require a token with the admin grant.
+
+The result omits builds that use a warm module cache, a vendor directory or another
+proxy, and the requirements of modules that the cluster does not store.
+
+` + inventoryConnection + `
+
+Exit status: 1 if the query fails or a partial result is empty, 0 otherwise.`,
+		Example: "  ringmod uses golang.org/x/net\n" +
+			"  ringmod uses golang.org/x/net@v0.22.0 --all-versions",
+		Args: needModule,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			n, err := operate.OneModule(cmd.Use, args)
+			if err != nil {
+				return err
+			}
+			return c.Uses(cmd.Context(), n, allVersions)
+		},
+	}
+	cmd.Flags().BoolVar(&allVersions, "all-versions", false, "include the requirements of all versions of private modules, not only the newest")
+	return bindInventory(cmd, c)
+}
