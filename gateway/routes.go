@@ -30,9 +30,9 @@ func routeTable() []route {
 	return []route{
 		{path: hookPath, method: http.MethodPost, kind: kindHook, check: checkSignature},
 		{path: publish.Prefix, method: http.MethodPut, kind: kindPublish, check: checkPublish},
-		{path: apiPrefix, method: http.MethodPost, kind: kindIndex, check: checkEnumerate}, // the handler also accepts GET
-		{path: vulnDBPath, kind: kindIndex, check: checkOptional},
-		{path: vulnDBPath + "/", kind: kindIndex, check: checkOptional},
+		{path: apiPrefix, method: http.MethodPost, kind: kindAPI, check: checkEnumerate}, // the handler also accepts GET
+		{path: vulnDBPath, kind: kindVulnDB, check: checkOptional},
+		{path: vulnDBPath + "/", kind: kindVulnDB, check: checkOptional},
 		{path: "/PACKAGE?go-get=1", kind: kindPage, check: checkRead, enabled: hasVanityHosts, match: (*Gateway).isVanity, parse: (*Gateway).parseVanity, serve: (*Gateway).serveVanity},
 		{path: "/", kind: kindPage, check: checkPublic, serve: (*Gateway).servePage},
 		{path: "/robots.txt", kind: kindPage, check: checkPublic, serve: (*Gateway).serveRobots},

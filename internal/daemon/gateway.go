@@ -77,8 +77,8 @@ func (g *gatewayRole) build() error {
 	front, err := gateway.New(gateway.Config{
 		Index: g.index(), VanityHosts: g.VanityHosts, Ours: g.isOurs,
 		Cache: objects, Access: readers, Purges: g.Purges, Refreshes: g.refreshes, PublicURL: g.public, Sumdbs: sumdbs, Via: g.via,
-		Handlers: map[string]http.Handler{"/-/hooks/push": hooks, publish.Prefix: g.publishing(readers)},
-		Region:   g.Region, Node: g.ID, Private: g.Private, Readahead: g.Readahead && !g.Offline, Ready: g.ready, Version: Version(), Regions: g.regions, Health: g.pageHealth, Upstreams: g.upstream.Entries(),
+		Handlers: g.handlers(hooks, readers), Downloaded: g.downloaded,
+		Region: g.Region, Node: g.ID, Private: g.Private, Readahead: g.Readahead && !g.Offline, Ready: g.ready, Version: Version(), Regions: g.regions, Health: g.pageHealth, Upstreams: g.upstream.Entries(),
 		Memory: g.machine.Memory, Logger: g.accessLog, Metrics: g.Metrics,
 	})
 	if err != nil {
@@ -115,6 +115,7 @@ func (g *gatewayRole) drain(ctx context.Context) {
 		g.log.WarnContext(ctx, "closing unfinished streams", "err", err)
 		_ = g.server.Close()
 	}
+	g.flushUsage(ctx)
 }
 
 // ready returns the reason why clients should use another gateway, or nil.
