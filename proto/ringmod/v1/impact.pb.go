@@ -32,6 +32,7 @@ type VulnsRequest struct {
 	// A GO, CVE, GHSA or other identifier. Empty matches all records.
 	Id string `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
 	// The versions to check, whether or not they are in use. Empty checks the versions in use.
+	// The limit is 20,000.
 	Versions []*ModuleVersion `protobuf:"bytes,4,rep,name=versions,proto3" json:"versions,omitempty"`
 	// The maximum number of findings. 0 means 100, and the limit is 1,000.
 	PageSize uint32 `protobuf:"varint,5,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
@@ -125,7 +126,11 @@ type VulnsResponse struct {
 	// The database that was used.
 	Database *VulnDBInfo `protobuf:"bytes,4,opt,name=database,proto3" json:"database,omitempty"`
 	// The number of findings on all pages.
-	Total         uint32 `protobuf:"varint,5,opt,name=total,proto3" json:"total,omitempty"`
+	Total uint32 `protobuf:"varint,5,opt,name=total,proto3" json:"total,omitempty"`
+	// Whether every record with the requested identifier is withdrawn, and so affects nothing.
+	Withdrawn bool `protobuf:"varint,6,opt,name=withdrawn,proto3" json:"withdrawn,omitempty"`
+	// The number of requested versions that were not checked because the viewer cannot read them.
+	Unchecked     uint32 `protobuf:"varint,7,opt,name=unchecked,proto3" json:"unchecked,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -191,6 +196,20 @@ func (x *VulnsResponse) GetDatabase() *VulnDBInfo {
 func (x *VulnsResponse) GetTotal() uint32 {
 	if x != nil {
 		return x.Total
+	}
+	return 0
+}
+
+func (x *VulnsResponse) GetWithdrawn() bool {
+	if x != nil {
+		return x.Withdrawn
+	}
+	return false
+}
+
+func (x *VulnsResponse) GetUnchecked() uint32 {
+	if x != nil {
+		return x.Unchecked
 	}
 	return 0
 }
@@ -431,7 +450,7 @@ func (x *UsesRequest) GetPageToken() string {
 	return ""
 }
 
-// UsesResponse is a page of the users of a module.
+// UsesResponse is a page of the users of a module. All requirements precede the first reader.
 type UsesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The private modules that require it.
@@ -530,7 +549,12 @@ type Requirement struct {
 	// The required module version.
 	Requires *ModuleVersion `protobuf:"bytes,2,opt,name=requires,proto3" json:"requires,omitempty"`
 	// Whether the directive is marked as indirect.
-	Indirect      bool `protobuf:"varint,3,opt,name=indirect,proto3" json:"indirect,omitempty"`
+	Indirect bool `protobuf:"varint,3,opt,name=indirect,proto3" json:"indirect,omitempty"`
+	// The module or directory that a replace directive substitutes for requires. Replace directives
+	// apply only when by is built as the main module.
+	ReplacedBy *ModuleVersion `protobuf:"bytes,4,opt,name=replaced_by,json=replacedBy,proto3" json:"replaced_by,omitempty"`
+	// The module that requires replaces, if it is the target of a replace directive.
+	Replaces      *ModuleVersion `protobuf:"bytes,5,opt,name=replaces,proto3" json:"replaces,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -584,6 +608,20 @@ func (x *Requirement) GetIndirect() bool {
 		return x.Indirect
 	}
 	return false
+}
+
+func (x *Requirement) GetReplacedBy() *ModuleVersion {
+	if x != nil {
+		return x.ReplacedBy
+	}
+	return nil
+}
+
+func (x *Requirement) GetReplaces() *ModuleVersion {
+	if x != nil {
+		return x.Replaces
+	}
+	return nil
 }
 
 // VersionReader is a client that downloaded a version.
@@ -643,7 +681,17 @@ func (x *VersionReader) GetReader() *Reader {
 
 // ScanRequirementsRequest asks one node for requirements.
 type ScanRequirementsRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The client on whose behalf the node calls.
+	Viewer *Viewer `protobuf:"bytes,1,opt,name=viewer,proto3" json:"viewer,omitempty"`
+	// The required modules. An empty version matches all versions.
+	Modules []*ModuleVersion `protobuf:"bytes,2,rep,name=modules,proto3" json:"modules,omitempty"`
+	// Whether to scan all versions of private modules, not only the node's newest.
+	AllVersions bool `protobuf:"varint,3,opt,name=all_versions,json=allVersions,proto3" json:"all_versions,omitempty"`
+	// With all_versions, the version at which to start.
+	From *ModuleVersion `protobuf:"bytes,4,opt,name=from,proto3" json:"from,omitempty"`
+	// With all_versions, the number of matching versions after which to stop. 0 means no limit.
+	Limit         uint32 `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -678,9 +726,48 @@ func (*ScanRequirementsRequest) Descriptor() ([]byte, []int) {
 	return file_ringmod_v1_impact_proto_rawDescGZIP(), []int{7}
 }
 
-// ScanRequirementsResponse is one node's requirements.
+func (x *ScanRequirementsRequest) GetViewer() *Viewer {
+	if x != nil {
+		return x.Viewer
+	}
+	return nil
+}
+
+func (x *ScanRequirementsRequest) GetModules() []*ModuleVersion {
+	if x != nil {
+		return x.Modules
+	}
+	return nil
+}
+
+func (x *ScanRequirementsRequest) GetAllVersions() bool {
+	if x != nil {
+		return x.AllVersions
+	}
+	return false
+}
+
+func (x *ScanRequirementsRequest) GetFrom() *ModuleVersion {
+	if x != nil {
+		return x.From
+	}
+	return nil
+}
+
+func (x *ScanRequirementsRequest) GetLimit() uint32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+// ScanRequirementsResponse is a batch of one node's requirements.
 type ScanRequirementsResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The matching requirements.
+	Requirements []*Requirement `protobuf:"bytes,1,rep,name=requirements,proto3" json:"requirements,omitempty"`
+	// The node's newest version of each private module, matching or not. Empty with all_versions.
+	Newest        []*ModuleVersion `protobuf:"bytes,2,rep,name=newest,proto3" json:"newest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -715,6 +802,194 @@ func (*ScanRequirementsResponse) Descriptor() ([]byte, []int) {
 	return file_ringmod_v1_impact_proto_rawDescGZIP(), []int{8}
 }
 
+func (x *ScanRequirementsResponse) GetRequirements() []*Requirement {
+	if x != nil {
+		return x.Requirements
+	}
+	return nil
+}
+
+func (x *ScanRequirementsResponse) GetNewest() []*ModuleVersion {
+	if x != nil {
+		return x.Newest
+	}
+	return nil
+}
+
+// SyncFindingsRequest carries a history of findings.
+type SyncFindingsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The findings to merge.
+	History *FindingHistory `protobuf:"bytes,1,opt,name=history,proto3" json:"history,omitempty"`
+	// Whether to return the node's history.
+	Pull          bool `protobuf:"varint,2,opt,name=pull,proto3" json:"pull,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SyncFindingsRequest) Reset() {
+	*x = SyncFindingsRequest{}
+	mi := &file_ringmod_v1_impact_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SyncFindingsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SyncFindingsRequest) ProtoMessage() {}
+
+func (x *SyncFindingsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_impact_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SyncFindingsRequest.ProtoReflect.Descriptor instead.
+func (*SyncFindingsRequest) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_impact_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *SyncFindingsRequest) GetHistory() *FindingHistory {
+	if x != nil {
+		return x.History
+	}
+	return nil
+}
+
+func (x *SyncFindingsRequest) GetPull() bool {
+	if x != nil {
+		return x.Pull
+	}
+	return false
+}
+
+// SyncFindingsResponse is a node's monitoring state.
+type SyncFindingsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The node's history, if requested.
+	History *FindingHistory `protobuf:"bytes,1,opt,name=history,proto3" json:"history,omitempty"`
+	// Whether the node has a vulnerability database, which it needs to check for findings.
+	HasDatabase   bool `protobuf:"varint,2,opt,name=has_database,json=hasDatabase,proto3" json:"has_database,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SyncFindingsResponse) Reset() {
+	*x = SyncFindingsResponse{}
+	mi := &file_ringmod_v1_impact_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SyncFindingsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SyncFindingsResponse) ProtoMessage() {}
+
+func (x *SyncFindingsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_impact_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SyncFindingsResponse.ProtoReflect.Descriptor instead.
+func (*SyncFindingsResponse) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_impact_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *SyncFindingsResponse) GetHistory() *FindingHistory {
+	if x != nil {
+		return x.History
+	}
+	return nil
+}
+
+func (x *SyncFindingsResponse) GetHasDatabase() bool {
+	if x != nil {
+		return x.HasDatabase
+	}
+	return false
+}
+
+// FindingHistory lists the findings that a cluster has reported. Its fields are parallel lists.
+type FindingHistory struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The hash of each finding's record identifier, module path and version.
+	Keys []uint64 `protobuf:"fixed64,1,rep,packed,name=keys,proto3" json:"keys,omitempty"`
+	// When it was first found, in Unix seconds.
+	First []uint32 `protobuf:"fixed32,2,rep,packed,name=first,proto3" json:"first,omitempty"`
+	// When it was last found, in Unix seconds, to within a day.
+	Last          []uint32 `protobuf:"fixed32,3,rep,packed,name=last,proto3" json:"last,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FindingHistory) Reset() {
+	*x = FindingHistory{}
+	mi := &file_ringmod_v1_impact_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FindingHistory) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FindingHistory) ProtoMessage() {}
+
+func (x *FindingHistory) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_impact_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FindingHistory.ProtoReflect.Descriptor instead.
+func (*FindingHistory) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_impact_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *FindingHistory) GetKeys() []uint64 {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+func (x *FindingHistory) GetFirst() []uint32 {
+	if x != nil {
+		return x.First
+	}
+	return nil
+}
+
+func (x *FindingHistory) GetLast() []uint32 {
+	if x != nil {
+		return x.Last
+	}
+	return nil
+}
+
 var File_ringmod_v1_impact_proto protoreflect.FileDescriptor
 
 const file_ringmod_v1_impact_proto_rawDesc = "" +
@@ -728,13 +1003,15 @@ const file_ringmod_v1_impact_proto_rawDesc = "" +
 	"\bversions\x18\x04 \x03(\v2\x19.ringmod.v1.ModuleVersionR\bversions\x12\x1b\n" +
 	"\tpage_size\x18\x05 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
-	"page_token\x18\x06 \x01(\tR\tpageToken\"\xe8\x01\n" +
+	"page_token\x18\x06 \x01(\tR\tpageToken\"\xa4\x02\n" +
 	"\rVulnsResponse\x123\n" +
 	"\bfindings\x18\x01 \x03(\v2\x17.ringmod.v1.VulnFindingR\bfindings\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x120\n" +
 	"\bcoverage\x18\x03 \x01(\v2\x14.ringmod.v1.CoverageR\bcoverage\x122\n" +
 	"\bdatabase\x18\x04 \x01(\v2\x16.ringmod.v1.VulnDBInfoR\bdatabase\x12\x14\n" +
-	"\x05total\x18\x05 \x01(\rR\x05total\"\x8e\x03\n" +
+	"\x05total\x18\x05 \x01(\rR\x05total\x12\x1c\n" +
+	"\twithdrawn\x18\x06 \x01(\bR\twithdrawn\x12\x1c\n" +
+	"\tunchecked\x18\a \x01(\rR\tunchecked\"\x8e\x03\n" +
 	"\vVulnFinding\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaliases\x18\x02 \x03(\tR\aaliases\x12\x18\n" +
@@ -764,20 +1041,41 @@ const file_ringmod_v1_impact_proto_rawDesc = "" +
 	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\x120\n" +
 	"\bcoverage\x18\x04 \x01(\v2\x14.ringmod.v1.CoverageR\bcoverage\x12%\n" +
 	"\x0ereaders_hidden\x18\x05 \x01(\bR\rreadersHidden\x12%\n" +
-	"\x0eretention_days\x18\x06 \x01(\rR\rretentionDays\"\x8b\x01\n" +
+	"\x0eretention_days\x18\x06 \x01(\rR\rretentionDays\"\xfe\x01\n" +
 	"\vRequirement\x12)\n" +
 	"\x02by\x18\x01 \x01(\v2\x19.ringmod.v1.ModuleVersionR\x02by\x125\n" +
 	"\brequires\x18\x02 \x01(\v2\x19.ringmod.v1.ModuleVersionR\brequires\x12\x1a\n" +
-	"\bindirect\x18\x03 \x01(\bR\bindirect\"U\n" +
+	"\bindirect\x18\x03 \x01(\bR\bindirect\x12:\n" +
+	"\vreplaced_by\x18\x04 \x01(\v2\x19.ringmod.v1.ModuleVersionR\n" +
+	"replacedBy\x125\n" +
+	"\breplaces\x18\x05 \x01(\v2\x19.ringmod.v1.ModuleVersionR\breplaces\"U\n" +
 	"\rVersionReader\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12*\n" +
-	"\x06reader\x18\x02 \x01(\v2\x12.ringmod.v1.ReaderR\x06reader\"\x19\n" +
-	"\x17ScanRequirementsRequest\"\x1a\n" +
-	"\x18ScanRequirementsResponse2\xe7\x01\n" +
+	"\x06reader\x18\x02 \x01(\v2\x12.ringmod.v1.ReaderR\x06reader\"\xe2\x01\n" +
+	"\x17ScanRequirementsRequest\x12*\n" +
+	"\x06viewer\x18\x01 \x01(\v2\x12.ringmod.v1.ViewerR\x06viewer\x123\n" +
+	"\amodules\x18\x02 \x03(\v2\x19.ringmod.v1.ModuleVersionR\amodules\x12!\n" +
+	"\fall_versions\x18\x03 \x01(\bR\vallVersions\x12-\n" +
+	"\x04from\x18\x04 \x01(\v2\x19.ringmod.v1.ModuleVersionR\x04from\x12\x14\n" +
+	"\x05limit\x18\x05 \x01(\rR\x05limit\"\x8a\x01\n" +
+	"\x18ScanRequirementsResponse\x12;\n" +
+	"\frequirements\x18\x01 \x03(\v2\x17.ringmod.v1.RequirementR\frequirements\x121\n" +
+	"\x06newest\x18\x02 \x03(\v2\x19.ringmod.v1.ModuleVersionR\x06newest\"_\n" +
+	"\x13SyncFindingsRequest\x124\n" +
+	"\ahistory\x18\x01 \x01(\v2\x1a.ringmod.v1.FindingHistoryR\ahistory\x12\x12\n" +
+	"\x04pull\x18\x02 \x01(\bR\x04pull\"o\n" +
+	"\x14SyncFindingsResponse\x124\n" +
+	"\ahistory\x18\x01 \x01(\v2\x1a.ringmod.v1.FindingHistoryR\ahistory\x12!\n" +
+	"\fhas_database\x18\x02 \x01(\bR\vhasDatabase\"N\n" +
+	"\x0eFindingHistory\x12\x12\n" +
+	"\x04keys\x18\x01 \x03(\x06R\x04keys\x12\x14\n" +
+	"\x05first\x18\x02 \x03(\aR\x05first\x12\x12\n" +
+	"\x04last\x18\x03 \x03(\aR\x04last2\xbc\x02\n" +
 	"\rImpactService\x12<\n" +
 	"\x05Vulns\x12\x18.ringmod.v1.VulnsRequest\x1a\x19.ringmod.v1.VulnsResponse\x129\n" +
-	"\x04Uses\x12\x17.ringmod.v1.UsesRequest\x1a\x18.ringmod.v1.UsesResponse\x12]\n" +
-	"\x10ScanRequirements\x12#.ringmod.v1.ScanRequirementsRequest\x1a$.ringmod.v1.ScanRequirementsResponseB7Z5github.com/ringmod/ringmod/proto/ringmod/v1;ringmodv1b\x06proto3"
+	"\x04Uses\x12\x17.ringmod.v1.UsesRequest\x1a\x18.ringmod.v1.UsesResponse\x12_\n" +
+	"\x10ScanRequirements\x12#.ringmod.v1.ScanRequirementsRequest\x1a$.ringmod.v1.ScanRequirementsResponse0\x01\x12Q\n" +
+	"\fSyncFindings\x12\x1f.ringmod.v1.SyncFindingsRequest\x1a .ringmod.v1.SyncFindingsResponseB7Z5github.com/ringmod/ringmod/proto/ringmod/v1;ringmodv1b\x06proto3"
 
 var (
 	file_ringmod_v1_impact_proto_rawDescOnce sync.Once
@@ -791,7 +1089,7 @@ func file_ringmod_v1_impact_proto_rawDescGZIP() []byte {
 	return file_ringmod_v1_impact_proto_rawDescData
 }
 
-var file_ringmod_v1_impact_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_ringmod_v1_impact_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_ringmod_v1_impact_proto_goTypes = []any{
 	(*VulnsRequest)(nil),             // 0: ringmod.v1.VulnsRequest
 	(*VulnsResponse)(nil),            // 1: ringmod.v1.VulnsResponse
@@ -802,40 +1100,54 @@ var file_ringmod_v1_impact_proto_goTypes = []any{
 	(*VersionReader)(nil),            // 6: ringmod.v1.VersionReader
 	(*ScanRequirementsRequest)(nil),  // 7: ringmod.v1.ScanRequirementsRequest
 	(*ScanRequirementsResponse)(nil), // 8: ringmod.v1.ScanRequirementsResponse
-	(*Viewer)(nil),                   // 9: ringmod.v1.Viewer
-	(*ModuleVersion)(nil),            // 10: ringmod.v1.ModuleVersion
-	(*Coverage)(nil),                 // 11: ringmod.v1.Coverage
-	(*VulnDBInfo)(nil),               // 12: ringmod.v1.VulnDBInfo
-	(*timestamppb.Timestamp)(nil),    // 13: google.protobuf.Timestamp
-	(*Reader)(nil),                   // 14: ringmod.v1.Reader
+	(*SyncFindingsRequest)(nil),      // 9: ringmod.v1.SyncFindingsRequest
+	(*SyncFindingsResponse)(nil),     // 10: ringmod.v1.SyncFindingsResponse
+	(*FindingHistory)(nil),           // 11: ringmod.v1.FindingHistory
+	(*Viewer)(nil),                   // 12: ringmod.v1.Viewer
+	(*ModuleVersion)(nil),            // 13: ringmod.v1.ModuleVersion
+	(*Coverage)(nil),                 // 14: ringmod.v1.Coverage
+	(*VulnDBInfo)(nil),               // 15: ringmod.v1.VulnDBInfo
+	(*timestamppb.Timestamp)(nil),    // 16: google.protobuf.Timestamp
+	(*Reader)(nil),                   // 17: ringmod.v1.Reader
 }
 var file_ringmod_v1_impact_proto_depIdxs = []int32{
-	9,  // 0: ringmod.v1.VulnsRequest.viewer:type_name -> ringmod.v1.Viewer
-	10, // 1: ringmod.v1.VulnsRequest.versions:type_name -> ringmod.v1.ModuleVersion
+	12, // 0: ringmod.v1.VulnsRequest.viewer:type_name -> ringmod.v1.Viewer
+	13, // 1: ringmod.v1.VulnsRequest.versions:type_name -> ringmod.v1.ModuleVersion
 	2,  // 2: ringmod.v1.VulnsResponse.findings:type_name -> ringmod.v1.VulnFinding
-	11, // 3: ringmod.v1.VulnsResponse.coverage:type_name -> ringmod.v1.Coverage
-	12, // 4: ringmod.v1.VulnsResponse.database:type_name -> ringmod.v1.VulnDBInfo
-	13, // 5: ringmod.v1.VulnFinding.last_used:type_name -> google.protobuf.Timestamp
-	14, // 6: ringmod.v1.VulnFinding.readers:type_name -> ringmod.v1.Reader
-	10, // 7: ringmod.v1.VulnFinding.required_by:type_name -> ringmod.v1.ModuleVersion
-	9,  // 8: ringmod.v1.UsesRequest.viewer:type_name -> ringmod.v1.Viewer
+	14, // 3: ringmod.v1.VulnsResponse.coverage:type_name -> ringmod.v1.Coverage
+	15, // 4: ringmod.v1.VulnsResponse.database:type_name -> ringmod.v1.VulnDBInfo
+	16, // 5: ringmod.v1.VulnFinding.last_used:type_name -> google.protobuf.Timestamp
+	17, // 6: ringmod.v1.VulnFinding.readers:type_name -> ringmod.v1.Reader
+	13, // 7: ringmod.v1.VulnFinding.required_by:type_name -> ringmod.v1.ModuleVersion
+	12, // 8: ringmod.v1.UsesRequest.viewer:type_name -> ringmod.v1.Viewer
 	5,  // 9: ringmod.v1.UsesResponse.requirements:type_name -> ringmod.v1.Requirement
 	6,  // 10: ringmod.v1.UsesResponse.readers:type_name -> ringmod.v1.VersionReader
-	11, // 11: ringmod.v1.UsesResponse.coverage:type_name -> ringmod.v1.Coverage
-	10, // 12: ringmod.v1.Requirement.by:type_name -> ringmod.v1.ModuleVersion
-	10, // 13: ringmod.v1.Requirement.requires:type_name -> ringmod.v1.ModuleVersion
-	14, // 14: ringmod.v1.VersionReader.reader:type_name -> ringmod.v1.Reader
-	0,  // 15: ringmod.v1.ImpactService.Vulns:input_type -> ringmod.v1.VulnsRequest
-	3,  // 16: ringmod.v1.ImpactService.Uses:input_type -> ringmod.v1.UsesRequest
-	7,  // 17: ringmod.v1.ImpactService.ScanRequirements:input_type -> ringmod.v1.ScanRequirementsRequest
-	1,  // 18: ringmod.v1.ImpactService.Vulns:output_type -> ringmod.v1.VulnsResponse
-	4,  // 19: ringmod.v1.ImpactService.Uses:output_type -> ringmod.v1.UsesResponse
-	8,  // 20: ringmod.v1.ImpactService.ScanRequirements:output_type -> ringmod.v1.ScanRequirementsResponse
-	18, // [18:21] is the sub-list for method output_type
-	15, // [15:18] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	14, // 11: ringmod.v1.UsesResponse.coverage:type_name -> ringmod.v1.Coverage
+	13, // 12: ringmod.v1.Requirement.by:type_name -> ringmod.v1.ModuleVersion
+	13, // 13: ringmod.v1.Requirement.requires:type_name -> ringmod.v1.ModuleVersion
+	13, // 14: ringmod.v1.Requirement.replaced_by:type_name -> ringmod.v1.ModuleVersion
+	13, // 15: ringmod.v1.Requirement.replaces:type_name -> ringmod.v1.ModuleVersion
+	17, // 16: ringmod.v1.VersionReader.reader:type_name -> ringmod.v1.Reader
+	12, // 17: ringmod.v1.ScanRequirementsRequest.viewer:type_name -> ringmod.v1.Viewer
+	13, // 18: ringmod.v1.ScanRequirementsRequest.modules:type_name -> ringmod.v1.ModuleVersion
+	13, // 19: ringmod.v1.ScanRequirementsRequest.from:type_name -> ringmod.v1.ModuleVersion
+	5,  // 20: ringmod.v1.ScanRequirementsResponse.requirements:type_name -> ringmod.v1.Requirement
+	13, // 21: ringmod.v1.ScanRequirementsResponse.newest:type_name -> ringmod.v1.ModuleVersion
+	11, // 22: ringmod.v1.SyncFindingsRequest.history:type_name -> ringmod.v1.FindingHistory
+	11, // 23: ringmod.v1.SyncFindingsResponse.history:type_name -> ringmod.v1.FindingHistory
+	0,  // 24: ringmod.v1.ImpactService.Vulns:input_type -> ringmod.v1.VulnsRequest
+	3,  // 25: ringmod.v1.ImpactService.Uses:input_type -> ringmod.v1.UsesRequest
+	7,  // 26: ringmod.v1.ImpactService.ScanRequirements:input_type -> ringmod.v1.ScanRequirementsRequest
+	9,  // 27: ringmod.v1.ImpactService.SyncFindings:input_type -> ringmod.v1.SyncFindingsRequest
+	1,  // 28: ringmod.v1.ImpactService.Vulns:output_type -> ringmod.v1.VulnsResponse
+	4,  // 29: ringmod.v1.ImpactService.Uses:output_type -> ringmod.v1.UsesResponse
+	8,  // 30: ringmod.v1.ImpactService.ScanRequirements:output_type -> ringmod.v1.ScanRequirementsResponse
+	10, // 31: ringmod.v1.ImpactService.SyncFindings:output_type -> ringmod.v1.SyncFindingsResponse
+	28, // [28:32] is the sub-list for method output_type
+	24, // [24:28] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_impact_proto_init() }
@@ -852,7 +1164,7 @@ func file_ringmod_v1_impact_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ringmod_v1_impact_proto_rawDesc), len(file_ringmod_v1_impact_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

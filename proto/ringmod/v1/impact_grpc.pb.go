@@ -22,6 +22,7 @@ const (
 	ImpactService_Vulns_FullMethodName            = "/ringmod.v1.ImpactService/Vulns"
 	ImpactService_Uses_FullMethodName             = "/ringmod.v1.ImpactService/Uses"
 	ImpactService_ScanRequirements_FullMethodName = "/ringmod.v1.ImpactService/ScanRequirements"
+	ImpactService_SyncFindings_FullMethodName     = "/ringmod.v1.ImpactService/SyncFindings"
 )
 
 // ImpactServiceClient is the client API for ImpactService service.
@@ -37,7 +38,9 @@ type ImpactServiceClient interface {
 	Uses(ctx context.Context, in *UsesRequest, opts ...grpc.CallOption) (*UsesResponse, error)
 	// ScanRequirements returns the called node's private modules that require the given modules.
 	// Only nodes may call it.
-	ScanRequirements(ctx context.Context, in *ScanRequirementsRequest, opts ...grpc.CallOption) (*ScanRequirementsResponse, error)
+	ScanRequirements(ctx context.Context, in *ScanRequirementsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ScanRequirementsResponse], error)
+	// SyncFindings merges the caller's history of findings into the called node's. Only nodes may call it.
+	SyncFindings(ctx context.Context, in *SyncFindingsRequest, opts ...grpc.CallOption) (*SyncFindingsResponse, error)
 }
 
 type impactServiceClient struct {
@@ -68,10 +71,29 @@ func (c *impactServiceClient) Uses(ctx context.Context, in *UsesRequest, opts ..
 	return out, nil
 }
 
-func (c *impactServiceClient) ScanRequirements(ctx context.Context, in *ScanRequirementsRequest, opts ...grpc.CallOption) (*ScanRequirementsResponse, error) {
+func (c *impactServiceClient) ScanRequirements(ctx context.Context, in *ScanRequirementsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ScanRequirementsResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(ScanRequirementsResponse)
-	err := c.cc.Invoke(ctx, ImpactService_ScanRequirements_FullMethodName, in, out, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &ImpactService_ServiceDesc.Streams[0], ImpactService_ScanRequirements_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[ScanRequirementsRequest, ScanRequirementsResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type ImpactService_ScanRequirementsClient = grpc.ServerStreamingClient[ScanRequirementsResponse]
+
+func (c *impactServiceClient) SyncFindings(ctx context.Context, in *SyncFindingsRequest, opts ...grpc.CallOption) (*SyncFindingsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SyncFindingsResponse)
+	err := c.cc.Invoke(ctx, ImpactService_SyncFindings_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -91,7 +113,9 @@ type ImpactServiceServer interface {
 	Uses(context.Context, *UsesRequest) (*UsesResponse, error)
 	// ScanRequirements returns the called node's private modules that require the given modules.
 	// Only nodes may call it.
-	ScanRequirements(context.Context, *ScanRequirementsRequest) (*ScanRequirementsResponse, error)
+	ScanRequirements(*ScanRequirementsRequest, grpc.ServerStreamingServer[ScanRequirementsResponse]) error
+	// SyncFindings merges the caller's history of findings into the called node's. Only nodes may call it.
+	SyncFindings(context.Context, *SyncFindingsRequest) (*SyncFindingsResponse, error)
 	mustEmbedUnimplementedImpactServiceServer()
 }
 
@@ -108,8 +132,11 @@ func (UnimplementedImpactServiceServer) Vulns(context.Context, *VulnsRequest) (*
 func (UnimplementedImpactServiceServer) Uses(context.Context, *UsesRequest) (*UsesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Uses not implemented")
 }
-func (UnimplementedImpactServiceServer) ScanRequirements(context.Context, *ScanRequirementsRequest) (*ScanRequirementsResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method ScanRequirements not implemented")
+func (UnimplementedImpactServiceServer) ScanRequirements(*ScanRequirementsRequest, grpc.ServerStreamingServer[ScanRequirementsResponse]) error {
+	return status.Error(codes.Unimplemented, "method ScanRequirements not implemented")
+}
+func (UnimplementedImpactServiceServer) SyncFindings(context.Context, *SyncFindingsRequest) (*SyncFindingsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SyncFindings not implemented")
 }
 func (UnimplementedImpactServiceServer) mustEmbedUnimplementedImpactServiceServer() {}
 func (UnimplementedImpactServiceServer) testEmbeddedByValue()                       {}
@@ -168,20 +195,31 @@ func _ImpactService_Uses_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
-func _ImpactService_ScanRequirements_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(ScanRequirementsRequest)
+func _ImpactService_ScanRequirements_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(ScanRequirementsRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(ImpactServiceServer).ScanRequirements(m, &grpc.GenericServerStream[ScanRequirementsRequest, ScanRequirementsResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type ImpactService_ScanRequirementsServer = grpc.ServerStreamingServer[ScanRequirementsResponse]
+
+func _ImpactService_SyncFindings_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SyncFindingsRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(ImpactServiceServer).ScanRequirements(ctx, in)
+		return srv.(ImpactServiceServer).SyncFindings(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: ImpactService_ScanRequirements_FullMethodName,
+		FullMethod: ImpactService_SyncFindings_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(ImpactServiceServer).ScanRequirements(ctx, req.(*ScanRequirementsRequest))
+		return srv.(ImpactServiceServer).SyncFindings(ctx, req.(*SyncFindingsRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -202,10 +240,16 @@ var ImpactService_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _ImpactService_Uses_Handler,
 		},
 		{
-			MethodName: "ScanRequirements",
-			Handler:    _ImpactService_ScanRequirements_Handler,
+			MethodName: "SyncFindings",
+			Handler:    _ImpactService_SyncFindings_Handler,
 		},
 	},
-	Streams:  []grpc.StreamDesc{},
+	Streams: []grpc.StreamDesc{
+		{
+			StreamName:    "ScanRequirements",
+			Handler:       _ImpactService_ScanRequirements_Handler,
+			ServerStreams: true,
+		},
+	},
 	Metadata: "ringmod/v1/impact.proto",
 }

@@ -1,0 +1,165 @@
+package impact
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"slices"
+	"strings"
+
+	"golang.org/x/mod/module"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/ringmod/ringmod/internal/viewer"
+	"github.com/ringmod/ringmod/node/store"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+const batchSize = 500 // entries per message
+
+// ScanRequirements implements [ringmodv1.ImpactServiceServer].
+func (s *Service) ScanRequirements(req *ringmodv1.ScanRequirementsRequest, stream grpc.ServerStreamingServer[ringmodv1.ScanRequirementsResponse]) error {
+	all, err := s.scan(stream.Context(), req)
+	if err != nil {
+		return status.Error(codes.Unavailable, err.Error())
+	}
+	for batch := range slices.Chunk(all.GetRequirements(), batchSize) {
+		if err := stream.Send(&ringmodv1.ScanRequirementsResponse{Requirements: batch}); err != nil {
+			return err
+		}
+	}
+	for batch := range slices.Chunk(all.GetNewest(), batchSize) {
+		if err := stream.Send(&ringmodv1.ScanRequirementsResponse{Newest: batch}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// scan returns the requirements in this node's go.mod files. It includes requirements of purged
+// versions, because their dependents are the modules that a purge breaks.
+func (s *Service) scan(ctx context.Context, req *ringmodv1.ScanRequirementsRequest) (*ringmodv1.ScanRequirementsResponse, error) {
+	v := viewer.FromProto(req.GetViewer())
+	wanted := make(map[module.Version]bool)
+	for _, m := range req.GetModules() {
+		if v.CanRead(m.GetPath()) {
+			wanted[fromProto(m)] = true
+		}
+	}
+	resp := &ringmodv1.ScanRequirementsResponse{}
+	from, remaining := fromProto(req.GetFrom()), int(req.GetLimit())
+	matches := make(map[*directive]bool) // go.mod files share most directives
+	err := s.eachPrivate(ctx, v, func(path string, files []modFile) (bool, error) {
+		if req.GetAllVersions() {
+			if comparePaths(path, from.Path) < 0 {
+				return true, nil
+			}
+			files = slices.DeleteFunc(files, func(f modFile) bool { return path == from.Path && compareVersions(f.version, from.Version) < 0 })
+			slices.SortFunc(files, func(a, b modFile) int { return compareVersions(a.version, b.version) })
+		} else {
+			files = []modFile{newestOf(files)}
+			resp.Newest = append(resp.Newest, &ringmodv1.ModuleVersion{Path: path, Version: files[0].version})
+		}
+		for _, f := range files {
+			directives, err := s.files.directives(ctx, f)
+			if errors.Is(err, fs.ErrNotExist) { // evicted during the scan
+				continue
+			} else if err != nil {
+				return false, err
+			}
+			before := len(resp.GetRequirements())
+			for _, d := range directives {
+				match, ok := matches[d]
+				if !ok {
+					match = wanted[d.requires] || wanted[module.Version{Path: d.requires.Path}]
+					if len(matches) < 1<<16 {
+						matches[d] = match
+					}
+				}
+				if match {
+					resp.Requirements = append(resp.Requirements, d.proto(module.Version{Path: path, Version: f.version}, v))
+				}
+			}
+			if req.GetAllVersions() && len(resp.GetRequirements()) > before {
+				if remaining--; remaining == 0 {
+					return false, nil
+				}
+			}
+		}
+		return true, nil
+	})
+	return resp, err
+}
+
+// modFile is a stored go.mod file.
+type modFile struct {
+	name, version string
+	digest        digest
+}
+
+func newestOf(files []modFile) modFile {
+	return slices.MaxFunc(files, func(a, b modFile) int { return compareNewest(a.version, b.version) })
+}
+
+// eachPrivate visits the go.mod files of each private module that the viewer can read, in the order
+// of comparePaths, until visit returns false or an error. visit may modify files but not retain it.
+func (s *Service) eachPrivate(ctx context.Context, v viewer.Viewer, visit func(path string, files []modFile) (bool, error)) error {
+	var (
+		escaped, path     string
+		readable, private bool
+		files             []modFile
+		more              = true
+		failure           error
+	)
+	flush := func() {
+		if len(files) > 0 && !private {
+			private, failure = s.published(ctx, files)
+		}
+		if len(files) > 0 && private {
+			more, failure = visit(path, files)
+		}
+		files, more = files[:0], more && failure == nil
+	}
+	err := s.cfg.Objects.Walk(ctx, "", func(e store.Entry) bool {
+		stem, ok := strings.CutSuffix(e.Name, ".mod")
+		if !ok {
+			return true
+		}
+		prefix, escapedVersion, ok := strings.Cut(stem, "/@v/")
+		if !ok {
+			return true
+		}
+		if prefix != escaped {
+			if flush(); !more {
+				return false
+			}
+			var err error
+			path, err = module.UnescapePath(prefix)
+			escaped, readable, private = prefix, err == nil && v.CanRead(path), module.MatchPrefixPatterns(s.cfg.Private, path)
+		}
+		// A version that is in a checksum database is public.
+		if !readable || !private && e.Verified {
+			return true
+		}
+		version, err := module.UnescapeVersion(escapedVersion)
+		if err == nil && s.cfg.Purged(module.Version{Path: path, Version: version}) == nil {
+			files = append(files, modFile{name: e.Name, version: version, digest: digest(e.SHA256[:])})
+		}
+		return true
+	})
+	if err == nil && more {
+		flush()
+	}
+	return errors.Join(err, failure)
+}
+
+// published reports whether the newest of a module's files was published to the cluster.
+func (s *Service) published(ctx context.Context, files []modFile) (bool, error) {
+	published, err := s.files.published(ctx, strings.TrimSuffix(newestOf(files).name, "mod")+"info")
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	return published, err
+}

@@ -1,0 +1,166 @@
+package impact
+
+import (
+	"context"
+	"errors"
+	"io"
+	"slices"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/ringmod/ringmod/internal/catalog"
+	"github.com/ringmod/ringmod/internal/catalog/usage"
+	"github.com/ringmod/ringmod/internal/viewer"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// The sections of the result of Uses.
+const (
+	requirementSection = iota
+	readerSection
+)
+
+// Uses implements [ringmodv1.ImpactServiceServer].
+func (s *Service) Uses(ctx context.Context, req *ringmodv1.UsesRequest) (*ringmodv1.UsesResponse, error) {
+	after, err := parsePosition(req.GetPageToken(), "uses")
+	if err != nil {
+		return nil, err
+	}
+	m := module.Version{Path: req.GetModule(), Version: req.GetVersion()}
+	if module.CheckPath(m.Path) != nil {
+		return nil, status.Errorf(codes.InvalidArgument, "invalid module path %.200q: use a full path such as golang.org/x/net", m.Path)
+	}
+	if m.Version != "" && !isCanonical(m.Version) {
+		return nil, status.Errorf(codes.InvalidArgument, "invalid version %.100q: use a full version such as v1.2.3", m.Version)
+	}
+	v := viewer.FromProto(req.GetViewer())
+	resp := &ringmodv1.UsesResponse{Coverage: &ringmodv1.Coverage{}, ReadersHidden: !v.Admin, RetentionDays: usage.RetentionDays}
+	size, last := catalog.PageSize(req.GetPageSize()), after
+	// accept reports whether the result at a position belongs on the page.
+	accept := func(p position) bool {
+		if p.compare(after) <= 0 {
+			return false
+		}
+		if size == 0 {
+			resp.NextPageToken = last.token("uses")
+			return false
+		}
+		size, last = size-1, p
+		return true
+	}
+
+	if after.Section == requirementSection {
+		requirements, err := s.requirements(ctx, &ringmodv1.ScanRequirementsRequest{
+			Viewer: v.Proto(), Modules: []*ringmodv1.ModuleVersion{toProto(m)}, AllVersions: req.GetAllVersions(),
+			From:  &ringmodv1.ModuleVersion{Path: after.Path, Version: after.Version},
+			Limit: uint32(size) + 2, // the version that ended the previous page, and the one that starts the next
+		}, resp.GetCoverage())
+		if err != nil {
+			return nil, err
+		}
+		for _, r := range requirements {
+			if accept(requirementPosition(r)) {
+				resp.Requirements = append(resp.Requirements, r)
+			}
+		}
+	}
+	if !v.Admin || resp.GetNextPageToken() != "" {
+		return resp, nil
+	}
+
+	var readers []*ringmodv1.VersionReader
+	query := &ringmodv1.ListVersionsRequest{Viewer: v.Proto(), Modules: []string{m.Path}, Version: m.Version, InUse: true, Readers: true}
+	err = s.eachVersion(ctx, query, resp.GetCoverage(), func(used *ringmodv1.InventoryVersion) {
+		for _, r := range used.GetReaders() {
+			readers = append(readers, &ringmodv1.VersionReader{Version: used.GetVersion(), Reader: r})
+		}
+	})
+	if err != nil {
+		return nil, err
+	}
+	slices.SortFunc(readers, func(a, b *ringmodv1.VersionReader) int { return readerPosition(a).compare(readerPosition(b)) })
+	for _, r := range readers {
+		if accept(readerPosition(r)) {
+			resp.Readers = append(resp.Readers, r)
+		}
+	}
+	return resp, nil
+}
+
+func requirementPosition(r *ringmodv1.Requirement) position {
+	return position{requirementSection, r.GetBy().GetPath(), r.GetBy().GetVersion(), r.GetRequires().GetPath() + "@" + r.GetRequires().GetVersion()}
+}
+
+func readerPosition(r *ringmodv1.VersionReader) position {
+	return position{Section: readerSection, Version: r.GetVersion(), Name: r.GetReader().GetName()}
+}
+
+// requirements scans all nodes and returns the distinct requirements in order. It adds the nodes
+// that failed to coverage.
+func (s *Service) requirements(ctx context.Context, req *ringmodv1.ScanRequirementsRequest, coverage *ringmodv1.Coverage) ([]*ringmodv1.Requirement, error) {
+	type part = *ringmodv1.ScanRequirementsResponse
+	results, gaps := catalog.All(ctx, s.cluster,
+		func(ctx context.Context) (part, error) { return s.scan(ctx, req) },
+		func(ctx context.Context, conn grpc.ClientConnInterface) (part, error) {
+			return scanRemote(ctx, conn, req)
+		})
+	mergeCoverage(coverage, catalog.Coverage(viewer.FromProto(req.GetViewer()).Admin, gaps...))
+	if err := ctx.Err(); err != nil {
+		return nil, status.FromContextError(err).Err()
+	}
+	var all []*ringmodv1.Requirement
+	newest := make(map[string]string)
+	for _, r := range results {
+		all = append(all, r.Value.GetRequirements()...)
+		for _, m := range r.Value.GetNewest() {
+			if old, ok := newest[m.GetPath()]; !ok || compareNewest(m.GetVersion(), old) > 0 {
+				newest[m.GetPath()] = m.GetVersion()
+			}
+		}
+	}
+	if !req.GetAllVersions() {
+		all = slices.DeleteFunc(all, func(r *ringmodv1.Requirement) bool { return r.GetBy().GetVersion() != newest[r.GetBy().GetPath()] })
+	}
+	compare := func(a, b *ringmodv1.Requirement) int { return requirementPosition(a).compare(requirementPosition(b)) }
+	slices.SortStableFunc(all, compare)
+	return slices.CompactFunc(all, func(a, b *ringmodv1.Requirement) bool { return compare(a, b) == 0 }), nil
+}
+
+func scanRemote(ctx context.Context, conn grpc.ClientConnInterface, req *ringmodv1.ScanRequirementsRequest) (*ringmodv1.ScanRequirementsResponse, error) {
+	stream, err := ringmodv1.NewImpactServiceClient(conn).ScanRequirements(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	all := &ringmodv1.ScanRequirementsResponse{}
+	for {
+		batch, err := stream.Recv()
+		if errors.Is(err, io.EOF) {
+			return all, nil
+		} else if err != nil {
+			return nil, err
+		}
+		all.Requirements = append(all.Requirements, batch.GetRequirements()...)
+		all.Newest = append(all.Newest, batch.GetNewest()...)
+	}
+}
+
+// compareNewest orders versions as @latest does: pseudo-versions, then prereleases, then releases.
+func compareNewest(a, b string) int {
+	rank := func(v string) int {
+		switch {
+		case semver.Prerelease(v) == "":
+			return 2
+		case module.IsPseudoVersion(v):
+			return 0
+		}
+		return 1
+	}
+	if d := rank(a) - rank(b); d != 0 {
+		return d
+	}
+	return compareVersions(a, b)
+}

@@ -1,0 +1,230 @@
+package impact
+
+import (
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"time"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/ringmod/ringmod/internal/catalog"
+	"github.com/ringmod/ringmod/internal/viewer"
+	"github.com/ringmod/ringmod/internal/vulndb"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+const maxVersions = 20_000 // in a request
+
+// Vulns implements [ringmodv1.ImpactServiceServer].
+func (s *Service) Vulns(ctx context.Context, req *ringmodv1.VulnsRequest) (*ringmodv1.VulnsResponse, error) {
+	after, err := parsePosition(req.GetPageToken(), "vulns")
+	if err != nil {
+		return nil, err
+	}
+	if err := checkVersions(req.GetVersions()); err != nil {
+		return nil, err
+	}
+	q := vulnQuery{viewer: viewer.FromProto(req.GetViewer())}
+	if q.pattern, err = catalog.Pattern(req.GetPattern()); err != nil {
+		return nil, err
+	}
+	if q.db, err = s.cfg.Database.Snapshot(ctx); errors.Is(err, vulndb.ErrDisabled) {
+		return nil, status.Error(codes.FailedPrecondition, err.Error())
+	} else if err != nil {
+		return nil, status.Error(codes.Unavailable, err.Error())
+	}
+	resp := &ringmodv1.VulnsResponse{Coverage: &ringmodv1.Coverage{}, Database: q.db.Info(time.Now())}
+	if id := req.GetId(); id != "" {
+		if q.records = s.lookup(q, id); len(q.records) == 0 {
+			return nil, status.Errorf(codes.NotFound, "the vulnerability database (modified %s) has no record %.100q: check the identifier; a recent advisory may not be included yet",
+				q.db.Meta().Modified.UTC().Format(time.DateOnly), id)
+		}
+		resp.Withdrawn = !slices.ContainsFunc(q.records, func(r *vulndb.Record) bool { return !withdrawn(q.db, r) })
+	}
+
+	var affected []module.Version
+	add := func(m module.Version) {
+		if n := len(q.matches(m)); n > 0 {
+			resp.Total += uint32(n)
+			affected = append(affected, m)
+		}
+	}
+	if len(req.GetVersions()) > 0 {
+		resp.Unchecked = q.eachGiven(req.GetVersions(), add)
+	} else if err := s.eachInUse(ctx, q, resp.GetCoverage(), add); err != nil {
+		return nil, err
+	}
+	findings, more := q.page(affected, after, catalog.PageSize(req.GetPageSize()))
+	if err := s.addUsers(ctx, q.viewer, findings, resp.GetCoverage()); err != nil {
+		return nil, err
+	}
+	total := 0
+	for i, f := range findings {
+		if total += proto.Size(f); total > maxPageBytes && i > 0 {
+			findings, more = findings[:i], true
+			break
+		}
+	}
+	if resp.Findings = findings; more {
+		last := findings[len(findings)-1]
+		resp.NextPageToken = position{Path: last.GetModule(), Version: last.GetVersion(), Name: last.GetId()}.token("vulns")
+	}
+	return resp, nil
+}
+
+func checkVersions(versions []*ringmodv1.ModuleVersion) error {
+	if len(versions) > maxVersions {
+		return status.Errorf(codes.InvalidArgument, "%d versions exceed the limit of %d: split the request", len(versions), maxVersions)
+	}
+	for i, m := range versions {
+		// Unlike CheckPath, this accepts a path that is only usable with a replace directive.
+		if module.CheckImportPath(m.GetPath()) != nil {
+			return status.Errorf(codes.InvalidArgument, "versions[%d]: invalid module path %.200q", i, m.GetPath())
+		}
+		if !isCanonical(m.GetVersion()) {
+			return status.Errorf(codes.InvalidArgument, "versions[%d]: invalid version %.100q: use a full version such as v1.2.3", i, m.GetVersion())
+		}
+	}
+	return nil
+}
+
+func isCanonical(version string) bool {
+	return semver.IsValid(version) && module.CanonicalVersion(version) == version
+}
+
+// lookup returns the records with an identifier, except those that are only about private modules
+// that the viewer cannot read.
+func (s *Service) lookup(q vulnQuery, id string) []*vulndb.Record {
+	return slices.DeleteFunc(q.db.Lookup(id), func(r *vulndb.Record) bool {
+		return len(r.Modules) > 0 && !slices.ContainsFunc(r.Modules, func(path string) bool {
+			return q.viewer.CanRead(path) || !module.MatchPrefixPatterns(s.cfg.Private, path)
+		})
+	})
+}
+
+func withdrawn(db *vulndb.Snapshot, r *vulndb.Record) bool {
+	_, compressed := db.Record(r.ID)
+	var doc struct{ Withdrawn *time.Time }
+	z, err := gzip.NewReader(bytes.NewReader(compressed))
+	return err == nil && json.NewDecoder(z).Decode(&doc) == nil && doc.Withdrawn != nil && doc.Withdrawn.Before(time.Now())
+}
+
+// vulnQuery selects findings.
+type vulnQuery struct {
+	db      *vulndb.Snapshot
+	viewer  viewer.Viewer
+	pattern string
+	records []*vulndb.Record // nil for all records
+}
+
+func (q vulnQuery) inPattern(path string) bool {
+	return module.MatchPrefixPatterns(q.pattern, path)
+}
+
+func (q vulnQuery) matches(m module.Version) []vulndb.Match {
+	return slices.DeleteFunc(q.db.Affecting(m.Path, m.Version), func(match vulndb.Match) bool {
+		return q.records != nil && !slices.Contains(q.records, match.Record)
+	})
+}
+
+// modules returns the paths of the modules that can have findings.
+func (q vulnQuery) modules() []string {
+	return slices.DeleteFunc(slices.Clone(q.db.Modules()), func(path string) bool {
+		names := func(r *vulndb.Record) bool { return slices.Contains(r.Modules, path) }
+		// Records name the toolchain differently, so it is always included.
+		named := q.records == nil || path == "golang.org/toolchain" || slices.ContainsFunc(q.records, names)
+		return !named || !q.inPattern(path) || !q.viewer.CanRead(path)
+	})
+}
+
+// eachGiven visits each selected version once, and returns the number that the viewer cannot read.
+func (q vulnQuery) eachGiven(versions []*ringmodv1.ModuleVersion, visit func(module.Version)) (unchecked uint32) {
+	seen := make(map[module.Version]bool)
+	for _, v := range versions {
+		m := fromProto(v)
+		switch {
+		case seen[m] || !q.inPattern(m.Path):
+		case q.viewer.CanRead(m.Path):
+			visit(m)
+		default:
+			unchecked++
+		}
+		seen[m] = true
+	}
+	return unchecked
+}
+
+// eachInUse visits the versions in use of the modules that can have findings.
+func (s *Service) eachInUse(ctx context.Context, q vulnQuery, coverage *ringmodv1.Coverage, visit func(module.Version)) error {
+	query := &ringmodv1.ListVersionsRequest{Viewer: q.viewer.Proto(), Modules: q.modules(), InUse: true}
+	return s.eachVersion(ctx, query, coverage, func(v *ringmodv1.InventoryVersion) {
+		visit(module.Version{Path: v.GetModule(), Version: v.GetVersion()})
+	})
+}
+
+// page returns up to size findings after a position, and whether more follow. It sorts affected.
+func (q vulnQuery) page(affected []module.Version, after position, size int) (findings []*ringmodv1.VulnFinding, more bool) {
+	compare := func(a, b module.Version) int {
+		return cmp.Or(comparePaths(a.Path, b.Path), compareVersions(a.Version, b.Version))
+	}
+	slices.SortFunc(affected, compare)
+	start, _ := slices.BinarySearchFunc(affected, module.Version{Path: after.Path, Version: after.Version}, compare)
+	for _, m := range affected[start:] {
+		for _, match := range q.matches(m) {
+			if m.Path == after.Path && m.Version == after.Version && match.ID <= after.Name {
+				continue
+			}
+			if len(findings) == size {
+				return findings, true
+			}
+			findings = append(findings, &ringmodv1.VulnFinding{
+				Id: match.ID, Aliases: match.Aliases, Summary: match.Summary, Reviewed: match.Reviewed, Malware: match.Malware,
+				Module: m.Path, Version: m.Version, Fixed: match.Fixed, Packages: match.Packages,
+			})
+		}
+	}
+	return findings, false
+}
+
+// addUsers sets the last use, the readers and the dependents of sorted findings.
+func (s *Service) addUsers(ctx context.Context, v viewer.Viewer, findings []*ringmodv1.VulnFinding, coverage *ringmodv1.Coverage) error {
+	if len(findings) == 0 {
+		return nil
+	}
+	byVersion := make(map[module.Version][]*ringmodv1.VulnFinding)
+	list := &ringmodv1.ListVersionsRequest{Viewer: v.Proto(), Readers: v.Admin}
+	scan := &ringmodv1.ScanRequirementsRequest{Viewer: v.Proto()}
+	for _, f := range findings {
+		m := module.Version{Path: f.GetModule(), Version: f.GetVersion()}
+		if byVersion[m] == nil {
+			scan.Modules = append(scan.Modules, toProto(m))
+			list.Modules = append(list.Modules, m.Path)
+		}
+		byVersion[m] = append(byVersion[m], f)
+	}
+	list.Modules = slices.Compact(list.GetModules())
+	err := s.eachVersion(ctx, list, coverage, func(used *ringmodv1.InventoryVersion) {
+		for _, f := range byVersion[module.Version{Path: used.GetModule(), Version: used.GetVersion()}] {
+			f.LastUsed, f.Readers = used.GetLastUsed(), used.GetReaders()
+		}
+	})
+	if err != nil {
+		return err
+	}
+	requirements, err := s.requirements(ctx, scan, coverage)
+	for _, r := range requirements {
+		for _, f := range byVersion[fromProto(r.GetRequires())] {
+			f.RequiredBy = append(f.RequiredBy, r.GetBy())
+		}
+	}
+	return err
+}
