@@ -27,17 +27,19 @@ type fakeNode struct {
 	ringmodv1.UnimplementedImpactServiceServer
 	ringmodv1.UnimplementedInventoryServiceServer
 
-	findings []*ringmodv1.VulnFinding
-	inUse    []*ringmodv1.InventoryVersion
-	partial  bool
+	findings  []*ringmodv1.VulnFinding
+	inUse     []*ringmodv1.InventoryVersion
+	partial   bool
+	unchecked uint32
 }
 
 func (f *fakeNode) Vulns(_ context.Context, req *ringmodv1.VulnsRequest) (*ringmodv1.VulnsResponse, error) {
 	i, _ := strconv.Atoi(req.GetPageToken())
 	resp := &ringmodv1.VulnsResponse{
-		Findings: f.findings[i:min(i+1, len(f.findings))],
-		Coverage: &ringmodv1.Coverage{Partial: f.partial && i == 0},
-		Database: &ringmodv1.VulnDBInfo{Sources: []string{"module"}, Age: durationpb.New(48 * time.Hour)},
+		Unchecked: f.unchecked,
+		Findings:  f.findings[i:min(i+1, len(f.findings))],
+		Coverage:  &ringmodv1.Coverage{Partial: f.partial && i == 0},
+		Database:  &ringmodv1.VulnDBInfo{Sources: []string{"module"}, Age: durationpb.New(48 * time.Hour)},
 	}
 	if i+1 < len(f.findings) {
 		resp.NextPageToken = strconv.Itoa(i + 1)
@@ -76,6 +78,7 @@ func TestVulnSucceedsOnlyOnACompleteCleanResult(t *testing.T) {
 		"clean":                 {node: fakeNode{inUse: inUse}, arg: "a.test", maxAge: 49 * time.Hour},
 		"findings":              {node: fakeNode{findings: one, partial: true}, arg: "a.test", want: ErrFindings},
 		"partial":               {node: fakeNode{partial: true}, arg: "a.test", want: ErrInconclusive},
+		"unreadable version":    {node: fakeNode{unchecked: 1}, arg: "a.test/a@v1.0.0", want: ErrInconclusive},
 		"unused pattern":        {arg: "a.test", want: ErrNoMatch},
 		"old database":          {node: fakeNode{inUse: inUse}, arg: "a.test", maxAge: time.Hour, want: ErrStale},
 		"missing file":          {node: fakeNode{inUse: inUse}, arg: "app/go.mod", want: os.ErrNotExist},

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/mod/module"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -110,7 +111,9 @@ func readerName(r *ringmodv1.Reader) string {
 	return r.GetName()
 }
 
-func versionName(m *ringmodv1.ModuleVersion) string { return m.GetPath() + "@" + m.GetVersion() }
+func versionName(m *ringmodv1.ModuleVersion) string {
+	return module.Version{Path: m.GetPath(), Version: m.GetVersion()}.String()
+}
 
 func names[T any](items []T, name func(T) string) []string {
 	all := make([]string, len(items))

@@ -2,11 +2,14 @@ package inventory
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
+
+	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/modlist"
 	"github.com/ringmod/ringmod/internal/config/settings"
@@ -44,16 +47,23 @@ func parseSubject(arg string, stdin io.Reader) (*subject, error) {
 			return s, err
 		}
 	} else if fileName.MatchString(arg) && !strings.Contains(arg, "@") {
-		return nil, settings.Usagef("cannot read %s: %w; if it is a module path, add /... to it", arg, errors.Unwrap(err))
+		hint := ""
+		if strings.Contains(arg, "/") && module.CheckPath(arg) == nil {
+			hint = "; if it is a module path, add /... to it"
+		}
+		return nil, settings.Usagef("cannot read %s: %w%s", arg, errors.Unwrap(err), hint)
 	}
 	if m := identifier.FindStringSubmatch(strings.TrimSpace(arg)); m != nil {
 		return &subject{id: m[1] + m[2]}, nil
 	}
 	pattern, version, err := parseSelector(arg)
+	if err != nil {
+		return nil, fmt.Errorf("no such file, and not a module pattern: %w", err)
+	}
 	if version != nil {
 		return &subject{name: versionName(version), versions: []*ringmodv1.ModuleVersion{version}}, nil
 	}
-	return &subject{pattern: pattern}, err
+	return &subject{pattern: pattern}, nil
 }
 
 func readSubject(name string, stdin io.Reader) (*subject, error) {

@@ -54,12 +54,15 @@ func (c *Client) Uses(ctx context.Context, n modname.Name, allVersions bool) err
 }
 
 func useRows(path string, r *ringmodv1.UsesResponse) [][]string {
-	rows := [][]string{{"module", "version", "required_by", "required_by_version", "indirect", "reader", "last_day"}}
+	rows := [][]string{{"module", "version", "required_by", "required_by_version", "indirect", "replaced_by", "replaces", "reader", "last_day"}}
 	for _, q := range r.GetRequirements() {
-		rows = append(rows, []string{path, q.GetRequires().GetVersion(), q.GetBy().GetPath(), q.GetBy().GetVersion(), strconv.FormatBool(q.GetIndirect()), "", ""})
+		rows = append(rows, []string{
+			path, q.GetRequires().GetVersion(), q.GetBy().GetPath(), q.GetBy().GetVersion(), strconv.FormatBool(q.GetIndirect()),
+			versionName(q.GetReplacedBy()), versionName(q.GetReplaces()), "", "",
+		})
 	}
 	for _, v := range r.GetReaders() {
-		rows = append(rows, []string{path, v.GetVersion(), "", "", "", readerName(v.GetReader()), v.GetReader().GetLastDay()})
+		rows = append(rows, []string{path, v.GetVersion(), "", "", "", "", "", readerName(v.GetReader()), v.GetReader().GetLastDay()})
 	}
 	return rows
 }
@@ -70,6 +73,12 @@ func (c *Client) showUses(r *ringmodv1.UsesResponse) {
 		kind := "direct"
 		if q.GetIndirect() {
 			kind = "indirect"
+		}
+		if by := q.GetReplacedBy(); by != nil {
+			kind += ", replaced by " + versionName(by)
+		}
+		if old := q.GetReplaces(); old != nil {
+			kind += ", replaces " + versionName(old)
 		}
 		requirements.Row(versionName(q.GetBy()), q.GetRequires().GetVersion(), kind)
 	}

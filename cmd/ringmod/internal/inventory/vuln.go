@@ -86,11 +86,15 @@ func findings(ctx context.Context, s service, sub *subject) (*ringmodv1.VulnsRes
 		}
 		database = p.GetDatabase()
 	}
+	var unchecked uint32
 	for _, batch := range batches {
 		if err := allPages(result, func(token string) (*ringmodv1.VulnsResponse, error) {
 			p, err := s.vulns(ctx, &ringmodv1.VulnsRequest{Pattern: sub.pattern, Id: sub.id, Versions: batch, PageSize: pageSize, PageToken: token})
 			if database == nil || p.GetDatabase().GetAge().AsDuration() > database.GetAge().AsDuration() {
 				database = p.GetDatabase()
+			}
+			if token == "" { // every page repeats the number
+				unchecked += p.GetUnchecked()
 			}
 			return p, err
 		}); err != nil {
@@ -101,6 +105,9 @@ func findings(ctx context.Context, s service, sub *subject) (*ringmodv1.VulnsRes
 		return nil, errors.New("the response names no vulnerability database; check that the server is a ringmod gateway or node")
 	}
 	result.NextPageToken, result.Database, result.Total = "", database, uint32(len(result.GetFindings()))
+	if result.Unchecked = unchecked; unchecked > 0 {
+		result.Coverage.Partial = true
+	}
 	unfixed := func(f *ringmodv1.VulnFinding) int {
 		if f.GetFixed() == "" {
 			return 1
@@ -170,7 +177,7 @@ func (c *Client) showFindings(r *ringmodv1.VulnsResponse, sub *subject) {
 func (c *Client) explainFindings(r *ringmodv1.VulnsResponse, sub *subject) {
 	scope := "the versions in use"
 	if sub.name != "" {
-		scope = plain.Number(len(sub.versions), "version", "versions") + " from " + sub.name
+		scope = plain.Number(len(sub.versions)-int(r.GetUnchecked()), "version", "versions") + " from " + sub.name
 	}
 	if n := len(r.GetFindings()); n > 0 {
 		c.notef("%s in %s.", plain.Number(n, "finding", "findings"), scope)
@@ -178,6 +185,12 @@ func (c *Client) explainFindings(r *ringmodv1.VulnsResponse, sub *subject) {
 		c.notef("To check calls and the standard library, run govulncheck.")
 	} else {
 		c.notef("No findings in %s. To check the standard library, run govulncheck.", scope)
+	}
+	if r.GetWithdrawn() {
+		c.notef("%s has been withdrawn and affects no version.", sub.id)
+	}
+	if n := int(r.GetUnchecked()); n > 0 {
+		c.Warn("skipped %s that your token cannot read; use a token with access to all dependencies", plain.Number(n, "version", "versions"))
 	}
 	db := r.GetDatabase()
 	c.notef("Database: %s; last changed %s (%s ago).", strings.Join(db.GetSources(), ", "), day(db.GetModified()), operate.Age(db.GetAge()))
