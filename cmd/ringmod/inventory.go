@@ -112,7 +112,7 @@ names) that downloaded it, with the day of their last download. Through a gatewa
 readers require a token with the admin grant.
 
 The result omits builds that use a warm module cache, a vendor directory or another
-proxy, and the requirements of modules that the cluster does not store.
+proxy, and the requirements of modules that no node has cached.
 
 ` + inventoryConnection + `
 

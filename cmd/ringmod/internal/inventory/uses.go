@@ -41,7 +41,7 @@ func (c *Client) Uses(ctx context.Context, n modname.Name, allVersions bool) err
 	}
 	c.notef("Not included:")
 	c.notef("- Builds that use a warm module cache, a vendor directory or another proxy.")
-	c.notef("- Requirements of modules that the cluster does not store, such as most applications.")
+	c.notef("- Requirements of modules that no node has cached, such as most applications.")
 	if !allVersions {
 		c.notef("- Requirements of older versions of private modules; use --all-versions.")
 	}
