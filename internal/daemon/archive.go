@@ -50,6 +50,7 @@ func (n *NodeRole) openArchive(objects store.Store, others *peer.Peers, verifier
 	n.archiver = archiver.New(archiver.Config{
 		Archive: place, Disk: n.disk, Purges: n.Purges, Mine: coordinates(others), Metrics: n.Metrics, Logger: n.log,
 		URL: n.Archive, ReadOnly: n.ArchiveReadOnly, Catalog: filepath.Join(n.DataDir, catalogFile), Verifier: verifier, Peers: n.askCatalogs,
+		Tables: n.disk.Tables(), Private: n.Private,
 		Ready: func(ctx context.Context) error { return n.Purger.Wait(ctx) },
 	})
 	n.archiving.Store(n.archiver)

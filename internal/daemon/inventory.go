@@ -1,5 +1,22 @@
 package daemon
 
-type nodeInventory struct{}
+import (
+	"github.com/ringmod/ringmod/internal/catalog"
+	"github.com/ringmod/ringmod/internal/catalog/listing"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
 
-func (n *NodeRole) openInventory() {}
+type nodeInventory struct {
+	cluster *catalog.Cluster
+	service *listing.Service
+}
+
+func (n *NodeRole) openInventory(pending listing.Pending) {
+	n.inventory.cluster = &catalog.Cluster{Self: n.ID, View: n.members.View, Conns: usableConns{n.conns}, Logger: n.log}
+	cfg := listing.Config{Cluster: n.inventory.cluster, Disk: n.disk, Pending: pending, Private: n.Private, Purged: n.Purges.CheckVersion}
+	if n.archiver != nil {
+		cfg.Archive, cfg.ArchiveURL = n.archiver.Contents(), n.Archive
+	}
+	n.inventory.service = listing.New(cfg)
+	ringmodv1.RegisterInventoryServiceServer(n.grpc, n.inventory.service)
+}

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/ringmod/ringmod/internal/catalog/listing"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
@@ -53,6 +54,7 @@ type Disk interface {
 	archiver.Disk
 	audit.Disk
 	inventory.Disk
+	listing.Disk
 	modindex.Objects
 	node.Journaling
 	purge.Disk

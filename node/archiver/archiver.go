@@ -23,6 +23,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/archive"
@@ -69,6 +70,10 @@ type Config struct {
 	ReadOnly bool
 	Catalog  string           // path of the catalog file; "" keeps it in memory
 	Verifier *verify.Verifier // nil = a new one
+	// Tables stores the table of archived versions. nil disables it.
+	Tables table.DB
+	// Private lists the patterns of the modules that may have been published.
+	Private string
 	// Peers returns what the catalog of each other node says about a name, with
 	// ARCHIVE_PRESENCE_UNSPECIFIED for a node that does not answer. nil = there are none.
 	Peers func(ctx context.Context, name string) []ringmodv1.ArchivePresence
@@ -87,6 +92,7 @@ type Keeper struct {
 	store    *guard
 	files    archivefile.Files
 	catalog  *catalog
+	contents *Contents
 
 	queue     *queue
 	deletions deletions
@@ -114,13 +120,14 @@ func New(cfg Config) *Keeper {
 		cfg: cfg, log: cfg.Logger, queue: newQueue(), texts: newTexts(), recheck: work.NewSignal(), hurry: work.NewSignal(),
 		database:  func(string) Database { return Database{} },
 		catalog:   loadCatalog(cfg.Catalog, cfg.URL, cfg.Logger),
+		contents:  newContents(cfg),
 		deletions: deletions{wake: work.NewSignal(), pending: map[purge.Name]deletion{}},
 		problems:  problems{files: map[string]problem{}},
 		writing:   &troubles{log: cfg.Logger.With("what", "writes")},
 		reading:   &troubles{log: cfg.Logger.With("what", "reads")},
 		deleting:  &troubles{log: cfg.Logger.With("what", "deletes")},
 	}
-	k.store = &guard{store: cfg.Archive, catalog: k.catalog, readOnly: cfg.ReadOnly, mountable: strings.HasPrefix(strings.ToLower(cfg.URL), "file:")}
+	k.store = &guard{store: cfg.Archive, catalog: k.catalog, contents: k.contents, readOnly: cfg.ReadOnly, mountable: strings.HasPrefix(strings.ToLower(cfg.URL), "file:")}
 	k.files = archivefile.Files{Store: k.store, Verifier: cfg.Verifier}
 	k.listed = newListings(k.store)
 	k.fetched, _ = lru.New[string, int64](knownKept)
@@ -140,7 +147,7 @@ func (k *Keeper) Archive() archive.Store { return k.store }
 func (k *Keeper) Run(ctx context.Context) error {
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
-	for _, task := range []func(context.Context){k.probe, k.scans, k.catalog.persist, k.watchPurges} {
+	for _, task := range []func(context.Context){k.probe, k.scans, k.catalog.persist, k.contents.persist, k.watchPurges} {
 		tasks.Go(func() { task(ctx) })
 	}
 	if k.cfg.ReadOnly || k.cfg.Ready != nil && k.cfg.Ready(ctx) != nil {

@@ -32,6 +32,7 @@ var (
 type guard struct {
 	store     archive.Store
 	catalog   *catalog
+	contents  *Contents
 	readOnly  bool
 	mountable bool
 	id        atomic.Pointer[string] // content of the marker
@@ -102,6 +103,9 @@ func (g *guard) Create(ctx context.Context, name string, content *io.SectionRead
 		existing, err = g.store.Create(ctx, name, content)
 		return err
 	})
+	if err == nil {
+		g.contents.created(name, content, existing)
+	}
 	return existing, err
 }
 

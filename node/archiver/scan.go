@@ -40,11 +40,15 @@ func (k *Keeper) scan(ctx context.Context) (files int, err error) {
 	defer cancel()
 	defer work.Recover(ctx, k.log, "listing the archive", &err)
 	layout := layoutCheck{zips: map[string]string{}, lists: map[string]bool{}}
+	start := time.Now()
+	var seen []uint64
 	for file, err := range k.store.List(ctx, "", "") {
 		if err != nil {
+			k.contents.listed.Store(false)
 			return files, err
 		}
 		files++
+		seen = k.contents.found(file, seen)
 		layout.add(file)
 	}
 	k.catalog.add(factListed)
@@ -52,6 +56,9 @@ func (k *Keeper) scan(ctx context.Context) (files int, err error) {
 	if old := k.foreign.Swap(&example); example != "" && (old == nil || *old == "") {
 		k.log.WarnContext(ctx, "the archive contains another proxy's storage, which is only partly readable: "+
 			"use an empty prefix as --archive, copy the old files to a directory and run 'ringmod import' on it", "key", example)
+	}
+	if err := k.contents.reconcile(ctx, k.store, seen, start); err != nil && ctx.Err() == nil {
+		k.log.WarnContext(ctx, "cannot update the table of archived versions, so the inventory is partial", "err", err)
 	}
 	return files, nil
 }

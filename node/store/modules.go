@@ -1,23 +1,42 @@
 package store
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
+	"time"
+
+	bolt "go.etcd.io/bbolt"
 )
 
-// Modules visits the escaped paths of the modules of which there are objects, in the order of
-// their bytes, until visit returns false. It reads one name of each and leaves out the others.
-// No lock is held while visit runs.
+// Modules visits the escaped paths of the modules that have objects, in the byte order of
+// path+"/@v/", until visit returns false. No lock is held while visit runs.
 func (d *Disk) Modules(ctx context.Context, visit func(path string) bool) error {
-	if err := d.Dead(); err != nil {
-		return err
+	for from := ""; ctx.Err() == nil; {
+		paths, err := d.ModulesFrom(from, scanPage)
+		if err != nil {
+			return err
+		}
+		if slices.ContainsFunc(paths, func(path string) bool { return ctx.Err() != nil || !visit(path) }) || len(paths) < scanPage {
+			break
+		}
+		from = paths[len(paths)-1] + "/@v0"
 	}
-	var paths []string
-	err := d.index.view(func(s *snapshot) error {
+	return context.Cause(ctx)
+}
+
+// ModulesFrom returns the escaped paths of the first limit modules that have an object whose name
+// is at least from. It reads one name per module.
+func (d *Disk) ModulesFrom(from string, limit int) (paths []string, err error) {
+	if err := d.Dead(); err != nil {
+		return nil, err
+	}
+	err = d.index.view(func(s *snapshot) error {
 		paths = nil
 		c := s.all(bucketObjects).Cursor()
-		for k, _ := c.First(); k != nil && ctx.Err() == nil; {
+		for k, _ := c.Seek([]byte(from)); k != nil && len(paths) < limit; {
 			path, behind := moduleOf(string(k))
 			if path != "" {
 				paths = append(paths, path)
@@ -27,14 +46,68 @@ func (d *Disk) Modules(ctx context.Context, visit func(path string) bool) error 
 		return nil
 	})
 	if err != nil {
-		return fmt.Errorf("reading the index: %w", err)
+		return nil, fmt.Errorf("reading the index: %w", err)
 	}
-	for _, path := range paths {
-		if ctx.Err() != nil || !visit(path) {
-			break
+	return paths, nil
+}
+
+// Version summarizes the stored files of a module version.
+type Version struct {
+	Version   string    // escaped
+	Stored    time.Time // of its oldest file
+	Used      time.Time // of the last request for any file; zero if there was none
+	ZipSize   int64
+	ZipStored time.Time // zero without a zip
+}
+
+// Versions returns the stored versions of each escaped module path, including purged versions
+// that have not been deleted yet. It does not count as a use.
+func (d *Disk) Versions(paths ...string) (all [][]Version, err error) {
+	if err := d.Dead(); err != nil {
+		return nil, err
+	}
+	err = d.index.view(func(s *snapshot) error {
+		all = make([][]Version, len(paths))
+		s.all(bucketUses)
+		c := s.all(bucketObjects).Cursor()
+		for i, path := range paths {
+			all[i] = d.versionsIn(s, c, path+"/@v/")
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, fmt.Errorf("reading the index: %w", err)
+	}
+	return all, nil
+}
+
+func (d *Disk) versionsIn(s *snapshot, c *bolt.Cursor, dir string) (all []Version) {
+	prefix := []byte(dir)
+	// The files of a version are not always adjacent: v1.0.0-a.j.mod sorts between v1.0.0-a.info and v1.0.0-a.mod.
+	places := map[string]int{}
+	for k, value := c.Seek(prefix); bytes.HasPrefix(k, prefix); k, value = c.Next() {
+		name := string(k)
+		payload, _ := unseal(bucketObjects, name, value) // nil if corrupt
+		e, err := decodeEntry(name, payload)
+		key := versionOf(name)
+		if err != nil || key == name {
+			continue
+		}
+		i, ok := places[key]
+		if !ok {
+			i, places[key] = len(all), len(all)
+			fresh, _ := d.uses.look(key)
+			all = append(all, Version{Version: key[len(dir) : len(key)-1], Stored: e.Stored, Used: s.use(key).and(fresh).last})
+		}
+		v := &all[i]
+		if e.Stored.Before(v.Stored) {
+			v.Stored = e.Stored
+		}
+		if strings.HasSuffix(name, ".zip") {
+			v.ZipSize, v.ZipStored = e.Size, e.Stored
 		}
 	}
-	return context.Cause(ctx)
+	return all
 }
 
 // moduleOf returns the module that an object belongs to, "" for none, and the least name

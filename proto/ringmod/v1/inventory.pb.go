@@ -931,8 +931,14 @@ func (x *InventoryModule) GetPrivate() bool {
 // ScanInventoryRequest asks one node for its part of a page.
 type ScanInventoryRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The query.
-	Query         *ListVersionsRequest `protobuf:"bytes,1,opt,name=query,proto3" json:"query,omitempty"`
+	// The filters. Its page_token is ignored, and its page_size limits the number of versions.
+	Query *ListVersionsRequest `protobuf:"bytes,1,opt,name=query,proto3" json:"query,omitempty"`
+	// The position after which to start. Absent at the beginning.
+	After *InventoryPosition `protobuf:"bytes,2,opt,name=after,proto3" json:"after,omitempty"`
+	// Exact versions, as MODULE@VERSION. Empty matches all versions.
+	Versions []string `protobuf:"bytes,3,rep,name=versions,proto3" json:"versions,omitempty"`
+	// Whether to return only private modules.
+	Private       bool `protobuf:"varint,4,opt,name=private,proto3" json:"private,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -974,18 +980,103 @@ func (x *ScanInventoryRequest) GetQuery() *ListVersionsRequest {
 	return nil
 }
 
+func (x *ScanInventoryRequest) GetAfter() *InventoryPosition {
+	if x != nil {
+		return x.After
+	}
+	return nil
+}
+
+func (x *ScanInventoryRequest) GetVersions() []string {
+	if x != nil {
+		return x.Versions
+	}
+	return nil
+}
+
+func (x *ScanInventoryRequest) GetPrivate() bool {
+	if x != nil {
+		return x.Private
+	}
+	return false
+}
+
+// InventoryPosition is a place in the order of ListVersions.
+type InventoryPosition struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The module path, unescaped.
+	Module string `protobuf:"bytes,1,opt,name=module,proto3" json:"module,omitempty"`
+	// The version, unescaped. Empty for the end of the module.
+	Version       string `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InventoryPosition) Reset() {
+	*x = InventoryPosition{}
+	mi := &file_ringmod_v1_inventory_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InventoryPosition) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InventoryPosition) ProtoMessage() {}
+
+func (x *InventoryPosition) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_inventory_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InventoryPosition.ProtoReflect.Descriptor instead.
+func (*InventoryPosition) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_inventory_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *InventoryPosition) GetModule() string {
+	if x != nil {
+		return x.Module
+	}
+	return ""
+}
+
+func (x *InventoryPosition) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
+}
+
 // ScanInventoryResponse is one node's part of a page.
 type ScanInventoryResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The versions that the node knows.
-	Versions      []*InventoryVersion `protobuf:"bytes,1,rep,name=versions,proto3" json:"versions,omitempty"`
+	// The versions that the node knows, in order.
+	Versions []*InventoryVersion `protobuf:"bytes,1,rep,name=versions,proto3" json:"versions,omitempty"`
+	// The position at which the node stopped. Absent if it reached the end. It may name a module
+	// that the viewer cannot see.
+	Through *InventoryPosition `protobuf:"bytes,2,opt,name=through,proto3" json:"through,omitempty"`
+	// The URL of the node's archive. Empty without one.
+	Archive string `protobuf:"bytes,3,opt,name=archive,proto3" json:"archive,omitempty"`
+	// Whether versions is based on a complete listing of that archive.
+	ArchiveListed bool `protobuf:"varint,4,opt,name=archive_listed,json=archiveListed,proto3" json:"archive_listed,omitempty"`
+	// The IDs of the gateways that report to the node and do not record downloads.
+	OldGateways   []string `protobuf:"bytes,5,rep,name=old_gateways,json=oldGateways,proto3" json:"old_gateways,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ScanInventoryResponse) Reset() {
 	*x = ScanInventoryResponse{}
-	mi := &file_ringmod_v1_inventory_proto_msgTypes[12]
+	mi := &file_ringmod_v1_inventory_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -997,7 +1088,7 @@ func (x *ScanInventoryResponse) String() string {
 func (*ScanInventoryResponse) ProtoMessage() {}
 
 func (x *ScanInventoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_inventory_proto_msgTypes[12]
+	mi := &file_ringmod_v1_inventory_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1010,12 +1101,40 @@ func (x *ScanInventoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScanInventoryResponse.ProtoReflect.Descriptor instead.
 func (*ScanInventoryResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_inventory_proto_rawDescGZIP(), []int{12}
+	return file_ringmod_v1_inventory_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ScanInventoryResponse) GetVersions() []*InventoryVersion {
 	if x != nil {
 		return x.Versions
+	}
+	return nil
+}
+
+func (x *ScanInventoryResponse) GetThrough() *InventoryPosition {
+	if x != nil {
+		return x.Through
+	}
+	return nil
+}
+
+func (x *ScanInventoryResponse) GetArchive() string {
+	if x != nil {
+		return x.Archive
+	}
+	return ""
+}
+
+func (x *ScanInventoryResponse) GetArchiveListed() bool {
+	if x != nil {
+		return x.ArchiveListed
+	}
+	return false
+}
+
+func (x *ScanInventoryResponse) GetOldGateways() []string {
+	if x != nil {
+		return x.OldGateways
 	}
 	return nil
 }
@@ -1090,11 +1209,21 @@ const file_ringmod_v1_inventory_proto_rawDesc = "" +
 	"\bversions\x18\x02 \x01(\rR\bversions\x12\x16\n" +
 	"\x06latest\x18\x03 \x01(\tR\x06latest\x127\n" +
 	"\tlast_used\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\blastUsed\x12\x18\n" +
-	"\aprivate\x18\x05 \x01(\bR\aprivate\"M\n" +
+	"\aprivate\x18\x05 \x01(\bR\aprivate\"\xb8\x01\n" +
 	"\x14ScanInventoryRequest\x125\n" +
-	"\x05query\x18\x01 \x01(\v2\x1f.ringmod.v1.ListVersionsRequestR\x05query\"Q\n" +
+	"\x05query\x18\x01 \x01(\v2\x1f.ringmod.v1.ListVersionsRequestR\x05query\x123\n" +
+	"\x05after\x18\x02 \x01(\v2\x1d.ringmod.v1.InventoryPositionR\x05after\x12\x1a\n" +
+	"\bversions\x18\x03 \x03(\tR\bversions\x12\x18\n" +
+	"\aprivate\x18\x04 \x01(\bR\aprivate\"E\n" +
+	"\x11InventoryPosition\x12\x16\n" +
+	"\x06module\x18\x01 \x01(\tR\x06module\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\tR\aversion\"\xee\x01\n" +
 	"\x15ScanInventoryResponse\x128\n" +
-	"\bversions\x18\x01 \x03(\v2\x1c.ringmod.v1.InventoryVersionR\bversions*w\n" +
+	"\bversions\x18\x01 \x03(\v2\x1c.ringmod.v1.InventoryVersionR\bversions\x127\n" +
+	"\athrough\x18\x02 \x01(\v2\x1d.ringmod.v1.InventoryPositionR\athrough\x12\x18\n" +
+	"\aarchive\x18\x03 \x01(\tR\aarchive\x12%\n" +
+	"\x0earchive_listed\x18\x04 \x01(\bR\rarchiveListed\x12!\n" +
+	"\fold_gateways\x18\x05 \x03(\tR\voldGateways*w\n" +
 	"\tGapReason\x12\x1a\n" +
 	"\x16GAP_REASON_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16GAP_REASON_UNREACHABLE\x10\x01\x12\x1a\n" +
@@ -1118,7 +1247,7 @@ func file_ringmod_v1_inventory_proto_rawDescGZIP() []byte {
 }
 
 var file_ringmod_v1_inventory_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_ringmod_v1_inventory_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_ringmod_v1_inventory_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_ringmod_v1_inventory_proto_goTypes = []any{
 	(GapReason)(0),                // 0: ringmod.v1.GapReason
 	(*Viewer)(nil),                // 1: ringmod.v1.Viewer
@@ -1133,8 +1262,9 @@ var file_ringmod_v1_inventory_proto_goTypes = []any{
 	(*ListModulesResponse)(nil),   // 10: ringmod.v1.ListModulesResponse
 	(*InventoryModule)(nil),       // 11: ringmod.v1.InventoryModule
 	(*ScanInventoryRequest)(nil),  // 12: ringmod.v1.ScanInventoryRequest
-	(*ScanInventoryResponse)(nil), // 13: ringmod.v1.ScanInventoryResponse
-	(*timestamppb.Timestamp)(nil), // 14: google.protobuf.Timestamp
+	(*InventoryPosition)(nil),     // 13: ringmod.v1.InventoryPosition
+	(*ScanInventoryResponse)(nil), // 14: ringmod.v1.ScanInventoryResponse
+	(*timestamppb.Timestamp)(nil), // 15: google.protobuf.Timestamp
 }
 var file_ringmod_v1_inventory_proto_depIdxs = []int32{
 	2,  // 0: ringmod.v1.Viewer.read:type_name -> ringmod.v1.PatternSet
@@ -1143,26 +1273,28 @@ var file_ringmod_v1_inventory_proto_depIdxs = []int32{
 	1,  // 3: ringmod.v1.ListVersionsRequest.viewer:type_name -> ringmod.v1.Viewer
 	7,  // 4: ringmod.v1.ListVersionsResponse.versions:type_name -> ringmod.v1.InventoryVersion
 	3,  // 5: ringmod.v1.ListVersionsResponse.coverage:type_name -> ringmod.v1.Coverage
-	14, // 6: ringmod.v1.InventoryVersion.first_seen:type_name -> google.protobuf.Timestamp
-	14, // 7: ringmod.v1.InventoryVersion.last_used:type_name -> google.protobuf.Timestamp
+	15, // 6: ringmod.v1.InventoryVersion.first_seen:type_name -> google.protobuf.Timestamp
+	15, // 7: ringmod.v1.InventoryVersion.last_used:type_name -> google.protobuf.Timestamp
 	8,  // 8: ringmod.v1.InventoryVersion.readers:type_name -> ringmod.v1.Reader
 	1,  // 9: ringmod.v1.ListModulesRequest.viewer:type_name -> ringmod.v1.Viewer
 	11, // 10: ringmod.v1.ListModulesResponse.modules:type_name -> ringmod.v1.InventoryModule
 	3,  // 11: ringmod.v1.ListModulesResponse.coverage:type_name -> ringmod.v1.Coverage
-	14, // 12: ringmod.v1.InventoryModule.last_used:type_name -> google.protobuf.Timestamp
+	15, // 12: ringmod.v1.InventoryModule.last_used:type_name -> google.protobuf.Timestamp
 	5,  // 13: ringmod.v1.ScanInventoryRequest.query:type_name -> ringmod.v1.ListVersionsRequest
-	7,  // 14: ringmod.v1.ScanInventoryResponse.versions:type_name -> ringmod.v1.InventoryVersion
-	5,  // 15: ringmod.v1.InventoryService.ListVersions:input_type -> ringmod.v1.ListVersionsRequest
-	9,  // 16: ringmod.v1.InventoryService.ListModules:input_type -> ringmod.v1.ListModulesRequest
-	12, // 17: ringmod.v1.InventoryService.ScanInventory:input_type -> ringmod.v1.ScanInventoryRequest
-	6,  // 18: ringmod.v1.InventoryService.ListVersions:output_type -> ringmod.v1.ListVersionsResponse
-	10, // 19: ringmod.v1.InventoryService.ListModules:output_type -> ringmod.v1.ListModulesResponse
-	13, // 20: ringmod.v1.InventoryService.ScanInventory:output_type -> ringmod.v1.ScanInventoryResponse
-	18, // [18:21] is the sub-list for method output_type
-	15, // [15:18] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	13, // 14: ringmod.v1.ScanInventoryRequest.after:type_name -> ringmod.v1.InventoryPosition
+	7,  // 15: ringmod.v1.ScanInventoryResponse.versions:type_name -> ringmod.v1.InventoryVersion
+	13, // 16: ringmod.v1.ScanInventoryResponse.through:type_name -> ringmod.v1.InventoryPosition
+	5,  // 17: ringmod.v1.InventoryService.ListVersions:input_type -> ringmod.v1.ListVersionsRequest
+	9,  // 18: ringmod.v1.InventoryService.ListModules:input_type -> ringmod.v1.ListModulesRequest
+	12, // 19: ringmod.v1.InventoryService.ScanInventory:input_type -> ringmod.v1.ScanInventoryRequest
+	6,  // 20: ringmod.v1.InventoryService.ListVersions:output_type -> ringmod.v1.ListVersionsResponse
+	10, // 21: ringmod.v1.InventoryService.ListModules:output_type -> ringmod.v1.ListModulesResponse
+	14, // 22: ringmod.v1.InventoryService.ScanInventory:output_type -> ringmod.v1.ScanInventoryResponse
+	20, // [20:23] is the sub-list for method output_type
+	17, // [17:20] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_inventory_proto_init() }
@@ -1176,7 +1308,7 @@ func file_ringmod_v1_inventory_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ringmod_v1_inventory_proto_rawDesc), len(file_ringmod_v1_inventory_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   13,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

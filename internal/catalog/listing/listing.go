@@ -1,0 +1,195 @@
+// Package listing implements InventoryService, which lists the module versions of a cluster.
+//
+// The called node merges the sorted results of all nodes. Each node reads its store's index, its
+// pending writes and its tables of archived and downloaded versions, and keeps nothing in memory
+// between calls. See docs/design/inventory.md.
+package listing
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/ringmod/ringmod/internal/catalog"
+	"github.com/ringmod/ringmod/internal/table"
+	"github.com/ringmod/ringmod/internal/viewer"
+	"github.com/ringmod/ringmod/node/archiver"
+	"github.com/ringmod/ringmod/node/store"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// Kinds of page tokens.
+const (
+	versionsToken = "versions"
+	modulesToken  = "modules"
+)
+
+// The row that stores when this node began to record downloads.
+const (
+	stateTable = "inventory"
+	sinceKey   = "recording-since"
+)
+
+// Disk is a node's index. *store.Disk implements it.
+type Disk interface {
+	ModulesFrom(from string, limit int) ([]string, error)
+	Versions(paths ...string) ([][]store.Version, error)
+	FirstTimes(versions ...string) ([]int64, error)
+	Tables() table.DB
+}
+
+// Pending is the set of objects that are served but not yet on disk.
+type Pending interface {
+	Names(prefix string) []string
+	Pending(name string) (data []byte, proof store.Proof, ok bool)
+}
+
+// Config configures a Service.
+type Config struct {
+	Cluster *catalog.Cluster
+	Disk    Disk
+	Pending Pending
+	Private string                     // patterns
+	Purged  func(module.Version) error // returns an error for a purged version
+
+	Archive    *archiver.Contents // nil without an archive
+	ArchiveURL string
+	// OldGateways returns the IDs of the gateways that do not record downloads. It may be nil.
+	OldGateways func() []string
+}
+
+// Service implements ringmodv1.InventoryServiceServer.
+type Service struct {
+	ringmodv1.UnimplementedInventoryServiceServer
+
+	cfg            Config
+	scanTime       time.Duration
+	recordingSince time.Time
+}
+
+// New returns a Service. Call it before the node stores anything, because the first call on a data
+// directory marks the start of usage recording.
+func New(cfg Config) *Service {
+	return &Service{cfg: cfg, scanTime: scanTime, recordingSince: recordingSince(cfg.Disk.Tables())}
+}
+
+func recordingSince(db table.DB) time.Time {
+	var since time.Time
+	if values, err := db.Get(stateTable, sinceKey); err == nil && since.UnmarshalBinary(values[0]) == nil {
+		return since
+	}
+	since = time.Now().UTC()
+	if value, err := since.MarshalBinary(); err == nil {
+		// After a failure the next start picks a later time, which only counts more zips as in use.
+		_ = db.Apply(table.Put(stateTable, sinceKey, value))
+	}
+	return since
+}
+
+// ListVersions implements ringmodv1.InventoryServiceServer.
+func (s *Service) ListVersions(ctx context.Context, req *ringmodv1.ListVersionsRequest) (*ringmodv1.ListVersionsResponse, error) {
+	after, err := parseToken(req.GetPageToken(), versionsToken)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := catalog.Pattern(req.GetPattern()); err != nil {
+		return nil, err
+	}
+	limit, query := catalog.PageSize(req.GetPageSize()), proto.CloneOf(req)
+	query.PageSize, query.PageToken = uint32(limit+1), ""
+	resp, size := &ringmodv1.ListVersionsResponse{}, 0
+	gaps, err := s.walk(ctx, &ringmodv1.ScanInventoryRequest{Query: query}, after, func(v *ringmodv1.InventoryVersion) bool {
+		if n := len(resp.GetVersions()); n == limit || size > maxBytes {
+			last := resp.GetVersions()[n-1]
+			resp.NextPageToken = catalog.Token(versionsToken, last.GetModule(), last.GetVersion())
+			return false
+		}
+		resp.Versions, size = append(resp.Versions, v), size+proto.Size(v)
+		return true
+	})
+	if err == nil && req.GetInUse() && len(resp.GetVersions()) > 0 {
+		var more []*ringmodv1.Gap
+		more, err = s.complete(ctx, req, after, resp.GetVersions())
+		gaps = append(gaps, more...)
+	}
+	if err != nil {
+		return nil, err
+	}
+	resp.Coverage = catalog.Coverage(viewer.FromProto(req.GetViewer()).Admin, gaps...)
+	return resp, nil
+}
+
+// complete adds what is known to the nodes that store a version but have no record of its use, and
+// so left it out of a query for versions in use.
+func (s *Service) complete(ctx context.Context, req *ringmodv1.ListVersionsRequest, after position, page []*ringmodv1.InventoryVersion) ([]*ringmodv1.Gap, error) {
+	query := &ringmodv1.ListVersionsRequest{Viewer: req.GetViewer(), PageSize: uint32(len(page) + 1)}
+	scan := &ringmodv1.ScanInventoryRequest{Query: query}
+	index := make(map[string]int, len(page))
+	for i, v := range page {
+		index[nameOf(v)] = i
+		query.Modules, scan.Versions = append(query.Modules, v.GetModule()), append(scan.Versions, nameOf(v))
+	}
+	query.Modules = slices.Compact(query.GetModules())
+	return s.walk(ctx, scan, after, func(v *ringmodv1.InventoryVersion) bool {
+		if i, ok := index[nameOf(v)]; ok {
+			v.InUse, v.Readers = true, page[i].GetReaders()
+			page[i] = v
+		}
+		return true
+	})
+}
+
+// ListModules implements ringmodv1.InventoryServiceServer.
+func (s *Service) ListModules(ctx context.Context, req *ringmodv1.ListModulesRequest) (*ringmodv1.ListModulesResponse, error) {
+	after, err := parseToken(req.GetPageToken(), modulesToken)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := catalog.Pattern(req.GetPattern()); err != nil {
+		return nil, err
+	}
+	query := &ringmodv1.ListVersionsRequest{Viewer: req.GetViewer(), Pattern: req.GetPattern(), Search: req.GetSearch(), PageSize: catalog.MaxPageSize}
+	resp := &ringmodv1.ListModulesResponse{}
+	var m *ringmodv1.InventoryModule
+	gaps, err := s.walk(ctx, &ringmodv1.ScanInventoryRequest{Query: query, Private: req.GetPrivate()}, after, func(v *ringmodv1.InventoryVersion) bool {
+		if v.GetModule() != m.GetModule() {
+			if len(resp.GetModules()) == catalog.PageSize(req.GetPageSize()) {
+				resp.NextPageToken = catalog.Token(modulesToken, m.GetModule(), "")
+				return false
+			}
+			m = &ringmodv1.InventoryModule{Module: v.GetModule(), Private: v.GetPrivate()}
+			resp.Modules = append(resp.Modules, m)
+		}
+		m.Versions++
+		m.LastUsed = later(m.GetLastUsed(), v.GetLastUsed())
+		if m.GetLatest() == "" || rank(v.GetVersion()) >= rank(m.GetLatest()) {
+			m.Latest = v.GetVersion()
+		}
+		return true
+	})
+	if err != nil {
+		return nil, err
+	}
+	resp.Coverage = catalog.Coverage(viewer.FromProto(req.GetViewer()).Admin, gaps...)
+	return resp, nil
+}
+
+// rank orders the kinds of versions as @latest does: releases, then prereleases, then pseudo-versions.
+func rank(version string) int {
+	switch {
+	case semver.Prerelease(version) == "":
+		return 2
+	case !module.IsPseudoVersion(version):
+		return 1
+	default:
+		return 0
+	}
+}
+
+func moduleVersion(v *ringmodv1.InventoryVersion) module.Version {
+	return module.Version{Path: v.GetModule(), Version: v.GetVersion()}
+}
