@@ -130,4 +130,14 @@
 //
 // The plans omit two faults that a node cannot detect: a truncated private go.mod, and an archive
 // that is unmounted while a node starts with an empty data directory.
+//
+// # Plans with a vulnerability database
+//
+// TestSeedsWithVulnDB kills, freezes and partitions members and corrupts their snapshots, while the
+// source fails or serves an old version and an operator imports old and new ones:
+//
+//   - V1: The source receives no request before the first use.
+//   - V2: No member loses its snapshot or goes back to an older one, unless its file was corrupted.
+//   - V3: 67 min after healing, every member has the source's newest version.
+//   - V4: Without faults, the cluster checks the source once per hour.
 package sim

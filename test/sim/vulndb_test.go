@@ -1,0 +1,265 @@
+package sim
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/ringmod/ringmod/internal/catalog/vulnsync"
+	"github.com/ringmod/ringmod/internal/daemon"
+	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
+	"github.com/ringmod/ringmod/node/member/membertest"
+	"github.com/ringmod/ringmod/ring"
+)
+
+// vulnWorld is a cluster with a vulnerability database source. Version n of the database has n
+// records and was modified n days after the epoch.
+type vulnWorld struct {
+	*World
+
+	source  vulndbtest.Server
+	epoch   time.Time
+	newest  int
+	highest map[string]int // by machine, the highest version that it has served
+	bad     []string
+
+	mu      sync.Mutex
+	blocked map[string]bool // nodes that cannot reach the source
+	checks  []time.Time     // requests for the source's index
+}
+
+type vulnTransport struct {
+	w *vulnWorld
+	p *process
+}
+
+func (v vulnTransport) RoundTrip(req *http.Request) (*http.Response, error) {
+	v.w.mu.Lock()
+	defer v.w.mu.Unlock()
+	if v.p.isDead() || v.w.blocked[v.p.m.id] {
+		return nil, errors.New("no route to the source")
+	}
+	if strings.Contains(req.URL.Path, "index/db.json") {
+		v.w.checks = append(v.w.checks, time.Now())
+	}
+	recorder := httptest.NewRecorder()
+	v.w.source.ServeHTTP(recorder, req)
+	return recorder.Result(), nil
+}
+
+func (w *vulnWorld) database(n int) (modified time.Time, records []vulndbtest.Record) {
+	modified = w.epoch.AddDate(0, 0, n)
+	for i := range n {
+		records = append(records, vulndbtest.Record{ID: fmt.Sprintf("GO-1999-%04d", i+1), Module: "example.com/m", Modified: modified})
+	}
+	return modified, records
+}
+
+func (w *vulnWorld) serve(n int) {
+	modified, records := w.database(n)
+	w.source.Set(modified, records...)
+}
+
+func (w *vulnWorld) block(id string, blocked bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.blocked[id] = blocked
+}
+
+// takeChecks returns the times of the checks since the last call.
+func (w *vulnWorld) takeChecks() (checks []time.Time) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	checks, w.checks = w.checks, nil
+	return checks
+}
+
+// version returns the version that a member serves, or 0. Asking a gateway counts as use.
+func (w *vulnWorld) version(m *machine) int {
+	var db struct{ Modified time.Time }
+	if m.node() {
+		age := m.running.metric("ringmod_vulndb_age_seconds")
+		if age < 0 {
+			return 0
+		}
+		db.Modified = time.Now().Add(-time.Duration(age) * time.Second)
+	} else {
+		ctx, cancel := context.WithTimeout(w.t.Context(), patience)
+		defer cancel()
+		req, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+netip.AddrPortFrom(m.host, httpPort).String()+"/-/vulndb/index/db.json", nil)
+		resp, err := w.clients.client(m).Do(req)
+		if err != nil {
+			return 0
+		}
+		defer resp.Body.Close()
+		if resp.StatusCode != http.StatusOK || json.NewDecoder(resp.Body).Decode(&db) != nil {
+			return 0
+		}
+	}
+	return int(db.Modified.Sub(w.epoch).Round(24*time.Hour) / (24 * time.Hour))
+}
+
+// observe passes time and checks V2.
+func (w *vulnWorld) observe(d time.Duration) {
+	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(20 * time.Second) {
+		for _, p := range w.live() {
+			if p.m.frozen {
+				continue
+			}
+			n := w.version(p.m)
+			if n < w.highest[p.m.id] {
+				w.bad = append(w.bad, fmt.Sprintf("V2 %s went from version %d to %d at %v", p.m.id, w.highest[p.m.id], n, w.since()))
+			}
+			w.highest[p.m.id] = n
+		}
+	}
+}
+
+func (w *vulnWorld) importAt(m *machine, n int) {
+	conn, err := grpc.NewClient("passthrough:///"+netip.AddrPortFrom(m.host, grpcPort).String(), grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) { return m.running.admin.Dial(ctx, addr) }))
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	defer func() { _ = conn.Close() }()
+	modified, records := w.database(n)
+	ctx, cancel := context.WithTimeout(w.t.Context(), patience)
+	defer cancel()
+	if _, err := vulnsync.Upload(ctx, conn, vulndbtest.Snapshot(w.t, modified, records...)); err != nil {
+		w.bad = append(w.bad, fmt.Sprintf("import at %s: %v", m.id, err))
+	}
+}
+
+// disturb applies one fault to a node and one to the source. Meanwhile an operator imports a new and
+// an old version, which makes a refresh due.
+func (w *vulnWorld) disturb(r *rand.Rand) {
+	nodes := w.nodes("")
+	r.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
+	victim, fault, sourceFault := nodes[0], r.IntN(5), r.IntN(4)
+	w.note("fault %d at %s, source fault %d", fault, victim.id, sourceFault)
+	switch fault {
+	case 0:
+		w.kill(victim)
+	case 1:
+		w.crash(victim)
+		<-victim.ended[len(victim.ended)-1].down
+		if err := os.WriteFile(filepath.Join(victim.disk.dir, "vulndb"), []byte("corrupt"), 0o600); err != nil {
+			w.t.Fatal(err)
+		}
+		w.highest[victim.id] = 0
+	case 2:
+		w.freeze(victim)
+	case 3:
+		w.sever(cut{from: nodes[:1], to: nodes[1:], both: r.IntN(2) == 0, kind: membertest.All})
+	case 4:
+		w.sever(cut{from: w.gateways(), to: nodes, both: true, kind: membertest.All})
+	}
+	w.newest += 2
+	w.serve(w.newest)
+	switch sourceFault {
+	case 0:
+		w.source.Fail()
+	case 1:
+		w.serve(1) // an outdated mirror
+	case 2:
+		w.block(nodes[1].id, true)
+	}
+	w.importAt(nodes[1], w.newest-1)
+	w.observe(time.Minute)
+	w.importAt(nodes[2], 1)
+	w.observe(time.Minute)
+	w.block(nodes[1].id, false)
+	w.heal()
+	w.observe(time.Minute)
+}
+
+// TestSeedsWithVulnDB checks the invariants V1 to V4 of the package documentation.
+func TestSeedsWithVulnDB(t *testing.T) {
+	t.Parallel()
+	n := *seeds
+	switch {
+	case n != 0:
+	case testing.Short():
+		n = 1
+	default:
+		n = 20
+	}
+	for i := range n {
+		seed := *first + uint64(i)
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) { playVulnDB(t, seed) })
+		})
+	}
+}
+
+func playVulnDB(t *testing.T, seed uint64) {
+	t.Helper()
+	w := &vulnWorld{
+		World: newWorld(t, seed, ring.DefaultSpec()), epoch: time.Now().AddDate(-1, 0, 0), newest: 1, highest: map[string]int{}, blocked: map[string]bool{},
+	}
+	w.delays(500*time.Microsecond, 40*time.Millisecond)
+	w.configure = func(p *process, o *daemon.Options, _ *daemon.Machine) {
+		o.VulnDB, o.VulnDBTransport = vulndbtest.SourceName, vulnTransport{w, p}
+	}
+	w.serve(w.newest)
+	for i, region := range []string{"r1", "r1", "r2"} {
+		w.run(w.add(fmt.Sprintf("n%d", i+1), region, "", ring.Node))
+	}
+	w.run(w.add("g1", "r1", "", ring.Gateway))
+	if _, err := w.converge(converging); err != nil {
+		w.bad = append(w.bad, "I5 "+err.Error())
+	}
+	time.Sleep(3 * time.Minute)
+	if n := len(w.takeChecks()); n != 0 {
+		w.bad = append(w.bad, fmt.Sprintf("V1 %d checks before the first use", n))
+	}
+	w.observe(time.Minute)
+	if n := len(w.takeChecks()); n != 1 {
+		w.bad = append(w.bad, fmt.Sprintf("V4 %d checks for the first use", n))
+	}
+	r := rand.New(rand.NewPCG(seed, 2))
+	for range 8 {
+		w.disturb(r)
+	}
+	w.newest++
+	w.serve(w.newest)
+	w.observe(2 * time.Minute)
+	w.takeChecks()
+	w.observe(65 * time.Minute)
+	for _, p := range w.live() {
+		if n := w.highest[p.m.id]; n != w.newest {
+			w.bad = append(w.bad, fmt.Sprintf("V3 %s has version %d, want %d", p.m.id, n, w.newest))
+		}
+	}
+	w.observe(time.Hour)
+	checks := w.takeChecks()
+	if len(checks) < 2 {
+		w.bad = append(w.bad, fmt.Sprintf("V4 %d checks in two hours", len(checks)))
+	}
+	for i := 1; i < len(checks); i++ {
+		if gap := checks[i].Sub(checks[i-1]); gap < time.Hour {
+			w.bad = append(w.bad, fmt.Sprintf("V4 two checks within %v", gap))
+		}
+	}
+	if bad := append(w.bad, w.end()...); len(bad) > 0 {
+		t.Errorf("%s\n%s", strings.Join(w.diary, "\n"), strings.Join(bad[:min(len(bad), 20)], "\n"))
+		printLogs(t, w.World)
+	}
+}
