@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/ringmod/ringmod/gateway"
 	"github.com/ringmod/ringmod/internal/catalog/vulnfeed"
@@ -81,6 +82,7 @@ type Options struct {
 	VulnDB          string
 	vulnSources     vulnfeed.Sources  // parsed from VulnDB
 	VulnDBTransport http.RoundTripper // replaces the network in simulations
+	VulnDBInterval  time.Duration     // replaces the hour between refreshes in simulations
 
 	TLSCert, TLSKey string
 	https           *pemfile.Server // nil: HTTP

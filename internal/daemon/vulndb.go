@@ -56,7 +56,8 @@ func (n *NodeRole) openVulnDB() error {
 		Client: &http.Client{Transport: transport}, Module: vulnfeed.ModuleSource{Latest: n.latestUncached, Zip: n.zipUncached}, Logger: n.log,
 	})
 	cfg := vulnsync.Config{
-		Cluster: n.vulnDBCluster(), Self: n.ID, File: filepath.Join(n.DataDir, vulnDBFile), Disabled: n.vulnSources.Off(), Metrics: n.Metrics,
+		Cluster: n.vulnDBCluster(), Self: n.ID, File: filepath.Join(n.DataDir, vulnDBFile),
+		Interval: n.VulnDBInterval, Disabled: n.vulnSources.Off(), Metrics: n.Metrics,
 	}
 	if !feed.Empty() {
 		cfg.Fetch = feed.Fetch

@@ -138,6 +138,6 @@
 //
 //   - V1: The source receives no request before the first use.
 //   - V2: No member loses its snapshot or goes back to an older one, unless its file was corrupted.
-//   - V3: 67 min after healing, every member has the source's newest version.
-//   - V4: Without faults, the cluster checks the source once per hour.
+//   - V3: One refresh interval and 5 min after healing, every member has the source's newest version.
+//   - V4: Without faults, the cluster checks the source once per interval (5 min here, not an hour).
 package sim

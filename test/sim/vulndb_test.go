@@ -28,6 +28,9 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
+// vulnInterval replaces the hour between refreshes, because simulating hours of gossip is slow.
+const vulnInterval = 5 * time.Minute
+
 // vulnWorld is a cluster with a vulnerability database source. Version n of the database has n
 // records and was modified n days after the epoch.
 type vulnWorld struct {
@@ -216,7 +219,7 @@ func playVulnDB(t *testing.T, seed uint64) {
 	}
 	w.delays(500*time.Microsecond, 40*time.Millisecond)
 	w.configure = func(p *process, o *daemon.Options, _ *daemon.Machine) {
-		o.VulnDB, o.VulnDBTransport = vulndbtest.SourceName, vulnTransport{w, p}
+		o.VulnDB, o.VulnDBTransport, o.VulnDBInterval = vulndbtest.SourceName, vulnTransport{w, p}, vulnInterval
 	}
 	w.serve(w.newest)
 	for i, region := range []string{"r1", "r1", "r2"} {
@@ -226,7 +229,7 @@ func playVulnDB(t *testing.T, seed uint64) {
 	if _, err := w.converge(converging); err != nil {
 		w.bad = append(w.bad, "I5 "+err.Error())
 	}
-	time.Sleep(3 * time.Minute)
+	time.Sleep(90 * time.Second)
 	if n := len(w.takeChecks()); n != 0 {
 		w.bad = append(w.bad, fmt.Sprintf("V1 %d checks before the first use", n))
 	}
@@ -235,26 +238,26 @@ func playVulnDB(t *testing.T, seed uint64) {
 		w.bad = append(w.bad, fmt.Sprintf("V4 %d checks for the first use", n))
 	}
 	r := rand.New(rand.NewPCG(seed, 2))
-	for range 8 {
+	for range 5 {
 		w.disturb(r)
 	}
 	w.newest++
 	w.serve(w.newest)
 	w.observe(2 * time.Minute)
 	w.takeChecks()
-	w.observe(65 * time.Minute)
+	w.observe(vulnInterval + 3*time.Minute)
 	for _, p := range w.live() {
 		if n := w.highest[p.m.id]; n != w.newest {
 			w.bad = append(w.bad, fmt.Sprintf("V3 %s has version %d, want %d", p.m.id, n, w.newest))
 		}
 	}
-	w.observe(time.Hour)
+	w.observe(vulnInterval)
 	checks := w.takeChecks()
 	if len(checks) < 2 {
-		w.bad = append(w.bad, fmt.Sprintf("V4 %d checks in two hours", len(checks)))
+		w.bad = append(w.bad, fmt.Sprintf("V4 %d checks in two intervals", len(checks)))
 	}
 	for i := 1; i < len(checks); i++ {
-		if gap := checks[i].Sub(checks[i-1]); gap < time.Hour {
+		if gap := checks[i].Sub(checks[i-1]); gap < vulnInterval {
 			w.bad = append(w.bad, fmt.Sprintf("V4 two checks within %v", gap))
 		}
 	}

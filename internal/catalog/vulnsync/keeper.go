@@ -1,6 +1,7 @@
 package vulnsync
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -16,13 +17,11 @@ import (
 )
 
 const (
-	refreshInterval = time.Hour
-	pollInterval    = time.Minute
+	pollInterval = time.Minute
 	// takeoverInterval is how often a node checks on another one that is expected to refresh.
 	takeoverInterval = 5 * time.Second
 	fetchTimeout     = 10 * time.Minute
 	minRetry         = 30 * time.Second
-	maxRetry         = 30 * time.Minute
 )
 
 var errOlder = errors.New("the sources have an older database than the cluster")
@@ -36,7 +35,8 @@ type Config struct {
 	// Fetch reads the sources; previous may be nil. If only some sources fail, it returns both a snapshot
 	// and an error. It is nil on a node without sources.
 	Fetch    func(ctx context.Context, previous *vulndb.Snapshot) (*vulndb.Snapshot, error)
-	Disabled bool // the node neither stores nor serves the database
+	Interval time.Duration // between refreshes; 0 means one hour
+	Disabled bool          // the node neither stores nor serves the database
 	Metrics  prometheus.Registerer
 }
 
@@ -61,6 +61,7 @@ type Keeper struct {
 
 // NewKeeper returns a Keeper with the stored snapshot, if there is a valid one.
 func NewKeeper(cfg Config) *Keeper {
+	cfg.Interval = cmp.Or(cfg.Interval, time.Hour)
 	k := &Keeper{replica: replica{wake: work.NewSignal()}, cfg: cfg}
 	k.registerMetrics()
 	if !cfg.Disabled {
@@ -136,7 +137,7 @@ func (k *Keeper) exchange(ctx context.Context, all, failed bool) []peer {
 // due reports whether the cluster should read the sources.
 func (k *Keeper) due() bool {
 	s := k.baseline()
-	return k.used.Load() && (s == nil || time.Since(s.Meta().Checked) >= refreshInterval)
+	return k.used.Load() && (s == nil || time.Since(s.Meta().Checked) >= k.cfg.Interval)
 }
 
 func (k *Keeper) mayFetch() bool {
@@ -160,7 +161,7 @@ func (k *Keeper) refresh(ctx context.Context) error {
 	err := k.fetch(ctx)
 	k.failed.Store(err != nil)
 	if err != nil && ctx.Err() == nil {
-		delay := work.Backoff{Min: minRetry, Max: maxRetry}.Delay(k.attempts)
+		delay := work.Backoff{Min: minRetry, Max: k.cfg.Interval / 2}.Delay(k.attempts)
 		k.attempts++
 		k.retryAt = time.Now().Add(delay)
 		k.failures.Inc()
