@@ -194,24 +194,10 @@ func (r *fillReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// WriteTo writes the bytes as they arrive.
+// WriteTo writes the bytes as they arrive. It bypasses w's ReadFrom, which would allocate a buffer
+// for every call.
 func (r *fillReader) WriteTo(w io.Writer) (int64, error) {
-	var total int64
-	for {
-		available, err := r.wait()
-		if err != nil || available == 0 {
-			return total, err
-		}
-		if _, err := r.file.Seek(r.offset, io.SeekStart); err != nil {
-			return total, err
-		}
-		n, err := io.CopyN(w, r.file, available)
-		r.offset += n
-		total += n
-		if err != nil {
-			return total, err
-		}
-	}
+	return io.CopyBuffer(struct{ io.Writer }{w}, struct{ io.Reader }{r}, make([]byte, 64<<10))
 }
 
 // Proof implements an ability of cache.Object.Body.
