@@ -1112,6 +1112,32 @@ spec:
       for: 1h
       labels:
         severity: ticket
+    - alert: RingmodNewVulnerabilities
+      annotations:
+        cause: In the last 24 hours, a new record matched a version in use, or a client
+          started to use an affected version.
+        cure: Search the node logs for `new vulnerability finding`, and run `ringmod
+          vuln ID` for the fixed version and the users.
+        runbook: docs/operate/monitoring.md#vulnerability-findings
+        summary: '{{ $value }} new vulnerability findings affect module versions in
+          use'
+      expr: max(max_over_time(ringmod_vuln_new_findings[1h])) > 0
+      labels:
+        severity: ticket
+    - alert: RingmodVulnDBStale
+      annotations:
+        cause: Refreshes have failed for 6 hours, or the data is more than 30 days old,
+          so recent advisories are missing.
+        cure: Check the node logs and the sources in `--vulndb`. In an offline cluster,
+          import a newer database.
+        runbook: docs/operate/monitoring.md#vulnerability-findings
+        summary: The vulnerability database has not been updated for {{ $value | humanizeDuration
+          }}
+      expr: min(ringmod_vulndb_age_seconds) > 30 * 86400 or (time() - max(ringmod_vulndb_last_check_timestamp_seconds)
+        > 6 * 3600 and sum(increase(ringmod_vulndb_refresh_failures_total[6h])) > 0)
+      for: 1h
+      labels:
+        severity: ticket
     - alert: RingmodDegraded
       annotations:
         cause: A problem has not cleared automatically, such as a mismatched setting,

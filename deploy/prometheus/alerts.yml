@@ -114,6 +114,26 @@ groups:
           cure: Renew it with `ringmod certs --renew` or your CA, and replace the file. No restart is needed.
           runbook: docs/deploy/certificates.md#rotate-a-certificate
 
+      # The range bridges restarts. Nodes share their findings, so another node reports the same number.
+      - alert: RingmodNewVulnerabilities
+        expr: max(max_over_time(ringmod_vuln_new_findings[1h])) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: '{{ $value }} new vulnerability findings affect module versions in use'
+          cause: In the last 24 hours, a new record matched a version in use, or a client started to use an affected version.
+          cure: Search the node logs for `new vulnerability finding`, and run `ringmod vuln ID` for the fixed version and the users.
+          runbook: docs/operate/monitoring.md#vulnerability-findings
+
+      - alert: RingmodVulnDBStale
+        expr: min(ringmod_vulndb_age_seconds) > 30 * 86400 or (time() - max(ringmod_vulndb_last_check_timestamp_seconds) > 6 * 3600 and sum(increase(ringmod_vulndb_refresh_failures_total[6h])) > 0)
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: 'The vulnerability database has not been updated for {{ $value | humanizeDuration }}'
+          cause: Refreshes have failed for 6 hours, or the data is more than 30 days old, so recent advisories are missing.
+          cure: Check the node logs and the sources in `--vulndb`. In an offline cluster, import a newer database.
+          runbook: docs/operate/monitoring.md#vulnerability-findings
+
       - alert: RingmodDegraded
         expr: |
           max by (reason) (ringmod_health{reason!~"no-nodes|copies-unreachable|region-down|disk-read-only|certificate-.*|sumdb-(down|refused)"}) == 1

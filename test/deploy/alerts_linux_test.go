@@ -1,6 +1,8 @@
 package deploy
 
 import (
+	"encoding/json"
+	"errors"
 	"net/http"
 	"net/http/httptest"
 	"regexp"
@@ -9,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/baddisk"
 	"github.com/ringmod/ringmod/test/harness"
@@ -81,6 +84,36 @@ func TestAlertsFire(t *testing.T) {
 	gateway.Kill()
 	w.gateways = nil
 	w.fires("RingmodNoGateway", "job", "ringmod")
+}
+
+func TestVulnerabilityAlertsFire(t *testing.T) {
+	t.Parallel()
+	harness.NeedPrometheus(t)
+	fake := upstreamtest.New(t)
+	db := vulndbtest.NewServer(t, time.Now().AddDate(0, 0, -40), vulndbtest.Record{ID: "GO-2026-0001", Module: "example.com/used"})
+	c, gateways := systest.StartCluster(t, fake, 2, 1, "--vulndb", db.URL)
+	w := watch(t, c, nil, fake, gateways...)
+	w.silent("before the database is used")
+	// Downloads must be recorded before the first check, because the next one is 10 minutes later.
+	w.Eventually("a download to be recorded", func() error {
+		return errors.Join(w.use(), hasVersionInUse(gateways[0]))
+	})
+	w.Eventually("the database", func() error { return answers(gateways[0], "-/api/v1/vulns") })
+	w.fires("RingmodVulnDBStale", "severity", "ticket")
+	w.fires("RingmodNewVulnerabilities", "severity", "ticket")
+}
+
+func hasVersionInUse(gateway *harness.Process) error {
+	resp, err := gateway.Client().Get(gateway.URL() + "/-/api/v1/versions?in_use=true")
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	var page struct{ Versions []any }
+	if err := json.NewDecoder(resp.Body).Decode(&page); err != nil || len(page.Versions) > 0 {
+		return err
+	}
+	return errors.New("no version is in use")
 }
 
 // TestAlertOfLostModules lets the only copy of modules rot that upstream does not have any more.

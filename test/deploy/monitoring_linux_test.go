@@ -11,7 +11,9 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness"
 	"github.com/ringmod/ringmod/test/internal/systest"
@@ -135,10 +137,12 @@ func readText(t *testing.T, file string) string {
 func TestMonitoringHasData(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
-	c, gateways := systest.StartCluster(t, fake, 3, 2, "--sumdb", fake.SumdbKey())
+	db := vulndbtest.NewServer(t, time.Now(), vulndbtest.Record{ID: "GO-2026-0001", Module: "example.com/unused"})
+	c, gateways := systest.StartCluster(t, fake, 3, 2, "--sumdb", fake.SumdbKey(), "--vulndb", db.URL)
 	cert, key := systest.Certificate(t)
 	c.StartGateway(harness.Spec{Name: "https", Flags: []string{"--tls-cert", cert, "--tls-key", key}})
 	w := watch(t, c, nil, fake, gateways...)
+	w.Eventually("the database", func() error { return answers(gateways[0], "-/api/v1/vulns") })
 	read := regexp.MustCompile(`\b(?:ringmod_[a-z0-9_]+|up\b)(?:\{[^}]*\})?`)
 	for _, series := range read.FindAllString(readText(t, rulesFile), -1) {
 		w.yields("an alert rule", series)

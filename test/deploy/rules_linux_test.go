@@ -65,6 +65,54 @@ tests:
 `)
 }
 
+func TestNewVulnerabilitiesAlertSurvivesRestart(t *testing.T) {
+	t.Parallel()
+	harness.NeedPrometheus(t)
+	testRules(t, `
+rule_files: [alerts.yml]
+tests:
+  - interval: 1m
+    input_series: # findings appear after 10 minutes; the node restarts after 20; they expire after 42
+      - {series: 'ringmod_vuln_new_findings{instance="n1"}', values: '0x9 2x10 stale _x9 0 2x10 0x90'}
+    promql_expr_test:
+      - expr: count_over_time(ALERTS{alertname="RingmodNewVulnerabilities"}[1d])
+        eval_time: 9m
+        exp_samples: []
+      - expr: sum(count_over_time(ALERTS{alertname="RingmodNewVulnerabilities",alertstate="firing"}[1d]))
+        eval_time: 49m
+        exp_samples: [{labels: '{}', value: 40}]
+      - expr: ALERTS{alertname="RingmodNewVulnerabilities"}
+        eval_time: 120m
+        exp_samples: []
+`)
+}
+
+func TestStaleDatabaseAlertNeedsOldDataOrFailingRefreshes(t *testing.T) {
+	t.Parallel()
+	harness.NeedPrometheus(t)
+	const fires = "[{labels: '{}', value: 1}]"
+	for _, tt := range []struct{ age, checked, failures, want string }{
+		{"86400", "0+60", "0+0", "[]"},    // healthy
+		{"86400", "0+0", "0+0", "[]"},     // offline, recently imported
+		{"86400", "0+60", "0+1", "[]"},    // some refreshes succeed
+		{"86400", "0+0", "0+1", fires},    // all refreshes fail
+		{"3000000", "0+60", "0+0", fires}, // the source is outdated
+	} {
+		testRules(t, `
+rule_files: [alerts.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'ringmod_vulndb_age_seconds{instance="n1"}', values: '`+tt.age+`x480'}
+      - {series: 'ringmod_vulndb_last_check_timestamp_seconds{instance="n1"}', values: '`+tt.checked+`x480'}
+      - {series: 'ringmod_vulndb_refresh_failures_total{instance="n1"}', values: '`+tt.failures+`x480'}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="RingmodVulnDBStale",alertstate="firing"})
+        eval_time: 8h
+        exp_samples: `+tt.want+"\n")
+	}
+}
+
 // testRules runs a promtool unit test against the alert rules.
 func testRules(t *testing.T, text string) {
 	t.Helper()
