@@ -89,9 +89,13 @@ func BenchmarkQueries(b *testing.B) {
 		c.db.Store(vulndbtest.Snapshot(b, time.Now(), records...))
 		for _, n := range c.nodes {
 			n.cfg.Inventory, n.cfg.Objects, n.files.objects = &f, &f, &f
-			if _, err := n.scan(b.Context(), &ringmodv1.ScanRequirementsRequest{AllVersions: true}); err != nil { // fills the cache
-				b.Fatal(err)
-			}
+		}
+		first := c.nodes["n1"]
+		if _, err := first.scan(b.Context(), &ringmodv1.ScanRequirementsRequest{AllVersions: true}); err != nil { // fills the cache
+			b.Fatal(err)
+		}
+		for _, n := range c.nodes {
+			n.files.mods = first.files.mods // only read from now on
 		}
 		b.Run(fmt.Sprint("vulns/", versions), func(b *testing.B) {
 			for b.Loop() {

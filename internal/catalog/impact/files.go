@@ -1,11 +1,13 @@
 package impact
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"io"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ringmod/ringmod/node/store"
@@ -27,6 +29,7 @@ type digest [16]byte
 type fileCache struct {
 	objects Objects
 	limit   int
+	skipped atomic.Bool // whether a file was read but not parsed
 
 	mu      sync.Mutex
 	mods    map[digest][]*directive
@@ -37,7 +40,9 @@ type fileCache struct {
 }
 
 // directives returns the requirements of a go.mod file. Callers must not modify them.
-func (c *fileCache) directives(ctx context.Context, f modFile) ([]*directive, error) {
+// If the file is not cached and cannot name the module path mention, it returns none without
+// parsing, which is most of the cost. Every file mentions "".
+func (c *fileCache) directives(ctx context.Context, f modFile, mention string) ([]*directive, error) {
 	c.mu.Lock()
 	list, ok := c.mods[f.digest]
 	c.mu.Unlock()
@@ -47,6 +52,10 @@ func (c *fileCache) directives(ctx context.Context, f modFile) ([]*directive, er
 	data, err := c.read(ctx, f.name)
 	if err != nil {
 		return nil, err
+	}
+	if !bytes.Contains(data, []byte(mention)) && !bytes.Contains(data, []byte(`\`)) {
+		c.skipped.Store(true)
+		return nil, nil
 	}
 	parsed := parseDirectives(data)
 
@@ -98,6 +107,13 @@ func (c *fileCache) published(ctx context.Context, name string) (bool, error) {
 		c.origins[name] = published
 	}
 	return published, nil
+}
+
+// nearlyFull reports whether parsing more files would add little to the cache.
+func (c *fileCache) nearlyFull() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.bytes > c.limit/100*99 && time.Since(c.created) <= fullCacheLifetime
 }
 
 // reserve reports whether an entry fits, and if so counts it. The caller holds c.mu.

@@ -50,13 +50,14 @@ func (s *Service) registerMetrics() {
 }
 
 // Run checks for findings periodically and after each change of the database, until ctx ends.
-// It never causes the database to be fetched.
+// It never causes the database to be fetched. It also fills the cache of go.mod files.
 func (s *Service) Run(ctx context.Context) error {
 	var (
 		digest string
 		next   time.Time
 	)
 	for work.Sleep(ctx, pollInterval) == nil {
+		s.fillCache(ctx)
 		db := s.cfg.Database.Current()
 		if db == nil || db.Meta().Digest == digest && time.Now().Before(next) {
 			continue

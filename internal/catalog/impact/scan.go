@@ -48,6 +48,10 @@ func (s *Service) scan(ctx context.Context, req *ringmodv1.ScanRequirementsReque
 			wanted[fromProto(m)] = true
 		}
 	}
+	mention := ""
+	if len(req.GetModules()) == 1 {
+		mention = req.GetModules()[0].GetPath()
+	}
 	resp := &ringmodv1.ScanRequirementsResponse{}
 	from, remaining := fromProto(req.GetFrom()), int(req.GetLimit())
 	matches := make(map[*directive]bool) // go.mod files share most directives
@@ -63,7 +67,7 @@ func (s *Service) scan(ctx context.Context, req *ringmodv1.ScanRequirementsReque
 			resp.Newest = append(resp.Newest, &ringmodv1.ModuleVersion{Path: path, Version: files[0].version})
 		}
 		for _, f := range files {
-			directives, err := s.files.directives(ctx, f)
+			directives, err := s.files.directives(ctx, f, mention)
 			if errors.Is(err, fs.ErrNotExist) { // evicted during the scan
 				continue
 			} else if err != nil {
@@ -91,6 +95,16 @@ func (s *Service) scan(ctx context.Context, req *ringmodv1.ScanRequirementsReque
 		return true, nil
 	})
 	return resp, err
+}
+
+// fillCache parses the files that queries have skipped, so that later queries need not read them.
+func (s *Service) fillCache(ctx context.Context) {
+	if !s.files.skipped.Swap(false) || s.files.nearlyFull() {
+		return
+	}
+	if _, err := s.scan(ctx, &ringmodv1.ScanRequirementsRequest{AllVersions: true}); err != nil {
+		s.cfg.Logger.DebugContext(ctx, "failed to cache go.mod files", "err", err)
+	}
 }
 
 // modFile is a stored go.mod file.
