@@ -63,7 +63,7 @@ type Version struct {
 // Versions returns the stored versions of each escaped module path, including purged versions
 // that have not been deleted yet. It does not count as a use.
 func (d *Disk) Versions(paths ...string) (all [][]Version, err error) {
-	if err := d.Dead(); err != nil {
+	if err := d.Dead(); err != nil || len(paths) == 0 {
 		return nil, err
 	}
 	err = d.index.view(func(s *snapshot) error {

@@ -68,13 +68,14 @@ type Service struct {
 
 	cfg            Config
 	scanTime       time.Duration
+	minBatch       int
 	recordingSince time.Time
 }
 
 // New returns a Service. Call it before the node stores anything, because the first call on a data
 // directory marks the start of usage recording.
 func New(cfg Config) *Service {
-	return &Service{cfg: cfg, scanTime: scanTime, recordingSince: recordingSince(cfg.Disk.Tables())}
+	return &Service{cfg: cfg, scanTime: scanTime, minBatch: minBatch, recordingSince: recordingSince(cfg.Disk.Tables())}
 }
 
 func recordingSince(db table.DB) time.Time {

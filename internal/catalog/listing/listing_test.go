@@ -153,7 +153,7 @@ func TestPagingReturnsEachVersionOnceWhileNodesFail(t *testing.T) {
 		for token, more := "", true; more; more = token != "" {
 			order := random.Perm(len(ids))
 			for _, n := range c {
-				n.err, n.scanTime = nil, time.Duration(random.IntN(2))*time.Second
+				n.err, n.scanTime, n.minBatch = nil, time.Duration(random.IntN(2))*time.Second, 1+random.IntN(4)
 			}
 			c[ids[order[0]]].err = status.Error(codes.Unavailable, "down")
 			resp, names := c[ids[order[1]]].list(t, &ringmodv1.ListVersionsRequest{PageSize: 1 + random.Uint32N(20), PageToken: token})

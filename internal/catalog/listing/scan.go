@@ -25,8 +25,8 @@ const (
 	scanTime = catalog.NodeTimeout / 5
 	// maxBytes ends a response that has many readers.
 	maxBytes = 1 << 20
-	// maxBatch is the number of modules whose files are read in one transaction.
-	maxBatch = 64
+	// The number of modules whose files are read in one transaction grows from minBatch to maxBatch.
+	minBatch, maxBatch = 32, 2048
 
 	retention = usage.RetentionDays * 24 * time.Hour
 )
@@ -86,11 +86,11 @@ func (s *scanner) scan(ctx context.Context, resp *ringmodv1.ScanInventoryRespons
 	if from != "" && s.after.version == "" {
 		from = pastDir(from)
 	}
-	for batchSize := 4; ; batchSize = min(2*batchSize, maxBatch) {
+	for batchSize := s.minBatch; ; batchSize = min(4*batchSize, maxBatch) {
 		var batch []position
 		var last position
 		end := false
-		for examined := 0; len(batch) < batchSize && examined < readAhead; examined++ {
+		for examined := 0; len(batch) < batchSize && examined < maxBatch; examined++ {
 			dir, err := next(from)
 			if err != nil {
 				return position{}, err

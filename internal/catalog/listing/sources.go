@@ -12,7 +12,7 @@ import (
 
 // readAhead is the number of modules or rows read per transaction. Each transaction checks the
 // branch pages of its table, which costs more than reading these.
-const readAhead = 512
+const readAhead = 2048
 
 // A source returns its first module directory that is at least from, or "" if it has none. The
 // value of from never decreases between calls.
@@ -80,13 +80,10 @@ func archiveSource(db table.DB) source {
 
 func usageSource(ctx context.Context, store *usage.Store) source {
 	return func(from string) (dir string, err error) {
-		// Modules starts at a module, not at a key, so a finished module is visited again.
-		start := strings.TrimSuffix(strings.TrimSuffix(from, separator), pastDir(separator))
-		err = store.Modules(ctx, start, func(escaped string) bool {
-			if escaped+separator >= from {
-				dir = escaped + separator
-			}
-			return dir == ""
+		// Modules appends separator, which keeps a result of pastDir between the same two modules.
+		err = store.Modules(ctx, strings.TrimSuffix(from, separator), func(escaped string) bool {
+			dir = escaped + separator
+			return false
 		})
 		return dir, err
 	}
