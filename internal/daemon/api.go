@@ -23,6 +23,9 @@ func (g *gatewayRole) handlers(hooks http.Handler, readers *access.List) map[str
 
 // inventoryClient returns a client of the local node, or of the nearest nodes without one.
 func (g *gatewayRole) inventoryClient() *api.Client {
+	if g.local != nil {
+		return &api.Client{Inventory: g.local.inventory.service, Impact: g.local.impact.service, Logger: g.log}
+	}
 	return &api.Client{Conns: g.conns, Logger: g.log, Nodes: func() []string {
 		if g.members.View() == nil {
 			return nil
