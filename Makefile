@@ -40,7 +40,7 @@ build: ## compile all packages and write a static binary to bin/
 
 # -pgo=off avoids compiling everything a second time with cmd/ringmod/default.pgo. go vet runs in lint.
 .PHONY: test
-test: ## run the short tests; needs no network and takes about 10 minutes on two cores
+test: $(BIN)/govulncheck ## run the short tests, which need no network and take about 10 minutes on two cores
 	@.ci/need git git ca-certificates
 	@.ci/need curl curl ca-certificates
 	@.ci/need zip zip
@@ -63,7 +63,7 @@ race: ## run the short tests with the race detector, except the system tests
 # their measurements, especially of memory. The SYSTEM packages measure latency, so they run one at a time.
 LONG = go test -count=1 -pgo=off -timeout 60m -skip '^TestReal'
 .PHONY: test-long
-test-long: $(BIN)/versitygw $(BIN)/pkgsite ## run all tests, including the long suites; needs no network
+test-long: $(BIN)/govulncheck $(BIN)/versitygw $(BIN)/pkgsite ## run all tests, including the long suites; needs no network
 	@.ci/need gcc gcc libc6-dev
 	@$(need-prometheus)
 	status=0; $(LONG) $(OTHERS) || status=$$?; $(LONG) -p 1 $(addprefix ./,$(SYSTEM)) || status=$$?; exit $$status
@@ -80,7 +80,7 @@ test-windows: ## run the Windows builds of platform-dependent tests under Wine
 	.ci/wine test -pgo=off -vet=off -short -timeout 20m -skip '$(WINDOWSSKIP)' $(WINDOWS)
 
 .PHONY: e2e
-e2e: ## test the go command against the real upstream; fails under CI=true if it is unreachable
+e2e: $(BIN)/govulncheck ## test the go command against the real upstream; fails under CI=true if it is unreachable
 	go test -count=1 -pgo=off -timeout 30m -run '^TestReal' ./test/...
 
 # The test logs its seed first. CHAOSSEED=SEED repeats the same faults, but not their timing.

@@ -64,6 +64,7 @@ var callers = map[string][]Role{
 	ringmodv1.ImpactService_Vulns_FullMethodName:            all,
 	ringmodv1.ImpactService_Uses_FullMethodName:             all,
 	ringmodv1.ImpactService_ScanRequirements_FullMethodName: nodes,
+	ringmodv1.ImpactService_SyncFindings_FullMethodName:     nodes,
 
 	ringmodv1.UsageService_RecordUsage_FullMethodName: members,
 	ringmodv1.VulnDBService_GetVulnDB_FullMethodName:  all,
