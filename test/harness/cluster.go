@@ -168,7 +168,15 @@ func (c *Cluster) args(m *clusterMember) []string {
 		args = append(args, "--gossip-addr", ip+":0")
 		args = append(args, c.seeds(m)...)
 	}
-	return slices.Concat(args, c.flags, m.spec.Flags)
+	other := "--vulndb" // the flag that only the other role has
+	if m.command == "node" {
+		other = "--rules"
+	}
+	shared := c.flags
+	if i := slices.Index(shared, other); i >= 0 && m.command != "serve" {
+		shared = slices.Concat(shared[:i], shared[i+2:])
+	}
+	return slices.Concat(args, shared, m.spec.Flags)
 }
 
 // seeds are the flags that lead a member to those that run.

@@ -23,7 +23,10 @@ import (
 
 func needGovulncheck(t *testing.T) string {
 	t.Helper()
-	program, err := exec.LookPath("govulncheck")
+	program, err := filepath.Abs("../../.tmp/bin/govulncheck")
+	if err == nil {
+		_, err = os.Stat(program)
+	}
 	if err != nil && os.Getenv("CI") != "true" {
 		t.Skipf("%v: make test installs it", err)
 	}
