@@ -37,7 +37,7 @@ func (c *Client) Uses(ctx context.Context, n modname.Name, allVersions bool) err
 	}
 	rows := len(result.GetRequirements()) + len(result.GetReaders())
 	if rows == 0 {
-		c.notef("No recorded use of %s. To check the module path, use 'ringmod list --search'.", modname.Name{Path: n.Path, Version: n.Version})
+		c.notef("Found no use of %s within the limits below. To check the module path, use 'ringmod list --search'.", modname.Name{Path: n.Path, Version: n.Version})
 	}
 	c.notef("Not included:")
 	c.notef("- Builds that use a warm module cache, a vendor directory or another proxy.")
