@@ -17,6 +17,14 @@ func (n *NodeRole) openInventory(pending listing.Pending) {
 	if n.archiver != nil {
 		cfg.Archive, cfg.ArchiveURL = n.archiver.Contents(), n.Archive
 	}
+	cfg.OldGateways = func() (ids []string) {
+		for _, g := range n.gateways() {
+			if !g.GetRecordsUsage() {
+				ids = append(ids, g.GetId())
+			}
+		}
+		return ids
+	}
 	n.inventory.service = listing.New(cfg)
 	ringmodv1.RegisterInventoryServiceServer(n.grpc, n.inventory.service)
 }

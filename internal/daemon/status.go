@@ -21,6 +21,7 @@ func (g *gatewayRole) report(front *gateway.Gateway) {
 	cfg := report.Config{
 		About: &ringmodv1.GatewayReport{
 			Id: g.ID, Region: g.Region, Version: Version(), Follows: !g.Gossips(), Host: host, Address: g.Listeners.HTTP.Addr().String(),
+			RecordsUsage: true,
 		},
 		Tally: front.Tally, Reachable: g.nodes.Reachable, Certificates: g.certificates, View: g.members.View,
 	}

@@ -1205,7 +1205,9 @@ type GatewayReport struct {
 	Address string `protobuf:"bytes,13,opt,name=address,proto3" json:"address,omitempty"`
 	// The time from the most recent failure to the report. Unset if there was none or it
 	// was not reported.
-	LastErrorAge  *durationpb.Duration `protobuf:"bytes,14,opt,name=last_error_age,json=lastErrorAge,proto3" json:"last_error_age,omitempty"`
+	LastErrorAge *durationpb.Duration `protobuf:"bytes,14,opt,name=last_error_age,json=lastErrorAge,proto3" json:"last_error_age,omitempty"`
+	// Whether the gateway records downloads. False for older releases.
+	RecordsUsage  bool `protobuf:"varint,15,opt,name=records_usage,json=recordsUsage,proto3" json:"records_usage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1336,6 +1338,13 @@ func (x *GatewayReport) GetLastErrorAge() *durationpb.Duration {
 		return x.LastErrorAge
 	}
 	return nil
+}
+
+func (x *GatewayReport) GetRecordsUsage() bool {
+	if x != nil {
+		return x.RecordsUsage
+	}
+	return false
 }
 
 // CertificateStatus describes a certificate's validity period.
@@ -1498,7 +1507,7 @@ const file_ringmod_v1_cluster_proto_rawDesc = "" +
 	"\aarchive\x18\x06 \x01(\bR\aarchive\"I\n" +
 	"\x14ReportGatewayRequest\x121\n" +
 	"\x06report\x18\x01 \x01(\v2\x19.ringmod.v1.GatewayReportR\x06report\"\x17\n" +
-	"\x15ReportGatewayResponse\"\xe9\x03\n" +
+	"\x15ReportGatewayResponse\"\x8e\x04\n" +
 	"\rGatewayReport\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x18\n" +
@@ -1515,7 +1524,8 @@ const file_ringmod_v1_cluster_proto_rawDesc = "" +
 	"\x03age\x18\v \x01(\v2\x19.google.protobuf.DurationR\x03age\x12\x12\n" +
 	"\x04host\x18\f \x01(\tR\x04host\x12\x18\n" +
 	"\aaddress\x18\r \x01(\tR\aaddress\x12?\n" +
-	"\x0elast_error_age\x18\x0e \x01(\v2\x19.google.protobuf.DurationR\flastErrorAge\"\xad\x01\n" +
+	"\x0elast_error_age\x18\x0e \x01(\v2\x19.google.protobuf.DurationR\flastErrorAge\x12#\n" +
+	"\rrecords_usage\x18\x0f \x01(\bR\frecordsUsage\"\xad\x01\n" +
 	"\x11CertificateStatus\x12\x10\n" +
 	"\x03use\x18\x01 \x01(\tR\x03use\x12\x12\n" +
 	"\x04file\x18\x02 \x01(\tR\x04file\x127\n" +
