@@ -175,6 +175,7 @@ func packageGroups() []struct{ title, dirs string } {
 		{"Command", `cmd/.*`},
 		{"Wiring", `internal/daemon(/.*)?`},
 		{"Inventory and vulnerabilities", `internal/(catalog|vulndb)(/.*)?`},
+		{"Policy and sign-in", `internal/(policy|oidc)(/.*)?`},
 		{"Gateway", `gateway(/.*)?`},
 		{"Node: request handling", `node|node/internal/(document|fault|fill|gate|jobs|local|route|serve)`},
 		{"Node: fetching", `node/(upstream|direct|credentials|polite|sumdb|verify|audit|internal/findings)(/.*)?`},

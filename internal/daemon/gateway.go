@@ -34,6 +34,7 @@ type gatewayRole struct {
 
 	vulns gatewayVulnDB
 	usage gatewayUsage
+	ages  gatewayAges
 
 	localStatus func() *ringmodv1.StatusResponse
 	health      cachedHealth
@@ -70,6 +71,7 @@ func (g *gatewayRole) build() error {
 	}
 	g.openVulnDB()
 	g.openUsage()
+	g.openAges()
 	var sumdbs []string
 	for _, spec := range g.specs() {
 		sumdbs = append(sumdbs, spec.Name)

@@ -76,6 +76,7 @@ type NodeRole struct {
 	usage     nodeUsage
 	inventory nodeInventory
 	impact    nodeImpact
+	ages      nodeAges
 
 	grpc         *grpc.Server
 	health       *grpchealth.Server
@@ -172,6 +173,7 @@ func (n *NodeRole) build(ctx context.Context, log *slog.Logger) error {
 	n.openUsage()
 	n.openInventory(writes)
 	n.openImpact()
+	n.openAges()
 	return nil
 }
 

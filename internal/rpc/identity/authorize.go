@@ -70,6 +70,11 @@ var callers = map[string][]Role{
 	ringmodv1.VulnDBService_GetVulnDB_FullMethodName:  all,
 	ringmodv1.VulnDBService_PutVulnDB_FullMethodName:  operators,
 
+	ringmodv1.AgeService_Ages_FullMethodName:       all,
+	ringmodv1.AgeService_SyncAges_FullMethodName:   nodes,
+	ringmodv1.AgeService_ExportAges_FullMethodName: relays,
+	ringmodv1.AgeService_ImportAges_FullMethodName: relays,
+
 	healthpb.Health_Check_FullMethodName: all,
 	healthpb.Health_List_FullMethodName:  all,
 	healthpb.Health_Watch_FullMethodName: all,

@@ -1207,7 +1207,9 @@ type GatewayReport struct {
 	// was not reported.
 	LastErrorAge *durationpb.Duration `protobuf:"bytes,14,opt,name=last_error_age,json=lastErrorAge,proto3" json:"last_error_age,omitempty"`
 	// Whether the gateway records downloads. False for older releases.
-	RecordsUsage  bool `protobuf:"varint,15,opt,name=records_usage,json=recordsUsage,proto3" json:"records_usage,omitempty"`
+	RecordsUsage bool `protobuf:"varint,15,opt,name=records_usage,json=recordsUsage,proto3" json:"records_usage,omitempty"`
+	// The gateway's rules. Absent if it runs a release without rules.
+	Rules         *RulesStatus `protobuf:"bytes,16,opt,name=rules,proto3" json:"rules,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1347,6 +1349,86 @@ func (x *GatewayReport) GetRecordsUsage() bool {
 	return false
 }
 
+func (x *GatewayReport) GetRules() *RulesStatus {
+	if x != nil {
+		return x.Rules
+	}
+	return nil
+}
+
+// RulesStatus describes the rules that a gateway enforces.
+type RulesStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A hash of the rules' meaning. Empty without a rules file.
+	Digest string `protobuf:"bytes,1,opt,name=digest,proto3" json:"digest,omitempty"`
+	// The number of rules.
+	Count uint32 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	// Why the changed file was not loaded. Empty if the rules are current.
+	Error string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	// Whether rules need the vulnerability database and the gateway has none.
+	DatabaseMissing bool `protobuf:"varint,4,opt,name=database_missing,json=databaseMissing,proto3" json:"database_missing,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *RulesStatus) Reset() {
+	*x = RulesStatus{}
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RulesStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RulesStatus) ProtoMessage() {}
+
+func (x *RulesStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RulesStatus.ProtoReflect.Descriptor instead.
+func (*RulesStatus) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *RulesStatus) GetDigest() string {
+	if x != nil {
+		return x.Digest
+	}
+	return ""
+}
+
+func (x *RulesStatus) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *RulesStatus) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *RulesStatus) GetDatabaseMissing() bool {
+	if x != nil {
+		return x.DatabaseMissing
+	}
+	return false
+}
+
 // CertificateStatus describes a certificate's validity period.
 type CertificateStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1365,7 +1447,7 @@ type CertificateStatus struct {
 
 func (x *CertificateStatus) Reset() {
 	*x = CertificateStatus{}
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[14]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1377,7 +1459,7 @@ func (x *CertificateStatus) String() string {
 func (*CertificateStatus) ProtoMessage() {}
 
 func (x *CertificateStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[14]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1390,7 +1472,7 @@ func (x *CertificateStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateStatus.ProtoReflect.Descriptor instead.
 func (*CertificateStatus) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *CertificateStatus) GetUse() string {
@@ -1507,7 +1589,7 @@ const file_ringmod_v1_cluster_proto_rawDesc = "" +
 	"\aarchive\x18\x06 \x01(\bR\aarchive\"I\n" +
 	"\x14ReportGatewayRequest\x121\n" +
 	"\x06report\x18\x01 \x01(\v2\x19.ringmod.v1.GatewayReportR\x06report\"\x17\n" +
-	"\x15ReportGatewayResponse\"\x8e\x04\n" +
+	"\x15ReportGatewayResponse\"\xbd\x04\n" +
 	"\rGatewayReport\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x18\n" +
@@ -1525,7 +1607,13 @@ const file_ringmod_v1_cluster_proto_rawDesc = "" +
 	"\x04host\x18\f \x01(\tR\x04host\x12\x18\n" +
 	"\aaddress\x18\r \x01(\tR\aaddress\x12?\n" +
 	"\x0elast_error_age\x18\x0e \x01(\v2\x19.google.protobuf.DurationR\flastErrorAge\x12#\n" +
-	"\rrecords_usage\x18\x0f \x01(\bR\frecordsUsage\"\xad\x01\n" +
+	"\rrecords_usage\x18\x0f \x01(\bR\frecordsUsage\x12-\n" +
+	"\x05rules\x18\x10 \x01(\v2\x17.ringmod.v1.RulesStatusR\x05rules\"|\n" +
+	"\vRulesStatus\x12\x16\n" +
+	"\x06digest\x18\x01 \x01(\tR\x06digest\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\rR\x05count\x12\x14\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\x12)\n" +
+	"\x10database_missing\x18\x04 \x01(\bR\x0fdatabaseMissing\"\xad\x01\n" +
 	"\x11CertificateStatus\x12\x10\n" +
 	"\x03use\x18\x01 \x01(\tR\x03use\x12\x12\n" +
 	"\x04file\x18\x02 \x01(\tR\x04file\x127\n" +
@@ -1561,7 +1649,7 @@ func file_ringmod_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_ringmod_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_ringmod_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_ringmod_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_ringmod_v1_cluster_proto_goTypes = []any{
 	(MemberState)(0),              // 0: ringmod.v1.MemberState
 	(Role)(0),                     // 1: ringmod.v1.Role
@@ -1579,9 +1667,10 @@ var file_ringmod_v1_cluster_proto_goTypes = []any{
 	(*ReportGatewayRequest)(nil),  // 13: ringmod.v1.ReportGatewayRequest
 	(*ReportGatewayResponse)(nil), // 14: ringmod.v1.ReportGatewayResponse
 	(*GatewayReport)(nil),         // 15: ringmod.v1.GatewayReport
-	(*CertificateStatus)(nil),     // 16: ringmod.v1.CertificateStatus
-	(*durationpb.Duration)(nil),   // 17: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 18: google.protobuf.Timestamp
+	(*RulesStatus)(nil),           // 16: ringmod.v1.RulesStatus
+	(*CertificateStatus)(nil),     // 17: ringmod.v1.CertificateStatus
+	(*durationpb.Duration)(nil),   // 18: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 19: google.protobuf.Timestamp
 }
 var file_ringmod_v1_cluster_proto_depIdxs = []int32{
 	3,  // 0: ringmod.v1.RingSpec.home_weights:type_name -> ringmod.v1.HomeWeight
@@ -1591,30 +1680,31 @@ var file_ringmod_v1_cluster_proto_depIdxs = []int32{
 	2,  // 4: ringmod.v1.View.spec:type_name -> ringmod.v1.RingSpec
 	2,  // 5: ringmod.v1.View.next_spec:type_name -> ringmod.v1.RingSpec
 	4,  // 6: ringmod.v1.View.members:type_name -> ringmod.v1.Member
-	17, // 7: ringmod.v1.Tombstone.age:type_name -> google.protobuf.Duration
-	17, // 8: ringmod.v1.RefreshOrder.age:type_name -> google.protobuf.Duration
+	18, // 7: ringmod.v1.Tombstone.age:type_name -> google.protobuf.Duration
+	18, // 8: ringmod.v1.RefreshOrder.age:type_name -> google.protobuf.Duration
 	6,  // 9: ringmod.v1.GetViewResponse.view:type_name -> ringmod.v1.View
 	6,  // 10: ringmod.v1.WatchViewResponse.view:type_name -> ringmod.v1.View
 	7,  // 11: ringmod.v1.WatchViewResponse.tombstones:type_name -> ringmod.v1.Tombstone
 	8,  // 12: ringmod.v1.WatchViewResponse.refreshes:type_name -> ringmod.v1.RefreshOrder
 	15, // 13: ringmod.v1.ReportGatewayRequest.report:type_name -> ringmod.v1.GatewayReport
-	16, // 14: ringmod.v1.GatewayReport.certificates:type_name -> ringmod.v1.CertificateStatus
-	18, // 15: ringmod.v1.GatewayReport.clock:type_name -> google.protobuf.Timestamp
-	17, // 16: ringmod.v1.GatewayReport.age:type_name -> google.protobuf.Duration
-	17, // 17: ringmod.v1.GatewayReport.last_error_age:type_name -> google.protobuf.Duration
-	18, // 18: ringmod.v1.CertificateStatus.not_after:type_name -> google.protobuf.Timestamp
-	18, // 19: ringmod.v1.CertificateStatus.not_before:type_name -> google.protobuf.Timestamp
-	9,  // 20: ringmod.v1.ClusterService.GetView:input_type -> ringmod.v1.GetViewRequest
-	11, // 21: ringmod.v1.ClusterService.WatchView:input_type -> ringmod.v1.WatchViewRequest
-	13, // 22: ringmod.v1.ClusterService.ReportGateway:input_type -> ringmod.v1.ReportGatewayRequest
-	10, // 23: ringmod.v1.ClusterService.GetView:output_type -> ringmod.v1.GetViewResponse
-	12, // 24: ringmod.v1.ClusterService.WatchView:output_type -> ringmod.v1.WatchViewResponse
-	14, // 25: ringmod.v1.ClusterService.ReportGateway:output_type -> ringmod.v1.ReportGatewayResponse
-	23, // [23:26] is the sub-list for method output_type
-	20, // [20:23] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	17, // 14: ringmod.v1.GatewayReport.certificates:type_name -> ringmod.v1.CertificateStatus
+	19, // 15: ringmod.v1.GatewayReport.clock:type_name -> google.protobuf.Timestamp
+	18, // 16: ringmod.v1.GatewayReport.age:type_name -> google.protobuf.Duration
+	18, // 17: ringmod.v1.GatewayReport.last_error_age:type_name -> google.protobuf.Duration
+	16, // 18: ringmod.v1.GatewayReport.rules:type_name -> ringmod.v1.RulesStatus
+	19, // 19: ringmod.v1.CertificateStatus.not_after:type_name -> google.protobuf.Timestamp
+	19, // 20: ringmod.v1.CertificateStatus.not_before:type_name -> google.protobuf.Timestamp
+	9,  // 21: ringmod.v1.ClusterService.GetView:input_type -> ringmod.v1.GetViewRequest
+	11, // 22: ringmod.v1.ClusterService.WatchView:input_type -> ringmod.v1.WatchViewRequest
+	13, // 23: ringmod.v1.ClusterService.ReportGateway:input_type -> ringmod.v1.ReportGatewayRequest
+	10, // 24: ringmod.v1.ClusterService.GetView:output_type -> ringmod.v1.GetViewResponse
+	12, // 25: ringmod.v1.ClusterService.WatchView:output_type -> ringmod.v1.WatchViewResponse
+	14, // 26: ringmod.v1.ClusterService.ReportGateway:output_type -> ringmod.v1.ReportGatewayResponse
+	24, // [24:27] is the sub-list for method output_type
+	21, // [21:24] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_cluster_proto_init() }
@@ -1628,7 +1718,7 @@ func file_ringmod_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ringmod_v1_cluster_proto_rawDesc), len(file_ringmod_v1_cluster_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   15,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
