@@ -6,20 +6,10 @@ package authz
 
 import (
 	"context"
-	"errors"
 	"net/http"
 
 	"github.com/ringmod/ringmod/gateway/access"
-	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/viewer"
-)
-
-// The reasons why a token is rejected.
-var (
-	ErrNoToken      = errors.New("authentication required")
-	ErrUnknownToken = errors.New("unknown token")
-	ErrForbidden    = errors.New("permission denied")
-	ErrNoTokenFile  = errors.New("no token file is configured")
 )
 
 // Action is what a request does.
@@ -90,34 +80,4 @@ func (a *Authorizer) Viewer(ctx context.Context, h http.Header) viewer.Viewer {
 		return viewer.Unrestricted()
 	}
 	return a.Tokens.Viewer(ctx, h)
-}
-
-func (a *Authorizer) checkToken(ctx context.Context, req *Request) Decision {
-	path := req.Module
-	if req.Object != "" {
-		t, err := target.Parse(req.Object)
-		if err != nil {
-			return Decision{Err: err}
-		}
-		path = t.Path
-	}
-	var v access.Verdict
-	if req.Action == Publish {
-		v = a.Tokens.MayPublish(ctx, req.Header, path)
-	} else {
-		v = a.Tokens.Judge(ctx, req.Header, path)
-	}
-	d := Decision{Reader: v.Name, Restricted: !v.Open || req.Action == Enumerate}
-	switch {
-	case v.Unknown && req.Action == Enumerate:
-		d.Err = ErrUnknownToken
-	case v.Allowed:
-	case v.Name != "":
-		d.Err = ErrForbidden
-	case v.Shown:
-		d.Err = ErrUnknownToken
-	default:
-		d.Err = ErrNoToken
-	}
-	return d
 }

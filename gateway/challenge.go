@@ -1,0 +1,24 @@
+package gateway
+
+import (
+	"net/http"
+
+	"github.com/ringmod/ringmod/internal/target"
+)
+
+// challenge responds with 401 and explains how to send a token.
+func (g *Gateway) challenge(x *exchange, reason error) {
+	what := g.pathOf(x.r)
+	if x.target != (target.Target{}) {
+		what = x.target.Describe()
+	}
+	at := addressOf(g.cfg.PublicURL, x.r)
+	hint := ""
+	if at.Scheme == "http" {
+		hint = "; this request used HTTP, but the go command sends tokens only over HTTPS: the gateway needs --tls-cert and --tls-key, or a proxy that terminates TLS"
+	}
+	x.Header()["Www-Authenticate"] = []string{`Basic realm="ringmod"`}
+	// The go command matches netrc entries by host and port (cmd/go/internal/auth).
+	x.refuse(http.StatusUnauthorized, what+": "+reason.Error()+": add 'machine "+at.Host+" login token password TOKEN' to ~/.netrc"+
+		", or set GOPROXY=https://token:TOKEN@"+at.Host+at.Path+hint)
+}
