@@ -43,6 +43,8 @@ type Config struct {
 	Tally        func() gateway.Tally
 	Reachable    func() int // number of usable nodes
 	Certificates func() []*ringmodv1.CertificateStatus
+	// Rules returns the state of the gateway's rules. It may be nil.
+	Rules func() *ringmodv1.RulesStatus
 
 	View func() *ring.View
 	// Nodes receive the reports. It is nil if a node in this process calls Now instead.
@@ -55,7 +57,9 @@ type Reporter struct {
 	lastNode string // received the last report; used only by Run
 
 	mu      sync.Mutex
-	samples []sample // of the window, the oldest first
+	samples []sample  // of the window, the oldest first
+	digest  string    // of the rules
+	changed time.Time // when digest was first seen
 }
 
 type sample struct {
@@ -65,7 +69,7 @@ type sample struct {
 
 // New returns a Reporter for a gateway that has just started.
 func New(cfg Config) *Reporter {
-	return &Reporter{cfg: cfg, samples: []sample{{at: time.Now()}}}
+	return &Reporter{cfg: cfg, samples: []sample{{at: time.Now()}}, changed: time.Now()}
 }
 
 // Now returns the current report.
@@ -80,7 +84,23 @@ func (r *Reporter) Now() *ringmodv1.GatewayReport {
 	if report.GetFailures() > 0 {
 		report.LastError, report.LastErrorAge = now.LastError, durationpb.New(time.Since(now.Failed))
 	}
+	report.Rules = r.rules()
 	return report
+}
+
+// rules returns the state of the rules, and notes when their digest changes.
+func (r *Reporter) rules() *ringmodv1.RulesStatus {
+	if r.cfg.Rules == nil {
+		return nil
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	status := proto.CloneOf(r.cfg.Rules())
+	if status.GetDigest() != r.digest {
+		r.digest, r.changed = status.GetDigest(), time.Now()
+	}
+	status.UnchangedFor = durationpb.New(time.Since(r.changed))
+	return status
 }
 
 // Run sends reports until ctx is done. Failures are not logged, because a missing report shows in
@@ -88,6 +108,7 @@ func (r *Reporter) Now() *ringmodv1.GatewayReport {
 func (r *Reporter) Run(ctx context.Context) error {
 	for delay := noNode; work.Sleep(ctx, delay) == nil; {
 		r.sample()
+		r.rules() // dates a change even if nobody requests a report
 		delay = every
 		if r.cfg.Nodes != nil && !r.send(ctx) {
 			delay = noNode

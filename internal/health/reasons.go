@@ -123,6 +123,21 @@ func reasons() []reason {
 			effect: "The cluster uses the replication factor of the majority.",
 			cure:   "Restart {them} with the same value. No action is needed during a rolling change.",
 		}, {
+			code: "rules-invalid", verdict: degraded, find: rulesInvalid,
+			text:   "{Who} could not reload the rules file[: {error}].",
+			effect: "The previous rules stay in force, but a gateway that restarts with this file exits.",
+			cure:   "Correct the file, and validate it with `ringmod rules check --rules FILE`.",
+		}, {
+			code: "rules-differ", verdict: degraded, find: rulesDiffer, after: []string{"rules-invalid"},
+			text:   "The rules of {who} differ from those of the other gateways[: {values}].",
+			effect: "Whether a version is refused depends on the gateway that receives the request.",
+			cure:   "Give all gateways the same --rules file, and upgrade those that do not support rules. No action is needed during a rollout.",
+		}, {
+			code: "rules-without-vulndb", verdict: degraded, find: rulesWithoutVulnDB,
+			text:   "{Who} {has} rules that need the vulnerability database, but no copy of it.",
+			effect: "Vulnerable and malicious versions are not refused.",
+			cure:   "Check --vulndb and the logs of the nodes. In an offline cluster, import a database.",
+		}, {
 			code: "grpc-port-closed", verdict: degraded, find: portClosed("grpc"),
 			text:   "{Who} cannot reach {others} over TCP[ at {addresses}][: {error}].",
 			effect: "Replication between them fails; downloads use other nodes.",

@@ -60,6 +60,9 @@ func (g *reports) hear(r *ringmodv1.GatewayReport) bool {
 	for _, text := range []*string{&r.Region, &r.Version, &r.LastError, &r.Host, &r.Address} {
 		*text = wire.Line(*text)
 	}
+	if rules := r.GetRules(); rules != nil {
+		rules.Digest, rules.Error = wire.Line(rules.GetDigest()), wire.Line(rules.GetError())
+	}
 	r.Certificates = r.Certificates[:min(len(r.Certificates), maxCertificates)]
 	key := gateway{r.GetId(), r.GetHost(), r.GetAddress()}
 	g.mu.Lock()

@@ -110,6 +110,13 @@ var troubles = []struct { //nolint:gochecknoglobals // constant
 		m := find(r, "eu-2")
 		m.Member.SpecHash, m.Report.Replicas = 8, 3
 	}},
+	{"rules-invalid", func(r *ringmodv1.StatusResponse) {
+		withRules(r, &ringmodv1.RulesStatus{Digest: "5d41402abc4b", Error: `/etc/ringmod/rules.yaml: line 4: unknown key "min_age"`})
+	}},
+	{"rules-differ", func(r *ringmodv1.StatusResponse) { withRules(r, &ringmodv1.RulesStatus{}) }},
+	{"rules-without-vulndb", func(r *ringmodv1.StatusResponse) {
+		withRules(r, &ringmodv1.RulesStatus{Digest: "5d41402abc4b", DatabaseMissing: true})
+	}},
 	{"grpc-port-closed", func(r *ringmodv1.StatusResponse) { shut(r, "grpc", ":8082", "connection refused") }},
 	{"gossip-tcp-closed", func(r *ringmodv1.StatusResponse) { shut(r, "gossip-tcp", ":8083", "connection timed out") }},
 	{"gossip-udp-closed", func(r *ringmodv1.StatusResponse) { shut(r, "gossip-udp", ":8083", "") }},
@@ -157,6 +164,13 @@ var troubles = []struct { //nolint:gochecknoglobals // constant
 		withArchive(r)[0].Archive.ForeignFile = "example.com/Team/lib/@v/v1.0.0.zip"
 	}},
 	{"archive-late", func(r *ringmodv1.StatusResponse) { withArchive(r)[0].Archive = archive(81000, 9*gib, 26*time.Hour) }},
+}
+
+// withRules gives gw-eu valid rules, and gw-us the given ones.
+func withRules(r *ringmodv1.StatusResponse, us *ringmodv1.RulesStatus) {
+	for _, each := range reports(r) {
+		each.Gateways[0].Rules, each.Gateways[1].Rules = &ringmodv1.RulesStatus{Digest: "5d41402abc4b", Count: 3}, us
+	}
 }
 
 // withArchive gives all nodes a healthy archive and returns their reports.

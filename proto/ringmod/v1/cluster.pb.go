@@ -1367,8 +1367,10 @@ type RulesStatus struct {
 	Error string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
 	// Whether rules need the vulnerability database and the gateway has none.
 	DatabaseMissing bool `protobuf:"varint,4,opt,name=database_missing,json=databaseMissing,proto3" json:"database_missing,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// In a gateway's report: the time since the gateway started or its digest changed.
+	UnchangedFor  *durationpb.Duration `protobuf:"bytes,5,opt,name=unchanged_for,json=unchangedFor,proto3" json:"unchanged_for,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RulesStatus) Reset() {
@@ -1427,6 +1429,13 @@ func (x *RulesStatus) GetDatabaseMissing() bool {
 		return x.DatabaseMissing
 	}
 	return false
+}
+
+func (x *RulesStatus) GetUnchangedFor() *durationpb.Duration {
+	if x != nil {
+		return x.UnchangedFor
+	}
+	return nil
 }
 
 // CertificateStatus describes a certificate's validity period.
@@ -1608,12 +1617,13 @@ const file_ringmod_v1_cluster_proto_rawDesc = "" +
 	"\aaddress\x18\r \x01(\tR\aaddress\x12?\n" +
 	"\x0elast_error_age\x18\x0e \x01(\v2\x19.google.protobuf.DurationR\flastErrorAge\x12#\n" +
 	"\rrecords_usage\x18\x0f \x01(\bR\frecordsUsage\x12-\n" +
-	"\x05rules\x18\x10 \x01(\v2\x17.ringmod.v1.RulesStatusR\x05rules\"|\n" +
+	"\x05rules\x18\x10 \x01(\v2\x17.ringmod.v1.RulesStatusR\x05rules\"\xbc\x01\n" +
 	"\vRulesStatus\x12\x16\n" +
 	"\x06digest\x18\x01 \x01(\tR\x06digest\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\rR\x05count\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\x12)\n" +
-	"\x10database_missing\x18\x04 \x01(\bR\x0fdatabaseMissing\"\xad\x01\n" +
+	"\x10database_missing\x18\x04 \x01(\bR\x0fdatabaseMissing\x12>\n" +
+	"\runchanged_for\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\funchangedFor\"\xad\x01\n" +
 	"\x11CertificateStatus\x12\x10\n" +
 	"\x03use\x18\x01 \x01(\tR\x03use\x12\x12\n" +
 	"\x04file\x18\x02 \x01(\tR\x04file\x127\n" +
@@ -1692,19 +1702,20 @@ var file_ringmod_v1_cluster_proto_depIdxs = []int32{
 	18, // 16: ringmod.v1.GatewayReport.age:type_name -> google.protobuf.Duration
 	18, // 17: ringmod.v1.GatewayReport.last_error_age:type_name -> google.protobuf.Duration
 	16, // 18: ringmod.v1.GatewayReport.rules:type_name -> ringmod.v1.RulesStatus
-	19, // 19: ringmod.v1.CertificateStatus.not_after:type_name -> google.protobuf.Timestamp
-	19, // 20: ringmod.v1.CertificateStatus.not_before:type_name -> google.protobuf.Timestamp
-	9,  // 21: ringmod.v1.ClusterService.GetView:input_type -> ringmod.v1.GetViewRequest
-	11, // 22: ringmod.v1.ClusterService.WatchView:input_type -> ringmod.v1.WatchViewRequest
-	13, // 23: ringmod.v1.ClusterService.ReportGateway:input_type -> ringmod.v1.ReportGatewayRequest
-	10, // 24: ringmod.v1.ClusterService.GetView:output_type -> ringmod.v1.GetViewResponse
-	12, // 25: ringmod.v1.ClusterService.WatchView:output_type -> ringmod.v1.WatchViewResponse
-	14, // 26: ringmod.v1.ClusterService.ReportGateway:output_type -> ringmod.v1.ReportGatewayResponse
-	24, // [24:27] is the sub-list for method output_type
-	21, // [21:24] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	18, // 19: ringmod.v1.RulesStatus.unchanged_for:type_name -> google.protobuf.Duration
+	19, // 20: ringmod.v1.CertificateStatus.not_after:type_name -> google.protobuf.Timestamp
+	19, // 21: ringmod.v1.CertificateStatus.not_before:type_name -> google.protobuf.Timestamp
+	9,  // 22: ringmod.v1.ClusterService.GetView:input_type -> ringmod.v1.GetViewRequest
+	11, // 23: ringmod.v1.ClusterService.WatchView:input_type -> ringmod.v1.WatchViewRequest
+	13, // 24: ringmod.v1.ClusterService.ReportGateway:input_type -> ringmod.v1.ReportGatewayRequest
+	10, // 25: ringmod.v1.ClusterService.GetView:output_type -> ringmod.v1.GetViewResponse
+	12, // 26: ringmod.v1.ClusterService.WatchView:output_type -> ringmod.v1.WatchViewResponse
+	14, // 27: ringmod.v1.ClusterService.ReportGateway:output_type -> ringmod.v1.ReportGatewayResponse
+	25, // [25:28] is the sub-list for method output_type
+	22, // [22:25] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_cluster_proto_init() }

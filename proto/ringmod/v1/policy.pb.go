@@ -26,7 +26,9 @@ const (
 type CheckRulesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The versions to evaluate.
-	Versions      []*ModuleVersion `protobuf:"bytes,1,rep,name=versions,proto3" json:"versions,omitempty"`
+	Versions []*ModuleVersion `protobuf:"bytes,1,rep,name=versions,proto3" json:"versions,omitempty"`
+	// The text of a rules file to evaluate instead of the gateway's rules.
+	Rules         string `protobuf:"bytes,2,opt,name=rules,proto3" json:"rules,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -68,13 +70,28 @@ func (x *CheckRulesRequest) GetVersions() []*ModuleVersion {
 	return nil
 }
 
+func (x *CheckRulesRequest) GetRules() string {
+	if x != nil {
+		return x.Rules
+	}
+	return ""
+}
+
 // CheckRulesResponse has the versions that a gateway's rules refuse, or would refuse.
 type CheckRulesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The denials, dry-run denials and exceptions that apply.
 	Decisions []*PolicyDecision `protobuf:"bytes,1,rep,name=decisions,proto3" json:"decisions,omitempty"`
 	// The vulnerability database that was used. Absent if none was.
-	Database      *VulnDBInfo `protobuf:"bytes,2,opt,name=database,proto3" json:"database,omitempty"`
+	Database *VulnDBInfo `protobuf:"bytes,2,opt,name=database,proto3" json:"database,omitempty"`
+	// Whether any rules were evaluated. False if the gateway has none and the request had none.
+	HasRules bool `protobuf:"varint,3,opt,name=has_rules,json=hasRules,proto3" json:"has_rules,omitempty"`
+	// The number of versions that were skipped because the viewer cannot read them.
+	Unchecked uint32 `protobuf:"varint,4,opt,name=unchecked,proto3" json:"unchecked,omitempty"`
+	// Retractions of checked versions that the go command may not see. Best effort.
+	Retractions []*HiddenRetraction `protobuf:"bytes,5,rep,name=retractions,proto3" json:"retractions,omitempty"`
+	// Requirements of fixed versions that the rules also refuse. Best effort.
+	BlockedFixes  []*BlockedFix `protobuf:"bytes,6,rep,name=blocked_fixes,json=blockedFixes,proto3" json:"blocked_fixes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -123,6 +140,226 @@ func (x *CheckRulesResponse) GetDatabase() *VulnDBInfo {
 	return nil
 }
 
+func (x *CheckRulesResponse) GetHasRules() bool {
+	if x != nil {
+		return x.HasRules
+	}
+	return false
+}
+
+func (x *CheckRulesResponse) GetUnchecked() uint32 {
+	if x != nil {
+		return x.Unchecked
+	}
+	return 0
+}
+
+func (x *CheckRulesResponse) GetRetractions() []*HiddenRetraction {
+	if x != nil {
+		return x.Retractions
+	}
+	return nil
+}
+
+func (x *CheckRulesResponse) GetBlockedFixes() []*BlockedFix {
+	if x != nil {
+		return x.BlockedFixes
+	}
+	return nil
+}
+
+// HiddenRetraction is a retraction in the go.mod of a version that the rules omit from lists.
+type HiddenRetraction struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The module path, unescaped.
+	Module string `protobuf:"bytes,1,opt,name=module,proto3" json:"module,omitempty"`
+	// The retracted version.
+	Version string `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`
+	// The hidden version that declares the retraction.
+	DeclaredBy string `protobuf:"bytes,3,opt,name=declared_by,json=declaredBy,proto3" json:"declared_by,omitempty"`
+	// The author's comment. It is not verified.
+	Rationale     string `protobuf:"bytes,4,opt,name=rationale,proto3" json:"rationale,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HiddenRetraction) Reset() {
+	*x = HiddenRetraction{}
+	mi := &file_ringmod_v1_policy_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HiddenRetraction) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HiddenRetraction) ProtoMessage() {}
+
+func (x *HiddenRetraction) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_policy_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HiddenRetraction.ProtoReflect.Descriptor instead.
+func (*HiddenRetraction) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_policy_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *HiddenRetraction) GetModule() string {
+	if x != nil {
+		return x.Module
+	}
+	return ""
+}
+
+func (x *HiddenRetraction) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
+}
+
+func (x *HiddenRetraction) GetDeclaredBy() string {
+	if x != nil {
+		return x.DeclaredBy
+	}
+	return ""
+}
+
+func (x *HiddenRetraction) GetRationale() string {
+	if x != nil {
+		return x.Rationale
+	}
+	return ""
+}
+
+// BlockedFix is a refused version that the fix for a vulnerability requires.
+type BlockedFix struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The version that fixes the vulnerability.
+	Fix *ModuleVersion `protobuf:"bytes,1,opt,name=fix,proto3" json:"fix,omitempty"`
+	// The denial of one of its requirements.
+	Requirement   *PolicyDecision `protobuf:"bytes,2,opt,name=requirement,proto3" json:"requirement,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BlockedFix) Reset() {
+	*x = BlockedFix{}
+	mi := &file_ringmod_v1_policy_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BlockedFix) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BlockedFix) ProtoMessage() {}
+
+func (x *BlockedFix) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_policy_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BlockedFix.ProtoReflect.Descriptor instead.
+func (*BlockedFix) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_policy_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *BlockedFix) GetFix() *ModuleVersion {
+	if x != nil {
+		return x.Fix
+	}
+	return nil
+}
+
+func (x *BlockedFix) GetRequirement() *PolicyDecision {
+	if x != nil {
+		return x.Requirement
+	}
+	return nil
+}
+
+// ListDecisionsResponse is the response of GET /-/api/v1/rules/decisions.
+type ListDecisionsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// This gateway's recent decisions, the latest first.
+	Decisions []*PolicyDecision `protobuf:"bytes,1,rep,name=decisions,proto3" json:"decisions,omitempty"`
+	// Whether the gateway has rules.
+	HasRules bool `protobuf:"varint,2,opt,name=has_rules,json=hasRules,proto3" json:"has_rules,omitempty"`
+	// The gateway's rules. Absent unless the viewer is an admin.
+	Rules         *RulesStatus `protobuf:"bytes,3,opt,name=rules,proto3" json:"rules,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListDecisionsResponse) Reset() {
+	*x = ListDecisionsResponse{}
+	mi := &file_ringmod_v1_policy_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListDecisionsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListDecisionsResponse) ProtoMessage() {}
+
+func (x *ListDecisionsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_policy_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListDecisionsResponse.ProtoReflect.Descriptor instead.
+func (*ListDecisionsResponse) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_policy_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ListDecisionsResponse) GetDecisions() []*PolicyDecision {
+	if x != nil {
+		return x.Decisions
+	}
+	return nil
+}
+
+func (x *ListDecisionsResponse) GetHasRules() bool {
+	if x != nil {
+		return x.HasRules
+	}
+	return false
+}
+
+func (x *ListDecisionsResponse) GetRules() *RulesStatus {
+	if x != nil {
+		return x.Rules
+	}
+	return nil
+}
+
 // PolicyDecision is the result of evaluating the rules for one version.
 type PolicyDecision struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -160,7 +397,7 @@ type PolicyDecision struct {
 
 func (x *PolicyDecision) Reset() {
 	*x = PolicyDecision{}
-	mi := &file_ringmod_v1_policy_proto_msgTypes[2]
+	mi := &file_ringmod_v1_policy_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -172,7 +409,7 @@ func (x *PolicyDecision) String() string {
 func (*PolicyDecision) ProtoMessage() {}
 
 func (x *PolicyDecision) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_policy_proto_msgTypes[2]
+	mi := &file_ringmod_v1_policy_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -185,7 +422,7 @@ func (x *PolicyDecision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyDecision.ProtoReflect.Descriptor instead.
 func (*PolicyDecision) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_policy_proto_rawDescGZIP(), []int{2}
+	return file_ringmod_v1_policy_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *PolicyDecision) GetModule() string {
@@ -291,12 +528,31 @@ var File_ringmod_v1_policy_proto protoreflect.FileDescriptor
 const file_ringmod_v1_policy_proto_rawDesc = "" +
 	"\n" +
 	"\x17ringmod/v1/policy.proto\x12\n" +
-	"ringmod.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16ringmod/v1/admin.proto\x1a\x17ringmod/v1/vulndb.proto\"J\n" +
+	"ringmod.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16ringmod/v1/admin.proto\x1a\x18ringmod/v1/cluster.proto\x1a\x17ringmod/v1/vulndb.proto\"`\n" +
 	"\x11CheckRulesRequest\x125\n" +
-	"\bversions\x18\x01 \x03(\v2\x19.ringmod.v1.ModuleVersionR\bversions\"\x82\x01\n" +
+	"\bversions\x18\x01 \x03(\v2\x19.ringmod.v1.ModuleVersionR\bversions\x12\x14\n" +
+	"\x05rules\x18\x02 \x01(\tR\x05rules\"\xba\x02\n" +
 	"\x12CheckRulesResponse\x128\n" +
 	"\tdecisions\x18\x01 \x03(\v2\x1a.ringmod.v1.PolicyDecisionR\tdecisions\x122\n" +
-	"\bdatabase\x18\x02 \x01(\v2\x16.ringmod.v1.VulnDBInfoR\bdatabase\"\x91\x03\n" +
+	"\bdatabase\x18\x02 \x01(\v2\x16.ringmod.v1.VulnDBInfoR\bdatabase\x12\x1b\n" +
+	"\thas_rules\x18\x03 \x01(\bR\bhasRules\x12\x1c\n" +
+	"\tunchecked\x18\x04 \x01(\rR\tunchecked\x12>\n" +
+	"\vretractions\x18\x05 \x03(\v2\x1c.ringmod.v1.HiddenRetractionR\vretractions\x12;\n" +
+	"\rblocked_fixes\x18\x06 \x03(\v2\x16.ringmod.v1.BlockedFixR\fblockedFixes\"\x83\x01\n" +
+	"\x10HiddenRetraction\x12\x16\n" +
+	"\x06module\x18\x01 \x01(\tR\x06module\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\tR\aversion\x12\x1f\n" +
+	"\vdeclared_by\x18\x03 \x01(\tR\n" +
+	"declaredBy\x12\x1c\n" +
+	"\trationale\x18\x04 \x01(\tR\trationale\"w\n" +
+	"\n" +
+	"BlockedFix\x12+\n" +
+	"\x03fix\x18\x01 \x01(\v2\x19.ringmod.v1.ModuleVersionR\x03fix\x12<\n" +
+	"\vrequirement\x18\x02 \x01(\v2\x1a.ringmod.v1.PolicyDecisionR\vrequirement\"\x9d\x01\n" +
+	"\x15ListDecisionsResponse\x128\n" +
+	"\tdecisions\x18\x01 \x03(\v2\x1a.ringmod.v1.PolicyDecisionR\tdecisions\x12\x1b\n" +
+	"\thas_rules\x18\x02 \x01(\bR\bhasRules\x12-\n" +
+	"\x05rules\x18\x03 \x01(\v2\x17.ringmod.v1.RulesStatusR\x05rules\"\x91\x03\n" +
 	"\x0ePolicyDecision\x12\x16\n" +
 	"\x06module\x18\x01 \x01(\tR\x06module\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x16\n" +
@@ -326,26 +582,36 @@ func file_ringmod_v1_policy_proto_rawDescGZIP() []byte {
 	return file_ringmod_v1_policy_proto_rawDescData
 }
 
-var file_ringmod_v1_policy_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_ringmod_v1_policy_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_ringmod_v1_policy_proto_goTypes = []any{
 	(*CheckRulesRequest)(nil),     // 0: ringmod.v1.CheckRulesRequest
 	(*CheckRulesResponse)(nil),    // 1: ringmod.v1.CheckRulesResponse
-	(*PolicyDecision)(nil),        // 2: ringmod.v1.PolicyDecision
-	(*ModuleVersion)(nil),         // 3: ringmod.v1.ModuleVersion
-	(*VulnDBInfo)(nil),            // 4: ringmod.v1.VulnDBInfo
-	(*timestamppb.Timestamp)(nil), // 5: google.protobuf.Timestamp
+	(*HiddenRetraction)(nil),      // 2: ringmod.v1.HiddenRetraction
+	(*BlockedFix)(nil),            // 3: ringmod.v1.BlockedFix
+	(*ListDecisionsResponse)(nil), // 4: ringmod.v1.ListDecisionsResponse
+	(*PolicyDecision)(nil),        // 5: ringmod.v1.PolicyDecision
+	(*ModuleVersion)(nil),         // 6: ringmod.v1.ModuleVersion
+	(*VulnDBInfo)(nil),            // 7: ringmod.v1.VulnDBInfo
+	(*RulesStatus)(nil),           // 8: ringmod.v1.RulesStatus
+	(*timestamppb.Timestamp)(nil), // 9: google.protobuf.Timestamp
 }
 var file_ringmod_v1_policy_proto_depIdxs = []int32{
-	3, // 0: ringmod.v1.CheckRulesRequest.versions:type_name -> ringmod.v1.ModuleVersion
-	2, // 1: ringmod.v1.CheckRulesResponse.decisions:type_name -> ringmod.v1.PolicyDecision
-	4, // 2: ringmod.v1.CheckRulesResponse.database:type_name -> ringmod.v1.VulnDBInfo
-	5, // 3: ringmod.v1.PolicyDecision.until:type_name -> google.protobuf.Timestamp
-	5, // 4: ringmod.v1.PolicyDecision.time:type_name -> google.protobuf.Timestamp
-	5, // [5:5] is the sub-list for method output_type
-	5, // [5:5] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	6,  // 0: ringmod.v1.CheckRulesRequest.versions:type_name -> ringmod.v1.ModuleVersion
+	5,  // 1: ringmod.v1.CheckRulesResponse.decisions:type_name -> ringmod.v1.PolicyDecision
+	7,  // 2: ringmod.v1.CheckRulesResponse.database:type_name -> ringmod.v1.VulnDBInfo
+	2,  // 3: ringmod.v1.CheckRulesResponse.retractions:type_name -> ringmod.v1.HiddenRetraction
+	3,  // 4: ringmod.v1.CheckRulesResponse.blocked_fixes:type_name -> ringmod.v1.BlockedFix
+	6,  // 5: ringmod.v1.BlockedFix.fix:type_name -> ringmod.v1.ModuleVersion
+	5,  // 6: ringmod.v1.BlockedFix.requirement:type_name -> ringmod.v1.PolicyDecision
+	5,  // 7: ringmod.v1.ListDecisionsResponse.decisions:type_name -> ringmod.v1.PolicyDecision
+	8,  // 8: ringmod.v1.ListDecisionsResponse.rules:type_name -> ringmod.v1.RulesStatus
+	9,  // 9: ringmod.v1.PolicyDecision.until:type_name -> google.protobuf.Timestamp
+	9,  // 10: ringmod.v1.PolicyDecision.time:type_name -> google.protobuf.Timestamp
+	11, // [11:11] is the sub-list for method output_type
+	11, // [11:11] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_policy_proto_init() }
@@ -354,6 +620,7 @@ func file_ringmod_v1_policy_proto_init() {
 		return
 	}
 	file_ringmod_v1_admin_proto_init()
+	file_ringmod_v1_cluster_proto_init()
 	file_ringmod_v1_vulndb_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -361,7 +628,7 @@ func file_ringmod_v1_policy_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ringmod_v1_policy_proto_rawDesc), len(file_ringmod_v1_policy_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   3,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

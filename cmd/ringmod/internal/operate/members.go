@@ -17,8 +17,15 @@ import (
 // membersOf shows a member a line, gateways that follow nodes among them. A column in which
 // nothing stands is left out.
 func membersOf(r *ringmodv1.StatusResponse) *Table {
-	t := newTable("MEMBER", "ROLE", "REGION", "ZONE", "STATE", "UP", "RTT", "VERSION", "DISK", "OBJECTS", "REQUESTS", "ERRORS")
+	t := newTable("MEMBER", "ROLE", "REGION", "ZONE", "STATE", "UP", "RTT", "VERSION", "DISK", "OBJECTS", "REQUESTS", "ERRORS", "RULES")
 	gateways := gatewaysOf(r)
+	anyRules := health.AnyRules(slices.Collect(maps.Values(gateways)))
+	rules := func(g *ringmodv1.GatewayReport) []string {
+		if g == nil || !anyRules {
+			return []string{""}
+		}
+		return []string{health.RulesLabel(g)}
+	}
 	for _, m := range r.GetMembers() {
 		e, state := m.GetMember(), state(m.GetMember().GetState())+moved(m)
 		if e.GetReadOnly() || m.GetReport().GetDiskReadOnly() {
@@ -29,13 +36,13 @@ func membersOf(r *ringmodv1.StatusResponse) *Table {
 			up = "DOWN "
 		}
 		row := []string{e.GetId(), lower(e.GetRole().String(), "ROLE_"), e.GetRegion(), e.GetZone(), state, up + Age(m.GetSince()), roundTrip(m.GetRtt()), release(m)}
-		t.Row(slices.Concat(row, holdings(m), traffic(gateways[e.GetId()]))...)
+		t.Row(slices.Concat(row, holdings(m), traffic(gateways[e.GetId()]), rules(gateways[e.GetId()]))...)
 		delete(gateways, e.GetId())
 	}
 	for _, id := range slices.Sorted(maps.Keys(gateways)) {
 		g := gateways[id]
 		row := []string{id, "gateway", g.GetRegion(), "", "following", "up " + none, "", shortRelease(g.GetVersion())}
-		t.Row(slices.Concat(row, holdings(nil), traffic(g))...)
+		t.Row(slices.Concat(row, holdings(nil), traffic(g), rules(g))...)
 	}
 	return t.Compact()
 }

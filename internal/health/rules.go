@@ -1,0 +1,80 @@
+package health
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/plain"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// rolloutTime is how long after a change the rules of gateways may differ. It covers the interval
+// between their reports.
+const rolloutTime = 30 * time.Second
+
+// AnyRules reports whether any of the gateways has a rules file.
+func AnyRules(gateways []*ringmodv1.GatewayReport) bool {
+	return slices.ContainsFunc(gateways, func(g *ringmodv1.GatewayReport) bool { return g.GetRules().GetDigest() != "" })
+}
+
+// RulesLabel returns the start of the digest of a gateway's rules, "none" without a rules file, or
+// "unsupported" for a release without rules.
+func RulesLabel(g *ringmodv1.GatewayReport) string {
+	if g.GetRules() == nil {
+		return "unsupported"
+	}
+	digest := g.GetRules().GetDigest()
+	return cmp.Or(digest[:min(len(digest), 12)], "none")
+}
+
+func rulesInvalid(c *cluster) (found []finding) {
+	byError := make(map[string][]string)
+	for _, g := range c.reports {
+		if text := g.GetRules().GetError(); text != "" {
+			byError[text] = append(byError[text], g.GetId())
+		}
+	}
+	for _, text := range slices.Sorted(maps.Keys(byError)) {
+		found = append(found, finding{who: group{kind: "gateway", names: byError[text]}, words: words{"error": text}})
+	}
+	return found
+}
+
+// rulesDiffer finds the gateways that lack the most common rules.
+func rulesDiffer(c *cluster) []finding {
+	var labels, odd, values []string
+	var verdict ringmodv1.HealthVerdict
+	for _, g := range c.reports {
+		if g.GetRules().GetDigest() != "" {
+			labels = append(labels, RulesLabel(g))
+		}
+		if d := g.GetRules().GetUnchangedFor(); d != nil && d.AsDuration()+g.GetAge().AsDuration() < rolloutTime {
+			verdict = ok
+		}
+	}
+	common := usual(labels)
+	for _, g := range c.reports {
+		if label := RulesLabel(g); common != "" && label != common {
+			odd, values = append(odd, g.GetId()), append(values, label+" on "+g.GetId())
+		}
+	}
+	if len(odd) == 0 {
+		return nil
+	}
+	return []finding{{who: group{kind: "gateway", names: odd}, verdict: verdict, words: words{"values": plain.List(values) + ", " + common + " on the others"}}}
+}
+
+func rulesWithoutVulnDB(c *cluster) []finding {
+	var missing []string
+	for _, g := range c.reports {
+		if g.GetRules().GetDatabaseMissing() {
+			missing = append(missing, g.GetId())
+		}
+	}
+	if len(missing) == 0 {
+		return nil
+	}
+	return []finding{{who: group{kind: "gateway", names: missing}}}
+}
