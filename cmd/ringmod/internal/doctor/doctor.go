@@ -103,6 +103,7 @@ func Examine(ctx context.Context, m *Machine, module string) []Finding {
 	x.private()
 	x.checksums()
 	x.flags()
+	x.rules(ctx)
 	x.netrc()
 	if module != "" {
 		x.module(ctx, module)

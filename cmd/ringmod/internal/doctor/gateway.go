@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/net/http/httpproxy"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
 	"github.com/ringmod/ringmod/internal/config/netrc"
 	"github.com/ringmod/ringmod/internal/config/textfile"
 	"github.com/ringmod/ringmod/internal/plain"
@@ -35,6 +36,9 @@ type gateway struct {
 }
 
 func (g *gateway) String() string { return g.url.Redacted() }
+
+// base returns the gateway without the prefixes that apply only to module requests.
+func (g *gateway) base() *gateway { return &gateway{url: gatewayclient.BaseURL(g.url)} }
 
 // trouble is the verdict on a gateway that fails: behind "|" the go command goes on.
 func (g *gateway) trouble() Verdict {
@@ -153,7 +157,7 @@ func (x *exam) examine(ctx context.Context, g *gateway) {
 // ready asks whether a gateway can serve now.
 func (x *exam) ready(ctx context.Context, g *gateway) {
 	g.usable = true
-	a, err := x.get(ctx, g, "readyz")
+	a, err := x.get(ctx, g.base(), "readyz")
 	switch {
 	case err != nil:
 		x.unreachable(ctx, g, err)

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net/http"
 	"net/url"
 	"os"
@@ -20,10 +21,12 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/proxyclient"
 	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/work"
 )
 
 const (
 	probeTimeout = 10 * time.Second
+	busyDelay    = time.Second
 	maxResponse  = 64 << 20
 	maxMessage   = 600
 )
@@ -57,11 +60,11 @@ func Connect(ctx context.Context, o Flags, warn func(format string, args ...any)
 		}
 		return c, err
 	}
-	for _, u := range proxyclient.URLs(goproxy(ctx)) {
+	for _, u := range proxyclient.URLs(GoEnv(ctx, "GOPROXY")) {
 		if strings.HasSuffix(u.Hostname(), ".golang.org") { // the public mirror, which may be unreachable
 			continue
 		}
-		c := newClient(u)
+		c := newClient(BaseURL(u))
 		if u.Scheme == "https" { // an ingress may require them; a netrc error is reported below
 			c.token, _ = Flags{}.FindToken(ctx, u)
 		}
@@ -75,12 +78,12 @@ func Connect(ctx context.Context, o Flags, warn func(format string, args ...any)
 	return nil, ErrNoGateway
 }
 
-// goproxy returns the go command's GOPROXY setting, or "" if Go is not installed.
-func goproxy(ctx context.Context) string {
-	if list := os.Getenv("GOPROXY"); list != "" {
-		return list
+// GoEnv returns a setting of the go command. If Go is not installed, it reads only the environment.
+func GoEnv(ctx context.Context, name string) string {
+	if value := os.Getenv(name); value != "" {
+		return value
 	}
-	cmd := exec.CommandContext(ctx, "go", "env", "GOPROXY")
+	cmd := exec.CommandContext(ctx, "go", "env", name)
 	cmd.Env = append(os.Environ(), "GOTOOLCHAIN=local")
 	out, _ := cmd.Output()
 	return strings.TrimSpace(string(out))
@@ -102,6 +105,9 @@ func (c *Client) authenticate(ctx context.Context, o Flags, u *url.URL, warn fun
 	}
 	return err
 }
+
+// URL returns the gateway's URL without credentials.
+func (c *Client) URL() *url.URL { return c.url }
 
 // Close closes idle connections.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
@@ -150,7 +156,8 @@ func (c *Client) do(ctx context.Context, method string, u *url.URL, body []byte)
 }
 
 // Call requests a route under /-/api/v1/ and decodes the response into result. It sends a GET
-// request, or a POST request if body is not nil. Empty query parameters are omitted.
+// request, or a POST request if body is not nil. Empty query parameters are omitted. While the
+// gateway has too many queries, Call retries until ctx ends.
 func (c *Client) Call(ctx context.Context, route string, query map[string]string, body, result proto.Message) error {
 	u, values := c.url.JoinPath("-/api/v1", route), url.Values{}
 	for name, value := range query {
@@ -168,12 +175,30 @@ func (c *Client) Call(ctx context.Context, route string, query map[string]string
 		}
 		method = http.MethodPost
 	}
-	resp, err := c.do(ctx, method, u, data)
+	for {
+		err := c.call(ctx, method, u, data, result)
+		if e, ok := errors.AsType[*APIError](err); !ok || e.Code != "resource_exhausted" || work.Sleep(ctx, busyDelay+rand.N(busyDelay)) != nil {
+			return err
+		}
+	}
+}
+
+// APIError is an error response of the JSON API.
+type APIError struct {
+	Code    string `json:"code"`
+	Message string `json:"message"`
+}
+
+func (e *APIError) Error() string { return plain.Line(e.Message, maxMessage) }
+
+func (c *Client) call(ctx context.Context, method string, u *url.URL, body []byte, result proto.Message) error {
+	resp, err := c.do(ctx, method, u, body)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
-	if data, err = io.ReadAll(io.LimitReader(resp.Body, maxResponse)); err != nil {
+	data, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse))
+	if err != nil {
 		return fmt.Errorf("reading the response of %s: %w", c.url, err)
 	}
 	if resp.StatusCode != http.StatusOK {
@@ -186,10 +211,10 @@ func (c *Client) Call(ctx context.Context, route string, query map[string]string
 }
 
 func (c *Client) statusError(resp *http.Response, body []byte) error {
-	var api struct{ Error struct{ Message string } }
+	var api struct{ Error APIError }
 	switch status := resp.StatusCode; {
 	case json.Unmarshal(body, &api) == nil && api.Error.Message != "":
-		return errors.New(plain.Line(api.Error.Message, maxMessage))
+		return &api.Error
 	case status == http.StatusUnauthorized && c.token == "":
 		return fmt.Errorf("%s requires a token: %s", c.url, TokenHint)
 	case status == http.StatusUnauthorized:

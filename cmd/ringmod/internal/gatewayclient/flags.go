@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"net/url"
+	"regexp"
 	"strings"
 	"unicode"
 
@@ -22,13 +23,23 @@ type Flags struct {
 	Gateway, TokenFile, Token string
 }
 
-// URL parses --gateway.
+// URL parses --gateway and returns its [BaseURL].
 func (o Flags) URL() (*url.URL, error) {
 	u, err := url.Parse(o.Gateway)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.RawQuery != "" || strings.ContainsAny(o.Gateway, ",|") {
 		return nil, settings.Usagef("--gateway must be one URL, such as https://go.example.com") // the value may contain a password
 	}
-	return u, nil
+	return BaseURL(u), nil
+}
+
+// clientPrefixes matches the parts of a GOPROXY entry that apply only to module requests.
+var clientPrefixes = regexp.MustCompile(`(/+-/age/[^/]+|/+cached-only)+/*$`)
+
+// BaseURL returns the URL of the gateway that a GOPROXY entry names, without /-/age/AGE and /cached-only.
+func BaseURL(entry *url.URL) *url.URL {
+	base := *entry
+	base.Path = clientPrefixes.ReplaceAllString(base.Path, "")
+	return &base
 }
 
 // FindToken returns the token for u from --token-file, RINGMOD_TOKEN, the URL or netrc, in that
