@@ -63,6 +63,10 @@ secrets:
   credentials: "" # credentials.yaml and the files it refers to; see docs/guides/private-modules.md
   archive: "" # environment variables such as AWS_ACCESS_KEY_ID; see docs/guides/archive-stores.md
 
+# The text of the rules file, for the gateways of all regions; see docs/guides/rules.md.
+# Set it with --set-file rules=rules.yaml. Gateways reload changes without a restart.
+rules: ""
+
 # Ingress for clients outside the Kubernetes cluster.
 ingress:
   host: "" # for example, go.example.com; if empty, no Ingress is created

@@ -1138,6 +1138,18 @@ spec:
       for: 1h
       labels:
         severity: ticket
+    - alert: RingmodRulesDiffer
+      annotations:
+        cause: A gateway has another rules file or none, or could not reload a changed
+          file.
+        cure: Compare the RULES column of `ringmod status`, and give all gateways the
+          same `--rules` file.
+        runbook: docs/guides/rules.md#operate-the-rules
+        summary: The gateways enforce {{ $value }} different sets of rules
+      expr: count(count by (digest) (ringmod_rules_info)) > 1
+      for: 15m
+      labels:
+        severity: ticket
     - alert: RingmodDegraded
       annotations:
         cause: A problem has not cleared automatically, such as a mismatched setting,

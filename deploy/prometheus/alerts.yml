@@ -134,6 +134,16 @@ groups:
           cure: Check the node logs and the sources in `--vulndb`. In an offline cluster, import a newer database.
           runbook: docs/operate/monitoring.md#vulnerability-findings
 
+      - alert: RingmodRulesDiffer
+        expr: count(count by (digest) (ringmod_rules_info)) > 1
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'The gateways enforce {{ $value }} different sets of rules'
+          cause: A gateway has another rules file or none, or could not reload a changed file.
+          cure: Compare the RULES column of `ringmod status`, and give all gateways the same `--rules` file.
+          runbook: docs/guides/rules.md#operate-the-rules
+
       - alert: RingmodDegraded
         expr: |
           max by (reason) (ringmod_health{reason!~"no-nodes|copies-unreachable|region-down|disk-read-only|certificate-.*|sumdb-(down|refused)"}) == 1

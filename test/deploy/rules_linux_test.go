@@ -113,6 +113,28 @@ tests:
 	}
 }
 
+func TestRulesAlertIgnoresARollout(t *testing.T) {
+	t.Parallel()
+	harness.NeedPrometheus(t)
+	testRules(t, `
+rule_files: [alerts.yml]
+tests:
+  - interval: 1m
+    input_series: # g2 gets the rules after 3 minutes; g3 starts without any after 30
+      - {series: 'ringmod_rules_info{instance="g1",digest="aa"}', values: '1x60'}
+      - {series: 'ringmod_rules_info{instance="g2",digest="bb"}', values: '1x2 stale'}
+      - {series: 'ringmod_rules_info{instance="g2",digest="aa"}', values: '_x3 1x57'}
+      - {series: 'ringmod_rules_info{instance="g3",digest="none"}', values: '_x30 1x30'}
+    promql_expr_test:
+      - expr: max_over_time(ALERTS{alertname="RingmodRulesDiffer",alertstate="firing"}[40m])
+        eval_time: 40m
+        exp_samples: []
+      - expr: count(ALERTS{alertname="RingmodRulesDiffer",alertstate="firing"})
+        eval_time: 50m
+        exp_samples: [{labels: '{}', value: 1}]
+`)
+}
+
 // testRules runs a promtool unit test against the alert rules.
 func testRules(t *testing.T, text string) {
 	t.Helper()

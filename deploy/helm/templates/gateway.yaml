@@ -1,3 +1,12 @@
+{{- with .Values.rules }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $.Release.Name }}-rules
+data:
+  rules.yaml: {{ toJson . }}
+{{- end }}
 {{- range .Values.regions }}
 {{- $v := mergeOverwrite (deepCopy $.Values) (omit . "name") }}
 {{- $suffix := include "ringmod.suffix" . }}
@@ -58,6 +67,9 @@ spec:
             {{- if $v.secrets.hooks }}
             - --hook-secret-file=/etc/ringmod-hooks/hooks
             {{- end }}
+            {{- if $v.rules }}
+            - --rules=/etc/ringmod-rules/rules.yaml
+            {{- end }}
             {{- if and $v.ingress.host (not (index $settings "public-url")) }}
             - --public-url=https://{{ $v.ingress.host }}
             {{- end }}
@@ -87,6 +99,9 @@ spec:
             - {name: {{ $kind }}, mountPath: /etc/ringmod-{{ $kind }}, readOnly: true}
             {{- end }}
             {{- end }}
+            {{- if $v.rules }}
+            - {name: rules, mountPath: /etc/ringmod-rules, readOnly: true}
+            {{- end }}
             {{- with $v.gateway.volumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -108,6 +123,10 @@ spec:
         - name: {{ $kind }}
           secret: {secretName: {{ . }}, defaultMode: 0440}
         {{- end }}
+        {{- end }}
+        {{- if $v.rules }}
+        - name: rules
+          configMap: {name: {{ $.Release.Name }}-rules}
         {{- end }}
         {{- with $v.gateway.volumes }}
         {{- toYaml . | nindent 8 }}
