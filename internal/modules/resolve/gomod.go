@@ -2,6 +2,7 @@ package resolve
 
 import (
 	"slices"
+	"sync"
 
 	"golang.org/x/mod/modfile"
 	"golang.org/x/mod/semver"
@@ -31,10 +32,14 @@ func retractions(goMod []byte) (all []modfile.VersionInterval) {
 }
 
 // retracted returns a function that reports whether a version is known to be retracted.
-func (m *Module) retracted() func(version string) bool {
-	all := retractions(m.goMod(m.Authority()))
+func (m *Module) retracted() func(version string) bool { return m.retractedBy(m.Authority()) }
+
+// retractedBy returns a function that reports whether the go.mod of declarer retracts a version.
+// It reads the file on first use.
+func (m *Module) retractedBy(declarer string) func(version string) bool {
+	all := sync.OnceValue(func() []modfile.VersionInterval { return retractions(m.goMod(declarer)) })
 	return func(version string) bool {
-		return slices.ContainsFunc(all, func(r modfile.VersionInterval) bool { return Covers(r, version) })
+		return slices.ContainsFunc(all(), func(r modfile.VersionInterval) bool { return Covers(r, version) })
 	}
 }
 

@@ -34,16 +34,33 @@ func (m *Module) Query(query string) string {
 		if slices.Contains(complete, query+"+incompatible") {
 			return query + "+incompatible"
 		}
-	case !m.Offline:
-	case query == "latest":
-		return m.Latest()
-	case semver.IsValid(query) && strings.Count(query, ".") < 2:
-		retracted := m.retracted()
-		return preferred(slices.DeleteFunc(m.List(), func(v string) bool {
-			return !strings.HasPrefix(v, query+".") || semver.Compare(v, query) < 0 || retracted(v)
-		}))
+	case m.Offline:
+		return m.Match(query)
 	}
 	return ""
+}
+
+// IsPin reports whether a query always means the same code: a commit hash, or a version without its
+// +incompatible suffix.
+func IsPin(query string) bool { return isHash(query) || semver.Canonical(query) == query }
+
+// IsRange reports whether a query selects among the listed versions: "latest" or a version prefix.
+func IsRange(query string) bool {
+	return query == "latest" || semver.IsValid(query) && strings.Count(query, ".") < 2
+}
+
+// Match returns the version that "latest" or a version prefix selects, or "" if there is none.
+func (m *Module) Match(query string) string {
+	switch {
+	case !IsRange(query):
+		return ""
+	case query == "latest":
+		return m.Latest()
+	}
+	retracted := m.retracted()
+	return preferred(slices.DeleteFunc(m.List(), func(v string) bool {
+		return !strings.HasPrefix(v, query+".") || semver.Compare(v, query) < 0 || retracted(v)
+	}))
 }
 
 // commit returns the version of the only commit that matches hash. Like the go command, it prefers the
