@@ -107,7 +107,7 @@ func (s *Snapshot) Affecting(path, version string) []Match {
 		return nil
 	}
 	if path == toolchainModule {
-		paths, version = goModules, toolchainSemver(version)
+		paths, version = goModules, ToolchainSemver(version)
 	}
 	if !semver.IsValid(version) {
 		return nil
@@ -126,8 +126,8 @@ func (s *Snapshot) Affecting(path, version string) []Match {
 	return matches
 }
 
-// toolchainSemver converts v0.0.1-go1.22rc1.linux-amd64 to v1.22.0-rc.1.
-func toolchainSemver(version string) string {
+// ToolchainSemver converts v0.0.1-go1.22rc1.linux-amd64 to v1.22.0-rc.1.
+func ToolchainSemver(version string) string {
 	m := toolchainVersion.FindStringSubmatch(version)
 	if m == nil {
 		return ""

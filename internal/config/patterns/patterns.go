@@ -79,6 +79,18 @@ func One(text string) ([]string, error) {
 	return spellings(p), nil
 }
 
+// Strict is like One, but it rejects a pattern that needs normalizing, and the word none.
+func Strict(text string) ([]string, error) {
+	p, ok := read(text)
+	switch {
+	case p == none:
+		return nil, fmt.Errorf("%q matches no module: remove it", text)
+	case ok && p != text:
+		return nil, fmt.Errorf("%q cannot match any module path: write %s", short(text), short(p))
+	}
+	return One(text)
+}
+
 // split returns the patterns of a list as they are written. What lies between two commas
 // and matches something stays whole: its white space is part of a class. Brackets around
 // the whole are those of a JSON list, as a class no path matches them.

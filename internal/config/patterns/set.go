@@ -20,6 +20,13 @@ func (s Set) excludes(path string) bool {
 	if s.Exclude == "" {
 		return false
 	}
-	alias := strings.ToLower(strings.TrimSuffix(strings.ReplaceAll(path+"/", ".git/", "/"), "/"))
-	return module.MatchPrefixPatterns(s.Exclude, path) || module.MatchPrefixPatterns(strings.ToLower(s.Exclude), alias)
+	return module.MatchPrefixPatterns(s.Exclude, path) || module.MatchPrefixPatterns(strings.ToLower(s.Exclude), Alias(path))
+}
+
+// Alias returns a module path in lowercase and without .git suffixes. Match it against lowercase patterns.
+func Alias(path string) string {
+	if strings.Contains(path, ".git") {
+		path = strings.TrimSuffix(strings.ReplaceAll(path+"/", ".git/", "/"), "/")
+	}
+	return strings.ToLower(path)
 }

@@ -75,6 +75,8 @@ var (
 	folder  = regexp.MustCompile(`^[^#]*"(?:[^"]*[A-Za-z]:|\\)\\[^\\]`)
 	escaped = regexp.MustCompile(`^(?:file:/*)?[A-Za-z]:[\pC\p{Zl}\p{Zp}]`)
 	equals  = regexp.MustCompile(`^\s*[A-Za-z][\w-]*(=|:\S)`)
+	// unquoted is a wildcard or a comparison that YAML reads as an alias or a block scalar.
+	unquoted = regexp.MustCompile(`^ *(?:- +|(?:- +)?[A-Za-z][\w-]*: +)(?:(?:\[(?:[^"'#]*,)? *)?\*(?:\W|$)|(?:\[(?:[^"'#]*,)? *)?> *(?:=|v\d|go\d|\d+\.))`)
 )
 
 // syntax says in which line a file is no YAML, and why.
@@ -93,6 +95,8 @@ func syntax(data []byte, err error) error {
 			return fmt.Errorf("line %d is Markdown, not YAML: remove it", n)
 		case folder.Match(line):
 			return fmt.Errorf("line %d: %w", n, errBackslash)
+		case unquoted.Match(line):
+			return fmt.Errorf(`line %d: YAML reserves * and > at the start of a value: quote the value, as in "*"`, n)
 		case equals.Match(line):
 			return fmt.Errorf("line %d: %w", n, errForm)
 		}

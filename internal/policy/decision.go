@@ -1,0 +1,148 @@
+package policy
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/ringmod/ringmod/internal/plain"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// Kind is the cause of a decision. It is zero if no rule restricts the version.
+type Kind uint8
+
+// The causes of a decision.
+const (
+	Deny Kind = iota + 1
+	MinAge
+	Vulnerable
+	Malware
+)
+
+// String returns the kind's name in metrics and API responses.
+func (k Kind) String() string { return [...]string{"", "deny", "min-age", "vulnerable", "malware"}[k] }
+
+// Decision is the result of evaluating the rules for a version. The zero Decision allows it.
+type Decision struct {
+	Denied bool
+	// DryRun means that the version is allowed, but a dry-run rule would deny it.
+	DryRun bool
+	Kind   Kind
+	// Line is the rule's line, or 0 for Facts.MinAge.
+	Line int
+	// Rule is the pattern that matched and the rule's versions. It omits the rule's other
+	// patterns, which may name modules that the client cannot access.
+	Rule   string
+	Reason string
+	// Until is when the denial ends, or zero.
+	Until time.Time
+	// Starts is when the denial begins, for a version that is allowed during a grace period.
+	Starts time.Time
+	// Fixed is the version to upgrade to, or empty. For the toolchain it is a Go release.
+	Fixed string
+	// Exception is the reason of the exception that allows the version, or empty.
+	Exception string
+	// Expires is when that exception ends. In a denial, it is when the last exception ended, or zero.
+	Expires time.Time
+	// Recheck is when the decision can next change with time alone, or zero.
+	Recheck time.Time
+
+	allVersions bool // the rule denies the whole module
+	age         Age
+	mayBeOlder  bool // the version may be old enough, but there is no proof
+}
+
+// maxMessage leaves room for the gateway's prefix in the 648 bytes that the go command shows.
+const maxMessage = 600
+
+// Message returns the rule, the reason and the way forward, in at most five lines of plain text.
+// It is empty if Kind is zero.
+func (d Decision) Message(m module.Version) string {
+	if d.Kind == 0 {
+		return ""
+	}
+	rule := "the minimum age in the GOPROXY URL"
+	if d.Line > 0 {
+		rule = fmt.Sprintf("the %s rule in line %d (%s)", strings.Replace(d.Kind.String(), "malware", "vulnerable", 1), d.Line, plain.Line(d.Rule, 70))
+	}
+	verdict, reason, advice := "is denied by "+rule, d.Reason, d.advice(m)
+	switch {
+	case d.Exception != "":
+		verdict, reason, advice = "has an exception to "+rule+" until "+formatTime(d.Expires), d.Exception, nil
+	case d.DryRun:
+		verdict = "would be denied by " + rule + ", which is a dry run"
+	case !d.Starts.IsZero():
+		verdict = "will be denied by " + rule + " from " + formatTime(d.Starts)
+	case !d.Expires.IsZero():
+		verdict += "; its exception expired on " + formatTime(d.Expires)
+	}
+	if d.Kind == Malware && d.Exception == "" {
+		reason = "Malware. " + reason
+	}
+	// The advice is never cut. The name and the reason share the remaining space.
+	tail := strings.Join(advice, "\n")
+	space := maxMessage - len(verdict) - len(tail) - len(" .\n\n")
+	name := plain.Line(m.String(), max(space/2, space-len(reason)-len(" …")))
+	return strings.TrimSpace(name + " " + verdict + ".\n" + plain.Line(reason, space-len(name)) + "\n" + tail)
+}
+
+// advice returns the way forward, one sentence or command per line.
+func (d Decision) advice(m module.Version) []string {
+	get := func(version string) string {
+		path := m.Path
+		if path == toolchainModule {
+			path, version = "toolchain", strings.Replace(version, "none", "latest", 1)
+		}
+		if len(path)+len(version) > 200 {
+			path = "MODULE"
+		}
+		return "go get " + plain.Line(path+"@"+version, 210)
+	}
+	switch {
+	case d.Kind == MinAge:
+		return d.ageAdvice()
+	case d.Fixed != "":
+		return []string{"To upgrade, run: " + get(d.Fixed)}
+	case d.Kind == Malware, d.allVersions:
+		return []string{"To remove it, run: " + get("none"), "Or ask the proxy's operator for an exception."}
+	}
+	return []string{"To select an allowed version, run: " + get("latest")}
+}
+
+func (d Decision) ageAdvice() []string {
+	if d.age.Since.IsZero() {
+		return []string{
+			"Its age is unknown: this cluster has no dated checksum record or stored copy of it, and commit times can be forged.",
+			"Use an older version, or ask the proxy's operator for an exception.",
+		}
+	}
+	// Round up, so that the version is allowed at the time shown.
+	lines := []string{"It is old enough on " + formatTime(d.Until.Add(time.Second-1)) + ". Until then, use an older version or ask the proxy's operator for an exception."}
+	if d.mayBeOlder {
+		evidence := "the earliest dated checksum tree that contains it is from "
+		if d.age.Basis == AgeFirstSeen {
+			evidence = "this cluster first stored it on "
+		}
+		lines = append(lines, "It may be older than can be proven: "+evidence+formatTime(d.age.Since)+", and commit times can be forged.")
+	}
+	return lines
+}
+
+func formatTime(t time.Time) string { return t.UTC().Format(time.DateTime) + " UTC" }
+
+// Proto returns the decision about m for API responses.
+func (d Decision) Proto(m module.Version) *ringmodv1.PolicyDecision {
+	p := &ringmodv1.PolicyDecision{
+		Module: m.Path, Version: m.Version,
+		Denied: d.Denied, DryRun: d.DryRun, Kind: d.Kind.String(), Line: uint32(d.Line),
+		Reason: d.Reason, Fixed: d.Fixed, Exception: d.Exception, Message: d.Message(m),
+	}
+	if !d.Until.IsZero() {
+		p.Until = timestamppb.New(d.Until)
+	}
+	return p
+}

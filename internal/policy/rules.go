@@ -1,0 +1,87 @@
+// Package policy parses the rules file and decides which module versions may be downloaded.
+//
+// It reads no clock and performs no I/O: callers supply the time, ages and vulnerabilities as
+// Facts. docs/reference/rules.md describes the file.
+package policy
+
+import (
+	"slices"
+	"time"
+)
+
+// Modules that Go itself and the vulnerability database depend on. Catch-all patterns exempt them.
+const (
+	toolchainModule = "golang.org/toolchain"
+	vulnDBModule    = "golang.org/x/vulndb"
+)
+
+// Rules is a parsed rules file. It is immutable. A nil *Rules has no rules.
+type Rules struct {
+	rules  []*rule // in file order, followed by the exceptions
+	count  int     // without the exceptions
+	index  index
+	digest string
+}
+
+// property is something that the first matching rule decides.
+type property uint8
+
+const (
+	access property = iota // deny or allow
+	minAge
+	vulnerable
+	numProperties
+)
+
+// effect is a rule's setting for one property.
+type effect uint8
+
+const (
+	unset    effect = iota
+	permit          // allow, min-age: 0, vulnerable: allow
+	restrict        // deny, a positive min-age, vulnerable: deny
+)
+
+// rule is a rule or an exception.
+type rule struct {
+	line             int
+	include, exclude []string
+	versions         versionSet // nil for all versions
+	versionsText     string
+	goVersions       bool // versions are Go releases
+	reason           string
+
+	effects       [numProperties]effect
+	minAge, grace time.Duration
+	dryRun        bool
+
+	exception  bool
+	expires    time.Time
+	advisories []string
+}
+
+// Digest identifies the rules. It does not depend on comments, layout or encoding. It is empty for nil.
+func (r *Rules) Digest() string {
+	if r == nil {
+		return ""
+	}
+	return r.digest
+}
+
+// Len returns the number of rules, without exceptions.
+func (r *Rules) Len() int {
+	if r == nil {
+		return 0
+	}
+	return r.count
+}
+
+// UsesAge reports whether any rule sets a minimum age.
+func (r *Rules) UsesAge() bool { return r.restricts(minAge) }
+
+// UsesVulnDB reports whether any rule denies vulnerable versions.
+func (r *Rules) UsesVulnDB() bool { return r.restricts(vulnerable) }
+
+func (r *Rules) restricts(p property) bool {
+	return r != nil && slices.ContainsFunc(r.rules, func(r *rule) bool { return r.effects[p] == restrict })
+}
