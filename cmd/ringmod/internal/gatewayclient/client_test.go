@@ -87,7 +87,7 @@ func TestGatewayURLOmitsThePrefixesOfModuleRequests(t *testing.T) {
 	for path, want := range map[string]string{
 		"/-/age/7d": "", "/go/-/age/36h/": "/go", "/-/age/7d/cached-only": "", "/go/cached-only": "/go", "/age/7d": "/age/7d",
 	} {
-		if u, err := (gatewayclient.Flags{Gateway: "https://go.example.com" + path}).URL(); err != nil || u.Path != want {
+		if u, err := (Flags{Gateway: "https://go.example.com" + path}).URL(); err != nil || u.Path != want {
 			t.Errorf("%s: got %v, %v; want the path %q", path, u, err, want)
 		}
 	}
