@@ -10,7 +10,7 @@ import (
 
 // authorize reports whether the request passes a route's check. If not, it writes the response.
 func (g *Gateway) authorize(x *exchange, c check, res resource) bool {
-	req := authz.Request{Action: authz.Read, Header: x.r.Header, Object: res.object, Module: res.module}
+	req := authz.Request{Action: authz.Read, Header: x.r.Header, Object: res.object, Module: res.module, CachedOnly: res.mode == cache.OnlyIfCached}
 	switch c {
 	case checkPublic, checkPublish, checkSignature:
 		return true
@@ -24,6 +24,7 @@ func (g *Gateway) authorize(x *exchange, c check, res resource) bool {
 	}
 	d := g.authz.Authorize(x.r.Context(), &req)
 	x.reader, x.guarded = d.Reader, d.Restricted
+	x.verdict, x.hasRules = d.Verdict, g.cfg.Policy.HasRules()
 	if d.Err != nil {
 		g.deny(x, res, d.Err)
 	}
@@ -43,6 +44,8 @@ func (g *Gateway) deny(x *exchange, res resource, reason error) {
 	case errors.Is(reason, authz.ErrForbidden):
 		x.fail(&cache.Error{Reason: cache.Denied, Text: "token " + x.reader + " has no access to this module; ask the proxy's operator to grant it in --auth-file"})
 		x.outcome = bypass
+	case errors.Is(reason, authz.ErrDeniedByRule):
+		g.denyByRule(x, res.mode)
 	default:
 		x.fail(reason)
 	}

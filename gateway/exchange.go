@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -43,6 +44,9 @@ type exchange struct {
 	reader  string // the token's name, "" without one that is known
 	outcome outcome
 	err     error // why the answer is an error or was cut
+
+	hasRules bool            // the gateway has a rules file
+	verdict  *engine.Verdict // the decision of a rule that restricts the zip, or nil
 
 	status   int
 	bytes    int64
@@ -77,6 +81,9 @@ func (x *exchange) WriteHeader(status int) {
 	x.status = status
 	if status == http.StatusPreconditionFailed { // from http.ServeContent, with the object's headers
 		x.Header()["Cache-Control"] = []string{noStore}
+	}
+	if x.hasRules && x.target.Kind == target.Zip {
+		x.Header()["Cache-Control"] = shortLived(x.Header()["Cache-Control"])
 	}
 	if x.guarded {
 		x.Header()["Cache-Control"] = privately(x.Header()["Cache-Control"])
@@ -232,6 +239,7 @@ func (g *Gateway) finish(x *exchange) {
 	if g.cfg.Downloaded != nil && x.downloadedZip() {
 		g.cfg.Downloaded(x.target.Module(), x.reader, x.start)
 	}
+	g.recordVerdict(x)
 	g.logRequest(x, took)
 	x.trace()
 	if x.cut {

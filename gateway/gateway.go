@@ -41,6 +41,7 @@ import (
 	"github.com/ringmod/ringmod/gateway/readahead"
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
+	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/refresh"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -62,6 +63,11 @@ type Config struct {
 	Access *access.List
 	// Purges are checked before any object is served. If nil, nothing is purged.
 	Purges Purges
+	// Policy applies the operator's rules and minimum ages. If nil, there are none.
+	Policy *engine.Engine
+	// KnownVersions returns the versions of a module that the cluster stores, in any order. It lets
+	// @latest of an untagged module fall back to an earlier commit that Policy allows. It may be nil.
+	KnownVersions func(ctx context.Context, path string) ([]string, error)
 	// Refreshes invalidate mutable responses in the memory cache.
 	Refreshes *refresh.Orders
 	// Handlers serve the routes that other packages implement, keyed by the route's path in the
@@ -156,7 +162,7 @@ func New(cfg Config) (*Gateway, error) {
 	cfg.Refreshes = cmp.Or(cfg.Refreshes, refresh.New())
 	g := &Gateway{
 		cfg:       cfg,
-		authz:     authz.Authorizer{Tokens: cfg.Access, Purged: cfg.Purges.Check},
+		authz:     authz.Authorizer{Tokens: cfg.Access, Purged: cfg.Purges.Check, Policy: cfg.Policy},
 		via:       viaName(cfg.Via),
 		log:       accessLogger(cfg),
 		page:      newPage(cfg),

@@ -58,6 +58,9 @@ func (g *Gateway) logRequest(x *exchange, took time.Duration) {
 	if x.reader != "" {
 		attrs = append(attrs, slog.String("reader", x.reader))
 	}
+	if v := x.verdict; v != nil {
+		attrs = append(attrs, slog.String("decision", v.Result()), slog.String("rule_kind", v.Kind.String()), slog.Int("rule_line", v.Line))
+	}
 	if span := spanOf(x.r); span.IsValid() {
 		attrs = append(attrs, slog.String("trace_id", span.TraceID().String()))
 	}

@@ -90,6 +90,7 @@ func (d *dev) bind(flags *pflag.FlagSet) {
 	o.bindDurability(flags)
 	o.bindArchive(flags)
 	o.bindSources(flags)
+	o.bindRules(flags)
 	o.bindHooks(flags)
 	o.bindCommon(flags)
 	o.logLevel = "warn"

@@ -35,9 +35,14 @@ func (o *options) bind(flags *pflag.FlagSet) {
 		flags.StringVar(&o.PublicURL, "public-url", "", "external `URL` of this gateway behind an ingress or reverse proxy, such as https://tools.example.com/go")
 		flags.Var(settings.Items(&o.VanityHosts), "vanity-host", "vanity import `host` whose go-get requests this gateway serves, such as go.example.com (repeatable)")
 		flags.Var(settings.Path(&o.AuthFile), "auth-file", "token `file` that enables client authentication, with one 'name token patterns' entry per line")
+		o.bindRules(flags)
 		o.bindHooks(flags)
 	}
 	o.bindCommon(flags)
+}
+
+func (o *options) bindRules(flags *pflag.FlagSet) {
+	flags.Var(settings.Path(&o.RulesFile), "rules", "YAML `file` of rules that deny module versions by name, age or vulnerability; reloaded on change")
 }
 
 func (o *options) bindHooks(flags *pflag.FlagSet) {

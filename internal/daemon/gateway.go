@@ -32,9 +32,10 @@ type gatewayRole struct {
 	server   *http.Server
 	reporter *report.Reporter
 
-	vulns gatewayVulnDB
-	usage gatewayUsage
-	ages  gatewayAges
+	vulns  gatewayVulnDB
+	usage  gatewayUsage
+	ages   gatewayAges
+	policy gatewayPolicy
 
 	localStatus func() *ringmodv1.StatusResponse
 	health      cachedHealth
@@ -72,6 +73,9 @@ func (g *gatewayRole) build() error {
 	g.openVulnDB()
 	g.openUsage()
 	g.openAges()
+	if err := g.openPolicy(); err != nil {
+		return err
+	}
 	var sumdbs []string
 	for _, spec := range g.specs() {
 		sumdbs = append(sumdbs, spec.Name)
@@ -79,7 +83,7 @@ func (g *gatewayRole) build() error {
 	front, err := gateway.New(gateway.Config{
 		Index: g.index(), VanityHosts: g.VanityHosts, Ours: g.isOurs,
 		Cache: objects, Access: readers, Purges: g.Purges, Refreshes: g.refreshes, PublicURL: g.public, Sumdbs: sumdbs, Via: g.via,
-		Handlers: g.handlers(hooks, readers), Downloaded: g.downloaded,
+		Handlers: g.handlers(hooks, readers), Downloaded: g.downloaded, Policy: g.policy.engine, KnownVersions: g.knownVersions,
 		Region: g.Region, Node: g.ID, Private: g.Private, Readahead: g.Readahead && !g.Offline, Ready: g.ready, Version: Version(), Regions: g.regions, Health: g.pageHealth, Upstreams: g.upstream.Entries(),
 		Memory: g.machine.Memory, Logger: g.accessLog, Metrics: g.Metrics,
 	})

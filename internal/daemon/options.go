@@ -90,6 +90,7 @@ type Options struct {
 	public          *url.URL // publicURL
 	VanityHosts     []string
 	AuthFile        string
+	RulesFile       string
 	HookSecretFile  string
 }
 

@@ -17,9 +17,9 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog/vulnfeed"
 	"github.com/ringmod/ringmod/internal/catalog/vulnsync"
 	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/sysfile"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/verify"
 )
@@ -29,12 +29,7 @@ const vulnDBFile = "vulndb"
 
 type nodeVulnDB struct{ keeper *vulnsync.Keeper }
 
-type gatewayVulnDB struct {
-	source interface {
-		Snapshot(ctx context.Context) (*vulndb.Snapshot, error)
-		Current() *vulndb.Snapshot
-	}
-}
+type gatewayVulnDB struct{ source engine.VulnDB }
 
 func (o *Options) checkVulnDB() (err error) {
 	if o.vulnSources, err = vulnfeed.Parse(o.VulnDB); err != nil {
@@ -57,7 +52,7 @@ func (n *NodeRole) openVulnDB() error {
 	})
 	cfg := vulnsync.Config{
 		Cluster: n.vulnDBCluster(), Self: n.ID, File: filepath.Join(n.DataDir, vulnDBFile),
-		Interval: n.VulnDBInterval, Disabled: n.vulnSources.Off(), Metrics: n.Metrics,
+		Interval: n.VulnDBInterval, Disabled: n.vulnSources.Off(), Seeded: len(n.Join) > 0, Metrics: n.Metrics,
 	}
 	if !feed.Empty() {
 		cfg.Fetch = feed.Fetch

@@ -1,16 +1,21 @@
 // Package authz decides whether a gateway may serve, publish or prefetch an object.
 //
-// Authorize is the only place where tokens and purges are checked against a request. It runs
+// Authorize is the only place where tokens, purges and rules are checked against a request. It runs
 // before the memory cache is read, so a check added here applies to every route.
 package authz
 
 import (
 	"context"
+	"errors"
 	"net/http"
 
 	"github.com/ringmod/ringmod/gateway/access"
+	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/viewer"
 )
+
+// ErrDeniedByRule means that a rule refuses a zip.
+var ErrDeniedByRule = errors.New("denied by a rule")
 
 // Action is what a request does.
 type Action uint8
@@ -37,6 +42,8 @@ type Request struct {
 	Object string
 	// Module is the module path if Object is empty. Purges apply only to objects.
 	Module string
+	// CachedOnly forbids upstream requests on behalf of the rules.
+	CachedOnly bool
 }
 
 // Decision is the result of Authorize.
@@ -46,8 +53,10 @@ type Decision struct {
 	// Restricted is set if shared caches must not store the response.
 	Restricted bool
 	// Err is nil if the request is allowed. Otherwise it is one of this package's errors, a
-	// *target.Error for an invalid object, or the error of Authorizer.Purged.
+	// *target.Error for an invalid object, or the error of Authorizer.Purged or Authorizer.Policy.
 	Err error
+	// Verdict is set if a client requested a zip that a rule denies, or would deny.
+	Verdict *engine.Verdict
 }
 
 // Authorizer holds the inputs of a decision. It is safe for concurrent use.
@@ -56,9 +65,11 @@ type Authorizer struct {
 	Tokens *access.List
 	// Purged returns an error if an object has been purged. It is required.
 	Purged func(object string) error
+	// Policy holds the rules for zips. It may be nil.
+	Policy *engine.Engine
 }
 
-// Authorize checks the token first and purges second, so that a client without access to a
+// Authorize checks the token, then purges, then rules, so that a client without access to a
 // module learns nothing about it.
 func (a *Authorizer) Authorize(ctx context.Context, req *Request) (d Decision) {
 	switch {
@@ -67,8 +78,17 @@ func (a *Authorizer) Authorize(ctx context.Context, req *Request) (d Decision) {
 	case req.Action == Publish:
 		d.Err = ErrNoTokenFile
 	}
-	if d.Err == nil && req.Object != "" {
-		d.Err = a.Purged(req.Object)
+	if d.Err != nil || req.Object == "" {
+		return d
+	}
+	if d.Err = a.Purged(req.Object); d.Err != nil {
+		return d
+	}
+	if req.Action == Read {
+		d.Verdict, d.Err = a.Policy.CheckZip(ctx, req.Object, req.CachedOnly)
+	}
+	if d.Verdict != nil && d.Verdict.Denied || req.Action == Prefetch && !a.Policy.MayPrefetch(ctx, req.Object) {
+		d.Err = ErrDeniedByRule
 	}
 	return d
 }

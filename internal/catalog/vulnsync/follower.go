@@ -57,9 +57,13 @@ func (f *Follower) follow(ctx context.Context) (loading bool) {
 			loading = loading || p.Value.GetLoading()
 		}
 	}
+	if len(peers) > 0 {
+		f.noteAbsence(peers)
+	}
 	switch {
 	case allDisabled(peers):
 		f.current.Store(nil)
+		f.absent.Store(true)
 		f.setLoadFailure(vulndb.ErrDisabled)
 	case f.Current() != nil:
 	case loading:

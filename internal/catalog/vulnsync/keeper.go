@@ -21,6 +21,7 @@ const (
 	// takeoverInterval is how often a node checks on another one that is expected to refresh.
 	takeoverInterval = 5 * time.Second
 	fetchTimeout     = 10 * time.Minute
+	joinWait         = 15 * time.Second
 	minRetry         = 30 * time.Second
 )
 
@@ -37,6 +38,7 @@ type Config struct {
 	Fetch    func(ctx context.Context, previous *vulndb.Snapshot) (*vulndb.Snapshot, error)
 	Interval time.Duration // between refreshes; 0 means one hour
 	Disabled bool          // the node neither stores nor serves the database
+	Seeded   bool          // there should be other nodes, though none may be known yet
 	Metrics  prometheus.Registerer
 }
 
@@ -45,6 +47,7 @@ type Keeper struct {
 	replica
 
 	cfg      Config
+	joinedBy time.Time // until then, a poll of no nodes says nothing about the cluster
 	failures prometheus.Counter
 	fetching atomic.Bool
 	failed   atomic.Bool // the last fetch failed
@@ -64,6 +67,10 @@ func NewKeeper(cfg Config) *Keeper {
 	cfg.Interval = cmp.Or(cfg.Interval, time.Hour)
 	k := &Keeper{replica: replica{wake: work.NewSignal()}, cfg: cfg}
 	k.registerMetrics()
+	k.absent.Store(cfg.Disabled)
+	if cfg.Seeded {
+		k.joinedBy = time.Now().Add(joinWait)
+	}
 	if !cfg.Disabled {
 		k.load()
 	}
@@ -131,6 +138,9 @@ func (k *Keeper) exchange(ctx context.Context, all, failed bool) []peer {
 		k.used.Store(true)
 	}
 	k.cfg.pull(ctx, &k.replica, peers, func(s *vulndb.Snapshot) bool { return k.install(ctx, s) })
+	if len(peers) > 0 || !time.Now().Before(k.joinedBy) {
+		k.noteAbsence(peers)
+	}
 	return peers
 }
 

@@ -8,9 +8,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/work"
@@ -38,6 +42,7 @@ var (
 type replica struct {
 	current atomic.Pointer[vulndb.Snapshot]
 	used    atomic.Bool
+	absent  atomic.Bool // no node had a snapshot at the last poll
 	wake    work.Signal // of the member's loop
 
 	changed   work.Broadcast // of current or failure
@@ -48,6 +53,24 @@ type replica struct {
 
 // Current returns the snapshot, or nil. It does not block and does not count as use.
 func (r *replica) Current() *vulndb.Snapshot { return r.current.Load() }
+
+// Absent reports whether the nodes have said that none of them has a snapshot. It is false before
+// any node has responded.
+func (r *replica) Absent() bool { return r.absent.Load() }
+
+// noteAbsence updates Absent after a poll.
+func (r *replica) noteAbsence(peers []peer) {
+	switch {
+	case r.Current() != nil || slices.ContainsFunc(peers, func(p peer) bool { return p.Value.GetVersion() != nil }):
+		r.absent.Store(false)
+	case !slices.ContainsFunc(peers, unresponsive):
+		r.absent.Store(true)
+	}
+}
+
+func unresponsive(p peer) bool {
+	return p.Err != nil && status.Code(p.Err) != codes.Unimplemented && status.Code(p.Err) != codes.FailedPrecondition
+}
 
 // Snapshot returns the snapshot. The first call starts loading it, and calls wait up to 30 s for that.
 // Errors wrap [vulndb.ErrUnavailable] or [vulndb.ErrDisabled].

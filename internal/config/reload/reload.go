@@ -65,6 +65,13 @@ func (f *File[T]) Now(ctx context.Context) (value T) {
 	return *f.value.Load()
 }
 
+// Failure returns why the last reload failed, or "" if the file's current content is in use.
+func (f *File[T]) Failure() string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.failure
+}
+
 func (f *File[T]) look(ctx context.Context) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -1,0 +1,59 @@
+package gateway
+
+import (
+	"net/http"
+
+	"github.com/ringmod/ringmod/gateway/internal/authz"
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/policy/engine"
+	"github.com/ringmod/ringmod/internal/target"
+)
+
+// denyByRule responds to a request for a zip that a rule denies.
+func (g *Gateway) denyByRule(x *exchange, mode cache.Mode) {
+	v := x.verdict
+	if v.Undated {
+		if err := g.findVersion(x, v, mode); cache.ReasonOf(err).Absent() {
+			x.verdict = nil
+			x.fail(err)
+			return
+		}
+	}
+	x.err = authz.ErrDeniedByRule
+	x.Header()["Cache-Status"] = []string{"ringmod; fwd=bypass; detail=rule"}
+	x.text(http.StatusForbidden, v.Message(v.Module)+"\n", noStore)
+}
+
+// findVersion returns nil if a version exists, which it tests by loading the go.mod file.
+func (g *Gateway) findVersion(x *exchange, v *engine.Verdict, mode cache.Mode) error {
+	mod, err := target.ForVersion(v.Module, target.Mod)
+	if err != nil || g.immutable.get(mod.String()) != nil {
+		return err
+	}
+	_, _, err = g.flights.do(x.r.Context(), cache.Request{Target: mod, Mode: mode, Refresh: g.cfg.Refreshes.Latest(mod.Path).Number}, g.fly)
+	return err
+}
+
+// recordVerdict records a rule's decision on a finished request. One that allows the zip counts only
+// if the zip was served.
+func (g *Gateway) recordVerdict(x *exchange) {
+	if v := x.verdict; v != nil && (v.Denied || x.status < http.StatusBadRequest) {
+		g.cfg.Policy.Record(v.Module, v.Decision, x.reader)
+	} else {
+		x.verdict = nil
+	}
+}
+
+// shortLived rewrites the Cache-Control value of a zip to that of a list, so that an HTTP cache
+// applies a new rule within a minute.
+func shortLived(values []string) []string {
+	zip, list := &kindHeaders[target.Zip], &kindHeaders[target.List]
+	switch {
+	case len(values) != 1:
+	case values[0] == zip.public[0]:
+		return list.public
+	case values[0] == zip.private[0]:
+		return list.private
+	}
+	return values
+}

@@ -1,0 +1,69 @@
+package engine
+
+import (
+	"context"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/vulndb"
+	"github.com/ringmod/ringmod/internal/work"
+)
+
+const (
+	// A gateway that has just started may not have found its nodes yet, and the go command does not
+	// retry. A request therefore retries the database itself for retryFor.
+	retryFor      = 2 * time.Second
+	retryInterval = 250 * time.Millisecond
+)
+
+// VulnDB is a member's copy of the vulnerability database.
+type VulnDB interface {
+	// Current returns the snapshot, or nil. It does not block.
+	Current() *vulndb.Snapshot
+	// Snapshot starts loading the snapshot and waits a limited time for it.
+	Snapshot(ctx context.Context) (*vulndb.Snapshot, error)
+	// Absent reports whether the nodes have said that none of them has a snapshot.
+	Absent() bool
+}
+
+// Database returns the vulnerability database, or nil if it is not loaded. It does not block.
+func (e *Engine) Database() *vulndb.Snapshot {
+	if e.cfg.VulnDB == nil {
+		return nil
+	}
+	return e.cfg.VulnDB.Current()
+}
+
+// withoutDatabase reports whether rules are evaluated without the database, because the cluster has
+// tried and failed to get one. It is false while there may be one that this gateway has not copied.
+func (e *Engine) withoutDatabase() bool {
+	return e.cfg.VulnDB == nil || e.loadFailed.Load() && e.cfg.VulnDB.Absent()
+}
+
+// awaitDatabase returns nil once the database is loaded or known to be absent.
+func (e *Engine) awaitDatabase(ctx context.Context) error {
+	for start := time.Now(); !e.withoutDatabase(); {
+		err := e.loadDatabase(ctx)
+		if err == nil || e.withoutDatabase() {
+			break
+		}
+		if time.Since(start) >= retryFor || work.Sleep(ctx, retryInterval) != nil {
+			return &cache.Error{Reason: cache.Busy, Text: "cannot apply the rules: " + err.Error(), RetryAfter: 5 * time.Second}
+		}
+	}
+	return nil
+}
+
+func (e *Engine) loadDatabase(ctx context.Context) error {
+	_, err := e.cfg.VulnDB.Snapshot(ctx)
+	if ctx.Err() != nil {
+		return err
+	}
+	e.loadFailed.Store(err != nil)
+	if err != nil && e.withoutDatabase() {
+		e.warnMissing.Do(func() {
+			e.cfg.Logger.WarnContext(ctx, "vulnerability rules are not enforced until the cluster has a vulnerability database", "err", err)
+		})
+	}
+	return err
+}

@@ -1,0 +1,123 @@
+package engine
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/policy"
+)
+
+// Query asks for the decisions on versions of one module.
+type Query struct {
+	Path     string
+	Versions []string
+	// MinAge is the minimum age in the URL. It can only tighten the rules.
+	MinAge time.Duration
+	// CachedOnly forbids upstream requests.
+	CachedOnly bool
+	// Rules, if set, replace those of the rules file.
+	Rules *policy.Rules
+}
+
+// Decide returns one decision per version, and records nothing. If an enforced rule needs an age or
+// the vulnerability database and cannot get it, the error is a *cache.Error.
+func (e *Engine) Decide(ctx context.Context, q Query) ([]policy.Decision, error) {
+	ev, err := e.evaluate(ctx, q, false)
+	if err != nil {
+		return nil, err
+	}
+	return ev.decisions, nil
+}
+
+// evaluation is a Query in progress.
+type evaluation struct {
+	Query
+
+	state     *state
+	rules     policy.Module
+	base      policy.Facts // the facts that all versions share
+	ages      []policy.Age // by version; nil until they are looked up
+	decisions []policy.Decision
+}
+
+func (e *Engine) newEvaluation(ctx context.Context, q Query) *evaluation {
+	s := e.current(ctx)
+	if q.Rules != nil {
+		s = &state{rules: q.Rules, database: e.Database()}
+	}
+	return &evaluation{
+		Query: q, state: s, rules: s.rules.For(q.Path), decisions: make([]policy.Decision, len(q.Versions)),
+		base: policy.Facts{Now: time.Now(), Private: e.cfg.Private(q.Path), MinAge: q.MinAge},
+	}
+}
+
+// evaluate gathers the facts for q and decides. download is set if a client requested the zip.
+func (e *Engine) evaluate(ctx context.Context, q Query, download bool) (*evaluation, error) {
+	ev := e.newEvaluation(ctx, q)
+	if ev.needsDatabase() {
+		if err := e.awaitDatabase(ctx); err != nil {
+			return nil, err
+		}
+		ev = e.newEvaluation(ctx, q)
+	}
+	var undated []int
+	query := policy.AgeQuery{Path: q.Path, CachedOnly: q.CachedOnly, Download: download}
+	for i, version := range q.Versions {
+		f := ev.facts(version)
+		ev.decisions[i] = ev.rules.Decide(version, f)
+		if ev.rules.NeedsAge(version, f) {
+			undated, query.Versions = append(undated, i), append(query.Versions, version)
+		}
+	}
+	if len(undated) == 0 || e.cfg.Ages == nil {
+		return ev, nil
+	}
+	ages, err := e.cfg.Ages.Ages(ctx, query)
+	if err != nil {
+		return ev, ev.withoutAges(undated, err)
+	}
+	ev.ages, ev.base.Now = make([]policy.Age, len(q.Versions)), time.Now()
+	for j, i := range undated {
+		f := ev.facts(q.Versions[i])
+		f.Age, ev.ages[i] = ages[j], ages[j]
+		ev.decisions[i] = ev.rules.Decide(q.Versions[i], f)
+	}
+	return ev, nil
+}
+
+// facts returns the facts of a version, with an unknown age.
+func (ev *evaluation) facts(version string) policy.Facts {
+	f := ev.base
+	f.Vulns, f.Fix = ev.state.database.Affecting(ev.Path, version), ev.state.database.Fixes(ev.Path, version)
+	return f
+}
+
+// needsDatabase reports whether the database is not loaded and could deny a version that no deny
+// rule refuses.
+func (ev *evaluation) needsDatabase() bool {
+	return ev.state.lacksDatabase() && slices.ContainsFunc(ev.Versions, func(version string) bool {
+		d := ev.rules.Decide(version, ev.base)
+		return ev.rules.NeedsVulns(version) && (!d.Denied || d.Kind != policy.Deny)
+	})
+}
+
+// withoutAges handles the failed lookup of the undated versions. It returns an error only if an
+// enforced rule depends on one of their ages, so that a dry run never fails a request.
+func (ev *evaluation) withoutAges(undated []int, err error) error {
+	for _, i := range undated {
+		d := &ev.decisions[i]
+		if d.Denied {
+			if cache.ReasonOf(err) == cache.Internal {
+				return &cache.Error{Reason: cache.Busy, Text: "cannot determine the age of the version", Err: err}
+			}
+			return err
+		}
+		if d.Kind == policy.MinAge {
+			*d = policy.Decision{}
+		}
+		d.Recheck = ev.base.Now.Add(time.Second)
+	}
+	return nil
+}

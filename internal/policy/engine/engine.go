@@ -1,0 +1,154 @@
+// Package engine applies a gateway's rules. It reloads the rules file, gathers the ages and
+// vulnerability records that package policy needs, and records decisions. See docs/design/policy.md.
+package engine
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/time/rate"
+
+	"github.com/ringmod/ringmod/internal/config/reload"
+	"github.com/ringmod/ringmod/internal/policy"
+	"github.com/ringmod/ringmod/internal/vulndb"
+	"github.com/ringmod/ringmod/internal/work"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+const (
+	// reloadInterval limits how often requests check the rules file.
+	reloadInterval = time.Second
+	// idleInterval is how often Run checks the rules file and retries a missing database.
+	idleInterval = 15 * time.Second
+)
+
+// Config configures an Engine. Every field is optional.
+type Config struct {
+	// File is the rules file. Without one, only Query.MinAge has an effect.
+	File string
+	// Ages dates versions. If nil, every age is unknown.
+	Ages policy.Ages
+	// VulnDB provides the vulnerability database. If nil, there is none.
+	VulnDB VulnDB
+	// Private reports whether a module is private.
+	Private func(path string) bool
+	Metrics prometheus.Registerer
+	Logger  *slog.Logger
+}
+
+// Engine evaluates the current rules. It is safe for concurrent use.
+type Engine struct {
+	cfg     Config
+	file    *reload.File[*policy.Rules] // nil without a rules file
+	metrics *metrics
+	recent  *recent
+
+	stateMu sync.Mutex // held to replace state
+	state   atomic.Pointer[state]
+
+	loadFailed  atomic.Bool // the last attempt to load the vulnerability database failed
+	warnMissing rate.Sometimes
+}
+
+// state is one combination of rules and database, with the decisions that are cached for it.
+type state struct {
+	rules      *policy.Rules
+	database   *vulndb.Snapshot // nil if it is missing or no rule uses it
+	generation uint64
+	allowed    allowedZips
+}
+
+// New returns an Engine. It fails if the rules file is unreadable or invalid.
+func New(cfg Config) (*Engine, error) {
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	if cfg.Private == nil {
+		cfg.Private = func(string) bool { return false }
+	}
+	e := &Engine{cfg: cfg, metrics: newMetrics(), recent: newRecent(), warnMissing: rate.Sometimes{Interval: time.Hour}}
+	e.state.Store(&state{})
+	if cfg.File == "" {
+		return e, nil
+	}
+	var err error
+	e.file, err = reload.Open(reload.Config[*policy.Rules]{File: cfg.File, Max: policy.MaxFile, Parse: policy.Parse, Every: reloadInterval, Logger: cfg.Logger})
+	if err != nil {
+		return nil, err
+	}
+	e.current(context.Background())
+	if cfg.Metrics != nil {
+		e.registerMetrics(cfg.Metrics)
+	}
+	return e, nil
+}
+
+// Run loads the vulnerability database as soon as a rule uses it, and notices changes of the rules
+// file while there are no requests. It returns when ctx ends.
+func (e *Engine) Run(ctx context.Context) error {
+	for e.HasRules() && ctx.Err() == nil {
+		if e.current(ctx).lacksDatabase() && e.cfg.VulnDB != nil {
+			_ = e.loadDatabase(ctx) // reported by Status
+		}
+		_ = work.Sleep(ctx, idleInterval)
+	}
+	return nil
+}
+
+// current returns the state for the latest rules and database.
+func (e *Engine) current(ctx context.Context) *state {
+	s := e.state.Load()
+	if rules, database := e.inputs(ctx); rules == s.rules && database == s.database {
+		return s
+	}
+	e.stateMu.Lock()
+	defer e.stateMu.Unlock()
+	s = e.state.Load()
+	rules, database := e.inputs(ctx)
+	if rules == s.rules && database == s.database {
+		return s
+	}
+	if rules != s.rules {
+		e.metrics.loaded.SetToCurrentTime()
+		e.cfg.Logger.InfoContext(ctx, "loaded rules", "path", e.cfg.File, "rules", rules.Len(), "digest", rules.Digest())
+	}
+	s = &state{rules: rules, database: database, generation: s.generation + 1}
+	e.state.Store(s)
+	return s
+}
+
+func (e *Engine) inputs(ctx context.Context) (*policy.Rules, *vulndb.Snapshot) {
+	rules := e.file.Now(ctx)
+	if !rules.UsesVulnDB() {
+		return rules, nil
+	}
+	return rules, e.Database()
+}
+
+func (s *state) lacksDatabase() bool { return s.database == nil && s.rules.UsesVulnDB() }
+
+// HasRules reports whether there is a rules file. It is false for a nil Engine.
+func (e *Engine) HasRules() bool { return e != nil && e.file != nil }
+
+// Applies reports whether any rule can apply to a module. It is false for a nil Engine.
+func (e *Engine) Applies(path string) bool {
+	return e.HasRules() && !e.current(context.Background()).rules.For(path).Empty()
+}
+
+// Generation returns a number that changes whenever the rules or the database that they use do.
+func (e *Engine) Generation() uint64 { return e.current(context.Background()).generation }
+
+// Status describes the rules in use. It is empty without a rules file.
+func (e *Engine) Status() *ringmodv1.RulesStatus {
+	if !e.HasRules() {
+		return &ringmodv1.RulesStatus{}
+	}
+	s := e.current(context.Background())
+	return &ringmodv1.RulesStatus{
+		Digest: s.rules.Digest(), Count: uint32(s.rules.Len()), //nolint:gosec // limited by policy.MaxFile
+		Error: e.file.Failure(), DatabaseMissing: s.lacksDatabase() && (e.cfg.VulnDB == nil || e.loadFailed.Load()),
+	}
+}
