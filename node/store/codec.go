@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
+	"sync"
 
 	"github.com/ringmod/ringmod/internal/table/codec"
 )
@@ -38,10 +39,14 @@ type record struct {
 
 func chunks(size int64) int64 { return (size + chunkSize - 1) / chunkSize }
 
+// sealHeads holds the buffers of sealSum, which would otherwise allocate for every row of a scan.
+var sealHeads = sync.Pool{New: func() any { return new([]byte) }} //nolint:gochecknoglobals // a pool
+
 func sealSum(bucket, name string, payload []byte) uint32 {
-	head := make([]byte, 0, 256)
-	head = append(append(append(append(head, bucket...), 0), name...), 0)
-	return crc32.Update(crc32.Checksum(head, castagnoli()), castagnoli(), payload)
+	head := sealHeads.Get().(*[]byte) //nolint:errcheck,forcetypeassert // the pool has one type
+	defer sealHeads.Put(head)
+	*head = append(append(append(append((*head)[:0], bucket...), 0), name...), 0)
+	return crc32.Update(crc32.Checksum(*head, castagnoli()), castagnoli(), payload)
 }
 
 func seal(bucket, name string, payload []byte) []byte {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"runtime/debug"
+	"slices"
 	"sort"
 )
 
@@ -44,6 +45,7 @@ type tree struct {
 	file     io.ReaderAt
 	pageSize int
 	root     uint64 // 0 where the bucket is stored in its parent's page
+	buf      []byte // holds the page that was read last
 }
 
 const (
@@ -97,7 +99,7 @@ func (t *tree) check(from, to []byte) {
 	}
 }
 
-// branch reads a branch page. A page of another kind is nil.
+// branch reads a branch page, which is valid until the next read. A page of another kind is nil.
 func (t *tree) branch(id uint64) branchPage {
 	p := t.read(id, 1)
 	if binary.LittleEndian.Uint16(p[8:])&branchFlag == 0 {
@@ -116,7 +118,9 @@ func (t *tree) read(id, pages uint64) branchPage {
 	if id > 1<<40 || pages > maxPages {
 		panic(errTree)
 	}
-	p := make(branchPage, t.pageSize*int(pages))
+	size := t.pageSize * int(pages)
+	t.buf = slices.Grow(t.buf[:0], size)
+	p := branchPage(t.buf[:size:size])
 	if _, err := t.file.ReadAt(p, int64(id)*int64(t.pageSize)); err != nil {
 		panic(err)
 	}
