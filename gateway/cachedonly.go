@@ -1,6 +1,10 @@
 package gateway
 
 import (
+	"context"
+
+	"golang.org/x/mod/module"
+
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/target"
 )
@@ -12,4 +16,20 @@ func scopeOf(t target.Target, mode cache.Mode) cache.Scope {
 		return cache.Downloadable
 	}
 	return cache.AllVersions
+}
+
+// isDownloadable reports whether the go command could get m without a fill.
+func (g *Gateway) isDownloadable(ctx context.Context, m module.Version) bool {
+	for _, kind := range [...]target.Kind{target.Zip, target.Info, target.Mod} {
+		t, err := target.ForVersion(m, kind)
+		if err != nil {
+			return false
+		}
+		obj, err := g.cfg.Cache.Get(ctx, cache.Request{Target: t, Mode: cache.OnlyIfCached})
+		if err != nil {
+			return false
+		}
+		_ = obj.Body.Close()
+	}
+	return true
 }

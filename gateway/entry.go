@@ -19,7 +19,7 @@ import (
 const staleFor = time.Second
 
 // entry is an object in memory with its headers, ready to be sent many times.
-// Except for unclaimed, it never changes once another goroutine can see it.
+// Except for unclaimed and filtered, it never changes once another goroutine can see it.
 type entry struct {
 	target target.Target
 	header header
@@ -35,7 +35,10 @@ type entry struct {
 	undated    bool
 	order      uint64 // number of the latest order to refresh the module when it was asked for
 
+	private    bool
 	unverified bool // it is for the requests of its flight, and not to be kept
+
+	filtered *lastFiltered // nil for immutable objects
 
 	// unclaimed is true from a prefetch until the first hit, and nil for other entries.
 	unclaimed *atomic.Bool
@@ -64,12 +67,14 @@ func readEntry(t target.Target, obj *cache.Object, private bool, limit int64) (*
 	if known.ModTime.IsZero() {
 		known.ModTime = now
 	}
-	e := &entry{target: t, header: newHeader(t.Kind, &known, private || obj.Private), sha256: digest, body: body, unverified: obj.Unverified}
+	private = private || obj.Private
+	e := &entry{target: t, header: newHeader(t.Kind, &known, private), sha256: digest, body: body, private: private, unverified: obj.Unverified}
 	e.header.ranges = true
 	if !t.Kind.Immutable() {
 		e.fetched, e.freshUntil, e.stale = now.Add(-obj.Age), now.Add(freshFor(obj)), obj.Stale
 		// Stale and of no age is what was put together from what is held.
 		e.undated = obj.Stale && obj.Age == 0
+		e.filtered = new(lastFiltered)
 	}
 	return e, nil
 }
@@ -232,6 +237,9 @@ func (g *Gateway) newest(req cache.Request, e *entry, o origin, err error) (*ent
 		o = e.origin()
 	}
 	e.order = req.Refresh
+	if known != nil {
+		e.filtered = known.filtered
+	}
 	if !g.namesPurged(e) { // else it was asked for before the purge
 		g.mutable.put(e)
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// parseObject returns the object and fill mode of a GOPROXY request. It does not validate the
+// parseObject returns the object, fill mode and minimum age of a GOPROXY request. It does not validate the
 // object's name, because a memory hit needs no parsing.
 func (g *Gateway) parseObject(x *exchange, path string) (resource, bool) {
 	r := x.r
@@ -24,26 +24,42 @@ func (g *Gateway) parseObject(x *exchange, path string) (resource, bool) {
 		x.refuse(http.StatusBadGateway, "proxy loop detected: an --upstream entry of this ringmod, or of a proxy behind it, leads back to this gateway; remove that entry")
 		return resource{}, false
 	}
-	mode := cache.AllowFill
-	if rest, ok := strings.CutPrefix(name, "cached-only/"); ok {
-		name, mode = strings.TrimLeft(rest, "/"), cache.OnlyIfCached
-	} else if noFetch(r.Header["Disable-Module-Fetch"]) {
-		mode = cache.OnlyIfCached
+	res := resource{object: name, mode: cache.AllowFill}
+	for { // the prefixes combine in any order
+		if rest, ok := strings.CutPrefix(res.object, "cached-only/"); ok && res.mode != cache.OnlyIfCached {
+			res.object, res.mode = strings.TrimLeft(rest, "/"), cache.OnlyIfCached
+		}
+		duration, rest, found := cutAge(res.object)
+		if !found {
+			break
+		}
+		age, ok := g.parseAge(x, duration)
+		if !ok {
+			return resource{}, false
+		}
+		res.object, res.minAge = rest, max(res.minAge, age)
+	}
+	if res.mode == cache.AllowFill && noFetch(r.Header["Disable-Module-Fetch"]) {
+		res.mode = cache.OnlyIfCached
 		x.Header().Set("Vary", "Disable-Module-Fetch")
 	}
-	return resource{object: name, mode: mode}, true
+	return res, true
 }
 
 // serveProxy serves an object from memory or else from the Cache.
 func (g *Gateway) serveProxy(x *exchange, res resource) {
 	// Only names that target.Parse accepted are in memory.
-	if e := g.remembered(res.object, x.start); e != nil && scopeOf(e.target, res.mode) == cache.AllVersions {
+	if e := g.remembered(res.object, x.start); e != nil && scopeOf(e.target, res.mode) == cache.AllVersions && !g.filters(e.target, res) {
 		x.about(e.target)
 		g.follow(x, res.mode, e).Answer(e.body, 0, false)
 		e.serve(x, e.origin())
 		return
 	}
-	if g.identify(x, res.object) {
+	switch {
+	case !g.identify(x, res.object):
+	case g.filters(x.target, res):
+		g.serveFiltered(x, res)
+	default:
 		g.fetch(x, res.mode)
 	}
 }

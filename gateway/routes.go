@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ringmod/ringmod/gateway/internal/reply"
 	"github.com/ringmod/ringmod/gateway/publish"
@@ -33,6 +34,8 @@ func routeTable() []route {
 		{path: apiPrefix, method: http.MethodPost, kind: kindAPI, check: checkEnumerate}, // the handler also accepts GET
 		{path: vulnDBPath, kind: kindVulnDB, check: checkOptional},
 		{path: vulnDBPath + "/", kind: kindVulnDB, check: checkOptional},
+		{path: agePrefix + "DURATION", kind: kindPage, check: checkPublic, match: (*Gateway).isAgeRoot, serve: (*Gateway).serveAgeRoot},
+		{path: agePrefix, check: checkRead, parse: (*Gateway).parseObject, serve: (*Gateway).serveProxy},
 		{path: "/PACKAGE?go-get=1", kind: kindPage, check: checkRead, enabled: hasVanityHosts, match: (*Gateway).isVanity, parse: (*Gateway).parseVanity, serve: (*Gateway).serveVanity},
 		{path: "/", kind: kindPage, check: checkPublic, serve: (*Gateway).servePage},
 		{path: "/robots.txt", kind: kindPage, check: checkPublic, serve: (*Gateway).serveRobots},
@@ -99,6 +102,7 @@ type resource struct {
 	object string // a GOPROXY path without its leading slash
 	module string // a module path, if the request is not for one object
 	mode   cache.Mode
+	minAge time.Duration // from the age prefix
 	index  *ringmodv1.ModuleIndexRequest
 }
 

@@ -106,6 +106,8 @@ func TestEveryRouteEnforcesItsCheck(t *testing.T) {
 		publish.Prefix:      {publish.Prefix + secretModule + "/@v/v1.0.0.zip"},
 		"/-/api/v1/":        {"/-/api/v1/vulns"},
 		"/-/vulndb/":        {"/-/vulndb/", "/-/vulndb/index/db.json"},
+		"/-/age/DURATION":   {"/-/age/7d", "/-/age/36h/"},
+		"/-/age/":           {"/-/age/7d/" + secretModule + "/@v/v1.0.0.zip", "/-/age/7d/cached-only/" + secretModule + "/@v/v1.0.0.mod", "/-/age/7d/sumdb/sum.golang.org/lookup/" + secretModule + "@v1.0.0"},
 		"/PACKAGE?go-get=1": {"https://git.example.com/secret?go-get=1", "https://git.example.com/secret"},
 		"/MODULE/@v/": {
 			"/" + secretModule + "/@v/list", "/" + secretModule + "/@latest", "/" + secretModule + "/@v/main.info",

@@ -1,0 +1,58 @@
+package gateway
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/policy"
+)
+
+const agePrefix = "/-/age/"
+
+// cutAge removes a leading "-/age/DURATION" from name, a path without its leading slash.
+func cutAge(name string) (duration, rest string, found bool) {
+	rest, found = strings.CutPrefix(name, agePrefix[1:])
+	if !found {
+		return "", name, name == strings.Trim(agePrefix, "/")
+	}
+	duration, rest, _ = strings.Cut(strings.TrimLeft(rest, "/"), "/")
+	return duration, strings.TrimLeft(rest, "/"), true
+}
+
+// parseAge returns the duration of an age prefix. If it is invalid, parseAge responds with 400,
+// because the go command would try the next proxy after a 404.
+func (g *Gateway) parseAge(x *exchange, duration string) (time.Duration, bool) {
+	age, err := policy.ParseAge(duration)
+	if err != nil {
+		x.refuse(http.StatusBadRequest, fmt.Sprintf("invalid minimum age %.40q in the proxy URL: use days or hours, as in GOPROXY=%s%s7d",
+			duration, addressOf(g.cfg.PublicURL, x.r).URL(), agePrefix))
+	}
+	return age, err == nil
+}
+
+// isAgeRoot reports whether r is for an age prefix with nothing after it.
+func (g *Gateway) isAgeRoot(r *http.Request) bool {
+	_, rest, found := cutAge(strings.TrimPrefix(g.pathOf(r), "/"))
+	return found && rest == ""
+}
+
+// serveAgeRoot explains the prefix to someone who opens a GOPROXY URL in a browser.
+func (g *Gateway) serveAgeRoot(x *exchange, _ resource) {
+	duration, _, _ := cutAge(strings.TrimPrefix(g.pathOf(x.r), "/"))
+	if _, ok := g.parseAge(x, duration); !ok {
+		return
+	}
+	at := addressOf(g.cfg.PublicURL, x.r)
+	if g.cfg.PublicURL == nil {
+		at = at.forwarded(x.r.Header)
+	}
+	x.text(http.StatusOK, fmt.Sprintf(`This is a Go module proxy that hides versions younger than %[1]s from version lists and @latest.
+Versions that a go.mod file or a command names exactly are still served. To use it, run:
+
+	go env -w GOPROXY=%[2]s%[3]s%[1]s
+
+For setup instructions and status, see %[2]s/
+`, duration, at.URL(), agePrefix), "no-cache")
+}

@@ -1,0 +1,264 @@
+package gateway
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/modules/resolve"
+	"github.com/ringmod/ringmod/internal/policy"
+	"github.com/ringmod/ringmod/internal/policy/engine"
+	"github.com/ringmod/ringmod/internal/policy/selection"
+	"github.com/ringmod/ringmod/internal/target"
+)
+
+// maxFiltered is the size of the largest list or go.mod that the filter reads.
+const maxFiltered = 16 << 20
+
+// filters reports whether the response to t depends on the rules or on the age prefix.
+func (g *Gateway) filters(t target.Target, res resource) bool {
+	switch {
+	case t.Kind == target.List, t.Kind == target.Latest, t.Kind == target.Query && resolve.IsRange(t.Version):
+		return res.minAge > 0 || g.cfg.Policy != nil && g.cfg.Policy.Applies(t.Path)
+	case t.Kind == target.Query:
+		return res.minAge > 0 && !resolve.IsPin(t.Version)
+	default:
+		return false
+	}
+}
+
+// serveFiltered serves a list, @latest or query without the versions that the policy hides. The
+// memory cache has the unfiltered response, so a change of rules or ages applies immediately.
+func (g *Gateway) serveFiltered(x *exchange, res resource) {
+	if g.cfg.Policy == nil {
+		x.refuse(http.StatusNotImplemented, "this gateway cannot determine the age of versions; remove "+agePrefix+"DURATION from GOPROXY")
+		return
+	}
+	q := g.follow(x, res.mode, nil)
+	e, o, err := g.read(x.r.Context(), x.target, res.mode)
+	if err == nil {
+		x.private = x.private || e.private
+		e, o, err = g.filterOrStale(x, res, e, o)
+	}
+	if err != nil {
+		q.Answer(nil, 0, false)
+		x.fail(err)
+		return
+	}
+	q.Answer(e.body, 0, o.fetched())
+	e.serve(x, o)
+}
+
+// filterOrStale filters source. If an age or a go.mod is unavailable, it returns the last result under
+// the same rules, if there is one.
+func (g *Gateway) filterOrStale(x *exchange, res resource, source *entry, o origin) (*entry, origin, error) {
+	last := filtered{minAge: res.minAge, generation: g.cfg.Policy.Generation(), expires: x.start.Add(cache.MaxStale)}
+	s := g.newSelection(x.r.Context(), source.target.Path, res)
+	body, err := g.filter(x, res, s, source)
+	switch {
+	case err == nil:
+		last.entry = source.withBody(body)
+		if at := s.Expires(); !at.IsZero() && at.Before(last.expires) {
+			last.expires = at
+		}
+	case excusable(err):
+		if e := source.filtered.get(last.minAge, last.generation, x.start); e != nil && !g.namesPurged(e) {
+			e = e.again(x.start)
+			return e, e.origin(), nil
+		}
+		return nil, o, unavailable(err)
+	}
+	source.filtered.put(last)
+	return last.entry, o, err
+}
+
+// unavailable keeps a failure to filter from looking like a missing module.
+func unavailable(err error) error {
+	if cache.ReasonOf(err) == cache.Busy {
+		return err
+	}
+	return &cache.Error{Reason: cache.Busy, RetryAfter: 5 * time.Second, Text: "cannot determine which versions are allowed: " + err.Error(), Err: err}
+}
+
+// filter returns the body that replaces that of source.
+func (g *Gateway) filter(x *exchange, res resource, s *selection.Selection, source *entry) ([]byte, error) {
+	ctx, t, query := x.r.Context(), source.target, source.target.Version
+	switch {
+	case t.Kind == target.List:
+		return s.List(source.body)
+	case t.Kind == target.Latest:
+		query = "latest"
+	case !resolve.IsRange(query):
+		return source.body, g.checkBranch(x, s, module.Version{Path: t.Path, Version: target.VersionOf(source.body)})
+	}
+	var list []byte
+	name, err := target.ForModule(t.Path, target.List)
+	if err != nil {
+		return nil, err
+	}
+	if e, _, err := g.read(ctx, name, res.mode); err == nil {
+		list = e.body
+	} else if !cache.ReasonOf(err).Absent() {
+		return nil, err
+	}
+	upstream := target.VersionOf(source.body)
+	version, err := s.Resolve(query, upstream, list)
+	switch {
+	case err != nil || version == upstream:
+		return source.body, err
+	case version == "":
+		return nil, &cache.Error{Reason: cache.NotFound, Text: "no matching version is old enough and allowed by this proxy's rules"}
+	}
+	return g.readFile(ctx, module.Version{Path: t.Path, Version: version}, target.Info, res.mode)
+}
+
+// checkBranch returns an error if m, the result of a branch query, is too young. Other denials are
+// left to the zip.
+func (g *Gateway) checkBranch(x *exchange, s *selection.Selection, m module.Version) error {
+	decisions, err := s.Decide([]string{m.Version})
+	if err != nil {
+		return err
+	}
+	d := decisions[0]
+	if !d.Denied || d.DryRun || d.Kind != policy.MinAge {
+		return nil
+	}
+	g.cfg.Policy.Record(m, d, x.reader)
+	until := ""
+	if !d.Until.IsZero() {
+		until = " until " + d.Until.UTC().Format("2006-01-02 15:04 UTC")
+	}
+	return &cache.Error{Reason: cache.Denied, Text: fmt.Sprintf("it resolves to %s, which is below the minimum age%s; wait, or request an exact version or commit", m.Version, until)}
+}
+
+// newSelection connects a selection to the policy and the cache.
+func (g *Gateway) newSelection(ctx context.Context, path string, res resource) *selection.Selection {
+	cachedOnly := res.mode == cache.OnlyIfCached
+	return &selection.Selection{
+		Path: path,
+		Decide: func(versions []string) ([]policy.Decision, error) {
+			decisions, err := g.cfg.Policy.Decide(ctx, engine.Query{Path: path, Versions: versions, MinAge: res.minAge, CachedOnly: cachedOnly})
+			if err != nil {
+				return nil, unavailable(err)
+			}
+			return decisions, nil
+		},
+		GoMod: func(version string) ([]byte, error) {
+			data, err := g.readFile(ctx, module.Version{Path: path, Version: version}, target.Mod, res.mode)
+			if reason := cache.ReasonOf(err); reason.Absent() || reason == cache.Malformed || reason == cache.Denied || reason == cache.Mismatch {
+				return nil, nil // the go command could not read it either
+			}
+			return data, err
+		},
+		Known: func() ([]string, error) {
+			if g.cfg.KnownVersions == nil {
+				return nil, nil
+			}
+			return g.cfg.KnownVersions(ctx, path)
+		},
+		Usable: func(version string) bool {
+			m := module.Version{Path: path, Version: version}
+			return g.cfg.Purges.CheckVersion(m) == nil && (!cachedOnly || g.isDownloadable(ctx, m))
+		},
+	}
+}
+
+// readFile returns the .info or .mod of a version.
+func (g *Gateway) readFile(ctx context.Context, m module.Version, kind target.Kind, mode cache.Mode) ([]byte, error) {
+	t, err := target.ForVersion(m, kind)
+	if err != nil {
+		return nil, &cache.Error{Reason: cache.Malformed, Err: err}
+	}
+	if err := g.cfg.Purges.CheckVersion(m); err != nil {
+		return nil, err
+	}
+	e, _, err := g.read(ctx, t, mode)
+	if err != nil {
+		return nil, err
+	}
+	return e.body, nil
+}
+
+// read returns an object other than a zip, even if it is too large for the memory cache.
+func (g *Gateway) read(ctx context.Context, t target.Target, mode cache.Mode) (*entry, origin, error) {
+	req := cache.Request{Target: t, Mode: mode, Scope: scopeOf(t, mode), Refresh: g.cfg.Refreshes.Latest(t.Path).Number}
+	if e := g.remembered(t.String(), time.Now()); e != nil && req.Scope == cache.AllVersions {
+		return e, e.origin(), nil
+	}
+	if e, o, err := g.flights.do(ctx, req, g.fly); e != nil || err != nil {
+		return e, o, err
+	}
+	obj, err := g.get(ctx, req)
+	if err != nil {
+		return nil, origin{}, err
+	}
+	defer obj.Body.Close()
+	e, err := readEntry(t, obj, g.isPrivate(t), maxFiltered)
+	if errors.Is(err, cache.ErrLong) {
+		err = &cache.Error{Reason: cache.Broken, Text: "cannot apply the rules to a response larger than 16 MiB"}
+	}
+	if err != nil {
+		return nil, origin{}, err
+	}
+	body, err := resolve.Filter(g.cfg.Purges, t, e.body)
+	return e.withBody(body), originOf(obj), err
+}
+
+// withBody returns e with another body and the headers that go with it.
+func (e *entry) withBody(body []byte) *entry {
+	if slices.Equal(body, e.body) {
+		return e
+	}
+	other := *e
+	other.body, other.sha256 = body, sha256.Sum256(body)
+	other.header = newHeader(e.target.Kind, &cache.Object{Size: int64(len(body)), SHA256: other.sha256, Unverified: e.unverified}, e.private)
+	other.header.ranges = true
+	return &other
+}
+
+// maxFilteredAges is for how many minimum ages a response keeps its last filtered result.
+const maxFilteredAges = 3
+
+// filtered is a result of the filter.
+type filtered struct {
+	minAge     time.Duration
+	generation uint64
+	expires    time.Time
+	entry      *entry // nil if the result was an error
+}
+
+// lastFiltered has the last results for one target, which are served only while filtering fails. It
+// passes from each entry in the memory cache to its successor.
+type lastFiltered struct {
+	mu      sync.Mutex
+	results []filtered // least recently used first
+}
+
+func (l *lastFiltered) put(f filtered) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.results = slices.DeleteFunc(l.results, func(old filtered) bool { return old.minAge == f.minAge })
+	if len(l.results) == maxFilteredAges {
+		l.results = slices.Delete(l.results, 0, 1)
+	}
+	l.results = append(l.results, f)
+}
+
+func (l *lastFiltered) get(minAge time.Duration, generation uint64, now time.Time) *entry {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, f := range l.results {
+		if f.minAge == minAge && f.generation == generation && now.Before(f.expires) {
+			return f.entry
+		}
+	}
+	return nil
+}
