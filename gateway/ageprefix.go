@@ -26,8 +26,8 @@ func cutAge(name string) (duration, rest string, found bool) {
 func (g *Gateway) parseAge(x *exchange, duration string) (time.Duration, bool) {
 	age, err := policy.ParseAge(duration)
 	if err != nil {
-		x.refuse(http.StatusBadRequest, fmt.Sprintf("invalid minimum age %.40q in the proxy URL: use days or hours, as in GOPROXY=%s%s7d",
-			duration, addressOf(g.cfg.PublicURL, x.r).URL(), agePrefix))
+		x.refuse(http.StatusBadRequest, fmt.Sprintf("invalid minimum age in the proxy URL: %v; for example, set GOPROXY=%s%s7d",
+			err, addressOf(g.cfg.PublicURL, x.r).URL(), agePrefix))
 	}
 	return age, err == nil
 }
@@ -41,7 +41,8 @@ func (g *Gateway) isAgeRoot(r *http.Request) bool {
 // serveAgeRoot explains the prefix to someone who opens a GOPROXY URL in a browser.
 func (g *Gateway) serveAgeRoot(x *exchange, _ resource) {
 	duration, _, _ := cutAge(strings.TrimPrefix(g.pathOf(x.r), "/"))
-	if _, ok := g.parseAge(x, duration); !ok {
+	age, ok := g.parseAge(x, duration)
+	if !ok {
 		return
 	}
 	at := addressOf(g.cfg.PublicURL, x.r)
@@ -54,5 +55,5 @@ Versions that a go.mod file or a command names exactly are still served. To use 
 	go env -w GOPROXY=%[2]s%[3]s%[1]s
 
 For setup instructions and status, see %[2]s/
-`, duration, at.URL(), agePrefix), "no-cache")
+`, policy.FormatAge(age), at.URL(), agePrefix), "no-cache")
 }

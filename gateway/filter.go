@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
-	"fmt"
 	"net/http"
 	"slices"
 	"sync"
@@ -132,11 +131,7 @@ func (g *Gateway) checkBranch(x *exchange, s *selection.Selection, m module.Vers
 		return nil
 	}
 	g.cfg.Policy.Record(m, d, x.reader)
-	until := ""
-	if !d.Until.IsZero() {
-		until = " until " + d.Until.UTC().Format("2006-01-02 15:04 UTC")
-	}
-	return &cache.Error{Reason: cache.Denied, Text: fmt.Sprintf("it resolves to %s, which is below the minimum age%s; wait, or request an exact version or commit", m.Version, until)}
+	return &cache.Error{Reason: cache.Denied, Text: d.Message(m)}
 }
 
 // newSelection connects a selection to the policy and the cache.
