@@ -61,6 +61,9 @@ type state struct {
 	database   *vulndb.Snapshot // nil if it is missing or no rule uses it
 	generation uint64
 	allowed    allowedZips
+
+	aliasesOnce sync.Once
+	aliases     map[string][]string // the modules in database, by patterns.Alias
 }
 
 // New returns an Engine. It fails if the rules file is unreadable or invalid.

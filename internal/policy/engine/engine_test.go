@@ -308,6 +308,16 @@ func TestCachedDecisionEndsWithTheGracePeriod(t *testing.T) {
 	})
 }
 
+func TestMalwareIsDeniedUnderAnotherLetterCase(t *testing.T) {
+	t.Parallel()
+	d := &database{}
+	d.current.Store(vulndbtest.Snapshot(t, time.Now(), vulndbtest.Record{ID: "MAL-2000-1", Module: "github.com/Owner/repo"}))
+	e, _ := open(t, strings.Replace(vulnerable, path, "'*'", 1), engine.Config{VulnDB: d})
+	if v, err := e.CheckZip(t.Context(), "github.com/owner/!repo/@v/v1.0.0.zip", false); err != nil || v == nil || !v.Denied {
+		t.Errorf("got %+v, %v", v, err)
+	}
+}
+
 func TestPrefetchNeedsNoAgeLookup(t *testing.T) {
 	t.Parallel()
 	for rules, allowed := range map[string]bool{deny: false, minAge: false, denyOther: true, deny + dryRun: true, minAge + dryRun: true} {
