@@ -1,8 +1,10 @@
 package gateway
 
 import (
+	"errors"
 	"net/http"
 
+	"github.com/ringmod/ringmod/gateway/internal/authz"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -18,6 +20,10 @@ func (g *Gateway) challenge(x *exchange, reason error) {
 		hint = "; this request used HTTP, but the go command sends tokens only over HTTPS: the gateway needs --tls-cert and --tls-key, or a proxy that terminates TLS"
 	}
 	x.Header()["Www-Authenticate"] = []string{`Basic realm="ringmod"`}
+	if _, ok := errors.AsType[*authz.InvalidTokenError](reason); ok {
+		x.refuse(http.StatusUnauthorized, what+": "+reason.Error())
+		return
+	}
 	// The go command matches netrc entries by host and port (cmd/go/internal/auth).
 	x.refuse(http.StatusUnauthorized, what+": "+reason.Error()+": add 'machine "+at.Host+" login token password TOKEN' to ~/.netrc"+
 		", or set GOPROXY=https://token:TOKEN@"+at.Host+at.Path+hint)

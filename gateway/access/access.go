@@ -3,7 +3,8 @@
 // The same patterns apply to every request that names a module: lists, @latest, queries, version
 // files and checksum lookups. The rest of a checksum database is available to any client that may
 // read some module. A token is sent as a bearer token, or as the Basic authentication password with
-// any user name. Tokens never appear in errors or logs. See docs/guides/access.md for the format.
+// any user name. It is either listed in the file, or an OIDC token of an issuer that the file trusts.
+// Tokens never appear in errors or logs. See docs/guides/access.md for the format.
 package access
 
 import (
@@ -14,27 +15,47 @@ import (
 	"strings"
 	"time"
 
+	lru "github.com/hashicorp/golang-lru/v2"
+
 	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/config/reload"
-	"github.com/ringmod/ringmod/internal/config/textfile"
+	"github.com/ringmod/ringmod/internal/oidc"
 	"github.com/ringmod/ringmod/internal/viewer"
+	"github.com/ringmod/ringmod/internal/work"
 )
 
 const (
 	lookEvery = time.Second
+	syncEvery = 5 * time.Second
 	maxFile   = 4 << 20 // bytes: some 40,000 tokens
 )
 
 // List is a file of tokens. Its methods may be called from any goroutine.
-type List struct{ file *reload.File[*table] }
+type List struct {
+	file     *reload.File[*table]
+	verifier *oidc.Verifier
+}
 
 // Open reads a file. Its errors are made for its author.
 func Open(file string, log *slog.Logger) (*List, error) {
+	return OpenWith(file, oidc.Config{Logger: log})
+}
+
+// OpenWith is like Open, but also configures how the keys of OIDC issuers are fetched and stored.
+func OpenWith(file string, cfg oidc.Config) (*List, error) {
 	f, err := reload.Open(reload.Config[*table]{
-		File: file, Max: maxFile, Every: lookEvery, Logger: log,
+		File: file, Max: maxFile, Every: lookEvery, Logger: cfg.Logger,
 		Parse: func(data []byte) (*table, error) { return parse(data, reload.ReadableByAll(file)) },
 	})
-	return &List{f}, err
+	return &List{f, oidc.NewVerifier(cfg)}, err
+}
+
+// Run keeps the keys of the file's OIDC issuers current until ctx is done. Without it, keys are
+// fetched only when tokens arrive.
+func (l *List) Run(ctx context.Context) {
+	for ok := true; ok; ok = work.Sleep(ctx, syncEvery) == nil {
+		l.verifier.Refresh(ctx, l.file.Now(ctx).issuers)
+	}
 }
 
 // Verdict is what is to be done with a request.
@@ -44,6 +65,8 @@ type Verdict struct {
 	Unknown bool   // the token is neither empty nor in the list
 	Allowed bool   // to read the module
 	Open    bool   // no token is needed
+	// Err explains why an expired token or an OIDC token is rejected. Unknown is also set.
+	Err error
 }
 
 // Judge decides about a request for a module, path "" for what names none.
@@ -55,9 +78,10 @@ func (l *List) Judge(ctx context.Context, h http.Header, path string) Verdict {
 	if v.Shown = shown; !shown {
 		return v
 	}
-	if r, ok := t.reader(token); ok {
-		v.Name = r.name
-		v.Allowed = v.Open || allows(r.read, path)
+	var id identity
+	if id, v.Err = l.identify(ctx, t, token); len(id) > 0 {
+		v.Name = id[0].name
+		v.Allowed = v.Open || id.mayRead(path)
 	} else {
 		v.Unknown = token != "" // CI systems leave secrets empty in jobs of forks
 	}
@@ -68,11 +92,14 @@ func (l *List) Judge(ctx context.Context, h http.Header, path string) Verdict {
 // Open never set.
 func (l *List) MayPublish(ctx context.Context, h http.Header, path string) Verdict {
 	token, shown := tokenOf(h)
-	r, known := l.file.Now(ctx).reader(token)
-	if !shown || !known {
-		return Verdict{Shown: shown}
+	if !shown {
+		return Verdict{}
 	}
-	return Verdict{Name: r.name, Shown: true, Allowed: allows(r.publish, path)}
+	id, err := l.identify(ctx, l.file.Now(ctx), token)
+	if len(id) == 0 {
+		return Verdict{Shown: true, Unknown: err != nil, Err: err}
+	}
+	return Verdict{Name: id[0].name, Shown: true, Allowed: id.mayPublish(path)}
 }
 
 // Viewer returns the permissions of a request: those of the anonymous entry, plus those of its
@@ -81,8 +108,9 @@ func (l *List) Viewer(ctx context.Context, h http.Header) viewer.Viewer {
 	t := l.file.Now(ctx)
 	var v viewer.Viewer
 	if token, shown := tokenOf(h); shown {
-		if r, known := t.reader(token); known {
-			v = viewer.Viewer{Name: r.name, Read: []patterns.Set{r.read}, Admin: r.admin}
+		id, _ := l.identify(ctx, t, token)
+		for _, r := range id {
+			v.Name, v.Read, v.Admin = id[0].name, append(v.Read, r.read), v.Admin || r.admin
 		}
 	}
 	if allows(t.anyone.read, "") {
@@ -105,17 +133,12 @@ func tokenOf(h http.Header) (token string, shown bool) {
 
 // table is what a file says.
 type table struct {
-	readers map[[sha256.Size]byte]rule // by the hash of the token, so that no time tells how near a guess is
+	readers map[[sha256.Size]byte]identity // by the hash of the token, so that no time tells how near a guess is
 	anyone  rule
-}
-
-// reader returns what a token may read. Clients send quotes that their netrc or env file
-// has kept.
-func (t *table) reader(token string) (r rule, ok bool) {
-	if r, ok = t.readers[sha256.Sum256([]byte(token))]; !ok {
-		r, ok = t.readers[sha256.Sum256([]byte(textfile.Unquote(token)))]
-	}
-	return r, ok
+	trusts  []*trust
+	issuers []string // of trusts
+	// verified caches accepted OIDC tokens by hash. It is part of the table, so a reload empties it.
+	verified *lru.Cache[[sha256.Size]byte, identity]
 }
 
 // rule is a line of the token file. The zero rule grants nothing.
@@ -123,6 +146,7 @@ type rule struct {
 	name          string
 	read, publish patterns.Set
 	admin         bool
+	expires       time.Time // zero for never
 }
 
 // allows reports whether s contains a module, or any module if path is empty.

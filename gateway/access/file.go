@@ -9,7 +9,10 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 	"unicode"
+
+	lru "github.com/hashicorp/golang-lru/v2"
 
 	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/config/textfile"
@@ -20,12 +23,15 @@ const (
 	noToken  = "-"
 	publish  = "publish="
 	admin    = "admin"
+	expires  = "expires="
 )
 
 var errExposed = errors.New("the file contains plaintext tokens and is world-readable: run chmod o= on it, or replace the tokens with sha256: hashes")
 
+var errOnlyExclusions = errors.New("module patterns have only exclusions (!): add a pattern to include, such as *")
+
 func parse(data []byte, exposed bool) (*table, error) {
-	t := &table{readers: make(map[[sha256.Size]byte]rule)}
+	t := &table{readers: make(map[[sha256.Size]byte]identity)}
 	n := 0
 	for line := range bytes.Lines(textfile.Decode(data)) {
 		n++
@@ -44,6 +50,11 @@ func parse(data []byte, exposed bool) (*table, error) {
 			return nil, fmt.Errorf("line %d: %w", n, err)
 		}
 	}
+	if len(t.trusts) > 0 {
+		var err error
+		t.verified, err = lru.New[[sha256.Size]byte, identity](maxVerified)
+		return t, err
+	}
 	if len(t.readers) == 0 && t.anyone.read.Include == "" {
 		return nil, errors.New("the file grants no access: add a line with a name, a token and module patterns, such as *")
 	}
@@ -52,19 +63,26 @@ func parse(data []byte, exposed bool) (*table, error) {
 
 // add takes one line. plain: it holds a token as it is.
 func (t *table) add(fields []string) (plain bool, err error) {
-	if len(fields) < 3 || slices.ContainsFunc(fields[3:], func(f string) bool { return f != admin && !strings.HasPrefix(f, publish) }) {
-		return false, fmt.Errorf("expected 3 fields (name, token, module patterns), found %d; separate patterns with commas and no spaces; only publish= and admin may follow", len(fields))
+	trusted := isTrust(fields)
+	if !trusted && (len(fields) < 3 || slices.ContainsFunc(fields[3:], func(f string) bool { return !isGrant(f) })) {
+		return false, fmt.Errorf("expected 3 fields (name, token, module patterns), found %d; separate patterns with commas and no spaces; only publish=, expires= and admin may follow", len(fields))
 	}
 	name, token := fields[0], textfile.Unquote(fields[1])
 	if strings.HasPrefix(name, ";") || strings.HasPrefix(name, "//") || strings.IndexFunc(name, hidden) == 0 {
 		return false, errors.New("name starts with an invalid character; use # to comment out a line")
+	}
+	if trusted {
+		return false, t.addTrust(fields)
 	}
 	r, err := ruleOf(name, token, fields[2])
 	if err != nil {
 		return false, err
 	}
 	for _, field := range fields[3:] {
-		if err := r.grant(token, field); err != nil {
+		if token == noToken {
+			return false, fmt.Errorf("%s requires a token: replace - with one", strings.SplitAfter(field, "=")[0])
+		}
+		if err := r.grant(field, parseSet); err != nil {
 			return false, err
 		}
 	}
@@ -82,34 +100,61 @@ func (t *table) add(fields []string) (plain bool, err error) {
 	if _, twice := t.readers[sum]; twice {
 		return false, errors.New("duplicate token: combine the patterns on one line")
 	}
-	t.readers[sum] = r
+	t.readers[sum] = identity{r}
 	return plain, nil
 }
 
-// grant applies a field that follows the module patterns: admin or publish=.
-func (r *rule) grant(token, field string) error {
+func (t *table) addTrust(fields []string) error {
+	line, err := parseTrust(fields)
+	if err != nil {
+		return err
+	}
+	t.trusts = append(t.trusts, line)
+	if !slices.Contains(t.issuers, line.issuer) {
+		t.issuers = append(t.issuers, line.issuer)
+	}
+	return nil
+}
+
+func isGrant(field string) bool {
+	return field == admin || strings.HasPrefix(field, publish) || strings.HasPrefix(field, expires)
+}
+
+// grant applies a field that follows the module patterns: admin, expires= or publish=.
+func (r *rule) grant(field string, parsePatterns func(string) (patterns.Set, error)) error {
 	if field == admin {
-		switch {
-		case token == noToken:
-			return errors.New("admin requires a token: replace - with one")
-		case r.admin:
+		if r.admin {
 			return errors.New("duplicate admin: remove one")
 		}
 		r.admin = true
 		return nil
 	}
-	include, exclude, err := patterns.Rule(strings.TrimPrefix(field, publish))
+	if date, ok := strings.CutPrefix(field, expires); ok {
+		return r.setExpiry(textfile.Unquote(date))
+	}
+	set, err := parsePatterns(strings.TrimPrefix(field, publish))
 	switch {
-	case token == noToken:
-		return errors.New("publish= requires a token: replace - with one")
 	case r.publish.Include != "":
 		return errors.New("duplicate publish=: separate its patterns with commas")
 	case err != nil:
 		return fmt.Errorf("publish= must list GOPRIVATE patterns: %w", err)
-	case include == "":
+	case set.Include == "":
 		return errors.New("publish= has only exclusions (!): add a pattern for the modules that may be published")
 	}
-	r.publish = patterns.Set{Include: include, Exclude: exclude}
+	r.publish = set
+	return nil
+}
+
+// setExpiry accepts a time, or the last day (UTC) on which the rule applies.
+func (r *rule) setExpiry(text string) (err error) {
+	if !r.expires.IsZero() {
+		return errors.New("duplicate expires=: remove one")
+	}
+	if r.expires, err = time.Parse(time.DateOnly, text); err == nil {
+		r.expires = r.expires.AddDate(0, 0, 1)
+	} else if r.expires, err = time.Parse(time.RFC3339, text); err != nil || r.expires.IsZero() {
+		return errors.New("expires= must be a date or a time with a zone, such as 2030-01-31 or 2030-01-31T12:00:00Z")
+	}
 	return nil
 }
 
@@ -142,7 +187,7 @@ func sumOf(token string) (sum [sha256.Size]byte, plain bool, err error) {
 func ruleOf(name, token, text string) (rule, error) {
 	may, not, err := patterns.Rule(text)
 	if err == nil && may == "" {
-		return rule{}, errors.New("module patterns have only exclusions (!): add a pattern to include, such as *")
+		return rule{}, errOnlyExclusions
 	}
 	if err == nil {
 		return rule{name: name, read: patterns.Set{Include: may, Exclude: not}}, nil

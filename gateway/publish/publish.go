@@ -170,7 +170,10 @@ func misnamed(name string) string {
 // denial returns the response to a request that Authorize rejected.
 func (h *Handler) denial(r *http.Request, t target.Target, d authz.Decision) response {
 	_, password, basic := r.BasicAuth()
+	_, invalid := errors.AsType[*authz.InvalidTokenError](d.Err)
 	switch {
+	case invalid:
+		return response{http.StatusUnauthorized, d.Err.Error()}
 	case errors.Is(d.Err, authz.ErrNoTokenFile):
 		return response{http.StatusForbidden, "publishing is disabled: the gateway has no --auth-file"}
 	case errors.Is(d.Err, authz.ErrForbidden):

@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/ringmod/ringmod/gateway/access"
+	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -15,6 +16,13 @@ var (
 	ErrForbidden    = errors.New("permission denied")
 	ErrNoTokenFile  = errors.New("no token file is configured")
 )
+
+// InvalidTokenError is an ErrUnknownToken whose message has the cause and the fix.
+type InvalidTokenError struct{ Cause error }
+
+func (e *InvalidTokenError) Error() string { return e.Cause.Error() }
+
+func (e *InvalidTokenError) Unwrap() []error { return []error{ErrUnknownToken, e.Cause} }
 
 func (a *Authorizer) checkToken(ctx context.Context, req *Request) Decision {
 	path := req.Module
@@ -33,6 +41,11 @@ func (a *Authorizer) checkToken(ctx context.Context, req *Request) Decision {
 	}
 	d := Decision{Reader: v.Name, Restricted: !v.Open || req.Action == Enumerate}
 	switch {
+	case v.Err != nil && (!v.Allowed || req.Action == Enumerate):
+		d.Err = v.Err // 403 or 503
+		if _, ok := errors.AsType[*cache.Error](v.Err); !ok {
+			d.Err = &InvalidTokenError{v.Err}
+		}
 	case v.Unknown && req.Action == Enumerate:
 		d.Err = ErrUnknownToken
 	case v.Allowed:

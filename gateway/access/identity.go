@@ -1,0 +1,133 @@
+package access
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/config/textfile"
+	"github.com/ringmod/ringmod/internal/oidc"
+	"github.com/ringmod/ringmod/internal/plain"
+)
+
+const (
+	maxVerified = 10_000 // cached OIDC tokens
+	// reverifyAfter limits how long a cached token outlives the withdrawal of its signing key.
+	reverifyAfter = time.Hour
+	maxClaimText  = 120 // in reader names and errors
+)
+
+// identity is the rules that apply to a token. The first one names the reader. It is empty for an
+// unknown token.
+type identity []rule
+
+func (id identity) mayRead(path string) bool {
+	return slices.ContainsFunc(id, func(r rule) bool { return allows(r.read, path) })
+}
+
+func (id identity) mayPublish(path string) bool {
+	return slices.ContainsFunc(id, func(r rule) bool { return allows(r.publish, path) })
+}
+
+// identify returns a token's identity, or the reason why it is rejected, or neither if it is unknown.
+func (l *List) identify(ctx context.Context, t *table, token string) (identity, error) {
+	sum := sha256.Sum256([]byte(token))
+	id, static := t.readers[sum]
+	if !static && t.verified != nil {
+		if id, ok := t.verified.Get(sum); ok && time.Now().Before(id[0].expires) {
+			return id, nil
+		}
+	}
+	if !static { // clients send the quotes that their netrc or env file has kept
+		token = textfile.Unquote(token)
+		id, static = t.readers[sha256.Sum256([]byte(token))]
+	}
+	switch {
+	case static && id[0].expired():
+		return nil, id[0].expiryError()
+	case static || !oidc.IsJWT(token):
+		return id, nil
+	}
+	verified, err := l.verifier.Verify(ctx, token, t.issuers)
+	if errors.Is(err, oidc.ErrUnavailable) {
+		return nil, &cache.Error{Reason: cache.Busy, Text: err.Error(), RetryAfter: 5 * time.Second}
+	}
+	if err != nil {
+		return nil, err
+	}
+	if id, err = t.match(verified); err == nil {
+		t.verified.Add(sum, id)
+	}
+	return id, err
+}
+
+// match returns the rules of all lines that accept a verified token. The first rule expires when
+// the result must be computed again.
+func (t *table) match(token *oidc.Token) (id identity, err error) {
+	var audience string
+	var expired error
+	var unmet []string
+	until := slices.MinFunc([]time.Time{token.Expiry.Add(oidc.Skew), time.Now().Add(reverifyAfter)}, time.Time.Compare)
+	for _, line := range t.trusts {
+		if line.issuer != token.Issuer {
+			continue
+		}
+		if !slices.Contains(token.Audience, line.audience) {
+			audience = line.audience
+			continue
+		}
+		switch claim := line.unmet(token); {
+		case claim != "":
+			if text := fmt.Sprintf("%s=%q", claim, claimText(token.Values(claim))); len(unmet) < 3 && !slices.Contains(unmet, text) {
+				unmet = append(unmet, text)
+			}
+		case line.expired():
+			expired = line.expiryError()
+		default:
+			if !line.expires.IsZero() && line.expires.Before(until) {
+				until = line.expires
+			}
+			id = append(id, rule{name: line.name, read: expand(line.read, token), publish: expand(line.publish, token), admin: line.admin})
+		}
+	}
+	switch {
+	case len(id) > 0:
+		id[0].name, id[0].expires = id[0].name+":"+subject(token), until
+		return id, nil
+	case expired != nil:
+		return nil, expired
+	case len(unmet) > 0:
+		return nil, &cache.Error{Reason: cache.Denied, Text: "no line of --auth-file accepts an OIDC token with " + strings.Join(unmet, ", ") + "; ask the proxy's operator to grant access"}
+	default:
+		return nil, fmt.Errorf("OIDC token has the wrong audience, %q: request it for %q", claimText(token.Audience), audience)
+	}
+}
+
+// subject returns the repository or project that a token was issued to, in printable ASCII.
+func subject(token *oidc.Token) string {
+	for _, claim := range []string{"repository", "project_path", "sub"} {
+		if values := token.Values(claim); len(values) > 0 {
+			name := strings.Map(func(c rune) rune {
+				if c <= ' ' || c > '~' || strings.ContainsRune("\"'`<>&\\,", c) {
+					return '_'
+				}
+				return c
+			}, values[0])
+			return name[:min(len(name), maxClaimText)]
+		}
+	}
+	return ""
+}
+
+func claimText(values []string) string { return plain.Line(strings.Join(values, ","), maxClaimText) }
+
+func (r *rule) expired() bool { return !r.expires.IsZero() && !time.Now().Before(r.expires) }
+
+func (r *rule) expiryError() error {
+	return fmt.Errorf("token %s expired at %s: ask the proxy's operator to renew it in --auth-file", r.name, r.expires.UTC().Format(time.RFC3339))
+}

@@ -1,0 +1,157 @@
+package access
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/ringmod/ringmod/internal/config/textfile"
+	"github.com/ringmod/ringmod/internal/oidc"
+)
+
+const (
+	issuerPrefix  = "oidc:"
+	audienceField = "audience="
+	claimField    = "claim."
+)
+
+// trust is a line of the token file that accepts an issuer's tokens. Its rule may have placeholders.
+type trust struct {
+	rule
+
+	issuer, audience string
+	conditions       []condition // all must hold
+}
+
+// condition requires a claim to have one of several values. A value that ends in * is a prefix.
+type condition struct {
+	claim  string
+	values []string
+}
+
+// issuerLike matches a second field that is meant as an issuer. Such a field is easy to guess, so it
+// must never become a static token because the rest of its line is missing.
+var issuerLike = regexp.MustCompile(`(?i)^oidc[:=](https?://|[a-z0-9-]+(\.[a-z0-9-]+)*\.[a-z]+(/|$))`)
+
+func isTrust(fields []string) bool {
+	return len(fields) > 1 && issuerLike.MatchString(textfile.Unquote(fields[1])) ||
+		len(fields) > 3 && slices.ContainsFunc(fields[3:], func(f string) bool {
+			return strings.HasPrefix(f, audienceField) || strings.HasPrefix(f, claimField)
+		})
+}
+
+// ownerClaims are the claims that identify a customer of an issuer. A value may end in * only if it
+// matches the claim's expression, which requires the owner's whole name and a separator.
+var ownerClaims = map[string]*regexp.Regexp{
+	"repository_owner_id": nil,
+	"repository_owner":    nil,
+	"repository_id":       nil,
+	"repository":          belowOwner,
+	"namespace_id":        nil,
+	"namespace_path":      belowOwner,
+	"project_id":          nil,
+	"project_path":        belowOwner,
+	"organization_id":     nil,
+	"sub":                 regexp.MustCompile(`^((repo|project_path):[^/:]+/|system:serviceaccount:[^:]+:)`),
+}
+
+var belowOwner = regexp.MustCompile(`^[^/]+/`)
+
+func parseTrust(fields []string) (*trust, error) {
+	issuer, ok := strings.CutPrefix(textfile.Unquote(fields[1]), issuerPrefix)
+	if !ok {
+		return nil, errors.New("to trust an issuer, write oidc: and its URL as the second field, such as oidc:https://gitlab.com")
+	}
+	if err := oidc.CheckIssuer(issuer); err != nil {
+		return nil, err
+	}
+	if len(fields) < 3 || strings.Contains(fields[2], "=") {
+		return nil, errors.New("the third field, after name and issuer, must list GOPRIVATE patterns, or * for all")
+	}
+	t := &trust{issuer: issuer, rule: rule{name: fields[0]}}
+	var err error
+	if t.read, err = parseTemplate(fields[2]); err != nil {
+		return nil, fmt.Errorf("the third field must list GOPRIVATE patterns: %w", err)
+	}
+	if t.read.Include == "" {
+		return nil, errOnlyExclusions
+	}
+	for i, field := range fields[3:] {
+		switch {
+		case strings.HasPrefix(field, audienceField):
+			if t.audience != "" {
+				return nil, errors.New("duplicate audience=: use one line for each audience")
+			}
+			t.audience = textfile.Unquote(strings.TrimPrefix(field, audienceField))
+		case strings.HasPrefix(field, claimField):
+			err = t.addCondition(strings.TrimPrefix(field, claimField))
+		case isGrant(field):
+			err = t.grant(field, parseTemplate)
+		default:
+			err = fmt.Errorf("field %d is unknown: only audience=, claim.NAME=, publish=, expires= and admin may follow the module patterns", i+4)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return t, t.check()
+}
+
+func (t *trust) addCondition(field string) error {
+	claim, list, _ := strings.Cut(field, "=")
+	c := condition{claim: claim}
+	for value := range strings.SplitSeq(textfile.Unquote(list), ",") {
+		switch {
+		case claim == "" || value == "":
+			return errors.New("a claim condition has an empty name or value: write claim.NAME=VALUE, with commas and no spaces between values")
+		case strings.Contains(strings.TrimSuffix(value, "*"), "*"):
+			return fmt.Errorf("claim.%s: * is allowed only at the end of a value", claim)
+		}
+		c.values = append(c.values, value)
+	}
+	if slices.ContainsFunc(t.conditions, func(other condition) bool { return other.claim == claim }) {
+		return fmt.Errorf("duplicate claim.%s: separate its values with commas", claim)
+	}
+	t.conditions = append(t.conditions, c)
+	return nil
+}
+
+// check refuses a line that would accept tokens for other services or of other customers.
+func (t *trust) check() error {
+	if t.audience == "" || strings.ContainsAny(t.audience, "*,") {
+		return errors.New("an issuer requires one exact audience: add audience= with the gateway's URL")
+	}
+	err := errors.New("an issuer requires an owner or project claim, or all of its customers would have access: " +
+		"add claim.repository_owner_id=ID (GitHub), claim.namespace_id=ID (GitLab) or claim.sub=SUBJECT")
+	for _, c := range t.conditions {
+		owner, ok := ownerClaims[c.claim]
+		if !ok {
+			continue
+		}
+		i := slices.IndexFunc(c.values, func(v string) bool { return strings.HasSuffix(v, "*") && (owner == nil || !owner.MatchString(v)) })
+		if i < 0 {
+			return nil
+		}
+		err = fmt.Errorf("claim.%s=%s also matches other customers of the issuer: use an exact value, or * only after the owner in a path, as in claim.repository=acme/*", c.claim, c.values[i])
+	}
+	return err
+}
+
+// unmet returns the name of the first claim that does not meet its condition, or "".
+func (t *trust) unmet(token *oidc.Token) string {
+	for _, c := range t.conditions {
+		if !slices.ContainsFunc(token.Values(c.claim), c.accepts) {
+			return c.claim
+		}
+	}
+	return ""
+}
+
+func (c condition) accepts(got string) bool {
+	return slices.ContainsFunc(c.values, func(want string) bool {
+		prefix, wildcard := strings.CutSuffix(want, "*")
+		return got == want || wildcard && strings.HasPrefix(got, prefix)
+	})
+}

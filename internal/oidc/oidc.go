@@ -1,0 +1,221 @@
+// Package oidc verifies OpenID Connect ID tokens, such as those of CI jobs.
+//
+// go-oidc performs discovery and checks signatures. This package manages the issuers' keys, because
+// go-oidc's key set never refreshes by age, fetches at every bad signature and is lost on restart.
+// Errors never contain a token.
+package oidc
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	gooidc "github.com/coreos/go-oidc/v3/oidc"
+	"github.com/go-jose/go-jose/v4"
+	"github.com/go-jose/go-jose/v4/jwt"
+
+	"github.com/ringmod/ringmod/internal/plain"
+)
+
+// Skew is the tolerated difference between the clocks of the issuer and this process.
+const Skew = time.Minute
+
+// The reasons why a token is rejected.
+var (
+	ErrMalformed = errors.New("malformed OIDC token")
+	ErrAlgorithm = errors.New("OIDC token has an unsupported signature algorithm")
+	ErrIssuer    = errors.New("OIDC token has an untrusted issuer")
+	ErrSignature = errors.New("OIDC token has an invalid signature")
+	ErrExpired   = errors.New("OIDC token expired")
+	ErrTooEarly  = errors.New("OIDC token is not valid yet")
+	// ErrUnavailable means that the token may be valid, but the issuer's keys are unknown.
+	ErrUnavailable = errors.New("cannot verify the OIDC token")
+)
+
+// algorithms are the accepted signature algorithms. All are asymmetric.
+var algorithms = []jose.SignatureAlgorithm{
+	jose.RS256, jose.RS384, jose.RS512, jose.PS256, jose.PS384, jose.PS512, jose.ES256, jose.ES384, jose.ES512, jose.EdDSA,
+}
+
+// Config configures a Verifier. The zero Config is valid.
+type Config struct {
+	// Transport sends requests to issuers. The default uses the proxy variables and the system's CAs.
+	Transport http.RoundTripper
+	// Dir keeps the issuers' public keys across restarts, if set. Whoever can write to it can
+	// forge tokens.
+	Dir    string
+	Logger *slog.Logger
+}
+
+// Verifier verifies tokens and keeps the keys of their issuers. It is safe for concurrent use.
+type Verifier struct {
+	cfg     Config
+	mu      sync.Mutex
+	issuers map[string]*issuer
+}
+
+// NewVerifier returns a Verifier. It sends no requests.
+func NewVerifier(cfg Config) *Verifier {
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	if cfg.Transport == nil {
+		cfg.Transport = &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true}
+	}
+	return &Verifier{cfg: cfg, issuers: make(map[string]*issuer)}
+}
+
+// Token is the content of an ID token.
+type Token struct {
+	Issuer   string
+	Audience []string
+	Expiry   time.Time
+
+	notBefore time.Time
+	header    jose.Header
+	claims    map[string]any
+}
+
+// Values returns a top-level claim as text: one value for a string, number or boolean, and one
+// for each such element of an array.
+func (t *Token) Values(claim string) (values []string) {
+	list, ok := t.claims[claim].([]any)
+	if !ok {
+		list = []any{t.claims[claim]}
+	}
+	for _, v := range list {
+		switch v := v.(type) {
+		case string:
+			values = append(values, v)
+		case json.Number:
+			values = append(values, v.String())
+		case bool:
+			values = append(values, strconv.FormatBool(v))
+		}
+	}
+	return values
+}
+
+// IsJWT reports whether text begins like a JSON Web Token.
+func IsJWT(text string) bool { return strings.HasPrefix(text, "ey") && strings.Contains(text, ".") }
+
+// ParseUnverified decodes a token without checking its signature, issuer or lifetime.
+func ParseUnverified(raw string) (*Token, error) {
+	signed, err := jose.ParseSignedCompact(raw, algorithms)
+	if _, ok := errors.AsType[*jose.ErrUnexpectedSignatureAlgorithm](err); ok {
+		return nil, fmt.Errorf("%w: use RSA, ECDSA or Ed25519, such as RS256", ErrAlgorithm)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w: check that the whole token was sent", ErrMalformed)
+	}
+	t := &Token{header: signed.Signatures[0].Header}
+	payload := signed.UnsafePayloadWithoutVerification()
+	decoder := json.NewDecoder(bytes.NewReader(payload))
+	decoder.UseNumber()
+	if decoder.Decode(&t.claims) != nil {
+		return nil, fmt.Errorf("%w: its claims are not a JSON object", ErrMalformed)
+	}
+	// Struct fields would match names in any letter case, so the claims are read from the map.
+	t.Issuer, _ = t.claims["iss"].(string)
+	t.Audience = t.Values("aud")
+	t.Expiry, t.notBefore = t.date("exp"), t.date("nbf")
+	if t.Expiry.IsZero() {
+		return nil, fmt.Errorf("%w: it has no expiry time (exp)", ErrMalformed)
+	}
+	return t, nil
+}
+
+// date returns a claim that is a time, or the zero time.
+func (t *Token) date(claim string) time.Time {
+	var date jwt.NumericDate
+	if values := t.Values(claim); len(values) != 1 || date.UnmarshalJSON([]byte(values[0])) != nil {
+		return time.Time{}
+	}
+	return date.Time()
+}
+
+// Verify checks a token's issuer, lifetime and signature. The caller must check the audience.
+// Only trusted issuers are contacted. The error wraps one of this package's errors.
+func (v *Verifier) Verify(ctx context.Context, raw string, trusted []string) (*Token, error) {
+	t, err := ParseUnverified(raw)
+	if err != nil {
+		return nil, err
+	}
+	switch now := time.Now(); {
+	case !slices.Contains(trusted, t.Issuer):
+		return nil, fmt.Errorf("%w, %q: ask the proxy's operator to add it to --auth-file", ErrIssuer, plain.Line(t.Issuer, 100))
+	case !now.Before(t.Expiry.Add(Skew)):
+		return nil, fmt.Errorf("%w at %s: request a new one, or use 'ringmod auth' in GOAUTH", ErrExpired, t.Expiry.UTC().Format(time.RFC3339))
+	case now.Add(Skew).Before(t.notBefore):
+		return nil, fmt.Errorf("%w, not before %s: check the gateway's clock", ErrTooEarly, t.notBefore.UTC().Format(time.RFC3339))
+	}
+	i := v.issuer(t.Issuer)
+	i.refreshIfDue(ctx)
+	arrived := i.fetchesStarted()
+	for {
+		keys, fetch := i.current()
+		matching := matchingKeys(keys, t.header)
+		if verifies(ctx, raw, t, matching) {
+			return t, nil
+		}
+		// The key may be new. Only a fetch that started after the token arrived can rule that out.
+		if fetch > arrived {
+			return nil, fmt.Errorf("%w: no key of %s signed it", ErrSignature, t.Issuer)
+		}
+		if err := i.await(ctx); err != nil {
+			if len(matching.PublicKeys) > 0 && t.header.KeyID != "" {
+				return nil, fmt.Errorf("%w: no key of %s signed it", ErrSignature, t.Issuer)
+			}
+			return nil, fmt.Errorf("%w: the signing keys of %s are unavailable (see the gateway's log)", ErrUnavailable, t.Issuer)
+		}
+	}
+}
+
+func matchingKeys(keys []jose.JSONWebKey, h jose.Header) *gooidc.StaticKeySet {
+	var set gooidc.StaticKeySet
+	for _, key := range keys {
+		if (h.KeyID == "" || key.KeyID == h.KeyID) && (key.Algorithm == "" || key.Algorithm == h.Algorithm) {
+			set.PublicKeys = append(set.PublicKeys, key.Key)
+		}
+	}
+	return &set
+}
+
+func verifies(ctx context.Context, raw string, t *Token, keys gooidc.KeySet) bool {
+	_, err := gooidc.NewVerifier(t.Issuer, keys, &gooidc.Config{
+		SupportedSigningAlgs: []string{t.header.Algorithm}, // one of algorithms
+		SkipClientIDCheck:    true,
+		SkipExpiryCheck:      true, // Verify applies Skew in both directions
+	}).Verify(ctx, raw)
+	return err == nil
+}
+
+// Refresh starts fetching the keys of the trusted issuers that are due, and forgets other issuers.
+func (v *Verifier) Refresh(ctx context.Context, trusted []string) {
+	v.mu.Lock()
+	maps.DeleteFunc(v.issuers, func(url string, _ *issuer) bool { return !slices.Contains(trusted, url) })
+	v.mu.Unlock()
+	for _, url := range trusted {
+		v.issuer(url).refreshIfDue(ctx)
+	}
+}
+
+func (v *Verifier) issuer(url string) *issuer {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	i := v.issuers[url]
+	if i == nil {
+		i = newIssuer(url, v.cfg)
+		v.issuers[url] = i
+	}
+	return i
+}
