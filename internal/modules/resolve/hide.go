@@ -1,12 +1,8 @@
 package resolve
 
 import (
-	"cmp"
 	"slices"
 	"strings"
-
-	"golang.org/x/mod/module"
-	"golang.org/x/mod/semver"
 )
 
 // Without returns the module as a client must see it if some listed versions are hidden. The go command
@@ -22,37 +18,42 @@ func (m *Module) Without(hidden func(version string) bool) *Module {
 		m.goMods = map[string][]byte{}
 	}
 	tagged, pseudo := m.tagged(m.Listed), m.pseudo(m.Listed)
-	visible := slices.DeleteFunc(slices.Concat(tagged, pseudo), hidden)
+	visible := without(slices.Concat(tagged, pseudo), hidden)
 	if len(visible) == 0 || len(visible) == len(tagged)+len(pseudo) {
 		return m.listing(visible)
 	}
-	visibleTags := slices.DeleteFunc(slices.Clone(tagged), hidden)
-	authority := cmp.Or(preferred(m.eligible(tagged)), m.youngest(pseudo))
+	authority := m.authorityOf(tagged, pseudo)
 	declared := m.retractedBy(authority)
+	if anyRemains(tagged, declared) {
+		pseudo = nil
+	}
+	tags, commits := m.unpromoted(tagged, hidden, declared), without(pseudo, hidden)
+	next := m.authorityOf(tags, commits)
+	if next == authority {
+		return m.listing(append(tags, commits...))
+	}
 
-	// The go command reads retractions from the highest listed version. If that is no longer the
-	// authority, the list has to apply them.
-	kept := m.unpromoted(tagged, visibleTags, declared)
-	next := cmp.Or(preferred(m.eligible(kept)), m.youngest(slices.DeleteFunc(slices.Clone(pseudo), hidden)))
+	// The go command would read the retractions of next instead, so the list has to apply them.
 	retracted := declared
-	if next != authority {
-		if declared(next) {
-			byNext := m.retractedBy(next)
-			retracted = func(v string) bool { return declared(v) || byNext(v) }
-		}
-		kept = m.unpromoted(tagged, slices.DeleteFunc(kept, retracted), declared)
+	if declared(next) {
+		byNext := m.retractedBy(next)
+		retracted = func(v string) bool { return declared(v) || byNext(v) }
 	}
-	if !slices.ContainsFunc(tagged, func(v string) bool { return !declared(v) }) {
-		kept = append(kept, slices.DeleteFunc(slices.Clone(pseudo), func(v string) bool { return hidden(v) || retracted(v) })...)
+	tags = m.unpromoted(tagged, func(v string) bool { return hidden(v) || retracted(v) }, declared)
+	commits = without(commits, retracted)
+	if kept := slices.Concat(tags, commits); anyRemains(kept, m.retractedBy(m.authorityOf(tags, commits))) {
+		return m.listing(kept)
 	}
-	if result := m.listing(kept); next == authority || result.selects() {
-		return result
-	}
+
 	// A hijacked release could otherwise retract every good one before it is old enough.
 	if len(tagged) == 0 {
 		return m.listing(visible)
 	}
-	return m.listing(m.unpromoted(tagged, visibleTags, func(string) bool { return false }))
+	return m.listing(m.unpromoted(tagged, hidden, func(string) bool { return false }))
+}
+
+func anyRemains(versions []string, retracted func(string) bool) bool {
+	return slices.ContainsFunc(versions, func(v string) bool { return !retracted(v) })
 }
 
 // listing returns a module with the same files as m and another list.
@@ -60,59 +61,80 @@ func (m *Module) listing(versions []string) *Module {
 	return &Module{Path: m.Path, Listed: versions, Read: m.Read, times: m.times, goMods: m.goMods}
 }
 
-// selects reports whether any listed version is not retracted.
-func (m *Module) selects() bool {
-	tagged := slices.DeleteFunc(slices.Clone(m.Listed), module.IsPseudoVersion) // sorted by Without
-	retracted := m.retractedBy(cmp.Or(preferred(m.eligible(tagged)), m.youngest(m.Listed)))
-	return slices.ContainsFunc(m.Listed, func(v string) bool { return !retracted(v) })
-}
-
-// unpromoted returns visible without the versions that the go command would select only because the
-// others in all are missing. Both lists are sorted. Retracted versions win no selection.
-func (m *Module) unpromoted(all, visible []string, retracted func(string) bool) []string {
-	live, kept := slices.DeleteFunc(slices.Clone(all), retracted), slices.Clone(visible)
-	remaining := slices.DeleteFunc(slices.Clone(visible), retracted)
-
+// unpromoted returns the sorted versions without the hidden ones, and without those that the go command
+// would select only because the hidden ones are missing. Retracted versions win no selection.
+func (m *Module) unpromoted(versions []string, hidden, retracted func(string) bool) []string {
 	// A prerelease wins if no release matches a query. Queries cover the whole module (latest,
 	// upgrade), a major version (v1) or a minor version (patch), from the current version upward.
-	if slices.ContainsFunc(visible, isPrerelease) {
-		for _, series := range []func(string) string{func(string) string { return "" }, semver.Major, semver.MajorMinor} {
-			before, after := highestReleases(live, series), highestReleases(remaining, series)
-			kept = slices.DeleteFunc(kept, func(v string) bool {
-				s := seriesOf(v, series)
-				return before[s] != after[s] && isPrerelease(v) && compare(v, after[s]) > 0
-			})
+	promoted := map[string]bool{}
+	for dots := range 3 {
+		for rest := versions; len(rest) > 0; {
+			n := 1
+			for n < len(rest) && sameSeries(rest[0], rest[n], dots) {
+				n++
+			}
+			for _, v := range contested(rest[:n], hidden, retracted) {
+				promoted[v] = isPrerelease(v)
+			}
+			rest = rest[n:]
 		}
-		remaining = slices.DeleteFunc(slices.Clone(kept), retracted)
 	}
+	kept := without(versions, func(v string) bool { return hidden(v) || promoted[v] })
 	if slices.ContainsFunc(kept, isIncompatible) {
-		ignoresIncompatible := func(list []string) bool { return len(m.eligible(list)) < len(list) }
-		if ignoresIncompatible(live) && !ignoresIncompatible(remaining) {
+		ignoresIncompatible := func(list []string) bool {
+			list = without(list, retracted)
+			return len(m.eligible(list)) < len(list)
+		}
+		if ignoresIncompatible(versions) && !ignoresIncompatible(kept) {
 			kept = slices.DeleteFunc(kept, isIncompatible)
 		}
 	}
 	return kept
 }
 
-// highestReleases returns the highest release of each series in a sorted list.
-func highestReleases(versions []string, series func(string) string) map[seriesKey]string {
-	highest := map[seriesKey]string{}
-	for _, v := range versions {
-		if !isPrerelease(v) {
-			highest[seriesOf(v, series)] = v
+// contested returns the versions above the highest visible release of a sorted series, if its
+// highest release is hidden.
+func contested(series []string, hidden, retracted func(string) bool) (above []string) {
+	for i, v := range slices.Backward(series) {
+		switch {
+		case isPrerelease(v) || retracted(v):
+		case hidden(v):
+			above = series
+		case above != nil:
+			return series[i+1:]
+		default:
+			return nil
 		}
 	}
-	return highest
+	return above
 }
 
-// seriesKey keeps +incompatible versions apart, because the go command may ignore them.
-type seriesKey struct {
-	prefix       string
-	incompatible bool
+// sameSeries reports whether two versions agree up to the given number of dots. +incompatible versions
+// are a series of their own, because the go command may ignore them.
+func sameSeries(a, b string, dots int) bool {
+	end := 0
+	for range dots {
+		end += strings.IndexByte(a[end:], '.') + 1
+	}
+	return strings.HasPrefix(b, a[:end]) && isIncompatible(a) == isIncompatible(b)
 }
 
-func seriesOf(version string, series func(string) string) seriesKey {
-	return seriesKey{series(version), isIncompatible(version)}
+// authorityOf is Authority for sorted tags and any pseudo-versions.
+func (m *Module) authorityOf(tagged, pseudo []string) string {
+	tagged = m.eligible(tagged)
+	for _, v := range slices.Backward(tagged) {
+		if !isPrerelease(v) {
+			return v
+		}
+	}
+	if len(tagged) > 0 {
+		return tagged[len(tagged)-1]
+	}
+	return m.youngest(pseudo)
+}
+
+func without(versions []string, drop func(string) bool) []string {
+	return slices.DeleteFunc(slices.Clone(versions), drop)
 }
 
 // isPrerelease is semver.Prerelease for a canonical version, without parsing it.
