@@ -114,14 +114,18 @@ func (d Decision) advice(m module.Version) []string {
 }
 
 func (d Decision) ageAdvice() []string {
+	instead := "use an older version or ask the proxy's operator for an exception."
+	if d.Line == 0 { // exceptions do not apply to the URL, but it serves pinned versions
+		instead = "use an older version or request this exact version."
+	}
 	if d.age.Since.IsZero() {
 		return []string{
 			"Its age is unknown: this cluster has no dated checksum record or stored copy of it, and commit times can be forged.",
-			"Use an older version, or ask the proxy's operator for an exception.",
+			"To continue, " + instead,
 		}
 	}
 	// Round up, so that the version is allowed at the time shown.
-	lines := []string{"It is old enough on " + formatTime(d.Until.Add(time.Second-1)) + ". Until then, use an older version or ask the proxy's operator for an exception."}
+	lines := []string{"It is old enough on " + formatTime(d.Until.Add(time.Second-1)) + ". Until then, " + instead}
 	if d.mayBeOlder {
 		evidence := "the earliest dated checksum tree that contains it is from "
 		if d.age.Basis == AgeFirstSeen {

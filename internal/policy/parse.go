@@ -56,6 +56,9 @@ func Parse(data []byte) (*Rules, error) {
 		return nil, fmt.Errorf("the file is larger than %s: combine rules by listing several modules in each", plain.Size(MaxFile))
 	}
 	pairs, err := yamlfile.Keys(data)
+	if errors.Is(err, yamlfile.ErrList) {
+		return nil, fmt.Errorf(`%w: add the line "rules:" above it`, err)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -247,6 +250,9 @@ func (r *rule) addPatterns(list string) error {
 		text, exclude := strings.CutPrefix(textfile.Unquote(word), "!")
 		if len(text) > maxPattern {
 			return fmt.Errorf("%s is longer than %d bytes: separate patterns with commas", quote(text), maxPattern)
+		}
+		if versionForm.MatchString(text) && strings.HasPrefix(text, "v") { // it would pass as a host name
+			return fmt.Errorf("%s is a version, not a module: move it to versions", quote(text))
 		}
 		spellings, err := patterns.Strict(text)
 		switch {

@@ -37,6 +37,8 @@ func Keys(data []byte) ([]*yaml.Node, error) {
 		return nil, fmt.Errorf("line %d: --- starts a second YAML document: merge them into one", more.Line)
 	case isNull(root):
 		return nil, nil
+	case root.Kind == yaml.SequenceNode:
+		return nil, fmt.Errorf("line %d: %w", root.Line, ErrList)
 	case root.Kind != yaml.MappingNode:
 		return nil, fmt.Errorf("line %d: %w", root.Line, errForm)
 	}
@@ -64,13 +66,16 @@ func unique(keys []*yaml.Node) error {
 	return nil
 }
 
+// ErrList means that the document is a list instead of a mapping.
+var ErrList = errors.New("expected KEY: VALUE, not a list")
+
 var (
 	errForm      = errors.New("expected KEY: VALUE, with a space after the colon; quote values that start with *, &, !, @, % or `")
 	errBackslash = errors.New(`\ is an escape character in double quotes: use single quotes, as in 'C:\DIR'`)
 
 	place = regexp.MustCompile(`line \d+`)
 	tab   = regexp.MustCompile(`^ *\t\s*[^\s#]`)
-	key   = regexp.MustCompile(`^( *)[A-Za-z][\w-]*:(?:\s+([^\s#&|>]?)|$)`)
+	key   = regexp.MustCompile(`^( *(?:- +)?)[A-Za-z][\w-]*:(?:\s+([^\s#&|>]?)|$)`)
 	// folder is a path of Windows in double quotes, and escaped what YAML makes of one: a tab of the \t in "C:\temp".
 	folder  = regexp.MustCompile(`^[^#]*"(?:[^"]*[A-Za-z]:|\\)\\[^\\]`)
 	escaped = regexp.MustCompile(`^(?:file:/*)?[A-Za-z]:[\pC\p{Zl}\p{Zp}]`)
@@ -121,7 +126,7 @@ func astray(data []byte) int {
 			continue
 		}
 		column := len(m[1])
-		if above >= 0 && column > above || column < first {
+		if item := bytes.Contains(m[1], []byte("-")); !item && above >= 0 && column > above || column < first {
 			return n
 		}
 		if above = -1; len(m[2]) > 0 {
