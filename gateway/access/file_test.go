@@ -17,6 +17,8 @@ func FuzzParse(f *testing.F) {
 		"ci SHA256:" + strings.Repeat("9f", 32) + " *",
 		"ci git.example.com " + token + ".example@x",
 		"ci " + token + " -a.example",
+		"ci " + token + " * expires=2030-01-31",
+		"ci oidc:https://issuer.test a.test/{owner} audience=a claim.repository=acme/* publish=a.test/{repository}.git",
 	} {
 		f.Add([]byte(seed))
 	}
