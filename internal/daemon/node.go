@@ -173,7 +173,7 @@ func (n *NodeRole) build(ctx context.Context, log *slog.Logger) error {
 	n.openUsage()
 	n.openInventory(writes)
 	n.openImpact()
-	n.openAges()
+	n.openAges(others)
 	return nil
 }
 

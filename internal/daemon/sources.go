@@ -162,6 +162,7 @@ func (n *NodeRole) databases(others *peer.Peers, files *node.ChecksumFiles) ([]*
 		db, err := sumdb.New(sumdb.Config{
 			Spec: spec, Remote: others.Copies(n.withArchive(remoteDatabase{n.upstream, spec})), Members: others.Lookups(), Storage: files, Heads: files,
 			Refused: func(why string) { n.nodeMetrics.SumdbRefused(spec.Name, why) }, Brought: upstream.HasProofs, Logger: n.log,
+			Advanced: func(size int64) { n.ages.keeper.Observe(spec.Key, size) },
 		})
 		if err != nil {
 			return nil, settings.Usagef("--sumdb: %w", err)

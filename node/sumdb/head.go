@@ -41,6 +41,14 @@ func (d *DB) Latest(ctx context.Context) ([]byte, error) {
 	return now.msg, nil
 }
 
+// Size returns the number of records in the tree of Latest.
+func (d *DB) Size(ctx context.Context) (int64, error) {
+	if _, err := d.Latest(ctx); err != nil {
+		return 0, err
+	}
+	return d.head.Load().N, nil
+}
+
 // refresh asks for the head, unless it did within maxAge with success or within
 // latestPause at all.
 func (d *DB) refresh(ctx context.Context, maxAge time.Duration) error {
@@ -169,6 +177,9 @@ func (d *DB) advance(ctx context.Context, from, to *head) bool {
 	}
 	if err := d.cfg.Heads.SetHead(d.name, to.msg); err != nil {
 		d.log.ErrorContext(ctx, "failed to store tree head", "err", err)
+	}
+	if d.cfg.Advanced != nil {
+		d.cfg.Advanced(to.N)
 	}
 	d.head.Store(to)
 	return true

@@ -130,6 +130,16 @@ func (d *DB) parse(m module.Version, data []byte) (record, error) {
 	return record{id, text, h}, nil
 }
 
+// Position reads a result of Lookup. It returns the number of the record, the size of the signed
+// tree that came with it, and the hash of the zip, if the record has one.
+func (d *DB) Position(m module.Version, lookup []byte) (id, size int64, zipH1 string, err error) {
+	rec, err := d.parse(m, lookup)
+	if err != nil {
+		return 0, 0, "", err
+	}
+	return rec.id, rec.head.N, append(hashes(rec.text, m.Path, m.Version), "")[0], nil
+}
+
 // verify proves that rec is in the tree and that its head is consistent with the newest one. The two
 // proofs run concurrently, so that their tiles cost one round trip.
 func (d *DB) verify(ctx context.Context, rec record) error {

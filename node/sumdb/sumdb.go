@@ -91,6 +91,8 @@ type Config struct {
 	// Refused is called for each answer that was refused, with why: Forked, Altered or
 	// Older; nil = none. It must not block.
 	Refused func(why string)
+	// Advanced is called with the size of each new verified tree head; nil = none. It must not block.
+	Advanced func(size int64)
 	// Brought reports whether Remote answers a call from files that an operator brought along; nil = never.
 	// Other calls share no work with these, and their faults are not those of the database.
 	Brought func(ctx context.Context) bool

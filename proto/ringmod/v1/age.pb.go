@@ -24,7 +24,17 @@ const (
 
 // AgesRequest asks for the ages of versions of one module.
 type AgesRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The module path, unescaped.
+	Module string `protobuf:"bytes,1,opt,name=module,proto3" json:"module,omitempty"`
+	// The versions, unescaped. At most 1,000.
+	Versions []string `protobuf:"bytes,2,rep,name=versions,proto3" json:"versions,omitempty"`
+	// Forbids upstream requests.
+	CachedOnly bool `protobuf:"varint,3,opt,name=cached_only,json=cachedOnly,proto3" json:"cached_only,omitempty"`
+	// A client requested the zip. Where no checksum database applies, the node fetches it.
+	Download bool `protobuf:"varint,4,opt,name=download,proto3" json:"download,omitempty"`
+	// The caller treats the module as private, even if the node does not.
+	Private       bool `protobuf:"varint,5,opt,name=private,proto3" json:"private,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -59,9 +69,48 @@ func (*AgesRequest) Descriptor() ([]byte, []int) {
 	return file_ringmod_v1_age_proto_rawDescGZIP(), []int{0}
 }
 
+func (x *AgesRequest) GetModule() string {
+	if x != nil {
+		return x.Module
+	}
+	return ""
+}
+
+func (x *AgesRequest) GetVersions() []string {
+	if x != nil {
+		return x.Versions
+	}
+	return nil
+}
+
+func (x *AgesRequest) GetCachedOnly() bool {
+	if x != nil {
+		return x.CachedOnly
+	}
+	return false
+}
+
+func (x *AgesRequest) GetDownload() bool {
+	if x != nil {
+		return x.Download
+	}
+	return false
+}
+
+func (x *AgesRequest) GetPrivate() bool {
+	if x != nil {
+		return x.Private
+	}
+	return false
+}
+
 // AgesResponse has the ages in the order of the request.
 type AgesResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One age per version, unless pending is set.
+	Ages []*VersionAge `protobuf:"bytes,1,rep,name=ages,proto3" json:"ages,omitempty"`
+	// The node is still working. Repeat the request.
+	Pending       bool `protobuf:"varint,2,opt,name=pending,proto3" json:"pending,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -96,16 +145,115 @@ func (*AgesResponse) Descriptor() ([]byte, []int) {
 	return file_ringmod_v1_age_proto_rawDescGZIP(), []int{1}
 }
 
+func (x *AgesResponse) GetAges() []*VersionAge {
+	if x != nil {
+		return x.Ages
+	}
+	return nil
+}
+
+func (x *AgesResponse) GetPending() bool {
+	if x != nil {
+		return x.Pending
+	}
+	return false
+}
+
+// VersionAge is the evidence for one version.
+type VersionAge struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The earliest time at which the content is known to have existed. Absent if unknown.
+	Since *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=since,proto3" json:"since,omitempty"`
+	// The time of the last observed tree without the version's record, if any.
+	NotBefore *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=not_before,json=notBefore,proto3" json:"not_before,omitempty"`
+	// Whether since is the time of a sighting instead of a tree.
+	Sighted bool `protobuf:"varint,3,opt,name=sighted,proto3" json:"sighted,omitempty"`
+	// Whether the version has a checksum record, so that its content cannot change.
+	Recorded      bool `protobuf:"varint,4,opt,name=recorded,proto3" json:"recorded,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VersionAge) Reset() {
+	*x = VersionAge{}
+	mi := &file_ringmod_v1_age_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VersionAge) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VersionAge) ProtoMessage() {}
+
+func (x *VersionAge) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_age_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VersionAge.ProtoReflect.Descriptor instead.
+func (*VersionAge) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_age_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *VersionAge) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
+func (x *VersionAge) GetNotBefore() *timestamppb.Timestamp {
+	if x != nil {
+		return x.NotBefore
+	}
+	return nil
+}
+
+func (x *VersionAge) GetSighted() bool {
+	if x != nil {
+		return x.Sighted
+	}
+	return false
+}
+
+func (x *VersionAge) GetRecorded() bool {
+	if x != nil {
+		return x.Recorded
+	}
+	return false
+}
+
 // SyncAgesRequest is the caller's part of an exchange.
 type SyncAgesRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// New evidence.
+	Evidence *AgeEvidence `protobuf:"bytes,1,opt,name=evidence,proto3" json:"evidence,omitempty"`
+	// Whether a gateway has ever requested ages.
+	Used bool `protobuf:"varint,2,opt,name=used,proto3" json:"used,omitempty"`
+	// The digests of the caller's 256 buckets of evidence, to request those that differ.
+	Digests []uint64 `protobuf:"fixed64,3,rep,packed,name=digests,proto3" json:"digests,omitempty"`
+	// The first bucket to compare.
+	FirstBucket uint32 `protobuf:"varint,4,opt,name=first_bucket,json=firstBucket,proto3" json:"first_bucket,omitempty"`
+	// The module of versions.
+	Module string `protobuf:"bytes,5,opt,name=module,proto3" json:"module,omitempty"`
+	// Requests the sightings and stored zips of these versions. At most 1,000.
+	Versions      []string `protobuf:"bytes,6,rep,name=versions,proto3" json:"versions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SyncAgesRequest) Reset() {
 	*x = SyncAgesRequest{}
-	mi := &file_ringmod_v1_age_proto_msgTypes[2]
+	mi := &file_ringmod_v1_age_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -117,7 +265,7 @@ func (x *SyncAgesRequest) String() string {
 func (*SyncAgesRequest) ProtoMessage() {}
 
 func (x *SyncAgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_age_proto_msgTypes[2]
+	mi := &file_ringmod_v1_age_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -130,19 +278,71 @@ func (x *SyncAgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncAgesRequest.ProtoReflect.Descriptor instead.
 func (*SyncAgesRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_age_proto_rawDescGZIP(), []int{2}
+	return file_ringmod_v1_age_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *SyncAgesRequest) GetEvidence() *AgeEvidence {
+	if x != nil {
+		return x.Evidence
+	}
+	return nil
+}
+
+func (x *SyncAgesRequest) GetUsed() bool {
+	if x != nil {
+		return x.Used
+	}
+	return false
+}
+
+func (x *SyncAgesRequest) GetDigests() []uint64 {
+	if x != nil {
+		return x.Digests
+	}
+	return nil
+}
+
+func (x *SyncAgesRequest) GetFirstBucket() uint32 {
+	if x != nil {
+		return x.FirstBucket
+	}
+	return 0
+}
+
+func (x *SyncAgesRequest) GetModule() string {
+	if x != nil {
+		return x.Module
+	}
+	return ""
+}
+
+func (x *SyncAgesRequest) GetVersions() []string {
+	if x != nil {
+		return x.Versions
+	}
+	return nil
 }
 
 // SyncAgesResponse is the called node's part of an exchange.
 type SyncAgesResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The requested evidence, or else the latest tree observations.
+	Evidence *AgeEvidence `protobuf:"bytes,1,opt,name=evidence,proto3" json:"evidence,omitempty"`
+	// Whether a gateway has ever requested ages.
+	Used bool `protobuf:"varint,2,opt,name=used,proto3" json:"used,omitempty"`
+	// The bucket at which to continue, or 0 at the end.
+	NextBucket uint32 `protobuf:"varint,3,opt,name=next_bucket,json=nextBucket,proto3" json:"next_bucket,omitempty"`
+	// The hashes and storage times of the requested zips.
+	Stored []*Sighting `protobuf:"bytes,4,rep,name=stored,proto3" json:"stored,omitempty"`
+	// The node's clock.
+	Now           *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=now,proto3" json:"now,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SyncAgesResponse) Reset() {
 	*x = SyncAgesResponse{}
-	mi := &file_ringmod_v1_age_proto_msgTypes[3]
+	mi := &file_ringmod_v1_age_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -154,7 +354,7 @@ func (x *SyncAgesResponse) String() string {
 func (*SyncAgesResponse) ProtoMessage() {}
 
 func (x *SyncAgesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_age_proto_msgTypes[3]
+	mi := &file_ringmod_v1_age_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -167,7 +367,42 @@ func (x *SyncAgesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncAgesResponse.ProtoReflect.Descriptor instead.
 func (*SyncAgesResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_age_proto_rawDescGZIP(), []int{3}
+	return file_ringmod_v1_age_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *SyncAgesResponse) GetEvidence() *AgeEvidence {
+	if x != nil {
+		return x.Evidence
+	}
+	return nil
+}
+
+func (x *SyncAgesResponse) GetUsed() bool {
+	if x != nil {
+		return x.Used
+	}
+	return false
+}
+
+func (x *SyncAgesResponse) GetNextBucket() uint32 {
+	if x != nil {
+		return x.NextBucket
+	}
+	return 0
+}
+
+func (x *SyncAgesResponse) GetStored() []*Sighting {
+	if x != nil {
+		return x.Stored
+	}
+	return nil
+}
+
+func (x *SyncAgesResponse) GetNow() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Now
+	}
+	return nil
 }
 
 // AgeEvidence is what a cluster has observed about ages.
@@ -183,7 +418,7 @@ type AgeEvidence struct {
 
 func (x *AgeEvidence) Reset() {
 	*x = AgeEvidence{}
-	mi := &file_ringmod_v1_age_proto_msgTypes[4]
+	mi := &file_ringmod_v1_age_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -195,7 +430,7 @@ func (x *AgeEvidence) String() string {
 func (*AgeEvidence) ProtoMessage() {}
 
 func (x *AgeEvidence) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_age_proto_msgTypes[4]
+	mi := &file_ringmod_v1_age_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -208,7 +443,7 @@ func (x *AgeEvidence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgeEvidence.ProtoReflect.Descriptor instead.
 func (*AgeEvidence) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_age_proto_rawDescGZIP(), []int{4}
+	return file_ringmod_v1_age_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *AgeEvidence) GetTrees() []*TreeObservation {
@@ -240,7 +475,7 @@ type TreeObservation struct {
 
 func (x *TreeObservation) Reset() {
 	*x = TreeObservation{}
-	mi := &file_ringmod_v1_age_proto_msgTypes[5]
+	mi := &file_ringmod_v1_age_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -252,7 +487,7 @@ func (x *TreeObservation) String() string {
 func (*TreeObservation) ProtoMessage() {}
 
 func (x *TreeObservation) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_age_proto_msgTypes[5]
+	mi := &file_ringmod_v1_age_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -265,7 +500,7 @@ func (x *TreeObservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeObservation.ProtoReflect.Descriptor instead.
 func (*TreeObservation) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_age_proto_rawDescGZIP(), []int{5}
+	return file_ringmod_v1_age_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *TreeObservation) GetKey() string {
@@ -306,7 +541,7 @@ type Sighting struct {
 
 func (x *Sighting) Reset() {
 	*x = Sighting{}
-	mi := &file_ringmod_v1_age_proto_msgTypes[6]
+	mi := &file_ringmod_v1_age_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -318,7 +553,7 @@ func (x *Sighting) String() string {
 func (*Sighting) ProtoMessage() {}
 
 func (x *Sighting) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_age_proto_msgTypes[6]
+	mi := &file_ringmod_v1_age_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -331,7 +566,7 @@ func (x *Sighting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sighting.ProtoReflect.Descriptor instead.
 func (*Sighting) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_age_proto_rawDescGZIP(), []int{6}
+	return file_ringmod_v1_age_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Sighting) GetModule() string {
@@ -375,7 +610,7 @@ type ExportAgesRequest struct {
 
 func (x *ExportAgesRequest) Reset() {
 	*x = ExportAgesRequest{}
-	mi := &file_ringmod_v1_age_proto_msgTypes[7]
+	mi := &file_ringmod_v1_age_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -387,7 +622,7 @@ func (x *ExportAgesRequest) String() string {
 func (*ExportAgesRequest) ProtoMessage() {}
 
 func (x *ExportAgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_age_proto_msgTypes[7]
+	mi := &file_ringmod_v1_age_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -400,7 +635,7 @@ func (x *ExportAgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportAgesRequest.ProtoReflect.Descriptor instead.
 func (*ExportAgesRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_age_proto_rawDescGZIP(), []int{7}
+	return file_ringmod_v1_age_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ExportAgesRequest) GetVersions() []string {
@@ -428,7 +663,7 @@ type ExportAgesResponse struct {
 
 func (x *ExportAgesResponse) Reset() {
 	*x = ExportAgesResponse{}
-	mi := &file_ringmod_v1_age_proto_msgTypes[8]
+	mi := &file_ringmod_v1_age_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -440,7 +675,7 @@ func (x *ExportAgesResponse) String() string {
 func (*ExportAgesResponse) ProtoMessage() {}
 
 func (x *ExportAgesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_age_proto_msgTypes[8]
+	mi := &file_ringmod_v1_age_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -453,7 +688,7 @@ func (x *ExportAgesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportAgesResponse.ProtoReflect.Descriptor instead.
 func (*ExportAgesResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_age_proto_rawDescGZIP(), []int{8}
+	return file_ringmod_v1_age_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ExportAgesResponse) GetEvidence() *AgeEvidence {
@@ -474,7 +709,7 @@ type ImportAgesRequest struct {
 
 func (x *ImportAgesRequest) Reset() {
 	*x = ImportAgesRequest{}
-	mi := &file_ringmod_v1_age_proto_msgTypes[9]
+	mi := &file_ringmod_v1_age_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -486,7 +721,7 @@ func (x *ImportAgesRequest) String() string {
 func (*ImportAgesRequest) ProtoMessage() {}
 
 func (x *ImportAgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_age_proto_msgTypes[9]
+	mi := &file_ringmod_v1_age_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -499,7 +734,7 @@ func (x *ImportAgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportAgesRequest.ProtoReflect.Descriptor instead.
 func (*ImportAgesRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_age_proto_rawDescGZIP(), []int{9}
+	return file_ringmod_v1_age_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ImportAgesRequest) GetEvidence() *AgeEvidence {
@@ -518,7 +753,7 @@ type ImportAgesResponse struct {
 
 func (x *ImportAgesResponse) Reset() {
 	*x = ImportAgesResponse{}
-	mi := &file_ringmod_v1_age_proto_msgTypes[10]
+	mi := &file_ringmod_v1_age_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -530,7 +765,7 @@ func (x *ImportAgesResponse) String() string {
 func (*ImportAgesResponse) ProtoMessage() {}
 
 func (x *ImportAgesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_age_proto_msgTypes[10]
+	mi := &file_ringmod_v1_age_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -543,7 +778,7 @@ func (x *ImportAgesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportAgesResponse.ProtoReflect.Descriptor instead.
 func (*ImportAgesResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_age_proto_rawDescGZIP(), []int{10}
+	return file_ringmod_v1_age_proto_rawDescGZIP(), []int{11}
 }
 
 var File_ringmod_v1_age_proto protoreflect.FileDescriptor
@@ -551,11 +786,38 @@ var File_ringmod_v1_age_proto protoreflect.FileDescriptor
 const file_ringmod_v1_age_proto_rawDesc = "" +
 	"\n" +
 	"\x14ringmod/v1/age.proto\x12\n" +
-	"ringmod.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\r\n" +
-	"\vAgesRequest\"\x0e\n" +
-	"\fAgesResponse\"\x11\n" +
-	"\x0fSyncAgesRequest\"\x12\n" +
-	"\x10SyncAgesResponse\"t\n" +
+	"ringmod.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"\x98\x01\n" +
+	"\vAgesRequest\x12\x16\n" +
+	"\x06module\x18\x01 \x01(\tR\x06module\x12\x1a\n" +
+	"\bversions\x18\x02 \x03(\tR\bversions\x12\x1f\n" +
+	"\vcached_only\x18\x03 \x01(\bR\n" +
+	"cachedOnly\x12\x1a\n" +
+	"\bdownload\x18\x04 \x01(\bR\bdownload\x12\x18\n" +
+	"\aprivate\x18\x05 \x01(\bR\aprivate\"T\n" +
+	"\fAgesResponse\x12*\n" +
+	"\x04ages\x18\x01 \x03(\v2\x16.ringmod.v1.VersionAgeR\x04ages\x12\x18\n" +
+	"\apending\x18\x02 \x01(\bR\apending\"\xaf\x01\n" +
+	"\n" +
+	"VersionAge\x120\n" +
+	"\x05since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x129\n" +
+	"\n" +
+	"not_before\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\tnotBefore\x12\x18\n" +
+	"\asighted\x18\x03 \x01(\bR\asighted\x12\x1a\n" +
+	"\brecorded\x18\x04 \x01(\bR\brecorded\"\xcb\x01\n" +
+	"\x0fSyncAgesRequest\x123\n" +
+	"\bevidence\x18\x01 \x01(\v2\x17.ringmod.v1.AgeEvidenceR\bevidence\x12\x12\n" +
+	"\x04used\x18\x02 \x01(\bR\x04used\x12\x18\n" +
+	"\adigests\x18\x03 \x03(\x06R\adigests\x12!\n" +
+	"\ffirst_bucket\x18\x04 \x01(\rR\vfirstBucket\x12\x16\n" +
+	"\x06module\x18\x05 \x01(\tR\x06module\x12\x1a\n" +
+	"\bversions\x18\x06 \x03(\tR\bversions\"\xd8\x01\n" +
+	"\x10SyncAgesResponse\x123\n" +
+	"\bevidence\x18\x01 \x01(\v2\x17.ringmod.v1.AgeEvidenceR\bevidence\x12\x12\n" +
+	"\x04used\x18\x02 \x01(\bR\x04used\x12\x1f\n" +
+	"\vnext_bucket\x18\x03 \x01(\rR\n" +
+	"nextBucket\x12,\n" +
+	"\x06stored\x18\x04 \x03(\v2\x14.ringmod.v1.SightingR\x06stored\x12,\n" +
+	"\x03now\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x03now\"t\n" +
 	"\vAgeEvidence\x121\n" +
 	"\x05trees\x18\x01 \x03(\v2\x1b.ringmod.v1.TreeObservationR\x05trees\x122\n" +
 	"\tsightings\x18\x02 \x03(\v2\x14.ringmod.v1.SightingR\tsightings\"g\n" +
@@ -597,41 +859,49 @@ func file_ringmod_v1_age_proto_rawDescGZIP() []byte {
 	return file_ringmod_v1_age_proto_rawDescData
 }
 
-var file_ringmod_v1_age_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_ringmod_v1_age_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_ringmod_v1_age_proto_goTypes = []any{
 	(*AgesRequest)(nil),           // 0: ringmod.v1.AgesRequest
 	(*AgesResponse)(nil),          // 1: ringmod.v1.AgesResponse
-	(*SyncAgesRequest)(nil),       // 2: ringmod.v1.SyncAgesRequest
-	(*SyncAgesResponse)(nil),      // 3: ringmod.v1.SyncAgesResponse
-	(*AgeEvidence)(nil),           // 4: ringmod.v1.AgeEvidence
-	(*TreeObservation)(nil),       // 5: ringmod.v1.TreeObservation
-	(*Sighting)(nil),              // 6: ringmod.v1.Sighting
-	(*ExportAgesRequest)(nil),     // 7: ringmod.v1.ExportAgesRequest
-	(*ExportAgesResponse)(nil),    // 8: ringmod.v1.ExportAgesResponse
-	(*ImportAgesRequest)(nil),     // 9: ringmod.v1.ImportAgesRequest
-	(*ImportAgesResponse)(nil),    // 10: ringmod.v1.ImportAgesResponse
-	(*timestamppb.Timestamp)(nil), // 11: google.protobuf.Timestamp
+	(*VersionAge)(nil),            // 2: ringmod.v1.VersionAge
+	(*SyncAgesRequest)(nil),       // 3: ringmod.v1.SyncAgesRequest
+	(*SyncAgesResponse)(nil),      // 4: ringmod.v1.SyncAgesResponse
+	(*AgeEvidence)(nil),           // 5: ringmod.v1.AgeEvidence
+	(*TreeObservation)(nil),       // 6: ringmod.v1.TreeObservation
+	(*Sighting)(nil),              // 7: ringmod.v1.Sighting
+	(*ExportAgesRequest)(nil),     // 8: ringmod.v1.ExportAgesRequest
+	(*ExportAgesResponse)(nil),    // 9: ringmod.v1.ExportAgesResponse
+	(*ImportAgesRequest)(nil),     // 10: ringmod.v1.ImportAgesRequest
+	(*ImportAgesResponse)(nil),    // 11: ringmod.v1.ImportAgesResponse
+	(*timestamppb.Timestamp)(nil), // 12: google.protobuf.Timestamp
 }
 var file_ringmod_v1_age_proto_depIdxs = []int32{
-	5,  // 0: ringmod.v1.AgeEvidence.trees:type_name -> ringmod.v1.TreeObservation
-	6,  // 1: ringmod.v1.AgeEvidence.sightings:type_name -> ringmod.v1.Sighting
-	11, // 2: ringmod.v1.TreeObservation.time:type_name -> google.protobuf.Timestamp
-	11, // 3: ringmod.v1.Sighting.time:type_name -> google.protobuf.Timestamp
-	4,  // 4: ringmod.v1.ExportAgesResponse.evidence:type_name -> ringmod.v1.AgeEvidence
-	4,  // 5: ringmod.v1.ImportAgesRequest.evidence:type_name -> ringmod.v1.AgeEvidence
-	0,  // 6: ringmod.v1.AgeService.Ages:input_type -> ringmod.v1.AgesRequest
-	2,  // 7: ringmod.v1.AgeService.SyncAges:input_type -> ringmod.v1.SyncAgesRequest
-	7,  // 8: ringmod.v1.AgeService.ExportAges:input_type -> ringmod.v1.ExportAgesRequest
-	9,  // 9: ringmod.v1.AgeService.ImportAges:input_type -> ringmod.v1.ImportAgesRequest
-	1,  // 10: ringmod.v1.AgeService.Ages:output_type -> ringmod.v1.AgesResponse
-	3,  // 11: ringmod.v1.AgeService.SyncAges:output_type -> ringmod.v1.SyncAgesResponse
-	8,  // 12: ringmod.v1.AgeService.ExportAges:output_type -> ringmod.v1.ExportAgesResponse
-	10, // 13: ringmod.v1.AgeService.ImportAges:output_type -> ringmod.v1.ImportAgesResponse
-	10, // [10:14] is the sub-list for method output_type
-	6,  // [6:10] is the sub-list for method input_type
-	6,  // [6:6] is the sub-list for extension type_name
-	6,  // [6:6] is the sub-list for extension extendee
-	0,  // [0:6] is the sub-list for field type_name
+	2,  // 0: ringmod.v1.AgesResponse.ages:type_name -> ringmod.v1.VersionAge
+	12, // 1: ringmod.v1.VersionAge.since:type_name -> google.protobuf.Timestamp
+	12, // 2: ringmod.v1.VersionAge.not_before:type_name -> google.protobuf.Timestamp
+	5,  // 3: ringmod.v1.SyncAgesRequest.evidence:type_name -> ringmod.v1.AgeEvidence
+	5,  // 4: ringmod.v1.SyncAgesResponse.evidence:type_name -> ringmod.v1.AgeEvidence
+	7,  // 5: ringmod.v1.SyncAgesResponse.stored:type_name -> ringmod.v1.Sighting
+	12, // 6: ringmod.v1.SyncAgesResponse.now:type_name -> google.protobuf.Timestamp
+	6,  // 7: ringmod.v1.AgeEvidence.trees:type_name -> ringmod.v1.TreeObservation
+	7,  // 8: ringmod.v1.AgeEvidence.sightings:type_name -> ringmod.v1.Sighting
+	12, // 9: ringmod.v1.TreeObservation.time:type_name -> google.protobuf.Timestamp
+	12, // 10: ringmod.v1.Sighting.time:type_name -> google.protobuf.Timestamp
+	5,  // 11: ringmod.v1.ExportAgesResponse.evidence:type_name -> ringmod.v1.AgeEvidence
+	5,  // 12: ringmod.v1.ImportAgesRequest.evidence:type_name -> ringmod.v1.AgeEvidence
+	0,  // 13: ringmod.v1.AgeService.Ages:input_type -> ringmod.v1.AgesRequest
+	3,  // 14: ringmod.v1.AgeService.SyncAges:input_type -> ringmod.v1.SyncAgesRequest
+	8,  // 15: ringmod.v1.AgeService.ExportAges:input_type -> ringmod.v1.ExportAgesRequest
+	10, // 16: ringmod.v1.AgeService.ImportAges:input_type -> ringmod.v1.ImportAgesRequest
+	1,  // 17: ringmod.v1.AgeService.Ages:output_type -> ringmod.v1.AgesResponse
+	4,  // 18: ringmod.v1.AgeService.SyncAges:output_type -> ringmod.v1.SyncAgesResponse
+	9,  // 19: ringmod.v1.AgeService.ExportAges:output_type -> ringmod.v1.ExportAgesResponse
+	11, // 20: ringmod.v1.AgeService.ImportAges:output_type -> ringmod.v1.ImportAgesResponse
+	17, // [17:21] is the sub-list for method output_type
+	13, // [13:17] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_age_proto_init() }
@@ -645,7 +915,7 @@ func file_ringmod_v1_age_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ringmod_v1_age_proto_rawDesc), len(file_ringmod_v1_age_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   11,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

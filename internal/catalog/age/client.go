@@ -1,0 +1,270 @@
+package age
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"time"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+	"golang.org/x/mod/module"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/fanout"
+	"github.com/ringmod/ringmod/internal/policy"
+	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/target"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+const (
+	// New evidence can make a version older, which matters most if it is younger than youngAge.
+	youngAge = 35 * 24 * time.Hour
+	youngTTL = 5 * time.Second
+	oldTTL   = 5 * time.Minute
+	// contentTTL applies to downloads without a checksum record, whose content can change.
+	contentTTL = time.Second
+	// staleWait is how long a request waits for a refresh before it uses expired results.
+	staleWait   = time.Second
+	nodeTimeout = 2*pendingAfter + time.Second
+	// maxFailedNodes is the number of nodes that may report a failure before it is final.
+	maxFailedNodes = 2
+)
+
+// ClientConfig configures a [Client].
+type ClientConfig struct {
+	// Nodes returns the IDs of the usable nodes, starting with those that store t.
+	Nodes func(t target.Target) []string
+	Conns fanout.Conns
+	// Local, if set, serves the calls to the node Self.
+	Local   ringmodv1.AgeServiceServer
+	Self    string
+	Private string       // GOPRIVATE patterns
+	Logger  *slog.Logger // may be nil
+}
+
+// Client implements [policy.Ages] on a gateway.
+type Client struct {
+	cfg     ClientConfig
+	results *lru.Cache[module.Version, result]
+	flights *flights[[]policy.Age]
+}
+
+// result is a cached age, with the kind of request that produced it.
+type result struct {
+	age                  policy.Age
+	checked              time.Time
+	recorded             bool
+	download, cachedOnly bool
+}
+
+// NewClient returns a Client.
+func NewClient(cfg ClientConfig) *Client {
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	return &Client{cfg: cfg, results: newLRU[result](), flights: newFlights[[]policy.Age](cfg.Logger)}
+}
+
+// Run cancels the remaining requests when ctx ends.
+func (c *Client) Run(ctx context.Context) error {
+	<-ctx.Done()
+	c.flights.stop()
+	return nil
+}
+
+// DropUnrecorded forgets the ages of versions whose content can change, as it may after a purge.
+func (c *Client) DropUnrecorded() {
+	for _, m := range c.results.Keys() {
+		if r, ok := c.results.Peek(m); ok && !r.recorded {
+			c.results.Remove(m)
+		}
+	}
+}
+
+// urgency is how much a query depends on a response from a node.
+type urgency uint8
+
+const (
+	fresh      urgency = iota
+	background         // refresh without waiting
+	preferred          // wait for staleWait
+	unlessDown         // wait, and use the cached result only if no node is reachable
+	required
+)
+
+func (r result) urgency(q *policy.AgeQuery, now time.Time) urgency {
+	elapsed := now.Sub(r.checked)
+	switch {
+	case r.recorded:
+	case r.cachedOnly && !q.CachedOnly:
+		return required
+	case q.Download && (!r.download || elapsed >= contentTTL):
+		if r.age.Basis == policy.AgeUnknown {
+			return required
+		}
+		return unlessDown
+	}
+	switch {
+	case elapsed < youngTTL:
+		return fresh
+	case !r.recorded || r.age.Basis == policy.AgeUnknown || now.Sub(r.age.Since) < youngAge:
+		return preferred
+	case elapsed < oldTTL:
+		return fresh
+	default:
+		return background
+	}
+}
+
+// Ages implements [policy.Ages]. If q.Download makes a node fetch the zip, the error can be that of
+// the fetch, such as cache.NotFound.
+func (c *Client) Ages(ctx context.Context, q policy.AgeQuery) ([]policy.Age, error) {
+	ages := make([]policy.Age, len(q.Versions))
+	now, most := time.Now(), fresh
+	var indexes []int
+	var versions []string
+	for i, v := range q.Versions {
+		need := required
+		if r, ok := c.results.Get(module.Version{Path: q.Path, Version: v}); ok {
+			ages[i], need = r.age, r.urgency(&q, now)
+		}
+		if need != fresh {
+			most, indexes, versions = max(most, need), append(indexes, i), append(versions, v)
+		}
+	}
+	if most == fresh {
+		return ages, nil
+	}
+	req := &ringmodv1.AgesRequest{
+		Module: q.Path, Versions: versions, CachedOnly: q.CachedOnly, Download: q.Download, Private: module.MatchPrefixPatterns(c.cfg.Private, q.Path),
+	}
+	f := c.flights.join(ctx, req, func(ctx context.Context) ([]policy.Age, error) { return c.fetch(ctx, req) })
+	if most == background {
+		return ages, nil
+	}
+	var giveUp <-chan time.Time
+	if most == preferred {
+		giveUp = time.After(staleWait)
+	}
+	select {
+	case <-ctx.Done():
+		return nil, &cache.Error{Reason: cache.Slow, Text: "the versions of " + q.Path + " are still being dated; try again", Err: ctx.Err()}
+	case <-giveUp:
+		return ages, nil
+	case <-f.done:
+	}
+	if f.err != nil && (most == required || most == unlessDown && !errors.Is(f.err, fanout.ErrNoNode)) {
+		return nil, f.err
+	}
+	for i, age := range f.value {
+		ages[indexes[i]] = age
+	}
+	return ages, nil
+}
+
+// fetch requests ages from the nodes and caches them.
+func (c *Client) fetch(ctx context.Context, req *ringmodv1.AgesRequest) ([]policy.Age, error) {
+	ages := make([]policy.Age, 0, len(req.GetVersions()))
+	for part := range slices.Chunk(req.GetVersions(), maxVersions) {
+		got, err := c.call(ctx, &ringmodv1.AgesRequest{
+			Module: req.GetModule(), Versions: part, CachedOnly: req.GetCachedOnly(), Download: req.GetDownload(), Private: req.GetPrivate(),
+		})
+		if err != nil {
+			return nil, err
+		}
+		now := time.Now()
+		for i, a := range got {
+			m := module.Version{Path: req.GetModule(), Version: part[i]}
+			r := result{age: ageOf(a), checked: now, recorded: a.GetRecorded(), download: req.GetDownload(), cachedOnly: req.GetCachedOnly()}
+			// A node may have evicted the record, or not have received all evidence yet.
+			if old, ok := c.results.Peek(m); ok && old.recorded && (!r.recorded || old.age.Basis != policy.AgeUnknown && old.age.Since.Before(r.age.Since)) {
+				r.age, r.recorded = old.age, true
+			}
+			c.results.Add(m, r)
+			ages = append(ages, r.age)
+		}
+	}
+	return ages, nil
+}
+
+func ageOf(a *ringmodv1.VersionAge) policy.Age {
+	if a.GetSince() == nil {
+		return policy.Age{}
+	}
+	age := policy.Age{Since: a.GetSince().AsTime(), Basis: policy.AgeFromTree}
+	if a.GetSighted() {
+		age.Basis = policy.AgeFirstSeen
+	}
+	if a.GetNotBefore() != nil {
+		age.NotBefore = a.GetNotBefore().AsTime()
+	}
+	return age
+}
+
+// call sends req to the first node that can serve it.
+func (c *Client) call(ctx context.Context, req *ringmodv1.AgesRequest) ([]*ringmodv1.VersionAge, error) {
+	t, err := target.ForModule(req.GetModule(), target.List)
+	if err != nil {
+		return nil, &cache.Error{Reason: cache.Malformed, Text: err.Error(), Err: err}
+	}
+	if versions := req.GetVersions(); len(versions) == 1 {
+		if zip, err := target.ForVersion(module.Version{Path: req.GetModule(), Version: versions[0]}, target.Zip); err == nil {
+			t = zip
+		}
+	}
+	ids := c.cfg.Nodes(t)
+	var failure error
+	var old, failed int
+	for _, id := range ids {
+		ages, err := c.poll(ctx, id, req)
+		if err == nil {
+			return ages, nil
+		}
+		if status.Code(err) == codes.Unimplemented {
+			old++
+		}
+		if e, ok := errors.AsType[*cache.Error](wire.FromStatus(err, id)); ok {
+			// Only a failure of the node itself is worth another attempt.
+			failure, failed = e, failed+1
+			if e.Reason != cache.Internal && e.Reason != cache.Busy || failed == maxFailedNodes {
+				break
+			}
+		}
+	}
+	switch {
+	case failure != nil:
+		return nil, failure
+	case old > 0 && old == len(ids):
+		return nil, unavailable("no reachable node supports a minimum age; upgrade the nodes", fanout.ErrNoNode)
+	default:
+		return nil, unavailable("cannot determine the ages of "+req.GetModule()+": no node is reachable", fanout.ErrNoNode)
+	}
+}
+
+// poll repeats req until the node has a result.
+func (c *Client) poll(ctx context.Context, id string, req *ringmodv1.AgesRequest) ([]*ringmodv1.VersionAge, error) {
+	call := fanout.Call[*ringmodv1.AgesResponse]{
+		Conns: c.cfg.Conns, Self: c.cfg.Self, Timeout: nodeTimeout, Logger: c.cfg.Logger,
+		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.AgesResponse, error) {
+			return ringmodv1.NewAgeServiceClient(conn).Ages(ctx, req)
+		},
+	}
+	if c.cfg.Local != nil {
+		call.Local = func(ctx context.Context) (*ringmodv1.AgesResponse, error) { return c.cfg.Local.Ages(ctx, req) }
+	}
+	for {
+		switch resp, err := fanout.Any(ctx, []string{id}, call); {
+		case err != nil:
+			return nil, err
+		case resp.GetPending():
+		case len(resp.GetAges()) != len(req.GetVersions()):
+			return nil, errors.New("the node returned the wrong number of ages")
+		default:
+			return resp.GetAges(), nil
+		}
+	}
+}

@@ -1,0 +1,267 @@
+package age
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/mod/module"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+const (
+	maxVersions = 1000 // per request
+	listLookups = 32   // concurrent lookups for one list
+	nodeLookups = 64   // for all lists
+	// maxFailures is the number of failed lookups after which a list starts no more.
+	maxFailures = 16
+	// pendingAfter is how long a call waits for its result. Short calls let gateways detect a hung node.
+	pendingAfter = 2 * time.Second
+	// exactGap is the distance between two observations below which stored zips add no useful evidence.
+	exactGap = instant(2 * time.Hour)
+)
+
+// record is the part of a checksum record that dates it. The zero record means that there is none.
+type record struct {
+	id, size int64 // its number, and the size of a signed tree that contains it
+	h1       string
+}
+
+func (r record) exists() bool { return r.size > 0 }
+
+// Ages implements ringmodv1.AgeServiceServer.
+func (k *Keeper) Ages(ctx context.Context, req *ringmodv1.AgesRequest) (*ringmodv1.AgesResponse, error) {
+	if len(req.GetVersions()) > maxVersions {
+		return nil, status.Errorf(codes.InvalidArgument, "at most %d versions are allowed per request", maxVersions)
+	}
+	k.receive(nil, true)
+	k.active.Open()
+	f := k.flights.join(ctx, req, func(ctx context.Context) ([]*ringmodv1.VersionAge, error) { return k.date(ctx, req) })
+	timer := time.NewTimer(pendingAfter)
+	defer timer.Stop()
+	select {
+	case <-f.done:
+		if f.err != nil {
+			return nil, wire.Status(f.err)
+		}
+		return &ringmodv1.AgesResponse{Ages: f.value}, nil
+	case <-timer.C:
+		return &ringmodv1.AgesResponse{Pending: true}, nil
+	case <-ctx.Done():
+		return nil, wire.Status(ctx.Err())
+	}
+}
+
+// date collects the evidence for req and returns the ages.
+func (k *Keeper) date(ctx context.Context, req *ringmodv1.AgesRequest) ([]*ringmodv1.VersionAge, error) {
+	if err := wait(ctx, k.ready); err != nil {
+		return nil, err
+	}
+	versions := versionsOf(req.GetModule(), req.GetVersions())
+	records := make([]record, len(versions))
+	var err error
+	switch public := k.cfg.Database != nil && !req.GetPrivate() && !module.MatchPrefixPatterns(k.cfg.Private, req.GetModule()); {
+	case public:
+		err = k.each(ctx, len(versions), func(i int) (err error) {
+			records[i], err = k.lookup(ctx, versions[i], req.GetCachedOnly())
+			return err
+		})
+	case req.GetDownload():
+		err = k.each(ctx, len(versions), func(i int) (err error) {
+			records[i].h1, err = k.zipHash(ctx, versions[i], req.GetCachedOnly())
+			return err
+		})
+	}
+	if err != nil {
+		return nil, err
+	}
+	k.sight(ctx, req.GetModule(), versions, records)
+
+	ages := k.agesOf(versions, records)
+	recent := k.clock.now().Add(-2 * flushWait)
+	if slices.ContainsFunc(ages, func(a *ringmodv1.VersionAge) bool { return a.GetSighted() || a.GetSince().AsTime().After(recent) }) {
+		k.awaitFlush(ctx) // so that the other nodes return the same date
+		ages = k.agesOf(versions, records)
+	}
+	return ages, nil
+}
+
+// each calls do for 0 to n-1 with bounded concurrency, and returns the first error. The calls have
+// normal priority, because a client waits for them. A single call never queues behind lists.
+func (k *Keeper) each(ctx context.Context, n int, do func(i int) error) error {
+	if n == 1 {
+		return do(0)
+	}
+	indexes := make([]int, n)
+	for i := range indexes {
+		indexes[i] = i
+	}
+	var mu sync.Mutex
+	var first error
+	var failures int
+	more, stop := context.WithCancel(ctx)
+	defer stop()
+	work.Each(more, listLookups, indexes, func(i int) {
+		select {
+		case k.slots <- struct{}{}:
+			defer func() { <-k.slots }()
+		case <-more.Done():
+			return
+		}
+		var err error
+		defer func() {
+			if err == nil {
+				return
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			if first, failures = cmp.Or(first, err), failures+1; failures >= maxFailures {
+				stop()
+			}
+		}()
+		defer work.Recover(ctx, k.cfg.Logger, "dating a version", &err)
+		err = do(i)
+	})
+	return cmp.Or(first, ctx.Err())
+}
+
+// lookup returns the record of m, and makes sure that an observation covers it.
+func (k *Keeper) lookup(ctx context.Context, m module.Version, cachedOnly bool) (record, error) {
+	r, ok := k.records.Get(m)
+	if !ok {
+		var err error
+		if r, err = k.fetchRecord(ctx, m, cachedOnly); err != nil || !r.exists() {
+			return record{}, err
+		}
+		k.records.Add(m, r)
+	}
+	k.mu.Lock()
+	since, _ := k.set.trees[k.key].date(r.id)
+	k.mu.Unlock()
+	if since == 0 || since > instantOf(k.clock.now()) {
+		k.Observe(k.key, r.size)
+	}
+	return r, nil
+}
+
+func (k *Keeper) fetchRecord(ctx context.Context, m module.Version, cachedOnly bool) (r record, err error) {
+	t, err := target.ForLookup(k.cfg.Database.Name(), m)
+	if err != nil {
+		return r, nil //nolint:nilerr // an invalid version has no record
+	}
+	obj, err := k.get(ctx, t, cachedOnly)
+	if cache.ReasonOf(err).Absent() {
+		return r, nil
+	}
+	if err != nil {
+		return r, err
+	}
+	defer obj.Body.Close()
+	data, err := obj.ReadAll(cache.MaxText)
+	if err == nil {
+		r.id, r.size, r.h1, err = k.cfg.Database.Position(m, data)
+	}
+	return r, err
+}
+
+// zipHash returns the hash of the zip that a client would receive, or "" if it is not cached and
+// must not be fetched.
+func (k *Keeper) zipHash(ctx context.Context, m module.Version, cachedOnly bool) (string, error) {
+	t, err := target.ForVersion(m, target.Zip)
+	if err != nil {
+		return "", nil //nolint:nilerr // an invalid version has no zip
+	}
+	obj, err := k.get(ctx, t, cachedOnly)
+	if cachedOnly && cache.ReasonOf(err) == cache.NotCached {
+		return "", nil
+	}
+	if err != nil {
+		return "", err
+	}
+	defer obj.Body.Close()
+	if obj.H1 == "" {
+		return "", &cache.Error{Reason: cache.Internal, Text: "the hash of " + t.Describe() + " is unknown"}
+	}
+	return obj.H1, nil
+}
+
+func (k *Keeper) get(ctx context.Context, t target.Target, cachedOnly bool) (*cache.Object, error) {
+	if !cachedOnly {
+		return k.cfg.Get(ctx, cache.Request{Target: t, Whole: true})
+	}
+	obj, err := k.cfg.Get(ctx, cache.Request{Target: t, Whole: true, Mode: cache.OnlyIfCached})
+	if cache.ReasonOf(err) == cache.NotCached {
+		if theirs, err := k.cfg.Peek(ctx, t); err == nil {
+			return theirs, nil
+		}
+	}
+	return obj, err
+}
+
+// sight adds sightings for the versions that no tree dates exactly, from the zips that nodes store
+// and from those that were just fetched.
+func (k *Keeper) sight(ctx context.Context, path string, versions []module.Version, records []record) {
+	now := instantOf(k.clock.now())
+	wanted := make(map[string]record)
+	var names []string
+	k.mu.Lock()
+	tree := k.set.trees[k.key]
+	for i, m := range versions {
+		r := records[i]
+		since, notBefore := tree.date(r.id)
+		seen := k.set.firstSeen(content{m, r.h1})
+		if r.exists() && (r.h1 == "" || since-notBefore < exactGap) || r.h1 != "" && seen != 0 && seen <= now {
+			continue
+		}
+		wanted[m.Version], names = r, append(names, m.Version)
+	}
+	k.mu.Unlock()
+	if len(names) == 0 {
+		return
+	}
+	var e evidence
+	for _, s := range k.clusterZips(ctx, path, names) {
+		r, ok := wanted[s.Version.Version]
+		since, notBefore := tree.date(r.id)
+		// A zip is stored after its record is logged, so a much earlier time is from a slow clock.
+		if ok && (!r.exists() || s.h1 == r.h1 && s.time < since && s.time > notBefore-day) {
+			e.sightings = append(e.sightings, s)
+		}
+	}
+	for version, r := range wanted {
+		if !r.exists() && r.h1 != "" {
+			e.sightings = append(e.sightings, sighting{content{module.Version{Path: path, Version: version}, r.h1}, now})
+		}
+	}
+	k.add(e)
+}
+
+func (k *Keeper) agesOf(versions []module.Version, records []record) []*ringmodv1.VersionAge {
+	ages := make([]*ringmodv1.VersionAge, len(versions))
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for i, r := range records {
+		var since, notBefore, seen instant
+		if r.exists() {
+			since, notBefore = k.set.trees[k.key].date(r.id)
+		}
+		if !r.exists() || r.h1 != "" {
+			seen = k.set.firstSeen(content{versions[i], r.h1})
+		}
+		sighted := seen != 0 && (since == 0 || seen < since)
+		if sighted {
+			since = seen
+		}
+		ages[i] = &ringmodv1.VersionAge{Since: since.proto(), NotBefore: min(notBefore, since).proto(), Sighted: sighted, Recorded: r.exists()}
+	}
+	return ages
+}

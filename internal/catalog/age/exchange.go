@@ -1,0 +1,166 @@
+package age
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/ringmod/ringmod/internal/fanout"
+	"github.com/ringmod/ringmod/internal/work"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+const (
+	memberInterval  = time.Second
+	compareInterval = 15 * time.Second
+	callTimeout     = 1500 * time.Millisecond
+	pullTimeout     = 4 * time.Second
+	// scanWait is how long a pull waits for the other node to read its stored lookups.
+	scanWait = 2 * time.Second
+	// maxStatements is the approximate size of a message between nodes.
+	maxStatements = 2000
+	// latestPoints is the number of observations in the response to a push.
+	latestPoints = 16
+)
+
+type syncResult = fanout.Result[*ringmodv1.SyncAgesResponse]
+
+// SyncAges implements ringmodv1.AgeServiceServer.
+func (k *Keeper) SyncAges(ctx context.Context, req *ringmodv1.SyncAgesRequest) (*ringmodv1.SyncAgesResponse, error) {
+	pull := len(req.GetDigests()) > 0
+	if pull && len(req.GetDigests()) != buckets || req.GetFirstBucket() >= buckets || len(req.GetVersions()) > maxVersions {
+		return nil, status.Error(codes.InvalidArgument, "invalid digests, or too many versions")
+	}
+	k.active.Open()
+	k.receive(req.GetEvidence(), req.GetUsed())
+	if pull {
+		scan, cancel := context.WithTimeout(ctx, scanWait)
+		defer cancel()
+		_ = wait(scan, k.scanned) // a slower scan is pushed when it ends
+	}
+	versions := versionsOf(req.GetModule(), req.GetVersions())
+	if len(versions) > 0 {
+		if err := wait(ctx, k.greeted); err != nil { // storage times need the correction of the clock
+			return nil, status.FromContextError(err).Err()
+		}
+	}
+	stored := k.storedZips(versions)
+
+	var e evidence
+	var next int
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	switch {
+	case pull:
+		e, next = k.set.differing(req.GetDigests(), int(req.GetFirstBucket()), maxStatements)
+	case len(versions) > 0:
+		for _, m := range versions {
+			e.sightings = append(e.sightings, k.set.sightings[m]...)
+		}
+	default:
+		// The caller may have dated a version that this node saw a moment earlier.
+		e = k.set.observations(func(t timeline) timeline { return t[max(0, len(t)-latestPoints):] })
+	}
+	return &ringmodv1.SyncAgesResponse{
+		Evidence: e.proto(), Used: k.used, NextBucket: uint32(next), Stored: stored.proto().GetSightings(), Now: timestamppb.New(k.cfg.Now()),
+	}, nil
+}
+
+// exchange sends req to nodes and merges their responses. It returns the successful results.
+func (k *Keeper) exchange(ctx context.Context, ids []string, timeout time.Duration, req *ringmodv1.SyncAgesRequest) []syncResult {
+	req.Used = k.inUse()
+	results := fanout.All(ctx, ids, fanout.Call[*ringmodv1.SyncAgesResponse]{
+		Conns: k.cfg.Conns, Timeout: timeout, Logger: k.cfg.Logger,
+		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, id string) (*ringmodv1.SyncAgesResponse, error) {
+			resp, err := ringmodv1.NewAgeServiceClient(conn).SyncAges(ctx, req)
+			if resp.GetNow().IsValid() {
+				k.clock.note(id, resp.GetNow().AsTime())
+			}
+			return resp, err
+		},
+	})
+	results = slices.DeleteFunc(results, func(r syncResult) bool { return r.Err != nil })
+	for _, r := range results {
+		k.receive(r.Value.GetEvidence(), r.Value.GetUsed())
+	}
+	return results
+}
+
+func idsOf(results []syncResult) []string {
+	ids := make([]string, len(results))
+	for i, r := range results {
+		ids[i] = r.ID
+	}
+	return ids
+}
+
+// push sends e to all nodes. A node that misses it finds it in a later comparison.
+func (k *Keeper) push(ctx context.Context, e evidence) {
+	ids := k.cfg.Nodes()
+	send := func(part evidence) {
+		ids = idsOf(k.exchange(ctx, ids, callTimeout, &ringmodv1.SyncAgesRequest{Evidence: part.proto()}))
+	}
+	for part := range slices.Chunk(e.trees, maxStatements) {
+		send(evidence{trees: part})
+	}
+	for part := range slices.Chunk(e.sightings, maxStatements) {
+		send(evidence{sightings: part})
+	}
+}
+
+// pull copies the evidence that a node has and this one lacks.
+func (k *Keeper) pull(ctx context.Context, id string) {
+	k.mu.Lock()
+	digests := k.set.digests()
+	k.mu.Unlock()
+	for first := uint32(0); ; {
+		results := k.exchange(ctx, []string{id}, pullTimeout, &ringmodv1.SyncAgesRequest{Digests: digests, FirstBucket: first})
+		if len(results) == 0 || results[0].Value.GetNextBucket() <= first {
+			return
+		}
+		first = results[0].Value.GetNextBucket()
+	}
+}
+
+// replicate pulls from each node that has come up, and regularly from a random one.
+func (k *Keeper) replicate(ctx context.Context) {
+	// greet starts the collection of evidence on nodes and reads their clocks.
+	greet := func(ids []string) []string {
+		return idsOf(k.exchange(ctx, ids, callTimeout, &ringmodv1.SyncAgesRequest{}))
+	}
+	known := k.cfg.Nodes()
+	sources := greet(known)
+	k.greeted.Open()
+	if !k.restored {
+		k.scanLookups(ctx)
+	}
+	if ctx.Err() != nil {
+		return
+	}
+	k.scanned.Open()
+	for compared := time.Now(); ; {
+		for _, id := range sources {
+			k.pull(ctx, id)
+		}
+		k.ready.Open()
+		if work.Sleep(ctx, memberInterval) != nil {
+			return
+		}
+		up := k.cfg.Nodes()
+		sources = greet(slices.DeleteFunc(slices.Clone(up), func(id string) bool { return slices.Contains(known, id) }))
+		known = up
+		if time.Since(compared) >= compareInterval {
+			compared = time.Now()
+			k.dirty.Notify() // repeats a failed write
+			if len(up) > 0 {
+				sources = append(sources, up[rand.IntN(len(up))])
+			}
+		}
+	}
+}

@@ -1,0 +1,97 @@
+package age
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"time"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/work"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+const (
+	maxFlights    = 4096
+	flightTimeout = 5 * time.Minute
+	cacheSize     = 100_000 // versions
+)
+
+func newLRU[V any]() *lru.Cache[module.Version, V] {
+	c, err := lru.New[module.Version, V](cacheSize)
+	if err != nil {
+		panic(err) // the size is positive
+	}
+	return c
+}
+
+// flights runs each distinct request once, and continues it after its callers have left.
+type flights[T any] struct {
+	log *slog.Logger
+
+	mu      sync.Mutex
+	running map[string]*flight[T]
+	stopped bool
+}
+
+type flight[T any] struct {
+	cancel context.CancelFunc
+	done   chan struct{}
+	value  T
+	err    error
+}
+
+func newFlights[T any](log *slog.Logger) *flights[T] {
+	return &flights[T]{log: log, running: make(map[string]*flight[T])}
+}
+
+// join returns the flight for req, and starts it with do if there is none.
+func (fs *flights[T]) join(ctx context.Context, req *ringmodv1.AgesRequest, do func(context.Context) (T, error)) *flight[T] {
+	key := fmt.Sprintln(req.GetCachedOnly(), req.GetDownload(), req.GetPrivate(), req.GetModule(), strings.Join(req.GetVersions(), "\x00"))
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	if f := fs.running[key]; f != nil {
+		return f
+	}
+	f := &flight[T]{done: make(chan struct{})}
+	if fs.stopped || len(fs.running) >= maxFlights {
+		f.err = unavailable("too many requests for the ages of versions, or the server is stopping", nil)
+		close(f.done)
+		return f
+	}
+	ctx, f.cancel = context.WithTimeout(context.WithoutCancel(ctx), flightTimeout)
+	fs.running[key] = f
+	go func() {
+		defer close(f.done)
+		defer func() {
+			fs.mu.Lock()
+			defer fs.mu.Unlock()
+			delete(fs.running, key)
+			f.cancel()
+		}()
+		defer work.Recover(ctx, fs.log, "dating versions", &f.err)
+		if f.value, f.err = do(ctx); f.err != nil && ctx.Err() != nil {
+			f.err = unavailable("dating the versions of "+req.GetModule()+" did not finish; try again", f.err)
+		}
+	}()
+	return f
+}
+
+// stop cancels all flights and refuses new ones.
+func (fs *flights[T]) stop() {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	fs.stopped = true
+	for _, f := range fs.running {
+		f.cancel()
+	}
+}
+
+func unavailable(text string, cause error) error {
+	return &cache.Error{Reason: cache.Busy, RetryAfter: 5 * time.Second, Text: text, Err: cause}
+}

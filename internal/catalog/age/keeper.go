@@ -1,0 +1,272 @@
+// Package age proves how long module versions have existed, without using commit times.
+//
+// A [Keeper] on each node collects and replicates the evidence, and a [Client] on each gateway
+// caches the results. See docs/design/age.md.
+package age
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"sync"
+	"time"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/catalog/age/observed"
+	"github.com/ringmod/ringmod/internal/fanout"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/store"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+const (
+	// headInterval and the polls for it keep observations less than an hour apart.
+	headInterval = 55 * time.Minute
+	headPoll     = time.Minute
+	headRetry    = 5 * time.Minute
+	// flushWait limits how long a response waits for new evidence to be stored and sent.
+	flushWait = 2 * time.Second
+)
+
+// Database is a checksum database; *sumdb.DB is one.
+type Database interface {
+	Name() string
+	Key() string
+	Size(ctx context.Context) (int64, error)
+	Position(m module.Version, lookup []byte) (id, size int64, zipH1 string, err error)
+}
+
+// Disk is the node's object store.
+type Disk interface {
+	Open(ctx context.Context, name string) (*store.Object, error)
+	Stat(name string) (store.Entry, error)
+	Walk(ctx context.Context, prefix string, visit func(store.Entry) bool) error
+}
+
+// Config configures a [Keeper].
+type Config struct {
+	File     string          // stores the evidence
+	Database Database        // nil without a checksum database
+	Shipped  []observed.Pair // of Database
+	Private  string          // GOPRIVATE patterns
+	Offline  bool
+	Disk     Disk
+	// Get returns an object as the node does for a gateway, and Peek another node's copy.
+	Get  func(ctx context.Context, req cache.Request) (*cache.Object, error)
+	Peek func(ctx context.Context, t target.Target) (*cache.Object, error)
+	// Nodes returns the IDs of the other nodes that are up.
+	Nodes  func() []string
+	Conns  fanout.Conns
+	Now    func() time.Time // nil means time.Now
+	Logger *slog.Logger     // may be nil
+}
+
+// Keeper serves AgeService on a node. It does nothing until the cluster's first call to the service.
+type Keeper struct {
+	ringmodv1.UnimplementedAgeServiceServer
+
+	cfg      Config
+	key      string // of cfg.Database
+	clock    clock
+	file     logFile
+	restored bool // the file existed at startup
+	records  *lru.Cache[module.Version, record]
+	slots    chan struct{} // for the lookups of lists
+	flights  *flights[[]*ringmodv1.VersionAge]
+
+	active  *work.Latch // the node collects evidence
+	greeted *work.Latch // the clocks of other nodes have been read
+	scanned *work.Latch // stored lookups have been read
+	ready   *work.Latch // the first exchange with other nodes is over
+	dirty   work.Signal
+	flushes work.Broadcast
+
+	mu      sync.Mutex
+	set     *set
+	used    bool // a gateway has requested ages
+	unsaved evidence
+	unsent  evidence
+	// changes counts this node's additions, and flushed those that have been stored and sent.
+	changes, flushed uint64
+}
+
+// NewKeeper returns a Keeper with the stored evidence.
+func NewKeeper(cfg Config) *Keeper {
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	if cfg.Now == nil {
+		cfg.Now = time.Now
+	}
+	k := &Keeper{
+		cfg: cfg, clock: clock{local: cfg.Now, readings: make(map[string]reading)}, file: logFile{name: cfg.File}, set: newSet(),
+		records: newLRU[record](), slots: make(chan struct{}, nodeLookups), flights: newFlights[[]*ringmodv1.VersionAge](cfg.Logger),
+		active: work.NewLatch(), greeted: work.NewLatch(), scanned: work.NewLatch(), ready: work.NewLatch(), dirty: work.NewSignal(),
+	}
+	if cfg.Database != nil {
+		k.key = cfg.Database.Key()
+		k.set.trees[k.key] = nil // counts against maxDatabases first
+	}
+	k.load()
+	var shipped evidence
+	for _, p := range cfg.Shipped {
+		shipped.trees = append(shipped.trees, observation{point{p.Size, instantOf(p.Time)}, k.key})
+	}
+	k.set.merge(shipped)
+	return k
+}
+
+// Run stores, replicates and collects evidence until ctx ends.
+func (k *Keeper) Run(ctx context.Context) error {
+	defer k.flights.stop()
+	if wait(ctx, k.active) != nil {
+		return nil //nolint:nilerr // the node has stopped
+	}
+	var tasks sync.WaitGroup
+	defer tasks.Wait()
+	tasks.Go(func() { k.replicate(ctx) })
+	tasks.Go(func() { k.watchHead(ctx) })
+	if wait(ctx, k.scanned) != nil {
+		return nil //nolint:nilerr // without a file, the next start repeats the scan
+	}
+	defer k.save()
+	for {
+		k.flush(ctx)
+		select {
+		case <-k.dirty:
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+func wait(ctx context.Context, l *work.Latch) error {
+	select {
+	case <-l.Opened():
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// Observe records that the database with a verifier key has a verified tree of the given size now.
+// It does not block.
+func (k *Keeper) Observe(key string, size int64) {
+	select {
+	case <-k.greeted.Opened():
+		if p := (point{size, instantOf(k.clock.now())}); key == k.key && k.plausible(p) {
+			k.add(evidence{trees: []observation{{p, key}}})
+		}
+	default:
+	}
+}
+
+// plausible rejects a point that only a slow clock explains: its tree is larger than a shipped one
+// that was seen much later.
+func (k *Keeper) plausible(p point) bool {
+	for _, shipped := range k.cfg.Shipped {
+		if p.size > shipped.Size && p.time < instantOf(shipped.Time)-day {
+			return false
+		}
+	}
+	return p.size > 0 && p.time > instantOf(earliestTime)
+}
+
+// add merges evidence that other nodes do not have yet.
+func (k *Keeper) add(e evidence) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if added := k.set.merge(e); added.len() > 0 {
+		k.unsaved.add(added)
+		k.unsent.add(added)
+		k.changes++
+		k.dirty.Notify()
+	}
+}
+
+// receive merges the valid evidence of another node.
+func (k *Keeper) receive(p *ringmodv1.AgeEvidence, used bool) {
+	e, err := evidenceOf(p, k.clock.now())
+	if err != nil {
+		k.cfg.Logger.Debug("ignoring invalid evidence of ages", "err", err)
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if added := k.set.merge(e); added.len() > 0 || used && !k.used {
+		k.unsaved.add(added)
+		k.used = k.used || used
+		k.dirty.Notify()
+	}
+}
+
+func (k *Keeper) inUse() bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.used
+}
+
+// flush sends and stores new evidence.
+func (k *Keeper) flush(ctx context.Context) {
+	k.mu.Lock()
+	unsent, changes := k.unsent, k.changes
+	k.unsent = evidence{}
+	k.mu.Unlock()
+	k.push(ctx, unsent)
+	k.save()
+	k.mu.Lock()
+	k.flushed = changes
+	k.mu.Unlock()
+	k.flushes.Notify()
+}
+
+// awaitFlush waits until this node's additions are on its disk and on the other nodes.
+func (k *Keeper) awaitFlush(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, flushWait)
+	defer cancel()
+	k.mu.Lock()
+	changes := k.changes
+	k.mu.Unlock()
+	for {
+		next := k.flushes.Wait()
+		k.mu.Lock()
+		done := k.flushed >= changes
+		k.mu.Unlock()
+		if done {
+			return
+		}
+		select {
+		case <-next:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// watchHead requests the tree head whenever no node has seen a new one for headInterval.
+func (k *Keeper) watchHead(ctx context.Context) {
+	if k.cfg.Database == nil || k.cfg.Offline {
+		return
+	}
+	var next time.Time
+	for work.Sleep(ctx, work.Jitter(headPoll, 0.5)) == nil {
+		k.mu.Lock()
+		t, used := k.set.trees[k.key], k.used
+		k.mu.Unlock()
+		age := headInterval
+		if len(t) > 0 {
+			age = time.Duration(instantOf(k.clock.now()) - t[len(t)-1].time)
+		}
+		if !used || time.Now().Before(next) || age >= 0 && age < headInterval {
+			continue
+		}
+		next = time.Now().Add(headInterval)
+		size, err := k.cfg.Database.Size(ctx)
+		if err != nil {
+			next = time.Now().Add(headRetry)
+			continue
+		}
+		k.Observe(k.key, size)
+	}
+}

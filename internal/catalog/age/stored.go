@@ -1,0 +1,104 @@
+package age
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"slices"
+
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/store"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// Storage times come from the index, which sets them when a file is committed or adopted. File
+// modification times and the times in bundles or HTTP headers never reach it.
+
+// scanSample is the number of recent lookups that a scan reads, and also that of older ones.
+const scanSample = 2048
+
+// scanLookups adds the tree heads of stored lookups, each dated by its storage time.
+func (k *Keeper) scanLookups(ctx context.Context) {
+	if k.cfg.Database == nil {
+		return
+	}
+	type lookup struct {
+		name   string
+		stored instant
+	}
+	var all []lookup
+	offset, now := max(0, k.clock.offset()), instantOf(k.clock.now())
+	err := k.cfg.Disk.Walk(ctx, "sumdb/"+k.cfg.Database.Name()+"/lookup/", func(e store.Entry) bool {
+		all = append(all, lookup{e.Name, min(now, instantOf(e.Stored.Add(offset)))})
+		return true
+	})
+	if err != nil && ctx.Err() == nil {
+		k.cfg.Logger.WarnContext(ctx, "cannot list all stored checksum records, so some versions may count as younger", "err", err)
+	}
+	slices.SortFunc(all, func(a, b lookup) int { return cmp.Compare(b.stored, a.stored) })
+	var e evidence
+	for i := 0; i < len(all) && ctx.Err() == nil; i++ {
+		if i >= scanSample && i%(len(all)/scanSample) != 0 && i != len(all)-1 {
+			continue
+		}
+		if p := (point{k.storedTreeSize(ctx, all[i].name), all[i].stored}); k.plausible(p) {
+			e.trees = append(e.trees, observation{p, k.key})
+		}
+	}
+	k.add(e)
+}
+
+// storedTreeSize returns the size of the signed tree in a stored lookup, or 0 if it is unusable.
+func (k *Keeper) storedTreeSize(ctx context.Context, name string) int64 {
+	t, err := target.Parse(name)
+	if err != nil {
+		return 0
+	}
+	obj, err := k.cfg.Disk.Open(store.Unused(ctx), name)
+	if err != nil {
+		return 0
+	}
+	defer func() { _ = obj.File.Close() }()
+	data, err := io.ReadAll(io.LimitReader(obj.File, cache.MaxText))
+	if err != nil {
+		return 0
+	}
+	_, size, _, _ := k.cfg.Database.Position(t.Module(), data)
+	return size
+}
+
+// storedZips returns the hashes and storage times of this node's zips of versions.
+func (k *Keeper) storedZips(versions []module.Version) (e evidence) {
+	offset := max(0, k.clock.offset())
+	for _, m := range versions {
+		t, err := target.ForVersion(m, target.Zip)
+		if err != nil {
+			continue
+		}
+		if entry, err := k.cfg.Disk.Stat(t.String()); err == nil && entry.H1 != "" && entry.Stored.After(earliestTime) {
+			e.sightings = append(e.sightings, sighting{content{m, entry.H1}, instantOf(entry.Stored.Add(offset))})
+		}
+	}
+	return e
+}
+
+// clusterZips is storedZips for all reachable nodes. It also merges their sightings of the versions.
+func (k *Keeper) clusterZips(ctx context.Context, path string, versions []string) []sighting {
+	e := k.storedZips(versionsOf(path, versions))
+	for _, r := range k.exchange(ctx, k.cfg.Nodes(), callTimeout, &ringmodv1.SyncAgesRequest{Module: path, Versions: versions}) {
+		theirs, _ := evidenceOf(&ringmodv1.AgeEvidence{Sightings: r.Value.GetStored()}, k.clock.now())
+		e.add(theirs)
+	}
+	return e.sightings
+}
+
+func versionsOf(path string, versions []string) []module.Version {
+	all := make([]module.Version, len(versions))
+	for i, v := range versions {
+		all[i] = module.Version{Path: path, Version: v}
+	}
+	return all
+}
