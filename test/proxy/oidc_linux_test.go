@@ -75,7 +75,7 @@ func TestInvalidOIDCTokensAreRejectedOnEveryRoute(t *testing.T) {
 		"issuer is down": {down.Token(nil), 503},
 		"static expiry":  {expired, 401},
 	} {
-		routes := []string{"GET /example.com/m/@v/v1.0.0.zip", "GET /-/api/v1/modules", "PUT /-/publish/example.com/m/@v/v9.0.0.zip"}
+		routes := []string{"GET /example.com/m/@v/v1.0.0.zip", "GET /-/api/v1/modules", "PUT /-/publish/example.com/m/@v/v1.9.0.zip"}
 		if name == "signature" {
 			routes = routes[:1] // each request waits for the rate limit
 		}
@@ -114,9 +114,8 @@ func TestGoCommandSignsInWithOIDCOverTLS(t *testing.T) {
 	t.Parallel()
 	issuer, fake := oidctest.Start(t), systest.NewSampleUpstream(t)
 	cert, key := systest.Certificate(t)
-	p := systest.ServeVerifying(t, fake, t.TempDir(), "--tls-cert", cert, "--tls-key", key, "--log-level", "debug",
-		"--auth-file", writePrivate(t, "tokens", issuer.Line("ci", "* admin publish=git.example.com/{repository}")),
-		"--archive", "file://"+t.TempDir(), "--private", "git.example.com")
+	tokens := writePrivate(t, "tokens", issuer.Line("ci", "* admin publish=git.example.com/{repository}"))
+	p := systest.ServeVerifying(t, fake, t.TempDir(), "--tls-cert", cert, "--tls-key", key, "--auth-file", tokens)
 	gateway, binary := "https://"+p.HTTP, harness.Binary(t)
 
 	var issued atomic.Int64
@@ -151,16 +150,18 @@ func TestGoCommandSignsInWithOIDCOverTLS(t *testing.T) {
 		}
 		return stdout
 	}
+	before := issued.Load() // concurrent requests may each have renewed the token
 	ringmod(systest.NewGo(t, fake, gateway, github...).Env, "download", project.Dir)
 	token := ringmod(github, "auth", "--gateway", gateway, "--audience", oidctest.Audience, "--print-token")
-	if n := issued.Load(); n != 2 {
-		t.Errorf("GitHub Actions issued %d tokens, want 2", n)
+	if n := issued.Load(); n != before {
+		t.Errorf("GitHub Actions issued %d more tokens, want the cached one to be used", n-before)
 	}
 
 	env := []string{"SSL_CERT_FILE=" + cert, "RINGMOD_TOKEN=" + token, "RINGMOD_GATEWAY=" + gateway}
+	registry := harness.Serve(t, "--data-dir", t.TempDir(), "--upstream", "off", "--sumdb", "off", "--archive", "file://"+t.TempDir(), "--auth-file", tokens)
 	for module, want := range map[string]int{"git.example.com/acme/app": 0, "git.example.com/acme/lib": 1} {
 		dir := filepath.Dir(writePrivate(t, "go.mod", "module "+module+"\n"))
-		if status, _, stderr := harness.Run(t, env, "publish", dir, module+"@v1.0.0"); status != want {
+		if status, _, stderr := harness.Run(t, env, "publish", dir, module+"@v1.0.0", "--gateway", registry.URL()); status != want {
 			t.Errorf("publish %s: got status %d, want %d: %s", module, status, want, stderr)
 		}
 	}
