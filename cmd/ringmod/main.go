@@ -2,8 +2,8 @@
 // Run "ringmod --help" for the list of commands.
 //
 // The exit status is 0 on success, 1 on failure, and 2 if the command line, the environment
-// or the configuration file is invalid. "ringmod vuln" exits with 3 if it has findings.
-// Errors are printed as one line on standard error.
+// or the configuration file is invalid. "ringmod vuln" and "ringmod rules check" exit with 3
+// if they have findings. Errors are printed as one line on standard error.
 package main
 
 import (
@@ -19,6 +19,7 @@ import (
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/inventory"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/rules"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/winsvc"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/daemon"
@@ -54,7 +55,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	if errors.Is(err, operate.ErrFailing) {
 		return 1
 	}
-	if errors.Is(err, inventory.ErrFindings) {
+	if errors.Is(err, inventory.ErrFindings) || errors.Is(err, rules.ErrDenied) {
 		return 3
 	}
 	// YAML's errors and several joined into one have a line each.
@@ -86,7 +87,7 @@ it across nodes.`,
 	root.SetFlagErrorFunc(badFlag)
 	addGroup(root, "server", "Server Commands:", serveCommand(), nodeCommand(), gatewayCommand(), devCommand())
 	addGroup(root, "cluster", "Cluster Commands:", statusCommand(), drainCommand(), forgetCommand(), scrubCommand(), certsCommand())
-	addGroup(root, "module", "Module Commands:", explainCommand(), refreshCommand(), purgeCommand(), publishCommand(), auditCommand())
+	addGroup(root, "module", "Module Commands:", explainCommand(), refreshCommand(), purgeCommand(), publishCommand(), auditCommand(), rulesCommand())
 	addGroup(root, "inventory", "Inventory Commands:", listCommand(), vulnCommand(), usesCommand())
 	addGroup(root, "transfer", "Prefetch and Transfer Commands:", downloadCommand(), warmCommand(), exportCommand(), importCommand())
 	root.AddCommand(doctorCommand(), versionCommand(), filesCommand())

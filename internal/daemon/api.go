@@ -23,13 +23,16 @@ func (g *gatewayRole) handlers(hooks http.Handler, readers *access.List) map[str
 
 // inventoryClient returns a client of the local node, or of the nearest nodes without one.
 func (g *gatewayRole) inventoryClient() *api.Client {
+	c := &api.Client{Policy: g.policy.engine, Get: g.nodes.Get, VulnDB: g.vulns.source.Snapshot, Logger: g.log}
 	if g.local != nil {
-		return &api.Client{Inventory: g.local.inventory.service, Impact: g.local.impact.service, Logger: g.log}
+		c.Inventory, c.Impact = g.local.inventory.service, g.local.impact.service
+		return c
 	}
-	return &api.Client{Conns: g.conns, Logger: g.log, Nodes: func() []string {
+	c.Conns, c.Nodes = g.conns, func() []string {
 		if g.members.View() == nil {
 			return nil
 		}
 		return g.otherNodes(true)
-	}}
+	}
+	return c
 }

@@ -11,7 +11,9 @@ import (
 
 	"github.com/ringmod/ringmod/gateway"
 	"github.com/ringmod/ringmod/gateway/report"
+	"github.com/ringmod/ringmod/internal/health"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/telemetry/counts"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -23,12 +25,16 @@ func (g *gatewayRole) report(front *gateway.Gateway) {
 			Id: g.ID, Region: g.Region, Version: Version(), Follows: !g.Gossips(), Host: host, Address: g.Listeners.HTTP.Addr().String(),
 			RecordsUsage: true,
 		},
-		Tally: front.Tally, Reachable: g.nodes.Reachable, Certificates: g.certificates, View: g.members.View,
+		Tally: front.Tally, Reachable: g.nodes.Reachable, Certificates: g.certificates, View: g.members.View, Rules: g.policy.engine.Status,
 	}
 	if g.local == nil {
 		cfg.Nodes = g.conns
 	}
 	g.reporter = report.New(cfg)
+	g.Metrics.MustRegister(counts.Live(func(tell counts.Tell) {
+		digest := health.RulesLabel(&ringmodv1.GatewayReport{Rules: cfg.Rules()})
+		tell("ringmod_rules_info", "Always 1 on a gateway. The digest label identifies its rules, or is none.", 1, "digest", digest)
+	}))
 	g.tasks = append(g.tasks, g.reporter.Run)
 	if g.local != nil {
 		g.local.localGateway = g.reporter

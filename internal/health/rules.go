@@ -19,14 +19,13 @@ func AnyRules(gateways []*ringmodv1.GatewayReport) bool {
 	return slices.ContainsFunc(gateways, func(g *ringmodv1.GatewayReport) bool { return g.GetRules().GetDigest() != "" })
 }
 
-// RulesLabel returns the start of the digest of a gateway's rules, "none" without a rules file, or
+// RulesLabel returns the digest of a gateway's rules, "none" without a rules file, or
 // "unsupported" for a release without rules.
 func RulesLabel(g *ringmodv1.GatewayReport) string {
 	if g.GetRules() == nil {
 		return "unsupported"
 	}
-	digest := g.GetRules().GetDigest()
-	return cmp.Or(digest[:min(len(digest), 12)], "none")
+	return cmp.Or(g.GetRules().GetDigest(), "none")
 }
 
 func rulesInvalid(c *cluster) (found []finding) {

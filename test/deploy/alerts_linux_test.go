@@ -5,6 +5,8 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"syscall"
@@ -101,6 +103,19 @@ func TestVulnerabilityAlertsFire(t *testing.T) {
 	w.Eventually("the database", func() error { return answers(gateways[0], "-/api/v1/vulns") })
 	w.fires("RingmodVulnDBStale", "severity", "ticket")
 	w.fires("RingmodNewVulnerabilities", "severity", "ticket")
+}
+
+func TestAlertFiresWhenGatewaysHaveDifferentRules(t *testing.T) {
+	t.Parallel()
+	harness.NeedPrometheus(t)
+	fake, rules := upstreamtest.New(t), filepath.Join(t.TempDir(), "rules.yaml")
+	if err := os.WriteFile(rules, []byte("rules: [{modules: example.com/old, deny: Unmaintained.}]"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	c, gateways := systest.StartCluster(t, fake, 1, 1)
+	gateways = append(gateways, c.StartGateway(harness.Spec{Name: "g2", Flags: []string{"--rules", rules}}))
+	w := watch(t, c, nil, fake, gateways...)
+	w.fires("RingmodRulesDiffer", "severity", "ticket")
 }
 
 func hasVersionInUse(gateway *harness.Process) error {

@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -43,7 +44,15 @@ var isolationQueries = map[string][]string{
 	"GET /-/api/v1/vulns":    {"", "pattern=corp.example", "id=GO-2026-0001", "id=CORP-2026-0003", "id=CVE-2026-0003"},
 	"POST /-/api/v1/vulns":   {"", "id=CORP-2026-0003"},
 	"GET /-/api/v1/uses":     {"module=" + publicLib, "module=" + publicLib + "&all_versions=true", "module=" + teamLib, "module=" + hiddenLib},
+
+	"POST /-/api/v1/rules/check":    {""},
+	"GET /-/api/v1/rules/decisions": {"", "limit=1", "pattern=" + hiddenLib},
 }
+
+// isolationRules record a decision for the downloads of a visible and a hidden module, and refuse none.
+const isolationRules = `rules:
+  - {modules: "public.example,corp.example/team/hidden", deny: Not reviewed., dry-run: true}
+`
 
 func requestAs(t *testing.T, p *harness.Process, token, method, path string) (int, string) {
 	t.Helper()
@@ -85,7 +94,11 @@ func allPages(t *testing.T, p *harness.Process, token string) map[string]string 
 		for _, query := range isolationQueries[name] {
 			for _, size := range []string{"1", "2", "100"} {
 				for next := ""; ; {
-					status, body := requestAs(t, p, token, route.Method, route.Path+"?page_size="+size+"&"+query+next)
+					params := "page_size=" + size + "&" + query + next
+					if strings.HasPrefix(route.Path, api.Prefix+"rules/") { // not paged
+						params = query
+					}
+					status, body := requestAs(t, p, token, route.Method, route.Path+"?"+params)
 					all[name+"?"+query] += fmt.Sprintln(status, clockFields.ReplaceAllString(body, ""))
 					var page struct {
 						Next string `json:"next_page_token"`
@@ -121,7 +134,8 @@ func importSnapshot(t *testing.T, node *harness.Process, s *vulndb.Snapshot) {
 func TestRestrictedClientsLearnNothingAboutHiddenModules(t *testing.T) {
 	t.Parallel()
 	tokens := filepath.Join(t.TempDir(), "tokens")
-	if err := os.WriteFile(tokens, []byte(accessTokens), 0o600); err != nil {
+	rules := filepath.Join(t.TempDir(), "rules.yaml")
+	if err := errors.Join(os.WriteFile(tokens, []byte(accessTokens), 0o600), os.WriteFile(rules, []byte(isolationRules), 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	modified := time.Now().Add(-time.Hour).Truncate(time.Second)
@@ -129,7 +143,7 @@ func TestRestrictedClientsLearnNothingAboutHiddenModules(t *testing.T) {
 	feed.Fail() // the test imports its snapshots
 	c := harness.NewCluster(t, "--upstream", fake.URL, "--private", "corp.example")
 	nodeFlags := []string{"--private-upstream", fake.URL, "--vulndb", feed.URL}
-	gatewayFlags := []string{"--auth-file", tokens, "--public-url", "http://localhost/go", "--readahead=false"}
+	gatewayFlags := []string{"--auth-file", tokens, "--rules", rules, "--public-url", "http://localhost/go", "--readahead=false"}
 	nodes := []*harness.Process{
 		c.StartNode(harness.Spec{Name: "member-one", Flags: nodeFlags}),
 		c.StartServe(harness.Spec{Name: "member-two", Flags: slices.Concat(nodeFlags, gatewayFlags)}),
@@ -217,7 +231,7 @@ func TestRestrictedClientsLearnNothingAboutHiddenModules(t *testing.T) {
 		if !strings.Contains(before[teamToken][query], publicLib) {
 			t.Errorf("%s: the team does not see %s: %s", query, publicLib, before[teamToken][query])
 		}
-		if operatorBefore[query] == operatorAfter[query] || !strings.Contains(operatorAfter[query], hiddenLib) {
+		if operatorBefore[query] == operatorAfter[query] && !strings.HasSuffix(route, "rules/check") || !strings.Contains(operatorAfter[query], hiddenLib) {
 			t.Errorf("%s: the admin does not see %s: %s", query, hiddenLib, operatorAfter[query])
 		}
 	}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/catalog/api"
 	"github.com/ringmod/ringmod/internal/config/patterns"
+	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/viewer"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -43,7 +44,8 @@ type cluster []node
 func (c cluster) Conn(id string) (grpc.ClientConnInterface, error) { return c[id[0]-'a'], nil }
 
 func newHandler(nodes ...node) http.Handler {
-	return api.NewHandler(&api.Client{Conns: cluster(nodes), Nodes: func() []string { return strings.Split("abcdefgh"[:len(nodes)], "") }})
+	noRules, _ := engine.New(engine.Config{})
+	return api.NewHandler(&api.Client{Policy: noRules, Conns: cluster(nodes), Nodes: func() []string { return strings.Split("abcdefgh"[:len(nodes)], "") }})
 }
 
 func returning(code codes.Code) node {
@@ -209,4 +211,18 @@ func FuzzRequestCannotChangeTheViewer(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestInvalidRulesCheckIsRejected(t *testing.T) {
+	t.Parallel()
+	for name, body := range map[string]string{
+		"invalid rules":     `{"rules":"rules: [{module: x}]"}`,
+		"invalid path":      `{"versions":[{"path":"no-dot/../m","version":"v1.0.0"}]}`,
+		"unknown field":     `{"rule":"rules: []"}`,
+		"too many versions": `{"versions":[` + strings.Repeat(`{"path":"a.example/m","version":"v1.0.0"},`, 1000) + `{"path":"a.example/m","version":"v1.0.0"}]}`,
+	} {
+		if w, code := do(t, newHandler(), team, http.MethodPost, "rules/check", body); w.Code != http.StatusBadRequest || code != "invalid_argument" {
+			t.Errorf("%s: got %d %s", name, w.Code, w.Body)
+		}
+	}
 }

@@ -1,4 +1,4 @@
-// Package api serves the inventory as JSON under /-/api/v1/, and provides the client through which
+// Package api serves the inventory and the rules as JSON under /-/api/v1/, and provides the client through which
 // a gateway queries the nodes. See docs/reference/inventory-api.md.
 package api
 
@@ -13,8 +13,11 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/fanout"
+	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/viewer"
+	"github.com/ringmod/ringmod/internal/vulndb"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -41,6 +44,11 @@ type Client struct {
 	// Nodes returns the IDs of the usable nodes in order of preference.
 	Nodes func() []string
 	Conns fanout.Conns
+	// Policy is the gateway's rules engine, and Get its cache, which does not apply the rules.
+	Policy *engine.Engine
+	Get    func(context.Context, cache.Request) (*cache.Object, error)
+	// VulnDB loads the vulnerability database.
+	VulnDB func(context.Context) (*vulndb.Snapshot, error)
 	// Logger receives the errors of nodes. It may be nil.
 	Logger *slog.Logger
 }

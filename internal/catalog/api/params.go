@@ -109,17 +109,19 @@ func parseVersion(text string) (string, error) {
 	return text, nil
 }
 
-// parseBody returns the versions in the body of a POST request.
-func parseBody(body io.Reader) ([]*ringmodv1.ModuleVersion, error) {
-	var doc struct {
-		Versions []struct {
-			Path    string `json:"path"`
-			Version string `json:"version"`
-		} `json:"versions"`
-	}
+// versionsBody is the part of a POST body that lists versions.
+type versionsBody struct {
+	Versions []struct {
+		Path    string `json:"path"`
+		Version string `json:"version"`
+	} `json:"versions"`
+}
+
+// decodeBody stores the JSON body of a POST request in doc.
+func decodeBody(body io.Reader, doc any) error {
 	dec := json.NewDecoder(body)
 	dec.DisallowUnknownFields()
-	err := dec.Decode(&doc)
+	err := dec.Decode(doc)
 	if err == nil {
 		if _, err = dec.Token(); errors.Is(err, io.EOF) {
 			err = nil
@@ -128,17 +130,18 @@ func parseBody(body io.Reader) ([]*ringmodv1.ModuleVersion, error) {
 		}
 	}
 	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
-		return nil, &apiError{http.StatusRequestEntityTooLarge, codeInvalid, "request body exceeds 1 MiB: split the versions over several requests"}
+		return &apiError{http.StatusRequestEntityTooLarge, codeInvalid, "request body exceeds 1 MiB: split the versions over several requests"}
 	}
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 		err = fmt.Errorf("unexpected %s at byte %d", wrong.Value, wrong.Offset)
 	}
 	if err != nil {
-		return nil, invalid("invalid request body: %.200v; send JSON such as %s", err, bodyExample)
+		return invalid("invalid request body: %.200v; send JSON such as %s", err, bodyExample)
 	}
-	if len(doc.Versions) == 0 {
-		return nil, invalid("request body lists no versions: send JSON such as %s, or use GET for the versions in use", bodyExample)
-	}
+	return nil
+}
+
+func (doc versionsBody) parse() ([]*ringmodv1.ModuleVersion, error) {
 	var versions []*ringmodv1.ModuleVersion
 	for i, v := range doc.Versions {
 		if v.Path == "" || v.Version == "" {

@@ -32,6 +32,8 @@ func Routes() []Route {
 		{http.MethodGet, Prefix + "vulns", parseVulns},
 		{http.MethodPost, Prefix + "vulns", parseVulns},
 		{http.MethodGet, Prefix + "uses", parseUses},
+		{http.MethodPost, Prefix + "rules/check", parseCheckRules},
+		{http.MethodGet, Prefix + "rules/decisions", parseDecisions},
 	}
 }
 
@@ -62,7 +64,13 @@ func parseVulns(c *Client, r *http.Request) (operation, error) {
 		"page_size": single(&req.PageSize, parsePageSize), "page_token": single(&req.PageToken, parseText),
 	})
 	if err == nil && r.Method == http.MethodPost {
-		req.Versions, err = parseBody(r.Body)
+		var doc versionsBody
+		if err = decodeBody(r.Body, &doc); err == nil && len(doc.Versions) == 0 {
+			err = invalid("request body lists no versions: send JSON such as %s, or use GET for the versions in use", bodyExample)
+		}
+		if err == nil {
+			req.Versions, err = doc.parse()
+		}
 	}
 	return func(ctx context.Context) (proto.Message, error) { return c.Vulns(ctx, req) }, err
 }
@@ -77,4 +85,28 @@ func parseUses(c *Client, r *http.Request) (operation, error) {
 		err = invalid("parameter module is required: add module=PATH")
 	}
 	return func(ctx context.Context) (proto.Message, error) { return c.Uses(ctx, req) }, err
+}
+
+func parseCheckRules(c *Client, r *http.Request) (operation, error) {
+	if r.URL.RawQuery != "" {
+		return nil, invalid("this route has no parameters: send JSON such as %s", bodyExample)
+	}
+	var doc struct {
+		versionsBody
+
+		Rules string `json:"rules"`
+	}
+	if err := decodeBody(r.Body, &doc); err != nil {
+		return nil, err
+	}
+	versions, err := doc.parse()
+	req := &ringmodv1.CheckRulesRequest{Versions: versions, Rules: doc.Rules}
+	return func(ctx context.Context) (proto.Message, error) { return c.CheckRules(ctx, req) }, err
+}
+
+func parseDecisions(c *Client, r *http.Request) (operation, error) {
+	var pattern string
+	var limit uint32
+	err := parseQuery(r.URL.RawQuery, params{"pattern": single(&pattern, patterns.Parse), "limit": single(&limit, parsePageSize)})
+	return func(ctx context.Context) (proto.Message, error) { return c.Decisions(ctx, pattern, int(limit)), nil }, err
 }

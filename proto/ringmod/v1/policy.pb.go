@@ -80,9 +80,9 @@ func (x *CheckRulesRequest) GetRules() string {
 // CheckRulesResponse has the versions that a gateway's rules refuse, or would refuse.
 type CheckRulesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The denials, dry-run denials and exceptions that apply.
+	// The denials, dry-run denials, grace periods and exceptions that apply.
 	Decisions []*PolicyDecision `protobuf:"bytes,1,rep,name=decisions,proto3" json:"decisions,omitempty"`
-	// The vulnerability database that was used. Absent if none was.
+	// The gateway's vulnerability database. Absent if it is not loaded.
 	Database *VulnDBInfo `protobuf:"bytes,2,opt,name=database,proto3" json:"database,omitempty"`
 	// Whether any rules were evaluated. False if the gateway has none and the request had none.
 	HasRules bool `protobuf:"varint,3,opt,name=has_rules,json=hasRules,proto3" json:"has_rules,omitempty"`
@@ -91,9 +91,11 @@ type CheckRulesResponse struct {
 	// Retractions of checked versions that the go command may not see. Best effort.
 	Retractions []*HiddenRetraction `protobuf:"bytes,5,rep,name=retractions,proto3" json:"retractions,omitempty"`
 	// Requirements of fixed versions that the rules also refuse. Best effort.
-	BlockedFixes  []*BlockedFix `protobuf:"bytes,6,rep,name=blocked_fixes,json=blockedFixes,proto3" json:"blocked_fixes,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	BlockedFixes []*BlockedFix `protobuf:"bytes,6,rep,name=blocked_fixes,json=blockedFixes,proto3" json:"blocked_fixes,omitempty"`
+	// Whether the rules need the vulnerability database and were evaluated without it.
+	DatabaseMissing bool `protobuf:"varint,7,opt,name=database_missing,json=databaseMissing,proto3" json:"database_missing,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *CheckRulesResponse) Reset() {
@@ -168,6 +170,13 @@ func (x *CheckRulesResponse) GetBlockedFixes() []*BlockedFix {
 	return nil
 }
 
+func (x *CheckRulesResponse) GetDatabaseMissing() bool {
+	if x != nil {
+		return x.DatabaseMissing
+	}
+	return false
+}
+
 // HiddenRetraction is a retraction in the go.mod of a version that the rules omit from lists.
 type HiddenRetraction struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -176,9 +185,7 @@ type HiddenRetraction struct {
 	// The retracted version.
 	Version string `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`
 	// The hidden version that declares the retraction.
-	DeclaredBy string `protobuf:"bytes,3,opt,name=declared_by,json=declaredBy,proto3" json:"declared_by,omitempty"`
-	// The author's comment. It is not verified.
-	Rationale     string `protobuf:"bytes,4,opt,name=rationale,proto3" json:"rationale,omitempty"`
+	DeclaredBy    string `protobuf:"bytes,3,opt,name=declared_by,json=declaredBy,proto3" json:"declared_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -230,13 +237,6 @@ func (x *HiddenRetraction) GetVersion() string {
 func (x *HiddenRetraction) GetDeclaredBy() string {
 	if x != nil {
 		return x.DeclaredBy
-	}
-	return ""
-}
-
-func (x *HiddenRetraction) GetRationale() string {
-	if x != nil {
-		return x.Rationale
 	}
 	return ""
 }
@@ -531,20 +531,20 @@ const file_ringmod_v1_policy_proto_rawDesc = "" +
 	"ringmod.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16ringmod/v1/admin.proto\x1a\x18ringmod/v1/cluster.proto\x1a\x17ringmod/v1/vulndb.proto\"`\n" +
 	"\x11CheckRulesRequest\x125\n" +
 	"\bversions\x18\x01 \x03(\v2\x19.ringmod.v1.ModuleVersionR\bversions\x12\x14\n" +
-	"\x05rules\x18\x02 \x01(\tR\x05rules\"\xba\x02\n" +
+	"\x05rules\x18\x02 \x01(\tR\x05rules\"\xe5\x02\n" +
 	"\x12CheckRulesResponse\x128\n" +
 	"\tdecisions\x18\x01 \x03(\v2\x1a.ringmod.v1.PolicyDecisionR\tdecisions\x122\n" +
 	"\bdatabase\x18\x02 \x01(\v2\x16.ringmod.v1.VulnDBInfoR\bdatabase\x12\x1b\n" +
 	"\thas_rules\x18\x03 \x01(\bR\bhasRules\x12\x1c\n" +
 	"\tunchecked\x18\x04 \x01(\rR\tunchecked\x12>\n" +
 	"\vretractions\x18\x05 \x03(\v2\x1c.ringmod.v1.HiddenRetractionR\vretractions\x12;\n" +
-	"\rblocked_fixes\x18\x06 \x03(\v2\x16.ringmod.v1.BlockedFixR\fblockedFixes\"\x83\x01\n" +
+	"\rblocked_fixes\x18\x06 \x03(\v2\x16.ringmod.v1.BlockedFixR\fblockedFixes\x12)\n" +
+	"\x10database_missing\x18\a \x01(\bR\x0fdatabaseMissing\"e\n" +
 	"\x10HiddenRetraction\x12\x16\n" +
 	"\x06module\x18\x01 \x01(\tR\x06module\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x1f\n" +
 	"\vdeclared_by\x18\x03 \x01(\tR\n" +
-	"declaredBy\x12\x1c\n" +
-	"\trationale\x18\x04 \x01(\tR\trationale\"w\n" +
+	"declaredBy\"w\n" +
 	"\n" +
 	"BlockedFix\x12+\n" +
 	"\x03fix\x18\x01 \x01(\v2\x19.ringmod.v1.ModuleVersionR\x03fix\x12<\n" +

@@ -1,0 +1,98 @@
+package rules
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/url"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/proxyclient"
+	"github.com/ringmod/ringmod/internal/plain"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// printf prints a line without control characters.
+func (c *Checker) printf(format string, args ...any) {
+	fmt.Fprintln(c.Out, operate.Words(fmt.Sprintf(format, args...)))
+}
+
+func (c *Checker) show(r *ringmodv1.CheckRulesResponse, versions int) {
+	t := &operate.Table{{"MODULE", "VERSION", "RESULT", "RULE", "LINE", "UNTIL", "FIXED IN"}}
+	denied := 0
+	for _, d := range r.GetDecisions() {
+		result := "grace period"
+		switch {
+		case d.GetDenied():
+			result = "denied"
+			denied++
+		case d.GetDryRun():
+			result = "dry run"
+		case d.GetException() != "":
+			result = "exception"
+		}
+		t.Row(d.GetModule(), d.GetVersion(), result, d.GetKind(), strconv.FormatUint(uint64(d.GetLine()), 10), until(d), d.GetFixed())
+	}
+	if len(*t) > 1 {
+		t.Compact().Print(c.Out, "")
+		fmt.Fprintln(c.Out)
+	}
+	for _, d := range r.GetDecisions() {
+		indent := ""
+		for line := range strings.Lines(d.GetMessage()) {
+			fmt.Fprintln(c.Out, indent+operate.Words(line))
+			indent = "  "
+		}
+		fmt.Fprintln(c.Out)
+	}
+	for _, b := range r.GetBlockedFixes() {
+		d, end := b.GetRequirement(), ""
+		if d.GetUntil() != nil {
+			end = " until " + until(d)
+		}
+		c.printf("The fix %s@%s requires %s@%s, which the %s rule on line %d denies%s.",
+			b.GetFix().GetPath(), b.GetFix().GetVersion(), d.GetModule(), d.GetVersion(), d.GetKind(), d.GetLine(), end)
+	}
+	for _, h := range r.GetRetractions() {
+		c.printf("%s@%s is retracted by %s. The rules hide that version, so the go command may not warn about it.", h.GetModule(), h.GetVersion(), h.GetDeclaredBy())
+	}
+	if db := r.GetDatabase(); db != nil {
+		c.printf("The vulnerability database last changed %s ago.", operate.Age(db.GetAge()))
+	}
+	c.printf("Checked %s: %d denied.", plain.Number(versions-int(r.GetUnchecked()), "version", "versions"), denied)
+}
+
+func until(d *ringmodv1.PolicyDecision) string {
+	if d.GetUntil() == nil {
+		return ""
+	}
+	return d.GetUntil().AsTime().Format(time.RFC3339)
+}
+
+// warnOfBypasses warns about settings with which the go command would not obey the gateway's rules.
+func (c *Checker) warnOfBypasses(ctx context.Context, gateway *url.URL, versions []module.Version) {
+	list := gatewayclient.GoEnv(ctx, "GOPROXY")
+	if strings.Contains(list, "|") {
+		c.Warn("GOPROXY contains '|', after which the go command downloads refused versions from the next entry; use ','")
+	}
+	if urls := proxyclient.URLs(list); list != "" && (len(urls) == 0 || urls[0].Host != gateway.Host) {
+		c.Warn("GOPROXY does not start with %s, so builds on this machine can bypass its rules", gateway)
+	}
+	patterns := cmp.Or(gatewayclient.GoEnv(ctx, "GONOPROXY"), os.Getenv("GOPRIVATE"))
+	var direct []string
+	for _, m := range versions {
+		if module.MatchPrefixPatterns(patterns, m.Path) {
+			direct = append(direct, m.String())
+		}
+	}
+	if len(direct) > 0 {
+		c.Warn("because of GONOPROXY or GOPRIVATE, builds on this machine bypass the rules for %s", plain.List(direct))
+	}
+}

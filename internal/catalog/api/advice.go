@@ -1,0 +1,128 @@
+package api
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/modfile"
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/modules/gomod"
+	"github.com/ringmod/ringmod/internal/modules/resolve"
+	"github.com/ringmod/ringmod/internal/target"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+const (
+	adviceTimeout   = 5 * time.Second
+	maxRequirements = 500 // of one fix
+)
+
+// advise adds what the rules keep the go command from showing. It does not affect the verdict, so
+// whatever cannot be read in time is omitted.
+func (c *ruleCheck) advise(ctx context.Context, paths []string, resp *ringmodv1.CheckRulesResponse) {
+	ctx, cancel := context.WithTimeout(ctx, adviceTimeout)
+	defer cancel()
+	var fixes []module.Version
+	for _, d := range resp.GetDecisions() {
+		if fix := (module.Version{Path: d.GetModule(), Version: d.GetFixed()}); fix.Version != "" && !slices.Contains(fixes, fix) {
+			fixes = append(fixes, fix)
+		}
+	}
+	resp.BlockedFixes, _ = collect(ctx, fixes, func(ctx context.Context, fix module.Version) ([]*ringmodv1.BlockedFix, error) {
+		return c.blockedRequirements(ctx, fix), nil
+	})
+	resp.Retractions, _ = collect(ctx, paths, func(ctx context.Context, path string) ([]*ringmodv1.HiddenRetraction, error) {
+		return c.hiddenRetractions(ctx, path), nil
+	})
+}
+
+// blockedRequirements returns the denied versions that an upgrade to fix would add to the build.
+func (c *ruleCheck) blockedRequirements(ctx context.Context, fix module.Version) (blocked []*ringmodv1.BlockedFix) {
+	var required []module.Version
+	_ = gomod.Scan(c.goMod(ctx, fix), func(f *modfile.File) {
+		for _, r := range f.Require[:min(len(f.Require), maxRequirements-len(required))] {
+			required = append(required, r.Mod)
+		}
+	})
+	for _, m := range required {
+		have := c.versions[m.Path]
+		if len(have) > 0 && semver.Compare(have[len(have)-1], m.Version) >= 0 || !c.viewer.CanRead(m.Path) || module.Check(m.Path, m.Version) != nil {
+			continue
+		}
+		if d, err := c.decide(ctx, m.Path, m.Version); err == nil && d[0].Denied {
+			blocked = append(blocked, &ringmodv1.BlockedFix{Fix: &ringmodv1.ModuleVersion{Path: fix.Path, Version: fix.Version}, Requirement: d[0].Proto(m)})
+		}
+	}
+	return blocked
+}
+
+// hiddenRetractions returns the checked versions that the module's latest version retracts, if the
+// rules hide that version. The go command reads retractions only from the latest version it can list.
+func (c *ruleCheck) hiddenRetractions(ctx context.Context, path string) (found []*ringmodv1.HiddenRetraction) {
+	if c.rules == nil && !c.Policy.Applies(path) || c.rules != nil && c.rules.For(path).Empty() {
+		return nil
+	}
+	t, err := target.ForModule(path, target.List)
+	if err != nil {
+		return nil
+	}
+	latest := latestOf(strings.Fields(string(c.read(ctx, t))))
+	if semver.Compare(latest, c.versions[path][0]) <= 0 {
+		return nil
+	}
+	if d, err := c.decide(ctx, path, latest); err != nil || !d[0].Denied {
+		return nil
+	}
+	pending := slices.Clone(c.versions[path])
+	_ = gomod.Scan(c.goMod(ctx, module.Version{Path: path, Version: latest}), func(f *modfile.File) {
+		for _, r := range f.Retract {
+			pending = slices.DeleteFunc(pending, func(version string) bool {
+				retracted := resolve.Covers(r.VersionInterval, version)
+				if retracted {
+					found = append(found, &ringmodv1.HiddenRetraction{Module: path, Version: version, DeclaredBy: latest})
+				}
+				return retracted
+			})
+		}
+	})
+	return found
+}
+
+// latestOf returns the highest release that can have a go.mod, or else the highest such prerelease.
+func latestOf(list []string) (latest string) {
+	list = slices.DeleteFunc(list, func(v string) bool { return !semver.IsValid(v) || semver.Build(v) != "" })
+	semver.Sort(list)
+	for _, v := range list {
+		if semver.Prerelease(v) == "" || latest == "" || semver.Prerelease(latest) != "" {
+			latest = v
+		}
+	}
+	return latest
+}
+
+func (c *ruleCheck) goMod(ctx context.Context, m module.Version) []byte {
+	t, err := target.ForVersion(m, target.Mod)
+	if err != nil {
+		return nil
+	}
+	return c.read(ctx, t)
+}
+
+// read returns a list or go.mod, or nil if it is unavailable.
+func (c *ruleCheck) read(ctx context.Context, t target.Target) []byte {
+	object, err := c.Get(ctx, cache.Request{Target: t})
+	if err != nil {
+		return nil
+	}
+	defer object.Body.Close()
+	data, err := object.ReadAll(cache.MaxText)
+	if err != nil {
+		return nil
+	}
+	return data
+}

@@ -1,0 +1,161 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"time"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/ringmod/ringmod/internal/policy"
+	"github.com/ringmod/ringmod/internal/policy/engine"
+	"github.com/ringmod/ringmod/internal/viewer"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+const (
+	maxChecked      = 1000 // versions per request
+	checkTimeout    = 45 * time.Second
+	parallelModules = 16
+)
+
+// Decisions returns this gateway's recent decisions on the modules that the viewer can read and
+// that match pattern, if it is not empty. A positive limit bounds their number.
+func (c *Client) Decisions(ctx context.Context, pattern string, limit int) *ringmodv1.ListDecisionsResponse {
+	v := viewer.FromContext(ctx)
+	resp := &ringmodv1.ListDecisionsResponse{HasRules: c.Policy.HasRules()}
+	if v.Admin {
+		resp.Rules = c.Policy.Status()
+	}
+	for _, d := range c.Policy.Recent() {
+		if !v.CanRead(d.GetModule()) || pattern != "" && !module.MatchPrefixPatterns(pattern, d.GetModule()) {
+			continue
+		}
+		if !v.Admin {
+			d.Reader = ""
+		}
+		if resp.Decisions = append(resp.Decisions, d); len(resp.GetDecisions()) == limit {
+			break
+		}
+	}
+	return resp
+}
+
+// ruleCheck is a CheckRules call in progress.
+type ruleCheck struct {
+	*Client
+
+	viewer   viewer.Viewer
+	rules    *policy.Rules       // nil for the gateway's own
+	versions map[string][]string // by module path, ascending; only those that the viewer can read
+}
+
+// CheckRules evaluates the gateway's rules, or those of the request, for the versions that the viewer
+// can read. It downloads no zips and records no decisions.
+func (c *Client) CheckRules(ctx context.Context, req *ringmodv1.CheckRulesRequest) (*ringmodv1.CheckRulesResponse, error) {
+	check, resp := &ruleCheck{Client: c, viewer: viewer.FromContext(ctx), versions: map[string][]string{}}, &ringmodv1.CheckRulesResponse{}
+	var err error
+	if resp.Unchecked, err = check.parse(req); err != nil {
+		return nil, err
+	}
+	if resp.HasRules = check.rules != nil || c.Policy.HasRules(); !resp.GetHasRules() {
+		return resp, nil
+	}
+	if check.rules.UsesVulnDB() {
+		_, err := c.VulnDB(ctx) // the gateway's own rules may not have loaded it
+		resp.DatabaseMissing = err != nil
+	}
+	paths := slices.Sorted(maps.Keys(check.versions))
+	if resp.Decisions, err = check.decideAll(ctx, paths); err != nil {
+		return nil, check.failure(ctx, err)
+	}
+	if resp.Database = c.Policy.Database().Info(time.Now()); check.rules == nil {
+		resp.DatabaseMissing = c.Policy.Status().GetDatabaseMissing()
+	}
+	check.advise(ctx, paths, resp)
+	return resp, nil
+}
+
+// parse stores the rules and the readable versions of req, and returns the number of the others.
+func (c *ruleCheck) parse(req *ringmodv1.CheckRulesRequest) (unchecked uint32, err error) {
+	if n := len(req.GetVersions()); n > maxChecked {
+		return 0, status.Errorf(codes.InvalidArgument, "found %d versions: send at most %d per request", n, maxChecked)
+	}
+	if text := req.GetRules(); text != "" {
+		if c.rules, err = policy.Parse([]byte(text)); err != nil {
+			return 0, status.Errorf(codes.InvalidArgument, "rules: %v", err)
+		}
+	}
+	for i, m := range req.GetVersions() {
+		if err := module.Check(m.GetPath(), m.GetVersion()); err != nil {
+			return 0, status.Errorf(codes.InvalidArgument, "versions[%d]: %v", i, err)
+		}
+		if c.viewer.CanRead(m.GetPath()) {
+			c.versions[m.GetPath()] = append(c.versions[m.GetPath()], m.GetVersion())
+		} else {
+			unchecked++
+		}
+	}
+	for path, versions := range c.versions {
+		semver.Sort(versions)
+		c.versions[path] = slices.Compact(versions)
+	}
+	return unchecked, nil
+}
+
+func (c *ruleCheck) decide(ctx context.Context, path string, versions ...string) ([]policy.Decision, error) {
+	return c.Policy.Decide(ctx, engine.Query{Path: path, Versions: versions, Rules: c.rules})
+}
+
+// decideAll returns the denials, dry runs, grace periods and exceptions.
+func (c *ruleCheck) decideAll(ctx context.Context, paths []string) ([]*ringmodv1.PolicyDecision, error) {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	return collect(ctx, paths, func(ctx context.Context, path string) (found []*ringmodv1.PolicyDecision, err error) {
+		decisions, err := c.decide(ctx, path, c.versions[path]...)
+		for i, d := range decisions {
+			if d.Kind != 0 {
+				found = append(found, d.Proto(module.Version{Path: path, Version: c.versions[path][i]}))
+			}
+		}
+		return found, err
+	})
+}
+
+// failure returns an error that the viewer may see. The cause may name nodes or upstreams.
+func (c *ruleCheck) failure(ctx context.Context, err error) error {
+	if ctx.Err() != nil {
+		return status.FromContextError(ctx.Err()).Err()
+	}
+	cmp.Or(c.Logger, slog.New(slog.DiscardHandler)).WarnContext(ctx, "rules check failed", "err", err)
+	text := "cannot get the ages or vulnerability records that the rules need; retry, or ask the operator to run 'ringmod status'"
+	if c.viewer.Admin {
+		text += ": " + err.Error()
+	}
+	return status.Error(codes.Unavailable, text)
+}
+
+// collect calls find for the items concurrently and concatenates the results in order. It stops at
+// the first error, and returns it with the results so far.
+func collect[In, Out any](ctx context.Context, items []In, find func(context.Context, In) ([]Out, error)) ([]Out, error) {
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(parallelModules)
+	results := make([][]Out, len(items))
+	for i, item := range items {
+		group.Go(func() (err error) {
+			if err = ctx.Err(); err == nil {
+				results[i], err = find(ctx, item)
+			}
+			return err
+		})
+	}
+	err := group.Wait()
+	return slices.Concat(results...), err
+}
