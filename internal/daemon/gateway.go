@@ -66,7 +66,7 @@ func (g *gatewayRole) build() error {
 	}
 	var readers *access.List // nil without authentication
 	if g.AuthFile != "" {
-		if readers, err = access.Open(g.AuthFile, g.log); err != nil {
+		if readers, err = g.openAccess(); err != nil {
 			return settings.Usagef("--auth-file: %w", err)
 		}
 	}
