@@ -37,8 +37,8 @@ type Request struct {
 	Action Action
 	// Header carries the client's credentials.
 	Header http.Header
-	// Object is a GOPROXY path without its leading slash. It is parsed only if a token has to
-	// be checked, which keeps memory hits cheap.
+	// Object is a GOPROXY path without its leading slash. It is parsed only if
+	// necessary, which keeps memory hits cheap.
 	Object string
 	// Module is the module path if Object is empty. Purges apply only to objects.
 	Module string

@@ -3,6 +3,7 @@ package authz
 import (
 	"context"
 	"errors"
+	"strings"
 
 	"github.com/ringmod/ringmod/gateway/access"
 	"github.com/ringmod/ringmod/internal/cache"
@@ -26,7 +27,10 @@ func (e *InvalidTokenError) Unwrap() []error { return []error{ErrUnknownToken, e
 
 func (a *Authorizer) checkToken(ctx context.Context, req *Request) Decision {
 	path := req.Module
-	if req.Object != "" {
+	if before, _, ok := strings.Cut(req.Object, "/@"); ok && req.Action == Read && !strings.Contains(before, "!") && !strings.HasPrefix(before, "sumdb/") {
+		// The path needs no unescaping. An invalid name is rejected before anything is served.
+		path = before
+	} else if req.Object != "" {
 		t, err := target.Parse(req.Object)
 		if err != nil {
 			return Decision{Err: err}

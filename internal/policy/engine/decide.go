@@ -46,7 +46,10 @@ type evaluation struct {
 func (e *Engine) newEvaluation(ctx context.Context, q Query) *evaluation {
 	s := e.current(ctx)
 	if q.Rules != nil {
-		s = &state{rules: q.Rules, database: e.Database()}
+		s = &state{rules: q.Rules, usesDatabase: q.Rules.UsesVulnDB()}
+		if s.usesDatabase {
+			s.database = e.Database()
+		}
 	}
 	return &evaluation{
 		Query: q, state: s, rules: s.rules.For(q.Path), decisions: make([]policy.Decision, len(q.Versions)),

@@ -57,10 +57,11 @@ type Engine struct {
 
 // state is one combination of rules and database, with the decisions that are cached for it.
 type state struct {
-	rules      *policy.Rules
-	database   *vulndb.Snapshot // nil if it is missing or no rule uses it
-	generation uint64
-	allowed    allowedZips
+	rules        *policy.Rules
+	database     *vulndb.Snapshot // nil if it is missing or no rule uses it
+	usesDatabase bool
+	generation   uint64
+	allowed      allowedZips
 
 	aliasesOnce sync.Once
 	aliases     map[string][]string // the modules in database, by patterns.Alias
@@ -104,13 +105,13 @@ func (e *Engine) Run(ctx context.Context) error {
 // current returns the state for the latest rules and database.
 func (e *Engine) current(ctx context.Context) *state {
 	s := e.state.Load()
-	if rules, database := e.inputs(ctx); rules == s.rules && database == s.database {
+	if rules, database := e.inputs(ctx, s); rules == s.rules && database == s.database {
 		return s
 	}
 	e.stateMu.Lock()
 	defer e.stateMu.Unlock()
 	s = e.state.Load()
-	rules, database := e.inputs(ctx)
+	rules, database := e.inputs(ctx, s)
 	if rules == s.rules && database == s.database {
 		return s
 	}
@@ -118,20 +119,21 @@ func (e *Engine) current(ctx context.Context) *state {
 		e.metrics.loaded.SetToCurrentTime()
 		e.cfg.Logger.InfoContext(ctx, "loaded rules", "path", e.cfg.File, "rules", rules.Len(), "digest", rules.Digest())
 	}
-	s = &state{rules: rules, database: database, generation: s.generation + 1}
+	s = &state{rules: rules, usesDatabase: rules.UsesVulnDB(), database: database, generation: s.generation + 1}
 	e.state.Store(s)
 	return s
 }
 
-func (e *Engine) inputs(ctx context.Context) (*policy.Rules, *vulndb.Snapshot) {
+// inputs returns the latest rules and database. UsesVulnDB reads every rule, so its result in last is reused.
+func (e *Engine) inputs(ctx context.Context, last *state) (*policy.Rules, *vulndb.Snapshot) {
 	rules := e.file.Now(ctx)
-	if !rules.UsesVulnDB() {
-		return rules, nil
+	if rules == last.rules && last.usesDatabase || rules != last.rules && rules.UsesVulnDB() {
+		return rules, e.Database()
 	}
-	return rules, e.Database()
+	return rules, nil
 }
 
-func (s *state) lacksDatabase() bool { return s.database == nil && s.rules.UsesVulnDB() }
+func (s *state) lacksDatabase() bool { return s.database == nil && s.usesDatabase }
 
 // HasRules reports whether there is a rules file. It is false for a nil Engine.
 func (e *Engine) HasRules() bool { return e != nil && e.file != nil }
