@@ -23,7 +23,7 @@ type gatewayAges struct{ client policy.Ages }
 func (n *NodeRole) openAges(others *peer.Peers) {
 	cfg := age.Config{
 		File: filepath.Join(n.DataDir, agesFile), Nodes: func() []string { return n.otherNodes(true) }, Conns: n.conns,
-		Disk: n.disk, Get: n.node.Get, Peek: others.Peek, Private: n.Private, Offline: n.Offline, Logger: n.log,
+		Disk: n.disk, Get: n.node.Get, Peek: others.Peek, Private: n.Private, Offline: n.Offline || n.upstream.Offline(), Logger: n.log,
 	}
 	if len(n.dbs) > 0 {
 		cfg.Database, cfg.Shipped = n.dbs[0], observed.Pairs(n.dbs[0].Key())

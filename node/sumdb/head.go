@@ -41,9 +41,9 @@ func (d *DB) Latest(ctx context.Context) ([]byte, error) {
 	return now.msg, nil
 }
 
-// Size returns the number of records in the tree of Latest.
+// Size returns the number of records in the latest tree. Unlike Latest, it fails if the database is unreachable.
 func (d *DB) Size(ctx context.Context) (int64, error) {
-	if _, err := d.Latest(ctx); err != nil {
+	if err := d.refresh(ctx, latestMaxAge); err != nil {
 		return 0, err
 	}
 	return d.head.Load().N, nil

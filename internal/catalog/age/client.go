@@ -180,8 +180,8 @@ func (c *Client) fetch(ctx context.Context, req *ringmodv1.AgesRequest) ([]polic
 		for i, a := range got {
 			m := module.Version{Path: req.GetModule(), Version: part[i]}
 			r := result{age: ageOf(a), checked: now, recorded: a.GetRecorded(), download: req.GetDownload(), cachedOnly: req.GetCachedOnly()}
-			// A node may have evicted the record, or not have received all evidence yet.
-			if old, ok := c.results.Peek(m); ok && old.recorded && (!r.recorded || old.age.Basis != policy.AgeUnknown && old.age.Since.Before(r.age.Since)) {
+			// The nodes may have evicted the record.
+			if old, ok := c.results.Peek(m); ok && old.recorded && !r.recorded {
 				r.age, r.recorded = old.age, true
 			}
 			c.results.Add(m, r)

@@ -72,14 +72,14 @@ func (k *Keeper) storedTreeSize(ctx context.Context, name string) int64 {
 
 // storedZips returns the hashes and storage times of this node's zips of versions.
 func (k *Keeper) storedZips(versions []module.Version) (e evidence) {
-	offset := max(0, k.clock.offset())
+	offset, now := max(0, k.clock.offset()), instantOf(k.clock.now())
 	for _, m := range versions {
 		t, err := target.ForVersion(m, target.Zip)
 		if err != nil {
 			continue
 		}
 		if entry, err := k.cfg.Disk.Stat(t.String()); err == nil && entry.H1 != "" && entry.Stored.After(earliestTime) {
-			e.sightings = append(e.sightings, sighting{content{m, entry.H1}, instantOf(entry.Stored.Add(offset))})
+			e.sightings = append(e.sightings, sighting{content{m, entry.H1}, min(now, instantOf(entry.Stored.Add(offset)))})
 		}
 	}
 	return e
