@@ -18,6 +18,8 @@ func (x *exam) refused(g *gateway, a *answer) {
 		x.say(Fail, "token", "", "%s requires a token, but the go command sends credentials only over HTTPS; ask the operators for the https:// URL", g)
 	case x.Go["GOAUTH"] == "off":
 		x.say(Fail, "GOAUTH", x.unset("GOAUTH"), "set to off, so the go command sends no token to %s", g)
+	case !shown && x.Go["GOAUTH"] != "" && x.Go["GOAUTH"] != "netrc":
+		x.say(Note, "GOAUTH", "", "%s requires a token, and doctor does not run GOAUTH commands; to test them, run 'go mod download -x'", g)
 	case shown && a.status == 401:
 		x.say(Fail, "token", "", "%s rejected the token for %s in %s; ask its operators for a new one", g, g.url.Host, x.Netrc)
 	case shown:
