@@ -124,7 +124,7 @@ func reasons() []reason {
 			cure:   "Restart {them} with the same value. No action is needed during a rolling change.",
 		}, {
 			code: "rules-invalid", verdict: degraded, find: rulesInvalid,
-			text:   "{Who} could not reload the rules file[: {error}].",
+			text:   "{Who} could not reload the rules file[ ({error})].",
 			effect: "The previous rules stay in force, but a gateway that restarts with this file exits.",
 			cure:   "Correct the file, and validate it with `ringmod rules check --rules FILE`.",
 		}, {
