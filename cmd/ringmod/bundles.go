@@ -85,9 +85,9 @@ func exportCommand() *cobra.Command {
 		Use:   "export --output BUNDLE FILE|MODULE@VERSION...",
 		Short: "Write modules to a bundle for an air-gapped network",
 		Long: `Write the files that 'ringmod warm' would fetch to a bundle: a tar archive in the
-GOPROXY layout that includes checksum proofs. See 'ringmod warm --help' for the
-arguments. Load the bundle into another cluster with 'ringmod import', or unpack it and
-use it with GOPROXY=file://.
+GOPROXY layout that includes checksum proofs and version ages. See 'ringmod warm --help'
+for the arguments. Load the bundle into another cluster with 'ringmod import', or unpack
+it and use it with GOPROXY=file://.
 
 Omitted files are reported. If a required file cannot be fetched, no bundle is written
 and the exit status is 1.`,
@@ -124,7 +124,8 @@ can repeat an import or resume it after an interruption.
 
 Bundles from 'ringmod export' include checksum proofs and need no internet access. Pass
 incremental bundles (--since) in one command, in any order. Use '-' for standard input.
-A bundle's vulnerability database is imported if it is newer than the cluster's.
+A bundle's vulnerability database is imported if it is newer than the cluster's. Its
+version ages are trusted for min-age rules; file times are ignored.
 
 A directory can be a module cache ('go env GOMODCACHE'), goproxy or Athens storage, any
 other tree in the GOPROXY layout, or part of one. The format is detected automatically,

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -20,6 +21,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/internal/work"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
 // Exporter packs modules.
@@ -79,6 +81,7 @@ func (x *Exporter) Export(ctx context.Context, args []string, stdin io.Reader) e
 				_, _, _ = warm(ctx, nodes, t)
 			}
 		})
+		b.ages = x.ages(ctx, slices.DeleteFunc(slices.Clone(targets), b.has))
 		for _, t := range targets {
 			size, err := b.file(ctx, nodes, t)
 			if ctx.Err() != nil {
@@ -129,6 +132,7 @@ type bundler struct {
 	had     map[string]bool
 	since   []string // bundles that have that
 	private bool     // may be packed
+	ages    exportedAges
 
 	mu     sync.Mutex
 	tar    *tar.Writer
@@ -149,19 +153,25 @@ func (b *bundler) proof(t target.Target, data []byte) {
 		return
 	}
 	b.had[t.String()] = true
-	if b.failed = b.head(t.String(), int64(len(data)), time.Time{}); b.failed == nil {
+	if b.failed = b.head(t.String(), int64(len(data)), time.Time{}, nil); b.failed == nil {
 		_, b.failed = b.tar.Write(data)
 	}
 }
 
-func (b *bundler) head(name string, size int64, modified time.Time) error {
-	h := &tar.Header{Typeflag: tar.TypeReg, Name: name, Size: size, Mode: 0o644, ModTime: modified, Format: tar.FormatPAX}
+func (b *bundler) head(name string, size int64, modified time.Time, ages *ringmodv1.AgeEvidence) error {
+	h := &tar.Header{Typeflag: tar.TypeReg, Name: name, Size: size, Mode: 0o644, ModTime: modified, Format: tar.FormatPAX, PAXRecords: map[string]string{}}
+	if ages != nil {
+		var err error
+		if h.PAXRecords[agesRecord], err = encodeAges(ages); err != nil {
+			return err
+		}
+	}
 	if len(b.since) > 0 { // the first file tells
 		names := make([]string, len(b.since))
 		for i, name := range b.since {
 			names[i] = filepath.Base(name)
 		}
-		h.PAXRecords, b.since = map[string]string{sinceRecord: strings.Join(names, "/")}, nil
+		h.PAXRecords[sinceRecord], b.since = strings.Join(names, "/"), nil
 	}
 	return b.tar.WriteHeader(h)
 }
@@ -185,7 +195,7 @@ func (b *bundler) file(ctx context.Context, nodes *cluster.Cluster, t target.Tar
 	if obj.Private && !b.private {
 		return 0, errPrivate
 	}
-	if err := b.head(t.String(), obj.Size, obj.ModTime.Truncate(time.Second)); err != nil {
+	if err := b.head(t.String(), obj.Size, obj.ModTime.Truncate(time.Second), b.ages.take(t)); err != nil {
 		b.failed = err
 		return 0, err
 	}
@@ -210,6 +220,7 @@ func noBundle(why string) error {
 type file struct {
 	target.Target
 
+	header  *tar.Header
 	size    int64
 	content io.Reader
 	since   []string // earlier bundles that this one builds on, told by its first file
@@ -244,7 +255,7 @@ func eachOf(r io.Reader, vulns func(*tar.Header, io.Reader) error, do func(file)
 		if err != nil || !t.Kind.Immutable() || h.Typeflag != tar.TypeReg {
 			return noBundle(fmt.Sprintf("unexpected entry %q", h.Name))
 		}
-		f := file{Target: t, size: h.Size, content: archive}
+		f := file{Target: t, header: h, size: h.Size, content: archive}
 		if names := h.PAXRecords[sinceRecord]; names != "" {
 			f.since = strings.Split(names, "/")
 		}

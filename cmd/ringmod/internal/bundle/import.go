@@ -54,7 +54,7 @@ func Import(ctx context.Context, c *operate.Client, names []string, stdin io.Rea
 	if err != nil && i.view.total+i.view.proofs == 0 && i.vulns == nil {
 		return err
 	}
-	err = errors.Join(err, i.view.end(), i.uploadVulnDB(ctx, conn))
+	err = errors.Join(err, i.view.end(), i.ages.upload(ctx, conn, c.ErrOut), i.uploadVulnDB(ctx, conn))
 	if !c.JSON {
 		i.lack.explain(c.Out)
 	}
@@ -67,6 +67,7 @@ type importer struct {
 	lack    *lack
 	bundles []*source
 	vulns   *vulndb.Snapshot // nil if no bundle has one
+	ages    importedAges
 	holder  ringmodv1.CacheServiceClient
 	stream  grpc.BidiStreamingClient[ringmodv1.ImportRequest, ringmodv1.ImportResponse]
 }
@@ -188,6 +189,7 @@ func (i *importer) modules(s *source) error {
 			return nil
 		}
 		i.lack.note(f)
+		i.ages.read(f.Target, f.header)
 		i.view.expect(f.Target, f.size)
 		// The node archives an unarchived file that is sent again, and compares an unverified one.
 		if h := s.held[f.String()]; h.GetCopy() != nil && !h.GetUnarchived() && (h.GetCopy().GetVerified() || h.GetCopy().GetH1() == "") {

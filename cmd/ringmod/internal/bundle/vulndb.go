@@ -56,7 +56,7 @@ func explainVulnDB(conn *operate.Conn, err error) error {
 
 func (b *bundler) vulnDB(s *vulndb.Snapshot) error {
 	data := s.Bytes()
-	if err := b.head(vulnDBEntry, int64(len(data)), s.Meta().Checked.Truncate(time.Second)); err != nil {
+	if err := b.head(vulnDBEntry, int64(len(data)), s.Meta().Checked.Truncate(time.Second), nil); err != nil {
 		return err
 	}
 	_, err := b.tar.Write(data)

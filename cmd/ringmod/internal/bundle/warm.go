@@ -47,7 +47,9 @@ type Warmer struct {
 	// Platforms are the GOOS/GOARCH pairs whose toolchains are fetched, or "none". Empty: this machine's.
 	Platforms []string
 
-	spec sumdb.Spec // of Database
+	spec    sumdb.Spec       // of Database
+	members *member.Follower // set by join
+	peers   *conns.Set       // set by join
 }
 
 // Warm fetches what args name, see wanted.
@@ -234,6 +236,7 @@ func (w *Warmer) join(ctx context.Context) (nodes *cluster.Cluster, stop func(),
 	}
 	others := conns.New(conns.Config{Self: "warm", Region: region, View: follower, Credentials: creds.Client})
 	nodes = cluster.New(cluster.Config{Cluster: name, Region: region, Peers: others, View: follower, Logger: slog.New(slog.DiscardHandler)})
+	w.members, w.peers = follower, others
 	running, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	var group errgroup.Group
 	for _, run := range []func(context.Context) error{follower.Run, others.Run, nodes.Run} {

@@ -1,0 +1,207 @@
+package bundle
+
+import (
+	"archive/tar"
+	"bytes"
+	"compress/gzip"
+	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
+	"github.com/ringmod/ringmod/internal/fanout"
+	"github.com/ringmod/ringmod/internal/target"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
+)
+
+// Age evidence is stored in PAX comments, which tar and earlier releases ignore silently. The value
+// is agesPrefix and the base64 of a gzipped AgeEvidence. A zip's header has that version's sightings,
+// so a bundle names no other versions. The first header after the proofs has the tree observations.
+const (
+	agesRecord = "comment"
+	agesPrefix = "ringmod-ages-v1 "
+)
+
+const (
+	maxSightings = 1000    // per request (age.proto)
+	maxTrees     = 20_000  // per bundle, to stay below the 1 MiB that archive/tar allows for a header
+	maxEvidence  = 3 << 20 // decoded bytes per header, to fit in one request
+	agesTimeout  = time.Minute
+)
+
+var errAgesCorrupt = errors.New("the bundle's version ages are corrupt; copy it again and retry")
+
+func encodeAges(e *ringmodv1.AgeEvidence) (string, error) {
+	data, err := proto.Marshal(e)
+	if err != nil {
+		return "", err
+	}
+	var packed bytes.Buffer
+	w := gzip.NewWriter(&packed)
+	_, err = w.Write(data)
+	err = errors.Join(err, w.Close())
+	return agesPrefix + base64.StdEncoding.EncodeToString(packed.Bytes()), err
+}
+
+// decodeAges returns nil for a comment that is not age evidence.
+func decodeAges(comment string) (*ringmodv1.AgeEvidence, error) {
+	text, ok := strings.CutPrefix(comment, agesPrefix)
+	if !ok {
+		return nil, nil //nolint:nilnil // most headers have no evidence
+	}
+	r, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, strings.NewReader(text)))
+	if err != nil {
+		return nil, errAgesCorrupt
+	}
+	data, err := io.ReadAll(io.LimitReader(r, maxEvidence+1))
+	e := new(ringmodv1.AgeEvidence)
+	if err != nil || len(data) > maxEvidence || proto.Unmarshal(data, e) != nil {
+		return nil, errAgesCorrupt
+	}
+	return e, nil
+}
+
+// exportedAges is the evidence that is not yet written to a bundle.
+type exportedAges struct {
+	trees     []*ringmodv1.TreeObservation
+	sightings map[module.Version][]*ringmodv1.Sighting
+}
+
+// ages fetches the evidence for the zips among targets. A failure only produces a warning, because
+// missing evidence makes versions count as younger, never as older.
+func (x *Exporter) ages(ctx context.Context, targets []target.Target) exportedAges {
+	var nodes, versions []string
+	for _, m := range x.members.Members() {
+		if m.Up && m.Entry.Role == ring.Node {
+			nodes = append(nodes, m.Entry.ID)
+		}
+	}
+	for _, t := range targets {
+		if t.Kind == target.Zip {
+			versions = append(versions, t.Module().String())
+		}
+	}
+	var requests []*ringmodv1.ExportAgesRequest
+	for some := range slices.Chunk(versions, maxSightings) {
+		requests = append(requests, &ringmodv1.ExportAgesRequest{Versions: some})
+	}
+	if len(targets) > 0 && !x.spec.Off() {
+		requests = append(requests, &ringmodv1.ExportAgesRequest{Trees: true})
+	}
+	all := exportedAges{sightings: map[module.Version][]*ringmodv1.Sighting{}}
+	for _, req := range requests {
+		resp, err := fanout.Any(ctx, nodes, fanout.Call[*ringmodv1.ExportAgesResponse]{
+			Conns: x.peers, Timeout: agesTimeout,
+			Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.ExportAgesResponse, error) {
+				return ringmodv1.NewAgeServiceClient(conn).ExportAges(ctx, req)
+			},
+		})
+		if err != nil {
+			why := status.Convert(err).Message()
+			if status.Code(err) == codes.Unimplemented {
+				why = "the nodes do not support them; upgrade the nodes"
+			}
+			if ctx.Err() == nil {
+				fmt.Fprintf(x.ErrOut, "ringmod: version ages are missing from the bundle, so min-age rules may count from its import: %s\n", operate.Words(why))
+			}
+			break
+		}
+		all.add(resp.GetEvidence(), x.spec.Key)
+	}
+	return all
+}
+
+// add keeps the sightings of e, and its observations of the database with the given key.
+func (a *exportedAges) add(e *ringmodv1.AgeEvidence, key string) {
+	for _, s := range e.GetSightings() {
+		m := module.Version{Path: s.GetModule(), Version: s.GetVersion()}
+		a.sightings[m] = append(a.sightings[m], s)
+	}
+	for _, tree := range e.GetTrees() {
+		if tree.GetKey() == key {
+			a.trees = append(a.trees, tree)
+		}
+	}
+}
+
+// take removes and returns the evidence for the header of t, or nil.
+func (a *exportedAges) take(t target.Target) *ringmodv1.AgeEvidence {
+	e := &ringmodv1.AgeEvidence{Trees: thin(a.trees, maxTrees)}
+	a.trees = nil
+	if t.Kind == target.Zip {
+		e.Sightings = a.sightings[t.Module()]
+	}
+	if len(e.GetTrees())+len(e.GetSightings()) == 0 {
+		return nil
+	}
+	return e
+}
+
+// thin returns at most limit evenly spaced observations, including the newest. Omitting one can only
+// make versions count as younger.
+func thin(trees []*ringmodv1.TreeObservation, limit int) (kept []*ringmodv1.TreeObservation) {
+	slices.SortFunc(trees, func(a, b *ringmodv1.TreeObservation) int { return a.GetTime().AsTime().Compare(b.GetTime().AsTime()) })
+	for some := range slices.Chunk(trees, max(1, (len(trees)+limit-1)/limit)) {
+		kept = append(kept, some[len(some)-1])
+	}
+	return kept
+}
+
+// importedAges is the evidence that was read from bundles.
+type importedAges struct {
+	trees     [][]*ringmodv1.TreeObservation // by bundle
+	sightings []*ringmodv1.Sighting
+	err       error
+}
+
+// read keeps the evidence in a file's header. Corrupt evidence does not stop the import of modules.
+func (a *importedAges) read(t target.Target, h *tar.Header) {
+	e, err := decodeAges(h.PAXRecords[agesRecord])
+	if err != nil {
+		a.err = err
+	}
+	if trees := e.GetTrees(); len(trees) > 0 {
+		a.trees = append(a.trees, trees)
+	}
+	for _, s := range e.GetSightings() {
+		if t.Kind == target.Zip && t.Module() == (module.Version{Path: s.GetModule(), Version: s.GetVersion()}) {
+			a.sightings = append(a.sightings, s)
+		}
+	}
+}
+
+// upload sends the evidence to a node. An older node causes a warning.
+func (a *importedAges) upload(ctx context.Context, conn *operate.Conn, warnings io.Writer) error {
+	var parts []*ringmodv1.AgeEvidence
+	for _, trees := range a.trees {
+		parts = append(parts, &ringmodv1.AgeEvidence{Trees: trees})
+	}
+	for some := range slices.Chunk(a.sightings, maxSightings) {
+		parts = append(parts, &ringmodv1.AgeEvidence{Sightings: some})
+	}
+	for _, part := range parts {
+		call, cancel := context.WithTimeout(ctx, agesTimeout)
+		_, err := ringmodv1.NewAgeServiceClient(conn).ImportAges(call, &ringmodv1.ImportAgesRequest{Evidence: part})
+		cancel()
+		if status.Code(err) == codes.Unimplemented {
+			fmt.Fprintln(warnings, "ringmod: the node does not support version ages; to use min-age rules, upgrade it and import the bundle again")
+			break
+		}
+		if err != nil {
+			return fmt.Errorf("cannot import version ages: %w", conn.Explain(err))
+		}
+	}
+	return a.err
+}
