@@ -140,4 +140,15 @@
 //   - V2: No member loses its snapshot or goes back to an older one, unless its file was corrupted.
 //   - V3: One refresh interval and 5 min after healing, every member has the source's newest version.
 //   - V4: Without faults, the cluster checks the source once per interval (5 min here, not an hour).
+//
+// # Plans with version ages
+//
+// TestSeedsWithAges publishes versions while members restart, crash, freeze, lose their disks and are
+// partitioned, on disks that are too small for all zips. It then imports the evidence into a second
+// cluster. Odd seeds have a checksum database, and even seeds count from the first sight:
+//
+//   - G1: No gateway dates a version earlier than its publication.
+//   - G2: Once the gateways agree on an age, none reports a younger one. A request may fail instead.
+//   - G3: After healing and a settling time (ageSettling), all gateways report the same, known age.
+//   - G4: After the import, the second cluster reports the ages of the first.
 package sim
