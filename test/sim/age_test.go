@@ -24,7 +24,7 @@ import (
 )
 
 // ageSettling is the time allowed for evidence to reach all members.
-const ageSettling = 3 * time.Minute
+const ageSettling = 30 * time.Second
 
 // ageWorld is a cluster whose gateways are asked for the age of every published version.
 type ageWorld struct {
@@ -96,8 +96,7 @@ func (w *ageWorld) ages(gateway *machine) map[module.Version]time.Time {
 		for n, age := range ages {
 			m := module.Version{Path: modulePath(mod), Version: versionOf(n)}
 			all[m] = age.Since
-			// Evidence may be stored in whole seconds.
-			if published, _ := w.out.publishedAt(mod, n); !age.Since.IsZero() && age.Since.Before(published.Truncate(time.Second)) {
+			if published, _ := w.out.publishedAt(mod, n); !age.Since.IsZero() && age.Since.Before(published) {
 				w.failf("G1 %s dates %s to %v, but it was published at %v", gateway.id, m, age.Since, published)
 			}
 			if was, ok := w.settled[m]; ok && (age.Since.IsZero() || age.Since.After(was)) {

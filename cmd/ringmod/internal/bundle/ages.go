@@ -36,7 +36,6 @@ const (
 
 const (
 	maxSightings = 1000    // per request (age.proto)
-	maxTrees     = 20_000  // per bundle, to stay below the 1 MiB that archive/tar allows for a header
 	maxEvidence  = 3 << 20 // decoded bytes per header, to fit in one request
 	agesTimeout  = time.Minute
 )
@@ -138,7 +137,7 @@ func (a *exportedAges) add(e *ringmodv1.AgeEvidence, key string) {
 
 // take removes and returns the evidence for the header of t, or nil.
 func (a *exportedAges) take(t target.Target) *ringmodv1.AgeEvidence {
-	e := &ringmodv1.AgeEvidence{Trees: thin(a.trees, maxTrees)}
+	e := &ringmodv1.AgeEvidence{Trees: a.trees}
 	a.trees = nil
 	if t.Kind == target.Zip {
 		e.Sightings = a.sightings[t.Module()]
@@ -147,16 +146,6 @@ func (a *exportedAges) take(t target.Target) *ringmodv1.AgeEvidence {
 		return nil
 	}
 	return e
-}
-
-// thin returns at most limit evenly spaced observations, including the newest. Omitting one can only
-// make versions count as younger.
-func thin(trees []*ringmodv1.TreeObservation, limit int) (kept []*ringmodv1.TreeObservation) {
-	slices.SortFunc(trees, func(a, b *ringmodv1.TreeObservation) int { return a.GetTime().AsTime().Compare(b.GetTime().AsTime()) })
-	for some := range slices.Chunk(trees, max(1, (len(trees)+limit-1)/limit)) {
-		kept = append(kept, some[len(some)-1])
-	}
-	return kept
 }
 
 // importedAges is the evidence that was read from bundles.
@@ -182,7 +171,8 @@ func (a *importedAges) read(t target.Target, h *tar.Header) {
 	}
 }
 
-// upload sends the evidence to a node. An older node causes a warning.
+// upload sends the evidence to a node. An older node, or one that rejects the evidence because its
+// clock is behind, only causes a warning: the modules are usable without ages.
 func (a *importedAges) upload(ctx context.Context, conn *operate.Conn, warnings io.Writer) error {
 	var parts []*ringmodv1.AgeEvidence
 	for _, trees := range a.trees {
@@ -199,7 +189,9 @@ func (a *importedAges) upload(ctx context.Context, conn *operate.Conn, warnings 
 			fmt.Fprintln(warnings, "ringmod: the node does not support version ages; to use min-age rules, upgrade it and import the bundle again")
 			break
 		}
-		if err != nil {
+		if status.Code(err) == codes.InvalidArgument {
+			fmt.Fprintf(warnings, "ringmod: some version ages were not imported: %s\n", operate.Words(status.Convert(err).Message()))
+		} else if err != nil {
 			return fmt.Errorf("cannot import version ages: %w", conn.Explain(err))
 		}
 	}

@@ -23,11 +23,12 @@ func sightingOf(path string) *ringmodv1.Sighting {
 	return &ringmodv1.Sighting{Module: path, Version: "v1.0.0", H1: "h1:x", Time: timestamppb.New(time.Unix(1e9, 0))}
 }
 
-func TestBundleHasTenYearsOfTreesAndOnlyItsOwnSightings(t *testing.T) {
+func TestBundleHasAllTreesAndOnlyItsOwnSightings(t *testing.T) {
 	t.Parallel()
 	e := &ringmodv1.AgeEvidence{Sightings: []*ringmodv1.Sighting{sightingOf("example.com/Packed"), sightingOf("example.com/secret")}}
 	r, size := rand.New(rand.NewPCG(1, 1)), uint64(0)
-	for hour := range int64(10 * 365 * 24) {
+	const count = 16_384 // the most that a node exports
+	for hour := range int64(count) {
 		size += 1 + r.Uint64N(9000)
 		e.Trees = append(e.Trees, &ringmodv1.TreeObservation{Key: testKey, Size: size, Time: timestamppb.New(time.Unix(1e9+hour*3600, r.Int64N(1e9)))})
 	}
@@ -48,8 +49,8 @@ func TestBundleHasTenYearsOfTreesAndOnlyItsOwnSightings(t *testing.T) {
 	if err != nil || len(got.trees) != 1 {
 		t.Fatalf("%d sets of trees, %v", len(got.trees), err)
 	}
-	if trees := got.trees[0]; len(trees) < maxTrees/2 || len(trees) > maxTrees || trees[len(trees)-1].GetSize() != size {
-		t.Errorf("%d trees, ending with %v; want about %d, ending with size %d", len(trees), trees[len(trees)-1], maxTrees, size)
+	if trees := got.trees[0]; len(trees) != count || trees[len(trees)-1].GetSize() != size {
+		t.Errorf("%d trees, ending with %v; want %d, ending with size %d", len(trees), trees[len(trees)-1], count, size)
 	}
 	if len(got.sightings) != 1 || !proto.Equal(got.sightings[0], e.GetSightings()[0]) {
 		t.Errorf("sightings %v", got.sightings)
