@@ -11,8 +11,9 @@ import (
 
 // knownVersions implements gateway.Config.KnownVersions with the cluster's inventory.
 func (g *gatewayRole) knownVersions(ctx context.Context, path string) (versions []string, _ error) {
+	ctx = viewer.NewContext(ctx, viewer.Unrestricted()) // the request for path is already authorized
 	client := g.inventoryClient()
-	req := &ringmodv1.ListVersionsRequest{Viewer: viewer.Unrestricted().Proto(), Modules: []string{path}, PageSize: 1000}
+	req := &ringmodv1.ListVersionsRequest{Modules: []string{path}, PageSize: 1000}
 	for {
 		page, err := client.ListVersions(ctx, req)
 		if err != nil {
