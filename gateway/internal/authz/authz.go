@@ -82,6 +82,13 @@ func (a *Authorizer) Authorize(ctx context.Context, req *Request) (d Decision) {
 		return d
 	}
 	if d.Err = a.Purged(req.Object); d.Err != nil {
+		// The go command tries the next GOPROXY entry after a purge's 410, so a denial wins. A version
+		// is not young merely because the purge keeps it from being dated.
+		if req.Action == Read {
+			if v, _ := a.Policy.CheckZip(ctx, req.Object, true); v != nil && v.Denied && !v.Undated {
+				d.Verdict, d.Err = v, ErrDeniedByRule
+			}
+		}
 		return d
 	}
 	if req.Action == Read {
