@@ -124,7 +124,7 @@ func (x *exchange) fail(err error) {
 	if v.retry > 0 {
 		h["Retry-After"] = []string{inSeconds(v.retry)}
 	}
-	x.text(v.status, oneLine(v.text), caching)
+	x.text(v.status, oneLine(strings.TrimPrefix(v.text, ": ")), caching) // some routes have no target to name
 }
 
 // refuse answers a request that names nothing, or must not be looked at.

@@ -28,17 +28,11 @@ type Facts struct {
 }
 
 // NeedsAge reports whether Decide uses f.Age. All other facts must be set.
-func (m Module) NeedsAge(version string, f Facts) bool { return m.needsAge(version, f, true) }
-
-// RequiresAge is like NeedsAge, but ignores dry-run rules. If it is false, a failure to
-// determine the age need not fail the request.
-func (m Module) RequiresAge(version string, f Facts) bool { return m.needsAge(version, f, false) }
-
-func (m Module) needsAge(version string, f Facts, dryRun bool) bool {
+func (m Module) NeedsAge(version string, f Facts) bool {
 	f.Age = Age{}
 	e := m.evaluation(version, f)
 	d := e.run(false)
-	if dryRun && !d.Denied {
+	if !d.Denied {
 		d = e.run(true)
 	}
 	return d.Denied && d.Kind == MinAge

@@ -142,10 +142,9 @@ func TestDecisions(t *testing.T) {
 func TestAgeIsNeededOnlyIfItCanDecide(t *testing.T) {
 	t.Parallel()
 	r := mustParse(t, file(`modules: denied.com, deny: X`, `modules: dry.com, min-age: 1d, dry-run: true`, `modules: "*,!dry.com", min-age: 7d`))
-	for path, want := range map[string][2]bool{"denied.com": {}, toolchainModule: {}, "dry.com": {true, false}, "a.com": {true, true}} {
-		m, f := r.For(path), Facts{Now: now}
-		if got := [2]bool{m.NeedsAge("v1.0.0", f), m.RequiresAge("v1.0.0", f)}; got != want {
-			t.Errorf("%s: needs, requires = %v, want %v", path, got, want)
+	for path, want := range map[string]bool{"denied.com": false, toolchainModule: false, "dry.com": true, "a.com": true} {
+		if got := r.For(path).NeedsAge("v1.0.0", Facts{Now: now}); got != want {
+			t.Errorf("%s: NeedsAge = %v, want %v", path, got, want)
 		}
 	}
 }

@@ -218,7 +218,7 @@ func (c *Client) statusError(resp *http.Response, body []byte) error {
 	case status == http.StatusUnauthorized && c.token == "":
 		return fmt.Errorf("%s requires a token: %s", c.url, TokenHint)
 	case status == http.StatusUnauthorized:
-		return fmt.Errorf("%s rejected the token: check --token-file, RINGMOD_TOKEN and your netrc file", c.url)
+		return fmt.Errorf("%s rejected the token from --token-file, RINGMOD_TOKEN or your netrc file: %s", c.url, plain.Line(string(body), maxMessage))
 	case status/100 == 3:
 		return fmt.Errorf("%s redirects to %s; set --gateway to the gateway's own URL", c.url, plain.Line(resp.Header.Get("Location"), maxMessage))
 	case status == http.StatusNotFound || status == http.StatusMethodNotAllowed:
