@@ -106,6 +106,10 @@ profile: ## regenerate cmd/ringmod/default.pgo, the profile for profile-guided o
 	@.ci/need wrk wrk
 	go run ./test/bench -rows cluster,projects -only prom/cold-25ms/ringmod -runs 2 -time 5s -profile cmd/ringmod/default.pgo
 
+.PHONY: observe
+observe: ## append the checksum database's current tree head to the shipped observations; needs the network
+	go test -count=1 ./internal/catalog/age/observed -run TestEachPairHasASignedHead -record "$$(go env GOPROXY)"
+
 .PHONY: lint
 lint: $(BIN)/golangci-lint $(BIN)/buf ## check style, import rules, proto files and go.mod
 	$(BIN)/golangci-lint run
