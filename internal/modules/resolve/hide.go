@@ -49,7 +49,8 @@ func (m *Module) Without(hidden func(version string) bool) *Module {
 	if len(tagged) == 0 {
 		return m.listing(visible)
 	}
-	return m.listing(m.unpromoted(tagged, hidden, func(string) bool { return false }))
+	// The go command still applies the retractions of the highest visible version.
+	return m.listing(m.unpromoted(tagged, hidden, m.retractedBy(m.authorityOf(without(tagged, hidden), nil))))
 }
 
 func anyRemains(versions []string, retracted func(string) bool) bool {
