@@ -40,6 +40,10 @@ func TestGoSelectsTheBestAllowedVersion(t *testing.T) {
 	for i := range cmp.Or(*seeds, count) {
 		all = append(all, generateHistory(*first+i))
 	}
+	if testing.Short() && *seeds == 0 {
+		// In these, the highest visible release retracts itself.
+		all[0], all[1] = generateHistory(113), generateHistory(294)
+	}
 	for histories := range slices.Chunk(all, rulesBatchSize) {
 		t.Run(fmt.Sprintf("%d-%d", histories[0].seed, histories[len(histories)-1].seed), func(t *testing.T) {
 			t.Parallel()
