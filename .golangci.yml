@@ -65,7 +65,7 @@ linters:
             - pkg: github.com/ringmod/ringmod/cmd
               desc: the command is the top layer
         features:
-          files: ["${config-path}/internal/catalog/**.go"]
+          files: ["${config-path}/internal/{catalog,webui}/**.go"]
           deny:
             - pkg: github.com/ringmod/ringmod/cmd
               desc: the command is the top layer
@@ -79,6 +79,8 @@ linters:
             - pkg: github.com/ringmod/ringmod/internal/daemon
               desc: the wiring layer is above the roles
             - pkg: github.com/ringmod/ringmod/internal/catalog
+              desc: features are above the roles
+            - pkg: github.com/ringmod/ringmod/internal/webui
               desc: features are above the roles
         gateway:
           files: ["${config-path}/gateway/**.go"]
@@ -98,6 +100,8 @@ linters:
             - pkg: github.com/ringmod/ringmod/internal/daemon
               desc: the wiring layer is above the cluster layer
             - pkg: github.com/ringmod/ringmod/internal/catalog
+              desc: features are above the cluster layer
+            - pkg: github.com/ringmod/ringmod/internal/webui
               desc: features are above the cluster layer
             - pkg: github.com/ringmod/ringmod/gateway
               desc: the cluster layer is shared by both roles

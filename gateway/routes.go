@@ -34,6 +34,10 @@ func routeTable() []route {
 		{path: apiPrefix, method: http.MethodPost, kind: kindAPI, check: checkEnumerate}, // the handler also accepts GET
 		{path: vulnDBPath, kind: kindVulnDB, check: checkOptional},
 		{path: vulnDBPath + "/", kind: kindVulnDB, check: checkOptional},
+		{path: "/-/static/", kind: kindPage, check: checkPublic},
+		{path: "/-/m/", kind: kindPage, check: checkOptional},
+		{path: "/-/cluster", kind: kindPage, check: checkOptional},
+		{path: "/-/security", kind: kindPage, check: checkOptional},
 		{path: agePrefix + "DURATION", kind: kindPage, check: checkPublic, match: (*Gateway).isAgeRoot, serve: (*Gateway).serveAgeRoot},
 		{path: agePrefix, check: checkRead, parse: (*Gateway).parseObject, serve: (*Gateway).serveProxy},
 		{path: "/PACKAGE?go-get=1", kind: kindPage, check: checkRead, enabled: hasVanityHosts, match: (*Gateway).isVanity, parse: (*Gateway).parseVanity, serve: (*Gateway).serveVanity},

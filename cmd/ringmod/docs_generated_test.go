@@ -176,6 +176,7 @@ func packageGroups() []struct{ title, dirs string } {
 		{"Wiring", `internal/daemon(/.*)?`},
 		{"Inventory and vulnerabilities", `internal/(catalog|vulndb)(/.*)?`},
 		{"Policy and sign-in", `internal/(policy|oidc)(/.*)?`},
+		{"Web UI", `internal/webui/.*`},
 		{"Gateway", `gateway(/.*)?`},
 		{"Node: request handling", `node|node/internal/(document|fault|fill|gate|jobs|local|route|serve)`},
 		{"Node: fetching", `node/(upstream|direct|credentials|polite|sumdb|verify|audit|internal/findings)(/.*)?`},

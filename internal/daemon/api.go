@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"maps"
 	"net/http"
 
 	"github.com/ringmod/ringmod/gateway/access"
@@ -12,13 +13,16 @@ import (
 // handlers returns the value of gateway.Config.Handlers.
 func (g *gatewayRole) handlers(hooks http.Handler, readers *access.List) map[string]http.Handler {
 	database := vulnhttp.New(vulnhttp.Config{Snapshot: g.vulns.source.Snapshot, Private: g.Private})
-	return map[string]http.Handler{
+	inventory := g.inventoryClient()
+	all := map[string]http.Handler{
 		"/-/hooks/push": hooks,
 		publish.Prefix:  g.publishing(readers),
-		api.Prefix:      api.NewHandler(g.inventoryClient()),
+		api.Prefix:      api.NewHandler(inventory),
 		"/-/vulndb":     database,
 		"/-/vulndb/":    database,
 	}
+	maps.Copy(all, g.webUI(inventory))
+	return all
 }
 
 // inventoryClient returns a client of the local node, or of the nearest nodes without one.

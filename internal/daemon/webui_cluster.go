@@ -1,0 +1,10 @@
+package daemon
+
+import (
+	"net/http"
+
+	"github.com/ringmod/ringmod/internal/catalog/api"
+	"github.com/ringmod/ringmod/internal/webui/page"
+)
+
+func (g *gatewayRole) clusterPage(*page.Site, *api.Client) http.Handler { return nil }

@@ -1,0 +1,89 @@
+package page
+
+import (
+	"html/template"
+	"net/http"
+	"net/url"
+	"strconv"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/ringmod/ringmod/internal/plain"
+)
+
+const (
+	// ModulePrefix is the route of module pages.
+	ModulePrefix = "/-/m/"
+	// SignInParameter makes the home page ask for a token, and then redirect to its value. Browsers
+	// send Basic credentials only to paths below the one that asked, so it has to be the home page.
+	SignInParameter = "sign-in"
+)
+
+// maxText is the length at which the template function "text" truncates, in bytes.
+const maxText = 2000
+
+// funcs returns the functions that every template can call.
+func funcs() template.FuncMap {
+	return template.FuncMap{
+		"moduleURL": ModuleURL,
+		"text":      func(s string) string { return plain.Line(s, maxText) }, // for untrusted text
+		"size":      plain.Size,
+		"count":     plain.Number,
+		"number":    Number,
+		"ago":       func(t *timestamppb.Timestamp) template.HTML { return Ago(timeOf(t), time.Now()) },
+		"since":     func(t time.Time) template.HTML { return Ago(t, time.Now()) },
+	}
+}
+
+// ModuleURL returns the path of a module's page. The version may be empty.
+func ModuleURL(base, path, version string) string {
+	if version != "" {
+		path += "@" + version
+	}
+	return base + ModulePrefix + (&url.URL{Path: path}).EscapedPath()
+}
+
+// signInURL returns the URL that asks for a token and then returns to the page of r.
+func signInURL(base string, r *http.Request) string {
+	return base + "/?" + SignInParameter + "=" + url.QueryEscape(r.URL.RequestURI())
+}
+
+// Number formats a count with thousands separators.
+func Number(n uint64) string {
+	s := strconv.FormatUint(n, 10)
+	for i := len(s) - 3; i > 0; i -= 3 {
+		s = s[:i] + "," + s[i:]
+	}
+	return s
+}
+
+func timeOf(t *timestamppb.Timestamp) time.Time {
+	if t == nil {
+		return time.Time{}
+	}
+	return t.AsTime()
+}
+
+// Ago returns a time element that is relative for the last 30 days, and a date otherwise.
+func Ago(t, now time.Time) template.HTML {
+	if t.IsZero() {
+		return "never"
+	}
+	const day = 24 * time.Hour
+	t = t.UTC()
+	text := t.Format("Jan 2, 2006")
+	switch d := now.Sub(t); {
+	case d < -time.Minute:
+		text = t.Format("Jan 2, 2006 15:04 UTC")
+	case d < time.Minute:
+		text = "just now"
+	case d < time.Hour:
+		text = plain.Number(int(d/time.Minute), "minute", "minutes") + " ago"
+	case d < day:
+		text = plain.Number(int(d/time.Hour), "hour", "hours") + " ago"
+	case d < 30*day:
+		text = plain.Number(int(d/day), "day", "days") + " ago"
+	}
+	return template.HTML(`<time datetime="` + t.Format(time.RFC3339) + `" title="` + t.Format("2006-01-02 15:04 UTC") + `">` + text + `</time>`) //nolint:gosec // formatted times only
+}
