@@ -41,7 +41,8 @@ type agedModule struct {
 }
 
 func (m *agedModule) Get(_ context.Context, req cache.Request) (*cache.Object, error) {
-	text, t := "", req.Target
+	var text string
+	t := req.Target
 	switch {
 	case t.Path != aged:
 		return nil, &cache.Error{Reason: cache.NotFound}

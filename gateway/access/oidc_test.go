@@ -149,7 +149,9 @@ func TestRotationOutageAndReloadFailNoValidRequest(t *testing.T) {
 			case 0: // before the first request
 				issuer.SetDown(true)
 			case 30:
-				os.WriteFile(file, []byte("# edited\n"+line), 0o644)
+				if err := os.WriteFile(file, []byte("# edited\n"+line), 0o644); err != nil {
+					t.Fatal(err)
+				}
 			case 60:
 				issuer.SetDown(false)
 				issuer.Rotate()
@@ -172,7 +174,9 @@ func TestRotationOutageAndReloadFailNoValidRequest(t *testing.T) {
 
 		cached := issuer.Token(nil)
 		before := judge(cached)
-		os.WriteFile(file, []byte(trustLine+" claim.repository_owner_id=7\n"), 0o644)
+		if err := os.WriteFile(file, []byte(trustLine+" claim.repository_owner_id=7\n"), 0o644); err != nil {
+			t.Fatal(err)
+		}
 		time.Sleep(time.Second)
 		synctest.Wait()
 		if after := judge(cached); !before.Allowed || after.Allowed {

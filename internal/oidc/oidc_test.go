@@ -140,11 +140,17 @@ func TestSavedKeysSurviveRestartUnlessExposedOrOld(t *testing.T) {
 
 	files, _ := filepath.Glob(filepath.Join(cfg.Dir, "*"))
 	if runtime.GOOS != "windows" {
-		os.Chmod(cfg.Dir, 0o777)
+		if err := os.Chmod(cfg.Dir, 0o777); err != nil {
+			t.Fatal(err)
+		}
 		want(t, oidc.NewVerifier(cfg), issuer.Token(nil), oidc.ErrUnavailable)
-		os.Chmod(cfg.Dir, 0o700)
+		if err := os.Chmod(cfg.Dir, 0o700); err != nil {
+			t.Fatal(err)
+		}
 	}
-	os.Chtimes(files[0], time.Time{}, time.Now().AddDate(0, 0, -8))
+	if err := os.Chtimes(files[0], time.Time{}, time.Now().AddDate(0, 0, -8)); err != nil {
+		t.Fatal(err)
+	}
 	want(t, oidc.NewVerifier(cfg), issuer.Token(nil), oidc.ErrUnavailable)
 }
 

@@ -54,26 +54,31 @@ var rangeTests = []struct {
 	{"no ranges", "", map[string]string{"v0.0.0-20200101000000-abcdefabcdef": ""}, "latest"},
 	{
 		"unordered events", events("SEMVER", `{"fixed":"1.5.0"},{"introduced":"1.4.0"},{"fixed":"1.2.0"},{"introduced":"0"}`),
-		map[string]string{"v0.0.0-20200101000000-abcdefabcdef": "v1.2.0", "v1.2.0-rc.1": "v1.2.0", "v1.4.0": "v1.5.0"}, "v1.2.0 v1.3.9 v1.5.0",
+		map[string]string{"v0.0.0-20200101000000-abcdefabcdef": "v1.2.0", "v1.2.0-rc.1": "v1.2.0", "v1.4.0": "v1.5.0"},
+		"v1.2.0 v1.3.9 v1.5.0",
 	},
 	{
 		"last_affected", events("SEMVER", `{"last_affected":"1.2.9"},{"introduced":"1.0.0"}`),
-		map[string]string{"v1.2.9": ""}, "v0.9.0 v1.2.10-0.20200101000000-abcdefabcdef v1.2.10",
+		map[string]string{"v1.2.9": ""},
+		"v0.9.0 v1.2.10-0.20200101000000-abcdefabcdef v1.2.10",
 	},
 	{"versions", `,"versions":["1.0.0","v1.1.0-rc.1","main"]`, map[string]string{"v1.0.0": "", "v1.1.0-rc.1": ""}, "v1.0.1 v1.1.0-rc.2 v1.1.0"},
 	{
 		"versions and range", `,"versions":["1.0.0","1.9.0"]` + events("ECOSYSTEM", `{"introduced":"0"},{"fixed":"v1.1.0"}`),
-		map[string]string{"v1.0.0": "v1.1.0", "v1.9.0": ""}, "v1.1.0 v1.9.1",
+		map[string]string{"v1.0.0": "v1.1.0", "v1.9.0": ""},
+		"v1.1.0 v1.9.1",
 	},
 	{"git range and versions", `,"versions":["1.0.0"]` + events("GIT", `{"introduced":"abc"}`), map[string]string{"v1.0.0": ""}, "v1.0.1"},
 	{
 		"incompatible", events("SEMVER", `{"introduced":"2.0.0"},{"fixed":"2.1.0+incompatible"}`),
-		map[string]string{"v2.0.0+incompatible": "v2.1.0+incompatible"}, "v2.1.0+incompatible",
+		map[string]string{"v2.0.0+incompatible": "v2.1.0+incompatible"},
+		"v2.1.0+incompatible",
 	},
 	{
 		"fix affected by another range", `,"ranges":[{"type":"SEMVER","events":[{"introduced":"0"},{"fixed":"1.5.0"}]},
 			{"type":"SEMVER","events":[{"introduced":"1.4.0"},{"fixed":"1.6.0"}]}]`,
-		map[string]string{"v1.0.0": "v1.6.0"}, "v1.6.0",
+		map[string]string{"v1.0.0": "v1.6.0"},
+		"v1.6.0",
 	},
 }
 

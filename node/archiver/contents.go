@@ -148,7 +148,8 @@ func (c *Contents) add(file archive.Info, from provenance) (key string, unsaved 
 	r := contentsRow{modified: file.Modified.Unix(), recorded: time.Now().UnixMicro()}
 	if t.Kind == target.Zip {
 		r.zipSize = file.Size
-	} else if t.Kind == target.Info {
+	}
+	if t.Kind == target.Info {
 		r.provenance = from
 	}
 	key = strings.TrimSuffix(file.Name, path.Ext(file.Name))

@@ -57,6 +57,8 @@ func (d *Disk) verified(name string, f *os.File, want checksums) *verifiedFile {
 
 // quarantineOpen quarantines the object whose open file f failed verification, unless the object
 // has been replaced or removed, or is not committed yet.
+//
+//nolint:contextcheck // reads have no context, and the quarantine must outlive a canceled request
 func (d *Disk) quarantineOpen(name string, f *os.File, cause error) {
 	d.checked.Remove(name) // if the lock is busy, the next Open finds the damage
 	ctx, cancel := context.WithTimeout(context.Background(), Patience)
@@ -82,7 +84,7 @@ func (f *verifiedFile) Stat() (fs.FileInfo, error) { return f.file.Stat() }
 func (f *verifiedFile) Read(p []byte) (int, error) {
 	n, err := f.ReadAt(p, f.offset)
 	f.offset += int64(n)
-	if n > 0 && err == io.EOF {
+	if n > 0 && errors.Is(err, io.EOF) {
 		err = nil
 	}
 	return n, err
@@ -112,7 +114,7 @@ func (f *verifiedFile) ReadAt(p []byte, off int64) (n int, err error) {
 		m, err = f.readChunk(p[n:], off+int64(n))
 		n += m
 	}
-	if err == nil || err == io.EOF || errors.Is(err, fs.ErrClosed) {
+	if err == nil || errors.Is(err, io.EOF) || errors.Is(err, fs.ErrClosed) {
 		return n, err
 	}
 	f.corrupt(err)

@@ -142,7 +142,7 @@ func TestGoCommandSignsInWithOIDCOverTLS(t *testing.T) {
 		if issued.Add(1) == 1 {
 			claims["nbf"] = time.Now().Unix() + 200 // the gateway's 401 must cause a renewal
 		}
-		json.NewEncoder(w).Encode(map[string]string{"value": issuer.Token(claims)})
+		_ = json.NewEncoder(w).Encode(map[string]string{"value": issuer.Token(claims)})
 	}))
 	t.Cleanup(actions.Close)
 	goauth := "GOAUTH=" + binary + " auth --gateway " + gateway + " --audience " + oidctest.Audience

@@ -156,7 +156,7 @@ func (k *Keeper) lookup(ctx context.Context, m module.Version, cachedOnly bool) 
 func (k *Keeper) fetchRecord(ctx context.Context, m module.Version, cachedOnly bool) (r record, err error) {
 	t, err := target.ForLookup(k.cfg.Database.Name(), m)
 	if err != nil {
-		return r, nil //nolint:nilerr // an invalid version has no record
+		return r, nil // an invalid version has no record
 	}
 	obj, err := k.get(ctx, t, cachedOnly)
 	if cache.ReasonOf(err).Absent() {
@@ -178,7 +178,7 @@ func (k *Keeper) fetchRecord(ctx context.Context, m module.Version, cachedOnly b
 func (k *Keeper) zipHash(ctx context.Context, m module.Version, cachedOnly bool) (string, error) {
 	t, err := target.ForVersion(m, target.Zip)
 	if err != nil {
-		return "", nil //nolint:nilerr // an invalid version has no zip
+		return "", nil // an invalid version has no zip
 	}
 	obj, err := k.get(ctx, t, cachedOnly)
 	if cachedOnly && cache.ReasonOf(err) == cache.NotCached {

@@ -122,14 +122,14 @@ func NewKeeper(cfg Config) *Keeper {
 func (k *Keeper) Run(ctx context.Context) error {
 	defer k.flights.stop()
 	if wait(ctx, k.active) != nil {
-		return nil //nolint:nilerr // the node has stopped
+		return nil // the node has stopped
 	}
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
 	tasks.Go(func() { k.replicate(ctx) })
 	tasks.Go(func() { k.watchHead(ctx) })
 	if wait(ctx, k.scanned) != nil {
-		return nil //nolint:nilerr // without a file, the next start repeats the scan
+		return nil // without a file, the next start repeats the scan
 	}
 	defer k.save()
 	for {

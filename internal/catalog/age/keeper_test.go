@@ -23,6 +23,7 @@ import (
 func TestFirstDateSurvivesRestartAndNodeLoss(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(t *testing.T, c *cluster) {
+		t.Helper()
 		a, b := c.start("a", 0), c.start("b", 0)
 		c.publish("v1.0.0")
 		first := c.age(c.gateway("a"), publicPath, "v1.0.0", false)
@@ -45,6 +46,7 @@ func TestFirstDateSurvivesRestartAndNodeLoss(t *testing.T) {
 func TestHeadsAreRequestedHourlyOnlyWhenAgesAreUsed(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(t *testing.T, c *cluster) {
+		t.Helper()
 		a := c.start("a", 0)
 		c.publish("v1.0.0")
 		if _, err := a.ExportAges(t.Context(), &ringmodv1.ExportAgesRequest{Trees: true}); err != nil {
@@ -111,6 +113,7 @@ func TestOneWrongClockDoesNotChangeDates(t *testing.T) {
 func TestPrivateAgeStartsAtDownloadAndRestartsWithNewContent(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(t *testing.T, c *cluster) {
+		t.Helper()
 		a := c.start("a", 0)
 		c.start("b", 0)
 		client := c.gateway("a", "b")
@@ -154,6 +157,7 @@ func manyVersions(n int) []string {
 func TestColdListContinuesAfterTheClientLeaves(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(t *testing.T, c *cluster) {
+		t.Helper()
 		a := c.start("a", 0)
 		client, q := c.gateway("a"), policy.AgeQuery{Path: publicPath, Versions: manyVersions(2000)}
 		c.publish(q.Versions...)
@@ -178,6 +182,7 @@ func TestColdListContinuesAfterTheClientLeaves(t *testing.T) {
 func TestMissingRecordIsUnknownAndFailureIsAnError(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(t *testing.T, c *cluster) {
+		t.Helper()
 		c.start("a", 0)
 		client, q := c.gateway("a"), policy.AgeQuery{Path: publicPath, Versions: manyVersions(500), CachedOnly: true}
 		if ages, err := client.Ages(t.Context(), q); err != nil || ages[0] != (policy.Age{}) || c.lookups != 0 {
@@ -204,6 +209,7 @@ func TestMissingRecordIsUnknownAndFailureIsAnError(t *testing.T) {
 func TestOldNodesAreSkipped(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(t *testing.T, c *cluster) {
+		t.Helper()
 		old := c.start("a", 0)
 		c.with(func() { old.obsolete = true })
 		c.start("b", 0)
@@ -220,6 +226,7 @@ func TestOldNodesAreSkipped(t *testing.T) {
 func TestImportReachesAllNodesAndRefusesFutureTimes(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(t *testing.T, c *cluster) {
+		t.Helper()
 		a, b := c.start("a", 0), c.start("b", 0)
 		past := time.Now().Add(-week)
 		c.publish("v1.0.0")
@@ -252,6 +259,7 @@ func TestImportReachesAllNodesAndRefusesFutureTimes(t *testing.T) {
 func TestCorruptFileIsRepairedFromOtherNodes(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(t *testing.T, c *cluster) {
+		t.Helper()
 		a := c.start("a", 0)
 		c.start("b", 0)
 		var e evidence

@@ -86,7 +86,7 @@ func (c *cluster) start(id string, register bool) {
 	if register {
 		ringmodv1.RegisterImpactServiceServer(server, n.Service)
 	}
-	go server.Serve(listener)
+	go func() { _ = server.Serve(listener) }()
 	conn, err := grpc.NewClient("passthrough:///"+id, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }))
 	if err != nil {
@@ -140,7 +140,7 @@ func put(t testing.TB, objects store.Store, name string, kind target.Kind, conte
 	if err != nil {
 		t.Fatal(err)
 	}
-	io.WriteString(p, content)
+	_, _ = io.WriteString(p, content)
 	if _, err := p.Commit(store.Proof{}); err != nil {
 		t.Fatal(err)
 	}

@@ -74,7 +74,7 @@ func TestMonitorFollowsTheDatabaseWithoutFetchingIt(t *testing.T) {
 		c.inUse = []string{"example.com/a@v1.0.0"}
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		go c.nodes["n1"].Run(ctx)
+		go func() { _ = c.nodes["n1"].Run(ctx) }()
 		time.Sleep(time.Hour)
 		var records []vulndbtest.Record
 		for _, id := range []string{"GO-1", "GO-2"} {

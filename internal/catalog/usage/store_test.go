@@ -187,7 +187,8 @@ func TestLimitsDropTheOldestRecords(t *testing.T) {
 func TestInvalidDownloadsDoNotBlockValidOnes(t *testing.T) {
 	t.Parallel()
 	for _, bad := range []*ringmodv1.Download{
-		{}, downloadOf("../m", "", time.Now()), downloadOf("a.com/bad", strings.Repeat("n", maxReaderName+1), time.Now()),
+		{},
+		downloadOf("../m", "", time.Now()), downloadOf("a.com/bad", strings.Repeat("n", maxReaderName+1), time.Now()),
 		{Module: "a.com/bad", Version: "v1.0.0", Reader: &ringmodv1.Reader{LastDay: "today"}},
 	} {
 		s, _ := newStore()

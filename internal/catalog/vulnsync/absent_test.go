@@ -10,6 +10,7 @@ import (
 func TestDatabaseIsAbsentOnlyIfTheNodesSaySo(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(t *testing.T, c *cluster) {
+		t.Helper()
 		g := c.gateway()
 		check := func(when string, want bool) {
 			t.Helper()
@@ -33,6 +34,7 @@ func TestDatabaseIsAbsentOnlyIfTheNodesSaySo(t *testing.T) {
 func TestJoiningNodeDoesNotCallTheDatabaseAbsent(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(t *testing.T, c *cluster) {
+		t.Helper()
 		k := c.node("a", offline, func(cfg *vulnsync.Config) { cfg.Seeded = true })
 		for _, want := range []bool{false, true} {
 			if _, err := k.Snapshot(t.Context()); err == nil || k.Absent() != want {

@@ -95,7 +95,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	for delay := takeoverInterval; ; {
 		woken := k.sleep(ctx, delay)
 		if ctx.Err() != nil {
-			return nil
+			return nil //nolint:nilerr // the node has stopped
 		}
 		delay = k.round(ctx, woken)
 	}

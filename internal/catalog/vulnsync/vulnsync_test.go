@@ -168,6 +168,7 @@ func want(t *testing.T, what string, got *atomic.Int64, n int64) {
 func TestOneNodeFetchesHourlyAfterFirstUse(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(t *testing.T, c *cluster) {
+		t.Helper()
 		var nodes []*vulnsync.Keeper
 		for _, id := range []string{"a", "b", "c", "d", "e", "f"} {
 			nodes = append(nodes, c.node(id))
@@ -193,6 +194,7 @@ func TestOneNodeFetchesHourlyAfterFirstUse(t *testing.T) {
 func TestRefreshFailsOverToANodeThatCanFetch(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(t *testing.T, c *cluster) {
+		t.Helper()
 		c.node("a")
 		c.stops["a"]()
 		c.serve("b", nil)
@@ -208,6 +210,7 @@ func TestRefreshFailsOverToANodeThatCanFetch(t *testing.T) {
 func TestFailuresBackOffAndUseSurvivesARestart(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(t *testing.T, c *cluster) {
+		t.Helper()
 		c.node("a", c.failing)
 		start := time.Now()
 		if _, err := c.gateway().Snapshot(t.Context()); !errors.Is(err, vulndb.ErrUnavailable) || time.Since(start) > time.Second {
@@ -233,6 +236,7 @@ func TestFailuresBackOffAndUseSurvivesARestart(t *testing.T) {
 func TestCorruptOrUnwritableFileDoesNotLoseTheDatabase(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(t *testing.T, c *cluster) {
+		t.Helper()
 		s := use(t, c.node("a"))
 		data := slices.Clone(s.Bytes())
 		data[len(data)/2] ^= 1
@@ -255,6 +259,7 @@ func TestCorruptOrUnwritableFileDoesNotLoseTheDatabase(t *testing.T) {
 func TestImportAcceptsOnlyNewerSnapshotsThatAreNotInTheFuture(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(t *testing.T, c *cluster) {
+		t.Helper()
 		c.node("a", offline)
 		b, g := c.node("b", offline), c.gateway()
 		if _, err := g.Snapshot(t.Context()); !errors.Is(err, vulndb.ErrUnavailable) {
@@ -287,6 +292,7 @@ func TestImportAcceptsOnlyNewerSnapshotsThatAreNotInTheFuture(t *testing.T) {
 func TestStoredSnapshotFromTheFutureBlocksNothing(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(t *testing.T, c *cluster) {
+		t.Helper()
 		if err := os.WriteFile(filepath.Join(c.dir, "a"), c.snapshot(time.Now().AddDate(1, 0, 0)).Bytes(), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -303,6 +309,7 @@ func TestStoredSnapshotFromTheFutureBlocksNothing(t *testing.T) {
 func TestDisabledNodesDisableGateways(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(t *testing.T, c *cluster) {
+		t.Helper()
 		k := c.node("a", func(cfg *vulnsync.Config) { cfg.Disabled = true })
 		for _, s := range []source{k, c.gateway()} {
 			if _, err := s.Snapshot(t.Context()); !errors.Is(err, vulndb.ErrDisabled) {

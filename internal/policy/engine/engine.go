@@ -139,6 +139,8 @@ func (s *state) lacksDatabase() bool { return s.database == nil && s.usesDatabas
 func (e *Engine) HasRules() bool { return e != nil && e.file != nil }
 
 // Applies reports whether any rule can apply to a module. It is false for a nil Engine.
+//
+//nolint:contextcheck // the context is only for the log of a reload
 func (e *Engine) Applies(path string) bool {
 	return e.HasRules() && !e.current(context.Background()).rules.For(path).Empty()
 }
@@ -147,6 +149,8 @@ func (e *Engine) Applies(path string) bool {
 func (e *Engine) Generation() uint64 { return e.current(context.Background()).generation }
 
 // Status describes the rules in use. It is empty without a rules file.
+//
+//nolint:contextcheck // the context is only for the log of a reload
 func (e *Engine) Status() *ringmodv1.RulesStatus {
 	if !e.HasRules() {
 		return &ringmodv1.RulesStatus{}

@@ -40,7 +40,7 @@ func newActions(t *testing.T) *actions {
 		case a.failures.Add(-1) >= 0:
 			w.WriteHeader(http.StatusBadGateway)
 		default:
-			json.NewEncoder(w).Encode(map[string]string{"value": issuer.Token(oidctest.Claims{"aud": r.FormValue("audience"), "exp": time.Now().Unix() + a.lifetime.Load()})})
+			_ = json.NewEncoder(w).Encode(map[string]string{"value": issuer.Token(oidctest.Claims{"aud": r.FormValue("audience"), "exp": time.Now().Unix() + a.lifetime.Load()})})
 		}
 	}))
 	t.Cleanup(server.Close)

@@ -171,7 +171,7 @@ func TestHiddenRetractionsAndBlockedFixesAreReported(t *testing.T) {
 	}
 }
 
-func TestEachBypassGetsAWarning(t *testing.T) {
+func TestEachBypassGetsAWarning(t *testing.T) { //nolint:paralleltest // it sets environment variables
 	url := gateway(t, denyOld)
 	for _, tt := range []struct {
 		proxy, noProxy string
