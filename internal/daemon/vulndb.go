@@ -20,6 +20,7 @@ import (
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/sysfile"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/verify"
 )
@@ -29,7 +30,12 @@ const vulnDBFile = "vulndb"
 
 type nodeVulnDB struct{ keeper *vulnsync.Keeper }
 
-type gatewayVulnDB struct{ source engine.VulnDB }
+type gatewayVulnDB struct {
+	source interface {
+		engine.VulnDB
+		Peek(context.Context) (*vulndb.Snapshot, error)
+	}
+}
 
 func (o *Options) checkVulnDB() (err error) {
 	if o.vulnSources, err = vulnfeed.Parse(o.VulnDB); err != nil {

@@ -32,6 +32,8 @@ const (
 var (
 	// ErrUnavailable means that no snapshot has been loaded.
 	ErrUnavailable = errors.New("the vulnerability database is not available")
+	// ErrNotLoaded means that nothing has asked the cluster to load a snapshot yet.
+	ErrNotLoaded = errors.New("the vulnerability database has not been loaded")
 	// ErrDisabled means that the database is turned off.
 	ErrDisabled = errors.New("the vulnerability database is disabled (--vulndb off)")
 	// ErrTooLarge means that a source or snapshot exceeds a limit.

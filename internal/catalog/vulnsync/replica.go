@@ -44,6 +44,7 @@ type replica struct {
 	used    atomic.Bool
 	absent  atomic.Bool // no node had a snapshot at the last poll
 	wake    work.Signal // of the member's loop
+	peeked  lastPoll
 
 	changed   work.Broadcast // of current or failure
 	mu        sync.Mutex
@@ -61,7 +62,7 @@ func (r *replica) Absent() bool { return r.absent.Load() }
 // noteAbsence updates Absent after a poll.
 func (r *replica) noteAbsence(peers []peer) {
 	switch {
-	case r.Current() != nil || slices.ContainsFunc(peers, func(p peer) bool { return p.Value.GetVersion() != nil }):
+	case r.Current() != nil || slices.ContainsFunc(peers, hasSnapshot):
 		r.absent.Store(false)
 	case !slices.ContainsFunc(peers, unresponsive):
 		r.absent.Store(true)

@@ -1,0 +1,111 @@
+package security
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+	"golang.org/x/sync/singleflight"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/ringmod/ringmod/internal/catalog"
+	"github.com/ringmod/ringmod/internal/viewer"
+	"github.com/ringmod/ringmod/internal/vulndb"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+const (
+	// A live update reuses a report for liveAge, or for retryAge if it failed or is partial.
+	liveAge  = time.Minute
+	retryAge = 15 * time.Second
+
+	// These limits keep the page from competing with downloads for memory and CPU.
+	maxReports   = 16
+	maxFindings  = 10_000 // per report
+	maxQueries   = 2
+	queueTimeout = 5 * time.Second
+	queryTimeout = 30 * time.Second
+)
+
+var errBusy = status.Error(codes.Unavailable, "too many queries are running: retry in a few seconds")
+
+// reports runs the cluster-wide query, and shares its result among viewers with equal permissions.
+type reports struct {
+	catalog Catalog
+	recent  *lru.Cache[string, result]
+	running singleflight.Group
+	slots   chan struct{}
+}
+
+type result struct {
+	report  *report
+	err     error
+	expires time.Time
+}
+
+func newReports(c Catalog) *reports {
+	recent, _ := lru.New[string, result](maxReports)
+	return &reports{catalog: c, recent: recent, slots: make(chan struct{}, maxQueries)}
+}
+
+// get returns the report for the viewer in ctx. Only live updates reuse an earlier one, so a
+// reload shows a download or a purge immediately.
+func (r *reports) get(ctx context.Context, db *vulndb.Snapshot, f filter, live bool) (*report, error) {
+	v := viewer.FromContext(ctx)
+	key := fmt.Sprintf("%q %t %q %s", v.Read, v.Admin, f, db.Meta().Digest)
+	if last, ok := r.recent.Get(key); ok && live && time.Now().Before(last.expires) {
+		return last.report, last.err
+	}
+	done := r.running.DoChan(key, func() (any, error) {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), queryTimeout)
+		defer cancel()
+		found, err := r.query(ctx, db, f)
+		age := liveAge
+		if err != nil || found.Coverage.GetPartial() {
+			age = retryAge
+		}
+		r.recent.Add(key, result{found, err, time.Now().Add(age)})
+		return found, err
+	})
+	select {
+	case shared := <-done:
+		found, _ := shared.Val.(*report)
+		return found, shared.Err
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// query reads all findings, because the catalog orders them by module path rather than by urgency.
+func (r *reports) query(ctx context.Context, db *vulndb.Snapshot, f filter) (*report, error) {
+	select {
+	case r.slots <- struct{}{}:
+		defer func() { <-r.slots }()
+	case <-time.After(queueTimeout):
+		return nil, errBusy
+	}
+	found := &report{Coverage: &ringmodv1.Coverage{}}
+	var findings []*ringmodv1.VulnFinding
+	for token := ""; ; {
+		resp, err := r.catalog.Vulns(ctx, &ringmodv1.VulnsRequest{Pattern: f.Pattern, Id: f.ID, PageSize: catalog.MaxPageSize, PageToken: token})
+		if err != nil {
+			return nil, err
+		}
+		findings = append(findings, resp.GetFindings()...)
+		found.Withdrawn = resp.GetWithdrawn()
+		if resp.GetCoverage().GetPartial() {
+			found.Coverage = resp.GetCoverage()
+		}
+		if token = resp.GetNextPageToken(); token == "" {
+			break
+		}
+		if len(findings) >= maxFindings {
+			found.Omitted = max(1, int(resp.GetTotal())-len(findings))
+			break
+		}
+	}
+	found.group(findings, db)
+	return found, nil
+}
