@@ -2,13 +2,13 @@ package gateway
 
 import (
 	"errors"
-	"net"
 	"net/http"
 	"net/url"
 	"path"
 	"slices"
 	"strings"
 
+	"github.com/ringmod/ringmod/internal/setup"
 	"github.com/ringmod/ringmod/internal/target"
 )
 
@@ -107,33 +107,25 @@ func isServed(routes []route, name string) bool {
 	return err == nil
 }
 
-// address is where clients reach a gateway, as far as it knows.
-type address struct {
-	Scheme, Host string // Host with its port
-	Path         string
-}
-
-// Port returns the port in Host, "" where it has none.
-func (a address) Port() string { return (&url.URL{Host: a.Host}).Port() }
-
-// URL is what clients put into GOPROXY.
-func (a address) URL() string { return a.Scheme + "://" + a.Host + a.Path }
-
 // addressOf returns where the client that sent r reaches us.
-func addressOf(public *url.URL, r *http.Request) address {
+func addressOf(public *url.URL, r *http.Request) setup.Address {
 	switch {
 	case public != nil:
-		return address{public.Scheme, public.Host, public.Path}
+		return setup.Address{Scheme: public.Scheme, Host: public.Host, Path: public.Path}
 	case r.TLS != nil:
-		return address{"https", hostOf(r), ""}
+		return setup.Address{Scheme: "https", Host: hostOf(r)}
 	default:
-		return address{"http", hostOf(r), ""}
+		return setup.Address{Scheme: "http", Host: hostOf(r)}
 	}
 }
 
-// forwarded returns where a proxy says that the client reached it. Anybody can say so, too:
-// it is good for the page alone.
-func (a address) forwarded(h http.Header) address {
+// displayAddress is addressOf, corrected by a reverse proxy's X-Forwarded headers. Any client can
+// send those, so use it only for text and links that are shown to the same client.
+func displayAddress(public *url.URL, r *http.Request) setup.Address {
+	a, h := addressOf(public, r), r.Header
+	if public != nil {
+		return a
+	}
 	if scheme := firstOf(h, "X-Forwarded-Proto"); scheme == "http" || scheme == "https" {
 		a.Scheme = scheme
 	}
@@ -161,9 +153,3 @@ func hostOf(r *http.Request) string {
 }
 
 const hostCharacters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_:[]"
-
-// isLoopback reports whether host, with its port, is the machine or container of the client.
-func isLoopback(host string) bool {
-	name := (&url.URL{Host: host}).Hostname()
-	return name == "localhost" || net.ParseIP(name).IsLoopback()
-}

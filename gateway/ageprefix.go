@@ -45,10 +45,7 @@ func (g *Gateway) serveAgeRoot(x *exchange, _ resource) {
 	if !ok {
 		return
 	}
-	at := addressOf(g.cfg.PublicURL, x.r)
-	if g.cfg.PublicURL == nil {
-		at = at.forwarded(x.r.Header)
-	}
+	at := displayAddress(g.cfg.PublicURL, x.r)
 	x.text(http.StatusOK, fmt.Sprintf(`This is a Go module proxy that hides versions younger than %[1]s from version lists and @latest.
 Versions that a go.mod file or a command names exactly are still served. To use it, run:
 

@@ -42,6 +42,7 @@ type exchange struct {
 	ahead   bool   // the object was fetched ahead, and no client has asked for it before
 	guarded bool   // it needs a token
 	reader  string // the token's name, "" without one that is known
+	routine bool   // an asset or a poll of the web UI
 	outcome outcome
 	err     error // why the answer is an error or was cut
 

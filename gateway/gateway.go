@@ -71,7 +71,8 @@ type Config struct {
 	// Refreshes invalidate mutable responses in the memory cache.
 	Refreshes *refresh.Orders
 	// Handlers serve the routes that other packages implement, keyed by the route's path in the
-	// route table, which also declares its authorization. A route without a handler is disabled.
+	// route table, which also declares its authorization. A route without a handler is disabled,
+	// except for "/", which then serves a plain setup page.
 	Handlers map[string]http.Handler
 	// Hooks is the default for Handlers["/-/hooks/push"], which receives push webhooks.
 	Hooks http.Handler
@@ -137,6 +138,7 @@ type Gateway struct {
 	metrics *metrics
 	tally   tally
 	page    *page
+	pages   chan struct{}     // semaphore for web UI requests
 	ahead   *readahead.Reader // nil if readahead is disabled
 
 	flights flights
@@ -166,6 +168,7 @@ func New(cfg Config) (*Gateway, error) {
 		via:       viaName(cfg.Via),
 		log:       accessLogger(cfg),
 		page:      newPage(cfg),
+		pages:     make(chan struct{}, maxPages),
 		immutable: newMemory(cfg.Memory - cfg.Memory/4),
 		mutable:   newMemory(cfg.Memory / 4),
 	}

@@ -93,7 +93,7 @@ func inFull(err error) string {
 
 func levelOf(x *exchange) slog.Level {
 	switch {
-	case x.kind == kindHealth, x.status == statusClientGone:
+	case x.kind == kindHealth, x.status == statusClientGone, x.routine && x.status < http.StatusBadRequest:
 		return slog.LevelDebug
 	case x.status >= http.StatusInternalServerError && x.status != http.StatusServiceUnavailable:
 		return slog.LevelError

@@ -22,11 +22,12 @@ const (
 	kindIndex   = kindPublish + 1
 	kindAPI     = kindIndex + 1
 	kindVulnDB  = kindAPI + 1
-	kinds       = kindVulnDB + 1
+	kindUI      = kindVulnDB + 1
+	kinds       = kindUI + 1
 )
 
 func kindName(kind uint8) string {
-	if name := [kinds]string{0: "none", kindPage: "page", kindHealth: "health", kindHook: "hook", kindPublish: "publish", kindIndex: "index", kindAPI: "api", kindVulnDB: "vulndb"}[kind]; name != "" {
+	if name := [kinds]string{0: "none", kindPage: "page", kindHealth: "health", kindHook: "hook", kindPublish: "publish", kindIndex: "index", kindAPI: "api", kindVulnDB: "vulndb", kindUI: "ui"}[kind]; name != "" {
 		return name
 	}
 	return target.Kind(kind).String()

@@ -107,7 +107,7 @@ func TestPageNamesTheHostAsked(t *testing.T) {
 	g := newGateway(t, gateway.Config{})
 	for host, want := range map[string]string{
 		"127.0.0.1:8080": "GOPROXY=http://127.0.0.1:8080<",
-		"[::1]:8080":     "GOPROXY=http://[::1]:8080<",
+		"[::1]:8080":     "&#39;GOPROXY=http://[::1]:8080&#39;<",
 		"a.example.com":  "GOPROXY=http://a.example.com<",
 		"":               "GOPROXY=http://HOST<",
 		`x"><script>`:    "GOPROXY=http://HOST<",

@@ -10,7 +10,8 @@ import (
 	"net/url"
 	"strings"
 
-	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/internal/setup"
+	"github.com/ringmod/ringmod/internal/viewer"
 )
 
 //go:embed page.html
@@ -19,7 +20,7 @@ var pageHTML string
 //go:embed page.css
 var pageCSS string
 
-// page is what a browser sees at /.
+// page is the setup page, which is served at / without the web UI.
 type page struct {
 	cfg      Config
 	template *template.Template
@@ -28,17 +29,10 @@ type page struct {
 }
 
 type pageData struct {
-	Style     template.CSS
-	At        address
-	Loopback  bool // At is one, where containers have their own
-	Tokens    bool // are wanted for some modules at least
-	Version   string
-	Upstreams []string
-	Sumdbs    []string
-	Cluster   bool
-	Regions   []Region
-	Verdict   string // "ok", "degraded" or "failing"; empty: not known
-	Reasons   []*ringmodv1.HealthReason
+	setup.Info
+
+	Style   template.CSS
+	Version string
 }
 
 func newPage(cfg Config) *page {
@@ -48,7 +42,7 @@ func newPage(cfg Config) *page {
 		template: template.Must(template.New("page").Parse(pageHTML)),
 		policy: "default-src 'none'; style-src 'sha256-" + base64.StdEncoding.EncodeToString(digest[:]) +
 			"'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
-		data: pageData{Style: template.CSS(pageCSS), Tokens: cfg.Access != nil, Version: cfg.Version, Sumdbs: cfg.Sumdbs, Cluster: cfg.Regions != nil},
+		data: pageData{Style: template.CSS(pageCSS), Version: cfg.Version, Info: setup.Info{Tokens: cfg.Access != nil, Sumdbs: cfg.Sumdbs, Cluster: cfg.Regions != nil}},
 	}
 	for _, list := range cfg.Upstreams {
 		for entry := range strings.FieldsFuncSeq(list, func(r rune) bool { return r == ',' || r == '|' }) {
@@ -69,21 +63,26 @@ func redact(upstream string) string {
 	return u.String()
 }
 
-func (p *page) serve(x *exchange) {
-	data := p.data
-	data.At = addressOf(p.cfg.PublicURL, x.r)
-	if p.cfg.PublicURL == nil {
-		data.At = data.At.forwarded(x.r.Header)
-	}
-	data.Loopback = isLoopback(data.At.Host)
+// info describes the gateway to the viewer of r.
+func (p *page) info(r *http.Request) setup.Info {
+	info := p.data.Info
+	info.Address = displayAddress(p.cfg.PublicURL, r)
+	info.Private = setup.VisiblePatterns(p.cfg.Private, viewer.FromContext(r.Context()))
 	if p.cfg.Regions != nil {
-		data.Regions = p.cfg.Regions()
+		for _, region := range p.cfg.Regions() {
+			info.Regions = append(info.Regions, setup.Region(region))
+		}
 	}
 	if p.cfg.Health != nil {
-		h := p.cfg.Health(x.r.Context())
-		data.Verdict, data.Reasons = strings.ToLower(strings.TrimPrefix(h.GetVerdict().String(), "HEALTH_VERDICT_")), h.GetReasons()
+		info.Health = p.cfg.Health(r.Context())
 	}
-	p.write(x, p.template, data)
+	return info
+}
+
+func (g *Gateway) servePage(x *exchange, _ resource) {
+	data := g.page.data
+	data.Info = g.page.info(g.withViewer(x.r))
+	g.page.write(x, g.page.template, data)
 }
 
 // write answers with a page.

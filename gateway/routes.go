@@ -34,20 +34,23 @@ func routeTable() []route {
 		{path: apiPrefix, method: http.MethodPost, kind: kindAPI, check: checkEnumerate}, // the handler also accepts GET
 		{path: vulnDBPath, kind: kindVulnDB, check: checkOptional},
 		{path: vulnDBPath + "/", kind: kindVulnDB, check: checkOptional},
-		{path: "/-/static/", kind: kindPage, check: checkPublic},
-		{path: "/-/m/", kind: kindPage, check: checkOptional},
-		{path: "/-/cluster", kind: kindPage, check: checkOptional},
-		{path: "/-/security", kind: kindPage, check: checkOptional},
+		{path: "/-/static/", kind: kindUI, check: checkPublic, withoutUI: (*Gateway).serveUIDisabled},
+		{path: "/-/m/", kind: kindUI, check: checkOptional, withoutUI: (*Gateway).serveUIDisabled},
+		{path: "/-/search", kind: kindUI, check: checkOptional, withoutUI: (*Gateway).serveUIDisabled},
+		{path: "/-/cluster", kind: kindUI, check: checkOptional, live: true, withoutUI: (*Gateway).serveUIDisabled},
+		{path: "/-/security", kind: kindUI, check: checkOptional, live: true, withoutUI: (*Gateway).serveUIDisabled},
 		{path: agePrefix + "DURATION", kind: kindPage, check: checkPublic, match: (*Gateway).isAgeRoot, serve: (*Gateway).serveAgeRoot},
 		{path: agePrefix, check: checkRead, parse: (*Gateway).parseObject, serve: (*Gateway).serveProxy},
 		{path: "/PACKAGE?go-get=1", kind: kindPage, check: checkRead, enabled: hasVanityHosts, match: (*Gateway).isVanity, parse: (*Gateway).parseVanity, serve: (*Gateway).serveVanity},
-		{path: "/", kind: kindPage, check: checkPublic, serve: (*Gateway).servePage},
+		{path: "/", kind: kindUI, check: checkOptional, live: true, withoutUI: (*Gateway).servePage},
+		{path: "/favicon.ico", kind: kindUI, check: checkPublic, withoutUI: (*Gateway).serveUIDisabled},
 		{path: "/robots.txt", kind: kindPage, check: checkPublic, serve: (*Gateway).serveRobots},
 		{path: "/healthz", kind: kindHealth, check: checkPublic, serve: (*Gateway).serveHealth},
 		{path: "/readyz", kind: kindHealth, check: checkPublic, serve: (*Gateway).serveReady},
 		{path: indexPath, kind: kindIndex, check: checkEnumerate, enabled: hasIndex, parse: (*Gateway).parseIndex, serve: (*Gateway).serveIndex},
 		{path: privateIndexPath, kind: kindIndex, check: checkEnumerate, enabled: hasIndex, parse: (*Gateway).parseIndex, serve: (*Gateway).serveIndex},
 		{path: athensIndexPath, kind: kindIndex, check: checkEnumerate, enabled: hasIndex, parse: (*Gateway).parseIndex, serve: (*Gateway).serveIndex},
+		{path: "/-/", kind: kindUI, check: checkOptional, match: (*Gateway).isUnknownRoute, withoutUI: (*Gateway).serveUnknownRoute},
 		{path: "/MODULE/@v/", check: checkRead, fallback: true, parse: (*Gateway).parseObject, serve: (*Gateway).serveProxy},
 	}
 }
@@ -99,6 +102,10 @@ type route struct {
 	// serve writes the response after the check has passed. If it is nil, the route is served by
 	// Config.Handlers[path], and is disabled without one.
 	serve func(*Gateway, *exchange, resource)
+	// withoutUI serves a route of kindUI that has no handler. The request then counts as kindPage.
+	withoutUI func(*Gateway, *exchange, resource)
+	// live is set for a page that polls itself.
+	live bool
 }
 
 // resource is what a request asks for.
@@ -151,7 +158,14 @@ func newRouter(table []route, cfg *Config) (router, error) {
 			return router{}, err
 		}
 		if rt.serve == nil {
-			rt.serve = mount(handlers[rt.path], rt.check)
+			switch h := handlers[rt.path]; {
+			case rt.kind != kindUI:
+				rt.serve = mount(h, rt.check)
+			case h != nil:
+				rt.serve = mountUI(h, rt)
+			default:
+				rt.serve, rt.kind = rt.withoutUI, kindPage
+			}
 			delete(handlers, rt.path)
 		}
 		if rt.serve == nil || rt.enabled != nil && !rt.enabled(cfg) {
@@ -183,13 +197,16 @@ func mount(h http.Handler, c check) func(*Gateway, *exchange, resource) {
 	if c != checkEnumerate && c != checkOptional {
 		return func(_ *Gateway, x *exchange, _ resource) { h.ServeHTTP(x, x.r) }
 	}
-	return func(g *Gateway, x *exchange, _ resource) {
-		ctx, u := x.r.Context(), *x.r.URL
-		u.Path, u.RawPath = g.pathOf(x.r), ""
-		r := x.r.WithContext(viewer.NewContext(ctx, g.authz.Viewer(ctx, x.r.Header)))
-		r.URL = &u
-		h.ServeHTTP(x, r)
-	}
+	return func(g *Gateway, x *exchange, _ resource) { h.ServeHTTP(x, g.withViewer(x.r)) }
+}
+
+// withViewer returns a copy of r that carries its viewer, and whose path lacks the public URL's prefix.
+func (g *Gateway) withViewer(r *http.Request) *http.Request {
+	ctx, u := r.Context(), *r.URL
+	u.Path, u.RawPath = g.pathOf(r), ""
+	r = r.WithContext(viewer.NewContext(ctx, g.authz.Viewer(ctx, r.Header)))
+	r.URL = &u
+	return r
 }
 
 // findRoute returns the first route that matches r.
@@ -251,7 +268,6 @@ func hooksDisabled(w http.ResponseWriter, r *http.Request) {
 	reply.Write(w, r, http.StatusNotFound, "webhooks are disabled: start the gateway with --hook-secret-file")
 }
 
-func (g *Gateway) servePage(x *exchange, _ resource)   { g.page.serve(x) }
 func (g *Gateway) serveHealth(x *exchange, _ resource) { x.readiness(nil) }
 func (g *Gateway) serveReady(x *exchange, _ resource)  { x.readiness(g.cfg.Ready) }
 

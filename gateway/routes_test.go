@@ -48,6 +48,7 @@ func fullGateway(t *testing.T) http.Handler {
 	if err != nil {
 		t.Fatal(err)
 	}
+	visible, empty := http.HandlerFunc(listVisible), http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})
 	return newGateway(t, gateway.Config{
 		Access: tokens, Sumdbs: []string{"sum.golang.org"}, VanityHosts: []string{"git.example.com"},
 		Cache: cacheFunc(func(_ context.Context, req cache.Request) (*cache.Object, error) {
@@ -61,6 +62,8 @@ func fullGateway(t *testing.T) http.Handler {
 		},
 		Handlers: map[string]http.Handler{
 			"/-/api/v1/": http.HandlerFunc(listVisible), "/-/vulndb": http.HandlerFunc(listVisible), "/-/vulndb/": http.HandlerFunc(listVisible),
+			"/": visible, "/-/": visible, "/-/m/": visible, "/-/search": visible, "/-/cluster": visible, "/-/security": visible,
+			"/-/static/": empty, "/favicon.ico": empty,
 			"/-/hooks/push": hook.New(hook.Config{Secrets: secrets, Refresh: func(context.Context, refresh.Subject) error { return errors.New("unexpected refresh") }}),
 			publish.Prefix: publish.New(publish.Config{Access: tokens, Send: func(context.Context, module.Version, io.ReaderAt, int64) (*ringmodv1.PublishResponse, error) {
 				return &ringmodv1.PublishResponse{Outcome: ringmodv1.PublishOutcome_PUBLISH_OUTCOME_HELD}, nil
@@ -105,6 +108,9 @@ func TestEveryRouteEnforcesItsCheck(t *testing.T) {
 	examples := map[string][]string{
 		publish.Prefix:      {publish.Prefix + secretModule + "/@v/v1.0.0.zip"},
 		"/-/api/v1/":        {"/-/api/v1/vulns"},
+		"/-/static/":        {"/-/static/site.css"},
+		"/-/m/":             {"/-/m/example.com/m@v1.0.0"},
+		"/-/":               {"/-/", "/-/unknown"},
 		"/-/vulndb/":        {"/-/vulndb/", "/-/vulndb/index/db.json"},
 		"/-/age/DURATION":   {"/-/age/7d", "/-/age/36h/"},
 		"/-/age/":           {"/-/age/7d/" + secretModule + "/@v/v1.0.0.zip", "/-/age/7d/cached-only/" + secretModule + "/@v/v1.0.0.mod", "/-/age/7d/sumdb/sum.golang.org/lookup/" + secretModule + "@v1.0.0"},

@@ -184,7 +184,7 @@ func TestPaths(t *testing.T) {
 		{"/golang.org//x/mod/@v/list", 400, "malformed"},
 		{"/golang.org/x/mod/@v/list/", 200, "v1.0.0"},
 		{"/golang.org/x/mod/", 400, "malformed"},
-		{"/favicon.ico", 400, "malformed"},
+		{"/favicon.ico", 404, "not found"},
 		{"/cached-only", 400, "malformed"},
 		{"/cached-only/", 400, "malformed"},
 		{"/cached-only/cached-only/golang.org/x/mod/@v/list", 404, "malformed"},

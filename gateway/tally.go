@@ -44,7 +44,7 @@ func (g *Gateway) Tally() Tally {
 
 // count notes a finished request.
 func (t *tally) count(x *exchange) {
-	if x.kind == kindHealth || x.kind == kindAPI || x.kind == kindVulnDB || x.brokenOff() {
+	if x.kind == kindHealth || x.kind == kindAPI || x.kind == kindVulnDB || x.kind == kindUI || x.brokenOff() {
 		return
 	}
 	if (x.status >= http.StatusInternalServerError || x.cut) && !isGuess(x.target) {

@@ -38,7 +38,7 @@ func devCommand() *cobra.Command {
 		Use:   "dev",
 		Short: "Run a temporary cluster on this machine",
 		Long: `Run several nodes and gateways in one process, for evaluation and testing, and print a
-GOPROXY line for each gateway. All data is deleted on exit.
+GOPROXY line for each gateway and the address of the web UI. All data is deleted on exit.
 
 The first gateway and the first node listen on --http-addr, --grpc-addr and
 --admin-addr, or on a free port if a default port is in use. All other members use free
@@ -92,6 +92,7 @@ func (d *dev) bind(flags *pflag.FlagSet) {
 	o.bindSources(flags)
 	o.bindRules(flags)
 	o.bindHooks(flags)
+	o.bindWebUI(flags)
 	o.bindCommon(flags)
 	o.logLevel = "warn"
 	flags.Lookup("log-level").DefValue = "warn"
@@ -224,6 +225,9 @@ func (d *dev) announce(ctx context.Context, t *trial, stdout io.Writer) error {
 	}
 	for _, m := range t.members[d.nodes:] {
 		fmt.Fprintf(stdout, "GOPROXY=http://%s  # %s in region %s\n", m.HTTPAddr, m.NodeID, m.Region)
+	}
+	if d.options.WebUI {
+		fmt.Fprintf(stdout, "Web UI: %s/\n", t.members[d.nodes].process.URL())
 	}
 	first := *t.members[0].process.Listeners
 	first.HTTP = t.members[d.nodes].process.Listeners.HTTP

@@ -37,6 +37,7 @@ func (o *options) bind(flags *pflag.FlagSet) {
 		flags.Var(settings.Path(&o.AuthFile), "auth-file", "token `file` that enables client authentication, with one 'name token patterns' entry per line")
 		o.bindRules(flags)
 		o.bindHooks(flags)
+		o.bindWebUI(flags)
 	}
 	o.bindCommon(flags)
 }
@@ -49,9 +50,14 @@ func (o *options) bindHooks(flags *pflag.FlagSet) {
 	flags.Var(settings.Path(&o.HookSecretFile), "hook-secret-file", "`file` of webhook secrets, one per line; enables push webhooks at POST /-/hooks/push")
 }
 
+func (o *options) bindWebUI(flags *pflag.FlagSet) {
+	o.WebUI = true
+	flags.Var(settings.Switch(&o.WebUI), "web-ui", "serve the web UI; `mode` is on, or off for only the setup page")
+}
+
 func (o *options) bindAddrs(flags *pflag.FlagSet) {
 	if o.Gateway {
-		flags.StringVar(&o.HTTPAddr, "http-addr", "127.0.0.1:8080", "listen `address` for the GOPROXY protocol, /healthz, /readyz and the web page")
+		flags.StringVar(&o.HTTPAddr, "http-addr", "127.0.0.1:8080", "listen `address` for the GOPROXY protocol, /healthz, /readyz and the web UI")
 	}
 	if o.Node {
 		flags.StringVar(&o.GRPCAddr, "grpc-addr", "127.0.0.1:8082", "listen `address` for gRPC requests from members and operators")

@@ -85,6 +85,9 @@ func (o *options) run(ctx context.Context, stdout, stderr io.Writer) error {
 		fmt.Fprintln(stdout, p.Listeners)
 		if p.Gateway && operate.IsTerminal(stdout) {
 			fmt.Fprintln(stdout, pointGo(shell.Here(), p.GoEnv(), p.Host(), os.Getenv("GOPROXY") != ""))
+			if p.WebUI {
+				fmt.Fprintf(stdout, "Web UI: %s/\n", p.URL())
+			}
 		}
 	})
 }

@@ -34,7 +34,7 @@ node:
 
 gateway:
   replicas: 2 # set to null if a HorizontalPodAutoscaler manages the count
-  settings: {} # flags of 'ringmod gateway'
+  settings: {} # flags of 'ringmod gateway', such as public-url and web-ui
   env: {}
   resources:
     requests: {cpu: 500m, memory: 256Mi}

@@ -1007,8 +1007,8 @@ spec:
         summary: '{{ $value | humanizePercentage }} of requests to {{ $labels.instance
           }} fail with a 5xx status'
       expr: |
-        sum by (instance) (rate(ringmod_http_requests_total{status=~"5..",kind!~"health|api|vulndb"}[5m]))
-          / sum by (instance) (rate(ringmod_http_requests_total{kind!~"health|api|vulndb"}[5m])) > 0.05
+        sum by (instance) (rate(ringmod_http_requests_total{status=~"5..",kind!~"health|api|vulndb|ui"}[5m]))
+          / sum by (instance) (rate(ringmod_http_requests_total{kind!~"health|api|vulndb|ui"}[5m])) > 0.05
       for: 5m
       labels:
         severity: page
@@ -1022,7 +1022,7 @@ spec:
       expr: |
         max by (host) (ringmod_upstream_host_state) == 2 and on (host) ringmod_upstream_requests_total
           and on () max(ringmod_health{reason=~"upstream-down|sumdb-down"}) == 1
-          and on () sum(rate(ringmod_http_requests_total{status=~"5..",kind!~"health|api|vulndb"}[5m])) > 0
+          and on () sum(rate(ringmod_http_requests_total{status=~"5..",kind!~"health|api|vulndb|ui"}[5m])) > 0
       for: 5m
       labels:
         severity: page

@@ -92,6 +92,7 @@ type Options struct {
 	AuthFile        string
 	RulesFile       string
 	HookSecretFile  string
+	WebUI           bool
 }
 
 // DefaultDiskLimit is --disk-limit where it is not given.

@@ -13,6 +13,9 @@ import (
 // logStartup logs the effective configuration and warns about likely mistakes.
 func (p *Process) logStartup(ctx context.Context) {
 	p.log.InfoContext(ctx, "serving", "addresses", strings.TrimPrefix(p.Listeners.String(), "ready "), "version", Version())
+	if p.Gateway && p.WebUI {
+		p.log.InfoContext(ctx, "serving the web UI", "url", p.URL()+"/")
+	}
 	switch from := "--upstream"; {
 	case p.upstream.Offline():
 		p.log.InfoContext(ctx, "running offline, only cached modules are served")

@@ -20,8 +20,8 @@ groups:
 
       - alert: RingmodErrors
         expr: |
-          sum by (instance) (rate(ringmod_http_requests_total{status=~"5..",kind!~"health|api|vulndb"}[5m]))
-            / sum by (instance) (rate(ringmod_http_requests_total{kind!~"health|api|vulndb"}[5m])) > 0.05
+          sum by (instance) (rate(ringmod_http_requests_total{status=~"5..",kind!~"health|api|vulndb|ui"}[5m]))
+            / sum by (instance) (rate(ringmod_http_requests_total{kind!~"health|api|vulndb|ui"}[5m])) > 0.05
         for: 5m
         labels: {severity: page}
         annotations:
@@ -34,7 +34,7 @@ groups:
         expr: |
           max by (host) (ringmod_upstream_host_state) == 2 and on (host) ringmod_upstream_requests_total
             and on () max(ringmod_health{reason=~"upstream-down|sumdb-down"}) == 1
-            and on () sum(rate(ringmod_http_requests_total{status=~"5..",kind!~"health|api|vulndb"}[5m])) > 0
+            and on () sum(rate(ringmod_http_requests_total{status=~"5..",kind!~"health|api|vulndb|ui"}[5m])) > 0
         for: 5m
         labels: {severity: page}
         annotations:

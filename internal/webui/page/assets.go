@@ -15,8 +15,8 @@ import (
 const AssetPrefix = "/-/static/"
 
 type asset struct {
-	body   []byte
-	digest string
+	body, gzipped []byte
+	digest        string
 }
 
 // assets maps file names to their content.
@@ -28,7 +28,7 @@ func (a assets) add(fsys fs.FS, name string) {
 		panic(err) // the files are embedded
 	}
 	sum := sha256.Sum256(body)
-	a[name] = asset{body, hex.EncodeToString(sum[:6])}
+	a[name] = asset{body, compress(body), hex.EncodeToString(sum[:6])}
 }
 
 // path returns the URL path of an asset. It changes with the content.
@@ -49,6 +49,13 @@ func contentType(name string) string {
 // ServeAsset serves the files under AssetPrefix.
 func (s *Site) ServeAsset(w http.ResponseWriter, r *http.Request) {
 	_, name, _ := strings.Cut(r.URL.Path, AssetPrefix)
+	s.serveAsset(w, r, name)
+}
+
+// ServeIcon serves the icon, for browsers that request /favicon.ico.
+func (s *Site) ServeIcon(w http.ResponseWriter, r *http.Request) { s.serveAsset(w, r, "icon.svg") }
+
+func (s *Site) serveAsset(w http.ResponseWriter, r *http.Request, name string) {
 	a, ok := s.assets[name]
 	h := w.Header()
 	h.Set("Cache-Control", "no-cache")
@@ -62,6 +69,11 @@ func (s *Site) ServeAsset(w http.ResponseWriter, r *http.Request) {
 	}
 	h.Set("Content-Type", contentType(name))
 	h.Set("X-Content-Type-Options", "nosniff")
-	h.Set("ETag", `"`+a.digest+`"`)
-	http.ServeContent(w, r, name, time.Time{}, bytes.NewReader(a.body))
+	body, tag := a.body, a.digest
+	if acceptsGzip(h, r) {
+		body, tag = a.gzipped, tag+"-gzip"
+		h.Set("Content-Encoding", "gzip")
+	}
+	h.Set("ETag", `"`+tag+`"`)
+	http.ServeContent(w, r, name, time.Time{}, bytes.NewReader(body))
 }

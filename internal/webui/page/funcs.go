@@ -46,7 +46,11 @@ func ModuleURL(base, path, version string) string {
 
 // signInURL returns the URL that asks for a token and then returns to the page of r.
 func signInURL(base string, r *http.Request) string {
-	return base + "/?" + SignInParameter + "=" + url.QueryEscape(r.URL.RequestURI())
+	next := r.URL.RequestURI()
+	if query := r.URL.Query(); r.URL.Path == "/" && query.Has(SignInParameter) {
+		next = query.Get(SignInParameter)
+	}
+	return base + "/?" + SignInParameter + "=" + url.QueryEscape(next)
 }
 
 // Number formats a count with thousands separators.

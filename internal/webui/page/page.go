@@ -67,10 +67,11 @@ type Template struct {
 }
 
 // Template parses NAME.html, which must define "main", into the layout. If NAME.css exists, the
-// page links to it. Template panics on an error, because the files are embedded.
-func (s *Site) Template(fsys fs.FS, name string, extra template.FuncMap) *Template {
+// page links to it. partials name further files to parse. Template panics on an error, because the
+// files are embedded.
+func (s *Site) Template(fsys fs.FS, name string, extra template.FuncMap, partials ...string) *Template {
 	html := template.New("layout.html").Funcs(funcs()).Funcs(template.FuncMap{"asset": s.assets.path}).Funcs(extra)
-	t := &Template{site: s, html: template.Must(template.Must(html.ParseFS(files, "layout.html")).ParseFS(fsys, name+".html"))}
+	t := &Template{site: s, html: template.Must(template.Must(html.ParseFS(files, "layout.html")).ParseFS(fsys, append(partials, name+".html")...))}
 	if _, err := fs.Stat(fsys, name+".css"); err == nil {
 		t.style = name + ".css"
 		s.assets.add(fsys, t.style)
@@ -120,14 +121,19 @@ func (t *Template) Render(w http.ResponseWriter, r *http.Request, p Page) {
 	}
 	h := w.Header()
 	h.Set("Content-Type", "text/html; charset=utf-8")
-	h.Set("Content-Length", strconv.Itoa(body.Len()))
+	content := body.Bytes()
+	if acceptsGzip(h, r) {
+		content = compress(content)
+		h.Set("Content-Encoding", "gzip")
+	}
+	h.Set("Content-Length", strconv.Itoa(len(content)))
 	h.Set("Content-Security-Policy", contentSecurityPolicy)
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Referrer-Policy", "no-referrer")
 	h.Set("Cache-Control", "no-store")
 	w.WriteHeader(cmp.Or(p.Status, http.StatusOK))
 	if r.Method != http.MethodHead {
-		_, _ = body.WriteTo(w)
+		_, _ = w.Write(content)
 	}
 }
 
@@ -145,4 +151,9 @@ type Message struct {
 // Message writes m.
 func (s *Site) Message(w http.ResponseWriter, r *http.Request, m Message) {
 	s.message.Render(w, r, Page{Title: m.Title, Section: m.Section, Status: m.Status, Data: m})
+}
+
+// ServeNotFound responds to a path that no page has.
+func (s *Site) ServeNotFound(w http.ResponseWriter, r *http.Request) {
+	s.Message(w, r, Message{Status: http.StatusNotFound, Title: "Page not found", Text: "There is no page at this address. Check the URL, or search for a module."})
 }

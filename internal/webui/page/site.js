@@ -46,8 +46,14 @@ function replace(old, fresh) {
 
 async function update() {
   // location.href may contain credentials, which fetch rejects.
-  const response = await fetch(location.origin + location.pathname + location.search, { signal: AbortSignal.timeout(10000) });
+  const response = await fetch(location.origin + location.pathname + location.search, {
+    headers: { "Ringmod-Live": "1" }, // not logged, and may be answered from a cache
+    signal: AbortSignal.timeout(10000),
+  });
   const page = new DOMParser().parseFromString(await response.text(), "text/html");
+  // If the token has expired or was revoked, nothing that it revealed may stay on the screen.
+  const account = (root) => root.querySelector("span.account")?.textContent;
+  if (page.querySelector(".top") && account(page) !== account(document)) location.reload();
   const elements = page.querySelectorAll("[data-live][id]");
   for (const fresh of elements) {
     const old = document.getElementById(fresh.id);

@@ -1,0 +1,87 @@
+package gateway
+
+import (
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/setup"
+)
+
+const (
+	// maxPages limits the pages that are being rendered or written. Assets do not count.
+	maxPages = 64
+	// pageQueueTimeout is how long a request waits for one of those slots.
+	pageQueueTimeout = 2 * time.Second
+	// pollHeader marks the requests with which an open page updates itself.
+	pollHeader = "Ringmod-Live"
+)
+
+// mountUI adapts a handler of the web UI. In addition to what mount provides, the handler finds
+// the gateway's address in [setup.FromContext].
+func mountUI(h http.Handler, rt route) func(*Gateway, *exchange, resource) {
+	if rt.check == checkPublic { // an asset
+		return func(g *Gateway, x *exchange, _ resource) {
+			x.routine = true
+			h.ServeHTTP(x, g.withViewer(x.r))
+		}
+	}
+	home := rt.path == "/"
+	return func(g *Gateway, x *exchange, res resource) {
+		x.routine = rt.live && x.r.Header.Get(pollHeader) != ""
+		if !g.acquirePage(x, !home) {
+			if home { // load balancers probe it
+				g.servePage(x, res)
+				return
+			}
+			x.Header().Set("Retry-After", "5")
+			x.refuse(http.StatusServiceUnavailable, "too many concurrent web UI requests: retry in a few seconds")
+			return
+		}
+		defer func() { <-g.pages }()
+		r := g.withViewer(x.r)
+		info := setup.Info{Address: displayAddress(g.cfg.PublicURL, r)}
+		if home {
+			info = g.page.info(r)
+		}
+		h.ServeHTTP(x, r.WithContext(setup.NewContext(r.Context(), info)))
+	}
+}
+
+// acquirePage takes a slot in g.pages, and reports whether it succeeded.
+func (g *Gateway) acquirePage(x *exchange, wait bool) bool {
+	select {
+	case g.pages <- struct{}{}:
+		return true
+	default:
+		if !wait {
+			return false
+		}
+	}
+	select {
+	case g.pages <- struct{}{}:
+		return true
+	case <-x.r.Context().Done():
+	case <-time.After(pageQueueTimeout):
+	}
+	return false
+}
+
+// isUnknownRoute reports whether r is for a path under "/-/", unless it looks like a request of the
+// go command. That must fail with 400, because after a 404 a mistyped prefix such as "/-/ages/7d"
+// would silently select the next proxy.
+func (g *Gateway) isUnknownRoute(r *http.Request) bool {
+	path := g.pathOf(r)
+	if path+"/" == agePrefix { // parseObject explains the missing duration
+		return false
+	}
+	return path == "/-" || strings.HasPrefix(path, "/-/") && !strings.Contains(path, "/@") && !strings.Contains(path, "/sumdb/")
+}
+
+func (g *Gateway) serveUIDisabled(x *exchange, _ resource) {
+	x.refuse(http.StatusNotFound, "not found: the web UI is disabled on this gateway; the operator can enable it with --web-ui on")
+}
+
+func (g *Gateway) serveUnknownRoute(x *exchange, _ resource) {
+	x.refuse(http.StatusNotFound, "not found: this gateway has no such route; for setup instructions, see "+displayAddress(g.cfg.PublicURL, x.r).URL()+"/")
+}

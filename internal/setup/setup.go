@@ -1,0 +1,145 @@
+// Package setup describes a gateway to its users: how to configure the go command for it, where it
+// gets modules, and whether it is healthy. The plain setup page and the web UI both render it.
+package setup
+
+import (
+	"context"
+	"html/template"
+	"net"
+	"net/url"
+	"strings"
+
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// Address is where clients reach a gateway.
+type Address struct {
+	Scheme string
+	Host   string // with its port
+	Path   string // without a trailing slash
+}
+
+// URL returns the value for GOPROXY.
+func (a Address) URL() string { return a.Scheme + "://" + a.Host + a.Path }
+
+// Info describes a gateway to one client.
+type Info struct {
+	Address Address
+	// Tokens is set if the gateway has a token file.
+	Tokens bool
+	// Private lists the private patterns that the client may see, as returned by VisiblePatterns.
+	Private string
+	// Upstreams contain no credentials.
+	Upstreams, Sumdbs []string
+	// Cluster is set if the gateway reports regions, even if it has discovered none.
+	Cluster bool
+	Regions []Region
+	// Health is worded for the public. It may be nil.
+	Health *ringmodv1.Health
+}
+
+// Region summarizes a region of the cluster.
+type Region struct {
+	Name      string
+	Nodes, Up int
+	Short     bool // some objects have too few reachable replicas
+}
+
+// Verdict returns "ok", "degraded" or "failing", or "" if the health is unknown.
+func (i Info) Verdict() string {
+	if i.Health == nil {
+		return ""
+	}
+	return strings.ToLower(strings.TrimPrefix(i.Health.GetVerdict().String(), "HEALTH_VERDICT_"))
+}
+
+// Headline summarizes the health.
+func (i Info) Headline() string {
+	switch i.Verdict() {
+	case "ok":
+		return "Healthy"
+	case "failing":
+		return "Failing: some downloads fail"
+	default:
+		return "Degraded: downloads still work"
+	}
+}
+
+// Step is an instruction with a text to copy.
+type Step struct {
+	Text    template.HTML
+	Command string
+	Warning template.HTML
+}
+
+// Steps returns the instructions that every client needs.
+func (i Info) Steps() []Step {
+	at := i.Address
+	steps := []Step{{Text: "Point the go command at this proxy:", Command: "go env -w " + Quote("GOPROXY="+at.URL())}}
+	if i.Tokens {
+		token := Step{Text: Markup("Some or all modules require a token. Add this line to `~/.netrc`:"), Command: "machine " + at.Host + " login token password TOKEN"}
+		if at.Scheme == "http" {
+			token.Warning = Markup("The go command sends tokens only over HTTPS, which this address does not use. " +
+				"Ask the operator to set `--tls-cert`, or `--public-url` if a reverse proxy terminates TLS.")
+		}
+		steps = append(steps, token)
+	}
+	if i.Private != "" {
+		steps = append(steps, Step{
+			Text:    Markup("Skip the checksum database for private modules. Do not list them in `GOPRIVATE`, which bypasses the proxy."),
+			Command: "go env -w " + Quote("GONOSUMDB="+i.Private),
+		})
+	}
+	return steps
+}
+
+// OptionalSteps returns the instructions for special cases.
+func (i Info) OptionalSteps() []Step {
+	var steps []Step
+	host := url.URL{Host: i.Address.Host}
+	if name := host.Hostname(); name == "localhost" || net.ParseIP(name).IsLoopback() {
+		docker := i.Address
+		docker.Host = strings.TrimSuffix("host.docker.internal:"+host.Port(), ":")
+		steps = append(steps, Step{
+			Text: Markup("Containers on this machine cannot reach the proxy at `" + host.Host + "`, because they have their own loopback interface. " +
+				"Build and run them with `--network host`, or on Docker Desktop set:"),
+			Command: "GOPROXY=" + Quote(docker.URL()),
+		})
+	}
+	return append(steps, Step{Text: "To restore the default proxy:", Command: "go env -u GOPROXY"})
+}
+
+// Quote returns text as one shell word.
+func Quote(text string) string {
+	if strings.Trim(text, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789=:/._-") == "" {
+		return text
+	}
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+}
+
+// Markup escapes text, and turns the parts between backquotes into code elements.
+func Markup(text string) template.HTML {
+	var b strings.Builder
+	for {
+		before, rest, _ := strings.Cut(text, "`")
+		code, after, closed := strings.Cut(rest, "`")
+		if !closed {
+			return template.HTML(b.String() + template.HTMLEscapeString(text))
+		}
+		b.WriteString(template.HTMLEscapeString(before) + "<code>" + template.HTMLEscapeString(code) + "</code>")
+		text = after
+	}
+}
+
+type contextKey struct{}
+
+// NewContext returns a context that carries info.
+func NewContext(ctx context.Context, info Info) context.Context {
+	return context.WithValue(ctx, contextKey{}, info)
+}
+
+// FromContext returns the Info of a web UI request. Except on the home page, only Address is set.
+func FromContext(ctx context.Context) Info {
+	info, _ := ctx.Value(contextKey{}).(Info)
+	return info
+}
