@@ -10,6 +10,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/health"
+	"github.com/ringmod/ringmod/internal/webui/cluster"
 	"github.com/ringmod/ringmod/node/admin"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -26,7 +27,7 @@ func (p *Process) localStatus() *ringmodv1.StatusResponse {
 	}
 	for _, m := range p.members.Members() {
 		s := &ringmodv1.MemberStatus{Up: p.isUp(m.Entry.ID), Since: durationpb.New(time.Since(m.Since)), Member: &ringmodv1.Member{
-			Id: m.Entry.ID, Region: m.Entry.Region, Role: ringmodv1.Role(m.Entry.Role), State: ringmodv1.MemberState(m.Entry.State),
+			Id: m.Entry.ID, Region: m.Entry.Region, Zone: m.Entry.Zone, Role: ringmodv1.Role(m.Entry.Role), State: ringmodv1.MemberState(m.Entry.State),
 			SpecHash: m.Entry.Spec, ReadOnly: m.Entry.ReadOnly,
 		}}
 		if r.Members = append(r.Members, s); m.Entry.ID == p.ID {
@@ -53,30 +54,76 @@ func (p *Process) report() *ringmodv1.MemberReport {
 }
 
 const (
-	healthTTL      = 10 * time.Second // limits the load that page views put on nodes
-	statusTimeout  = 3 * time.Second  // per node, which itself waits 2 seconds for the others
+	statusTTL      = 2 * time.Second         // limits the load that page views put on nodes
+	statusMaxAge   = 10 * time.Second        // until then, an expired status is used if its refresh is slow
+	refreshWait    = 300 * time.Millisecond  // for a refresh, if the expired status can be used
+	firstWait      = 2500 * time.Millisecond // for a refresh otherwise
+	statusTimeout  = 3 * time.Second         // per node, which itself waits 2 seconds for the others
 	statusAttempts = 2
 )
 
-// cachedHealth is the cluster's health as last shown on the gateway's page.
+// cachedHealth shares one status request among all page views.
 type cachedHealth struct {
-	mu     sync.Mutex
-	at     time.Time
-	result *ringmodv1.Health
+	mu      sync.Mutex
+	latest  cluster.Status
+	pending chan struct{} // closed when the running request ends; nil if there is none
+}
+
+// get returns a recent status, and calls fetch if it has expired. It reports false if fetch is
+// slow and there is no recent status. The request then continues for later callers.
+func (c *cachedHealth) get(ctx context.Context, fetch func(context.Context) cluster.Status) (cluster.Status, bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	age := time.Since(c.latest.Time)
+	if age < statusTTL {
+		return c.latest, true
+	}
+	if c.pending == nil {
+		c.pending = make(chan struct{})
+		go c.refresh(context.WithoutCancel(ctx), fetch)
+	}
+	done, wait := c.pending, firstWait
+	if age < statusMaxAge-refreshWait {
+		wait = refreshWait
+	}
+	c.mu.Unlock()
+	select {
+	case <-done:
+	case <-time.After(wait):
+	case <-ctx.Done():
+	}
+	c.mu.Lock()
+	return c.latest, time.Since(c.latest.Time) <= statusMaxAge
+}
+
+func (c *cachedHealth) refresh(ctx context.Context, fetch func(context.Context) cluster.Status) {
+	status := fetch(ctx)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	close(c.pending)
+	c.latest, c.pending = status, nil
+}
+
+// pageStatus returns the cluster's status for the web UI.
+func (g *gatewayRole) pageStatus(ctx context.Context) cluster.Status {
+	if status, ok := g.health.get(ctx, g.clusterStatus); ok {
+		return status
+	}
+	return g.fallbackStatus()
 }
 
 // pageHealth returns the cluster's health without details that only operators may see.
 func (g *gatewayRole) pageHealth(ctx context.Context) *ringmodv1.Health {
-	g.health.mu.Lock()
-	defer g.health.mu.Unlock()
-	if time.Since(g.health.at) >= healthTTL {
-		g.health.result, g.health.at = health.JudgeForAll(g.clusterStatus(context.WithoutCancel(ctx)), time.Now()), time.Now()
-	}
-	return g.health.result
+	status := g.pageStatus(ctx)
+	return health.JudgeForAll(status.Response, status.Time)
+}
+
+func (g *gatewayRole) fallbackStatus() cluster.Status {
+	return cluster.Status{Response: g.localStatus(), Time: time.Now(), Local: true}
 }
 
 // clusterStatus requests the status from the nearest node. If none responds, it returns the local status.
-func (g *gatewayRole) clusterStatus(ctx context.Context) *ringmodv1.StatusResponse {
+func (g *gatewayRole) clusterStatus(ctx context.Context) cluster.Status {
 	ids := g.otherNodes(true)
 	call := fanout.Call[*ringmodv1.StatusResponse]{
 		Conns: g.conns, Timeout: statusTimeout, Logger: g.log,
@@ -92,7 +139,7 @@ func (g *gatewayRole) clusterStatus(ctx context.Context) *ringmodv1.StatusRespon
 	}
 	status, err := fanout.Any(ctx, ids[:min(len(ids), statusAttempts)], call)
 	if err != nil {
-		return g.localStatus()
+		return g.fallbackStatus()
 	}
-	return status
+	return cluster.Status{Response: status, Time: time.Now()}
 }

@@ -3,6 +3,7 @@ package health
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"regexp"
 	"strings"
 	"time"
@@ -26,6 +27,17 @@ type finding struct {
 
 // matters reports whether it needs attention now.
 func (f finding) matters() bool { return f.verdict != ok }
+
+// withoutModules returns f without the parts that can reveal a module path.
+func (f finding) withoutModules() finding {
+	f.words = maps.Clone(f.words)
+	delete(f.words, "error")
+	delete(f.words, "example")
+	if f.who.kind == "host" {
+		f.who.names = nil
+	}
+	return f
+}
 
 // words are what stands in sentences for {name}: text for all, or a group.
 type words map[string]any

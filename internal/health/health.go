@@ -16,15 +16,33 @@ import (
 // Judge returns what is wrong with a cluster, in words for its operators. What r does not
 // have, as older members do not tell it, gives no reason. One that is ok has just begun, and needs
 // attention if it lasts, or has just ended.
-func Judge(r *ringmodv1.StatusResponse, now time.Time) *ringmodv1.Health { return judge(r, now, false) }
+func Judge(r *ringmodv1.StatusResponse, now time.Time) *ringmodv1.Health {
+	return judge(r, now, operators)
+}
+
+// JudgeRestricted is Judge for an administrator who may not see every module. It names members,
+// but omits error messages, archive files and code hosts, which can reveal module paths.
+func JudgeRestricted(r *ringmodv1.StatusResponse, now time.Time) *ringmodv1.Health {
+	return judge(r, now, restricted)
+}
 
 // JudgeForAll returns the same in words that strangers may read: without the names of members,
 // addresses, files, and what others have said, and without what is ok.
 func JudgeForAll(r *ringmodv1.StatusResponse, now time.Time) *ringmodv1.Health {
-	return judge(r, now, true)
+	return judge(r, now, everyone)
 }
 
-func judge(r *ringmodv1.StatusResponse, now time.Time, public bool) *ringmodv1.Health {
+// audience selects how much detail the reasons contain.
+type audience int
+
+const (
+	operators audience = iota
+	restricted
+	everyone
+)
+
+func judge(r *ringmodv1.StatusResponse, now time.Time, to audience) *ringmodv1.Health {
+	public := to == everyone
 	c, found := newCluster(r, now), make(map[string][]finding)
 	h := &ringmodv1.Health{Verdict: ok}
 	for _, each := range reasons() {
@@ -33,6 +51,9 @@ func judge(r *ringmodv1.StatusResponse, now time.Time, public bool) *ringmodv1.H
 		}
 		found[each.code] = each.find(c)
 		for _, f := range found[each.code] {
+			if to == restricted {
+				f = f.withoutModules()
+			}
 			r := each.tell(f, public)
 			if public && r.GetVerdict() == ok {
 				continue
