@@ -14,7 +14,7 @@ import (
 
 const (
 	colors = 6 // classes color-0 to color-5 in cluster.css
-	// minLabeledShare is the smallest segment of a ring that has room for its number.
+	// minLabeledShare is the smallest segment of a ring that has room for its letter.
 	minLabeledShare = 0.02
 )
 
@@ -27,11 +27,12 @@ type topology struct {
 
 type region struct {
 	Name     string
-	Summary  *ringmodv1.RegionStatus
 	Replicas int
 	Up       int
-	Nodes    []node
-	Zones    []zone
+	// Short and Lost count the partitions with some and with all replicas down.
+	Short, Lost uint64
+	Nodes       []node
+	Zones       []zone
 }
 
 type zone struct {
@@ -52,10 +53,12 @@ type node struct {
 	Rebalancing      bool
 	Progress         float64 // of rebalancing
 
-	// Number and Color link the node's card to its segment of the ring.
-	Number, Color int
-	Segment       chart.Segment
-	Labeled       bool
+	// Letter and Color link the node's card to its segment of the ring. A number could be
+	// mistaken for the one in the ID.
+	Letter  string
+	Color   int
+	Segment chart.Segment
+	Labeled bool
 }
 
 func percent(fraction float64) string { return chart.Ratio.Format(fraction) }
@@ -84,7 +87,7 @@ func newTopology(status Status, view *ring.View) topology {
 		r := newRegion(name, byRegion[name], view)
 		for _, summary := range status.Response.GetRegions() {
 			if summary.GetRegion() == name {
-				r.Summary = summary
+				r.Short, r.Lost = uint64(summary.GetPartitionsBelowReplicas()), uint64(summary.GetPartitionsUnavailable())
 			}
 		}
 		t.Regions, t.Nodes, t.Up = append(t.Regions, r), t.Nodes+len(r.Nodes), t.Up+r.Up
@@ -149,7 +152,7 @@ func newRegion(name string, nodes []node, view *ring.View) region {
 			r.Zones = append(r.Zones, zone{Name: n.Zone})
 		}
 		n.Share, n.NextShare, n.Segment, n.Labeled = shares[i], next[n.ID], segment, shares[i] >= minLabeledShare
-		n.Number, n.Color = i+1, i%colors
+		n.Letter, n.Color = letter(i), i%colors
 		if severalZones {
 			n.Color = (len(r.Zones) - 1) % colors
 		}
@@ -160,6 +163,14 @@ func newRegion(name string, nodes []node, view *ring.View) region {
 		nodes[i], z.Nodes = n, append(z.Nodes, n)
 	}
 	return r
+}
+
+// letter returns A for 0, Z for 25 and AA for 26.
+func letter(i int) string {
+	if i < 26 {
+		return string(rune('A' + i))
+	}
+	return letter(i/26-1) + letter(i%26)
 }
 
 // ownership returns the fraction of a region's partitions that each node owns.

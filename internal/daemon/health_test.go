@@ -1,0 +1,61 @@
+package daemon
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/webui/cluster"
+)
+
+func TestPageViewsShareOneStatusRequest(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var c cachedHealth
+		var calls atomic.Int32
+		fetch := func(context.Context) cluster.Status {
+			calls.Add(1)
+			time.Sleep(refreshWait / 2)
+			return cluster.Status{Time: time.Now()}
+		}
+		for round := range int32(3) {
+			var views sync.WaitGroup
+			for range 20 {
+				views.Go(func() {
+					if s, ok := c.get(t.Context(), fetch); !ok || time.Since(s.Time) != 0 {
+						t.Errorf("got %v, %v, want a new status", s, ok)
+					}
+				})
+			}
+			views.Wait()
+			c.get(t.Context(), fetch)
+			if got := calls.Load(); got != round+1 {
+				t.Fatalf("%d requests, want %d", got, round+1)
+			}
+			time.Sleep(statusTTL)
+		}
+	})
+}
+
+func TestHungStatusRequestDelaysPageViewsBriefly(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := cachedHealth{latest: cluster.Status{Time: time.Now().Add(-statusTTL)}}
+		hung := func(context.Context) cluster.Status {
+			<-t.Context().Done()
+			return cluster.Status{}
+		}
+		start := time.Now()
+		if _, ok := c.get(t.Context(), hung); !ok || time.Since(start) != refreshWait {
+			t.Errorf("got %v after %v, want the previous status after %v", ok, time.Since(start), refreshWait)
+		}
+		time.Sleep(statusMaxAge)
+		start = time.Now()
+		if _, ok := c.get(t.Context(), hung); ok || time.Since(start) != firstWait {
+			t.Errorf("got %v after %v, want no status after %v", ok, time.Since(start), firstWait)
+		}
+	})
+}
