@@ -1,0 +1,232 @@
+package godoc
+
+import (
+	"go/ast"
+	"go/doc"
+	"go/parser"
+	"go/printer"
+	"go/scanner"
+	"go/token"
+	"path"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/webui/render/content"
+	"github.com/ringmod/ringmod/internal/webui/render/source"
+	"github.com/ringmod/ringmod/internal/webui/render/ziptree"
+)
+
+const (
+	maxFile      = 16 << 20
+	maxSignature = 300
+)
+
+// Package is a directory whose files have been selected but not parsed.
+type Package struct {
+	tree    *ziptree.Tree
+	links   content.Links
+	summary content.Summary
+	files   []header
+
+	// Set by Render.
+	fset    *token.FileSet
+	doc     *doc.Package
+	imports map[string]map[string]string // file name → package name → import path
+	symbols map[string]bool              // the exported package-level names
+}
+
+// Find selects the files of the package in d, if there is one.
+func Find(t *ziptree.Tree, d *ziptree.Dir, links content.Links) *Package {
+	summary, files := find(t, d, links, true)
+	return &Package{tree: t, links: links, summary: summary, files: files}
+}
+
+// Plain returns the list of files and the package comment as plain text.
+func (p *Package) Plain() *content.Package {
+	out := &content.Package{Summary: p.summary}
+	for _, h := range p.files {
+		if h.isTest() {
+			continue
+		}
+		out.Files = append(out.Files, source.Entry(h.file, p.links))
+		if out.Doc == "" && h.doc != "" {
+			out.Doc = source.Preformatted(h.doc)
+		}
+	}
+	return out
+}
+
+// Render returns the documentation. It omits files that cannot be parsed and names them in Limit.
+func (p *Package) Render() (*content.Package, error) {
+	out := p.Plain()
+	files, skipped := p.parse()
+	if len(skipped) > 0 {
+		out.Limit = "Files that have syntax errors or exceed 16 MiB are omitted: " + plain.List(skipped) + "."
+	}
+	if len(files) == 0 {
+		return out, nil
+	}
+	var err error
+	if p.doc, err = doc.NewFromFiles(p.fset, files, p.summary.ImportPath); err != nil {
+		return nil, err
+	}
+	if p.summary.Command { // it cannot be imported, so it has no API
+		p.doc = &doc.Package{Name: p.doc.Name, ImportPath: p.doc.ImportPath, Doc: p.doc.Doc}
+	}
+	p.collectSymbols()
+	out.Doc = p.comment(p.doc.Doc, true)
+	out.Examples = p.examples("package", p.doc.Examples)
+	out.Consts, out.Vars, out.Funcs = p.values(p.doc.Consts), p.values(p.doc.Vars), p.funcs("", p.doc.Funcs)
+	for _, t := range p.doc.Types {
+		d := p.decl(t.Decl, t.Doc)
+		d.ID, d.Name, d.Signature, d.Examples = t.Name, t.Name, "type "+t.Name, p.examples(t.Name, t.Examples)
+		d.Consts, d.Vars, d.Funcs, d.Methods = p.values(t.Consts), p.values(t.Vars), p.funcs("", t.Funcs), p.funcs(t.Name+".", t.Methods)
+		out.Types = append(out.Types, d)
+	}
+	return out, nil
+}
+
+// parse returns the syntax trees and the names of the non-test files that have none.
+func (p *Package) parse() (files []*ast.File, skipped []string) {
+	p.fset, p.imports = token.NewFileSet(), map[string]map[string]string{}
+	for _, h := range p.files {
+		if file := p.parseFile(h); file != nil {
+			files = append(files, file)
+			p.imports[h.file.Name] = importNames(file)
+		} else if !h.isTest() {
+			skipped = append(skipped, source.VisibleName(path.Base(h.file.Name)))
+		}
+	}
+	return files, skipped
+}
+
+func (p *Package) parseFile(h header) *ast.File {
+	if h.file.Size > maxFile {
+		return nil
+	}
+	src, err := h.file.Read(maxFile)
+	if err != nil || h.isTest() && !strings.Contains(string(src), "func Example") {
+		return nil
+	}
+	file, err := parser.ParseFile(p.fset, h.file.Name, src, parser.ParseComments|parser.SkipObjectResolution)
+	if err != nil {
+		return nil
+	}
+	for _, decl := range file.Decls {
+		if fn, ok := decl.(*ast.FuncDecl); ok && !h.isTest() {
+			fn.Body = nil // most of the tree; release it before parsing the next file
+		}
+	}
+	return file
+}
+
+func (p *Package) decl(node ast.Decl, text string) content.Decl {
+	pos := p.fset.PositionFor(node.Pos(), false)
+	shorten(node)
+	return content.Decl{
+		Code:       addAttributes(source.Highlight(p.print(node), p.anchors(node, p.imports[pos.Filename]))),
+		Doc:        p.comment(text, false),
+		Deprecated: deprecated(text),
+		File:       source.VisibleName(pos.Filename),
+		Line:       pos.Line,
+		URL:        p.links.Source(pos.Filename) + "#L" + strconv.Itoa(pos.Line),
+	}
+}
+
+func (p *Package) values(values []*doc.Value) (decls []content.Decl) {
+	for _, v := range values {
+		d := p.decl(v.Decl, v.Doc)
+		d.Name = plain.Line(strings.Join(v.Names, ", "), maxSignature)
+		d.Signature = v.Decl.Tok.String() + " " + d.Name
+		decls = append(decls, d)
+	}
+	return decls
+}
+
+func (p *Package) funcs(idPrefix string, funcs []*doc.Func) (decls []content.Decl) {
+	oneLine := strings.NewReplacer("( ", "(", ", )", ")")
+	for _, f := range funcs {
+		d := p.decl(f.Decl, f.Doc)
+		d.ID, d.Name, d.Recv = idPrefix+f.Name, f.Name, f.Recv
+		d.Signature = oneLine.Replace(plain.Line(p.print(f.Decl), maxSignature))
+		d.Examples = p.examples(d.ID, f.Examples)
+		decls = append(decls, d)
+	}
+	return decls
+}
+
+var outputComment = regexp.MustCompile(`(?i)^\s*(unordered )?output:`)
+
+func (p *Package) examples(owner string, examples []*doc.Example) (list []content.Example) {
+	for _, e := range examples {
+		node := &printer.CommentedNode{Node: e.Code}
+		for _, c := range e.Comments {
+			if !outputComment.MatchString(c.Text()) {
+				node.Comments = append(node.Comments, c)
+			}
+		}
+		code := p.print(node)
+		if _, ok := e.Code.(*ast.BlockStmt); ok {
+			code = unindent(strings.TrimSuffix(strings.TrimPrefix(code, "{"), "}"))
+		}
+		list = append(list, content.Example{
+			ID:     strings.TrimSuffix("example-"+owner+"-"+e.Suffix, "-"),
+			Suffix: e.Suffix,
+			Doc:    p.comment(e.Doc, false),
+			Code:   source.Highlight(strings.TrimSpace(code), nil),
+			Output: source.Visible(e.Output),
+		})
+	}
+	return list
+}
+
+// print formats a node as gofmt does.
+func (p *Package) print(node any) string {
+	var b strings.Builder
+	config := printer.Config{Mode: printer.UseSpaces | printer.TabIndent, Tabwidth: 8}
+	if err := config.Fprint(&b, p.fset, node); err != nil {
+		return "// " + err.Error()
+	}
+	return b.String()
+}
+
+// unindent removes one tab from each line of code, except within raw strings.
+func unindent(code string) string {
+	var b strings.Builder
+	var s scanner.Scanner
+	file := token.NewFileSet().AddFile("", -1, len(code))
+	s.Init(file, []byte(code), nil, 0)
+	written := 0
+	for pos, tok, lit := s.Scan(); tok != token.EOF; pos, tok, lit = s.Scan() {
+		if tok == token.STRING {
+			start := file.Offset(pos)
+			b.WriteString(strings.ReplaceAll(code[written:start], "\n\t", "\n") + lit)
+			written = start + len(lit)
+		}
+	}
+	return b.String() + strings.ReplaceAll(code[written:], "\n\t", "\n")
+}
+
+// shorten replaces long literals and function bodies in a declaration with comments.
+func shorten(decl ast.Decl) {
+	const maxElements, maxString = 100, 1000
+	ast.Inspect(decl, func(n ast.Node) bool {
+		switch n := n.(type) {
+		case *ast.BasicLit:
+			if n.Kind == token.STRING && len(n.Value) > maxString {
+				n.Value = `"" /* ` + strconv.Itoa(len(n.Value)) + " bytes not shown */"
+			}
+		case *ast.CompositeLit:
+			if len(n.Elts) > maxElements {
+				note := "/* " + strconv.Itoa(len(n.Elts)) + " elements not shown */"
+				n.Elts, n.Rbrace = []ast.Expr{&ast.BasicLit{ValuePos: n.Lbrace, Value: note}}, n.Lbrace
+			}
+		case *ast.FuncLit:
+			note := &ast.BasicLit{ValuePos: n.Body.Lbrace, Value: "/* not shown */"}
+			n.Body.List, n.Body.Rbrace = []ast.Stmt{&ast.ExprStmt{X: note}}, n.Body.Lbrace
+		}
+		return true
+	})
+}

@@ -1,0 +1,45 @@
+package worker
+
+import (
+	"encoding/gob"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"runtime/debug"
+)
+
+// Main returns immediately unless Run started this process. In that case it calls handle,
+// which must send at least one result, and exits.
+func Main[Request, Result any](handle func(request Request, file *os.File, send func(Result))) {
+	if len(os.Args) != 2 || os.Args[1] != argument {
+		return
+	}
+	var j job[Request]
+	exitOn(gob.NewDecoder(os.Stdin).Decode(&j))
+	go func() {
+		// The pipe closes when the parent exits, even if it is killed.
+		_, err := io.Copy(io.Discard, os.Stdin)
+		exitOn(errors.Join(errors.New("the parent process exited"), err))
+	}()
+	file, err := inheritedFile(j.File)
+	exitOn(err)
+
+	debug.SetGCPercent(400) // the process is short-lived, so collect mainly near the limit
+	debug.SetMemoryLimit(j.Limits.Memory / 2)
+	debug.SetMaxStack(int(j.Limits.Memory / 8))
+	exitOn(limitCPU(j.Limits.CPU))
+	exitOn(limitMemory(j.Limits.Memory))
+
+	encoder := gob.NewEncoder(os.Stdout)
+	exitOn(encoder.Encode(true))
+	handle(j.Request, file, func(r Result) { exitOn(encoder.Encode(r)) })
+	os.Exit(0)
+}
+
+func exitOn(err error) {
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+}
