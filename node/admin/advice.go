@@ -15,6 +15,7 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -148,7 +149,7 @@ func (s *service) peek(ctx context.Context, id string, t target.Target) (*cache.
 		if s.cfg.Filler == nil {
 			return nil, errNotHeld
 		}
-		return s.cfg.Filler.Get(ctx, req)
+		return s.cfg.Filler.Get(store.Unused(ctx), req)
 	}
 	conn, err := s.cfg.Conns.Conn(id)
 	if err != nil {

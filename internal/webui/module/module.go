@@ -1,0 +1,149 @@
+// Package module serves the pages of a module: its README, documentation, source, versions,
+// requirements, users and vulnerabilities. See docs/design/web-ui.md.
+package module
+
+import (
+	"cmp"
+	"context"
+	"embed"
+	"html/template"
+	"log/slog"
+	"net/http"
+	"time"
+
+	"golang.org/x/mod/module"
+	"google.golang.org/grpc/status"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/policy"
+	"github.com/ringmod/ringmod/internal/policy/engine"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/viewer"
+	"github.com/ringmod/ringmod/internal/vulndb"
+	"github.com/ringmod/ringmod/internal/webui/page"
+	"github.com/ringmod/ringmod/internal/webui/render"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+//go:embed *.html *.css
+var files embed.FS
+
+const (
+	section = "modules"
+	// pageTimeout limits a request, and lookupTimeout each fact that a page can do without.
+	pageTimeout   = time.Minute
+	lookupTimeout = 3 * time.Second
+)
+
+// Inventory queries the cluster for the viewer in the context. *api.Client implements it.
+type Inventory interface {
+	ListVersions(context.Context, *ringmodv1.ListVersionsRequest) (*ringmodv1.ListVersionsResponse, error)
+	Uses(context.Context, *ringmodv1.UsesRequest) (*ringmodv1.UsesResponse, error)
+}
+
+// Store reads what the nodes store. No method contacts upstream or the archive, or counts as a use.
+type Store interface {
+	// Open returns a stored file. The error matches fs.ErrNotExist if no node has it.
+	Open(context.Context, target.Target) (*cache.Object, error)
+	// Stat is like Open, but the object has no body.
+	Stat(context.Context, target.Target) (*cache.Object, error)
+	// Changes returns the upstream audit's open findings for a module.
+	Changes(ctx context.Context, path string) ([]*ringmodv1.AuditFinding, error)
+}
+
+// Renderer renders the content of a zip. *render.Renderer implements it.
+type Renderer interface {
+	Overview(ctx context.Context, zipPath string, m module.Version, l render.Links) (*render.Overview, error)
+	Package(ctx context.Context, zipPath string, m module.Version, dir string, l render.Links) (*render.Package, error)
+	Source(ctx context.Context, zipPath string, m module.Version, name string, l render.Links) (*render.Source, error)
+}
+
+// Config configures the handler. Only Private, TempDir and Logger are optional.
+type Config struct {
+	Site      *page.Site
+	Inventory Inventory
+	Store     Store
+	Renderer  Renderer
+	// Decide evaluates the rules without recording the decisions.
+	Decide func(context.Context, engine.Query) ([]policy.Decision, error)
+	// Purged returns an error for a purged version.
+	Purged func(module.Version) error
+	// VulnDB returns the vulnerability database, without loading it from its source.
+	VulnDB func(context.Context) (*vulndb.Snapshot, error)
+	// Private is the patterns of private modules, whose records are not linked to public sites.
+	Private string
+	// TempDir is the directory for copies of zips. The default is the system's.
+	TempDir string
+	Logger  *slog.Logger
+}
+
+// Handler serves the pages under page.ModulePrefix.
+type Handler struct {
+	cfg       Config
+	page      *page.Template
+	fragments *template.Template
+	zips      *zipCache
+	rendered  *memo[*fragment]
+	goMods    *memo[*goMod]
+	changes   *memo[*changes]
+}
+
+// New returns a Handler. The caller must close it.
+func New(cfg Config) *Handler {
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	return &Handler{
+		cfg:       cfg,
+		page:      cfg.Site.Template(files, "module", pageFuncs(cfg.Private)),
+		fragments: template.Must(template.New("").Funcs(fragmentFuncs()).ParseFS(files, "content.html")),
+		zips:      newZipCache(cfg.TempDir, maxZip, maxZips),
+		rendered:  newMemo[*fragment](maxRendered),
+		goMods:    newMemo[*goMod](maxGoMods),
+		changes:   newMemo[*changes](maxChanges),
+	}
+}
+
+// Close removes the temporary files.
+func (h *Handler) Close() { h.zips.close() }
+
+// ServeHTTP implements http.Handler.
+func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	ctx, cancel := context.WithTimeout(r.Context(), pageTimeout)
+	defer cancel()
+	loc, problem := parseLocation(r.URL)
+	if problem != nil {
+		h.message(w, r, *problem)
+		return
+	}
+	v, err := h.find(ctx, loc)
+	if err != nil {
+		h.message(w, r, page.Message{Status: http.StatusServiceUnavailable, Title: "The inventory is unavailable", Text: sentence(status.Convert(err).Message())})
+		return
+	}
+	if v == nil {
+		h.message(w, r, h.absent(viewer.FromContext(ctx), loc))
+		return
+	}
+	v.Base = h.cfg.Site.Base(r)
+	h.load(ctx, v)
+	h.page.Render(w, r, page.Page{Title: v.title(), Section: section, Status: v.status, Data: v})
+}
+
+func (h *Handler) message(w http.ResponseWriter, r *http.Request, m page.Message) {
+	m.Section = section
+	h.cfg.Site.Message(w, r, m)
+}
+
+// absent explains that no visible module matches. A hidden module gets the same page as an unknown one.
+func (h *Handler) absent(who viewer.Viewer, loc location) page.Message {
+	if loc.version != "" && who.CanRead(loc.path) {
+		if err := h.cfg.Purged(module.Version{Path: loc.path, Version: loc.version}); err != nil {
+			n := purgedNotice(err)
+			return page.Message{Status: n.status, Title: n.Title, Text: n.Text}
+		}
+	}
+	return page.Message{
+		Status: http.StatusNotFound, Title: "Module not found", OfferSignIn: true,
+		Text:    "No module for " + loc.path + " is cached, or you do not have access to it. A module appears here after its first download through this proxy.",
+		Command: "go get " + loc.path + "@" + cmp.Or(loc.version, "latest"),
+	}
+}
