@@ -165,6 +165,11 @@ func serve(t testing.TB, c *Credentials) (*grpc.Server, *memconn.Listener) {
 	ringmodv1.RegisterPeerServiceServer(server, ringmodv1.UnimplementedPeerServiceServer{})
 	ringmodv1.RegisterClusterServiceServer(server, ringmodv1.UnimplementedClusterServiceServer{})
 	ringmodv1.RegisterAdminServiceServer(server, ringmodv1.UnimplementedAdminServiceServer{})
+	ringmodv1.RegisterInventoryServiceServer(server, ringmodv1.UnimplementedInventoryServiceServer{})
+	ringmodv1.RegisterImpactServiceServer(server, ringmodv1.UnimplementedImpactServiceServer{})
+	ringmodv1.RegisterUsageServiceServer(server, ringmodv1.UnimplementedUsageServiceServer{})
+	ringmodv1.RegisterVulnDBServiceServer(server, ringmodv1.UnimplementedVulnDBServiceServer{})
+	ringmodv1.RegisterAgeServiceServer(server, ringmodv1.UnimplementedAgeServiceServer{})
 	done := make(chan error, 1)
 	go func() { done <- server.Serve(l) }()
 	t.Cleanup(func() {
