@@ -16,3 +16,6 @@ func Routes() (all []Route) {
 	}
 	return all
 }
+
+// MaxPages is the limit on concurrent web UI requests.
+const MaxPages = maxPages

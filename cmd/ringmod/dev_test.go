@@ -99,6 +99,7 @@ func TestDevDoesWhatIsTyped(t *testing.T) {
 			t.Errorf("the cluster answers %s, %v", resp.Status, err)
 		}
 	}
+	d.until("Web UI: " + goproxy + "/")
 	d.until("ready")
 	for _, each := range []struct{ line, want string }{
 		{"kill n2", "n2 killed"},

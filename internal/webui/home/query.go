@@ -8,6 +8,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/modules/modname"
+	"github.com/ringmod/ringmod/internal/webui/page"
 )
 
 // query is the meaning of a search text.
@@ -37,6 +38,9 @@ func parseQuery(text string) query {
 		return query{advisory: "GHSA" + strings.ToLower(m[2])}
 	}
 	bare := strings.Trim(text, "\"'`")
+	if _, rest, ok := strings.Cut(bare, page.ModulePrefix); ok { // a page of this UI
+		bare = "https://pkg.go.dev/" + rest
+	}
 	if m := versionedPackage.FindStringSubmatch(bare); m != nil {
 		if name, ok := parseName(m[1] + "@" + m[2]); ok && name.IsCanonical() {
 			if path := name.Path + strings.TrimRight(m[3], "/"); module.CheckImportPath(path) == nil {

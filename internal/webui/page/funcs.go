@@ -32,6 +32,7 @@ func funcs() template.FuncMap {
 		"count":     plain.Number,
 		"number":    Number,
 		"ago":       func(t *timestamppb.Timestamp) template.HTML { return Ago(timeOf(t), time.Now()) },
+		"day":       func(t *timestamppb.Timestamp) template.HTML { return Day(timeOf(t), time.Now()) },
 		"since":     func(t time.Time) template.HTML { return Ago(t, time.Now()) },
 	}
 }
@@ -90,4 +91,23 @@ func Ago(t, now time.Time) template.HTML {
 		text = plain.Number(int(d/day), "day", "days") + " ago"
 	}
 	return template.HTML(`<time datetime="` + t.Format(time.RFC3339) + `" title="` + t.Format("2006-01-02 15:04 UTC") + `">` + text + `</time>`) //nolint:gosec // formatted times only
+}
+
+// Day is like Ago for a time that is only known to the UTC day, such as the inventory's last use.
+func Day(t, now time.Time) template.HTML {
+	if t.IsZero() {
+		return "never"
+	}
+	const day = 24 * time.Hour
+	t = t.UTC().Truncate(day)
+	text := t.Format("Jan 2, 2006")
+	switch days := int(now.Sub(t) / day); {
+	case days == 0:
+		text = "today"
+	case days == 1:
+		text = "yesterday"
+	case days > 1 && days < 30:
+		text = strconv.Itoa(days) + " days ago"
+	}
+	return template.HTML(`<time datetime="` + t.Format(time.DateOnly) + `" title="` + t.Format(time.DateOnly) + ` UTC">` + text + `</time>`) //nolint:gosec // formatted times only
 }
