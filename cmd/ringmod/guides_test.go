@@ -14,12 +14,14 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/ringmod/ringmod/internal/webui/render"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness/reserve"
 )
 
 // TestMain makes the test binary ringmod itself where a guide calls it.
 func TestMain(m *testing.M) {
+	render.Main()
 	if os.Getenv("IN_GUIDE") != "" {
 		main()
 	}

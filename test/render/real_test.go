@@ -137,11 +137,11 @@ func anchors(decls []render.Decl) (ids []string) {
 
 var (
 	section = regexp.MustCompile(`(?m)^(CONSTANTS|VARIABLES|FUNCTIONS|TYPES)$`)
-	prose   = regexp.MustCompile(`(?m)^(    .*|[A-Z]+)$`)
+	prose   = regexp.MustCompile(`(?m)^(    .*|[A-Z]+|\[.+\]: http.*)$`)
 )
 
-// goDocSymbols returns the symbols in the output of "go doc -all". Without the headings
-// and the prose, which is indented with spaces, the output is Go code.
+// goDocSymbols returns the symbols in the output of "go doc -all". Without the headings, link
+// definitions and prose, which is indented with spaces, the output is Go code.
 func goDocSymbols(t *testing.T, out string) (ids []string) {
 	t.Helper()
 	out, _, _ = strings.Cut(out[section.FindStringIndex(out)[0]:], "\nBUG: ")

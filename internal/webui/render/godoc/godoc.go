@@ -69,7 +69,7 @@ func (p *Package) Render() (*content.Package, error) {
 		return out, nil
 	}
 	var err error
-	if p.doc, err = doc.NewFromFiles(p.fset, files, p.summary.ImportPath); err != nil {
+	if p.doc, err = exported(p.fset, files, p.summary.ImportPath); err != nil {
 		return nil, err
 	}
 	if p.summary.Command { // it cannot be imported, so it has no API
@@ -86,6 +86,35 @@ func (p *Package) Render() (*content.Package, error) {
 		out.Types = append(out.Types, d)
 	}
 	return out, nil
+}
+
+// exported returns the documentation of the exported declarations. Methods come from an
+// unfiltered pass, as in "go doc": filtering loses those that are promoted through more
+// than one unexported type.
+func exported(fset *token.FileSet, files []*ast.File, importPath string) (*doc.Package, error) {
+	all, err := doc.NewFromFiles(fset, files, importPath, doc.AllDecls|doc.PreserveAST)
+	if err != nil {
+		return nil, err
+	}
+	methods := map[string][]*doc.Func{}
+	for _, t := range all.Types {
+		for _, m := range t.Methods {
+			if token.IsExported(m.Name) {
+				methods[t.Name] = append(methods[t.Name], m)
+			}
+		}
+	}
+	pkg, err := doc.NewFromFiles(fset, files, importPath)
+	if err != nil {
+		return nil, err
+	}
+	for _, t := range pkg.Types {
+		t.Methods = methods[t.Name]
+		for _, m := range t.Methods {
+			m.Decl.Doc = nil
+		}
+	}
+	return pkg, nil
 }
 
 // parse returns the syntax trees and the names of the non-test files that have none.
