@@ -68,6 +68,7 @@ func (s *Site) serveAsset(w http.ResponseWriter, r *http.Request, name string) {
 		h.Set("Cache-Control", "public, max-age=31536000, immutable")
 	}
 	h.Set("Content-Type", contentType(name))
+	h.Set("Content-Security-Policy", contentSecurityPolicy) // an SVG file can be opened as a document
 	h.Set("X-Content-Type-Options", "nosniff")
 	body, tag := a.body, a.digest
 	if acceptsGzip(h, r) {

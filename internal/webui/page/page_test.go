@@ -64,7 +64,7 @@ func TestLinksHaveThePrefixAndAssetsAreCachedByContent(t *testing.T) {
 			continue
 		}
 		w := get(site.ServeAsset, path)
-		if w.Code != http.StatusOK || !strings.Contains(w.Header().Get("Cache-Control"), "immutable") {
+		if w.Code != http.StatusOK || !strings.Contains(w.Header().Get("Cache-Control"), "immutable") || w.Header().Get("Content-Security-Policy") == "" {
 			t.Errorf("%s: got %d %v", path, w.Code, w.Header())
 		}
 		if got := get(site.ServeAsset, path, "If-None-Match", w.Header().Get("ETag")).Code; got != http.StatusNotModified {
