@@ -4,6 +4,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/test/harness"
@@ -29,7 +32,16 @@ func TestModulePagesFetchNothingAndAreNotAUse(t *testing.T) {
 	if status, _, err := systest.Get(gateways[0], path+"/@v/list"); status != 200 {
 		t.Fatalf("list: %d, %v", status, err)
 	}
-	c.Place(fake, m)
+	// A download would be a use. A node indexes a placed file when it first reads it.
+	for _, file := range c.Place(fake, m) {
+		for _, node := range nodes {
+			obj, err := wire.Get(t.Context(), node.Conn(), cache.Request{Target: target.MustParse(file), Mode: cache.Peek}, wire.Options{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			obj.Body.Close()
+		}
+	}
 
 	// uses returns the age of each copy's last use in nanoseconds, or 0 without one.
 	uses := func() (ages []int64) {

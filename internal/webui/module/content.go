@@ -21,6 +21,10 @@ import (
 const (
 	// maxRendered is the memory for fragments, in bytes.
 	maxRendered = 32 << 20
+	// maxSending limits the content in unfinished responses, each of which has its own copy.
+	// Content up to smallContent is exempt, so that slow clients cannot block ordinary pages.
+	maxSending   = 32 << 20
+	smallContent = 256 << 10
 	// transientLifetime is how long the fallback after a timeout is reused.
 	transientLifetime = 30 * time.Second
 )
@@ -66,6 +70,21 @@ func (h *Handler) loadContent(ctx context.Context, v *view, statErr error) {
 			v.Content, v.Notice = nil, purgedNotice(err)
 		}
 	}
+}
+
+// reserveResponse waits for the memory to send the content, or replaces the content with a notice.
+func (h *Handler) reserveResponse(ctx context.Context, v *view) (release func()) {
+	if v.Content == nil || v.Content.size() <= smallContent {
+		return func() {}
+	}
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	size := min(v.Content.size(), maxSending)
+	if h.sending.Acquire(ctx, size) != nil {
+		v.Content, v.Notice = nil, h.failureNotice(ctx, v, render.ErrBusy)
+		return func() {}
+	}
+	return func() { h.sending.Release(size) }
 }
 
 func (h *Handler) fragment(ctx context.Context, v *view) (*fragment, error) {

@@ -69,9 +69,6 @@ func (h *Handler) load(ctx context.Context, v *view) {
 	if hasContent {
 		h.loadContent(ctx, v, statErr)
 	}
-	if v.Notice != nil {
-		v.status = v.Notice.status
-	}
 }
 
 // loadRetractions applies the go.mod file of the highest cached version, as the go command does
@@ -147,7 +144,8 @@ func (h *Handler) loadDatabase(ctx context.Context, v *view) {
 	}
 	v.Notice = &notice{Title: "This version has not been checked", Text: sentence(err.Error())}
 	if errors.Is(err, vulndb.ErrNotLoaded) {
-		v.Notice.Text = "The vulnerability database is not loaded, and viewing a page does not load it. Run this command once, and the cluster keeps it up to date."
+		v.Notice.Text = "The vulnerability database is not loaded, and viewing a page does not load it. " +
+			"Run this command to load it. An offline cluster needs a bundle from 'ringmod export --with-vulndb'."
 		v.Notice.Command = "ringmod vuln"
 	}
 }

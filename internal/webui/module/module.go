@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"golang.org/x/mod/module"
+	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/internal/cache"
@@ -86,6 +87,7 @@ type Handler struct {
 	rendered  *memo[*fragment]
 	goMods    *memo[*goMod]
 	changes   *memo[*changes]
+	sending   *semaphore.Weighted // bytes of content in responses
 }
 
 // New returns a Handler. The caller must close it.
@@ -99,6 +101,7 @@ func New(cfg Config) *Handler {
 		rendered:  newMemo[*fragment](maxRendered),
 		goMods:    newMemo[*goMod](maxGoMods),
 		changes:   newMemo[*changes](maxChanges),
+		sending:   semaphore.NewWeighted(maxSending),
 	}
 }
 
@@ -125,7 +128,8 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	v.Base = h.cfg.Site.Base(r)
 	h.load(ctx, v)
-	h.page.Render(w, r, page.Page{Title: v.title(), Section: section, Status: v.status, Data: v})
+	defer h.reserveResponse(ctx, v)()
+	h.page.Render(w, r, page.Page{Title: v.title(), Section: section, Status: v.status(), Data: v})
 }
 
 func (h *Handler) message(w http.ResponseWriter, r *http.Request, m page.Message) {

@@ -302,6 +302,22 @@ func TestFailuresAndTimeoutsAreNotCachedForLong(t *testing.T) {
 	})
 }
 
+func TestLargeResponsesShareAMemoryLimit(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.add(lib, "v1.0.0", "")
+		w.add(lib, "v1.1.0", "")
+		w.files[lib+"/@v/v1.1.0.zip"] += strings.Repeat("x", smallContent)
+		w.want(t, lib+"@v1.1.0", 200, content)
+		if !w.handler.sending.TryAcquire(maxSending) {
+			t.Fatal("a finished response still has its reservation")
+		}
+		w.want(t, lib+"@v1.1.0", 503, "!"+content)
+		w.want(t, lib+"@v1.0.0", 200, content)
+	})
+}
+
 func TestVersionsWithoutReadableZipExplainThemselves(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)

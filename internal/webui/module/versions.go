@@ -51,7 +51,7 @@ func (v *version) Storage() string {
 	case v.GetCached() || v.GetArchived():
 		return "go.mod only"
 	default:
-		return "Evicted"
+		return "Not cached"
 	}
 }
 

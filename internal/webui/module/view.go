@@ -23,7 +23,6 @@ import (
 // view is the data of module.html.
 type view struct {
 	location location
-	status   int
 
 	Base, Path, Version string
 	Name                string // of the package, directory or file, relative to the module root
@@ -59,6 +58,13 @@ func (v *view) title() string {
 		title += " " + v.Tab
 	}
 	return title
+}
+
+func (v *view) status() int {
+	if v.Notice == nil {
+		return 0
+	}
+	return v.Notice.status
 }
 
 func (v *view) nameKind() string {
