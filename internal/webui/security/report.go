@@ -39,7 +39,7 @@ type version struct {
 	// Upgrade is the highest fixed version, or empty. It resolves Fixes of the findings.
 	Upgrade  string
 	Fixes    int
-	LastUsed *timestamppb.Timestamp
+	LastUsed *timestamppb.Timestamp // accurate to a day
 
 	RequiredBy                  []*ringmodv1.ModuleVersion
 	Readers                     []*ringmodv1.Reader
