@@ -58,8 +58,9 @@ const (
 	statusMaxAge   = 10 * time.Second        // until then, an expired status is used if its refresh is slow
 	refreshWait    = 300 * time.Millisecond  // for a refresh, if the expired status can be used
 	firstWait      = 2500 * time.Millisecond // for a refresh otherwise
+	homeWait       = time.Second             // for the home page, which load balancers probe
 	statusTimeout  = 3 * time.Second         // per node, which itself waits 2 seconds for the others
-	statusAttempts = 2
+	statusDeadline = 7 * time.Second         // for all attempts
 )
 
 // cachedHealth shares one status request among all page views.
@@ -114,12 +115,25 @@ func (g *gatewayRole) pageStatus(ctx context.Context) cluster.Status {
 
 // pageHealth returns the cluster's health without details that only operators may see.
 func (g *gatewayRole) pageHealth(ctx context.Context) *ringmodv1.Health {
+	ctx, cancel := context.WithTimeout(ctx, homeWait)
+	defer cancel()
 	status := g.pageStatus(ctx)
 	return health.JudgeForAll(status.Response, status.Time)
 }
 
+// fallbackStatus returns what the gateway knows without a response from a node.
 func (g *gatewayRole) fallbackStatus() cluster.Status {
 	return cluster.Status{Response: g.localStatus(), Time: time.Now(), Local: true}
+}
+
+// markNodesDown changes r to say that no node is up.
+func markNodesDown(r *ringmodv1.StatusResponse, view *ring.View) {
+	r.Regions = admin.Regions(view, func(string) bool { return false })
+	for _, m := range r.GetMembers() {
+		if m.GetUp() && m.GetMember().GetRole() == ringmodv1.Role_ROLE_NODE {
+			m.Up, m.Since = false, nil
+		}
+	}
 }
 
 // clusterStatus requests the status from the nearest node. If none responds, it returns the local status.
@@ -137,9 +151,16 @@ func (g *gatewayRole) clusterStatus(ctx context.Context) cluster.Status {
 			return g.local.operator.Status(ctx, &ringmodv1.StatusRequest{})
 		}
 	}
-	status, err := fanout.Any(ctx, ids[:min(len(ids), statusAttempts)], call)
-	if err != nil {
-		return g.fallbackStatus()
+	ctx, cancel := context.WithTimeout(ctx, statusDeadline)
+	defer cancel()
+	response, err := fanout.Any(ctx, ids, call)
+	if err == nil {
+		return cluster.Status{Response: response, Time: time.Now()}
 	}
-	return cluster.Status{Response: status, Time: time.Now()}
+	status := g.fallbackStatus()
+	if g.local == nil && ctx.Err() == nil {
+		// Every node failed. Gossip can take much longer to detect that.
+		markNodesDown(status.Response, g.members.View())
+	}
+	return status
 }

@@ -8,6 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/health"
+	"github.com/ringmod/ringmod/internal/health/healthtest"
+	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/internal/webui/cluster"
 )
 
@@ -58,4 +61,13 @@ func TestHungStatusRequestDelaysPageViewsBriefly(t *testing.T) {
 			t.Errorf("got %v after %v, want no status after %v", ok, time.Since(start), firstWait)
 		}
 	})
+}
+
+func TestUnreachableNodesAreReportedAsNoNodes(t *testing.T) {
+	t.Parallel()
+	r := healthtest.Well()
+	markNodesDown(r, ringtest.View(t, ringtest.Node("eu-1", "eu"), ringtest.Node("us-1", "us")))
+	if reasons := health.Judge(r, healthtest.Now).GetReasons(); len(reasons) != 1 || reasons[0].GetCode() != "no-nodes" {
+		t.Errorf("got %v, want only no-nodes", reasons)
+	}
 }

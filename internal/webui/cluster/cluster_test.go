@@ -123,6 +123,10 @@ func TestLocalStatusIsNotReportedAsHealthy(t *testing.T) {
 	for _, r := range []*ringmodv1.StatusResponse{healthtest.Well(), {}} {
 		expect(t, get(t, Status{Response: r, Local: true}, viewer.Unrestricted(), ""), true, `id="local"`, `data-health="unknown"`)
 	}
+	r := healthtest.Well()
+	r.GetMembers()[0].Report, r.GetMembers()[1].Up = nil, false
+	expect(t, get(t, Status{Response: r, Local: true}, viewer.Unrestricted(), ""), true,
+		`data-health="unknown"`, `data-node="eu-1" data-state="unknown"`, `data-node="eu-2" data-state="down"`)
 }
 
 func TestUnknownRangeIsRejected(t *testing.T) {

@@ -55,8 +55,8 @@ func assess(status Status, v viewer.Viewer) assessment {
 	}
 	h := judge(status.Response, status.Time)
 	a.State = verdictState(h.GetVerdict())
-	if status.Local && h.GetVerdict() == ringmodv1.HealthVerdict_HEALTH_VERDICT_OK {
-		a.State = state{"unknown", "Unknown", "?", "warn"}
+	if status.Local && h.GetVerdict() != ringmodv1.HealthVerdict_HEALTH_VERDICT_FAILING {
+		a.State = stateUnknown()
 	}
 	for _, r := range h.GetReasons() {
 		p := problem{HealthReason: r, State: verdictState(r.GetVerdict())}

@@ -113,15 +113,18 @@ func newNode(m *ringmodv1.MemberStatus, status Status) node {
 	return n
 }
 
-func stateDown() state   { return state{"down", "Down", "✕", "bad"} }
-func stateActive() state { return state{"active", "Active", "✓", "ok"} }
+func stateDown() state    { return state{"down", "Down", "✕", "bad"} }
+func stateActive() state  { return state{"active", "Active", "✓", "ok"} }
+func stateUnknown() state { return state{"unknown", "Unknown", "?", "warn"} }
 
-// nodeState returns the state that matters most. A local status has no reports.
+// nodeState returns the state that matters most. A local status cannot confirm that a node is up.
 func nodeState(m *ringmodv1.MemberStatus, local bool) state {
 	switch e := m.GetMember(); {
 	case !m.GetUp():
 		return stateDown()
-	case m.GetReport() == nil && !local:
+	case m.GetReport() == nil && local:
+		return stateUnknown()
+	case m.GetReport() == nil:
 		return state{"unresponsive", "Unresponsive", "?", "warn"}
 	case e.GetState() == ringmodv1.MemberState_MEMBER_STATE_JOINING:
 		return state{"joining", "Joining", "↑", "info"}
@@ -151,7 +154,7 @@ func newRegion(name string, nodes []node, view *ring.View) region {
 		if i == 0 || n.Zone != nodes[i-1].Zone {
 			r.Zones = append(r.Zones, zone{Name: n.Zone})
 		}
-		n.Share, n.NextShare, n.Segment, n.Labeled = shares[i], next[n.ID], segment, shares[i] >= minLabeledShare
+		n.Share, n.NextShare, n.Segment, n.Labeled = shares[i], next[n.ID], segment, len(nodes) > 1 && shares[i] >= minLabeledShare
 		n.Letter, n.Color = letter(i), i%colors
 		if severalZones {
 			n.Color = (len(r.Zones) - 1) % colors

@@ -87,8 +87,10 @@ func newTraffic(h *history.History, selected timeRange) traffic {
 		switch {
 		case !sampled:
 			f.Empty = "Waiting for the first sample"
-		case total.Requests == 0 || math.IsNaN(f.Peak):
+		case total.Requests == 0:
 			f.Empty = "No requests in this period"
+		case math.IsNaN(f.Peak):
+			f.Empty = "No data in this period"
 		}
 		return f
 	}
