@@ -69,6 +69,28 @@ test-long: $(BIN)/govulncheck $(BIN)/versitygw $(BIN)/pkgsite ## run all tests, 
 	status=0; $(LONG) $(OTHERS) || status=$$?; $(LONG) -p 1 $(addprefix ./,$(SYSTEM)) || status=$$?; exit $$status
 	CGO_ENABLED=1 go test -race -count=1 -pgo=off -timeout 60m -run '^TestSeeds' ./test/sim -seeds 25
 
+# The browser is CHROMIUM, or else chromium on PATH.
+CHROMIUM ?= chromium
+AXE := .tmp/axe/node_modules/axe-core/axe.min.js
+BROWSER_TEST = CHROMIUM='$(CHROMIUM)' go -C test/browser test -count=1 -pgo=off -vet=off
+.PHONY: test-browser
+test-browser: $(AXE) ## test the web UI in Chromium
+	@.ci/need '$(CHROMIUM)' chromium
+	$(BROWSER_TEST) -shuffle=on .
+
+# npm verifies the package against the checksum in the lock file.
+$(AXE): test/browser/axe/package.json test/browser/axe/package-lock.json
+	@.ci/need npm npm
+	@mkdir -p .tmp/axe
+	cp $^ .tmp/axe
+	cd .tmp/axe && npm ci --include=dev --ignore-scripts --no-audit --no-fund
+	@touch $@
+
+.PHONY: screenshot
+screenshot: ## regenerate docs/images/cluster.png, the screenshot in the README
+	@.ci/need '$(CHROMIUM)' chromium
+	$(BROWSER_TEST) -tags screenshot -run '^TestScreenshot$$' .
+
 # Packages whose behavior differs on Windows, mainly in file and directory handling.
 WINDOWS ?= ./ring ./internal/sysfile ./cmd/ringmod/internal/bundle ./internal/config/reload ./cmd/ringmod/internal/winsvc \
 	./node/store ./node/upstream ./gateway ./gateway/publish ./cmd/ringmod/internal/download ./cmd/ringmod/internal/modcache ./cmd/ringmod/internal/proxyclient
@@ -116,10 +138,12 @@ lint: $(BIN)/golangci-lint $(BIN)/buf ## check style, import rules, proto files 
 	$(BIN)/buf lint
 	$(BIN)/buf format -d --exit-code
 	go mod tidy -diff
+	cd test/browser && '$(CURDIR)/$(BIN)/golangci-lint' run --build-tags screenshot && go mod tidy -diff
 
 .PHONY: fmt
 fmt: $(BIN)/golangci-lint $(BIN)/buf ## format Go and proto files
 	$(BIN)/golangci-lint fmt
+	cd test/browser && '$(CURDIR)/$(BIN)/golangci-lint' fmt
 	$(BIN)/buf format -w
 
 .PHONY: generate
