@@ -25,6 +25,9 @@ import (
 // contentMark is in the README, the documentation and the source of each uiModule.
 const contentMark = "Zipcontent"
 
+// unusedLib is stored in each uiCluster, although no client has requested it.
+const unusedLib = "public.example/unused"
+
 // uiModule returns a module with a README, packages, and files that a browser would run.
 func uiModule(path, version string, requires ...string) upstreamtest.Module {
 	const script = "<script>alert(1)</script>"
@@ -65,10 +68,16 @@ func newUICluster(t *testing.T, gatewayFlags ...string) *uiCluster {
 	writeUIConfig(t, tokens, accessTokens)
 	writeUIConfig(t, c.rules, isolationRules)
 	c.Cluster = harness.NewCluster(t, "--upstream", c.upstream.URL, "--private", "corp.example,hidden.example")
+	unused := uiModule(unusedLib, "v1.0.0")
+	c.upstream.Add(unused)
+	for name, data := range harness.Files(c.upstream, unused) {
+		c.Put("member-one", name, data)
+	}
 	gatewayFlags = append(gatewayFlags, "--auth-file", tokens, "--rules", c.rules, "--public-url", "http://localhost"+uiPrefix, "--readahead=false")
 	c.node = c.StartServe(harness.Spec{Name: "member-one", Flags: append([]string{"--private-upstream", c.upstream.URL, "--vulndb", c.feed.URL}, gatewayFlags...)})
 	c.gateways = []*harness.Process{c.node, c.StartGateway(harness.Spec{Name: "member-two", Flags: gatewayFlags})}
 	c.WaitConverged()
+	systest.Eventually(t, "the node has indexed its files", func() bool { return c.inventory(t)[unusedLib+"@v1.0.0"].GetReplicas() > 0 })
 	return c
 }
 
@@ -238,21 +247,27 @@ func (c *uiCluster) waitRefused(t *testing.T, path, version string) {
 func TestWebUIFetchesNothingAndIsNotAUse(t *testing.T) {
 	t.Parallel()
 	c := newUICluster(t)
-	unused, uncached := uiModule("public.example/unused", "v1.0.0"), uiModule("public.example/uncached", "v1.0.0")
-	c.upstream.Add(unused, uncached, uiModule(publicLib, "v1.1.0"))
-	c.Place(c.upstream, unused)
+	uncached := uiModule("public.example/uncached", "v1.0.0")
+	c.upstream.Add(uncached, uiModule(publicLib, "v1.1.0"))
 	c.download(t, teamToken, uiModule(publicLib, "v1.0.0"), uiModule(teamLib, "v1.0.0", publicLib))
 	browse := func() {
 		for _, g := range c.gateways {
 			client := uiClient{g, operatorToken}
 			wantAllPages(t, client.crawl(t), publicLib+"@v1.0.0")
-			for _, path := range slices.Concat(contentPages(unused.Path+"@v1.0.0"), contentPages(uncached.Path+"@v1.0.0"), contentPages(publicLib+"@v1.1.0"),
+			if !strings.Contains(client.get(t, "/-/m/"+unusedLib+"@v1.0.0").Body, contentMark) {
+				t.Errorf("%s does not show the unused module", g.Name)
+			}
+			for _, path := range slices.Concat(contentPages(unusedLib+"@v1.0.0"), contentPages(uncached.Path+"@v1.0.0"), contentPages(publicLib+"@v1.1.0"),
 				contentPages(publicLib+"@latest"), contentPages(publicLib+"@main"), []string{"/-/search?q=" + uncached.Path, "/-/search?q=GO-2026-0001", "/-/unknown"}) {
 				client.page(t, path)
 			}
 		}
 	}
 	before, requests := c.inventory(t), len(c.upstream.Requests())
+	// Uses are recorded by day, so only a version without one today can reveal another.
+	if v := before[unusedLib+"@v1.0.0"]; v == nil || time.Since(v.GetLastUsed().AsTime()) < 24*time.Hour {
+		t.Fatalf("want a stored version without a recent use, got %v", v)
+	}
 	browse()
 	if n, _ := c.feed.Requests(); n > 0 {
 		t.Errorf("browsing caused %d requests for the vulnerability database", n)
