@@ -187,4 +187,4 @@ func numberLines(lines []template.HTML) template.HTML {
 	return template.HTML(b.String()) //nolint:gosec // numbers and sanitized HTML
 }
 
-func formatSize(n int64) string { return plain.Size(uint64(max(n, 0))) }
+func formatSize(n int64) string { return page.Size(uint64(max(n, 0))) }

@@ -28,7 +28,7 @@ func funcs() template.FuncMap {
 	return template.FuncMap{
 		"moduleURL": ModuleURL,
 		"text":      func(s string) string { return plain.Line(s, maxText) }, // for untrusted text
-		"size":      plain.Size,
+		"size":      Size,
 		"count":     plain.Number,
 		"number":    Number,
 		"ago":       func(t *timestamppb.Timestamp) template.HTML { return Ago(timeOf(t), time.Now()) },
@@ -52,6 +52,16 @@ func signInURL(base string, r *http.Request) string {
 		next = query.Get(SignInParameter)
 	}
 	return base + "/?" + SignInParameter + "=" + url.QueryEscape(next)
+}
+
+// Size formats a number of bytes with a binary unit, such as "28.7 MiB".
+func Size(n uint64) string {
+	short := plain.Size(n)
+	number, unit := short[:len(short)-1], short[len(short)-1:]
+	if unit != "B" {
+		unit += "iB"
+	}
+	return number + "\u00a0" + unit
 }
 
 // Number formats a count with thousands separators.

@@ -10,9 +10,11 @@ import (
 	"time"
 )
 
-const lowestPriority = 19
+// niceness gives a worker a tenth of a CPU that downloads also want. At 19, pages time out on a
+// busy machine.
+const niceness = 10
 
-// start starts cmd at the lowest priority, with file as descriptor 3. On Linux, priority is
+// start starts cmd at a low priority, with file as descriptor 3. On Linux, priority is
 // per thread, and only a process group addresses all threads of a process.
 func start(cmd *exec.Cmd, file *os.File) error {
 	cmd.ExtraFiles = []*os.File{file}
@@ -20,8 +22,8 @@ func start(cmd *exec.Cmd, file *os.File) error {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	// This covers initialization. limitCPU repeats it and reports errors.
-	_ = syscall.Setpriority(syscall.PRIO_PGRP, cmd.Process.Pid, lowestPriority)
+	// This covers initialization. limitCPU repeats it for threads that started meanwhile.
+	_ = syscall.Setpriority(syscall.PRIO_PGRP, cmd.Process.Pid, niceness)
 	return nil
 }
 
@@ -34,10 +36,10 @@ func limitCPU(limit time.Duration) error {
 	}
 	lower(&cpu.Cur, int(limit.Seconds()))
 	cpu.Max = cpu.Cur // the hard limit sends SIGKILL
+	_ = syscall.Setpriority(syscall.PRIO_PGRP, os.Getpid(), niceness) // fails if the priority is already lower
 	return errors.Join(
 		syscall.Setrlimit(syscall.RLIMIT_CPU, &cpu),
 		syscall.Setrlimit(syscall.RLIMIT_CORE, &syscall.Rlimit{}),
-		syscall.Setpriority(syscall.PRIO_PGRP, os.Getpid(), lowestPriority),
 	)
 }
 

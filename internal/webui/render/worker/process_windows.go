@@ -9,9 +9,9 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// start starts cmd at the lowest priority. The child opens the file by name.
+// start starts cmd at a low priority. The child opens the file by name.
 func start(cmd *exec.Cmd, _ *os.File) error {
-	cmd.SysProcAttr = &syscall.SysProcAttr{CreationFlags: windows.IDLE_PRIORITY_CLASS | windows.CREATE_NO_WINDOW}
+	cmd.SysProcAttr = &syscall.SysProcAttr{CreationFlags: windows.BELOW_NORMAL_PRIORITY_CLASS | windows.CREATE_NO_WINDOW}
 	return cmd.Start()
 }
 

@@ -54,10 +54,10 @@ func TestCPULimitEndsTheProcess(t *testing.T) {
 	expect(t, p, file, "spin", "fallback", ErrLimit)
 }
 
-func TestAllThreadsHaveTheLowestPriority(t *testing.T) {
+func TestAllThreadsHaveALowPriority(t *testing.T) {
 	t.Parallel()
 	p, file := newPool(t, nil)
-	expect(t, p, file, "priority", "19", nil)
+	expect(t, p, file, "priority", strconv.Itoa(niceness), nil)
 }
 
 // The test runs a copy of itself as the parent. Running alone avoids ETXTBSY.
