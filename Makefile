@@ -83,7 +83,7 @@ $(AXE): test/browser/axe/package.json test/browser/axe/package-lock.json
 	@.ci/need npm npm
 	@mkdir -p .tmp/axe
 	cp $^ .tmp/axe
-	cd .tmp/axe && npm ci --include=dev --ignore-scripts --no-audit --no-fund
+	cd .tmp/axe && npm ci --prefer-offline --include=dev --ignore-scripts --no-audit --no-fund
 	@touch $@
 
 .PHONY: screenshot

@@ -21,7 +21,7 @@ import (
 const (
 	screenshotFile = "docs/images/cluster.png"
 	screenshotSize = 200_000
-	trafficTime    = 168 * time.Second // fills most of a three-minute chart
+	trafficTime    = 160 * time.Second // fills most of a three-minute chart
 )
 
 // TestScreenshot writes the README's image of the cluster page.
@@ -43,6 +43,7 @@ func TestScreenshot(t *testing.T) {
 	}
 	gateway := cluster.StartGateway(harness.Spec{Name: "gateway-1", Region: "eu-west", Zone: "eu-west-a"})
 	cluster.WaitConverged()
+	b := newTab(t, gateway.URL())
 
 	popularity := rand.NewZipf(random, 1.2, 4, uint64(len(modules)-1))
 	for start := time.Now(); time.Since(start) < trafficTime; {
@@ -55,9 +56,9 @@ func TestScreenshot(t *testing.T) {
 		time.Sleep(time.Duration(40+25*math.Sin(time.Since(start).Seconds()/12)) * time.Millisecond)
 	}
 
-	b := newTab(t, gateway.URL())
 	b.open("/-/cluster", http.StatusOK)
-	run(b, chromedp.EmulateViewport(1280, 900))
+	bottom := eval[int64](b, `() => Math.ceil(document.querySelector("#charts figure").getBoundingClientRect().bottom)`)
+	run(b, chromedp.EmulateViewport(light.width, bottom+10))
 	image := run(b, chromedp.CaptureScreenshot())
 	if len(image) > screenshotSize {
 		t.Fatalf("the image has %d bytes, want at most %d", len(image), screenshotSize)
