@@ -15,6 +15,7 @@ import (
 	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/vulndb"
+	"github.com/ringmod/ringmod/internal/webui/page"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -26,7 +27,7 @@ const maxAuthorities = 3
 // load completes a view that has only its module and versions.
 func (h *Handler) load(ctx context.Context, v *view) {
 	h.loadRetractions(ctx, v)
-	h.selectVersion(v)
+	h.selectVersion(ctx, v)
 	var shown []*version
 	if v.Tab == tabVersions {
 		first := (v.Page() - 1) * versionsPerPage
@@ -97,7 +98,7 @@ func (h *Handler) loadRetractions(ctx context.Context, v *view) {
 
 // selectVersion sets the latest and the current version. If the requested version is not in the
 // inventory, the page lists those that are.
-func (h *Handler) selectVersion(v *view) {
+func (h *Handler) selectVersion(ctx context.Context, v *view) {
 	v.Latest = preferred(v.All, func(each *version) bool { return each.Retraction == nil })
 	if v.Latest != nil {
 		v.Latest.Latest = true
@@ -116,13 +117,10 @@ func (h *Handler) selectVersion(v *view) {
 		return
 	}
 	v.Tab, v.Name = tabVersions, ""
-	v.Notice = &notice{
+	v.Notice = cmp.Or(h.refusalNotice(ctx, module.Version{Path: v.Path, Version: v.Version}), &notice{
 		status: http.StatusNotFound, Title: "This version is not cached", Command: "go mod download " + v.Path + "@" + v.Version,
 		Text: "A version appears here after its first download through this proxy.",
-	}
-	if err := h.cfg.Purged(module.Version{Path: v.Path, Version: v.Version}); err != nil {
-		v.Notice = purgedNotice(err)
-	}
+	})
 }
 
 func (h *Handler) loadDecisions(ctx context.Context, v *view, shown []*version) {
@@ -142,7 +140,7 @@ func (h *Handler) loadDatabase(ctx context.Context, v *view) {
 	if v.Database, err = h.cfg.VulnDB(ctx); err == nil || v.Tab != tabVulnerabilities {
 		return
 	}
-	v.Notice = &notice{Title: "This version has not been checked", Text: sentence(err.Error())}
+	v.Notice = &notice{Title: "This version has not been checked", Text: page.Sentence(err.Error())}
 	if errors.Is(err, vulndb.ErrNotLoaded) {
 		v.Notice.Text = "The vulnerability database is not loaded, and viewing a page does not load it. " +
 			"Run this command to load it. An offline cluster needs a bundle from 'ringmod export --with-vulndb'."
@@ -161,7 +159,7 @@ func (h *Handler) loadZip(ctx context.Context, v *view) error {
 func (h *Handler) loadUses(ctx context.Context, v *view) {
 	var err error
 	if v.Uses, err = h.cfg.Inventory.Uses(ctx, &ringmodv1.UsesRequest{Module: v.Path, PageToken: v.location.token}); err != nil {
-		v.Notice = &notice{status: http.StatusServiceUnavailable, Title: "The users cannot be listed", Text: sentence(status.Convert(err).Message())}
+		v.Notice = &notice{status: http.StatusServiceUnavailable, Title: "The users cannot be listed", Text: page.Sentence(status.Convert(err).Message())}
 		if status.Code(err) == codes.InvalidArgument {
 			v.Notice.status = http.StatusBadRequest
 		}

@@ -117,13 +117,13 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		h.message(w, r, *problem)
 		return
 	}
-	v, err := h.find(ctx, loc)
+	v, partial, err := h.find(ctx, loc)
 	if err != nil {
-		h.message(w, r, page.Message{Status: http.StatusServiceUnavailable, Title: "The inventory is unavailable", Text: sentence(status.Convert(err).Message())})
+		h.message(w, r, page.Message{Status: http.StatusServiceUnavailable, Title: "The inventory is unavailable", Text: page.Sentence(status.Convert(err).Message())})
 		return
 	}
 	if v == nil {
-		h.message(w, r, h.absent(viewer.FromContext(ctx), loc))
+		h.message(w, r, h.absent(ctx, loc, partial))
 		return
 	}
 	v.Base = h.cfg.Site.Base(r)
@@ -138,16 +138,19 @@ func (h *Handler) message(w http.ResponseWriter, r *http.Request, m page.Message
 }
 
 // absent explains that no visible module matches. A hidden module gets the same page as an unknown one.
-func (h *Handler) absent(who viewer.Viewer, loc location) page.Message {
-	if loc.version != "" && who.CanRead(loc.path) {
-		if err := h.cfg.Purged(module.Version{Path: loc.path, Version: loc.version}); err != nil {
-			n := purgedNotice(err)
+func (h *Handler) absent(ctx context.Context, loc location, partial bool) page.Message {
+	if loc.version != "" && viewer.FromContext(ctx).CanRead(loc.path) {
+		if n := h.refusalNotice(ctx, module.Version{Path: loc.path, Version: loc.version}); n != nil {
 			return page.Message{Status: n.status, Title: n.Title, Text: n.Text}
 		}
 	}
-	return page.Message{
+	m := page.Message{
 		Status: http.StatusNotFound, Title: "Module not found", OfferSignIn: true,
 		Text:    "No module for " + loc.path + " is cached, or you do not have access to it. A module appears here after its first download through this proxy.",
 		Command: "go get " + loc.path + "@" + cmp.Or(loc.version, "latest"),
 	}
+	if partial {
+		m.Text += " This result may be incomplete: a node or the archive did not respond, or a member runs an older release."
+	}
+	return m
 }

@@ -53,6 +53,7 @@ type world struct {
 	rulesErr  error
 	renderErr error
 	transient bool
+	partial   bool
 	handler   *Handler
 
 	mu              sync.Mutex
@@ -100,7 +101,7 @@ func (w *world) add(path, version, goMod string) *ringmodv1.InventoryVersion {
 }
 
 func (w *world) ListVersions(_ context.Context, req *ringmodv1.ListVersionsRequest) (*ringmodv1.ListVersionsResponse, error) {
-	resp := &ringmodv1.ListVersionsResponse{}
+	resp := &ringmodv1.ListVersionsResponse{Coverage: &ringmodv1.Coverage{Partial: w.partial}}
 	for _, v := range w.versions {
 		if slices.Contains(req.GetModules(), v.GetModule()) {
 			resp.Versions = append(resp.Versions, proto.CloneOf(v))
@@ -265,6 +266,41 @@ func TestPurgesAndDenialsApplyToCachedPages(t *testing.T) {
 				w.want(t, lib+"@v1.0.0"+suffix, c.status, c.texts...)
 			}
 		})
+	}
+}
+
+func TestBlockedVersionShowsItsRuleWithoutBeingCached(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.add(lib, "v1.0.0", "")
+	w.decisions["v1.1.0"] = policy.Decision{Denied: true, Kind: policy.Deny, Line: 7, Reason: "ticket-12"}
+	w.decisions["v1.2.0"] = policy.Decision{Denied: true, Kind: policy.MinAge, Line: 8, Reason: "ticket-13"} // of unknown age
+	for _, path := range []string{lib, "example.com/absent"} {
+		w.want(t, path+"@v1.1.0", 404, "ticket-12", `!class="command"`)
+		w.want(t, path+"@v1.2.0", 404, "!ticket-13", `class="command"`)
+		if body := w.getAs(viewer.Viewer{}, path+"@v1.1.0").Body.String(); strings.Contains(body, "ticket-12") {
+			t.Errorf("%s: the rule for a hidden module is shown", path)
+		}
+	}
+}
+
+func TestAbsenceFromAPartialInventoryIsQualified(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.want(t, lib, 404, "!incomplete")
+	w.partial = true
+	w.want(t, lib, 404, "incomplete")
+}
+
+func TestOnlyAdminsSeeTheDirectoryOfTheVulnerabilityDatabase(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.add(lib, "v1.0.0", "")
+	w.database = vulndbtest.Snapshot(t, time.Now(), vulndbtest.Record{ID: "GO-2026-0001", Module: lib})
+	w.database.Meta().Sources[0] = "file:///srv/advisories"
+	w.want(t, lib+"?tab=vulnerabilities", 200, "/srv/advisories")
+	if rec := w.getAs(viewer.Viewer{Read: []patterns.Set{{Include: lib}}}, lib+"?tab=vulnerabilities"); rec.Code != 200 || strings.Contains(rec.Body.String(), "/srv/") {
+		t.Errorf("got status %d:\n%s", rec.Code, rec.Body)
 	}
 }
 

@@ -5,10 +5,14 @@ import (
 	"errors"
 	"io/fs"
 	"net/http"
-	"strings"
+
+	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/policy"
+	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/viewer"
+	"github.com/ringmod/ringmod/internal/webui/page"
 	"github.com/ringmod/ringmod/internal/webui/render"
 )
 
@@ -21,9 +25,32 @@ type notice struct {
 func purgedNotice(err error) *notice {
 	n := &notice{status: http.StatusGone, Title: "This version was purged", Text: "An operator removed it from the cache."}
 	if e, ok := errors.AsType[*cache.Error](err); ok && e.Text != "" {
-		n.Text = sentence(e.Text)
+		n.Text = page.Sentence(e.Text)
 	}
 	return n
+}
+
+// refusalNotice explains why a version that is not in the inventory cannot be downloaded. It
+// returns nil unless a purge or a rule is known to prevent that.
+func (h *Handler) refusalNotice(ctx context.Context, m module.Version) *notice {
+	if err := h.cfg.Purged(m); err != nil {
+		return purgedNotice(err)
+	}
+	if module.Check(m.Path, m.Version) != nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	decisions, err := h.cfg.Decide(ctx, engine.Query{Path: m.Path, Versions: []string{m.Version}, CachedOnly: true})
+	if err != nil {
+		return nil
+	}
+	// A download would look up an age that is still unknown, and might then succeed.
+	d := decisions[0]
+	if !d.Denied || d.Kind == policy.MinAge && d.Until.IsZero() {
+		return nil
+	}
+	return &notice{status: http.StatusNotFound, Title: "This version is blocked", Text: d.Message(m)}
 }
 
 func noZipNotice(v *view) *notice {
@@ -71,12 +98,4 @@ func (h *Handler) failureNotice(ctx context.Context, v *view, err error) *notice
 		n.Text += " Cause: " + err.Error()
 	}
 	return n
-}
-
-// sentence turns an error message into a sentence.
-func sentence(message string) string {
-	if message != "" && 'a' <= message[0] && message[0] <= 'z' {
-		message = strings.ToUpper(message[:1]) + message[1:]
-	}
-	return strings.TrimSuffix(message, ".") + "."
 }

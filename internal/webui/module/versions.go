@@ -56,10 +56,11 @@ func (v *version) Storage() string {
 }
 
 // find returns the view of the longest visible module that may contain loc, or nil if there is none.
-func (h *Handler) find(ctx context.Context, loc location) (*view, error) {
+// It also reports whether the inventory was incomplete.
+func (h *Handler) find(ctx context.Context, loc location) (*view, bool, error) {
 	paths := loc.candidates()
 	if len(paths) == 0 {
-		return nil, nil //nolint:nilnil // no module
+		return nil, false, nil
 	}
 	// Hidden modules are queried like absent ones, so that a failure does not distinguish them.
 	req := &ringmodv1.ListVersionsRequest{Modules: paths, PageSize: catalog.MaxPageSize}
@@ -67,7 +68,7 @@ func (h *Handler) find(ctx context.Context, loc location) (*view, error) {
 	for range maxListings {
 		resp, err := h.cfg.Inventory.ListVersions(ctx, req)
 		if err != nil {
-			return nil, err
+			return nil, false, err
 		}
 		for _, each := range resp.GetVersions() {
 			// A node may not have received a purge yet.
@@ -80,16 +81,17 @@ func (h *Handler) find(ctx context.Context, loc location) (*view, error) {
 			break
 		}
 	}
+	partial = partial || req.GetPageToken() != ""
 	for _, path := range paths {
 		if all := byPath[path]; len(all) > 0 {
 			slices.Reverse(all)
 			return &view{
 				location: loc, Path: path, Name: loc.nameIn(path), Tab: loc.tab, All: all,
-				Coverage: &ringmodv1.Coverage{Partial: partial || req.GetPageToken() != ""},
-			}, nil
+				Coverage: &ringmodv1.Coverage{Partial: partial},
+			}, partial, nil
 		}
 	}
-	return nil, nil //nolint:nilnil // no module
+	return nil, partial, nil
 }
 
 // preferred returns the highest release that is eligible, or else the highest pre-release or

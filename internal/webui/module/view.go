@@ -186,6 +186,7 @@ func (v *view) VulnerableDependencies(who viewer.Viewer) []dependency {
 func pageFuncs(private string) template.FuncMap {
 	return template.FuncMap{
 		"advisoryURL": func(id, path string) string { return security.AdvisoryURL(id, path, private) },
+		"sources":     security.Sources,
 		"zipSize":     func(n uint32) string { return formatSize(int64(n)) },
 		"join":        func(s []string) string { return strings.Join(s, ", ") },
 		"commit":      func(hash string) string { return hash[:min(len(hash), 12)] },

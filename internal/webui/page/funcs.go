@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -120,4 +121,12 @@ func Day(t, now time.Time) template.HTML {
 		text = strconv.Itoa(days) + " days ago"
 	}
 	return template.HTML(`<time datetime="` + t.Format(time.DateOnly) + `" title="` + t.Format(time.DateOnly) + ` UTC">` + text + `</time>`) //nolint:gosec // formatted times only
+}
+
+// Sentence turns an error message into a sentence.
+func Sentence(message string) string {
+	if message != "" && 'a' <= message[0] && message[0] <= 'z' {
+		message = strings.ToUpper(message[:1]) + message[1:]
+	}
+	return strings.TrimSuffix(message, ".") + "."
 }

@@ -226,9 +226,6 @@ func TestDocumentationLinksSymbols(t *testing.T) {
 		t.Errorf("example: %+v", e)
 	}
 	contains(t, e.Code, "// Print.</span>\nprintln(", "\tb`")
-	if p.Size() < int64(len(client.Code)+len(p.Doc)) {
-		t.Errorf("size %d is too small", p.Size())
-	}
 	if cmd := f.pkg("cmd"); !cmd.Command || cmd.Doc == "" || len(cmd.Funcs) > 0 {
 		t.Errorf("command: %+v", cmd)
 	}

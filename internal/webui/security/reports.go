@@ -3,6 +3,7 @@ package security
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
@@ -13,6 +14,7 @@ import (
 	"github.com/ringmod/ringmod/internal/catalog"
 	"github.com/ringmod/ringmod/internal/viewer"
 	"github.com/ringmod/ringmod/internal/vulndb"
+	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -34,6 +36,7 @@ var errBusy = status.Error(codes.Unavailable, "too many queries are running: ret
 // reports runs the cluster-wide query, and shares its result among viewers with equal permissions.
 type reports struct {
 	catalog Catalog
+	log     *slog.Logger
 	recent  *lru.Cache[string, result]
 	running singleflight.Group
 	slots   chan struct{}
@@ -45,9 +48,9 @@ type result struct {
 	expires time.Time
 }
 
-func newReports(c Catalog) *reports {
+func newReports(c Catalog, log *slog.Logger) *reports {
 	recent, _ := lru.New[string, result](maxReports)
-	return &reports{catalog: c, recent: recent, slots: make(chan struct{}, maxQueries)}
+	return &reports{catalog: c, log: log, recent: recent, slots: make(chan struct{}, maxQueries)}
 }
 
 // get returns the report for the viewer in ctx. Only live updates reuse an earlier one, so a
@@ -58,9 +61,10 @@ func (r *reports) get(ctx context.Context, db *vulndb.Snapshot, f filter, live b
 	if last, ok := r.recent.Get(key); ok && live && time.Now().Before(last.expires) {
 		return last.report, last.err
 	}
-	done := r.running.DoChan(key, func() (any, error) {
+	done := r.running.DoChan(key, func() (_ any, err error) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), queryTimeout)
 		defer cancel()
+		defer work.Recover(ctx, r.log, "listing vulnerable versions", &err) // DoChan would end the process
 		found, err := r.query(ctx, db, f)
 		age := liveAge
 		if err != nil || found.Coverage.GetPartial() {

@@ -2,10 +2,12 @@
 package security
 
 import (
+	"cmp"
 	"context"
 	"embed"
 	"errors"
 	"html/template"
+	"log/slog"
 	"net/http"
 	"net/url"
 	"slices"
@@ -50,6 +52,7 @@ type Config struct {
 	Database func(context.Context) (*vulndb.Snapshot, error)
 	// Private is the list of private module patterns.
 	Private string
+	Logger  *slog.Logger // optional
 }
 
 type handler struct {
@@ -60,7 +63,8 @@ type handler struct {
 
 // New returns the handler of /-/security.
 func New(cfg Config) http.Handler {
-	return &handler{cfg: cfg, reports: newReports(cfg.Catalog), template: cfg.Site.Template(files, "security", template.FuncMap{
+	log := cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	return &handler{cfg: cfg, reports: newReports(cfg.Catalog, log), template: cfg.Site.Template(files, "security", template.FuncMap{
 		"advisoryURL": func(f *ringmodv1.VulnFinding) string { return AdvisoryURL(f.GetId(), f.GetModule(), cfg.Private) },
 		"outcome":     outcomeOf,
 		"int":         func(n int) string { return page.Number(uint64(n)) }, //nolint:gosec // a count
@@ -146,16 +150,21 @@ func (h *handler) addFindings(ctx context.Context, c *content, f filter, live bo
 }
 
 func describe(m vulndb.Meta, admin bool) *database {
-	d := &database{Modified: m.Modified, Checked: m.Checked, Old: time.Since(m.Modified) > oldDatabase}
+	return &database{Sources: Sources(m, admin), Modified: m.Modified, Checked: m.Checked, Old: time.Since(m.Modified) > oldDatabase}
+}
+
+// Sources names the sources of a database. Only admins see the paths of local directories.
+func Sources(m vulndb.Meta, admin bool) []string {
+	var sources []string
 	for _, source := range m.Sources {
 		if !admin && strings.HasPrefix(source, "file:") {
 			source = "local files"
 		}
-		if !slices.Contains(d.Sources, source) {
-			d.Sources = append(d.Sources, source)
+		if !slices.Contains(sources, source) {
+			sources = append(sources, source)
 		}
 	}
-	return d
+	return sources
 }
 
 // paginate selects a page of the report. A number out of range selects the nearest page, because
@@ -175,10 +184,7 @@ func (c *content) paginate(number string) {
 }
 
 func problemOf(err error) *problem {
-	text := status.Convert(err).Message()
-	if text != "" {
-		text = strings.ToUpper(text[:1]) + text[1:] + "."
-	}
+	text := page.Sentence(status.Convert(err).Message())
 	switch code := status.Code(err); {
 	case errors.Is(err, vulndb.ErrNotLoaded):
 		return &problem{

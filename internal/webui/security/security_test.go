@@ -30,7 +30,7 @@ type fakeCatalog struct {
 	findings           []*ringmodv1.VulnFinding
 	decisions          []*ringmodv1.PolicyDecision
 	partial, withdrawn bool
-	hasRules           bool
+	hasRules, panics   bool
 	err, databaseErr   error
 	databaseAge        time.Duration
 	queries            int
@@ -38,6 +38,9 @@ type fakeCatalog struct {
 
 func (c *fakeCatalog) Vulns(_ context.Context, req *ringmodv1.VulnsRequest) (*ringmodv1.VulnsResponse, error) {
 	c.queries++
+	if c.panics {
+		panic("bug")
+	}
 	start, _ := strconv.Atoi(req.GetPageToken())
 	end := min(start+int(req.GetPageSize()), len(c.findings))
 	resp := &ringmodv1.VulnsResponse{
@@ -96,6 +99,7 @@ func TestOnlyACompleteCheckReportsNoVulnerabilities(t *testing.T) {
 		"off":           {catalog: fakeCatalog{databaseErr: vulndb.ErrDisabled}, want: "problem no-rules"},
 		"not loaded":    {catalog: fakeCatalog{databaseErr: vulndb.ErrNotLoaded}, want: "problem no-rules"},
 		"no node":       {catalog: fakeCatalog{err: status.Error(codes.Unavailable, "down")}, want: "problem no-rules"},
+		"panic":         {catalog: fakeCatalog{panics: true}, want: "problem no-rules"},
 		"bad pattern":   {query: "pattern=%5B", want: "problem no-rules", status: http.StatusBadRequest},
 		"bad ID":        {query: "id=%ff", want: "problem no-rules", status: http.StatusBadRequest},
 	} {

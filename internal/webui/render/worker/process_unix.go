@@ -35,7 +35,7 @@ func limitCPU(limit time.Duration) error {
 		return err
 	}
 	lower(&cpu.Cur, int(limit.Seconds()))
-	cpu.Max = cpu.Cur // the hard limit sends SIGKILL
+	cpu.Max = cpu.Cur                                                 // the hard limit sends SIGKILL
 	_ = syscall.Setpriority(syscall.PRIO_PGRP, os.Getpid(), niceness) // fails if the priority is already lower
 	return errors.Join(
 		syscall.Setrlimit(syscall.RLIMIT_CPU, &cpu),
