@@ -12,6 +12,8 @@ import (
 	"strings"
 	"time"
 
+	gomodule "golang.org/x/mod/module"
+
 	"github.com/ringmod/ringmod/internal/plain"
 	"github.com/ringmod/ringmod/internal/sysfile"
 	"github.com/ringmod/ringmod/internal/vulndb"
@@ -31,14 +33,17 @@ func (r *refresh) readExtraDir(ctx context.Context, src source) (*vulndb.Databas
 	return w.database(ctx, vulndb.Source{Name: src.name, Modified: w.builder.Newest()})
 }
 
-// readMainDir reads a directory as the main database. Its time is that of index/db.json or else of
-// its newest record.
+// readMainDir reads a directory as the main database. Its time is that of index/db.json, or else of
+// the module version in its path, or else of its newest record.
 func (r *refresh) readMainDir(ctx context.Context, src source) (*vulndb.Database, error) {
 	w, err := r.walk(ctx, src)
 	if err != nil {
 		return nil, err
 	}
 	modified, err := readIndexFile(os.DirFS(w.root))
+	if err != nil {
+		modified, err = commitTime(w.root)
+	}
 	if err != nil {
 		modified = w.builder.Newest()
 		before := r.previous.Meta()
@@ -55,6 +60,14 @@ func (r *refresh) readMainDir(ctx context.Context, src source) (*vulndb.Database
 		return nil, err
 	}
 	return d, r.checkModified(modified)
+}
+
+// commitTime returns the time of the copy of golang.org/x/vulndb that contains dir. Its records are
+// undated, and the times of its files are those of the download.
+func commitTime(dir string) (time.Time, error) {
+	_, rest, _ := strings.Cut(filepath.ToSlash(dir), "/"+path.Base(modulePath)+"@")
+	version, _, _ := strings.Cut(rest, "/")
+	return gomodule.PseudoVersionTime(version)
 }
 
 // walker reads the .json files in a directory tree. It skips hidden files and follows symbolic links,

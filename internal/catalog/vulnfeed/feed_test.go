@@ -1,6 +1,7 @@
 package vulnfeed_test
 
 import (
+	"archive/zip"
 	"bytes"
 	"context"
 	"errors"
@@ -11,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -185,6 +187,64 @@ func TestDirectoryAloneIsTheDatabase(t *testing.T) {
 	must(t, f.fetch(t, "GO-1"))
 	vulndbtest.Write(t, dir, dated("GO-1", 1), dated("GO-0", 1)) // an old copy
 	f.fetchFails(t, "GO-1")
+}
+
+func TestCopyOfTheModuleHasTheAgeOfItsVersion(t *testing.T) {
+	t.Parallel()
+	dir := filepath.Join(t.TempDir(), "golang.org", "x", "vulndb@v0.0.0-20250102000000-abcdefabcdef", "data", "osv")
+	must(t, os.MkdirAll(dir, 0o700))
+	vulndbtest.Write(t, dir, record("GO-1"))
+	f := follow(t, vulnfeed.Config{}, vulndbtest.FileURL(dir))
+	must(t, f.fetch(t, "GO-1"))
+	if got := f.current.Meta().Modified; !got.Equal(day(2)) {
+		t.Errorf("modified %v, want %v", got, day(2))
+	}
+	f.current = vulndbtest.Snapshot(t, day(3), record("GO-1"), record("GO-2"))
+	must(t, f.fetch(t, "GO-1", "GO-2"))
+}
+
+func TestOversizedFeedLeavesTheSnapshot(t *testing.T) {
+	t.Parallel()
+	// declaring serves a zip whose directory declares n records of a size.
+	declaring := func(n int, size uint64) http.HandlerFunc {
+		return func(w http.ResponseWriter, _ *http.Request) {
+			z := zip.NewWriter(w)
+			for i := range n {
+				_, _ = z.CreateRaw(&zip.FileHeader{Name: "ID/" + strconv.Itoa(i) + ".json", UncompressedSize64: size})
+			}
+			_ = z.Close()
+		}
+	}
+	for name, serveZip := range map[string]http.HandlerFunc{
+		"declared length": func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Content-Length", strconv.Itoa(vulndb.MaxSize+1))
+		},
+		"endless body": func(w http.ResponseWriter, _ *http.Request) {
+			chunk := make([]byte, 1<<20)
+			for {
+				if _, err := w.Write(chunk); err != nil {
+					return
+				}
+			}
+		},
+		"record count":      declaring(vulndb.MaxRecords+1, 0),
+		"decompressed size": declaring(vulndb.MaxDecompressedSize/vulndb.MaxRecordSize+1, vulndb.MaxRecordSize),
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			index, mux := &vulndbtest.Server{}, http.NewServeMux()
+			index.Set(day(2))
+			mux.Handle("/index/", index)
+			mux.Handle("/vulndb.zip", serveZip)
+			server := httptest.NewServer(mux)
+			defer server.Close()
+			f := follow(t, vulnfeed.Config{}, server.URL)
+			f.current = vulndbtest.Snapshot(t, day(1), record("GO-1"))
+			if err := f.fetch(t, "GO-1"); !errors.Is(err, vulndb.ErrTooLarge) {
+				t.Errorf("got %v, want ErrTooLarge", err)
+			}
+		})
+	}
 }
 
 func TestOfflineFeedMergesDirectoriesIntoAnImport(t *testing.T) {
