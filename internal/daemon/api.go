@@ -7,12 +7,11 @@ import (
 	"github.com/ringmod/ringmod/gateway/access"
 	"github.com/ringmod/ringmod/gateway/publish"
 	"github.com/ringmod/ringmod/internal/catalog/api"
-	"github.com/ringmod/ringmod/internal/catalog/vulnhttp"
 )
 
 // handlers returns the value of gateway.Config.Handlers.
 func (g *gatewayRole) handlers(hooks http.Handler, readers *access.List) map[string]http.Handler {
-	database := vulnhttp.New(vulnhttp.Config{Snapshot: g.vulns.source.Snapshot, Private: g.Private})
+	database := g.vulnDBHandler()
 	inventory := g.inventoryClient()
 	all := map[string]http.Handler{
 		"/-/hooks/push": hooks,

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/catalog/vulnfeed"
+	"github.com/ringmod/ringmod/internal/catalog/vulnhttp"
 	"github.com/ringmod/ringmod/internal/catalog/vulnsync"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/policy/engine"
@@ -76,6 +77,24 @@ func (g *gatewayRole) openVulnDB() {
 	}
 	follower := vulnsync.NewFollower(g.vulnDBCluster())
 	g.vulns.source, g.tasks = follower, append(g.tasks, follower.Run)
+}
+
+// vulnDBHandler serves /-/vulndb. A gateway without a node also applies the nodes' --private, so it
+// serves nothing until it has received that setting.
+func (g *gatewayRole) vulnDBHandler() http.Handler {
+	if g.follower == nil {
+		return vulnhttp.New(vulnhttp.Config{Snapshot: g.vulns.source.Snapshot, Private: func() string { return g.Private }})
+	}
+	return vulnhttp.New(vulnhttp.Config{
+		Private: func() string { return g.Private + "," + g.follower.private() },
+		Snapshot: func(ctx context.Context) (*vulndb.Snapshot, error) {
+			s, err := g.vulns.source.Snapshot(ctx)
+			if err == nil && !g.follower.Heard() {
+				return nil, fmt.Errorf("%w: no node has sent its private module patterns yet; try again", vulndb.ErrUnavailable)
+			}
+			return s, err
+		},
+	})
 }
 
 func (b *base) vulnDBCluster() vulnsync.Cluster {

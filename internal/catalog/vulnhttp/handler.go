@@ -26,9 +26,9 @@ type Config struct {
 	// Snapshot returns the current snapshot, or an error that wraps [vulndb.ErrDisabled] or
 	// [vulndb.ErrUnavailable].
 	Snapshot func(context.Context) (*vulndb.Snapshot, error)
-	// Private lists the patterns of private modules. A record that names one is served only to
-	// viewers who may read the module.
-	Private string
+	// Private returns the patterns of private modules. A record that names one is served only to
+	// viewers who may read the module. It may be nil.
+	Private func() string
 }
 
 type handler struct {

@@ -27,7 +27,7 @@ var (
 )
 
 func handler(s *vulndb.Snapshot, err error) http.Handler {
-	return vulnhttp.New(vulnhttp.Config{Private: "corp.example", Snapshot: func(context.Context) (*vulndb.Snapshot, error) { return s, err }})
+	return vulnhttp.New(vulnhttp.Config{Private: func() string { return "corp.example" }, Snapshot: func(context.Context) (*vulndb.Snapshot, error) { return s, err }})
 }
 
 func request(ctx context.Context, h http.Handler, method, name, etag string) *httptest.ResponseRecorder {

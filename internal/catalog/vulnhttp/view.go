@@ -29,6 +29,7 @@ var errNoRecord = errors.New("no such record in the vulnerability database")
 // viewCache holds the views of one snapshot.
 type viewCache struct {
 	snapshot *vulndb.Snapshot
+	patterns string   // of private modules
 	private  []string // the private modules that have records
 
 	mu    sync.Mutex
@@ -47,18 +48,22 @@ type view struct {
 }
 
 func (h *handler) viewsOf(s *vulndb.Snapshot) *viewCache {
+	var patterns string
+	if h.cfg.Private != nil {
+		patterns = h.cfg.Private()
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.cache == nil || h.cache.snapshot != s {
+	if h.cache == nil || h.cache.snapshot != s || h.cache.patterns != patterns {
 		private := map[string]bool{}
 		for _, r := range s.Records() {
 			for _, path := range r.Modules {
-				if module.MatchPrefixPatterns(h.cfg.Private, path) {
+				if module.MatchPrefixPatterns(patterns, path) {
 					private[path] = true
 				}
 			}
 		}
-		h.cache = &viewCache{snapshot: s, private: slices.Sorted(maps.Keys(private)), views: map[string]*view{}}
+		h.cache = &viewCache{snapshot: s, patterns: patterns, private: slices.Sorted(maps.Keys(private)), views: map[string]*view{}}
 	}
 	return h.cache
 }
