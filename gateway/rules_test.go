@@ -48,6 +48,9 @@ func writeConfigFile(tb testing.TB, file, text string) string {
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		tb.Fatal(err)
 	}
+	if err := os.Chtimes(file, time.Now(), time.Now()); err != nil { // the time of a synctest bubble
+		tb.Fatal(err)
+	}
 	return file
 }
 

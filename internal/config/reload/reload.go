@@ -7,6 +7,7 @@ package reload
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -33,17 +34,24 @@ type Config[T any] struct {
 	Optional bool
 	// Always has Parse called at each look, as the text names other files.
 	Always bool
+	// Settle is how long a change must last before it is used, so that a file that is being written
+	// in place is not loaded in part. It does not apply to Open, and must not exceed Every.
+	Settle time.Duration
 }
+
+// errUnsettled means that the file changed less than Config.Settle ago.
+var errUnsettled = errors.New("the file may still be changing")
 
 // File is a file and what it says. Its methods may be called from any goroutine.
 type File[T any] struct {
 	cfg     Config[T]
 	opened  time.Time
 	value   atomic.Pointer[T]
-	looked  atomic.Int64 // nanoseconds after opened
-	mu      sync.Mutex   // guards what follows, and is held to replace value
-	seen    os.FileInfo  // of value
-	failure string       // that was logged
+	looked  atomic.Int64      // nanoseconds after opened
+	mu      sync.Mutex        // guards what follows, and is held to replace value
+	seen    os.FileInfo       // of value
+	failure string            // that was logged
+	pending [sha256.Size]byte // the hash of the last changed content that was read
 }
 
 // Open reads the file for the first time. Its errors name the file.
@@ -77,6 +85,8 @@ func (f *File[T]) look(ctx context.Context) {
 	defer f.mu.Unlock()
 	err := f.read()
 	switch {
+	case errors.Is(err, errUnsettled):
+		f.looked.Store(int64(time.Since(f.opened) - f.cfg.Every + f.cfg.Settle)) // the next look is due after Settle
 	case err == nil && f.failure != "":
 		f.failure = ""
 		f.cfg.Logger.InfoContext(ctx, "file is valid again", "path", f.cfg.File)
@@ -103,13 +113,25 @@ func (f *File[T]) read() error {
 	if err != nil {
 		return err
 	}
+	if f.seen != nil && f.cfg.Settle > 0 && !f.settled(data) {
+		return errUnsettled
+	}
 	value, err := f.cfg.Parse(data)
 	if err != nil {
 		return fmt.Errorf("%s: %w", f.cfg.File, err)
 	}
 	f.value.Store(&value)
-	f.seen = info
+	f.seen, f.pending = info, [sha256.Size]byte{}
 	return nil
+}
+
+// settled reports whether data, which was just read, equals the previous read or is older than
+// Settle. The second test spares the first use after an idle period the outdated content.
+func (f *File[T]) settled(data []byte) bool {
+	previous := f.pending
+	f.pending = sha256.Sum256(data)
+	info, err := os.Stat(f.cfg.File)
+	return err == nil && (f.pending == previous || time.Since(info.ModTime()) >= f.cfg.Settle)
 }
 
 // Read returns the text of a file of at most limit bytes, as Config.Parse gets it.

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/config/reload"
@@ -114,4 +115,36 @@ func TestEvery(t *testing.T) {
 	if got := f.Now(t.Context()); got != "one" {
 		t.Errorf("got %q, want what it said less than an hour ago", got)
 	}
+}
+
+func TestPartlyWrittenFileIsNotLoaded(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const settle = time.Second / 2
+		file := filepath.Join(t.TempDir(), "settings")
+		write(t, file, "a b", 0)
+		f, err := reload.Open(reload.Config[string]{File: file, Max: 10, Parse: parse, Every: time.Second, Settle: settle})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for i, step := range []struct {
+			after, age time.Duration // age is negative if the file system's clock is ahead
+			text, want string
+		}{
+			{time.Second, 0, "a", "a b"},
+			{settle, 0, "a bad", "a b"},
+			{settle, -time.Hour, "a b c", "a b"},
+			{settle, -time.Hour, "a b c", "a b c"},
+			{time.Second, settle, "d", "d"},
+		} {
+			time.Sleep(step.after)
+			modified := time.Now().Add(-step.age)
+			if err := errors.Join(os.WriteFile(file, []byte(step.text), 0o600), os.Chtimes(file, modified, modified)); err != nil {
+				t.Fatal(err)
+			}
+			if got := f.Now(t.Context()); got != step.want || f.Failure() != "" {
+				t.Errorf("step %d: got %q and failure %q, want %q", i, got, f.Failure(), step.want)
+			}
+		}
+	})
 }

@@ -23,6 +23,8 @@ import (
 const (
 	// reloadInterval limits how often requests check the rules file.
 	reloadInterval = time.Second
+	// settleTime is how long a changed rules file must stay the same before it is loaded.
+	settleTime = reloadInterval / 2
 	// idleInterval is how often Run checks the rules file and retries a missing database.
 	idleInterval = 15 * time.Second
 )
@@ -79,7 +81,9 @@ func New(cfg Config) (*Engine, error) {
 		return e, nil
 	}
 	var err error
-	e.file, err = reload.Open(reload.Config[*policy.Rules]{File: cfg.File, Max: policy.MaxFile, Parse: policy.Parse, Every: reloadInterval, Logger: cfg.Logger})
+	e.file, err = reload.Open(reload.Config[*policy.Rules]{
+		File: cfg.File, Max: policy.MaxFile, Parse: policy.Parse, Every: reloadInterval, Settle: settleTime, Logger: cfg.Logger,
+	})
 	if err != nil {
 		return nil, err
 	}

@@ -81,6 +81,10 @@ func write(t *testing.T, file, text string) {
 	if err := os.WriteFile(file+".new", []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
+	// The real time is in the future of a synctest bubble, where the file would never look settled.
+	if err := os.Chtimes(file+".new", time.Now(), time.Now()); err != nil {
+		t.Fatal(err)
+	}
 	if err := os.Rename(file+".new", file); err != nil {
 		t.Fatal(err)
 	}
