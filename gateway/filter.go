@@ -76,6 +76,7 @@ func (g *Gateway) filterOrStale(x *exchange, res resource, source *entry, o orig
 		return nil, o, unavailable(err)
 	}
 	source.filtered.put(last)
+	g.mutable.recount(source.target.String())
 	return last.entry, o, err
 }
 
@@ -245,6 +246,21 @@ func (l *lastFiltered) put(f filtered) {
 		l.results = slices.Delete(l.results, 0, 1)
 	}
 	l.results = append(l.results, f)
+}
+
+// costBeside returns the memory that the results use in addition to source. It is 0 if l is nil.
+func (l *lastFiltered) costBeside(source *entry) (bytes int64) {
+	if l == nil {
+		return 0
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, f := range l.results {
+		if f.entry != nil && f.entry != source {
+			bytes += int64(cap(f.entry.body)) + overhead
+		}
+	}
+	return bytes
 }
 
 func (l *lastFiltered) get(minAge time.Duration, generation uint64, now time.Time) *entry {

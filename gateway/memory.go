@@ -25,6 +25,7 @@ type memory struct {
 type place struct {
 	entry atomic.Pointer[entry]
 	read  atomic.Bool
+	cost  int64 // its share of memory.bytes, guarded by memory.mu
 }
 
 func placeOf(at *list.Element) *place { return at.Value.(*place) } //nolint:errcheck // nothing else is queued
@@ -61,7 +62,9 @@ func (m *memory) find(name string) *list.Element {
 // take more than an eighth of everything may not.
 func (m *memory) takes(size int64) bool { return size >= 0 && size+overhead <= m.limit/8 }
 
-func cost(e *entry) int64 { return int64(len(e.body)+len(e.target.String())) + overhead }
+func cost(e *entry) int64 {
+	return int64(len(e.body)+len(e.target.String())) + overhead + e.filtered.costBeside(e)
+}
 
 // put keeps e, if it is small enough, in place of what had its name.
 func (m *memory) put(e *entry) {
@@ -70,15 +73,32 @@ func (m *memory) put(e *entry) {
 	at := m.find(e.target.String())
 	switch {
 	case at != nil && m.takes(int64(len(e.body))):
-		m.bytes += cost(e) - cost(placeOf(at).entry.Swap(e))
+		placeOf(at).entry.Store(e)
+		m.charge(placeOf(at))
 	case at != nil:
 		m.remove(at)
 	case m.takes(int64(len(e.body))):
 		p := new(place)
 		p.entry.Store(e)
 		m.places.Store(e.target.String(), m.queue.PushBack(p))
-		m.bytes += cost(e)
+		m.charge(p)
 	}
+}
+
+// recount updates the cost of the entry of name, after its filtered results have changed.
+func (m *memory) recount(name string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if at := m.find(name); at != nil {
+		m.charge(placeOf(at))
+	}
+}
+
+// charge counts the current cost of p, and evicts entries until the limit holds.
+func (m *memory) charge(p *place) {
+	m.bytes -= p.cost
+	p.cost = cost(p.entry.Load())
+	m.bytes += p.cost
 	for m.bytes > m.limit {
 		m.evict()
 	}
@@ -117,7 +137,7 @@ func (m *memory) remove(at *list.Element) {
 	}
 	m.queue.Remove(at)
 	e := placeOf(at).entry.Load()
-	m.bytes -= cost(e)
+	m.bytes -= placeOf(at).cost
 	m.places.Delete(e.target.String())
 }
 

@@ -143,3 +143,20 @@ func TestMemoryDrops(t *testing.T) {
 		}
 	}
 }
+
+func TestMemoryCountsFilteredResults(t *testing.T) {
+	t.Parallel()
+	const size, limit = 10_000, 100_000
+	m := newMemory(limit)
+	for i := range 8 {
+		e := testEntry(t, i, size)
+		e.filtered = new(lastFiltered)
+		m.put(e)
+		e.filtered.put(filtered{entry: testEntry(t, i, size)})
+		m.recount(e.target.String())
+		checkMemory(t, m)
+	}
+	if n := m.queue.Len(); n == 0 || n*2*size > limit {
+		t.Errorf("%d entries of %d bytes are kept, with a limit of %d", n, 2*size, limit)
+	}
+}
