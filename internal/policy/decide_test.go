@@ -167,7 +167,7 @@ func TestMessageKeepsTheWayForward(t *testing.T) {
 			"exceptions: [{modules: a.com, reason: R, expires: 2020-01-01}]").For(path)
 		text := r.Decide(m.Version, Facts{Now: now}).Message(m)
 		checkMessage(t, text)
-		if !strings.Contains(text, "%s") || !strings.HasSuffix(text, "@v1.4.0") || len(path) < 200 && !strings.Contains(text, "go get "+path) {
+		if !strings.Contains(text, "%s") || !strings.HasSuffix(text, `@>=v1.4.0"`) || len(path) < 200 && !strings.Contains(text, `go get "`+path) {
 			t.Errorf("the reason or the command is missing: %s", text)
 		}
 		// The time of the evidence is shown only if the version may be older than that.

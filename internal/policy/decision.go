@@ -100,11 +100,17 @@ func (d Decision) advice(m module.Version) []string {
 		if len(path)+len(version) > 200 {
 			path = "MODULE"
 		}
-		return "go get " + plain.Line(path+"@"+version, 210)
+		arg := plain.Line(path+"@"+version, 210)
+		if strings.HasPrefix(version, ">") {
+			arg = `"` + arg + `"` // double quotes work in sh, PowerShell and cmd
+		}
+		return "go get " + arg
 	}
 	switch {
 	case d.Kind == MinAge:
 		return d.ageAdvice()
+	case d.Fixed != "" && d.Kind == Deny && m.Path != toolchainModule: // a rule's bound may not be a release
+		return []string{"To upgrade, run: " + get(">="+d.Fixed)}
 	case d.Fixed != "":
 		return []string{"To upgrade, run: " + get(d.Fixed)}
 	case d.Kind == Malware, d.allVersions:
