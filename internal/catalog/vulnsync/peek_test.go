@@ -13,6 +13,7 @@ import (
 func TestPeekCopiesTheDatabaseButNeverLoadsIt(t *testing.T) {
 	t.Parallel()
 	inCluster(t, func(t *testing.T, c *cluster) {
+		t.Helper()
 		a, g := c.node("a"), c.gateway()
 		check := func(want error, peeks ...func(context.Context) (*vulndb.Snapshot, error)) {
 			t.Helper()
@@ -44,6 +45,7 @@ func TestPeekExplainsAMissingDatabase(t *testing.T) {
 		vulndb.ErrDisabled:    func(cfg *vulnsync.Config) { cfg.Disabled = true },
 	} {
 		inCluster(t, func(t *testing.T, c *cluster) {
+			t.Helper()
 			_, onNode := c.node("a", change).Peek(t.Context())
 			_, onGateway := c.gateway().Peek(t.Context())
 			if !errors.Is(onNode, want) || !errors.Is(onGateway, want) {

@@ -45,8 +45,8 @@ const timeIntervals = 3
 
 // Span returns the shortest time axis with round ticks that shows d, but at most limit.
 func Span(d, limit time.Duration) time.Duration {
-	for _, minutes := range []time.Duration{1, 3, 6, 15, 30, 60, 180} {
-		if span := minutes * time.Minute; span >= d {
+	for _, minutes := range []int{1, 3, 6, 15, 30, 60, 180} {
+		if span := time.Duration(minutes) * time.Minute; span >= d {
 			return min(span, limit)
 		}
 	}

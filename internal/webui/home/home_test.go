@@ -135,7 +135,7 @@ func TestSignInChallengesAndThenRedirectsLocally(t *testing.T) {
 	for next, want := range map[string]string{
 		"/-/m/example.com/a@v1.0.0?tab=source": "/go/-/m/example.com/a@v1.0.0?tab=source",
 		"":                                     "/go/", "https://example.net/": "/go/", "//example.net": "/go/", `/\example.net`: "/go/", "/?sign-in=/": "/go/",
-		"/-/../../other": "/go/", "/-/%2e%2e/%2e%2e/other": "/go/", `/-/..\..\other`: "/go/", "/-/a\r\nX: y": "/go/",
+		"/-/../../other": "/go/", "/-/%2e%2e/%2e%2e/other": "/go/", `/-/..\..\admin`: "/go/", "/-/a\r\nX: y": "/go/",
 	} {
 		if w := get(h, member(), "/?sign-in="+url.QueryEscape(next), ""); w.Code != http.StatusSeeOther || w.Header().Get("Location") != want {
 			t.Errorf("%q: got %d to %q, want %q", next, w.Code, w.Header().Get("Location"), want)

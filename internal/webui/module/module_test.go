@@ -250,7 +250,8 @@ func TestPurgesAndDenialsApplyToCachedPages(t *testing.T) {
 			func(w *world) {
 				w.decisions["v1.0.0"] = policy.Decision{Denied: true, Kind: policy.Deny, Line: 7, Reason: "ticket-12", Until: until}
 			},
-			200, []string{"!" + content, "ticket-12", until.Format(time.RFC3339)},
+			200,
+			[]string{"!" + content, "ticket-12", until.Format(time.RFC3339)},
 		},
 		"rules fail": {func(w *world) { w.rulesErr = errors.New("node-7") }, 503, []string{"!" + content, "!node-7"}},
 		"dry run":    {func(w *world) { w.decisions["v1.0.0"] = policy.Decision{DryRun: true, Kind: policy.Deny, Line: 7} }, 200, []string{content, `id="rule"`}},

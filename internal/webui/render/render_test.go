@@ -46,7 +46,7 @@ func zipOf(t *testing.T, content files) []byte {
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.Write([]byte(text))
+		_, _ = w.Write([]byte(text))
 	}
 	if err := z.Close(); err != nil {
 		t.Fatal(err)
