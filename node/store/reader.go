@@ -58,7 +58,7 @@ func (d *Disk) verified(name string, f *os.File, want checksums) *verifiedFile {
 // quarantineOpen quarantines the object whose open file f failed verification, unless the object
 // has been replaced or removed, or is not committed yet.
 //
-//nolint:contextcheck // reads have no context, and the quarantine must outlive a canceled request
+//nolint:contextcheck,nolintlint // reads have no context, and the quarantine must outlive a canceled request
 func (d *Disk) quarantineOpen(name string, f *os.File, cause error) {
 	d.checked.Remove(name) // if the lock is busy, the next Open finds the damage
 	ctx, cancel := context.WithTimeout(context.Background(), Patience)

@@ -70,6 +70,8 @@ type state struct {
 }
 
 // New returns an Engine. It fails if the rules file is unreadable or invalid.
+//
+//nolint:contextcheck,nolintlint // the context is only for the log of a reload
 func New(cfg Config) (*Engine, error) {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	if cfg.Private == nil {
@@ -144,7 +146,7 @@ func (e *Engine) HasRules() bool { return e != nil && e.file != nil }
 
 // Applies reports whether any rule can apply to a module. It is false for a nil Engine.
 //
-//nolint:contextcheck // the context is only for the log of a reload
+//nolint:contextcheck,nolintlint // the context is only for the log of a reload
 func (e *Engine) Applies(path string) bool {
 	return e.HasRules() && !e.current(context.Background()).rules.For(path).Empty()
 }
@@ -154,7 +156,7 @@ func (e *Engine) Generation() uint64 { return e.current(context.Background()).ge
 
 // Status describes the rules in use. It is empty without a rules file.
 //
-//nolint:contextcheck // the context is only for the log of a reload
+//nolint:contextcheck,nolintlint // the context is only for the log of a reload
 func (e *Engine) Status() *ringmodv1.RulesStatus {
 	if !e.HasRules() {
 		return &ringmodv1.RulesStatus{}

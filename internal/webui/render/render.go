@@ -22,6 +22,8 @@ import (
 )
 
 // The arguments and results of a Renderer; see package content.
+//
+//nolint:revive // the types are documented where they are declared
 type (
 	Links    = content.Links
 	Overview = content.Overview

@@ -89,8 +89,8 @@ func checkInert(t *testing.T, v reflect.Value) {
 			checkInert(t, v.Index(i))
 		}
 	case reflect.Struct:
-		for i := range v.NumField() {
-			checkInert(t, v.Field(i))
+		for _, field := range v.Fields() {
+			checkInert(t, field)
 		}
 	case reflect.String:
 		checkText(t, v.String())

@@ -91,8 +91,8 @@ func TestWorkerStartsAfterAnUpgradeAndExitsWithItsParent(t *testing.T) { //nolin
 		t.Fatal(err)
 	}
 	line, _ := bufio.NewReader(stdout).ReadString('\n')
-	parent.Process.Kill()
-	parent.Wait()
+	_ = parent.Process.Kill()
+	_ = parent.Wait()
 	pid, err := strconv.Atoi(strings.TrimSpace(line))
 	if err != nil {
 		t.Fatalf("the worker did not start: %s", line)

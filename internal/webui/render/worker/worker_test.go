@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -22,7 +23,7 @@ var handlers = map[string]func(file *os.File, send func(string)){
 	"environment": func(_ *os.File, send func(string)) { send(strings.Join(os.Environ(), " ")) },
 	"block":       func(*os.File, func(string)) { select {} },
 	"panic":       func(*os.File, func(string)) { panic("test") },
-	"recurse":     func(*os.File, func(string)) { recurse(0) },
+	"recurse":     func(_ *os.File, send func(string)) { send(strconv.Itoa(recurse(0))) },
 	"write": func(_ *os.File, send func(string)) {
 		for {
 			send(strings.Repeat("x", 2<<20))
