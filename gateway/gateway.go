@@ -100,6 +100,8 @@ type Config struct {
 	// Private lists GOPRIVATE patterns for modules that shared caches must not store, in addition
 	// to those that the Cache marks as private.
 	Private string
+	// NodesPrivate returns the private patterns of the nodes, which the setup instructions include. It may be nil.
+	NodesPrivate func() string
 	// Ready returns an error while the gateway should receive no traffic. If nil, it is always ready.
 	Ready func() error
 	// Readahead enables prefetching of the objects that go commands are about to request.

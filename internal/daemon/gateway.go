@@ -84,7 +84,7 @@ func (g *gatewayRole) build() error {
 		Index: g.index(), VanityHosts: g.VanityHosts, Ours: g.isOurs,
 		Cache: objects, Access: readers, Purges: g.Purges, Refreshes: g.refreshes, PublicURL: g.public, Sumdbs: sumdbs, Via: g.via,
 		Handlers: g.handlers(hooks, readers), Downloaded: g.downloaded, Policy: g.policy.engine, KnownVersions: g.knownVersions,
-		Region: g.Region, Node: g.ID, Private: g.Private, Readahead: g.Readahead && !g.Offline, Ready: g.ready, Version: Version(), Regions: g.regions, Health: g.pageHealth, Upstreams: g.upstream.Entries(),
+		Region: g.Region, Node: g.ID, Private: g.Private, NodesPrivate: g.nodesPrivate, Readahead: g.Readahead && !g.Offline, Ready: g.ready, Version: Version(), Regions: g.regions, Health: g.pageHealth, Upstreams: g.upstream.Entries(),
 		Memory: g.machine.Memory, Logger: g.accessLog, Metrics: g.Metrics,
 	})
 	if err != nil {

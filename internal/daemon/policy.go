@@ -23,5 +23,13 @@ func (g *gatewayRole) openPolicy() error {
 
 // isPrivate reports whether this gateway's --private, or that of its nodes, covers a module.
 func (g *gatewayRole) isPrivate(path string) bool {
-	return module.MatchPrefixPatterns(g.Private, path) || g.follower != nil && module.MatchPrefixPatterns(g.follower.private(), path)
+	return module.MatchPrefixPatterns(g.Private, path) || module.MatchPrefixPatterns(g.nodesPrivate(), path)
+}
+
+// nodesPrivate returns the --private of the nodes in other processes, once one has sent it.
+func (g *gatewayRole) nodesPrivate() string {
+	if g.follower == nil {
+		return ""
+	}
+	return g.follower.private()
 }

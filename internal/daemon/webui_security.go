@@ -9,5 +9,5 @@ import (
 )
 
 func (g *gatewayRole) securityPage(site *page.Site, inventory *api.Client) http.Handler {
-	return security.New(security.Config{Site: site, Catalog: inventory, Database: g.vulns.source.Peek, Private: g.Private, Logger: g.log})
+	return security.New(security.Config{Site: site, Catalog: inventory, Database: g.vulns.source.Peek, Private: g.isPrivate, Logger: g.log})
 }

@@ -71,8 +71,8 @@ type Config struct {
 	Purged func(module.Version) error
 	// VulnDB returns the vulnerability database, without loading it from its source.
 	VulnDB func(context.Context) (*vulndb.Snapshot, error)
-	// Private is the patterns of private modules, whose records are not linked to public sites.
-	Private string
+	// Private reports whether a module is private, so that its records are not linked to public sites. It may be nil.
+	Private func(path string) bool
 	// TempDir is the directory for copies of zips. The default is the system's.
 	TempDir string
 	Logger  *slog.Logger

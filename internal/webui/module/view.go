@@ -183,7 +183,7 @@ func (v *view) VulnerableDependencies(who viewer.Viewer) []dependency {
 	return slices.DeleteFunc(v.Dependencies(who), func(d dependency) bool { return len(d.Vulns) == 0 })
 }
 
-func pageFuncs(private string) template.FuncMap {
+func pageFuncs(private func(path string) bool) template.FuncMap {
 	return template.FuncMap{
 		"advisoryURL": func(id, path string) string { return security.AdvisoryURL(id, path, private) },
 		"sources":     security.Sources,

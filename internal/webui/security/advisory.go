@@ -2,8 +2,6 @@ package security
 
 import (
 	"regexp"
-
-	"golang.org/x/mod/module"
 )
 
 var (
@@ -12,11 +10,11 @@ var (
 )
 
 // AdvisoryURL returns the public page of an advisory about the module path. It returns "" if the ID
-// belongs to no public database or path matches the private patterns, because following a link
+// belongs to no public database or the module is private, because following a link
 // would send the ID to another site.
-func AdvisoryURL(id, path, private string) string {
+func AdvisoryURL(id, path string, private func(path string) bool) string {
 	switch {
-	case module.MatchPrefixPatterns(private, path):
+	case private != nil && private(path):
 	case goID.MatchString(id):
 		return "https://pkg.go.dev/vuln/" + id
 	case osvID.MatchString(id):

@@ -50,8 +50,8 @@ type Config struct {
 	Catalog Catalog
 	// Database returns the cluster's vulnerability database without loading it from its sources.
 	Database func(context.Context) (*vulndb.Snapshot, error)
-	// Private is the list of private module patterns.
-	Private string
+	// Private reports whether a module is private. It may be nil.
+	Private func(path string) bool
 	Logger  *slog.Logger // optional
 }
 

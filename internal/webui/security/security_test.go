@@ -60,7 +60,7 @@ func (c *fakeCatalog) handler(t *testing.T) http.Handler {
 	t.Helper()
 	db := vulndbtest.Snapshot(t, time.Now().Add(-c.databaseAge), vulndbtest.Record{ID: "GO-2000-0001", Module: "example.com/m", Introduced: "1.5.0"})
 	return New(Config{
-		Site: page.NewSite(page.Config{}), Catalog: c, Private: "corp.example",
+		Site: page.NewSite(page.Config{}), Catalog: c, Private: isCorporate,
 		Database: func(context.Context) (*vulndb.Snapshot, error) { return db, c.databaseErr },
 	})
 }
@@ -191,7 +191,7 @@ func TestOnlyPublicAdvisoriesAreLinked(t *testing.T) {
 		{"ACME-2026-0001", "example.com/m", ""},
 		{"GO-2026-0001-ACME", "example.com/m", ""},
 	} {
-		if got := AdvisoryURL(tc[0], tc[1], "corp.example"); got != tc[2] {
+		if got := AdvisoryURL(tc[0], tc[1], isCorporate); got != tc[2] {
 			t.Errorf("%s for %s: got %q, want %q", tc[0], tc[1], got, tc[2])
 		}
 	}
@@ -211,3 +211,5 @@ func TestUntrustedTextStaysText(t *testing.T) {
 		t.Errorf("want the text escaped 8 times:\n%s", body)
 	}
 }
+
+func isCorporate(path string) bool { return strings.HasPrefix(path, "corp.example") }
