@@ -115,12 +115,13 @@ func TestSeparateGatewaySavesOIDCKeysInItsCacheDirectory(t *testing.T) {
 	issuer, cache := oidctest.Start(t), t.TempDir()
 	c := harness.NewCluster(t, "--upstream", systest.NewSampleUpstream(t).URL, "--sumdb", "off")
 	c.StartNode(harness.Spec{Name: "n"})
-	c.StartGateway(harness.Spec{Name: "g", Env: []string{"CACHE_DIRECTORY=" + cache}, Flags: []string{"--auth-file", writePrivate(t, "tokens", issuer.Line("ci", "*"))}})
+	first := c.StartGateway(harness.Spec{Name: "g", Env: []string{"CACHE_DIRECTORY=" + cache}, Flags: []string{"--auth-file", writePrivate(t, "tokens", issuer.Line("ci", "*"))}})
 	systest.Eventually(t, "the keys are saved before any request", func() bool {
 		files, _ := filepath.Glob(filepath.Join(cache, "oidc", "*.json"))
 		return len(files) == 1
 	})
 	issuer.SetDown(true)
+	first.Stop()
 	gateway := c.Restart("g")
 	c.WaitConverged()
 	if status, body := withBearer(t, http.MethodGet, gateway.URL()+"/example.com/m/@v/list", issuer.Token(nil)); status != http.StatusOK {
