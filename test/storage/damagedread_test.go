@@ -2,6 +2,7 @@ package storage
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -19,11 +20,13 @@ var largeZip = upstreamtest.Module{Path: "example.com/large", Version: "v1.0.0",
 
 const largeZipName = "example.com/large/@v/v1.0.0.zip"
 
-// downloadWhileDamaged requests largeZip from an offset, corrupts the end of the copy in dataDir once the
+// downloadWhileDamaged requests largeZip from an offset, corrupts the end of the copies in dataDirs once the
 // response has begun, and returns the body.
-func downloadWhileDamaged(t *testing.T, p *harness.Process, dataDir string, zip []byte, offset int) ([]byte, error) {
+func downloadWhileDamaged(t *testing.T, p *harness.Process, zip []byte, offset int, dataDirs ...string) ([]byte, error) {
 	t.Helper()
-	waitForCopy(t, dataDir, zip)
+	for _, dir := range dataDirs {
+		waitForCopy(t, dir, zip)
+	}
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, p.URL()+"/"+largeZipName, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -36,14 +39,16 @@ func downloadWhileDamaged(t *testing.T, p *harness.Process, dataDir string, zip 
 		t.Fatal(err)
 	}
 	defer resp.Body.Close()
-	f, err := os.OpenFile(filepath.Join(dataDir, "objects", largeZipName), os.O_WRONLY, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer f.Close()
-	at := len(zip) - 1000
-	if _, err := f.WriteAt([]byte{^zip[at]}, int64(at)); err != nil {
-		t.Fatal(err)
+	for _, dir := range dataDirs {
+		f, err := os.OpenFile(filepath.Join(dir, "objects", largeZipName), os.O_WRONLY, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		at := len(zip) - 1000
+		_, err = f.WriteAt([]byte{^zip[at]}, int64(at))
+		if err := errors.Join(err, f.Close()); err != nil {
+			t.Fatal(err)
+		}
 	}
 	return io.ReadAll(resp.Body)
 }
@@ -66,7 +71,7 @@ func TestServeReplacesZipDamagedDuringDownload(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, offset := range []int{0, 12345} {
-		if got, err := downloadWhileDamaged(t, p, dir, zip, offset); err != nil || !bytes.Equal(got, zip[offset:]) {
+		if got, err := downloadWhileDamaged(t, p, zip, offset, dir); err != nil || !bytes.Equal(got, zip[offset:]) {
 			t.Fatalf("offset %d: got %d bytes that differ from the zip, %v", offset, len(got), err)
 		}
 	}
@@ -75,7 +80,7 @@ func TestServeReplacesZipDamagedDuringDownload(t *testing.T) {
 	waitForCopy(t, dir, zip)
 	p.Stop()
 	p = systest.ServeVerifying(t, upstreamtest.New(t), dir)
-	if got, err := downloadWhileDamaged(t, p, dir, zip, 0); err == nil || !bytes.HasPrefix(zip, got) {
+	if got, err := downloadWhileDamaged(t, p, zip, 0, dir); err == nil || !bytes.HasPrefix(zip, got) {
 		t.Errorf("got %d of %d bytes and %v, want a correct prefix and an error", len(got), len(zip), err)
 	}
 }
@@ -87,16 +92,11 @@ func TestGatewayResumesZipDamagedDuringDownload(t *testing.T) {
 	zip := fake.Zip(largeZip.Path, largeZip.Version)
 	c, gateways := systest.StartCluster(t, fake, 2, 2)
 	c.Place(fake, largeZip)
-	// The second gateway has no spool, so it reads only as fast as its client. It prefers the first replica.
-	dir := c.DataDir(c.Replicas("default", largeZipName)[0])
+	// The second gateway has no spool, so it reads only as fast as its client. Either replica may
+	// serve it, so both are damaged, and the download has to resume from a new fetch.
 	for _, offset := range []int{0, 12345} {
-		if got, err := downloadWhileDamaged(t, gateways[1], dir, zip, offset); err != nil || !bytes.Equal(got, zip[offset:]) {
+		if got, err := downloadWhileDamaged(t, gateways[1], zip, offset, c.DataDir("n1"), c.DataDir("n2")); err != nil || !bytes.Equal(got, zip[offset:]) {
 			t.Fatalf("offset %d: got %d bytes that differ from the zip, %v", offset, len(got), err)
 		}
-		// A hedged request may have been served by the other replica; opening the file finds the damage too.
-		if _, err := systest.Digest(t.Context(), gateways[1].URL()+"/"+largeZipName); err != nil {
-			t.Fatal(err)
-		}
 	}
-	waitForCopy(t, dir, zip)
 }
