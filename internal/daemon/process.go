@@ -72,7 +72,7 @@ func New(ctx context.Context, o *Options, m Machine, log *slog.Logger) (_ *Proce
 		err = p.open(ctx, log, nil)
 	}
 	if err == nil && o.Gateway {
-		p.gateway, err = openGateway(p.base, p.NodeRole, p.localStatus)
+		p.gateway, err = openGateway(p.base, p.NodeRole, p.localStatus) //nolint:contextcheck // its handlers use the contexts of their requests
 	}
 	if err != nil {
 		return nil, err

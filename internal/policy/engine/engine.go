@@ -70,8 +70,6 @@ type state struct {
 }
 
 // New returns an Engine. It fails if the rules file is unreadable or invalid.
-//
-//nolint:contextcheck,nolintlint // the context is only for the log of a reload
 func New(cfg Config) (*Engine, error) {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	if cfg.Private == nil {
