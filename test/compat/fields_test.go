@@ -7,6 +7,7 @@ import (
 	"io"
 	"maps"
 	"net/http"
+	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -14,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/vulndb/vulndbtest"
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 	"github.com/ringmod/ringmod/test/harness"
 )
@@ -41,6 +43,10 @@ func story(t *testing.T, program string) (fields, metrics names) {
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/a", Version: "v1.0.0", Pad: 100 << 10}, upstreamtest.Module{Path: "example.com/b", Version: "v1.0.0"})
 	c := harness.NewCluster(t, "--upstream", fake.URL, "--private", published, "--sumdb", fake.SumdbKey(), "--log-level", "error")
 	flags := []string{"--archive", "file://" + t.TempDir(), "--private-upstream", fake.URL}
+	help := helpOf(t, program)
+	if _, ok := help["node"]["vulndb"]; ok {
+		flags = append(flags, "--vulndb", vulndbtest.FileURL(vulndbtest.Dir(t, vulndbtest.Record{ID: "GO-1", Module: "example.com/a"})))
+	}
 	n1 := c.StartNode(harness.Spec{Name: "n1", Program: program, Flags: flags})
 	c.StartNode(harness.Spec{Name: "n2", Program: program, Flags: flags})
 	c.StartNode(harness.Spec{Name: "n3", Program: program, Flags: flags})
@@ -53,12 +59,12 @@ func story(t *testing.T, program string) (fields, metrics names) {
 	}
 	fields = names{}
 	bundle := filepath.Join(t.TempDir(), "bundle.tar")
-	help := helpOf(t, program)
 	for _, command := range slices.SortedFunc(maps.Keys(help), byHarm) {
 		if _, prints := help[command]["json"]; !prints {
 			continue
 		}
 		args, known := arguments[command]
+		where := []string{"--addr", n1.GRPC}
 		switch {
 		case !known:
 			t.Errorf("%s prints JSON, and the test does not know its arguments", command)
@@ -68,10 +74,13 @@ func story(t *testing.T, program string) (fields, metrics names) {
 			args = []string{bundle}
 		case command == "publish":
 			args = []string{publishable(t), published + "@v1.0.0"}
+		case command == "rules":
+			where = []string{"--gateway", gateway.URL()}
+			args = []string{"check", "--rules", denyingRules(t), "example.com/a@v1.0.0"}
 		case command == "forget":
 			c.Member("n3").Kill()
 		}
-		_, out, text := harness.RunProgram(t, program, nil, slices.Concat([]string{command, "--json", "--addr", n1.GRPC}, args)...)
+		_, out, text := harness.RunProgram(t, program, nil, slices.Concat([]string{command, "--json"}, where, args)...)
 		found, err := fieldsOf(command, out)
 		if err != nil || len(found) == 0 {
 			t.Errorf("%s --json printed no JSON: %v, %q, %s", command, err, out, text)
@@ -190,4 +199,13 @@ func TestFieldsAndLabelsAreRead(t *testing.T) {
 	if want := (names{"ringmod_a{}": true, "ringmod_b{a,z}": true}); !maps.Equal(metrics, want) {
 		t.Errorf("metrics %v, want %v", metrics, want)
 	}
+}
+
+func denyingRules(t *testing.T) string {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "rules.yaml")
+	if err := os.WriteFile(file, []byte("rules:\n  - modules: example.com/a\n    deny: Unmaintained.\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return file
 }
