@@ -92,6 +92,7 @@ type Options struct {
 	AuthFile        string
 	RulesFile       string
 	HookSecretFile  string
+	CacheDir        string // where a gateway without a node saves the cluster state; "" saves nothing
 	WebUI           bool
 }
 
