@@ -94,7 +94,7 @@ type Member struct {
 	Addr     string // host:port of gRPC; only a gateway may have none
 	Spec     uint32 // Spec.Hash of the placement this member uses
 	ReadOnly bool   // its disk takes nothing new; no effect on placement
-	Features uint64 // bits for what it can do beyond the first protocol; no effect on placement
+	Features uint64 // optional capabilities and the fetch mode (see Fetch); no effect on placement
 }
 
 // Check returns the first thing that is wrong with an entry. Members.Put refuses

@@ -29,7 +29,8 @@ type dev struct {
 	nodes    int
 	regions  int
 	gateways int
-	dir      string // of the data of all nodes
+	fetch    fetchListFlag // by region
+	dir      string        // of the data of all nodes
 }
 
 func devCommand() *cobra.Command {
@@ -51,7 +52,7 @@ While the cluster runs, you can enter these commands on standard input:
   start n2   restart with the same data and addresses
   add        add a node
   status     show the cluster status`,
-		Example: "  ringmod dev\n  ringmod dev --nodes 6 --regions 3 --gateways 3\n  ringmod status",
+		Example: "  ringmod dev\n  ringmod dev --nodes 6 --regions 3 --gateways 3\n  ringmod dev --regions 2 --gateways 2 --fetch shared,remote\n  ringmod status",
 		Args:    noArguments,
 		PreRunE: func(cmd *cobra.Command, _ []string) error {
 			var err error
@@ -77,6 +78,7 @@ While the cluster runs, you can enter these commands on standard input:
 	flags.IntVar(&d.nodes, "nodes", 3, "number of nodes")
 	flags.IntVar(&d.regions, "regions", 1, "number of regions to spread the members across")
 	flags.IntVar(&d.gateways, "gateways", 1, "number of gateways")
+	flags.Var(&d.fetch, "fetch", "comma-separated fetch `modes` of the regions, such as shared,remote; see 'ringmod node --help' (default: shared)")
 	d.bind(flags)
 	return cmd
 }
@@ -120,6 +122,9 @@ func (d *dev) resolve() error {
 	}
 	if d.regions > d.nodes {
 		return settings.Usagef("--regions %d must not exceed --nodes %d", d.regions, d.nodes)
+	}
+	if n := len(d.fetch); n > 1 && n != d.regions {
+		return settings.Usagef("--fetch has %d modes, but --regions is %d: give one mode for all regions, or one for each", n, d.regions)
 	}
 	d.options.GossipAddr, d.options.Region, d.options.Weight, d.options.Founding = "127.0.0.1:0", "default", 1, true
 	return d.options.Resolve()
@@ -207,6 +212,9 @@ func (d *dev) member(i int, id string) *trialMember {
 	m.NodeID, m.AdminAddr = id, "127.0.0.1:0"
 	if d.regions > 1 {
 		m.Region = fmt.Sprintf("r%d", i%d.regions+1)
+	}
+	if len(d.fetch) > 0 {
+		m.Fetch = d.fetch[i%len(d.fetch)]
 	}
 	return m
 }

@@ -18,7 +18,7 @@ regions:
 
 node:
   replicas: 3 # pods per region; the replication factor is node.settings.replicas
-  settings: {} # flags of 'ringmod node', such as disk-limit and archive
+  settings: {} # flags of 'ringmod node', such as disk-limit, archive and fetch
   env: {} # environment variables: NAME: value, or NAME: {valueFrom: ...}
   storage:
     size: 100Gi

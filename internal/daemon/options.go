@@ -73,6 +73,7 @@ type Options struct {
 	GitConfig         string
 	Sumdbs            []string
 	Offline           bool
+	Fetch             ring.FetchMode
 	Contact           string
 	HostRate          float64
 	HostRequests      int
@@ -281,6 +282,7 @@ func (o *Options) member(id, addr string) ring.Member {
 	m := ring.Member{ID: id, Epoch: 1, State: ring.Active, Role: ring.Gateway, Region: o.Region, Zone: o.Zone, Weight: 1}
 	if o.Node {
 		m.Role, m.Weight, m.Addr = ring.Node, o.Weight, addr
+		m = m.WithFetch(o.Fetch)
 		if !o.Founding {
 			m.State = ring.Joining // or whatever it was before
 		}

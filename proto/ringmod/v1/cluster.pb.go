@@ -330,8 +330,8 @@ type Member struct {
 	SpecHash uint32 `protobuf:"fixed32,10,opt,name=spec_hash,json=specHash,proto3" json:"spec_hash,omitempty"`
 	// Unused and always 0. Intended for transitions to View.next_spec.
 	CaughtUpSpecHash uint32 `protobuf:"fixed32,11,opt,name=caught_up_spec_hash,json=caughtUpSpecHash,proto3" json:"caught_up_spec_hash,omitempty"`
-	// A bit set of optional capabilities. Unknown bits are ignored. Protocol version 1
-	// defines none.
+	// A bit set of optional capabilities. Unknown bits are ignored. The lowest two bits
+	// hold a node's fetch mode: 0 shared, 1 local, 2 remote.
 	Features uint64 `protobuf:"varint,12,opt,name=features,proto3" json:"features,omitempty"`
 	// Whether the member's disk is full or failing. It still serves cached objects but
 	// stores no new ones.

@@ -1,0 +1,37 @@
+package main
+
+import (
+	"strings"
+
+	"github.com/ringmod/ringmod/ring"
+)
+
+// fetchFlag is the --fetch flag of a node.
+type fetchFlag struct{ *ring.FetchMode }
+
+func (f fetchFlag) Set(s string) error { return f.UnmarshalText([]byte(s)) }
+func (fetchFlag) Type() string         { return "string" }
+
+// fetchListFlag is the --fetch flag of 'ringmod dev', which has one mode for each region.
+type fetchListFlag []ring.FetchMode
+
+func (f *fetchListFlag) Set(s string) error {
+	names := strings.Split(s, ",")
+	*f = make(fetchListFlag, len(names))
+	for i, name := range names {
+		if err := (*f)[i].UnmarshalText([]byte(name)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (f *fetchListFlag) String() string {
+	names := make([]string, len(*f))
+	for i, mode := range *f {
+		names[i] = mode.String()
+	}
+	return strings.Join(names, ",")
+}
+
+func (*fetchListFlag) Type() string { return "string" }
