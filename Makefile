@@ -15,9 +15,9 @@ FUZZTIME ?= 30s
 CHAOSTIME ?= 2m
 CHAOSSEED ?=
 # The latest release. `make compat` checks backward compatibility with it.
-RELEASED ?= 52e65920971c4c18add674e3e8621fdefc176d45
-# The first release. Its data directories, bundles and configuration files must remain readable.
-FIRST_RELEASED := 8423adcbbad967ea331b69e637af7fc892de2bb0
+RELEASED ?= 550fe045fdddb6654ad256389350f67a81bb4112
+# Earlier releases, oldest first. Their stored data and configuration files must remain readable.
+EARLIER_RELEASES := 8423adcbbad967ea331b69e637af7fc892de2bb0 52e65920971c4c18add674e3e8621fdefc176d45
 
 # The packages that test ringmod in separate processes.
 SYSTEM := $(addprefix test/,chaos cli cluster deploy proxy storage)
@@ -166,7 +166,7 @@ checkdeploy: $(BIN)/helm ## validate the Helm chart, manifests and compose.yaml 
 
 .PHONY: compat
 compat: $(BIN)/buf ## check backward compatibility with the latest release
-	@.ci/compat $(RELEASED) $(FIRST_RELEASED) $(BIN) proto program
+	@.ci/compat $(RELEASED) '$(EARLIER_RELEASES)' $(BIN) proto program
 
 .PHONY: api
 api: ## accept a deliberate change to the public Go API by rewriting its listing
@@ -174,7 +174,7 @@ api: ## accept a deliberate change to the public Go API by rewriting its listing
 
 .PHONY: breaking
 breaking: $(BIN)/buf ## check only the proto files for breaking changes
-	@.ci/compat $(RELEASED) $(FIRST_RELEASED) $(BIN) proto
+	@.ci/compat $(RELEASED) '$(EARLIER_RELEASES)' $(BIN) proto
 
 .PHONY: vuln
 vuln: $(BIN)/govulncheck ## fail if a release build would call code with a known vulnerability

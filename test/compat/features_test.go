@@ -50,7 +50,11 @@ func contents(t *testing.T, dir string) map[string]string {
 // A file that the release had served but not yet committed when it was killed is recovered.
 func TestUncommittedFilesAreRecovered(t *testing.T) {
 	t.Parallel()
-	program := released(t)
+	eachReleaseFrom(t, 1, uncommittedFilesAreRecovered)
+}
+
+func uncommittedFilesAreRecovered(t *testing.T, program string) {
+	t.Helper()
 	for name, record := range map[string]string{"example.com/a/@v/v1.0.0.mod": "journal/*", "example.com/a/@v/v1.0.0.zip": "tmp/*.whole"} {
 		t.Run(filepath.Dir(record), func(t *testing.T) {
 			t.Parallel()
@@ -85,7 +89,11 @@ func TestUncommittedFilesAreRecovered(t *testing.T) {
 // The module index keeps its entries and their timestamps, which clients use as cursors.
 func TestModuleIndexIsUnchanged(t *testing.T) {
 	t.Parallel()
-	program := released(t)
+	eachReleaseFrom(t, 1, moduleIndexIsUnchanged)
+}
+
+func moduleIndexIsUnchanged(t *testing.T, program string) {
+	t.Helper()
 	fake, asked := library(t)
 	dir := t.TempDir()
 	old := harness.ServeProgram(t, program, nil, "--data-dir", dir, "--upstream", fake.URL, "--sumdb", fake.SumdbKey())
@@ -105,7 +113,11 @@ func TestModuleIndexIsUnchanged(t *testing.T) {
 // The release's archive marks are kept, and its archive alone is enough to serve fetched and published versions.
 func TestArchiveAndItsMarksAreRead(t *testing.T) {
 	t.Parallel()
-	program := released(t)
+	eachReleaseFrom(t, 1, archiveAndItsMarksAreRead)
+}
+
+func archiveAndItsMarksAreRead(t *testing.T, program string) {
+	t.Helper()
 	fake, asked := library(t)
 	dir, archive := t.TempDir(), t.TempDir()
 	flags := []string{"--archive", "file://" + archive, "--sumdb", fake.SumdbKey(), "--private", published}
@@ -173,7 +185,11 @@ func publishable(t *testing.T) string {
 // The repository that the release recorded for a vanity host is used while that host is down.
 func TestVanityRecordsAreRead(t *testing.T) {
 	t.Parallel()
-	program := released(t)
+	eachReleaseFrom(t, 1, vanityRecordsAreRead)
+}
+
+func vanityRecordsAreRead(t *testing.T, program string) {
+	t.Helper()
 	const path, repository = "go.example.com/lib", "code.example.com/lib"
 	s := gitserver.New(t)
 	repo := s.Repo(repository)

@@ -42,11 +42,9 @@ func story(t *testing.T, program string) (fields, metrics names) {
 	t.Helper()
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/a", Version: "v1.0.0", Pad: 100 << 10}, upstreamtest.Module{Path: "example.com/b", Version: "v1.0.0"})
 	c := harness.NewCluster(t, "--upstream", fake.URL, "--private", published, "--sumdb", fake.SumdbKey(), "--log-level", "error")
-	flags := []string{"--archive", "file://" + t.TempDir(), "--private-upstream", fake.URL}
+	vulndb := vulndbtest.FileURL(vulndbtest.Dir(t, vulndbtest.Record{ID: "GO-1", Module: "example.com/a"}))
+	flags := []string{"--archive", "file://" + t.TempDir(), "--private-upstream", fake.URL, "--vulndb", vulndb}
 	help := helpOf(t, program)
-	if _, ok := help["node"]["vulndb"]; ok {
-		flags = append(flags, "--vulndb", vulndbtest.FileURL(vulndbtest.Dir(t, vulndbtest.Record{ID: "GO-1", Module: "example.com/a"})))
-	}
 	n1 := c.StartNode(harness.Spec{Name: "n1", Program: program, Flags: flags})
 	c.StartNode(harness.Spec{Name: "n2", Program: program, Flags: flags})
 	c.StartNode(harness.Spec{Name: "n3", Program: program, Flags: flags})

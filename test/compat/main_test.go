@@ -15,10 +15,17 @@ import (
 
 var (
 	releasedProgram = flag.String("released", "", "the released ringmod; without it what needs it is skipped")
-	firstProgram    = flag.String("first", "", "the first released ringmod, whose data formats are tested too")
+	earlier         []release //nolint:gochecknoglobals // set by a flag
 )
 
+type release struct{ name, program string }
+
 func TestMain(m *testing.M) {
+	flag.Func("earlier", "`name=binary` of an earlier release whose data is tested too; repeat it, oldest first", func(value string) error {
+		name, program, _ := strings.Cut(value, "=")
+		earlier = append(earlier, release{name, program})
+		return nil
+	})
 	flag.Parse()
 	status := m.Run()
 	harness.RemoveBinary()
@@ -34,16 +41,23 @@ func released(t *testing.T) string {
 	return *releasedProgram
 }
 
-// eachRelease runs a test with the binaries of the last and the first release.
+// eachRelease runs a test with the binary of every release.
 func eachRelease(t *testing.T, test func(t *testing.T, program string)) {
 	t.Helper()
-	for name, program := range map[string]string{"last": released(t), "first": *firstProgram} {
-		t.Run(name, func(t *testing.T) {
+	eachReleaseFrom(t, 0, test)
+}
+
+// eachReleaseFrom is eachRelease without the oldest skip releases, which lack the feature under test.
+func eachReleaseFrom(t *testing.T, skip int, test func(t *testing.T, program string)) {
+	t.Helper()
+	last := release{"last", released(t)}
+	if len(earlier) == 0 {
+		t.Fatal("-earlier is not set: run make compat")
+	}
+	for _, r := range slices.Concat(earlier[skip:], []release{last}) {
+		t.Run(r.name, func(t *testing.T) {
 			t.Parallel()
-			if program == "" {
-				t.Fatal("-first is not set: run make compat")
-			}
-			test(t, program)
+			test(t, r.program)
 		})
 	}
 }
