@@ -12,6 +12,7 @@ type nodeInventory struct {
 }
 
 func (n *NodeRole) openInventory(pending listing.Pending) {
+	n.node.UseRegions(regions{n})
 	n.inventory.cluster = &catalog.Cluster{Self: n.ID, View: n.members.View, Conns: usableConns{n.conns}, Logger: n.log}
 	cfg := listing.Config{Cluster: n.inventory.cluster, Disk: n.disk, Pending: pending, Private: n.Private, Purged: n.Purges.CheckVersion}
 	if n.archiver != nil {

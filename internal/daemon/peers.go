@@ -6,9 +6,13 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
+	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/upstream"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -47,6 +51,11 @@ func (b *base) otherNodes(allRegions bool) []string {
 
 // inventories returns the files of a module on other nodes, and whether all nodes that are up responded.
 func (n *NodeRole) inventories(ctx context.Context, path string, allRegions bool) (resolve.Inventory, bool) {
+	return n.collectFiles(ctx, path, allRegions, func(resolve.Inventory) bool { return false })
+}
+
+// collectFiles is like inventories, but succeeds as soon as enough is true for the responses so far.
+func (n *NodeRole) collectFiles(ctx context.Context, path string, allRegions bool, enough func(resolve.Inventory) bool) (resolve.Inventory, bool) {
 	if n.members.View() == nil {
 		return nil, false
 	}
@@ -54,20 +63,60 @@ func (n *NodeRole) inventories(ctx context.Context, path string, allRegions bool
 	if allRegions {
 		timeout = clusterInventoryTimeout
 	}
-	results := fanout.All(ctx, n.otherNodes(allRegions), fanout.Call[*ringmodv1.HeldResponse]{
+	all, complete := resolve.Inventory{}, true
+	for r := range fanout.Stream(ctx, n.otherNodes(allRegions), fanout.Call[*ringmodv1.HeldResponse]{
 		Conns: n.conns, Timeout: timeout, Logger: n.log,
 		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.HeldResponse, error) {
 			return ringmodv1.NewAdminServiceClient(conn).Held(ctx, &ringmodv1.HeldRequest{Name: path, Local: true, Describe: true})
 		},
-	})
-	all, complete := resolve.Inventory{}, true
-	for _, r := range results {
+	}) {
 		complete = complete && r.Err == nil
 		for _, v := range r.Value.GetDescribed() {
 			all[v.GetVersion()] |= filesOf(v)
 		}
+		if enough(all) {
+			return all, true
+		}
 	}
 	return all, complete
+}
+
+// regions gives a node's lists access to the versions in all regions. See node.Node.UseRegions.
+type regions struct{ n *NodeRole }
+
+// Indexed returns the versions of a module in this node's module index.
+func (r regions) Indexed(path string) ([]string, bool) { return r.n.modules.Versions(path) }
+
+// Locate collects the files of a module from all other nodes, until it has enough.
+func (r regions) Locate(ctx context.Context, path string, enough func(resolve.Inventory) bool) (resolve.Inventory, bool) {
+	return r.n.collectFiles(ctx, path, true, enough)
+}
+
+// Read returns a small object and its age from the first node that has it. It asks all nodes, because
+// an imported file stays on the importing node until its replicas have pulled it.
+func (r regions) Read(ctx context.Context, t target.Target) ([]byte, time.Duration, error) {
+	type content struct {
+		data []byte
+		age  time.Duration
+	}
+	err := fanout.ErrNoNode
+	for result := range fanout.Stream(ctx, r.n.otherNodes(true), fanout.Call[content]{
+		Timeout: clusterInventoryTimeout, Logger: r.n.log,
+		Remote: func(ctx context.Context, _ grpc.ClientConnInterface, id string) (content, error) {
+			obj, err := r.n.conns.Get(ctx, id, cache.Request{Target: t, Mode: cache.Peek, Hops: 1}, wire.Options{})
+			if err != nil {
+				return content{}, err
+			}
+			defer obj.Body.Close()
+			data, err := obj.ReadAll(upstream.Limit(t.Kind))
+			return content{data, obj.Age}, err
+		},
+	}) {
+		if err = result.Err; err == nil {
+			return result.Value.data, result.Value.age, nil
+		}
+	}
+	return nil, 0, err
 }
 
 func filesOf(v *ringmodv1.HeldVersion) (files resolve.Files) {

@@ -53,6 +53,7 @@ type Config struct {
 	Log    *slog.Logger
 
 	Inventories Inventories // may be nil
+	Regions     Regions     // may be nil
 }
 
 // Documents are those of one node.

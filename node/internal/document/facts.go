@@ -102,6 +102,11 @@ func (f *facts) read(ctx context.Context, version string, file resolve.Files, mo
 			return data
 		}
 	}
+	if err != nil && cached && f.Regions != nil {
+		if data, _, err := f.Regions.Read(ctx, t); err == nil && verify.Form(t, data) == nil {
+			return data
+		}
+	}
 	if err != nil && route.MayFill(mode) && (cached || fetch) {
 		obj, err = f.Object(ctx, cache.Request{Target: t, Mode: cache.AllowFill, Whole: true})
 	}

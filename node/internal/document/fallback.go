@@ -48,10 +48,25 @@ func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc 
 	if good && !archiveKnown {
 		return answer{doc, cache.Disk, true}, nil
 	}
+	var indexed []string
+	if !offline {
+		indexed = d.indexed(ctx, t.Path)
+	}
+	if cause != nil && !final && !archive.Done && len(indexed) > 0 { // another region may have upstream's last response
+		if doc = d.borrow(ctx, t, doc); d.isGood(doc) {
+			return answer{doc, cache.Region, true}, nil
+		}
+		if listTarget, err := target.ForModule(t.Path, target.List); err == nil && t.Kind == target.Latest {
+			list = d.borrow(ctx, listTarget, list)
+			f.listed = versionsOf(list.Body)
+		}
+	}
 	peersKnown := f.askPeers(ctx, offline)
-	// Probes for paths that do not exist, and archived modules, do not wait for other regions.
-	if !offline && !archive.Done && len(f.cached)+len(f.listed) > 0 {
+	// Probes for paths that do not exist, and archived versions, do not wait for other regions.
+	if !offline && !archive.Done && len(f.cached)+len(f.listed)+len(indexed) > 0 {
 		peersKnown = f.askPeers(ctx, true)
+	} else if !f.locate(ctx, indexed, resolve.Zip) {
+		peersKnown = false
 	}
 
 	m := f.module(ctx, req.Mode, false)

@@ -12,19 +12,15 @@ import (
 	"github.com/ringmod/ringmod/node/store"
 )
 
-// keep stores doc, unless there is a younger one, and returns what is stored then. Of two lists the
-// younger one gets the versions of the other that a node still holds: upstream may have lost them, and
-// two nodes may have named them at the same time.
+// keep stores doc, unless there is a newer one, and returns the stored document. A list gains the
+// imported versions and deleted tags that the cluster still has.
 func (d *Documents) keep(ctx context.Context, t target.Target, doc store.Document) store.Document {
 	for {
 		old, err := d.Store.Document(t.String())
 		if errors.Is(err, store.ErrDead) {
 			return doc // before the lock, which may be held for as long as the disk hangs
 		}
-		now := doc
-		if err == nil {
-			now = d.joined(ctx, t, old, doc)
-		}
+		now := d.joined(ctx, t, old, doc)
 		if isSame(old, now) {
 			return old
 		}
@@ -38,7 +34,7 @@ func (d *Documents) keep(ctx context.Context, t target.Target, doc store.Documen
 	}
 }
 
-// joined returns the younger one of two documents, with what it lacks of the other.
+// joined returns the newer of two documents, with the retained versions if it is a list. old may be zero.
 func (d *Documents) joined(ctx context.Context, t target.Target, old, doc store.Document) store.Document {
 	if old.Fetched.After(doc.Fetched) && !old.Fetched.After(time.Now()) { // clocks are set back
 		old, doc = doc, old
@@ -46,9 +42,10 @@ func (d *Documents) joined(ctx context.Context, t target.Target, old, doc store.
 	if t.Kind != target.List {
 		return doc
 	}
-	if kept := d.vanished(ctx, t.Path, old.Body, doc.Body); len(kept) > 0 {
+	if kept := d.retained(ctx, t.Path, old.Body, doc.Body); len(kept) > 0 {
 		doc.Body = withLines(doc.Body, kept)
 		doc.Fetched = younger(doc.Fetched)
+		doc.ETag, doc.LastModified = "", "" // or a 304 would keep the versions listed after their eviction
 	}
 	return doc
 }

@@ -2,6 +2,7 @@ package document
 
 import (
 	"context"
+	"slices"
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
@@ -51,6 +52,8 @@ func (d *Documents) supersede(ctx context.Context, req cache.Request, a answer) 
 	if resolve.Outranks(f.listed, upstream) {
 		f.askPeers(ctx, false)
 	}
+	later := slices.DeleteFunc(d.indexed(ctx, f.path), func(v string) bool { return !resolve.Outranks([]string{v}, upstream) })
+	f.locate(ctx, later, resolve.Complete)
 	if !resolve.Outranks(f.available().With(resolve.Info|resolve.Mod), upstream) {
 		return a
 	}

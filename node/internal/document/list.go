@@ -52,6 +52,7 @@ func (d *Documents) withAvailable(ctx context.Context, t target.Target, doc stor
 	f := d.factsOf(ctx, t.Path, nil)
 	d.Routes.ReadArchiveVersions(ctx, t, false, f.archived)
 	added := additions(doc.Body, resolve.CompleteInventory(f.available().With(resolve.Info)...))
+	added = append(added, d.retained(ctx, t.Path, nil, withLines(doc.Body, added))...)
 	doc.Body = withLines(doc.Body, added)
 	if ordered := d.Jobs.Orders.Latest(t.Path).Given; len(added) > 0 && ordered.After(doc.Fetched) { // or gateways would take it for older
 		doc.Fetched = ordered
@@ -84,10 +85,28 @@ func (d *Documents) Name(ctx context.Context, m module.Version) {
 	d.keep(ctx, t, doc)
 }
 
-// vanished returns the versions of an older list that are missing from the current one although the
-// region has their zips. Builds can still use them, so they stay listed.
-func (d *Documents) vanished(ctx context.Context, path string, old, now []byte) []string {
-	gone := additions(now, resolve.CompleteInventory(versionsOf(old)...))
+// retained returns the versions that are missing from the list now although a node has their zips.
+// Builds can still use them, so they are listed. The candidates come from the module index and from
+// the previous list, old.
+func (d *Documents) retained(ctx context.Context, path string, old, now []byte) []string {
+	previous := resolve.CompleteInventory(versionsOf(old)...)
+	unlisted := additions(now, resolve.CompleteInventory(d.indexed(ctx, path)...))
+	if len(unlisted) == 0 {
+		return d.vanished(ctx, path, additions(now, previous))
+	}
+	f := d.factsOf(ctx, path, nil)
+	complete := f.locate(ctx, unlisted, resolve.Zip)
+	kept := d.vanished(ctx, path, additions(withLines(now, unlisted), previous))
+	for _, version := range unlisted {
+		if f.cached.Has(version, resolve.Zip) || !complete && previous[version] != 0 {
+			kept = append(kept, version)
+		}
+	}
+	return kept
+}
+
+// vanished returns those of the versions gone whose zips the region has. It modifies gone.
+func (d *Documents) vanished(ctx context.Context, path string, gone []string) []string {
 	if len(gone) == 0 {
 		return nil
 	}

@@ -1,0 +1,74 @@
+package document
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/internal/modules/resolve"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/internal/local"
+	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/verify"
+)
+
+// Regions finds the versions of a module in the whole cluster. Every node has the module index, so a
+// request contacts other regions only if the index has a version that the response would otherwise lack.
+type Regions interface {
+	// Indexed returns the versions whose zips the cluster has stored at some time, without contacting
+	// other nodes. ok is false if the index is unreadable or incomplete.
+	Indexed(path string) (versions []string, ok bool)
+	// Locate returns the files of a module on other nodes. It returns as soon as enough is true for
+	// them. complete is false if it is not, and a node that is up did not respond.
+	Locate(ctx context.Context, path string, enough func(resolve.Inventory) bool) (_ resolve.Inventory, complete bool)
+	// Read returns a .info file, a .mod file or a document, with its age, from the disk of any other node.
+	Read(ctx context.Context, t target.Target) (data []byte, age time.Duration, err error)
+}
+
+// indexed returns the versions of a module whose zips any region may have, except purged ones.
+func (d *Documents) indexed(ctx context.Context, path string) []string {
+	if d.Regions == nil {
+		return nil
+	}
+	done := local.AtDisk(ctx)
+	versions, ok := d.Regions.Indexed(path)
+	done()
+	if !ok {
+		f := d.factsOf(ctx, path, nil)
+		f.askPeers(ctx, true)
+		versions = f.cached.With(resolve.Zip)
+	}
+	return slices.DeleteFunc(versions, func(v string) bool {
+		return d.Purges.CheckVersion(module.Version{Path: path, Version: v}) != nil
+	})
+}
+
+// borrow returns doc if it may be served, and otherwise stores and returns another node's document
+// for t, if there is one.
+func (d *Documents) borrow(ctx context.Context, t target.Target, doc store.Document) store.Document {
+	if d.isGood(doc) {
+		return doc
+	}
+	body, age, err := d.Regions.Read(ctx, t)
+	if err != nil || verify.Form(t, body) != nil {
+		return doc
+	}
+	return d.keep(ctx, t, store.Document{Body: body, Fetched: time.Now().Add(-age)})
+}
+
+// locate adds the files on other nodes until the given files of all versions are available. It reports
+// false if some are still missing and a node that is up did not respond.
+func (f *facts) locate(ctx context.Context, versions []string, files resolve.Files) bool {
+	here := f.available()
+	enough := func(theirs resolve.Inventory) bool {
+		return !slices.ContainsFunc(versions, func(v string) bool { return (here[v]|theirs[v])&files != files })
+	}
+	if enough(nil) {
+		return true
+	}
+	theirs, complete := f.Regions.Locate(ctx, f.path, enough)
+	f.cached.Merge(theirs)
+	return complete
+}

@@ -1,0 +1,27 @@
+package modindex
+
+import (
+	"strings"
+
+	"github.com/ringmod/ringmod/internal/table"
+	"github.com/ringmod/ringmod/node/internal/indexorder"
+)
+
+// Versions returns the versions of a module whose zips the cluster has stored at some time, including
+// purged and evicted ones, in any order and possibly repeated. It contacts no other node. ok is false
+// if the index cannot be read or has not caught up with the cluster yet.
+func (k *Keeper) Versions(path string) (versions []string, ok bool) {
+	disk, ok := k.cfg.Disk.(interface{ Tables() table.DB })
+	if !ok || !k.isReady() {
+		return nil, false
+	}
+	k.index.mu.Lock() // before the disk, to which these entries move
+	for entry := range k.index.unsaved {
+		if rest, ok := strings.CutPrefix(entry, path); ok && strings.HasPrefix(rest, "@") {
+			versions = append(versions, rest[1:])
+		}
+	}
+	k.index.mu.Unlock()
+	saved, err := indexorder.Versions(disk.Tables(), path)
+	return append(versions, saved...), err == nil
+}

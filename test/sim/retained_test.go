@@ -1,0 +1,254 @@
+package sim
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/internal/daemon"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/member/membertest"
+	"github.com/ringmod/ringmod/ring"
+)
+
+const (
+	retainedModules = 12                    // enough for every region to be the home of some
+	retainedDelay   = 75 * time.Millisecond // between regions, one way
+	documentExpiry  = 65 * time.Second
+)
+
+// retainedWorld is a cluster without an archive, whose nodes have versions that upstream does not list.
+type retainedWorld struct{ *archiveWorld }
+
+type disabledSource struct{ ledgerSource }
+
+func (disabledSource) Offline() bool { return true }
+
+// runRetained runs a test on three regions, each with two nodes and a gateway.
+func runRetained(t *testing.T, offline bool, test func(w retainedWorld)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		w := retainedWorld{newArchiveWorld(t, &archivePlan{plan: &plan{seed: 1, replicas: 1, near: 500 * time.Microsecond, far: retainedDelay}})}
+		defer func() {
+			_ = w.operator.Shutdown()
+			for _, leak := range w.end() {
+				t.Error(leak)
+			}
+		}()
+		withArchive := w.configure
+		w.configure = func(p *process, o *daemon.Options, m *daemon.Machine) {
+			withArchive(p, o, m)
+			o.Archive, m.Archive = "", nil
+			if source, ok := m.Upstream.(ledgerSource); ok && offline {
+				m.Upstream = disabledSource{source}
+			}
+		}
+		w.addRegions("r1", "r2", "r3")
+		test(w)
+	})
+}
+
+func (w retainedWorld) addRegions(regions ...string) {
+	for _, region := range regions {
+		w.run(w.add(region+"-n1", region, "", ring.Node))
+		w.run(w.add(region+"-n2", region, "", ring.Node))
+		w.run(w.add(region+"-g", region, "", ring.Gateway))
+	}
+	w.settle()
+}
+
+// settle waits until all members agree and earlier responses have expired.
+func (w retainedWorld) settle() {
+	if _, err := w.converge(converging); err != nil {
+		w.t.Fatal(err)
+	}
+	w.sleep(documentExpiry)
+}
+
+func (w retainedWorld) isolate(region string) {
+	c := cut{both: true, kind: membertest.All}
+	for _, id := range w.order {
+		if m := w.machines[id]; m.region == region {
+			c.from = append(c.from, m)
+		} else {
+			c.to = append(c.to, m)
+		}
+	}
+	w.sever(c)
+}
+
+// resolve returns the sorted versions in a gateway's response, or else its status, and the latency.
+func (w retainedWorld) resolve(gw *machine, name string) (string, time.Duration) {
+	start := time.Now()
+	status, body, _ := w.request(gw.host, w.clients.client(gw), name, nil)
+	switch {
+	case status != http.StatusOK:
+		return fmt.Sprint(status), time.Since(start)
+	case strings.HasSuffix(name, "/list"):
+		return strings.Join(slices.Sorted(target.Versions(body)), " "), time.Since(start)
+	}
+	return target.VersionOf(body), time.Since(start)
+}
+
+// wantEverywhere checks the response of all gateways for one file of every module.
+func (w retainedWorld) wantEverywhere(when, file string, versions ...int) {
+	var want []string
+	for _, n := range versions {
+		want = append(want, versionOf(n))
+	}
+	for _, gw := range w.gateways() {
+		for mod := range retainedModules {
+			name := publishedFamily.version(mod, 0).Path + file
+			if got, _ := w.resolve(gw, name); got != strings.Join(want, " ") {
+				w.t.Errorf("%s: %s returns %q for %s, want %q", when, gw.id, got, name, want)
+			}
+		}
+	}
+}
+
+func TestImportsAreResolvedInEveryRegion(t *testing.T) {
+	t.Parallel()
+	for _, upstream := range []string{"off", "lacks the module", "fails", "fails after a list", "lacks the version"} {
+		t.Run(upstream, func(t *testing.T) {
+			t.Parallel()
+			runRetained(t, upstream == "off", func(w retainedWorld) {
+				listed := []int{1}
+				if upstream == "lacks the version" || upstream == "fails after a list" {
+					listed = []int{0, 1}
+					for mod := range retainedModules {
+						w.ledger.tag(publishedFamily.version(mod, 0), 0)
+					}
+					w.wantEverywhere("before the import", "/@v/list", 0)
+					w.wantEverywhere("before the import", "/@latest", 0)
+				}
+				w.ledger.record(func() { w.ledger.upstreamFaults.set(strings.HasPrefix(upstream, "fails")) })
+				importAll := func(n int) {
+					for mod := range retainedModules {
+						w.importVersions(w.nodes("")[mod%6], []module.Version{publishedFamily.version(mod, n)}, 0)
+					}
+				}
+				check := func(when string) {
+					latest := listed[len(listed)-1]
+					w.wantEverywhere(when, "/@latest", latest)
+					w.wantEverywhere(when, "/@v/list", listed...)
+					if upstream == "off" || upstream == "lacks the module" {
+						w.wantEverywhere(when, "/@v/v1.info", latest)
+					}
+				}
+				importAll(1)
+				w.sleep(time.Second)
+				check("after the import")
+
+				w.isolate("r3")
+				w.sleep(time.Minute)
+				importAll(2)
+				w.heal()
+				w.settle()
+				listed = append(listed, 2)
+				check("after an import during a partition")
+
+				w.addRegions("r4")
+				check("with a new region")
+			})
+		})
+	}
+}
+
+func TestDeletedTagsAreResolvedInEveryRegion(t *testing.T) {
+	t.Parallel()
+	runRetained(t, false, func(w retainedWorld) {
+		for mod := range retainedModules {
+			for n := range 3 {
+				w.ledger.tag(publishedFamily.version(mod, n), 0)
+			}
+			w.downloadAll(w.gateways()[mod%3], publishedFamily.version(mod, 1))
+		}
+		w.wantEverywhere("before the deletion", "/@v/list", 0, 1, 2)
+		for mod := range retainedModules {
+			w.ledger.untag(publishedFamily.version(mod, 1))
+			w.ledger.untag(publishedFamily.version(mod, 2))
+		}
+		w.addRegions("r4")
+		w.wantEverywhere("without the tags", "/@v/list", 0, 1)
+		w.wantEverywhere("without the tags", "/@latest", 1)
+
+		for mod := range retainedModules {
+			w.ledger.untag(publishedFamily.version(mod, 0))
+		}
+		w.settle()
+		w.wantEverywhere("without the module", "/@v/list", 1)
+		w.wantEverywhere("without the module", "/@latest", 1)
+		w.wantEverywhere("without the module", "/@v/v1.info", 1)
+	})
+}
+
+// The module index outlives the files, so it alone must not put a version in a list.
+func TestLostImportsAreNotListed(t *testing.T) {
+	t.Parallel()
+	runRetained(t, false, func(w retainedWorld) {
+		for mod := range retainedModules {
+			w.ledger.tag(publishedFamily.version(mod, 0), 0)
+			w.importVersions(w.machines["r3-n1"], []module.Version{publishedFamily.version(mod, 1)}, 0)
+		}
+		w.sleep(time.Second)
+		w.wantEverywhere("after the import", "/@v/list", 0, 1)
+		for _, m := range w.nodes("r3") {
+			w.loseDisk(m)
+		}
+		w.heal()
+		w.settle()
+		w.wantEverywhere("after the loss", "/@v/list", 0)
+		w.wantEverywhere("after the loss", "/@latest", 0)
+	})
+}
+
+// r3 hangs before any member notices. Requests whose home is elsewhere must not wait for it.
+func TestListsDoNotWaitForUninvolvedRegions(t *testing.T) {
+	t.Parallel()
+	runRetained(t, false, func(w retainedWorld) {
+		gw := w.machines["r1-g"]
+		// local returns a module for whose list and @latest r1 is the home region.
+		next := 0
+		local := func() int {
+			for ; ; next++ {
+				path, table := publishedFamily.version(next, 0).Path, gw.running.Membership.View().Next()
+				if table.Homes(ring.OfTarget(listOf(path)))[0] == "r1" && table.Homes(ring.OfTarget(target.MustParse(path + "/@latest")))[0] == "r1" {
+					next++
+					return next - 1
+				}
+			}
+		}
+		ordinary, absent, imported := local(), local(), local()
+		w.ledger.tag(publishedFamily.version(ordinary, 0), 0)
+		w.downloadAll(w.machines["r2-g"], publishedFamily.version(ordinary, 0))
+		w.ledger.tag(publishedFamily.version(imported, 0), 0)
+		w.importVersions(w.machines["r2-n1"], []module.Version{publishedFamily.version(imported, 1)}, 0)
+		w.settle()
+		for _, m := range w.nodes("r3") {
+			w.freeze(m)
+		}
+		const roundTrip = 2 * retainedDelay
+		for _, test := range []struct {
+			mod        int
+			file, want string
+			limit      time.Duration
+		}{
+			{ordinary, "/@v/list", versionOf(0), roundTrip},
+			{ordinary, "/@latest", versionOf(0), roundTrip},
+			{absent, "/@v/list", "404", roundTrip},
+			{absent, "/@latest", "404", roundTrip},
+			{imported, "/@v/list", versionOf(0) + " " + versionOf(1), 2 * roundTrip},
+		} {
+			name := publishedFamily.version(test.mod, 0).Path + test.file
+			if got, took := w.resolve(gw, name); got != test.want || took >= test.limit {
+				w.t.Errorf("%s: %q after %v, want %q within %v", name, got, took, test.want, test.limit)
+			}
+		}
+	})
+}
