@@ -26,6 +26,10 @@ const (
 	Everything = TCP | UDP | Other
 )
 
+// Refused cuts TCP and responds to each packet with a reset, like a firewall that rejects traffic.
+// New connections are refused, and established ones break when they next send.
+const Refused = TCP | 1<<7
+
 // Path says how packets travel in one direction. The zero value lets all pass at
 // once.
 type Path struct {
@@ -75,6 +79,13 @@ func (l *link) set(p Path) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.path = p
+}
+
+// refuses reports whether the link responds to TCP packets with resets.
+func (l *link) refuses() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.path.Cut&Refused == Refused
 }
 
 // send takes a packet, which is then the link's.

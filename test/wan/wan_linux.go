@@ -22,6 +22,7 @@ type WAN struct {
 
 	links   map[[2]netip.Addr]*link // by source and destination; never changes
 	workers sync.WaitGroup
+	stop    context.CancelFunc
 }
 
 // Site is a place where processes run.
@@ -35,37 +36,48 @@ type Site struct {
 // seed.
 func New(t testing.TB, sites int, path Path, seed uint64) *WAN {
 	t.Helper()
+	return NewAt(t, defaultAddrs(sites), path, seed)
+}
+
+func defaultAddrs(sites int) []netip.Addr {
 	addrs := make([]netip.Addr, sites)
 	for i := range addrs {
 		addrs[i] = netip.AddrFrom4([4]byte{10, 91, 0, byte(i + 1)})
 	}
-	return NewAt(t, addrs, path, seed)
+	return addrs
 }
 
 // NewAt is New for sites with these addresses. They reach each other where the first 5 bits
 // of the addresses are the same.
 func NewAt(t testing.TB, addrs []netip.Addr, path Path, seed uint64) *WAN {
 	t.Helper()
-	w := &WAN{links: make(map[[2]netip.Addr]*link)}
+	w, err := open(addrs, path, seed)
+	if err != nil {
+		unable(t, err)
+	}
+	t.Cleanup(w.Close)
+	return w
+}
+
+// Open is like New, for use outside tests. The caller must close the WAN.
+func Open(sites int, path Path) (*WAN, error) { return open(defaultAddrs(sites), path, 1) }
+
+func open(addrs []netip.Addr, path Path, seed uint64) (*WAN, error) {
+	ctx, stop := context.WithCancel(context.Background())
+	w := &WAN{links: make(map[[2]netip.Addr]*link), stop: stop}
 	for _, addr := range addrs {
 		ns, err := newNamespace(addr)
 		if err != nil {
-			w.close()
-			unable(t, err)
+			w.Close()
+			return nil, err
 		}
 		w.Sites = append(w.Sites, &Site{addr, ns})
 	}
-	ctx, stop := context.WithCancel(context.WithoutCancel(t.Context()))
-	t.Cleanup(func() {
-		stop()
-		w.close()
-		w.workers.Wait()
-	})
 	w.connect(ctx, path, rand.New(rand.NewPCG(seed, 0)))
 	for _, s := range w.Sites {
 		w.workers.Go(func() { w.forward(s) })
 	}
-	return w
+	return w, nil
 }
 
 // unable ends a test that has no permission, or no device, to make namespaces.
@@ -104,14 +116,22 @@ func (w *WAN) forward(s *Site) {
 		to, ok := destination(buf[:n])
 		if l := w.links[[2]netip.Addr{s.addr, to}]; ok && l != nil {
 			l.send(append([]byte(nil), buf[:n]...))
+			if l.refuses() {
+				if reset := resetFor(buf[:n]); reset != nil {
+					_, _ = s.ns.tun.Write(reset) // a full or closed device loses packets
+				}
+			}
 		}
 	}
 }
 
-func (w *WAN) close() {
+// Close removes the links and releases the namespaces.
+func (w *WAN) Close() {
+	w.stop()
 	for _, s := range w.Sites {
 		s.ns.close()
 	}
+	w.workers.Wait()
 }
 
 // Set changes the path in one direction, for what is sent from now on.
@@ -156,8 +176,8 @@ func (s *Site) Enter() (leave func() error, err error) {
 	}, nil
 }
 
-// do runs f on a thread that is at the site.
-func (s *Site) do(f func() error) error {
+// Do runs f at the site. Sockets and processes that f creates are there, but not those of other goroutines.
+func (s *Site) Do(f func() error) error {
 	return onThread(func() error {
 		if err := s.ns.join(); err != nil {
 			return err
@@ -171,7 +191,7 @@ func (s *Site) Dial(ctx context.Context, network, addr string) (conn net.Conn, e
 	if _, err := netip.ParseAddrPort(addr); err != nil { // a name would be looked up elsewhere
 		return nil, fmt.Errorf("dialling inside a namespace: %w", err)
 	}
-	err = s.do(func() error {
+	err = s.Do(func() error {
 		conn, err = (&net.Dialer{}).DialContext(ctx, network, addr)
 		return err
 	})
@@ -183,7 +203,7 @@ func (s *Site) Listen(ctx context.Context) (net.Listener, error) { return s.List
 
 // ListenOn listens on this port of s.
 func (s *Site) ListenOn(ctx context.Context, port uint16) (listener net.Listener, err error) {
-	err = s.do(func() error {
+	err = s.Do(func() error {
 		listener, err = (&net.ListenConfig{}).Listen(ctx, "tcp", netip.AddrPortFrom(s.addr, port).String())
 		return err
 	})

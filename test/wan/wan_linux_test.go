@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"runtime"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -77,6 +78,38 @@ func TestSitesAreFarApart(t *testing.T) {
 	if got := time.Since(start); got < 2*delay {
 		t.Errorf("answered after %v, want at least %v", got, 2*delay)
 	}
+}
+
+func TestRefusedLinkResetsNewAndEstablishedConnections(t *testing.T) {
+	t.Parallel()
+	w := New(t, 2, Path{}, 1)
+	addr := serve(t, w.Sites[1], echo)
+	conn := dial(t, w.Sites[0], addr)
+	w.Set(w.Sites[0], w.Sites[1], Path{Cut: Refused})
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	if _, err := w.Sites[0].Dial(ctx, "tcp", addr); !errors.Is(err, syscall.ECONNREFUSED) {
+		t.Errorf("new connection: %v, want ECONNREFUSED", err)
+	}
+	_ = conn.SetDeadline(time.Now().Add(30 * time.Second))
+	_, err := io.WriteString(conn, "ping")
+	if err == nil {
+		_, err = conn.Read(make([]byte, 1))
+	}
+	if !errors.Is(err, syscall.ECONNRESET) {
+		t.Errorf("established connection: %v, want ECONNRESET", err)
+	}
+}
+
+func FuzzResetFor(f *testing.F) {
+	syn := make([]byte, minHeader+tcpHeader)
+	syn[0], syn[protocolAt], syn[minHeader+13] = 0x45, protocolTCP, flagSYN
+	f.Add(syn)
+	f.Fuzz(func(t *testing.T, packet []byte) {
+		if reset := resetFor(packet); reset != nil && (checksum(0, reset[:minHeader]) != 0 || resetFor(reset) != nil) {
+			t.Errorf("invalid reset %x for %x", reset, packet)
+		}
+	})
 }
 
 func TestBytesSurviveLossAndAreCounted(t *testing.T) {

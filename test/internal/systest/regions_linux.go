@@ -31,15 +31,21 @@ func StartRegions(t *testing.T, regions int, path wan.Path) *Regions {
 	t.Helper()
 	w := &Regions{WAN: wan.New(t, regions, path, 1), Fake: upstreamtest.NewUnstarted(t), Cluster: harness.NewCluster(t)}
 	for i, site := range w.Sites {
-		flags := []string{"--upstream", ServeAt(t, site, w.Fake)}
-		for n := range 2 {
-			p := w.Cluster.StartNode(harness.Spec{Name: fmt.Sprintf("%s-n%d", RegionName(i), n+1), Region: RegionName(i), Host: site, Flags: flags})
-			w.Ports = append(w.Ports, netip.MustParseAddrPort(p.GRPC).Port())
-		}
-		w.Gateways = append(w.Gateways, w.Cluster.StartGateway(harness.Spec{Name: RegionName(i) + "-g", Region: RegionName(i), Host: site, Flags: flags}))
+		w.startRegion(i, harness.Spec{Flags: []string{"--upstream", ServeAt(t, site, w.Fake)}})
 	}
 	w.Cluster.WaitConverged()
 	return w
+}
+
+// startRegion starts the members at a site, with the flags and binary of spec.
+func (w *Regions) startRegion(site int, spec harness.Spec) {
+	spec.Region, spec.Host = RegionName(site), w.Sites[site]
+	for n := range 2 {
+		spec.Name = fmt.Sprintf("%s-n%d", spec.Region, n+1)
+		w.Ports = append(w.Ports, netip.MustParseAddrPort(w.Cluster.StartNode(spec).GRPC).Port())
+	}
+	spec.Name = spec.Region + "-g"
+	w.Gateways = append(w.Gateways, w.Cluster.StartGateway(spec))
 }
 
 // ServeAt serves h at a site and returns its URL there.
