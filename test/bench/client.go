@@ -249,11 +249,15 @@ func together(ctx context.Context, n int, f func(ctx context.Context, i int) err
 
 // fetch returns the body of path.
 func fetch(ctx context.Context, addr, path string) ([]byte, error) {
+	return fetchWith(ctx, http.DefaultClient, addr, path)
+}
+
+func fetchWith(ctx context.Context, client *http.Client, addr, path string) ([]byte, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+path, nil)
 	if err != nil {
 		return nil, err
 	}
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := client.Do(req)
 	if err != nil {
 		return nil, err
 	}

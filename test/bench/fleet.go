@@ -61,10 +61,13 @@ func (b *bench) startCluster(ctx context.Context, data, upstream, sumdb string, 
 }
 
 // together waits until each member sees all of them, none of which moves.
-func (f fleet) together(ctx context.Context) error {
+func (f fleet) together(ctx context.Context) error { return f.togetherVia(ctx, fetch) }
+
+// togetherVia is like together, and reads the members' metrics with get.
+func (f fleet) togetherVia(ctx context.Context, get func(ctx context.Context, addr, path string) ([]byte, error)) error {
 	for _, p := range f {
 		err := p.await(ctx, func() bool {
-			text, err := fetch(ctx, p.ready["admin"], "/metrics")
+			text, err := get(ctx, p.ready["admin"], "/metrics")
 			if err != nil {
 				return false
 			}

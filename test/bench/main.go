@@ -25,6 +25,7 @@
 //	goproxy    the warm and zip rows                          no slower than github.com/goproxy/goproxy
 //	neighbour  effect of readahead on another client          at most 1.05 of readahead off
 //	clients    50 clients with different go.mod files         no slower than readahead off
+//	regions    a cold download with a second region           see twoRegions in regions.go
 //
 // All but goproxy use a local upstream that adds latency to each request and sends 25 MB/s. It serves
 // a copy of the responses of the proxy in `go env GOPROXY`, stored on demand in the -mirror directory,
@@ -33,7 +34,8 @@
 // The projects row runs with the checksum database on. It measures each scenario separately, under the
 // name PROJECT/SETUP/SERVER/COMMAND, such as prom/cold/cluster/go-download. -only selects scenarios, and
 // -results merges them into a file, so that a slow baseline needs to be measured only once. -render
-// generates the chart and the tables of docs/reference/benchmarks.md from that file.
+// generates the chart and the tables of docs/reference/benchmarks.md from that file. The regions row
+// works in the same way, with names such as restic/regions/slow. It needs root, for network namespaces.
 //
 // Each measurement shows min/median/max for both sides, the server's CPU seconds and peak memory
 // (summed over its processes), and the share of the machine used by other work. A pair of runs is
@@ -149,11 +151,11 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	fs.StringVar(&o.profile, "profile", "", "file for a CPU profile of our side in the rows cluster and projects, for cmd/ringmod/default.pgo; it slows that side down")
 	fs.StringVar(&o.mirror, "mirror", defaultMirror(), "folder that keeps real modules for the rows that are about them")
 	o.only = regexp.MustCompile("")
-	fs.Func("only", "run only the scenarios of the projects row whose names match this `regexp`", func(s string) (err error) {
+	fs.Func("only", "run only the scenarios of the projects and regions rows whose names match this `regexp`", func(s string) (err error) {
 		o.only, err = regexp.Compile(s)
 		return err
 	})
-	fs.StringVar(&o.results, "results", "", "JSON `file` that the projects row reads earlier results from and adds its results to")
+	fs.StringVar(&o.results, "results", "", "JSON `file` that the projects and regions rows read earlier results from and add their results to")
 	fs.BoolVar(&o.render, "render", false, "measure nothing; update the chart NAME.svg and the tables in NAME.md from -results NAME.json")
 	fs.BoolVar(&o.check, "check", false, "exit with 1 when a goal is missed")
 	if err := fs.Parse(args); err != nil {
@@ -259,6 +261,7 @@ func rows() []row {
 		{name: "goproxy", run: goproxyRow, extra: true},
 		{name: "neighbour", run: neighbourRow, extra: true},
 		{name: "clients", run: clientsRow, extra: true},
+		{name: "regions", run: regionsRow, extra: true},
 	}
 }
 

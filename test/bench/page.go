@@ -33,7 +33,8 @@ func rendered(resultsFile string) (map[string]string, error) {
 		return nil, err
 	}
 	page := string(text)
-	for name, table := range map[string]string{"ratios": all.ratioTable(), "memory": all.memoryTable(), "requests": all.requestTable()} {
+	tables := map[string]string{"ratios": all.ratioTable(), "memory": all.memoryTable(), "requests": all.requestTable(), "regions": all.regionTable()}
+	for name, table := range tables {
 		begin, end := "<!-- begin generated "+name+" -->\n", "<!-- end generated "+name+" -->"
 		before, rest, _ := strings.Cut(page, begin)
 		_, after, found := strings.Cut(rest, end)
@@ -67,14 +68,17 @@ func (all results) ratioTable() string {
 	table.WriteString(tableHeader(perProject("Relative duration (lower is better)", workload.title)...))
 	for _, c := range comparisons {
 		table.WriteString(tableRow(perProject(c.label, func(w workload) string {
-			ours, base := all[c.ours.name(w)].Seconds, all[c.base.name(w)].Seconds
-			if ours == 0 || base == 0 {
-				return notMeasured
-			}
-			return fmt.Sprintf("**%.2f** (%s ÷ %s)", ours/base, seconds(ours), seconds(base))
+			return ratioCell(all[c.ours.name(w)], all[c.base.name(w)])
 		})...))
 	}
 	return table.String()
+}
+
+func ratioCell(ours, base result) string {
+	if ours.Seconds == 0 || base.Seconds == 0 {
+		return notMeasured
+	}
+	return fmt.Sprintf("**%.2f** (%s ÷ %s)", ours.Seconds/base.Seconds, seconds(ours.Seconds), seconds(base.Seconds))
 }
 
 func (all results) memoryTable() string {

@@ -126,11 +126,16 @@ func (b *bench) measure(all results, name string, run func() (result, error)) er
 // maxLate is the total delay that filling the mirror may add to the responses of a run.
 const maxLate = time.Second
 
-// run measures a scenario. It repeats a run that had to wait for the mirror.
+// run measures a scenario.
 func (j *journey) run(ctx context.Context, s scenario) (result, error) {
+	return j.repeatWhileLate(func() (result, error) { return j.runOnce(ctx, s) })
+}
+
+// repeatWhileLate returns the first result of run that did not have to wait for the mirror.
+func (j *journey) repeatWhileLate(run func() (result, error)) (result, error) {
 	const attempts = 4
 	for range attempts {
-		r, err := j.runOnce(ctx, s)
+		r, err := run()
 		if err != nil || j.from.lateness() < maxLate {
 			return r, err
 		}

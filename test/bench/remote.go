@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"net/http"
@@ -16,12 +17,13 @@ import (
 const remoteRate = 25e6
 
 // remote is a module proxy that is far away: it serves a mirror, each answer after
-// delay and at remoteRate, and counts what it is asked for.
+// delay and at rate, and counts what it is asked for.
 type remote struct {
 	*httptest.Server
 	mirror *mirror
 	made   string // folder of modules that are made up; "" = none
 	delay  time.Duration
+	rate   float64 // bytes per second and response; 0 = remoteRate
 
 	instant atomic.Bool // suspends the delay
 
@@ -53,7 +55,7 @@ func newRemote(t *mirror, delay time.Duration) *remote {
 func (u *remote) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	due := time.Now().Add(u.delay)
 	u.begin(r.URL.Path)
-	p := &paced{ResponseWriter: w}
+	p := &paced{ResponseWriter: w, rate: u.rate}
 	body, status, err := u.open(r)
 	late := max(0, time.Since(due))
 	defer func() { u.end(r.URL.Path, p.sent, late) }()
@@ -157,9 +159,10 @@ func (u *remote) settled(ctx context.Context) (tally, error) {
 	}
 }
 
-// paced sends a body at remoteRate.
+// paced sends a body at a fixed rate.
 type paced struct {
 	http.ResponseWriter
+	rate  float64 // bytes per second; 0 = remoteRate
 	start time.Time
 	sent  int64
 }
@@ -168,7 +171,7 @@ type paced struct {
 func (p *paced) Write(data []byte) (int, error) {
 	n, err := p.ResponseWriter.Write(data)
 	p.sent += int64(n)
-	due := time.Duration(float64(p.sent) / remoteRate * float64(time.Second))
+	due := time.Duration(float64(p.sent) / cmp.Or(p.rate, remoteRate) * float64(time.Second))
 	if ahead := due - time.Since(p.start); ahead > time.Millisecond {
 		time.Sleep(ahead)
 	}

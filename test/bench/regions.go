@@ -1,0 +1,70 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+	"time"
+)
+
+// layout is a cluster for the regions row. Its first region, where the client runs, is nearDelay from upstream.
+type layout struct {
+	name, label string
+	atMost      float64 // the goal, relative to singleRegion
+
+	// The second region. There is none if upstream is zero.
+	upstream time.Duration // latency of its upstream
+	rate     float64       // of its upstream, in bytes per second and response
+	distance time.Duration // round-trip time to the first region
+
+	firstFlags, secondFlags []string
+}
+
+const (
+	slowUpstreamDelay = 500 * time.Millisecond
+	slowUpstreamRate  = 2e6
+)
+
+var (
+	singleRegion = layout{name: "single"}
+	twoRegions   = []layout{
+		{
+			name: "slow", label: "Upstream at 500 ms and 2 MB/s, default settings", atMost: 1.5,
+			upstream: slowUpstreamDelay, rate: slowUpstreamRate,
+		},
+		{
+			name: "slow-remote", label: "The same, with `--fetch remote`", atMost: 1.1,
+			upstream: slowUpstreamDelay, rate: slowUpstreamRate, secondFlags: []string{"--fetch", "remote"},
+		},
+		{
+			name: "far-local", label: "A similar region 150 ms away, with `--fetch local` in both", atMost: 1.1,
+			upstream: nearDelay, rate: remoteRate, distance: 150 * time.Millisecond,
+			firstFlags: []string{"--fetch", "local"}, secondFlags: []string{"--fetch", "local"},
+		},
+	}
+)
+
+// key identifies a measurement in -only and in the results file.
+func (l layout) key() string { return restic.name + "/regions/" + l.name }
+
+// regionContests compares each measured layout with the single region.
+func (all results) regionContests() (done []contest) {
+	base, ok := all[singleRegion.key()]
+	for _, l := range twoRegions {
+		if ours, measured := all[l.key()]; ok && measured {
+			done = append(done, contest{
+				base: "one region", ours: "two regions", metrics: []metric{{name: l.key(), unit: "s", atMost: l.atMost}},
+				pairs: []pair{{[]float64{base.Seconds}, []float64{ours.Seconds}, max(base.OtherWork, ours.OtherWork)}},
+			})
+		}
+	}
+	return done
+}
+
+func (all results) regionTable() string {
+	var table strings.Builder
+	table.WriteString(tableHeader("Second region", "Relative duration (lower is better)", "Goal"))
+	for _, l := range twoRegions {
+		table.WriteString(tableRow(l.label, ratioCell(all[l.key()], all[singleRegion.key()]), fmt.Sprint(l.atMost)))
+	}
+	return table.String()
+}

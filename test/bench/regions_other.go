@@ -1,0 +1,12 @@
+//go:build !linux
+
+package main
+
+import (
+	"context"
+	"fmt"
+)
+
+func regionsRow(context.Context, *bench) ([]contest, error) {
+	return nil, fmt.Errorf("%w: network namespaces require Linux", errSkipped)
+}
