@@ -21,14 +21,7 @@ func playArchiveSeed(t *testing.T, seed uint64) {
 			return
 		}
 		t.Errorf("%s\ntimeline:\n%s", p, strings.Join(w.events, "\n"))
-		const shown = 4 // of each invariant
-		count := map[string]int{}
-		for _, v := range found {
-			if count[v.invariant]++; count[v.invariant] <= shown {
-				t.Errorf("seed %d: %s: %s", seed, v.invariant, v.text)
-			}
-		}
-		t.Errorf("violations: %v", count)
+		printViolations(t, seed, found)
 		printLogs(t, w.World)
 	})
 }

@@ -152,11 +152,8 @@ func (s ledgerSource) Fetch(ctx context.Context, t target.Target, v upstream.Val
 	if upstream.HasBundle(ctx) {
 		return s.bundles.Fetch(ctx, t, v)
 	}
-	if err := s.pause(ctx, 20*time.Millisecond); err != nil {
+	if err := s.connect(ctx, moduleHost); err != nil {
 		return nil, err
-	}
-	if s.cut() {
-		return nil, s.late(ctx, upstreamDial, cache.Broken, "cannot be reached")
 	}
 	data, err := s.ledger.fetch(t)
 	if err != nil {

@@ -32,7 +32,7 @@ const (
 )
 
 // request sends one HTTP request to a gateway. The status is 0 if no complete response arrives.
-func (w *archiveWorld) request(gateway netip.Addr, client *http.Client, path string, put []byte) (status int, body []byte, detail string) {
+func (w *World) request(gateway netip.Addr, client *http.Client, path string, put []byte) (status int, body []byte, detail string) {
 	method, timeout := http.MethodGet, patience
 	if put != nil {
 		method, timeout = http.MethodPut, commandTimeout
@@ -98,8 +98,16 @@ func (w *archiveWorld) publish(gw *machine, m module.Version, v variant) int {
 	return status
 }
 
+// admitOperator opens the port from which admin connects.
+func (w *World) admitOperator() {
+	var err error
+	if w.operator, err = w.net.Listen(netip.MustParseAddrPort("10.1.1.250:1")); err != nil {
+		w.t.Fatal(err)
+	}
+}
+
 // admin runs an admin command against a node.
-func (w *archiveWorld) admin(node *machine, command func(context.Context, ringmodv1.AdminServiceClient) error) error {
+func (w *World) admin(node *machine, command func(context.Context, ringmodv1.AdminServiceClient) error) error {
 	conn, err := grpc.NewClient("passthrough:///"+netip.AddrPortFrom(node.host, grpcPort).String(), append(wire.DialOptions(new(wire.Pool), wire.Near),
 		grpc.WithContextDialer(w.operator.Dial), grpc.WithTransportCredentials(insecure.NewCredentials()))...)
 	if err != nil {

@@ -3,7 +3,6 @@ package sim
 import (
 	"fmt"
 	"math/rand/v2"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -16,7 +15,6 @@ import (
 
 	"github.com/ringmod/ringmod/internal/daemon"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/member/membertest"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -28,10 +26,9 @@ const probedPath = publicHost + "/dep0/pkg"
 type archiveWorld struct {
 	*World
 
-	ledger   *ledger
-	archive  *memoryArchive
-	operator *membertest.Transport // of admin commands
-	users    sync.WaitGroup        // downloads and commands in progress
+	ledger  *ledger
+	archive *memoryArchive
+	users   sync.WaitGroup // downloads and commands in progress
 
 	mu     sync.Mutex // guards events
 	events []string   // results of commands
@@ -53,9 +50,7 @@ func newArchiveWorld(t *testing.T, p *archivePlan) *archiveWorld {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if w.operator, err = w.net.Listen(netip.MustParseAddrPort("10.1.1.250:1")); err != nil {
-		t.Fatal(err)
-	}
+	w.admitOperator()
 	w.configure = func(proc *process, o *daemon.Options, m *daemon.Machine) {
 		o.Private, o.Readahead = privateHost, p.readahead
 		m.Upstream = ledgerSource{proc.source, w.ledger, bundles}
@@ -109,7 +104,6 @@ func playArchive(t *testing.T, p *archivePlan) (*archiveWorld, []violation) {
 	w.readBack()
 	end := time.Now()
 
-	_ = w.operator.Shutdown()
 	for _, text := range w.end() {
 		invariant, text, _ := strings.Cut(text, " ")
 		found = append(found, violation{invariant, text})

@@ -51,16 +51,17 @@ type call struct {
 
 // epoch is how things were from one change to the next.
 type epoch struct {
-	at    time.Time
-	alive map[string]int                // boot of what runs and is not frozen
-	still map[string]bool               // what is frozen
-	links map[[2]string]membertest.Kind // what passes from the first to the second
-	out   map[string]bool               // what reaches upstream
-	blind map[string]bool               // whose disk cannot be read
-	away  map[string]bool               // for good
-	full  map[string]bool               // whose disk takes nothing, or may have no room
-	view  *ring.View                    // of the members that ought to be in
-	moods [len(zipSizes)]mood
+	at     time.Time
+	alive  map[string]int                // boot of what runs and is not frozen
+	still  map[string]bool               // what is frozen
+	links  map[[2]string]membertest.Kind // what passes from the first to the second
+	out    map[string]bool               // what reaches upstream
+	blind  map[string]bool               // whose disk cannot be read
+	away   map[string]bool               // for good
+	full   map[string]bool               // whose disk takes nothing, or may have no room
+	view   *ring.View                    // of the members that ought to be in
+	moods  [len(zipSizes)]mood
+	faults []*routeFault
 	// weight is how many more opinions about coordinators the change may have
 	// brought into the cluster.
 	weight int
@@ -76,6 +77,7 @@ type book struct {
 	epochs    []epoch
 	pulls     []pulled
 	nodes     []*machine
+	gateways  []*machine
 	takedowns []*takedown
 }
 
@@ -134,11 +136,18 @@ func (b *book) holders(t target.Target) holders {
 func (b *book) observe(weight int) {
 	e := b.w.look()
 	e.weight = weight
-	nodes := b.w.nodes("")
+	nodes, gateways := b.w.nodes(""), b.w.gateways()
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.nodes = nodes
+	b.nodes, b.gateways = nodes, gateways
 	b.epochs = append(b.epochs, e)
+}
+
+// now returns the current epoch.
+func (b *book) now() epoch {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.epochs[len(b.epochs)-1]
 }
 
 // begin forgets how things came to be as they are.
@@ -154,6 +163,7 @@ func (w *World) look() epoch {
 	e := epoch{
 		at: time.Now(), alive: make(map[string]int), still: make(map[string]bool), links: make(map[[2]string]membertest.Kind), out: make(map[string]bool),
 		blind: make(map[string]bool), full: make(map[string]bool), away: make(map[string]bool), view: w.placement(),
+		faults: w.out.activeFaults(),
 	}
 	for i := range e.moods {
 		e.moods[i] = w.out.moodOf(i)
@@ -176,7 +186,8 @@ func (w *World) look() epoch {
 		e.alive[a.id] = int(a.boots.Load())
 		e.blind[a.id], e.full[a.id] = a.disk.noReads.Load(), a.disk.noWrites.Load() || a.disk.limit > 0
 		here := membertest.Host(a.host)
-		e.out[a.id] = !w.net.Blocked(here, upstream, membertest.Streams) && !w.net.Blocked(upstream, here, membertest.Streams)
+		e.out[a.id] = !w.net.Blocked(here, upstream, membertest.Streams) && !w.net.Blocked(upstream, here, membertest.Streams) &&
+			e.route(a) <= routeSlow
 		for _, b := range w.machines {
 			e.links[[2]string{a.id, b.id}] = pass(a, b)
 		}

@@ -184,6 +184,18 @@ func (d *disk) heldSince(name string) (at time.Time, held bool, lost int) {
 	return at, held, d.lost[name]
 }
 
+// heldBefore returns the objects that were stored before a time.
+func (d *disk) heldBefore(at time.Time) (names []string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for name, since := range d.held {
+		if since.Before(at) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
 // hasHad reports whether an object is or was on the disk.
 func (d *disk) hasHad(name string) bool {
 	d.mu.Lock()

@@ -100,9 +100,42 @@
 //   - Absence: A client is told that an object does not exist only if upstream reported that within the
 //     last two minutes.
 //
+// # Plans with unequal regions
+//
+// TestSeedsWithRegions runs two to four regions of one to three nodes (drawRegions), while upstream
+// publishes a version every few seconds. The route of a region or node to the modules, the checksum
+// database or both is slow, rate limited, refused or dropped, also in the middle of a zip (routeFault).
+// Gateways restart while their seeds or all nodes are unreachable. Regions are added, retired and lost,
+// versions are imported in one region, upstream deletes a tag, and a third of the plans set fetch modes:
+//
+//	go test ./test/sim -run TestSeedsWithRegions -first 1 -seeds 300
+//
+// The invariants above apply, with two changes to I3. A local region is counted separately. While a route
+// has a fault and for 3 min afterwards, each region may fetch a file, and mutable responses are not
+// counted. Probes of a route never count as fetches. In addition:
+//
+//   - R1: A request succeeds if its gateway can reach a rank whose route works during the request, unless
+//     upstream rate limited the file. Local and remote nodes count only for their own region. The node
+//     must have been reachable for a minute, but there is no grace period for routes. A restarted gateway
+//     has 5 s.
+//   - R2: A gateway that reaches no node serves public modules from upstream, also after a restart.
+//   - R3: From 15 s after the nodes have met a fault, requests take at most 3 s if another node can
+//     fetch. A node whose route has been slow for ten requests does not fetch for a faster region.
+//   - R4: If no route has had a fault for 3 min, a file is fetched once, even if a region is added or
+//     retired between two requests.
+//   - R5: A request that gets a 429 is not retried from another region.
+//   - R6: Every drain finishes. At that moment, the node's region has the full number of copies of its
+//     files, or another region does if the node was the last.
+//   - R7: When the members have been connected and a module unchanged for 130 s, all gateways return the
+//     same list and @latest. They list and serve imported versions, unless the importing region is lost.
+//   - R8: A local region never fetches for another. A remote region does not use upstream if it has been
+//     able to reach a shared node with a working route for a minute.
+//
+// R3, R4 and R5 apply only while all members are connected and none has just joined or left.
+//
 // # Plans with an archive
 //
-// TestSeedsWithArchive runs a second kind of plan (drawArchive) on the same cluster. The nodes share
+// TestSeedsWithArchive runs another kind of plan (drawArchive) on the same cluster. The nodes share
 // an in-memory archive with a file:// URL. CI publishes through the gateways, operators import and
 // purge through the admin service, and upstream deletes versions and moves private tags. Most disks are
 // smaller than the largest import, and half of the plans use readahead. The archive returns errors for

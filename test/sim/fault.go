@@ -127,6 +127,7 @@ func (w *World) move(m *machine) {
 func (w *World) heal() {
 	w.setMood(-1, moodOK)
 	w.cuts = nil
+	w.out.setFaults(nil)
 	for _, id := range w.order {
 		m := w.machines[id]
 		w.thaw(m)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/node/copies"
+	"github.com/ringmod/ringmod/ring"
 )
 
 // needless is I4: no member fetches what a rank of the region has.
@@ -102,7 +103,8 @@ func (b *book) repeated(fetches []fetch) []string {
 	by := make(map[string][]fetch)
 	for _, f := range fetches {
 		if b.w.machines[f.by].node() {
-			by[f.target.String()] = append(by[f.target.String()], f)
+			key := b.pool(f) + " " + f.target.String()
+			by[key] = append(by[key], f)
 		}
 	}
 	var bad []string
@@ -118,6 +120,14 @@ func (b *book) repeated(fetches []fetch) []string {
 	return bad
 }
 
+// pool returns the region of a fetch if that region fetches only for itself, and otherwise "".
+func (b *book) pool(f fetch) string {
+	if region := b.w.machines[f.by].region; b.w.modes[region] == ring.FetchLocal {
+		return region
+	}
+	return ""
+}
+
 // tooMany is I3 for what does not change.
 func (b *book) tooMany(all []fetch) []string {
 	for k, f := range all {
@@ -129,7 +139,7 @@ func (b *book) tooMany(all []fetch) []string {
 				allowed++
 			}
 		}
-		if failed {
+		if failed || !b.similar(all[0].start, f.start) {
 			allowed += len(b.w.regions()) - 1
 		}
 		if k+1 > allowed {
@@ -143,7 +153,8 @@ func (b *book) tooMany(all []fetch) []string {
 func (b *book) tooOften(all []fetch) []string {
 	for k, f := range all[1:] {
 		last := all[k]
-		if !last.failed(f.start) && b.kept(last) && f.start.Sub(last.start) < 45*time.Second-2*time.Second && b.disturbances(last.start.Add(-settling), f.start.Add(watching)) == 0 {
+		if !last.failed(f.start) && b.kept(last) && f.start.Sub(last.start) < 45*time.Second-2*time.Second &&
+			b.similar(last.start, f.start) && b.disturbances(last.start.Add(-settling), f.start.Add(watching)) == 0 {
 			return []string{fmt.Sprintf("%s %s: I3 before the last answer was old: %s", b.at(f.start), &f, b.list(all[:k+2]))}
 		}
 	}

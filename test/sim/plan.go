@@ -38,7 +38,7 @@ type planned struct {
 // act is something that happens at its time after the cluster has found itself.
 type act struct {
 	at   time.Duration
-	text string
+	text string // "" for load, which is not printed
 	do   func(w *World)
 }
 
@@ -52,7 +52,9 @@ func (p *plan) String() string {
 		fmt.Fprintf(&b, "  %s %s %s %s\n", m.role, m.id, m.region, m.zone)
 	}
 	for _, a := range p.acts {
-		fmt.Fprintf(&b, "  %6.1fs %s\n", a.at.Seconds(), a.text)
+		if a.text != "" {
+			fmt.Fprintf(&b, "  %6.1fs %s\n", a.at.Seconds(), a.text)
+		}
 	}
 	fmt.Fprintf(&b, "  %6.1fs heal\n", p.length.Seconds())
 	return b.String()
@@ -209,12 +211,17 @@ func (d *drawer) life() {
 // death ends a process, which begins again a while later.
 func (d *drawer) death(text string, end func(*World, *machine)) {
 	id, at := pick(d, d.plan.all()), d.when()
+	d.end(at, text, id, end)
+	d.start(at+d.span(0.5, 60), id)
+}
+
+// end ends the process of a member, if it has one.
+func (d *drawer) end(at time.Duration, text, id string, end func(*World, *machine)) {
 	d.add(at, text+" "+id, func(w *World) {
 		if m := w.machines[id]; m.running != nil {
 			end(w, m)
 		}
 	})
-	d.start(at+d.span(0.5, 60), id)
 }
 
 func (d *drawer) ice() {

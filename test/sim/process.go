@@ -45,7 +45,7 @@ func (w *World) boot(m *machine) (*process, error) {
 	p := &process{
 		w: w, m: m, boot: int(m.boots.Load()), log: w.logger(m), dead: make(chan struct{}), down: make(chan struct{}), done: make(chan struct{}),
 	}
-	p.source = &source{out: w.out, sums: w.sums, id: m.id, boot: p.boot, host: m.host, dead: p.dead}
+	p.source = &source{out: w.out, sums: w.sums, id: m.id, region: m.region, boot: p.boot, host: m.host, dead: p.dead}
 	listeners, err := p.listen()
 	if err != nil {
 		return nil, err
@@ -53,7 +53,7 @@ func (w *World) boot(m *machine) (*process, error) {
 	options := &daemon.Options{
 		Parts: daemon.Parts{Node: m.node(), Gateway: !m.node()}, Cluster: "sim", NodeID: m.id, Region: m.region, Zone: m.zone, Weight: 1,
 		Replicas: w.spec.Replicas, Durability: 1, DataDir: m.disk.dir, Join: w.seeds(m), Sumdbs: []string{w.sums.key},
-		HostRate: polite.DefaultRate, HostRequests: polite.DefaultAtOnce,
+		HostRate: polite.DefaultRate, HostRequests: polite.DefaultAtOnce, Fetch: w.modes[m.region],
 	}
 	parts := daemon.Machine{
 		Listeners: listeners, Dial: p.data.Dial, OpenDisk: p.openDisk, Upstream: p.source, NewView: w.views.build, Caller: w.caller,

@@ -14,11 +14,28 @@ import (
 // the invariants, and the world, to look further.
 func play(t *testing.T, p *plan) (*World, []string) {
 	t.Helper()
+	w := worldFor(t, p)
+	bad := w.launch(p)
+	w.perform(p)
+	bad = append(bad, w.recover()...)
+	bad = append(bad, w.settle(p.patient)...)
+	bad = append(bad, w.end()...)
+	return w, append(bad, w.book.check()...)
+}
+
+// worldFor returns an empty world with the settings of a plan.
+func worldFor(t *testing.T, p *plan) *World {
+	t.Helper()
 	spec := ring.DefaultSpec()
 	spec.Replicas = p.replicas
 	w := newWorld(t, p.seed, spec)
 	w.memory, w.limit, w.rate = p.memory, p.limit, p.pulls
 	w.delays(p.near, p.far)
+	return w
+}
+
+// launch starts the initial members and their clients, and returns the violations so far.
+func (w *World) launch(p *plan) []string {
 	r := rand.New(rand.NewPCG(p.seed, 1))
 	for mod, n := range p.published {
 		for range n {
@@ -39,11 +56,7 @@ func play(t *testing.T, p *plan) (*World, []string) {
 	for i, gw := range w.gateways() {
 		w.clients.load(gw, p.rate, rand.New(rand.NewPCG(p.seed, uint64(i+2))))
 	}
-	w.perform(p)
-	bad = append(bad, w.recover()...)
-	bad = append(bad, w.settle(p.patient)...)
-	bad = append(bad, w.end()...)
-	return w, append(bad, w.book.check()...)
+	return bad
 }
 
 // perform lets happen what is planned, until its end.
@@ -54,7 +67,9 @@ func (w *World) perform(p *plan) {
 			break
 		}
 		w.sleep(a.at - time.Since(begin))
-		w.note("%s", a.text)
+		if a.text != "" {
+			w.note("%s", a.text)
+		}
 		a.do(w)
 	}
 	w.sleep(p.length - time.Since(begin))
@@ -75,7 +90,7 @@ func (w *World) recover() []string {
 		w.note("one view after %s", took)
 	}
 	w.sleep(converging - time.Since(healed))
-	for _, gw := range w.gateways() {
+	for _, gw := range w.gatewaysUp() {
 		for mod := range zipSizes {
 			for _, t := range []string{"/@v/list", "/@latest", "/@v/" + versionOf(0) + ".zip", "/@v/" + versionOf(0) + ".info"} {
 				if a := w.clients.get(gw, target.MustParse(modulePath(mod)+t), how{}); (a.status != 200 || !a.whole) && !w.mayLack(a) {

@@ -10,7 +10,7 @@ import (
 )
 
 var (
-	seeds = flag.Int("seeds", 0, "how many seeds TestSeeds and TestSeedsWithArchive play; 0 = 2000, or a few with -short, or none with -short under the race detector")
+	seeds = flag.Int("seeds", 0, "how many seeds the TestSeeds tests play; 0 = 2000, or a few with -short, or none with -short under the race detector")
 	first = flag.Uint64("first", 1, "the first of them")
 	logs  = flag.Bool("logs", false, "print what the members of a seed that fails have logged")
 )
@@ -117,6 +117,18 @@ func playSeed(t *testing.T, seed uint64) {
 		}
 		printLogs(t, w)
 	})
+}
+
+func printViolations(t *testing.T, seed uint64, found []violation) {
+	t.Helper()
+	const shown = 4 // of each invariant
+	count := map[string]int{}
+	for _, v := range found {
+		if count[v.invariant]++; count[v.invariant] <= shown {
+			t.Errorf("seed %d: %s: %s", seed, v.invariant, v.text)
+		}
+	}
+	t.Errorf("violations: %v", count)
 }
 
 func printLogs(t *testing.T, w *World) {

@@ -12,7 +12,6 @@ import (
 	"net/url"
 	"strings"
 	"sync"
-	"time"
 
 	"golang.org/x/mod/module"
 	modsumdb "golang.org/x/mod/sumdb"
@@ -100,11 +99,8 @@ func (s *source) FetchSumdbFrom(ctx context.Context, t target.Target, at *url.UR
 }
 
 func (s *source) askSums(ctx context.Context, t target.Target) ([]byte, error) {
-	if err := s.pause(ctx, 5*time.Millisecond); err != nil {
+	if err := s.connect(ctx, sumdbHost); err != nil {
 		return nil, err
-	}
-	if s.cut() {
-		return nil, s.late(ctx, upstreamDial, cache.Broken, "cannot be reached")
 	}
 	path := strings.TrimPrefix(t.String(), "sumdb/"+sumsName)
 	rec := httptest.NewRecorder()

@@ -79,6 +79,7 @@ type outside struct {
 
 	mu      sync.Mutex // guards what follows
 	moods   map[int]mood
+	faults  []*routeFault // active now; replaced on change, because epochs share it
 	fetches []*fetch
 }
 
@@ -135,12 +136,13 @@ func (o *outside) history() []fetch {
 
 // source is upstream as one boot of a member sees it: a daemon.Upstream.
 type source struct {
-	out  *outside
-	sums *sums
-	id   string
-	boot int
-	host netip.Addr
-	dead <-chan struct{} // closed when the boot ends
+	out    *outside
+	sums   *sums
+	id     string
+	region string
+	boot   int
+	host   netip.Addr
+	dead   <-chan struct{} // closed when the boot ends
 }
 
 // Offline implements node.Upstream.
@@ -167,7 +169,9 @@ func (s *source) Fetch(ctx context.Context, t target.Target, v upstream.Validato
 	mod, _ := place(t)
 	m := s.out.moodOf(mod)
 	f := &fetch{by: s.id, boot: s.boot, region: regionOf(ctx), target: t, bad: m == moodWrong}
-	s.out.begin(f)
+	if t.Path != routeProbe {
+		s.out.begin(f)
+	}
 	resp, err := s.fetch(ctx, t, v, m)
 	if err != nil {
 		s.out.finish(f, err)
@@ -182,11 +186,8 @@ func (s *source) Fetch(ctx context.Context, t target.Target, v upstream.Validato
 }
 
 func (s *source) fetch(ctx context.Context, t target.Target, v upstream.Validators, m mood) (*upstream.Response, error) {
-	if err := s.pause(ctx, 20*time.Millisecond); err != nil {
+	if err := s.connect(ctx, moduleHost); err != nil {
 		return nil, err
-	}
-	if s.cut() {
-		return nil, s.late(ctx, upstreamDial, cache.Broken, "cannot be reached")
 	}
 	switch m {
 	case moodSlow:
@@ -306,6 +307,9 @@ func (b *trickle) Read(p []byte) (int, error) {
 	}
 	if b.source.cut() {
 		return 0, b.source.late(b.ctx, upstreamStall, cache.Slow, "stalled")
+	}
+	if err := b.source.transfer(b.ctx); err != nil {
+		return 0, err
 	}
 	n := copy(p, b.left[:min(b.step, len(b.left))])
 	b.left = b.left[n:]

@@ -67,6 +67,8 @@ type World struct {
 	// configure changes the settings of a process before it starts; nil = no changes.
 	configure func(*process, *daemon.Options, *daemon.Machine)
 
+	modes    map[string]ring.FetchMode // by region; set before the first process starts
+	operator *membertest.Transport     // of admin commands; see admitOperator
 	machines map[string]*machine
 	order    []string // of machines: as they were added
 	cuts     []cut
@@ -163,6 +165,11 @@ func (w *World) nodes(region string) []*machine {
 
 // gateways returns all gateways.
 func (w *World) gateways() []*machine { return w.each(ring.Gateway) }
+
+// gatewaysUp returns the gateways that have a process.
+func (w *World) gatewaysUp() []*machine {
+	return slices.DeleteFunc(w.gateways(), func(m *machine) bool { return m.running == nil })
+}
 
 // regions returns the names of all regions, sorted.
 func (w *World) regions() []string {
@@ -327,6 +334,9 @@ func (w *World) converge(limit time.Duration) (time.Duration, error) {
 // end kills everything and waits until nothing is left, which is for the bubble to
 // see. It returns what was left open.
 func (w *World) end() []string {
+	if w.operator != nil {
+		_ = w.operator.Shutdown()
+	}
 	w.clients.end()
 	for _, id := range w.order {
 		w.thaw(w.machines[id])

@@ -1,0 +1,27 @@
+package sim
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+)
+
+func TestSeedsWithRegions(t *testing.T) {
+	t.Parallel()
+	eachSeed(t, 6, playRegionSeed)
+}
+
+// playRegionSeed runs the plan of a seed, and prints it with its timeline if it fails.
+func playRegionSeed(t *testing.T, seed uint64) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		p := drawRegions(seed)
+		w, found := playRegions(t, p)
+		if len(found) == 0 {
+			return
+		}
+		t.Errorf("%s\ntimeline:\n%s", p, strings.Join(w.diary, "\n"))
+		printViolations(t, seed, found)
+		printLogs(t, w.World)
+	})
+}

@@ -1,0 +1,244 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/daemon"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/upstream"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
+)
+
+// regionWorld is a World that runs a regionPlan.
+type regionWorld struct {
+	*World
+
+	plan   *regionPlan
+	ledger *ledger             // only its upstream content is used
+	joins  map[string][]string // seeds of added regions
+	lost   map[string]bool     // regions
+	ending chan struct{}       // closed when the operator and the list comparison must stop
+	users  sync.WaitGroup
+
+	mu      sync.Mutex // guards what follows
+	drains  []*drain
+	imports []*imported
+	changed map[string]time.Time // by module path: the last event that may change its list
+	found   []violation
+}
+
+// drain is the record of one drain command.
+type drain struct {
+	node *machine
+	period
+	err    error               // of the last attempt
+	copies map[string][]string // for each object of the node, the other nodes that had it at the end
+}
+
+// regionSource serves the modules of publicHost from the ledger, and all others from the catalog.
+type regionSource struct{ ledgerSource }
+
+// Fetch implements node.Upstream.
+func (s regionSource) Fetch(ctx context.Context, t target.Target, v upstream.Validators) (*upstream.Response, error) {
+	if strings.HasPrefix(t.Path, publicHost+"/") {
+		return s.ledgerSource.Fetch(ctx, t, v)
+	}
+	return s.source.Fetch(ctx, t, v)
+}
+
+func newRegionWorld(t *testing.T, p *regionPlan) *regionWorld {
+	t.Helper()
+	w := &regionWorld{
+		World: worldFor(t, p.plan), plan: p, ledger: newLedger(), ending: make(chan struct{}),
+		joins: map[string][]string{}, lost: map[string]bool{}, changed: map[string]time.Time{},
+	}
+	p.world, w.modes = w, p.modes
+	bundles, err := upstream.New(upstream.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.admitOperator()
+	w.configure = func(proc *process, o *daemon.Options, m *daemon.Machine) {
+		m.Upstream = regionSource{ledgerSource{proc.source, w.ledger, bundles}}
+		if seeds := w.joins[proc.m.region]; seeds != nil {
+			o.Join = seeds
+		}
+		if !o.Node {
+			o.CacheDir = proc.m.disk.dir
+		}
+	}
+	w.stockLists()
+	return w
+}
+
+// playRegions runs a plan in the current bubble and returns its violations.
+func playRegions(t *testing.T, p *regionPlan) (*regionWorld, []violation) {
+	t.Helper()
+	w := newRegionWorld(t, p)
+	general := w.launch(p.plan)
+	w.users.Go(w.watchLists)
+	w.perform(p.plan)
+	general = append(general, w.recover()...)
+
+	// The routes have recovered, so new files are fetched once again.
+	w.sleep(recovering - converging + time.Second)
+	for range 4 {
+		version := w.release(0)
+		for i := range w.gatewaysUp() {
+			w.build(i, 0, version)
+		}
+	}
+	general = append(general, w.settle(false)...)
+	close(w.ending)
+	w.users.Wait()
+	w.checkImports()
+	general = append(general, w.end()...)
+	general = append(general, w.book.check()...)
+	w.check()
+	return w, append(w.found, classify(general)...)
+}
+
+func (w *regionWorld) violate(invariant, format string, args ...any) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.found = append(w.found, violation{invariant, fmt.Sprintf(format, args...)})
+}
+
+// wait passes time, and reports whether the run continues.
+func (w *regionWorld) wait(d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-w.ending:
+		return false
+	}
+}
+
+// release publishes the next version of a module and returns its number.
+func (w *regionWorld) release(mod int) int {
+	w.out.publish(mod)
+	return w.out.count(mod) - 1
+}
+
+// build requests the files of a version in the background, from the nth running gateway.
+func (w *regionWorld) build(n, mod, version int) {
+	gateways := w.gatewaysUp()
+	if len(gateways) == 0 {
+		return
+	}
+	w.clients.running.Go(func() {
+		for _, ext := range []string{".info", ".mod", ".zip"} {
+			w.clients.get(gateways[n%len(gateways)], file(mod, version, ext), how{})
+		}
+	})
+}
+
+// interruptZip requests a large zip, and applies the fault to the region that is downloading it.
+func (w *regionWorld) interruptZip(gateway int, f *routeFault) {
+	const large = 2
+	version := w.release(large)
+	w.build(gateway, large, version)
+	zip := file(large, version, ".zip")
+	for range 200 {
+		time.Sleep(20 * time.Millisecond)
+		for _, running := range w.out.history() {
+			if running.target == zip && running.end.IsZero() && time.Since(running.start) > 60*time.Millisecond {
+				f.scope = w.machines[running.by].region
+				w.note("that region is %s", f.scope)
+				w.breakRoute(f)
+				return
+			}
+		}
+	}
+}
+
+// addRegion starts the nodes and the gateway of a new region, with all remaining nodes as seeds.
+func (w *regionWorld) addRegion(region string, nodes int) {
+	for _, m := range w.nodes("") {
+		if !m.away {
+			w.joins[region] = append(w.joins[region], netip.AddrPortFrom(m.host, gossipPort).String())
+		}
+	}
+	for range nodes {
+		w.run(w.add(fmt.Sprint("n", len(w.nodes(""))+1), region, "", ring.Node))
+	}
+	gw := w.add(fmt.Sprint("g", len(w.gateways())+1), region, "", ring.Gateway)
+	w.run(gw)
+	w.clients.load(gw, w.plan.rate, rand.New(rand.NewPCG(w.plan.seed, 0)))
+}
+
+// loseRegion cuts the power of all members of a region permanently.
+func (w *regionWorld) loseRegion(region string) {
+	w.mu.Lock()
+	w.lost[region] = true
+	w.mu.Unlock()
+	for _, id := range w.order {
+		if m := w.machines[id]; m.region == region {
+			if m.away = true; m.running != nil {
+				w.crash(m)
+			}
+		}
+	}
+	w.book.observe(0)
+}
+
+// drain drains nodes one after another in the background. The operator repeats a command that fails.
+func (w *regionWorld) drain(ids ...string) {
+	nodes := w.named(ids)
+	w.users.Go(func() {
+		for _, m := range nodes {
+			d := &drain{node: m, period: period{from: time.Now()}}
+			w.mu.Lock()
+			w.drains = append(w.drains, d)
+			w.mu.Unlock()
+			for d.err = w.sendDrain(m); d.err != nil && !w.book.now().away[m.id]; d.err = w.sendDrain(m) {
+				if !w.wait(5 * time.Second) {
+					return
+				}
+			}
+			d.to = time.Now()
+			d.copies = w.otherCopies(d)
+		}
+	})
+}
+
+// sendDrain returns nil when the node reports that it has left.
+func (w *regionWorld) sendDrain(m *machine) error {
+	return w.admin(m, func(ctx context.Context, client ringmodv1.AdminServiceClient) error {
+		stream, err := client.Drain(ctx, &ringmodv1.DrainRequest{NodeId: m.id})
+		for err == nil {
+			var resp *ringmodv1.DrainResponse
+			if resp, err = stream.Recv(); resp.GetState() == ringmodv1.MemberState_MEMBER_STATE_LEFT {
+				break
+			}
+		}
+		return err
+	})
+}
+
+// otherCopies returns the other holders of each object that a drained node had to hand over.
+func (w *regionWorld) otherCopies(d *drain) map[string][]string {
+	const finishing = 35 * time.Second // streams may store more objects after the handover
+	w.book.mu.Lock()
+	nodes := w.book.nodes
+	w.book.mu.Unlock()
+	copies := map[string][]string{}
+	for _, name := range d.node.disk.heldBefore(slices.MaxFunc([]time.Time{d.from, d.to.Add(-finishing)}, time.Time.Compare)) {
+		copies[name] = nil
+		for _, m := range nodes {
+			if m != d.node && m.disk.has(name) {
+				copies[name] = append(copies[name], m.id)
+			}
+		}
+	}
+	return copies
+}
