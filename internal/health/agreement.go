@@ -96,12 +96,18 @@ func regionOfOne(c *cluster) (found []finding) {
 		return nil
 	}
 	for _, name := range names {
-		lost := slices.ContainsFunc(c.GetMembers(), func(m *ringmodv1.MemberStatus) bool {
-			return isNode(m) && inRegion(name)(m) && inState(forgotten)(m)
-		})
-		if all := c.members(isNode, inRegion(name)); len(all) == 1 && isUp(all[0]) && !lost {
-			found = append(found, finding{who: c.group(ids(all)...), region: name, words: words{"region": name, "regions": strings.Join(names, ", ")}})
+		had := func(state ringmodv1.MemberState) bool {
+			return slices.ContainsFunc(c.GetMembers(), func(m *ringmodv1.MemberStatus) bool { return isNode(m) && inRegion(name)(m) && inState(state)(m) })
 		}
+		all := c.members(isNode, inRegion(name))
+		if len(all) != 1 || !isUp(all[0]) || had(forgotten) || had(leaving) { // other reasons cover these
+			continue
+		}
+		f := finding{who: c.group(ids(all)...), region: name, words: words{"region": name, "regions": strings.Join(names, ", ")}}
+		if had(left) {
+			f.cure = "Add a second node to {region}, or drain the last one to retire the region."
+		}
+		found = append(found, f)
 	}
 	return found
 }

@@ -69,7 +69,10 @@ func evictingEarly(c *cluster) []finding {
 	if len(all) == 0 {
 		return nil
 	}
-	return c.one(all, words{"age": span(unused(slices.MinFunc(all, func(a, b *ringmodv1.MemberStatus) int { return cmp.Compare(unused(a), unused(b)) })))})
+	return c.one(all, words{
+		"age":     span(unused(slices.MinFunc(all, func(a, b *ringmodv1.MemberStatus) int { return cmp.Compare(unused(a), unused(b)) }))),
+		"weights": c.weightAdvice(all),
+	})
 }
 
 func certificateEnded(c *cluster) []finding { return c.certificates(holder.endsNow) }

@@ -47,7 +47,9 @@ func (c *cluster) isWithoutCopies(name string) bool {
 func regionDown(c *cluster) (found []finding) {
 	for _, name := range c.regions() {
 		if len(c.members(isNode, isUp, inRegion(name))) == 0 && len(c.members(isNode, isUp)) > 0 {
-			found = append(found, finding{region: name, words: words{"region": name, "self": c.GetMemberId()}})
+			found = append(found, finding{region: name, words: words{
+				"region": name, "self": c.GetMemberId(), "nodes": c.group(ids(c.members(isNode, inRegion(name)))...),
+			}})
 		}
 	}
 	return found
@@ -119,8 +121,22 @@ func inState(s ringmodv1.MemberState) is {
 	return func(m *ringmodv1.MemberStatus) bool { return m.GetMember().GetState() == s }
 }
 
+func cannotJoin(m *ringmodv1.MemberStatus) bool { return m.GetReport().GetJoinError() != "" }
+
+func joinFailed(c *cluster) (found []finding) {
+	for _, m := range c.members(cannotJoin) {
+		f := finding{who: c.group(m.GetMember().GetId()), words: words{"error": m.GetReport().GetJoinError()}}
+		if !inState(joining)(m) {
+			f.effect = "It serves requests on its own, without the modules and purges of other nodes."
+			f.cure = "Start the other nodes, or check its --join addresses, --cluster, gossip key and the firewalls."
+		}
+		found = append(found, f)
+	}
+	return found
+}
+
 func nodeJoining(c *cluster) []finding {
-	all := c.members(isNode, isUp, inState(joining))
+	all := c.members(isNode, isUp, inState(joining), not(cannotJoin))
 	return c.one(all, words{"moved": moved(all, " and has %d%% of its share"), "when": when(joinsWithin - longest(all))})
 }
 

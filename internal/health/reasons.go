@@ -27,6 +27,11 @@ func reasons() []reason {
 			effect: "Gateways fetch public modules from upstream with limited concurrency; all other requests fail.",
 			cure:   "Start a node, or check the network between gateways and nodes.",
 		}, {
+			code: "join-failed", verdict: degraded, find: joinFailed,
+			text:   "{Who} cannot join the cluster[: {error}].",
+			effect: "It is not ready and stores no replicas until it has joined.",
+			cure:   "Check its --join addresses, --cluster, gossip key and the firewalls. To start a new cluster, start one node without --join.",
+		}, {
 			code: "copies-unreachable", verdict: failing, find: copiesUnreachable,
 			text:   "{Who} {is} down, so {lost} of {all} partitions in region {region} have no reachable replica.",
 			effect: "Their modules are fetched again; versions that upstream no longer has fail.",
@@ -35,7 +40,7 @@ func reasons() []reason {
 			code: "region-down", verdict: degraded, find: regionDown,
 			text:   "No node in region {region} is reachable[ from {self}].",
 			effect: "Its gateways fail over to other regions. In a network partition, the region keeps serving on its own.",
-			cure:   "Restart its nodes or restore the network link. Until then, no node is removed and no data is moved.",
+			cure:   "Restart its nodes or restore the network link. Until then, no node is removed and no data is moved.[ If the region is permanently lost, run `ringmod forget` for {nodes}.]",
 		}, {
 			code: "node-down", verdict: degraded, find: nodeDown,
 			text:   "{Who} {has} been down for {age}{copies}.",
@@ -116,7 +121,7 @@ func reasons() []reason {
 			code: "evicting-early", verdict: degraded, find: evictingEarly,
 			text:   "{Who} evicted modules that were used only {age} ago.",
 			effect: "Modules in use are fetched repeatedly, which increases latency.",
-			cure:   "Raise --disk-limit, use a larger disk, or add a node.",
+			cure:   "Raise --disk-limit, use a larger disk, or add a node.[ To move data to the larger disks instead, set {weights}, and restart one node at a time.]",
 		}, {
 			code: "settings-differ", verdict: degraded, find: settingsDiffer,
 			text:   "{Who} {has} a different --replicas than the other nodes[: {values}].",
@@ -169,9 +174,9 @@ func reasons() []reason {
 			cure:   "Synchronize the clocks with NTP.",
 		}, {
 			code: "region-of-one", verdict: degraded, find: regionOfOne,
-			text:   "Region {region} has only one node[ ({first})], so its --region may be misspelled; the regions are {regions}.",
-			effect: "Its modules have a single replica, and the intended region lacks a node.",
-			cure:   "Restart it with the correct --region, or add a second node to {region}.",
+			text:   "Region {region} has only one node[ ({first})].",
+			effect: "Modules have a single replica in that region.",
+			cure:   "Add a second node to {region}, or restart the node with the correct --region if the name is wrong; the regions are {regions}.",
 		}, {
 			code: "region-without-nodes", verdict: degraded, find: regionWithoutNodes,
 			text:   "{Who} {is} in region {region}, which has no nodes; regions with nodes are {regions}.",

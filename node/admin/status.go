@@ -173,6 +173,7 @@ type Local struct {
 	Certificates func() []*ringmodv1.CertificateStatus // that it shows or trusts
 	Gateways     func() []*ringmodv1.GatewayReport     // that have told it how they do
 	ClosedPorts  func() []*ringmodv1.ClosedPort        // of other members that are up
+	JoinError    func() error                          // see member.Membership.JoinError
 }
 
 // Copies tells what other nodes are still to get; *copies.Keeper does.
@@ -197,6 +198,11 @@ func (l *Local) Report() *ringmodv1.MemberReport {
 	}
 	if l.ClosedPorts != nil {
 		r.ClosedPorts = l.ClosedPorts()
+	}
+	if l.JoinError != nil {
+		if err := l.JoinError(); err != nil {
+			r.JoinError = wire.Line(err.Error())
+		}
 	}
 	if l.Usage != nil {
 		u := l.Usage()

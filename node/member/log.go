@@ -46,20 +46,24 @@ func explain(text string) string {
 	return text
 }
 
-// joinText returns why a join of one address failed. memberlist returns a list of one
-// error, whose text begins with the address.
-func joinText(err error, addr string) string {
+// joinFailure classifies and explains a failed join of one address. memberlist returns a list of one
+// error, whose text begins with the address and does not wrap the cause.
+func joinFailure(err error, addr string) (outcome, string) {
 	if list, ok := errors.AsType[interface {
 		error
 		WrappedErrors() []error
 	}](err); ok && len(list.WrappedErrors()) == 1 {
 		err = list.WrappedErrors()[0]
 	}
-	text := explain(strings.TrimPrefix(err.Error(), "failed to join "+addr+": "))
-	if strings.HasSuffix(text, "connection refused") {
-		text += ": check that the member is running and that this is its --gossip-addr"
+	text := strings.TrimPrefix(err.Error(), "failed to join "+addr+": ")
+	switch explained := explain(text); {
+	case explained != text:
+		return rejected, explained
+	case strings.Contains(text, "refused"): // Windows says "actively refused it"
+		return absent, text + ": check that the member is running and that this is its --gossip-addr"
+	default:
+		return unreachable, text + ": check that the machine is up and that firewalls allow this port for TCP and UDP"
 	}
-	return text
 }
 
 // logWriter takes memberlist's lines. What remotes send makes it write most of

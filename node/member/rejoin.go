@@ -27,6 +27,7 @@ type rejoiner struct {
 	own      []netip.AddrPort
 	joins    atomic.Uint64
 	failures atomic.Uint64
+	report   atomic.Pointer[seedReport] // never nil
 
 	// Of run alone.
 	named    []netip.AddrPort // what the seeds were resolved to last
@@ -37,13 +38,18 @@ type rejoiner struct {
 type attempt struct {
 	last     time.Time
 	failures int // since the last success
+	outcome  outcome
+	cause    string // of the failure; empty after a success
+	removed  bool   // the warning about a removed seed has been logged
 }
 
 func newRejoiner(m *Membership) (*rejoiner, error) {
 	seeds, err := newSeeds(m.cfg.Seeds, m.cfg.Resolver, m.log)
-	return &rejoiner{
+	r := &rejoiner{
 		table: m.table, seeds: seeds, own: []netip.AddrPort{m.advertise, m.cfg.Transport.Addr()}, attempts: make(map[netip.AddrPort]attempt),
-	}, err
+	}
+	r.report.Store(&seedReport{})
+	return r, err
 }
 
 func (r *rejoiner) run(ctx context.Context, join func(addr string) error) {
@@ -62,6 +68,7 @@ func (r *rejoiner) run(ctx context.Context, join func(addr string) error) {
 func (r *rejoiner) round(ctx context.Context, join func(addr string) error) {
 	wanted := r.wanted(ctx)
 	maps.DeleteFunc(r.attempts, func(a netip.AddrPort, _ attempt) bool { return !slices.Contains(wanted, a) })
+	r.publish(wanted)
 	first := rejoinEvery
 	if !r.table.hasMet() {
 		first = rejoinFirst
@@ -80,24 +87,57 @@ func (r *rejoiner) round(ctx context.Context, join func(addr string) error) {
 			return
 		}
 		if err == nil {
-			a.failures = 0
+			a = attempt{last: a.last, outcome: reached}
 		} else {
-			a.failures++
-			r.complain(ctx, addr, a, err)
+			r.fail(ctx, addr, &a, err)
 		}
 		r.attempts[addr] = a
+		r.publish(wanted)
 	}
 }
 
-// complain logs a failed attempt. That members are down was logged; what is wrong with a
-// seed is a warning, once.
-func (r *rejoiner) complain(ctx context.Context, addr netip.AddrPort, a attempt, err error) {
+// fail records a failed attempt. Only seeds cause a warning, once; members that are down are
+// logged elsewhere.
+func (r *rejoiner) fail(ctx context.Context, addr netip.AddrPort, a *attempt, err error) {
 	r.failures.Add(1)
-	level := slog.LevelDebug
-	if a.failures == seedPatience && slices.Contains(r.named, addr) {
-		level = slog.LevelWarn
+	a.failures++
+	result, cause := joinFailure(err, addr.String())
+	if a.outcome != rejected || result == rejected { // a seed that restarts is still another cluster's
+		a.outcome, a.cause = result, cause
 	}
-	r.table.log.Log(ctx, level, "failed to join, retrying", "gossip", addr.String(), "err", joinText(err, addr.String()))
+	level := slog.LevelDebug
+	if slices.Contains(r.named, addr) && !a.removed {
+		id := removedAt(r.table.Members(), addr)
+		switch {
+		case id != "":
+			a.removed = true
+			r.table.log.WarnContext(ctx, "seed has been removed from the cluster: delete it from --join and --view-from on all members",
+				"member", id, "gossip", addr.String())
+		case a.failures == seedPatience:
+			level = slog.LevelWarn
+			if result != rejected && len(r.table.others()) > 0 {
+				cause += "; if it is gone permanently, delete it from --join"
+			}
+		}
+	}
+	r.table.log.Log(ctx, level, "failed to join, retrying", "gossip", addr.String(), "err", cause)
+}
+
+// removedAt returns the ID of the drained or forgotten member that gossiped at addr, or "" if there
+// is none or a current member may have that address. A member that this process has never met is
+// recognized by the IP of its gRPC address.
+func removedAt(members []Status, addr netip.AddrPort) (id string) {
+	for _, s := range members {
+		grpcAddr, _ := netip.ParseAddrPort(s.Entry.Addr)
+		if s.Gossip != addr && (s.Gossip.IsValid() || s.Up || grpcAddr.Addr() != addr.Addr()) {
+			continue
+		}
+		if !s.Entry.State.IsTombstone() {
+			return ""
+		}
+		id = s.Entry.ID
+	}
+	return id
 }
 
 // wanted returns the addresses that should be alive and are not, each once.

@@ -28,7 +28,10 @@ type seeds struct {
 type seed struct {
 	host string
 	port uint16
-	err  string // of the last look-up, logged when it changes
+
+	// The result of the last lookup.
+	addrs []netip.AddrPort
+	err   error
 }
 
 // newSeeds takes host:port each. A nil resolver means net.DefaultResolver.
@@ -48,7 +51,7 @@ func newSeeds(names []string, resolver Resolver, log *slog.Logger) (*seeds, erro
 	return s, nil
 }
 
-// resolve returns the addresses of all seeds. It logs what fails when that changes.
+// resolve returns the addresses of all seeds. It logs when a lookup starts or stops failing.
 func (s *seeds) resolve(ctx context.Context) (all []netip.AddrPort) {
 	for i := range s.all {
 		each := &s.all[i]
@@ -56,21 +59,18 @@ func (s *seeds) resolve(ctx context.Context) (all []netip.AddrPort) {
 		if ctx.Err() != nil {
 			return all
 		}
-		text := ""
-		if err != nil {
-			text = err.Error()
-		}
 		switch {
-		case text == each.err:
-		case err != nil:
-			s.log.WarnContext(ctx, "failed to resolve seed, retrying", "seed", each.host, "err", err)
-		default:
+		case err != nil && each.err == nil:
+			s.log.WarnContext(ctx, "failed to resolve seed, retrying", "seed", each.host,
+				"err", err.Error()+": if the machine is gone permanently, delete it from --join and --view-from")
+		case err == nil && each.err != nil:
 			s.log.InfoContext(ctx, "seed resolves again", "seed", each.host)
 		}
-		each.err = text
+		each.addrs, each.err = nil, err
 		for _, a := range addrs {
-			all = append(all, netip.AddrPortFrom(a.Unmap(), each.port))
+			each.addrs = append(each.addrs, netip.AddrPortFrom(a.Unmap(), each.port))
 		}
+		all = append(all, each.addrs...)
 	}
 	return all
 }

@@ -19,6 +19,11 @@ var troubles = []struct { //nolint:gochecknoglobals // constant
 			Member: &ringmodv1.Member{Id: "gw-eu", Region: "eu", Role: ringmodv1.Role_ROLE_GATEWAY, State: ringmodv1.MemberState_MEMBER_STATE_ACTIVE}, Up: true,
 		}}
 	}},
+	{"join-failed", func(r *ringmodv1.StatusResponse) {
+		m := node("eu-3", "eu")
+		m.Member.State, m.Report.JoinError = ringmodv1.MemberState_MEMBER_STATE_JOINING, "192.0.2.1:8083: the peer has a different gossip key"
+		r.MemberId, r.Members, r.Regions = "eu-3", []*ringmodv1.MemberStatus{m}, []*ringmodv1.RegionStatus{{Region: "eu"}}
+	}},
 	{"copies-unreachable", func(r *ringmodv1.StatusResponse) {
 		join(r)
 		r.Members, r.Regions = r.GetMembers()[:3], r.GetRegions()[:1]

@@ -636,7 +636,10 @@ type MemberReport struct {
 	// The problem part of disk_trouble. Older nodes leave it empty.
 	DiskProblem string `protobuf:"bytes,29,opt,name=disk_problem,json=diskProblem,proto3" json:"disk_problem,omitempty"`
 	// The fix part of disk_trouble. Older nodes leave it empty.
-	DiskFix       string `protobuf:"bytes,30,opt,name=disk_fix,json=diskFix,proto3" json:"disk_fix,omitempty"`
+	DiskFix string `protobuf:"bytes,30,opt,name=disk_fix,json=diskFix,proto3" json:"disk_fix,omitempty"`
+	// Why the node has not reached its cluster, in one line. Empty if it has, or if it may
+	// start a new one.
+	JoinError     string `protobuf:"bytes,40,opt,name=join_error,json=joinError,proto3" json:"join_error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -877,6 +880,13 @@ func (x *MemberReport) GetDiskProblem() string {
 func (x *MemberReport) GetDiskFix() string {
 	if x != nil {
 		return x.DiskFix
+	}
+	return ""
+}
+
+func (x *MemberReport) GetJoinError() string {
+	if x != nil {
+		return x.JoinError
 	}
 	return ""
 }
@@ -4330,7 +4340,8 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x03rtt\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03rtt\x12/\n" +
 	"\x05since\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x05since\x120\n" +
 	"\x06report\x18\x05 \x01(\v2\x18.ringmod.v1.MemberReportR\x06report\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\tR\aversion\"\xf0\t\n" +
+	"\aversion\x18\x06 \x01(\tR\aversion\"\x8f\n" +
+	"\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x121\n" +
 	"\x06uptime\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06uptime\x12\x1d\n" +
@@ -4364,7 +4375,9 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\bgateways\x18\x1b \x03(\v2\x19.ringmod.v1.GatewayReportR\bgateways\x123\n" +
 	"\aarchive\x18\x1c \x01(\v2\x19.ringmod.v1.ArchiveReportR\aarchive\x12!\n" +
 	"\fdisk_problem\x18\x1d \x01(\tR\vdiskProblem\x12\x19\n" +
-	"\bdisk_fix\x18\x1e \x01(\tR\adiskFixB\x12\n" +
+	"\bdisk_fix\x18\x1e \x01(\tR\adiskFix\x12\x1d\n" +
+	"\n" +
+	"join_error\x18( \x01(\tR\tjoinErrorB\x12\n" +
 	"\x10_moved_per_mille\"\xc1\x03\n" +
 	"\rArchiveReport\x12\x10\n" +
 	"\x03url\x18\x01 \x01(\tR\x03url\x12\x18\n" +

@@ -1,0 +1,131 @@
+package member
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/ringmod/ringmod/ring"
+)
+
+const maxListedFailures = 3 // in a JoinError
+
+// outcome is the result of the attempts to join one address.
+type outcome int
+
+const (
+	untried     outcome = iota
+	reached             // the tables were exchanged
+	absent              // the host is up, but nothing listens on the port
+	unreachable         // no response: a firewall, or a host that is off
+	rejected            // the peer has another gossip key or cluster name, or is not a member
+)
+
+// seedReport is the rejoiner's progress. It is immutable.
+type seedReport struct {
+	resolved bool                       // the seeds have been looked up
+	self     bool                       // the seeds include this process
+	first    bool                       // the first seed names only this process
+	outcomes map[netip.AddrPort]outcome // of the seeds that are not up
+	failures []string                   // of all addresses, with their causes
+	blocked  bool                       // some address is unreachable or has rejected this process
+}
+
+// err lists the failures.
+func (s *seedReport) err() error {
+	if len(s.failures) == 0 {
+		return errors.New("no member in --join has responded yet")
+	}
+	text := strings.Join(s.failures[:min(len(s.failures), maxListedFailures)], "; ")
+	if more := len(s.failures) - maxListedFailures; more > 0 {
+		text += fmt.Sprintf("; and %d more", more)
+	}
+	return errors.New(text)
+}
+
+// publish reports the state of the attempts to join the wanted addresses.
+func (r *rejoiner) publish(wanted []netip.AddrPort) {
+	isOwn := func(a netip.AddrPort) bool { return slices.Contains(r.own, a) }
+	s := &seedReport{resolved: true, outcomes: make(map[netip.AddrPort]outcome), self: slices.ContainsFunc(r.named, isOwn)}
+	if len(r.seeds.all) > 0 {
+		addrs := r.seeds.all[0].addrs
+		s.first = slices.ContainsFunc(addrs, isOwn) && !slices.ContainsFunc(addrs, func(a netip.AddrPort) bool {
+			return !isOwn(a) && a.Addr().Is4() == r.own[0].Addr().Is4()
+		})
+	}
+	for _, addr := range slices.SortedFunc(slices.Values(wanted), netip.AddrPort.Compare) {
+		a := r.attempts[addr]
+		if slices.Contains(r.named, addr) {
+			s.outcomes[addr] = a.outcome
+		}
+		if a.cause != "" {
+			s.failures = append(s.failures, addr.String()+": "+a.cause)
+		}
+		s.blocked = s.blocked || a.outcome == unreachable || a.outcome == rejected
+	}
+	for _, each := range r.seeds.all {
+		if each.err != nil {
+			s.failures = append(s.failures, each.err.Error())
+		}
+	}
+	r.report.Store(s)
+}
+
+// JoinError returns the reason why this process has not reached its cluster, or nil.
+//
+// A Joining node must not become Active until JoinError returns nil: it has then met the cluster,
+// or may start a new one. In other states, the error only reports that the process knows no other
+// member, and that a seed is unreachable or rejects it.
+func (m *Membership) JoinError() error {
+	// The report comes first: if it shows a successful attempt, the table has the result.
+	seeds := m.rejoin.report.Load()
+	members := m.Members()
+	if m.Entry().State != ring.Joining {
+		if len(members) == 1 && seeds.blocked {
+			return seeds.err()
+		}
+		return nil
+	}
+	if m.admitted(seeds, members) {
+		return nil
+	}
+	return seeds.err()
+}
+
+// admitted reports whether a Joining node has met an existing cluster, or may start one.
+//
+// Seeds that are not running look like seeds that are lost, so a node starts a cluster only if it is
+// a seed itself or has met another new member. The new nodes must also outnumber the seeds that
+// may belong to an existing cluster. A host that is off looks like one behind a firewall, so the
+// first seed alone disregards those.
+func (m *Membership) admitted(seeds *seedReport, members []Status) bool {
+	met := false
+	select {
+	case <-m.Joined():
+		met = true
+	default:
+		if len(members) > 1 {
+			return false // the first exchange is in progress
+		}
+	}
+	newNodes := 0
+	for _, s := range members {
+		switch e := s.Entry; {
+		case e.Role != ring.Node:
+		case e.State == ring.Active || e.State == ring.Leaving:
+			return true
+		case e.State == ring.Joining && s.Up:
+			newNodes++
+		}
+	}
+	doubts := 0
+	for addr, result := range seeds.outcomes {
+		up := slices.ContainsFunc(members, func(s Status) bool { return s.Up && s.Gossip == addr })
+		if !up && (result == untried || result == rejected || result == unreachable && !seeds.first) {
+			doubts++
+		}
+	}
+	return len(m.cfg.Seeds) == 0 || seeds.resolved && (met || seeds.self) && newNodes > doubts
+}
