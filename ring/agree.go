@@ -2,11 +2,10 @@ package ring
 
 import "slices"
 
-// Agree returns s with the number of replicas that most nodes of the table were started
-// with; of two numbers that as many have, the higher one. So processes that hold the same
-// table keep as many copies, whatever each was started with, and a node that is started
-// with another number owns its share at once. Where s places nothing on any member, it
-// stays as it is.
+// Agree returns s with the number of replicas that most nodes in the table advertise, or the
+// higher number in a tie. Processes with the same table therefore agree, whatever their own
+// configuration, and a node that advertises another number still owns its share. If s places
+// nothing on any member, it is returned unchanged.
 func (s Spec) Agree(table *Members) Spec {
 	var nodes [MaxReplicas + 1]int // by their number of replicas
 	for _, m := range table.entries {
@@ -32,8 +31,8 @@ func (s Spec) Places(m Member) bool {
 	return ok && m.Role == Node && !m.State.IsTombstone()
 }
 
-// ReplicasOf returns the number of replicas that a member with this Member.Spec was started
-// with. ok: it places like s otherwise.
+// ReplicasOf returns the number of replicas that a member with this Member.Spec advertises.
+// ok: it places like s otherwise.
 func (s Spec) ReplicasOf(hash uint32) (n int, ok bool) {
 	for n := 1; n <= MaxReplicas; n++ {
 		s.Replicas = n

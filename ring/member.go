@@ -95,6 +95,8 @@ type Member struct {
 	Spec     uint32 // Spec.Hash of the placement this member uses
 	ReadOnly bool   // its disk takes nothing new; no effect on placement
 	Features uint64 // optional capabilities and the fetch mode (see Fetch); no effect on placement
+
+	Replicas ReplicaSetting // the cluster-wide replication factor that this node has adopted
 }
 
 // Check returns the first thing that is wrong with an entry. Members.Put refuses
@@ -112,6 +114,8 @@ func (m Member) Check() error {
 		return fmt.Errorf("member %s: unknown role %d", m.ID, m.Role)
 	case m.Weight < 1 || m.Weight > MaxWeight:
 		return fmt.Errorf("member %s: weight must be between 1 and %d, got %d", m.ID, MaxWeight, m.Weight)
+	case !m.Replicas.validAt(m.Epoch):
+		return fmt.Errorf("member %s: invalid replication factor %d in generation %d", m.ID, m.Replicas.Count, m.Replicas.Generation)
 	case m.Addr == "" && m.Role == Node:
 		return fmt.Errorf("member %s: a node needs an address", m.ID)
 	}
@@ -180,6 +184,7 @@ func (m Member) compare(o Member) int {
 		cmp.Compare(m.Spec, o.Spec),
 		cmp.Compare(flag(m.ReadOnly), flag(o.ReadOnly)),
 		cmp.Compare(m.Features, o.Features),
+		m.Replicas.Compare(o.Replicas), // older members relay entries without it
 	)
 }
 

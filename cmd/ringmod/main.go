@@ -88,7 +88,7 @@ it across nodes.`,
 	root.CompletionOptions.HiddenDefaultCmd = true
 	root.SetFlagErrorFunc(badFlag)
 	addGroup(root, "server", "Server Commands:", serveCommand(), nodeCommand(), gatewayCommand(), devCommand())
-	addGroup(root, "cluster", "Cluster Commands:", statusCommand(), drainCommand(), forgetCommand(), scrubCommand(), certsCommand())
+	addGroup(root, "cluster", "Cluster Commands:", statusCommand(), drainCommand(), forgetCommand(), replicasCommand(), scrubCommand(), certsCommand())
 	addGroup(root, "module", "Module Commands:", explainCommand(), refreshCommand(), purgeCommand(), publishCommand(), auditCommand(), rulesCommand())
 	addGroup(root, "inventory", "Inventory Commands:", listCommand(), vulnCommand(), usesCommand())
 	addGroup(root, "transfer", "Prefetch and Transfer Commands:", downloadCommand(), warmCommand(), exportCommand(), importCommand())

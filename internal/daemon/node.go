@@ -264,6 +264,9 @@ func (n *NodeRole) services(copied *copies.Keeper, compared *antientropy.Compare
 		Compared: compared, Moved: n.Life.Moved, Hosts: n.hosts, Databases: n.dbs, Replicas: n.Replicas, Certificates: n.certificates,
 		Gateways: n.gateways, ClosedPorts: n.closedPorts, Upstreams: n.upstream.Hosts(),
 		Archive: n.archiveReport(), JoinError: n.Membership.JoinError,
+		ReplicaSetting: func() (count, ignored int) {
+			return n.Membership.Entry().Replicas.Count, n.Membership.IgnoredReplicas()
+		},
 	}
 	var archived func(context.Context, modname.Name) []string
 	if n.archiver != nil {
@@ -272,7 +275,7 @@ func (n *NodeRole) services(copied *copies.Keeper, compared *antientropy.Compare
 	n.operator = admin.Register(n.grpc, admin.Config{
 		Self: n.ID, Membership: n.Membership, Conns: n.conns, Holder: n.node, Leaver: n.Life, Scrubber: n.Scrubber, Auditor: audits, Inventory: held, Archived: archived,
 		Purger: n.Purger, Filler: n.node, Refreshes: refreshes, Publisher: indexing{n.publisher, n.modules}, Ending: n.ending, Logger: n.log,
-		Reporter: n.reporter, Archive: n.adminArchive(), Room: n.disk.Room,
+		Reporter: n.reporter, Archive: n.adminArchive(), Room: n.disk.Room, SetReplicas: n.Membership.SetReplicas,
 	})
 	healthpb.RegisterHealthServer(n.grpc, n.health)
 	reflection.Register(n.grpc)

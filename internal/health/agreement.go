@@ -1,6 +1,7 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/plain"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
 )
 
 func not(a is) is { return func(m *ringmodv1.MemberStatus) bool { return !a(m) } }
@@ -22,7 +24,8 @@ func settingsDiffer(c *cluster) []finding {
 		}
 		hashes = append(hashes, m.GetMember().GetSpecHash())
 	}
-	n, hash := usual(replicas), usual(hashes)
+	setting := c.replicaSetting()
+	n, hash := cmp.Or(setting, usual(replicas)), usual(hashes)
 	odd := c.members(isNode, isUp, func(m *ringmodv1.MemberStatus) bool {
 		own, theirs := m.GetReport().GetReplicas(), m.GetMember().GetSpecHash()
 		return own > 0 && own != n || own == 0 && theirs != 0 && theirs != hash
@@ -37,7 +40,32 @@ func settingsDiffer(c *cluster) []finding {
 	if len(values) > 0 {
 		told = fmt.Sprintf("%s, %d on the others", strings.Join(values, ", "), n)
 	}
-	return c.one(odd, words{"values": told})
+	found := c.one(odd, words{"values": told, "setting": fmt.Sprint(setting)})
+	if len(found) > 0 && setting > 0 {
+		found[0].cure = "Upgrade {them}, or restart {them} with --replicas {setting}: older releases ignore `ringmod replicas`."
+	}
+	return found
+}
+
+// replicaSetting returns the cluster-wide replication factor, or 0 if none is set.
+func (c *cluster) replicaSetting() uint32 {
+	var newest ring.ReplicaSetting
+	for _, m := range c.GetMembers() {
+		p := m.GetMember().GetReplicaSetting()
+		if s := (ring.ReplicaSetting{Count: int(p.GetCount()), Generation: p.GetGeneration()}); s.Compare(newest) > 0 {
+			newest = s
+		}
+	}
+	return uint32(newest.Count)
+}
+
+func replicasIgnored(c *cluster) []finding {
+	all := c.members(func(m *ringmodv1.MemberStatus) bool { return m.GetReport().GetIgnoredReplicas() > 0 })
+	if len(all) == 0 {
+		return nil
+	}
+	report := all[0].GetReport()
+	return c.one(all, words{"flag": fmt.Sprint(report.GetIgnoredReplicas()), "setting": fmt.Sprint(report.GetReplicas())})
 }
 
 // portClosed finds ports of one kind, one finding for all members to which the same are closed.

@@ -126,7 +126,12 @@ func reasons() []reason {
 			code: "settings-differ", verdict: degraded, find: settingsDiffer,
 			text:   "{Who} {has} a different --replicas than the other nodes[: {values}].",
 			effect: "The cluster uses the replication factor of the majority.",
-			cure:   "Restart {them} with the same value. No action is needed during a rolling change.",
+			cure:   "Set one factor for all nodes with `ringmod replicas`, or restart {them} with the same value.",
+		}, {
+			code: "replicas-ignored", verdict: degraded, find: replicasIgnored,
+			text:   "The --replicas of {who} was changed, but the cluster-wide replication factor of {setting} overrides it.",
+			effect: "The change has no effect.",
+			cure:   "Run `ringmod replicas {flag}` to apply it, or `ringmod replicas {setting}` to keep the current factor.",
 		}, {
 			code: "rules-invalid", verdict: degraded, find: rulesInvalid,
 			text:   "{Who} could not reload the rules file[ ({error})].",
@@ -183,7 +188,7 @@ func reasons() []reason {
 			effect: "Downloads may come from distant nodes, which increases latency.",
 			cure:   "Restart {them} with the --region of the nearest nodes.",
 		}, {
-			code: "node-joining", verdict: degraded, find: nodeJoining,
+			code: "node-joining", verdict: degraded, find: nodeJoining, after: []string{"grpc-port-closed"},
 			text:   "{Who} {is} joining{moved}.",
 			effect: "No requests fail: other nodes serve {its} share during rebalancing.",
 			cure:   "No action is needed; joining ends {when} at the latest.",

@@ -87,6 +87,8 @@ type Config struct {
 	Archived func(ctx context.Context, n modname.Name) []string
 	// Archive is the archive as imports and purges use it; nil = there is none.
 	Archive *Archive
+	// SetReplicas is member.Membership.SetReplicas; nil = a gateway.
+	SetReplicas func(ctx context.Context, count int) error
 	// Room returns the free space for an import that no archive backs, see store.Disk.Room; nil = unlimited.
 	Room      func(ctx context.Context) (bytes, perObject int64, err error)
 	Purger    Purger          // nil = nothing can be purged

@@ -167,6 +167,9 @@ type Local struct {
 	// Databases are the checksum databases that this node serves.
 	Databases []*sumdb.DB
 	Replicas  int // in each region, by its settings
+	// ReplicaSetting returns the cluster-wide factor that replaces Replicas, or 0, and
+	// member.Membership.IgnoredReplicas.
+	ReplicaSetting func() (count, ignored int)
 	// Archive tells how far behind it is; nil = there is none.
 	Archive func() *ringmodv1.ArchiveReport
 
@@ -186,6 +189,10 @@ type Copies interface {
 func (l *Local) Report() *ringmodv1.MemberReport {
 	r := &ringmodv1.MemberReport{
 		Version: l.Version, Uptime: durationpb.New(time.Since(l.Started)), Clock: timestamppb.Now(), Replicas: uint32(l.Replicas),
+	}
+	if l.ReplicaSetting != nil {
+		count, ignored := l.ReplicaSetting()
+		r.Replicas, r.IgnoredReplicas = uint32(cmp.Or(count, l.Replicas)), uint32(ignored)
 	}
 	if l.Archive != nil {
 		r.Archive = l.Archive()

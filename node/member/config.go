@@ -65,6 +65,7 @@ const maxVersion = 48
 // memberlist would panic.
 func checkMetaSize(e ring.Member, version string) error {
 	e.Epoch, e.ReadOnly, e.State = ring.MaxEpoch, true, ring.Forgotten
+	e.Replicas = ring.ReplicaSetting{Count: ring.MaxReplicas, Generation: ring.MaxEpoch}
 	b, err := proto.Marshal(meta{e, maxClass, maxClass, version}.encode())
 	if err != nil {
 		return fmt.Errorf("encoding the local member entry: %w", err)

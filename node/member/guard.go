@@ -126,7 +126,7 @@ func (t *table) mustRewrite() bool {
 	case !ok:
 		return true
 	case cur == t.own:
-		return t.met && (t.renew && t.members.Seq() > t.own.Epoch || t.legacy(t.own.State) != t.own.State)
+		return t.own.Replicas != t.replicas || t.met && (t.renew && t.members.Seq() > t.own.Epoch || t.legacy(t.own.State) != t.own.State)
 	case cur.Boot == t.own.Boot:
 		return true
 	}

@@ -195,7 +195,7 @@ func New(cfg Config) (*Membership, error) {
 	m := &Membership{
 		table: newTable(cfg.Logger, cfg.Entry, cfg.Spec, cfg.Version), cfg: cfg, advertise: advertise,
 		fatal: make(chan error, 1), announce: work.NewSignal(), joined: work.NewLatch(), stopped: work.NewLatch(),
-		updating: make(lock, 1), leaving: make(lock, 1), keeper: keeper{state: cfg.State, log: cfg.Logger},
+		updating: make(lock, 1), leaving: make(lock, 1), keeper: keeper{state: cfg.State, replicasFlag: cfg.Spec.Replicas, log: cfg.Logger},
 	}
 	if cfg.KeyFile != "" {
 		if m.keys, err = openKeyring(cfg.KeyFile, cfg.Logger); err != nil {
@@ -298,11 +298,19 @@ func (m *Membership) ReloadKeys() error {
 func (m *Membership) write(ctx context.Context, change func(*ring.Member)) error {
 	m.writing.Lock()
 	defer m.writing.Unlock()
-	own := m.next()
+	before, own := m.Entry(), m.next()
 	change(&own)
+	if own.Replicas.Generation > 0 {
+		spec := m.cfg.Spec
+		spec.Replicas = own.Replicas.Count
+		own.Spec = spec.Hash()
+	}
 	m.keeper.reserve(ctx, own)
 	if err := m.writeOwn(own); err != nil {
 		return fmt.Errorf("updating the local member entry: %w", err)
+	}
+	if own.Replicas != before.Replicas {
+		m.logReplicas(ctx, own.Replicas)
 	}
 	m.announce.Notify()
 	return nil

@@ -84,3 +84,57 @@ func watchReplicas(t *testing.T, ports *ports, addr string) <-chan int {
 	}()
 	return last
 }
+
+// Older members relay entries without their setting, and never adopt one.
+func TestSettingSurvivesOlderMembers(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(w *world) {
+		t := w.t
+		all := w.startAll(2)
+		if err := all[0].SetReplicas(t.Context(), 3); err != nil {
+			t.Fatal(err)
+		}
+		want := ring.ReplicaSetting{Count: 3, Generation: 1}
+		within(t, repaired, func() bool { return all[0].status("n2").Entry.Replicas == want })
+		relayed, before := all[0].Snapshot(), all[0].Entry()
+		for _, m := range relayed.GetMembers() {
+			m.ReplicaSetting = nil
+		}
+		if err := all[0].Merge(relayed); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		if all[0].Entry() != before || all[0].status("n2").Entry.Replicas != want {
+			t.Errorf("the relayed table changed the entries: %+v", all[0].Members())
+		}
+
+		var older ring.Members
+		for _, p := range relayed.GetMembers() {
+			m, err := decodeMember(p)
+			if err != nil {
+				t.Fatal(err)
+			}
+			_, _ = older.Put(m)
+		}
+		if view, err := ring.NewView(ring.DefaultSpec(), &older); err != nil || view.Digest() != all[0].View().Digest() || view.Spec().Replicas != 3 {
+			t.Errorf("an older member places differently (%v)", err)
+		}
+	})
+}
+
+func TestInvalidSettingsAreIgnored(t *testing.T) {
+	t.Parallel()
+	for _, bad := range []ring.ReplicaSetting{{Count: 6, Generation: 1}, {Generation: 1}, {Count: 3}, {Count: 3, Generation: ring.MaxEpoch}} {
+		inBubble(t, func(w *world) {
+			p := w.startAll(1, goesOn(&memState{saved: Saved{Epoch: 9, State: ring.Active, Replicas: bad}}))[0]
+			table := p.Snapshot()
+			table.Members[0].Id = "n2"
+			table.Members[0].ReplicaSetting = &ringmodv1.ReplicaSetting{Count: uint32(bad.Count), Generation: bad.Generation}
+			_ = p.Merge(table)
+			time.Sleep(time.Minute)
+			if got := p.Entry(); got.Replicas != (ring.ReplicaSetting{}) || got.Epoch <= 9 || p.Stats().Refused != 1 {
+				w.t.Errorf("%+v: the entry is %+v, and %d were rejected", bad, got, p.Stats().Refused)
+			}
+		})
+	}
+}

@@ -28,6 +28,7 @@ func (m *Membership) Run(ctx context.Context) error {
 	saved := m.keeper.load(ctx)
 	m.rejoin.remember(saved.Seeds)
 	m.observe(saved.Epoch)
+	m.restoreReplicas(saved.Replicas)
 	err := m.write(ctx, func(e *ring.Member) { e.State = m.resume(saved) })
 	if err == nil {
 		err = m.build(ctx)

@@ -27,6 +27,12 @@ type Saved struct {
 	Epoch uint64     `json:"epoch"`          // not below any that this process has written
 	State ring.State `json:"state,omitzero"` // of the own entry; 0: not known
 	Seeds []string   `json:"seeds"`          // ip:port of the members known last
+
+	// Replicas is the cluster-wide replication factor that the node has adopted.
+	Replicas ring.ReplicaSetting `json:"replicas,omitzero"`
+	// ReplicasFlag is the node's configured factor when it adopted Replicas or last agreed with it.
+	// It reveals later edits, which have no effect.
+	ReplicasFlag int `json:"replicas_flag,omitzero"`
 }
 
 // State keeps a Saved. Methods are called one at a time.
@@ -71,6 +77,8 @@ type keeper struct {
 	state State // nil keeps nothing
 	log   *slog.Logger
 
+	replicasFlag int // the configured replication factor
+
 	saving sync.Mutex // held while state is written
 	saved  atomic.Pointer[Saved]
 }
@@ -89,18 +97,26 @@ func (k *keeper) load(ctx context.Context) (s Saved) {
 	return s
 }
 
-// reserve makes sure that a restart begins above the epoch of own, and goes on in its
-// state.
+// reserve makes sure that a restart begins above the epoch of own, with its state and replica
+// setting.
 func (k *keeper) reserve(ctx context.Context, own ring.Member) {
-	if last := k.saved.Load(); last != nil && own.Epoch <= last.Epoch && own.State == last.State {
+	if last := k.saved.Load(); last != nil && own.Epoch <= last.Epoch && own.State == last.State && !k.replicasChanged(last, own) {
 		return
 	}
 	k.update(ctx, func(next *Saved) bool {
+		if k.replicasChanged(next, own) {
+			next.Replicas, next.ReplicasFlag = own.Replicas, k.replicasFlag
+		}
 		if next.State = own.State; own.Epoch > next.Epoch {
 			next.Epoch = own.Epoch + epochReserve
 		}
 		return true
 	})
+}
+
+// replicasChanged reports whether own has a new setting, or the flag has been edited to match it.
+func (k *keeper) replicasChanged(saved *Saved, own ring.Member) bool {
+	return own.Replicas != saved.Replicas || k.replicasFlag == own.Replicas.Count && k.replicasFlag != saved.ReplicasFlag
 }
 
 func (k *keeper) remember(ctx context.Context, living []netip.AddrPort) {

@@ -42,6 +42,7 @@ type table struct {
 	// ancestor is the last entry of an earlier life that others have told of, also if own
 	// has outranked it from the start.
 	ancestor ring.Member
+	replicas ring.ReplicaSetting  // the newest seen in any entry; zero on a gateway
 	met      bool                 // a table was merged
 	alive    map[string]*instance // by gossip name, what memberlist takes for alive
 	dropped  map[string]tombstone // by id
@@ -88,8 +89,12 @@ func (t *table) put(m ring.Member) error {
 		t.guard.Notify()
 	}
 	changed, err := t.members.Put(m)
-	if err != nil || !changed {
+	if err != nil {
 		return err
+	}
+	t.noteReplicas(m.Replicas)
+	if !changed {
+		return nil
 	}
 	t.entries.Notify()
 	if m.Role == ring.Node && !m.State.IsTombstone() && !t.spec.Places(m) && (!known || old.Spec != m.Spec) {
@@ -209,12 +214,12 @@ func (t *table) observe(epoch uint64) {
 	}
 }
 
-// next returns the own entry with an epoch above all others.
+// next returns the local entry with an epoch above all others and the newest replica setting.
 func (t *table) next() ring.Member {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	own := t.own
-	own.Epoch = t.members.NextEpoch()
+	own.Epoch, own.Replicas = t.members.NextEpoch(), t.replicas
 	return own
 }
 

@@ -35,9 +35,13 @@ func encodeMember(m ring.Member) *ringmodv1.Member {
 	if m.Role == ring.Gateway {
 		weight = 0
 	}
+	var setting *ringmodv1.ReplicaSetting
+	if m.Replicas.Generation > 0 {
+		setting = &ringmodv1.ReplicaSetting{Count: uint32(m.Replicas.Count), Generation: m.Replicas.Generation}
+	}
 	return &ringmodv1.Member{
 		Id: m.ID, BootId: bootNumber(m.Boot), Epoch: m.Epoch, State: ringmodv1.MemberState(m.State), Role: ringmodv1.Role(m.Role),
-		Region: m.Region, Zone: m.Zone, Weight: weight, GrpcAddress: m.Addr, SpecHash: m.Spec,
+		Region: m.Region, Zone: m.Zone, Weight: weight, GrpcAddress: m.Addr, SpecHash: m.Spec, ReplicaSetting: setting,
 		Features: m.Features, ReadOnly: m.ReadOnly, ProtocolMin: protocol, ProtocolMax: protocol,
 	}
 }
@@ -58,6 +62,7 @@ func decodeMember(p *ringmodv1.Member) (ring.Member, error) {
 		Region: p.GetRegion(), Zone: p.GetZone(), Weight: int(p.GetWeight()), Addr: p.GetGrpcAddress(), Spec: p.GetSpecHash(),
 		Features: p.GetFeatures(), ReadOnly: p.GetReadOnly(),
 	}
+	m.Replicas = ring.ReplicaSetting{Count: int(p.GetReplicaSetting().GetCount()), Generation: p.GetReplicaSetting().GetGeneration()}
 	if m.Role == ring.Gateway && m.Weight == 0 {
 		m.Weight = 1
 	}

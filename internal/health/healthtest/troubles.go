@@ -115,6 +115,7 @@ var troubles = []struct { //nolint:gochecknoglobals // constant
 		m := find(r, "eu-2")
 		m.Member.SpecHash, m.Report.Replicas = 8, 3
 	}},
+	{"replicas-ignored", func(r *ringmodv1.StatusResponse) { find(r, "eu-2").Report.IgnoredReplicas = 3 }},
 	{"rules-invalid", func(r *ringmodv1.StatusResponse) {
 		withRules(r, &ringmodv1.RulesStatus{Digest: "5d41402abc4b", Error: `/etc/ringmod/rules.yaml: line 4: unknown key "min_age"`})
 	}},

@@ -47,6 +47,7 @@ var callers = map[string][]Role{
 	ringmodv1.AdminService_Explain_FullMethodName:  all,
 	ringmodv1.AdminService_Drain_FullMethodName:    relays,
 	ringmodv1.AdminService_SetState_FullMethodName: operators,
+	ringmodv1.AdminService_Replicas_FullMethodName: operators,
 	ringmodv1.AdminService_Purge_FullMethodName:    operators,
 	ringmodv1.AdminService_Purges_FullMethodName:   operators,
 	ringmodv1.AdminService_Scrub_FullMethodName:    relays,

@@ -624,8 +624,8 @@ type MemberReport struct {
 	Certificates []*CertificateStatus `protobuf:"bytes,23,rep,name=certificates,proto3" json:"certificates,omitempty"`
 	// The member's wall clock when it responded.
 	Clock *timestamppb.Timestamp `protobuf:"bytes,24,opt,name=clock,proto3" json:"clock,omitempty"`
-	// The replication factor that the member was started with (--replicas), or 0 if not
-	// reported.
+	// The replication factor that the member advertises: the cluster-wide setting if it has
+	// adopted one, or else its --replicas. 0 if not reported.
 	Replicas uint32 `protobuf:"varint,25,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	// Ports that the member cannot reach on other members that are up.
 	ClosedPorts []*ClosedPort `protobuf:"bytes,26,rep,name=closed_ports,json=closedPorts,proto3" json:"closed_ports,omitempty"`
@@ -639,9 +639,12 @@ type MemberReport struct {
 	DiskFix string `protobuf:"bytes,30,opt,name=disk_fix,json=diskFix,proto3" json:"disk_fix,omitempty"`
 	// Why the node has not reached its cluster, in one line. Empty if it has, or if it may
 	// start a new one.
-	JoinError     string `protobuf:"bytes,40,opt,name=join_error,json=joinError,proto3" json:"join_error,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	JoinError string `protobuf:"bytes,40,opt,name=join_error,json=joinError,proto3" json:"join_error,omitempty"`
+	// The node's --replicas if it was edited after the node adopted a cluster-wide
+	// setting, and differs from that setting. Otherwise 0.
+	IgnoredReplicas uint32 `protobuf:"varint,41,opt,name=ignored_replicas,json=ignoredReplicas,proto3" json:"ignored_replicas,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *MemberReport) Reset() {
@@ -889,6 +892,13 @@ func (x *MemberReport) GetJoinError() string {
 		return x.JoinError
 	}
 	return ""
+}
+
+func (x *MemberReport) GetIgnoredReplicas() uint32 {
+	if x != nil {
+		return x.IgnoredReplicas
+	}
+	return 0
 }
 
 // ArchiveReport is the status of a node's archive.
@@ -2392,6 +2402,198 @@ func (x *SetStateResponse) GetMember() *Member {
 	return nil
 }
 
+// ReplicasRequest is the request of AdminService.Replicas.
+type ReplicasRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The new replication factor, from 1 to 5. If unset, nothing changes.
+	Replicas      *uint32 `protobuf:"varint,1,opt,name=replicas,proto3,oneof" json:"replicas,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplicasRequest) Reset() {
+	*x = ReplicasRequest{}
+	mi := &file_ringmod_v1_admin_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplicasRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplicasRequest) ProtoMessage() {}
+
+func (x *ReplicasRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_admin_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplicasRequest.ProtoReflect.Descriptor instead.
+func (*ReplicasRequest) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *ReplicasRequest) GetReplicas() uint32 {
+	if x != nil && x.Replicas != nil {
+		return *x.Replicas
+	}
+	return 0
+}
+
+// ReplicasResponse is the response of AdminService.Replicas.
+type ReplicasResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The replication factor in effect, which is the one that most nodes advertise.
+	Replicas uint32 `protobuf:"varint,1,opt,name=replicas,proto3" json:"replicas,omitempty"`
+	// The cluster-wide setting. Unset if nodes use their --replicas flags.
+	Setting *ReplicaSetting `protobuf:"bytes,2,opt,name=setting,proto3" json:"setting,omitempty"`
+	// The nodes, sorted by ID.
+	Nodes         []*NodeReplicas `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplicasResponse) Reset() {
+	*x = ReplicasResponse{}
+	mi := &file_ringmod_v1_admin_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplicasResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplicasResponse) ProtoMessage() {}
+
+func (x *ReplicasResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_admin_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplicasResponse.ProtoReflect.Descriptor instead.
+func (*ReplicasResponse) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *ReplicasResponse) GetReplicas() uint32 {
+	if x != nil {
+		return x.Replicas
+	}
+	return 0
+}
+
+func (x *ReplicasResponse) GetSetting() *ReplicaSetting {
+	if x != nil {
+		return x.Setting
+	}
+	return nil
+}
+
+func (x *ReplicasResponse) GetNodes() []*NodeReplicas {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+// NodeReplicas describes one node's replication factor.
+type NodeReplicas struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The node's ID.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// The node's region.
+	Region string `protobuf:"bytes,2,opt,name=region,proto3" json:"region,omitempty"`
+	// Whether the responder can reach the node.
+	Up bool `protobuf:"varint,3,opt,name=up,proto3" json:"up,omitempty"`
+	// The factor that the node advertises.
+	Replicas uint32 `protobuf:"varint,4,opt,name=replicas,proto3" json:"replicas,omitempty"`
+	// Whether the node has adopted ReplicasResponse.setting.
+	Adopted       bool `protobuf:"varint,5,opt,name=adopted,proto3" json:"adopted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeReplicas) Reset() {
+	*x = NodeReplicas{}
+	mi := &file_ringmod_v1_admin_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeReplicas) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeReplicas) ProtoMessage() {}
+
+func (x *NodeReplicas) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_admin_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeReplicas.ProtoReflect.Descriptor instead.
+func (*NodeReplicas) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *NodeReplicas) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *NodeReplicas) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
+}
+
+func (x *NodeReplicas) GetUp() bool {
+	if x != nil {
+		return x.Up
+	}
+	return false
+}
+
+func (x *NodeReplicas) GetReplicas() uint32 {
+	if x != nil {
+		return x.Replicas
+	}
+	return 0
+}
+
+func (x *NodeReplicas) GetAdopted() bool {
+	if x != nil {
+		return x.Adopted
+	}
+	return false
+}
+
 // PurgeRequest is the request of AdminService.Purge.
 type PurgeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2417,7 +2619,7 @@ type PurgeRequest struct {
 
 func (x *PurgeRequest) Reset() {
 	*x = PurgeRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[24]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2429,7 +2631,7 @@ func (x *PurgeRequest) String() string {
 func (*PurgeRequest) ProtoMessage() {}
 
 func (x *PurgeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[24]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2442,7 +2644,7 @@ func (x *PurgeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeRequest.ProtoReflect.Descriptor instead.
 func (*PurgeRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{24}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *PurgeRequest) GetSubject() isPurgeRequest_Subject {
@@ -2546,7 +2748,7 @@ type PurgeResponse struct {
 
 func (x *PurgeResponse) Reset() {
 	*x = PurgeResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[25]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2558,7 +2760,7 @@ func (x *PurgeResponse) String() string {
 func (*PurgeResponse) ProtoMessage() {}
 
 func (x *PurgeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[25]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2571,7 +2773,7 @@ func (x *PurgeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeResponse.ProtoReflect.Descriptor instead.
 func (*PurgeResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{25}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *PurgeResponse) GetTombstones() []*Tombstone {
@@ -2618,7 +2820,7 @@ type PurgesRequest struct {
 
 func (x *PurgesRequest) Reset() {
 	*x = PurgesRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[26]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2630,7 +2832,7 @@ func (x *PurgesRequest) String() string {
 func (*PurgesRequest) ProtoMessage() {}
 
 func (x *PurgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[26]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2643,7 +2845,7 @@ func (x *PurgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgesRequest.ProtoReflect.Descriptor instead.
 func (*PurgesRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{26}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{29}
 }
 
 // PurgesResponse is one page in the response stream of AdminService.Purges. At least
@@ -2658,7 +2860,7 @@ type PurgesResponse struct {
 
 func (x *PurgesResponse) Reset() {
 	*x = PurgesResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[27]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2670,7 +2872,7 @@ func (x *PurgesResponse) String() string {
 func (*PurgesResponse) ProtoMessage() {}
 
 func (x *PurgesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[27]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2683,7 +2885,7 @@ func (x *PurgesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgesResponse.ProtoReflect.Descriptor instead.
 func (*PurgesResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{27}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *PurgesResponse) GetPurges() []*PurgeRecord {
@@ -2717,7 +2919,7 @@ type PurgeRecord struct {
 
 func (x *PurgeRecord) Reset() {
 	*x = PurgeRecord{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[28]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2729,7 +2931,7 @@ func (x *PurgeRecord) String() string {
 func (*PurgeRecord) ProtoMessage() {}
 
 func (x *PurgeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[28]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2742,7 +2944,7 @@ func (x *PurgeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeRecord.ProtoReflect.Descriptor instead.
 func (*PurgeRecord) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{28}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *PurgeRecord) GetName() string {
@@ -2805,7 +3007,7 @@ type ScrubRequest struct {
 
 func (x *ScrubRequest) Reset() {
 	*x = ScrubRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[29]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2817,7 +3019,7 @@ func (x *ScrubRequest) String() string {
 func (*ScrubRequest) ProtoMessage() {}
 
 func (x *ScrubRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[29]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2830,7 +3032,7 @@ func (x *ScrubRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubRequest.ProtoReflect.Descriptor instead.
 func (*ScrubRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{29}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ScrubRequest) GetNodeIds() []string {
@@ -2887,7 +3089,7 @@ type ScrubResponse struct {
 
 func (x *ScrubResponse) Reset() {
 	*x = ScrubResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[30]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2899,7 +3101,7 @@ func (x *ScrubResponse) String() string {
 func (*ScrubResponse) ProtoMessage() {}
 
 func (x *ScrubResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[30]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2912,7 +3114,7 @@ func (x *ScrubResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubResponse.ProtoReflect.Descriptor instead.
 func (*ScrubResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{30}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ScrubResponse) GetNodeId() string {
@@ -2987,7 +3189,7 @@ type ScrubFinding struct {
 
 func (x *ScrubFinding) Reset() {
 	*x = ScrubFinding{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[31]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2999,7 +3201,7 @@ func (x *ScrubFinding) String() string {
 func (*ScrubFinding) ProtoMessage() {}
 
 func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[31]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3012,7 +3214,7 @@ func (x *ScrubFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubFinding.ProtoReflect.Descriptor instead.
 func (*ScrubFinding) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{31}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ScrubFinding) GetTarget() string {
@@ -3053,7 +3255,7 @@ type AuditRequest struct {
 
 func (x *AuditRequest) Reset() {
 	*x = AuditRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[32]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3065,7 +3267,7 @@ func (x *AuditRequest) String() string {
 func (*AuditRequest) ProtoMessage() {}
 
 func (x *AuditRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[32]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3078,7 +3280,7 @@ func (x *AuditRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRequest.ProtoReflect.Descriptor instead.
 func (*AuditRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{32}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *AuditRequest) GetModules() []string {
@@ -3130,7 +3332,7 @@ type AuditResponse struct {
 
 func (x *AuditResponse) Reset() {
 	*x = AuditResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[33]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3142,7 +3344,7 @@ func (x *AuditResponse) String() string {
 func (*AuditResponse) ProtoMessage() {}
 
 func (x *AuditResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[33]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3155,7 +3357,7 @@ func (x *AuditResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditResponse.ProtoReflect.Descriptor instead.
 func (*AuditResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{33}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *AuditResponse) GetNodeId() string {
@@ -3251,7 +3453,7 @@ type AuditFinding struct {
 
 func (x *AuditFinding) Reset() {
 	*x = AuditFinding{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[34]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3263,7 +3465,7 @@ func (x *AuditFinding) String() string {
 func (*AuditFinding) ProtoMessage() {}
 
 func (x *AuditFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[34]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3276,7 +3478,7 @@ func (x *AuditFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFinding.ProtoReflect.Descriptor instead.
 func (*AuditFinding) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{34}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *AuditFinding) GetTarget() string {
@@ -3392,7 +3594,7 @@ type HeldRequest struct {
 
 func (x *HeldRequest) Reset() {
 	*x = HeldRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[35]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3404,7 +3606,7 @@ func (x *HeldRequest) String() string {
 func (*HeldRequest) ProtoMessage() {}
 
 func (x *HeldRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[35]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3417,7 +3619,7 @@ func (x *HeldRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldRequest.ProtoReflect.Descriptor instead.
 func (*HeldRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{35}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *HeldRequest) GetName() string {
@@ -3481,7 +3683,7 @@ type HeldResponse struct {
 
 func (x *HeldResponse) Reset() {
 	*x = HeldResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[36]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3493,7 +3695,7 @@ func (x *HeldResponse) String() string {
 func (*HeldResponse) ProtoMessage() {}
 
 func (x *HeldResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[36]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3506,7 +3708,7 @@ func (x *HeldResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldResponse.ProtoReflect.Descriptor instead.
 func (*HeldResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{36}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *HeldResponse) GetVersions() []string {
@@ -3562,7 +3764,7 @@ type SetSpecRequest struct {
 
 func (x *SetSpecRequest) Reset() {
 	*x = SetSpecRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[37]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3574,7 +3776,7 @@ func (x *SetSpecRequest) String() string {
 func (*SetSpecRequest) ProtoMessage() {}
 
 func (x *SetSpecRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[37]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3587,7 +3789,7 @@ func (x *SetSpecRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSpecRequest.ProtoReflect.Descriptor instead.
 func (*SetSpecRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{37}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *SetSpecRequest) GetSpec() *RingSpec {
@@ -3611,7 +3813,7 @@ type SetSpecResponse struct {
 
 func (x *SetSpecResponse) Reset() {
 	*x = SetSpecResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[38]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3623,7 +3825,7 @@ func (x *SetSpecResponse) String() string {
 func (*SetSpecResponse) ProtoMessage() {}
 
 func (x *SetSpecResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[38]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3636,7 +3838,7 @@ func (x *SetSpecResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSpecResponse.ProtoReflect.Descriptor instead.
 func (*SetSpecResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{38}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SetSpecResponse) GetView() *View {
@@ -3684,7 +3886,7 @@ type ImportRequest struct {
 
 func (x *ImportRequest) Reset() {
 	*x = ImportRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[39]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3696,7 +3898,7 @@ func (x *ImportRequest) String() string {
 func (*ImportRequest) ProtoMessage() {}
 
 func (x *ImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[39]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3709,7 +3911,7 @@ func (x *ImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportRequest.ProtoReflect.Descriptor instead.
 func (*ImportRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{39}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ImportRequest) GetTarget() string {
@@ -3781,7 +3983,7 @@ type ImportResponse struct {
 
 func (x *ImportResponse) Reset() {
 	*x = ImportResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[40]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3793,7 +3995,7 @@ func (x *ImportResponse) String() string {
 func (*ImportResponse) ProtoMessage() {}
 
 func (x *ImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[40]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3806,7 +4008,7 @@ func (x *ImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportResponse.ProtoReflect.Descriptor instead.
 func (*ImportResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{40}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ImportResponse) GetTarget() string {
@@ -3854,7 +4056,7 @@ type PublishRequest struct {
 
 func (x *PublishRequest) Reset() {
 	*x = PublishRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[41]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3866,7 +4068,7 @@ func (x *PublishRequest) String() string {
 func (*PublishRequest) ProtoMessage() {}
 
 func (x *PublishRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[41]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3879,7 +4081,7 @@ func (x *PublishRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishRequest.ProtoReflect.Descriptor instead.
 func (*PublishRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{41}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *PublishRequest) GetModule() *ModuleVersion {
@@ -3925,7 +4127,7 @@ type PublishResponse struct {
 
 func (x *PublishResponse) Reset() {
 	*x = PublishResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[42]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3937,7 +4139,7 @@ func (x *PublishResponse) String() string {
 func (*PublishResponse) ProtoMessage() {}
 
 func (x *PublishResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[42]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3950,7 +4152,7 @@ func (x *PublishResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishResponse.ProtoReflect.Descriptor instead.
 func (*PublishResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{42}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *PublishResponse) GetOutcome() PublishOutcome {
@@ -4009,7 +4211,7 @@ type PublishedFile struct {
 
 func (x *PublishedFile) Reset() {
 	*x = PublishedFile{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[43]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4021,7 +4223,7 @@ func (x *PublishedFile) String() string {
 func (*PublishedFile) ProtoMessage() {}
 
 func (x *PublishedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[43]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4034,7 +4236,7 @@ func (x *PublishedFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishedFile.ProtoReflect.Descriptor instead.
 func (*PublishedFile) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{43}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *PublishedFile) GetPath() string {
@@ -4068,7 +4270,7 @@ type RefreshRequest struct {
 
 func (x *RefreshRequest) Reset() {
 	*x = RefreshRequest{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[44]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4080,7 +4282,7 @@ func (x *RefreshRequest) String() string {
 func (*RefreshRequest) ProtoMessage() {}
 
 func (x *RefreshRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[44]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4093,7 +4295,7 @@ func (x *RefreshRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshRequest.ProtoReflect.Descriptor instead.
 func (*RefreshRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{44}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RefreshRequest) GetSubject() isRefreshRequest_Subject {
@@ -4175,7 +4377,7 @@ type RefreshResponse struct {
 
 func (x *RefreshResponse) Reset() {
 	*x = RefreshResponse{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[45]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4187,7 +4389,7 @@ func (x *RefreshResponse) String() string {
 func (*RefreshResponse) ProtoMessage() {}
 
 func (x *RefreshResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[45]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4200,7 +4402,7 @@ func (x *RefreshResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshResponse.ProtoReflect.Descriptor instead.
 func (*RefreshResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{45}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RefreshResponse) GetObjects() []*Refreshed {
@@ -4244,7 +4446,7 @@ type Refreshed struct {
 
 func (x *Refreshed) Reset() {
 	*x = Refreshed{}
-	mi := &file_ringmod_v1_admin_proto_msgTypes[46]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4256,7 +4458,7 @@ func (x *Refreshed) String() string {
 func (*Refreshed) ProtoMessage() {}
 
 func (x *Refreshed) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_admin_proto_msgTypes[46]
+	mi := &file_ringmod_v1_admin_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4269,7 +4471,7 @@ func (x *Refreshed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refreshed.ProtoReflect.Descriptor instead.
 func (*Refreshed) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{46}
+	return file_ringmod_v1_admin_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Refreshed) GetTarget() string {
@@ -4340,7 +4542,7 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x03rtt\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03rtt\x12/\n" +
 	"\x05since\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x05since\x120\n" +
 	"\x06report\x18\x05 \x01(\v2\x18.ringmod.v1.MemberReportR\x06report\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\tR\aversion\"\x8f\n" +
+	"\aversion\x18\x06 \x01(\tR\aversion\"\xba\n" +
 	"\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x121\n" +
@@ -4377,7 +4579,8 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\fdisk_problem\x18\x1d \x01(\tR\vdiskProblem\x12\x19\n" +
 	"\bdisk_fix\x18\x1e \x01(\tR\adiskFix\x12\x1d\n" +
 	"\n" +
-	"join_error\x18( \x01(\tR\tjoinErrorB\x12\n" +
+	"join_error\x18( \x01(\tR\tjoinError\x12)\n" +
+	"\x10ignored_replicas\x18) \x01(\rR\x0fignoredReplicasB\x12\n" +
 	"\x10_moved_per_mille\"\xc1\x03\n" +
 	"\rArchiveReport\x12\x10\n" +
 	"\x03url\x18\x01 \x01(\tR\x03url\x12\x18\n" +
@@ -4505,7 +4708,20 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x05state\x18\x02 \x01(\x0e2\x17.ringmod.v1.MemberStateR\x05state\x12\x14\n" +
 	"\x05force\x18\x03 \x01(\bR\x05force\">\n" +
 	"\x10SetStateResponse\x12*\n" +
-	"\x06member\x18\x01 \x01(\v2\x12.ringmod.v1.MemberR\x06member\"\xc0\x01\n" +
+	"\x06member\x18\x01 \x01(\v2\x12.ringmod.v1.MemberR\x06member\"?\n" +
+	"\x0fReplicasRequest\x12\x1f\n" +
+	"\breplicas\x18\x01 \x01(\rH\x00R\breplicas\x88\x01\x01B\v\n" +
+	"\t_replicas\"\x94\x01\n" +
+	"\x10ReplicasResponse\x12\x1a\n" +
+	"\breplicas\x18\x01 \x01(\rR\breplicas\x124\n" +
+	"\asetting\x18\x02 \x01(\v2\x1a.ringmod.v1.ReplicaSettingR\asetting\x12.\n" +
+	"\x05nodes\x18\x03 \x03(\v2\x18.ringmod.v1.NodeReplicasR\x05nodes\"|\n" +
+	"\fNodeReplicas\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
+	"\x06region\x18\x02 \x01(\tR\x06region\x12\x0e\n" +
+	"\x02up\x18\x03 \x01(\bR\x02up\x12\x1a\n" +
+	"\breplicas\x18\x04 \x01(\rR\breplicas\x12\x18\n" +
+	"\aadopted\x18\x05 \x01(\bR\aadopted\"\xc0\x01\n" +
 	"\fPurgeRequest\x123\n" +
 	"\x06module\x18\x01 \x01(\v2\x19.ringmod.v1.ModuleVersionH\x00R\x06module\x12\x18\n" +
 	"\x06target\x18\x02 \x01(\tH\x00R\x06target\x12\x18\n" +
@@ -4657,12 +4873,13 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x17PUBLISH_OUTCOME_CREATED\x10\x01\x12\x18\n" +
 	"\x14PUBLISH_OUTCOME_HELD\x10\x02\x12\x1c\n" +
 	"\x18PUBLISH_OUTCOME_CONFLICT\x10\x03\x12\x1b\n" +
-	"\x17PUBLISH_OUTCOME_DRY_RUN\x10\x042\xee\x06\n" +
+	"\x17PUBLISH_OUTCOME_DRY_RUN\x10\x042\xb5\a\n" +
 	"\fAdminService\x12?\n" +
 	"\x06Status\x12\x19.ringmod.v1.StatusRequest\x1a\x1a.ringmod.v1.StatusResponse\x12B\n" +
 	"\aExplain\x12\x1a.ringmod.v1.ExplainRequest\x1a\x1b.ringmod.v1.ExplainResponse\x12>\n" +
 	"\x05Drain\x12\x18.ringmod.v1.DrainRequest\x1a\x19.ringmod.v1.DrainResponse0\x01\x12E\n" +
-	"\bSetState\x12\x1b.ringmod.v1.SetStateRequest\x1a\x1c.ringmod.v1.SetStateResponse\x12<\n" +
+	"\bSetState\x12\x1b.ringmod.v1.SetStateRequest\x1a\x1c.ringmod.v1.SetStateResponse\x12E\n" +
+	"\bReplicas\x12\x1b.ringmod.v1.ReplicasRequest\x1a\x1c.ringmod.v1.ReplicasResponse\x12<\n" +
 	"\x05Purge\x12\x18.ringmod.v1.PurgeRequest\x1a\x19.ringmod.v1.PurgeResponse\x12A\n" +
 	"\x06Purges\x12\x19.ringmod.v1.PurgesRequest\x1a\x1a.ringmod.v1.PurgesResponse0\x01\x12>\n" +
 	"\x05Scrub\x12\x18.ringmod.v1.ScrubRequest\x1a\x19.ringmod.v1.ScrubResponse0\x01\x12>\n" +
@@ -4686,7 +4903,7 @@ func file_ringmod_v1_admin_proto_rawDescGZIP() []byte {
 }
 
 var file_ringmod_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_ringmod_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
+var file_ringmod_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 50)
 var file_ringmod_v1_admin_proto_goTypes = []any{
 	(HealthVerdict)(0),            // 0: ringmod.v1.HealthVerdict
 	(PublishOutcome)(0),           // 1: ringmod.v1.PublishOutcome
@@ -4714,148 +4931,156 @@ var file_ringmod_v1_admin_proto_goTypes = []any{
 	(*DrainResponse)(nil),         // 23: ringmod.v1.DrainResponse
 	(*SetStateRequest)(nil),       // 24: ringmod.v1.SetStateRequest
 	(*SetStateResponse)(nil),      // 25: ringmod.v1.SetStateResponse
-	(*PurgeRequest)(nil),          // 26: ringmod.v1.PurgeRequest
-	(*PurgeResponse)(nil),         // 27: ringmod.v1.PurgeResponse
-	(*PurgesRequest)(nil),         // 28: ringmod.v1.PurgesRequest
-	(*PurgesResponse)(nil),        // 29: ringmod.v1.PurgesResponse
-	(*PurgeRecord)(nil),           // 30: ringmod.v1.PurgeRecord
-	(*ScrubRequest)(nil),          // 31: ringmod.v1.ScrubRequest
-	(*ScrubResponse)(nil),         // 32: ringmod.v1.ScrubResponse
-	(*ScrubFinding)(nil),          // 33: ringmod.v1.ScrubFinding
-	(*AuditRequest)(nil),          // 34: ringmod.v1.AuditRequest
-	(*AuditResponse)(nil),         // 35: ringmod.v1.AuditResponse
-	(*AuditFinding)(nil),          // 36: ringmod.v1.AuditFinding
-	(*HeldRequest)(nil),           // 37: ringmod.v1.HeldRequest
-	(*HeldResponse)(nil),          // 38: ringmod.v1.HeldResponse
-	(*SetSpecRequest)(nil),        // 39: ringmod.v1.SetSpecRequest
-	(*SetSpecResponse)(nil),       // 40: ringmod.v1.SetSpecResponse
-	(*ImportRequest)(nil),         // 41: ringmod.v1.ImportRequest
-	(*ImportResponse)(nil),        // 42: ringmod.v1.ImportResponse
-	(*PublishRequest)(nil),        // 43: ringmod.v1.PublishRequest
-	(*PublishResponse)(nil),       // 44: ringmod.v1.PublishResponse
-	(*PublishedFile)(nil),         // 45: ringmod.v1.PublishedFile
-	(*RefreshRequest)(nil),        // 46: ringmod.v1.RefreshRequest
-	(*RefreshResponse)(nil),       // 47: ringmod.v1.RefreshResponse
-	(*Refreshed)(nil),             // 48: ringmod.v1.Refreshed
-	(*View)(nil),                  // 49: ringmod.v1.View
-	(*Member)(nil),                // 50: ringmod.v1.Member
-	(*durationpb.Duration)(nil),   // 51: google.protobuf.Duration
-	(*CertificateStatus)(nil),     // 52: ringmod.v1.CertificateStatus
-	(*timestamppb.Timestamp)(nil), // 53: google.protobuf.Timestamp
-	(*GatewayReport)(nil),         // 54: ringmod.v1.GatewayReport
-	(HostState)(0),                // 55: ringmod.v1.HostState
-	(*Tombstone)(nil),             // 56: ringmod.v1.Tombstone
-	(MemberState)(0),              // 57: ringmod.v1.MemberState
-	(*Holding)(nil),               // 58: ringmod.v1.Holding
-	(*ErrorDetail)(nil),           // 59: ringmod.v1.ErrorDetail
-	(*RingSpec)(nil),              // 60: ringmod.v1.RingSpec
+	(*ReplicasRequest)(nil),       // 26: ringmod.v1.ReplicasRequest
+	(*ReplicasResponse)(nil),      // 27: ringmod.v1.ReplicasResponse
+	(*NodeReplicas)(nil),          // 28: ringmod.v1.NodeReplicas
+	(*PurgeRequest)(nil),          // 29: ringmod.v1.PurgeRequest
+	(*PurgeResponse)(nil),         // 30: ringmod.v1.PurgeResponse
+	(*PurgesRequest)(nil),         // 31: ringmod.v1.PurgesRequest
+	(*PurgesResponse)(nil),        // 32: ringmod.v1.PurgesResponse
+	(*PurgeRecord)(nil),           // 33: ringmod.v1.PurgeRecord
+	(*ScrubRequest)(nil),          // 34: ringmod.v1.ScrubRequest
+	(*ScrubResponse)(nil),         // 35: ringmod.v1.ScrubResponse
+	(*ScrubFinding)(nil),          // 36: ringmod.v1.ScrubFinding
+	(*AuditRequest)(nil),          // 37: ringmod.v1.AuditRequest
+	(*AuditResponse)(nil),         // 38: ringmod.v1.AuditResponse
+	(*AuditFinding)(nil),          // 39: ringmod.v1.AuditFinding
+	(*HeldRequest)(nil),           // 40: ringmod.v1.HeldRequest
+	(*HeldResponse)(nil),          // 41: ringmod.v1.HeldResponse
+	(*SetSpecRequest)(nil),        // 42: ringmod.v1.SetSpecRequest
+	(*SetSpecResponse)(nil),       // 43: ringmod.v1.SetSpecResponse
+	(*ImportRequest)(nil),         // 44: ringmod.v1.ImportRequest
+	(*ImportResponse)(nil),        // 45: ringmod.v1.ImportResponse
+	(*PublishRequest)(nil),        // 46: ringmod.v1.PublishRequest
+	(*PublishResponse)(nil),       // 47: ringmod.v1.PublishResponse
+	(*PublishedFile)(nil),         // 48: ringmod.v1.PublishedFile
+	(*RefreshRequest)(nil),        // 49: ringmod.v1.RefreshRequest
+	(*RefreshResponse)(nil),       // 50: ringmod.v1.RefreshResponse
+	(*Refreshed)(nil),             // 51: ringmod.v1.Refreshed
+	(*View)(nil),                  // 52: ringmod.v1.View
+	(*Member)(nil),                // 53: ringmod.v1.Member
+	(*durationpb.Duration)(nil),   // 54: google.protobuf.Duration
+	(*CertificateStatus)(nil),     // 55: ringmod.v1.CertificateStatus
+	(*timestamppb.Timestamp)(nil), // 56: google.protobuf.Timestamp
+	(*GatewayReport)(nil),         // 57: ringmod.v1.GatewayReport
+	(HostState)(0),                // 58: ringmod.v1.HostState
+	(*Tombstone)(nil),             // 59: ringmod.v1.Tombstone
+	(MemberState)(0),              // 60: ringmod.v1.MemberState
+	(*Holding)(nil),               // 61: ringmod.v1.Holding
+	(*ErrorDetail)(nil),           // 62: ringmod.v1.ErrorDetail
+	(*ReplicaSetting)(nil),        // 63: ringmod.v1.ReplicaSetting
+	(*RingSpec)(nil),              // 64: ringmod.v1.RingSpec
 }
 var file_ringmod_v1_admin_proto_depIdxs = []int32{
-	49, // 0: ringmod.v1.StatusResponse.view:type_name -> ringmod.v1.View
+	52, // 0: ringmod.v1.StatusResponse.view:type_name -> ringmod.v1.View
 	7,  // 1: ringmod.v1.StatusResponse.members:type_name -> ringmod.v1.MemberStatus
 	13, // 2: ringmod.v1.StatusResponse.regions:type_name -> ringmod.v1.RegionStatus
 	5,  // 3: ringmod.v1.StatusResponse.health:type_name -> ringmod.v1.Health
 	0,  // 4: ringmod.v1.Health.verdict:type_name -> ringmod.v1.HealthVerdict
 	6,  // 5: ringmod.v1.Health.reasons:type_name -> ringmod.v1.HealthReason
 	0,  // 6: ringmod.v1.HealthReason.verdict:type_name -> ringmod.v1.HealthVerdict
-	50, // 7: ringmod.v1.MemberStatus.member:type_name -> ringmod.v1.Member
-	51, // 8: ringmod.v1.MemberStatus.rtt:type_name -> google.protobuf.Duration
-	51, // 9: ringmod.v1.MemberStatus.since:type_name -> google.protobuf.Duration
+	53, // 7: ringmod.v1.MemberStatus.member:type_name -> ringmod.v1.Member
+	54, // 8: ringmod.v1.MemberStatus.rtt:type_name -> google.protobuf.Duration
+	54, // 9: ringmod.v1.MemberStatus.since:type_name -> google.protobuf.Duration
 	8,  // 10: ringmod.v1.MemberStatus.report:type_name -> ringmod.v1.MemberReport
-	51, // 11: ringmod.v1.MemberReport.uptime:type_name -> google.protobuf.Duration
-	51, // 12: ringmod.v1.MemberReport.replication_lag:type_name -> google.protobuf.Duration
+	54, // 11: ringmod.v1.MemberReport.uptime:type_name -> google.protobuf.Duration
+	54, // 12: ringmod.v1.MemberReport.replication_lag:type_name -> google.protobuf.Duration
 	11, // 13: ringmod.v1.MemberReport.hosts:type_name -> ringmod.v1.HostReport
 	12, // 14: ringmod.v1.MemberReport.checksum_databases:type_name -> ringmod.v1.ChecksumDatabase
-	51, // 15: ringmod.v1.MemberReport.evicted_unused:type_name -> google.protobuf.Duration
-	52, // 16: ringmod.v1.MemberReport.certificates:type_name -> ringmod.v1.CertificateStatus
-	53, // 17: ringmod.v1.MemberReport.clock:type_name -> google.protobuf.Timestamp
+	54, // 15: ringmod.v1.MemberReport.evicted_unused:type_name -> google.protobuf.Duration
+	55, // 16: ringmod.v1.MemberReport.certificates:type_name -> ringmod.v1.CertificateStatus
+	56, // 17: ringmod.v1.MemberReport.clock:type_name -> google.protobuf.Timestamp
 	10, // 18: ringmod.v1.MemberReport.closed_ports:type_name -> ringmod.v1.ClosedPort
-	54, // 19: ringmod.v1.MemberReport.gateways:type_name -> ringmod.v1.GatewayReport
+	57, // 19: ringmod.v1.MemberReport.gateways:type_name -> ringmod.v1.GatewayReport
 	9,  // 20: ringmod.v1.MemberReport.archive:type_name -> ringmod.v1.ArchiveReport
-	51, // 21: ringmod.v1.ArchiveReport.lag:type_name -> google.protobuf.Duration
-	51, // 22: ringmod.v1.ArchiveReport.trouble_age:type_name -> google.protobuf.Duration
-	51, // 23: ringmod.v1.ArchiveReport.evicted_age:type_name -> google.protobuf.Duration
-	51, // 24: ringmod.v1.ClosedPort.age:type_name -> google.protobuf.Duration
-	55, // 25: ringmod.v1.HostReport.state:type_name -> ringmod.v1.HostState
-	51, // 26: ringmod.v1.HostReport.held:type_name -> google.protobuf.Duration
-	51, // 27: ringmod.v1.HostReport.last_error_age:type_name -> google.protobuf.Duration
-	51, // 28: ringmod.v1.ChecksumDatabase.trouble_age:type_name -> google.protobuf.Duration
-	51, // 29: ringmod.v1.ChecksumDatabase.unreachable:type_name -> google.protobuf.Duration
+	54, // 21: ringmod.v1.ArchiveReport.lag:type_name -> google.protobuf.Duration
+	54, // 22: ringmod.v1.ArchiveReport.trouble_age:type_name -> google.protobuf.Duration
+	54, // 23: ringmod.v1.ArchiveReport.evicted_age:type_name -> google.protobuf.Duration
+	54, // 24: ringmod.v1.ClosedPort.age:type_name -> google.protobuf.Duration
+	58, // 25: ringmod.v1.HostReport.state:type_name -> ringmod.v1.HostState
+	54, // 26: ringmod.v1.HostReport.held:type_name -> google.protobuf.Duration
+	54, // 27: ringmod.v1.HostReport.last_error_age:type_name -> google.protobuf.Duration
+	54, // 28: ringmod.v1.ChecksumDatabase.trouble_age:type_name -> google.protobuf.Duration
+	54, // 29: ringmod.v1.ChecksumDatabase.unreachable:type_name -> google.protobuf.Duration
 	2,  // 30: ringmod.v1.ExplainRequest.module:type_name -> ringmod.v1.ModuleVersion
 	20, // 31: ringmod.v1.ExplainResponse.objects:type_name -> ringmod.v1.Explanation
-	36, // 32: ringmod.v1.ExplainResponse.findings:type_name -> ringmod.v1.AuditFinding
+	39, // 32: ringmod.v1.ExplainResponse.findings:type_name -> ringmod.v1.AuditFinding
 	18, // 33: ringmod.v1.ExplainResponse.advice:type_name -> ringmod.v1.Advice
 	16, // 34: ringmod.v1.ExplainResponse.held:type_name -> ringmod.v1.HeldModule
 	17, // 35: ringmod.v1.HeldModule.versions:type_name -> ringmod.v1.HeldVersion
-	51, // 36: ringmod.v1.HeldVersion.used_age:type_name -> google.protobuf.Duration
+	54, // 36: ringmod.v1.HeldVersion.used_age:type_name -> google.protobuf.Duration
 	19, // 37: ringmod.v1.Advice.retractions:type_name -> ringmod.v1.Retraction
 	21, // 38: ringmod.v1.Explanation.ranks:type_name -> ringmod.v1.Rank
-	56, // 39: ringmod.v1.Explanation.tombstone:type_name -> ringmod.v1.Tombstone
-	57, // 40: ringmod.v1.Rank.state:type_name -> ringmod.v1.MemberState
-	58, // 41: ringmod.v1.Rank.holding:type_name -> ringmod.v1.Holding
-	59, // 42: ringmod.v1.Rank.last_error:type_name -> ringmod.v1.ErrorDetail
-	51, // 43: ringmod.v1.Rank.last_error_age:type_name -> google.protobuf.Duration
-	51, // 44: ringmod.v1.DrainRequest.stream_timeout:type_name -> google.protobuf.Duration
-	57, // 45: ringmod.v1.DrainResponse.state:type_name -> ringmod.v1.MemberState
-	57, // 46: ringmod.v1.SetStateRequest.state:type_name -> ringmod.v1.MemberState
-	50, // 47: ringmod.v1.SetStateResponse.member:type_name -> ringmod.v1.Member
-	2,  // 48: ringmod.v1.PurgeRequest.module:type_name -> ringmod.v1.ModuleVersion
-	56, // 49: ringmod.v1.PurgeResponse.tombstones:type_name -> ringmod.v1.Tombstone
-	38, // 50: ringmod.v1.PurgeResponse.held:type_name -> ringmod.v1.HeldResponse
-	30, // 51: ringmod.v1.PurgesResponse.purges:type_name -> ringmod.v1.PurgeRecord
-	51, // 52: ringmod.v1.PurgeRecord.age:type_name -> google.protobuf.Duration
-	51, // 53: ringmod.v1.PurgeRecord.left:type_name -> google.protobuf.Duration
-	33, // 54: ringmod.v1.ScrubResponse.findings:type_name -> ringmod.v1.ScrubFinding
-	59, // 55: ringmod.v1.ScrubResponse.error:type_name -> ringmod.v1.ErrorDetail
-	36, // 56: ringmod.v1.AuditResponse.findings:type_name -> ringmod.v1.AuditFinding
-	59, // 57: ringmod.v1.AuditResponse.error:type_name -> ringmod.v1.ErrorDetail
-	2,  // 58: ringmod.v1.AuditFinding.module:type_name -> ringmod.v1.ModuleVersion
-	51, // 59: ringmod.v1.AuditFinding.first_seen_age:type_name -> google.protobuf.Duration
-	51, // 60: ringmod.v1.AuditFinding.looked_age:type_name -> google.protobuf.Duration
-	51, // 61: ringmod.v1.AuditFinding.closed_age:type_name -> google.protobuf.Duration
-	51, // 62: ringmod.v1.AuditFinding.used_age:type_name -> google.protobuf.Duration
-	17, // 63: ringmod.v1.HeldResponse.described:type_name -> ringmod.v1.HeldVersion
-	60, // 64: ringmod.v1.SetSpecRequest.spec:type_name -> ringmod.v1.RingSpec
-	49, // 65: ringmod.v1.SetSpecResponse.view:type_name -> ringmod.v1.View
-	59, // 66: ringmod.v1.ImportResponse.error:type_name -> ringmod.v1.ErrorDetail
-	2,  // 67: ringmod.v1.PublishRequest.module:type_name -> ringmod.v1.ModuleVersion
-	1,  // 68: ringmod.v1.PublishResponse.outcome:type_name -> ringmod.v1.PublishOutcome
-	45, // 69: ringmod.v1.PublishResponse.omitted:type_name -> ringmod.v1.PublishedFile
-	45, // 70: ringmod.v1.PublishResponse.included:type_name -> ringmod.v1.PublishedFile
-	2,  // 71: ringmod.v1.RefreshRequest.module:type_name -> ringmod.v1.ModuleVersion
-	48, // 72: ringmod.v1.RefreshResponse.objects:type_name -> ringmod.v1.Refreshed
-	59, // 73: ringmod.v1.Refreshed.error:type_name -> ringmod.v1.ErrorDetail
-	3,  // 74: ringmod.v1.AdminService.Status:input_type -> ringmod.v1.StatusRequest
-	14, // 75: ringmod.v1.AdminService.Explain:input_type -> ringmod.v1.ExplainRequest
-	22, // 76: ringmod.v1.AdminService.Drain:input_type -> ringmod.v1.DrainRequest
-	24, // 77: ringmod.v1.AdminService.SetState:input_type -> ringmod.v1.SetStateRequest
-	26, // 78: ringmod.v1.AdminService.Purge:input_type -> ringmod.v1.PurgeRequest
-	28, // 79: ringmod.v1.AdminService.Purges:input_type -> ringmod.v1.PurgesRequest
-	31, // 80: ringmod.v1.AdminService.Scrub:input_type -> ringmod.v1.ScrubRequest
-	34, // 81: ringmod.v1.AdminService.Audit:input_type -> ringmod.v1.AuditRequest
-	37, // 82: ringmod.v1.AdminService.Held:input_type -> ringmod.v1.HeldRequest
-	39, // 83: ringmod.v1.AdminService.SetSpec:input_type -> ringmod.v1.SetSpecRequest
-	41, // 84: ringmod.v1.AdminService.Import:input_type -> ringmod.v1.ImportRequest
-	46, // 85: ringmod.v1.AdminService.Refresh:input_type -> ringmod.v1.RefreshRequest
-	43, // 86: ringmod.v1.AdminService.Publish:input_type -> ringmod.v1.PublishRequest
-	4,  // 87: ringmod.v1.AdminService.Status:output_type -> ringmod.v1.StatusResponse
-	15, // 88: ringmod.v1.AdminService.Explain:output_type -> ringmod.v1.ExplainResponse
-	23, // 89: ringmod.v1.AdminService.Drain:output_type -> ringmod.v1.DrainResponse
-	25, // 90: ringmod.v1.AdminService.SetState:output_type -> ringmod.v1.SetStateResponse
-	27, // 91: ringmod.v1.AdminService.Purge:output_type -> ringmod.v1.PurgeResponse
-	29, // 92: ringmod.v1.AdminService.Purges:output_type -> ringmod.v1.PurgesResponse
-	32, // 93: ringmod.v1.AdminService.Scrub:output_type -> ringmod.v1.ScrubResponse
-	35, // 94: ringmod.v1.AdminService.Audit:output_type -> ringmod.v1.AuditResponse
-	38, // 95: ringmod.v1.AdminService.Held:output_type -> ringmod.v1.HeldResponse
-	40, // 96: ringmod.v1.AdminService.SetSpec:output_type -> ringmod.v1.SetSpecResponse
-	42, // 97: ringmod.v1.AdminService.Import:output_type -> ringmod.v1.ImportResponse
-	47, // 98: ringmod.v1.AdminService.Refresh:output_type -> ringmod.v1.RefreshResponse
-	44, // 99: ringmod.v1.AdminService.Publish:output_type -> ringmod.v1.PublishResponse
-	87, // [87:100] is the sub-list for method output_type
-	74, // [74:87] is the sub-list for method input_type
-	74, // [74:74] is the sub-list for extension type_name
-	74, // [74:74] is the sub-list for extension extendee
-	0,  // [0:74] is the sub-list for field type_name
+	59, // 39: ringmod.v1.Explanation.tombstone:type_name -> ringmod.v1.Tombstone
+	60, // 40: ringmod.v1.Rank.state:type_name -> ringmod.v1.MemberState
+	61, // 41: ringmod.v1.Rank.holding:type_name -> ringmod.v1.Holding
+	62, // 42: ringmod.v1.Rank.last_error:type_name -> ringmod.v1.ErrorDetail
+	54, // 43: ringmod.v1.Rank.last_error_age:type_name -> google.protobuf.Duration
+	54, // 44: ringmod.v1.DrainRequest.stream_timeout:type_name -> google.protobuf.Duration
+	60, // 45: ringmod.v1.DrainResponse.state:type_name -> ringmod.v1.MemberState
+	60, // 46: ringmod.v1.SetStateRequest.state:type_name -> ringmod.v1.MemberState
+	53, // 47: ringmod.v1.SetStateResponse.member:type_name -> ringmod.v1.Member
+	63, // 48: ringmod.v1.ReplicasResponse.setting:type_name -> ringmod.v1.ReplicaSetting
+	28, // 49: ringmod.v1.ReplicasResponse.nodes:type_name -> ringmod.v1.NodeReplicas
+	2,  // 50: ringmod.v1.PurgeRequest.module:type_name -> ringmod.v1.ModuleVersion
+	59, // 51: ringmod.v1.PurgeResponse.tombstones:type_name -> ringmod.v1.Tombstone
+	41, // 52: ringmod.v1.PurgeResponse.held:type_name -> ringmod.v1.HeldResponse
+	33, // 53: ringmod.v1.PurgesResponse.purges:type_name -> ringmod.v1.PurgeRecord
+	54, // 54: ringmod.v1.PurgeRecord.age:type_name -> google.protobuf.Duration
+	54, // 55: ringmod.v1.PurgeRecord.left:type_name -> google.protobuf.Duration
+	36, // 56: ringmod.v1.ScrubResponse.findings:type_name -> ringmod.v1.ScrubFinding
+	62, // 57: ringmod.v1.ScrubResponse.error:type_name -> ringmod.v1.ErrorDetail
+	39, // 58: ringmod.v1.AuditResponse.findings:type_name -> ringmod.v1.AuditFinding
+	62, // 59: ringmod.v1.AuditResponse.error:type_name -> ringmod.v1.ErrorDetail
+	2,  // 60: ringmod.v1.AuditFinding.module:type_name -> ringmod.v1.ModuleVersion
+	54, // 61: ringmod.v1.AuditFinding.first_seen_age:type_name -> google.protobuf.Duration
+	54, // 62: ringmod.v1.AuditFinding.looked_age:type_name -> google.protobuf.Duration
+	54, // 63: ringmod.v1.AuditFinding.closed_age:type_name -> google.protobuf.Duration
+	54, // 64: ringmod.v1.AuditFinding.used_age:type_name -> google.protobuf.Duration
+	17, // 65: ringmod.v1.HeldResponse.described:type_name -> ringmod.v1.HeldVersion
+	64, // 66: ringmod.v1.SetSpecRequest.spec:type_name -> ringmod.v1.RingSpec
+	52, // 67: ringmod.v1.SetSpecResponse.view:type_name -> ringmod.v1.View
+	62, // 68: ringmod.v1.ImportResponse.error:type_name -> ringmod.v1.ErrorDetail
+	2,  // 69: ringmod.v1.PublishRequest.module:type_name -> ringmod.v1.ModuleVersion
+	1,  // 70: ringmod.v1.PublishResponse.outcome:type_name -> ringmod.v1.PublishOutcome
+	48, // 71: ringmod.v1.PublishResponse.omitted:type_name -> ringmod.v1.PublishedFile
+	48, // 72: ringmod.v1.PublishResponse.included:type_name -> ringmod.v1.PublishedFile
+	2,  // 73: ringmod.v1.RefreshRequest.module:type_name -> ringmod.v1.ModuleVersion
+	51, // 74: ringmod.v1.RefreshResponse.objects:type_name -> ringmod.v1.Refreshed
+	62, // 75: ringmod.v1.Refreshed.error:type_name -> ringmod.v1.ErrorDetail
+	3,  // 76: ringmod.v1.AdminService.Status:input_type -> ringmod.v1.StatusRequest
+	14, // 77: ringmod.v1.AdminService.Explain:input_type -> ringmod.v1.ExplainRequest
+	22, // 78: ringmod.v1.AdminService.Drain:input_type -> ringmod.v1.DrainRequest
+	24, // 79: ringmod.v1.AdminService.SetState:input_type -> ringmod.v1.SetStateRequest
+	26, // 80: ringmod.v1.AdminService.Replicas:input_type -> ringmod.v1.ReplicasRequest
+	29, // 81: ringmod.v1.AdminService.Purge:input_type -> ringmod.v1.PurgeRequest
+	31, // 82: ringmod.v1.AdminService.Purges:input_type -> ringmod.v1.PurgesRequest
+	34, // 83: ringmod.v1.AdminService.Scrub:input_type -> ringmod.v1.ScrubRequest
+	37, // 84: ringmod.v1.AdminService.Audit:input_type -> ringmod.v1.AuditRequest
+	40, // 85: ringmod.v1.AdminService.Held:input_type -> ringmod.v1.HeldRequest
+	42, // 86: ringmod.v1.AdminService.SetSpec:input_type -> ringmod.v1.SetSpecRequest
+	44, // 87: ringmod.v1.AdminService.Import:input_type -> ringmod.v1.ImportRequest
+	49, // 88: ringmod.v1.AdminService.Refresh:input_type -> ringmod.v1.RefreshRequest
+	46, // 89: ringmod.v1.AdminService.Publish:input_type -> ringmod.v1.PublishRequest
+	4,  // 90: ringmod.v1.AdminService.Status:output_type -> ringmod.v1.StatusResponse
+	15, // 91: ringmod.v1.AdminService.Explain:output_type -> ringmod.v1.ExplainResponse
+	23, // 92: ringmod.v1.AdminService.Drain:output_type -> ringmod.v1.DrainResponse
+	25, // 93: ringmod.v1.AdminService.SetState:output_type -> ringmod.v1.SetStateResponse
+	27, // 94: ringmod.v1.AdminService.Replicas:output_type -> ringmod.v1.ReplicasResponse
+	30, // 95: ringmod.v1.AdminService.Purge:output_type -> ringmod.v1.PurgeResponse
+	32, // 96: ringmod.v1.AdminService.Purges:output_type -> ringmod.v1.PurgesResponse
+	35, // 97: ringmod.v1.AdminService.Scrub:output_type -> ringmod.v1.ScrubResponse
+	38, // 98: ringmod.v1.AdminService.Audit:output_type -> ringmod.v1.AuditResponse
+	41, // 99: ringmod.v1.AdminService.Held:output_type -> ringmod.v1.HeldResponse
+	43, // 100: ringmod.v1.AdminService.SetSpec:output_type -> ringmod.v1.SetSpecResponse
+	45, // 101: ringmod.v1.AdminService.Import:output_type -> ringmod.v1.ImportResponse
+	50, // 102: ringmod.v1.AdminService.Refresh:output_type -> ringmod.v1.RefreshResponse
+	47, // 103: ringmod.v1.AdminService.Publish:output_type -> ringmod.v1.PublishResponse
+	90, // [90:104] is the sub-list for method output_type
+	76, // [76:90] is the sub-list for method input_type
+	76, // [76:76] is the sub-list for extension type_name
+	76, // [76:76] is the sub-list for extension extendee
+	0,  // [0:76] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_admin_proto_init() }
@@ -4874,24 +5099,25 @@ func file_ringmod_v1_admin_proto_init() {
 	}
 	file_ringmod_v1_admin_proto_msgTypes[15].OneofWrappers = []any{}
 	file_ringmod_v1_admin_proto_msgTypes[19].OneofWrappers = []any{}
-	file_ringmod_v1_admin_proto_msgTypes[24].OneofWrappers = []any{
+	file_ringmod_v1_admin_proto_msgTypes[24].OneofWrappers = []any{}
+	file_ringmod_v1_admin_proto_msgTypes[27].OneofWrappers = []any{
 		(*PurgeRequest_Module)(nil),
 		(*PurgeRequest_Target)(nil),
 		(*PurgeRequest_Prefix)(nil),
 	}
-	file_ringmod_v1_admin_proto_msgTypes[44].OneofWrappers = []any{
+	file_ringmod_v1_admin_proto_msgTypes[47].OneofWrappers = []any{
 		(*RefreshRequest_Module)(nil),
 		(*RefreshRequest_Target)(nil),
 		(*RefreshRequest_Prefix)(nil),
 	}
-	file_ringmod_v1_admin_proto_msgTypes[46].OneofWrappers = []any{}
+	file_ringmod_v1_admin_proto_msgTypes[49].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ringmod_v1_admin_proto_rawDesc), len(file_ringmod_v1_admin_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   47,
+			NumMessages:   50,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

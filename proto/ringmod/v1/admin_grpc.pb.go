@@ -23,6 +23,7 @@ const (
 	AdminService_Explain_FullMethodName  = "/ringmod.v1.AdminService/Explain"
 	AdminService_Drain_FullMethodName    = "/ringmod.v1.AdminService/Drain"
 	AdminService_SetState_FullMethodName = "/ringmod.v1.AdminService/SetState"
+	AdminService_Replicas_FullMethodName = "/ringmod.v1.AdminService/Replicas"
 	AdminService_Purge_FullMethodName    = "/ringmod.v1.AdminService/Purge"
 	AdminService_Purges_FullMethodName   = "/ringmod.v1.AdminService/Purges"
 	AdminService_Scrub_FullMethodName    = "/ringmod.v1.AdminService/Scrub"
@@ -68,6 +69,13 @@ type AdminServiceClient interface {
 	// FailedPrecondition if the member is the receiver itself, or is up and force is
 	// false.
 	SetState(ctx context.Context, in *SetStateRequest, opts ...grpc.CallOption) (*SetStateResponse, error)
+	// Replicas returns the replication factor, and optionally sets it for the whole
+	// cluster first. It then waits up to 5 seconds for the nodes that are up to adopt it.
+	// Nodes that have not are listed in the response and do not fail the RPC.
+	//
+	// Errors: InvalidArgument for a factor outside 1 to 5; FailedPrecondition if the
+	// receiver has not reached its cluster; MALFORMED if it is a gateway.
+	Replicas(ctx context.Context, in *ReplicasRequest, opts ...grpc.CallOption) (*ReplicasResponse, error)
 	// Purge deletes objects from all members and blocks them for 30 days, or lifts an
 	// earlier purge. Unreachable nodes are listed in the response and do not fail the
 	// RPC.
@@ -183,6 +191,16 @@ func (c *adminServiceClient) SetState(ctx context.Context, in *SetStateRequest, 
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(SetStateResponse)
 	err := c.cc.Invoke(ctx, AdminService_SetState_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminServiceClient) Replicas(ctx context.Context, in *ReplicasRequest, opts ...grpc.CallOption) (*ReplicasResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReplicasResponse)
+	err := c.cc.Invoke(ctx, AdminService_Replicas_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -347,6 +365,13 @@ type AdminServiceServer interface {
 	// FailedPrecondition if the member is the receiver itself, or is up and force is
 	// false.
 	SetState(context.Context, *SetStateRequest) (*SetStateResponse, error)
+	// Replicas returns the replication factor, and optionally sets it for the whole
+	// cluster first. It then waits up to 5 seconds for the nodes that are up to adopt it.
+	// Nodes that have not are listed in the response and do not fail the RPC.
+	//
+	// Errors: InvalidArgument for a factor outside 1 to 5; FailedPrecondition if the
+	// receiver has not reached its cluster; MALFORMED if it is a gateway.
+	Replicas(context.Context, *ReplicasRequest) (*ReplicasResponse, error)
 	// Purge deletes objects from all members and blocks them for 30 days, or lifts an
 	// earlier purge. Unreachable nodes are listed in the response and do not fail the
 	// RPC.
@@ -430,6 +455,9 @@ func (UnimplementedAdminServiceServer) Drain(*DrainRequest, grpc.ServerStreaming
 }
 func (UnimplementedAdminServiceServer) SetState(context.Context, *SetStateRequest) (*SetStateResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetState not implemented")
+}
+func (UnimplementedAdminServiceServer) Replicas(context.Context, *ReplicasRequest) (*ReplicasResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Replicas not implemented")
 }
 func (UnimplementedAdminServiceServer) Purge(context.Context, *PurgeRequest) (*PurgeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Purge not implemented")
@@ -540,6 +568,24 @@ func _AdminService_SetState_Handler(srv interface{}, ctx context.Context, dec fu
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(AdminServiceServer).SetState(ctx, req.(*SetStateRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _AdminService_Replicas_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReplicasRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServiceServer).Replicas(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: AdminService_Replicas_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServiceServer).Replicas(ctx, req.(*ReplicasRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -681,6 +727,10 @@ var AdminService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "SetState",
 			Handler:    _AdminService_SetState_Handler,
+		},
+		{
+			MethodName: "Replicas",
+			Handler:    _AdminService_Replicas_Handler,
 		},
 		{
 			MethodName: "Purge",

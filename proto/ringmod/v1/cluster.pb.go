@@ -339,9 +339,12 @@ type Member struct {
 	// The oldest protocol version that the member supports, at least 1.
 	ProtocolMin uint32 `protobuf:"varint,14,opt,name=protocol_min,json=protocolMin,proto3" json:"protocol_min,omitempty"`
 	// The newest protocol version that the member supports.
-	ProtocolMax   uint32 `protobuf:"varint,15,opt,name=protocol_max,json=protocolMax,proto3" json:"protocol_max,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ProtocolMax uint32 `protobuf:"varint,15,opt,name=protocol_max,json=protocolMax,proto3" json:"protocol_max,omitempty"`
+	// The cluster-wide replication factor that the node has adopted, which spec_hash then
+	// reflects. Unset if there is none, and in entries that an older member relayed.
+	ReplicaSetting *ReplicaSetting `protobuf:"bytes,30,opt,name=replica_setting,json=replicaSetting,proto3" json:"replica_setting,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Member) Reset() {
@@ -479,6 +482,71 @@ func (x *Member) GetProtocolMax() uint32 {
 	return 0
 }
 
+func (x *Member) GetReplicaSetting() *ReplicaSetting {
+	if x != nil {
+		return x.ReplicaSetting
+	}
+	return nil
+}
+
+// ReplicaSetting is a replication factor set with AdminService.Replicas. Each node adopts
+// the setting with the highest generation in its member table, or the higher count in a
+// tie.
+type ReplicaSetting struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Required. The number of replicas per region, from 1 to 5.
+	Count uint32 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	// Required. One more than the generation of the setting that it replaced. At most the
+	// epoch of the entry that carries it.
+	Generation    uint64 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplicaSetting) Reset() {
+	*x = ReplicaSetting{}
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplicaSetting) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplicaSetting) ProtoMessage() {}
+
+func (x *ReplicaSetting) ProtoReflect() protoreflect.Message {
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplicaSetting.ProtoReflect.Descriptor instead.
+func (*ReplicaSetting) Descriptor() ([]byte, []int) {
+	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ReplicaSetting) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *ReplicaSetting) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
 // NodeMeta is the metadata that a member gossips with its liveness messages. The limits
 // on its fields and on those of Member keep the encoding within 512 bytes.
 type NodeMeta struct {
@@ -498,7 +566,7 @@ type NodeMeta struct {
 
 func (x *NodeMeta) Reset() {
 	*x = NodeMeta{}
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[3]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -510,7 +578,7 @@ func (x *NodeMeta) String() string {
 func (*NodeMeta) ProtoMessage() {}
 
 func (x *NodeMeta) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[3]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -523,7 +591,7 @@ func (x *NodeMeta) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeMeta.ProtoReflect.Descriptor instead.
 func (*NodeMeta) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{3}
+	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *NodeMeta) GetMember() *Member {
@@ -579,7 +647,7 @@ type View struct {
 
 func (x *View) Reset() {
 	*x = View{}
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[4]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -591,7 +659,7 @@ func (x *View) String() string {
 func (*View) ProtoMessage() {}
 
 func (x *View) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[4]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -604,7 +672,7 @@ func (x *View) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use View.ProtoReflect.Descriptor instead.
 func (*View) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{4}
+	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *View) GetCluster() string {
@@ -683,7 +751,7 @@ type Tombstone struct {
 
 func (x *Tombstone) Reset() {
 	*x = Tombstone{}
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[5]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -695,7 +763,7 @@ func (x *Tombstone) String() string {
 func (*Tombstone) ProtoMessage() {}
 
 func (x *Tombstone) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[5]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -708,7 +776,7 @@ func (x *Tombstone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tombstone.ProtoReflect.Descriptor instead.
 func (*Tombstone) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{5}
+	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Tombstone) GetName() string {
@@ -780,7 +848,7 @@ type RefreshOrder struct {
 
 func (x *RefreshOrder) Reset() {
 	*x = RefreshOrder{}
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[6]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -792,7 +860,7 @@ func (x *RefreshOrder) String() string {
 func (*RefreshOrder) ProtoMessage() {}
 
 func (x *RefreshOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[6]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -805,7 +873,7 @@ func (x *RefreshOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshOrder.ProtoReflect.Descriptor instead.
 func (*RefreshOrder) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{6}
+	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RefreshOrder) GetPath() string {
@@ -849,7 +917,7 @@ type GetViewRequest struct {
 
 func (x *GetViewRequest) Reset() {
 	*x = GetViewRequest{}
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[7]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -861,7 +929,7 @@ func (x *GetViewRequest) String() string {
 func (*GetViewRequest) ProtoMessage() {}
 
 func (x *GetViewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[7]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -874,7 +942,7 @@ func (x *GetViewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetViewRequest.ProtoReflect.Descriptor instead.
 func (*GetViewRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{7}
+	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *GetViewRequest) GetViewDigest() uint64 {
@@ -902,7 +970,7 @@ type GetViewResponse struct {
 
 func (x *GetViewResponse) Reset() {
 	*x = GetViewResponse{}
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[8]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -914,7 +982,7 @@ func (x *GetViewResponse) String() string {
 func (*GetViewResponse) ProtoMessage() {}
 
 func (x *GetViewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[8]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -927,7 +995,7 @@ func (x *GetViewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetViewResponse.ProtoReflect.Descriptor instead.
 func (*GetViewResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{8}
+	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *GetViewResponse) GetView() *View {
@@ -950,7 +1018,7 @@ type WatchViewRequest struct {
 
 func (x *WatchViewRequest) Reset() {
 	*x = WatchViewRequest{}
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[9]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -962,7 +1030,7 @@ func (x *WatchViewRequest) String() string {
 func (*WatchViewRequest) ProtoMessage() {}
 
 func (x *WatchViewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[9]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -975,7 +1043,7 @@ func (x *WatchViewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchViewRequest.ProtoReflect.Descriptor instead.
 func (*WatchViewRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{9}
+	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *WatchViewRequest) GetTombstoneEpoch() uint64 {
@@ -1020,7 +1088,7 @@ type WatchViewResponse struct {
 
 func (x *WatchViewResponse) Reset() {
 	*x = WatchViewResponse{}
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[10]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1032,7 +1100,7 @@ func (x *WatchViewResponse) String() string {
 func (*WatchViewResponse) ProtoMessage() {}
 
 func (x *WatchViewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[10]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1045,7 +1113,7 @@ func (x *WatchViewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchViewResponse.ProtoReflect.Descriptor instead.
 func (*WatchViewResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{10}
+	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *WatchViewResponse) GetView() *View {
@@ -1101,7 +1169,7 @@ type ReportGatewayRequest struct {
 
 func (x *ReportGatewayRequest) Reset() {
 	*x = ReportGatewayRequest{}
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[11]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1113,7 +1181,7 @@ func (x *ReportGatewayRequest) String() string {
 func (*ReportGatewayRequest) ProtoMessage() {}
 
 func (x *ReportGatewayRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[11]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1126,7 +1194,7 @@ func (x *ReportGatewayRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportGatewayRequest.ProtoReflect.Descriptor instead.
 func (*ReportGatewayRequest) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{11}
+	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ReportGatewayRequest) GetReport() *GatewayReport {
@@ -1145,7 +1213,7 @@ type ReportGatewayResponse struct {
 
 func (x *ReportGatewayResponse) Reset() {
 	*x = ReportGatewayResponse{}
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[12]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1157,7 +1225,7 @@ func (x *ReportGatewayResponse) String() string {
 func (*ReportGatewayResponse) ProtoMessage() {}
 
 func (x *ReportGatewayResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[12]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1170,7 +1238,7 @@ func (x *ReportGatewayResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportGatewayResponse.ProtoReflect.Descriptor instead.
 func (*ReportGatewayResponse) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{12}
+	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 // GatewayReport is a gateway's own status, reported at most every 10 seconds.
@@ -1216,7 +1284,7 @@ type GatewayReport struct {
 
 func (x *GatewayReport) Reset() {
 	*x = GatewayReport{}
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[13]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1228,7 +1296,7 @@ func (x *GatewayReport) String() string {
 func (*GatewayReport) ProtoMessage() {}
 
 func (x *GatewayReport) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[13]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1241,7 +1309,7 @@ func (x *GatewayReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayReport.ProtoReflect.Descriptor instead.
 func (*GatewayReport) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{13}
+	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *GatewayReport) GetId() string {
@@ -1375,7 +1443,7 @@ type RulesStatus struct {
 
 func (x *RulesStatus) Reset() {
 	*x = RulesStatus{}
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[14]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1387,7 +1455,7 @@ func (x *RulesStatus) String() string {
 func (*RulesStatus) ProtoMessage() {}
 
 func (x *RulesStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[14]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1400,7 +1468,7 @@ func (x *RulesStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RulesStatus.ProtoReflect.Descriptor instead.
 func (*RulesStatus) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RulesStatus) GetDigest() string {
@@ -1456,7 +1524,7 @@ type CertificateStatus struct {
 
 func (x *CertificateStatus) Reset() {
 	*x = CertificateStatus{}
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[15]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1468,7 +1536,7 @@ func (x *CertificateStatus) String() string {
 func (*CertificateStatus) ProtoMessage() {}
 
 func (x *CertificateStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_ringmod_v1_cluster_proto_msgTypes[15]
+	mi := &file_ringmod_v1_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1481,7 +1549,7 @@ func (x *CertificateStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateStatus.ProtoReflect.Descriptor instead.
 func (*CertificateStatus) Descriptor() ([]byte, []int) {
-	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_ringmod_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *CertificateStatus) GetUse() string {
@@ -1530,7 +1598,7 @@ const file_ringmod_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"HomeWeight\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x12\x16\n" +
-	"\x06weight\x18\x02 \x01(\rR\x06weight\"\xce\x03\n" +
+	"\x06weight\x18\x02 \x01(\rR\x06weight\"\x93\x04\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x17\n" +
 	"\aboot_id\x18\x02 \x01(\x06R\x06bootId\x12\x14\n" +
@@ -1547,7 +1615,13 @@ const file_ringmod_v1_cluster_proto_rawDesc = "" +
 	"\bfeatures\x18\f \x01(\x04R\bfeatures\x12\x1b\n" +
 	"\tread_only\x18\r \x01(\bR\breadOnly\x12!\n" +
 	"\fprotocol_min\x18\x0e \x01(\rR\vprotocolMin\x12!\n" +
-	"\fprotocol_max\x18\x0f \x01(\rR\vprotocolMax\"\x8e\x01\n" +
+	"\fprotocol_max\x18\x0f \x01(\rR\vprotocolMax\x12C\n" +
+	"\x0freplica_setting\x18\x1e \x01(\v2\x1a.ringmod.v1.ReplicaSettingR\x0ereplicaSetting\"F\n" +
+	"\x0eReplicaSetting\x12\x14\n" +
+	"\x05count\x18\x01 \x01(\rR\x05count\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x02 \x01(\x04R\n" +
+	"generation\"\x8e\x01\n" +
 	"\bNodeMeta\x12*\n" +
 	"\x06member\x18\x01 \x01(\v2\x12.ringmod.v1.MemberR\x06member\x12\x1d\n" +
 	"\n" +
@@ -1659,63 +1733,65 @@ func file_ringmod_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_ringmod_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_ringmod_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_ringmod_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_ringmod_v1_cluster_proto_goTypes = []any{
 	(MemberState)(0),              // 0: ringmod.v1.MemberState
 	(Role)(0),                     // 1: ringmod.v1.Role
 	(*RingSpec)(nil),              // 2: ringmod.v1.RingSpec
 	(*HomeWeight)(nil),            // 3: ringmod.v1.HomeWeight
 	(*Member)(nil),                // 4: ringmod.v1.Member
-	(*NodeMeta)(nil),              // 5: ringmod.v1.NodeMeta
-	(*View)(nil),                  // 6: ringmod.v1.View
-	(*Tombstone)(nil),             // 7: ringmod.v1.Tombstone
-	(*RefreshOrder)(nil),          // 8: ringmod.v1.RefreshOrder
-	(*GetViewRequest)(nil),        // 9: ringmod.v1.GetViewRequest
-	(*GetViewResponse)(nil),       // 10: ringmod.v1.GetViewResponse
-	(*WatchViewRequest)(nil),      // 11: ringmod.v1.WatchViewRequest
-	(*WatchViewResponse)(nil),     // 12: ringmod.v1.WatchViewResponse
-	(*ReportGatewayRequest)(nil),  // 13: ringmod.v1.ReportGatewayRequest
-	(*ReportGatewayResponse)(nil), // 14: ringmod.v1.ReportGatewayResponse
-	(*GatewayReport)(nil),         // 15: ringmod.v1.GatewayReport
-	(*RulesStatus)(nil),           // 16: ringmod.v1.RulesStatus
-	(*CertificateStatus)(nil),     // 17: ringmod.v1.CertificateStatus
-	(*durationpb.Duration)(nil),   // 18: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 19: google.protobuf.Timestamp
+	(*ReplicaSetting)(nil),        // 5: ringmod.v1.ReplicaSetting
+	(*NodeMeta)(nil),              // 6: ringmod.v1.NodeMeta
+	(*View)(nil),                  // 7: ringmod.v1.View
+	(*Tombstone)(nil),             // 8: ringmod.v1.Tombstone
+	(*RefreshOrder)(nil),          // 9: ringmod.v1.RefreshOrder
+	(*GetViewRequest)(nil),        // 10: ringmod.v1.GetViewRequest
+	(*GetViewResponse)(nil),       // 11: ringmod.v1.GetViewResponse
+	(*WatchViewRequest)(nil),      // 12: ringmod.v1.WatchViewRequest
+	(*WatchViewResponse)(nil),     // 13: ringmod.v1.WatchViewResponse
+	(*ReportGatewayRequest)(nil),  // 14: ringmod.v1.ReportGatewayRequest
+	(*ReportGatewayResponse)(nil), // 15: ringmod.v1.ReportGatewayResponse
+	(*GatewayReport)(nil),         // 16: ringmod.v1.GatewayReport
+	(*RulesStatus)(nil),           // 17: ringmod.v1.RulesStatus
+	(*CertificateStatus)(nil),     // 18: ringmod.v1.CertificateStatus
+	(*durationpb.Duration)(nil),   // 19: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 20: google.protobuf.Timestamp
 }
 var file_ringmod_v1_cluster_proto_depIdxs = []int32{
 	3,  // 0: ringmod.v1.RingSpec.home_weights:type_name -> ringmod.v1.HomeWeight
 	0,  // 1: ringmod.v1.Member.state:type_name -> ringmod.v1.MemberState
 	1,  // 2: ringmod.v1.Member.role:type_name -> ringmod.v1.Role
-	4,  // 3: ringmod.v1.NodeMeta.member:type_name -> ringmod.v1.Member
-	2,  // 4: ringmod.v1.View.spec:type_name -> ringmod.v1.RingSpec
-	2,  // 5: ringmod.v1.View.next_spec:type_name -> ringmod.v1.RingSpec
-	4,  // 6: ringmod.v1.View.members:type_name -> ringmod.v1.Member
-	18, // 7: ringmod.v1.Tombstone.age:type_name -> google.protobuf.Duration
-	18, // 8: ringmod.v1.RefreshOrder.age:type_name -> google.protobuf.Duration
-	6,  // 9: ringmod.v1.GetViewResponse.view:type_name -> ringmod.v1.View
-	6,  // 10: ringmod.v1.WatchViewResponse.view:type_name -> ringmod.v1.View
-	7,  // 11: ringmod.v1.WatchViewResponse.tombstones:type_name -> ringmod.v1.Tombstone
-	8,  // 12: ringmod.v1.WatchViewResponse.refreshes:type_name -> ringmod.v1.RefreshOrder
-	15, // 13: ringmod.v1.ReportGatewayRequest.report:type_name -> ringmod.v1.GatewayReport
-	17, // 14: ringmod.v1.GatewayReport.certificates:type_name -> ringmod.v1.CertificateStatus
-	19, // 15: ringmod.v1.GatewayReport.clock:type_name -> google.protobuf.Timestamp
-	18, // 16: ringmod.v1.GatewayReport.age:type_name -> google.protobuf.Duration
-	18, // 17: ringmod.v1.GatewayReport.last_error_age:type_name -> google.protobuf.Duration
-	16, // 18: ringmod.v1.GatewayReport.rules:type_name -> ringmod.v1.RulesStatus
-	18, // 19: ringmod.v1.RulesStatus.unchanged_for:type_name -> google.protobuf.Duration
-	19, // 20: ringmod.v1.CertificateStatus.not_after:type_name -> google.protobuf.Timestamp
-	19, // 21: ringmod.v1.CertificateStatus.not_before:type_name -> google.protobuf.Timestamp
-	9,  // 22: ringmod.v1.ClusterService.GetView:input_type -> ringmod.v1.GetViewRequest
-	11, // 23: ringmod.v1.ClusterService.WatchView:input_type -> ringmod.v1.WatchViewRequest
-	13, // 24: ringmod.v1.ClusterService.ReportGateway:input_type -> ringmod.v1.ReportGatewayRequest
-	10, // 25: ringmod.v1.ClusterService.GetView:output_type -> ringmod.v1.GetViewResponse
-	12, // 26: ringmod.v1.ClusterService.WatchView:output_type -> ringmod.v1.WatchViewResponse
-	14, // 27: ringmod.v1.ClusterService.ReportGateway:output_type -> ringmod.v1.ReportGatewayResponse
-	25, // [25:28] is the sub-list for method output_type
-	22, // [22:25] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	5,  // 3: ringmod.v1.Member.replica_setting:type_name -> ringmod.v1.ReplicaSetting
+	4,  // 4: ringmod.v1.NodeMeta.member:type_name -> ringmod.v1.Member
+	2,  // 5: ringmod.v1.View.spec:type_name -> ringmod.v1.RingSpec
+	2,  // 6: ringmod.v1.View.next_spec:type_name -> ringmod.v1.RingSpec
+	4,  // 7: ringmod.v1.View.members:type_name -> ringmod.v1.Member
+	19, // 8: ringmod.v1.Tombstone.age:type_name -> google.protobuf.Duration
+	19, // 9: ringmod.v1.RefreshOrder.age:type_name -> google.protobuf.Duration
+	7,  // 10: ringmod.v1.GetViewResponse.view:type_name -> ringmod.v1.View
+	7,  // 11: ringmod.v1.WatchViewResponse.view:type_name -> ringmod.v1.View
+	8,  // 12: ringmod.v1.WatchViewResponse.tombstones:type_name -> ringmod.v1.Tombstone
+	9,  // 13: ringmod.v1.WatchViewResponse.refreshes:type_name -> ringmod.v1.RefreshOrder
+	16, // 14: ringmod.v1.ReportGatewayRequest.report:type_name -> ringmod.v1.GatewayReport
+	18, // 15: ringmod.v1.GatewayReport.certificates:type_name -> ringmod.v1.CertificateStatus
+	20, // 16: ringmod.v1.GatewayReport.clock:type_name -> google.protobuf.Timestamp
+	19, // 17: ringmod.v1.GatewayReport.age:type_name -> google.protobuf.Duration
+	19, // 18: ringmod.v1.GatewayReport.last_error_age:type_name -> google.protobuf.Duration
+	17, // 19: ringmod.v1.GatewayReport.rules:type_name -> ringmod.v1.RulesStatus
+	19, // 20: ringmod.v1.RulesStatus.unchanged_for:type_name -> google.protobuf.Duration
+	20, // 21: ringmod.v1.CertificateStatus.not_after:type_name -> google.protobuf.Timestamp
+	20, // 22: ringmod.v1.CertificateStatus.not_before:type_name -> google.protobuf.Timestamp
+	10, // 23: ringmod.v1.ClusterService.GetView:input_type -> ringmod.v1.GetViewRequest
+	12, // 24: ringmod.v1.ClusterService.WatchView:input_type -> ringmod.v1.WatchViewRequest
+	14, // 25: ringmod.v1.ClusterService.ReportGateway:input_type -> ringmod.v1.ReportGatewayRequest
+	11, // 26: ringmod.v1.ClusterService.GetView:output_type -> ringmod.v1.GetViewResponse
+	13, // 27: ringmod.v1.ClusterService.WatchView:output_type -> ringmod.v1.WatchViewResponse
+	15, // 28: ringmod.v1.ClusterService.ReportGateway:output_type -> ringmod.v1.ReportGatewayResponse
+	26, // [26:29] is the sub-list for method output_type
+	23, // [23:26] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_cluster_proto_init() }
@@ -1729,7 +1805,7 @@ func file_ringmod_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ringmod_v1_cluster_proto_rawDesc), len(file_ringmod_v1_cluster_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   16,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

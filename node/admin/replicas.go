@@ -1,0 +1,74 @@
+package admin
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/ringmod/ringmod/internal/work"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
+)
+
+const (
+	adoptTimeout = 5 * time.Second // for nodes to adopt a replication factor; see admin.proto
+	adoptPoll    = 50 * time.Millisecond
+)
+
+// Replicas implements AdminService.
+func (s *service) Replicas(ctx context.Context, req *ringmodv1.ReplicasRequest) (_ *ringmodv1.ReplicasResponse, err error) {
+	defer s.end(ctx, "Replicas", &err)
+	if req.Replicas == nil {
+		return s.replicas(), nil
+	}
+	want := req.GetReplicas()
+	switch own, _ := s.localReport(ctx); {
+	case want < 1 || want > ring.MaxReplicas:
+		return nil, status.Errorf(codes.InvalidArgument, "the replication factor must be between 1 and %d, not %d", ring.MaxReplicas, want)
+	case s.cfg.SetReplicas == nil:
+		return nil, s.errGateway()
+	case own.GetJoinError() != "":
+		return nil, status.Errorf(codes.FailedPrecondition, "%s has not reached the cluster; send the command to another node: %s", s.cfg.Self, own.GetJoinError())
+	}
+	if err := s.cfg.SetReplicas(ctx, int(want)); err != nil {
+		return nil, err
+	}
+	s.order(ctx).InfoContext(ctx, "replication factor set", "replicas", want)
+	ctx, cancel := context.WithTimeout(ctx, adoptTimeout)
+	defer cancel()
+	for {
+		resp := s.replicas()
+		pending := slices.ContainsFunc(resp.GetNodes(), func(n *ringmodv1.NodeReplicas) bool { return n.GetUp() && !n.GetAdopted() })
+		if !pending && resp.GetReplicas() == want || work.Sleep(ctx, adoptPoll) != nil {
+			return resp, nil
+		}
+	}
+}
+
+// replicas describes the replication factor according to this node's member table.
+func (s *service) replicas() *ringmodv1.ReplicasResponse {
+	members, spec := s.cfg.Membership.Members(), s.cfg.Membership.View().Spec()
+	var setting ring.ReplicaSetting
+	for _, m := range members {
+		if m.Entry.Replicas.Compare(setting) > 0 {
+			setting = m.Entry.Replicas
+		}
+	}
+	resp := &ringmodv1.ReplicasResponse{Replicas: uint32(spec.Replicas)}
+	if setting.Generation > 0 {
+		resp.Setting = &ringmodv1.ReplicaSetting{Count: uint32(setting.Count), Generation: setting.Generation}
+	}
+	up := s.ups(members)
+	for _, m := range members {
+		if e := m.Entry; spec.Places(e) {
+			count, _ := spec.ReplicasOf(e.Spec)
+			resp.Nodes = append(resp.Nodes, &ringmodv1.NodeReplicas{
+				Id: e.ID, Region: e.Region, Up: up(e.ID), Replicas: uint32(count), Adopted: setting.Generation > 0 && e.Replicas == setting,
+			})
+		}
+	}
+	return resp
+}

@@ -1,0 +1,58 @@
+package member
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+
+	"github.com/ringmod/ringmod/ring"
+)
+
+// SetReplicas creates a cluster-wide replication factor that replaces all earlier ones that this
+// node knows. It does not wait for the other nodes, which adopt it through gossip.
+func (m *Membership) SetReplicas(ctx context.Context, count int) error {
+	if count < 1 || count > ring.MaxReplicas {
+		return fmt.Errorf("the replication factor must be between 1 and %d, not %d", ring.MaxReplicas, count)
+	}
+	return m.write(ctx, func(e *ring.Member) {
+		e.Replicas = ring.ReplicaSetting{Count: count, Generation: e.Replicas.Generation + 1}
+	})
+}
+
+// IgnoredReplicas returns the node's configured replication factor (Config.Spec) if it was edited
+// after the node adopted the cluster-wide setting and differs from that setting. Otherwise it returns 0.
+func (m *Membership) IgnoredReplicas() int {
+	saved, flag := m.keeper.saved.Load(), m.cfg.Spec.Replicas
+	if saved == nil || saved.Replicas.Generation == 0 || flag == saved.Replicas.Count || flag == saved.ReplicasFlag {
+		return 0
+	}
+	return flag
+}
+
+// logReplicas logs that the node has adopted a setting.
+func (m *Membership) logReplicas(ctx context.Context, setting ring.ReplicaSetting) {
+	level, flag := slog.LevelInfo, m.cfg.Spec.Replicas
+	if m.IgnoredReplicas() > 0 || flag != setting.Count && flag != ring.DefaultSpec().Replicas {
+		level = slog.LevelWarn
+	}
+	m.log.Log(ctx, level, "using the cluster-wide replication factor instead of --replicas; change it with 'ringmod replicas'",
+		"replicas", setting.Count, "generation", setting.Generation, "flag", flag)
+}
+
+// noteReplicas remembers a valid setting if it is the newest. The caller holds mu.
+func (t *table) noteReplicas(setting ring.ReplicaSetting) {
+	if t.own.Role == ring.Node && setting.Compare(t.replicas) > 0 {
+		t.replicas = setting
+		t.guard.Notify()
+	}
+}
+
+// restoreReplicas takes the setting that was saved before a restart, unless it is invalid.
+func (t *table) restoreReplicas(setting ring.ReplicaSetting) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	own := t.own
+	if own.Epoch, own.Replicas = t.members.Seq(), setting; own.Check() == nil {
+		t.noteReplicas(setting)
+	}
+}
