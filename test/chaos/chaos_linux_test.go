@@ -24,11 +24,16 @@ import (
 type chaos struct {
 	*wan.WAN
 
+	Sites    []*wan.Site // of the members: the WAN's sites except internet
+	internet *wan.Site   // of the public upstream
+	upstream string      // its URL
+	offline  int         // the region of the last upstream fault
+
 	t        *testing.T
 	random   *rand.Rand
 	cluster  *harness.Cluster
 	fake     *upstreamtest.Server
-	doors    []string // URL of the upstream at each site
+	doors    []string // URL of the private upstream at each site
 	gateways []*harness.Process
 	begun    int               // nodes
 	nodes    []string          // that are to stay
@@ -87,11 +92,13 @@ func newChaos(t *testing.T, seed uint64) *chaos {
 	// With checksums, public modules must be served while the archive is down.
 	cluster := harness.NewCluster(t, "--sumdb", fake.SumdbKey(), "--private", chaosPrivate)
 	c := &chaos{
-		WAN: wan.New(t, 3, usual, seed), t: t, random: rand.New(rand.NewPCG(seed, 0)),
+		WAN: wan.New(t, 4, usual, seed), t: t, random: rand.New(rand.NewPCG(seed, 0)),
 		cluster: cluster, fake: fake, berths: make(map[string]*berth), broken: make(map[string]trouble),
 		archive: &chaosArchive{Server: archivetest.NewServer(t)},
 	}
 	t.Cleanup(c.archive.uploads.Wait) // they log
+	c.Sites, c.internet = c.WAN.Sites[:3], c.WAN.Sites[3]
+	c.upstream = systest.ServeAt(t, c.internet, slow(c.fake))
 	for _, site := range c.Sites {
 		c.doors = append(c.doors, systest.ServeAt(t, site, slow(c.fake)))
 		c.archive.endpoints = append(c.archive.endpoints, systest.ServeAt(t, site, c.archive))
@@ -123,7 +130,7 @@ func newChaos(t *testing.T, seed uint64) *chaos {
 
 // spec places a member.
 func (c *chaos) spec(name string, site int) harness.Spec {
-	return harness.Spec{Name: name, Region: systest.RegionName(site / 2), Host: c.Sites[site], Flags: []string{"--upstream", c.doors[site]}}
+	return harness.Spec{Name: name, Region: systest.RegionName(regionOf(site)), Host: c.Sites[site], Flags: []string{"--upstream", c.upstream}}
 }
 
 func (c *chaos) run(length time.Duration) {

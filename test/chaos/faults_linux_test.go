@@ -25,7 +25,7 @@ func (c *chaos) misfortunes() []misfortune {
 	ill := func(what string, ill func(*baddisk.Disk)) misfortune {
 		return misfortune{what, func() { c.sicken(what, ill) }}
 	}
-	return append(c.archiveMisfortunes(), []misfortune{
+	return slices.Concat(c.archiveMisfortunes(), c.upstreamMisfortunes(), []misfortune{
 		{"kill", c.kill},
 		{"freeze", c.freeze},
 		{"restart", c.restart},
@@ -42,7 +42,7 @@ func (c *chaos) misfortunes() []misfortune {
 		{"upgrade", c.upgrade},
 		{"purge", c.purge},
 		{"purge", c.purge},
-	}...)
+	})
 }
 
 // diskKind is what kind of disk a node has, of which it depends what may happen to that.
@@ -118,10 +118,13 @@ func (c *chaos) choose(kind diskKind) string {
 	isWell := func(name string) bool { _, ill := c.broken[name]; return !ill }
 	well := slices.DeleteFunc(slices.Clone(fits), func(name string) bool { return !isWell(name) })
 	if len(well) > 0 {
-		return systest.Pick(c.random, well)
+		fits = well
 	}
 	name := systest.Pick(c.random, fits)
-	c.heal(name)
+	if !isWell(name) {
+		c.heal(name)
+	}
+	c.keepFetcher(name)
 	return name
 }
 
@@ -192,6 +195,7 @@ func (c *chaos) sicken(what string, ill func(*baddisk.Disk)) {
 // spoil cuts a site off, wholly, in one direction or for one protocol, or makes its
 // links bad.
 func (c *chaos) spoil() {
+	c.restoreUpstream()
 	links := func(i int) string { return fmt.Sprintf("links of site %d", i+1) }
 	i := c.random.IntN(len(c.Sites))
 	if _, already := c.broken[links(i)]; already {

@@ -1,0 +1,70 @@
+package chaos
+
+import (
+	"slices"
+	"time"
+
+	"github.com/ringmod/ringmod/test/internal/systest"
+	"github.com/ringmod/ringmod/test/wan"
+)
+
+const (
+	// upstreamTrouble is the key of an upstream fault in chaos.broken.
+	upstreamTrouble = "upstream"
+	// upstreamFaultTime is the minimum length of a fault, in which the load requests several new versions.
+	upstreamFaultTime = 5 * freshEvery
+)
+
+// regionOf returns the number of a site's region.
+func regionOf(site int) int { return site / 2 }
+
+// setUpstreamPath changes the path between a region and upstream.
+func (c *chaos) setUpstreamPath(region int, path wan.Path) {
+	for i, site := range c.Sites {
+		if regionOf(i) == region {
+			c.SetBoth([]*wan.Site{site}, []*wan.Site{c.internet}, path)
+		}
+	}
+}
+
+// upstreamMisfortunes returns the faults of one region's route to upstream.
+func (c *chaos) upstreamMisfortunes() []misfortune {
+	fault := func(name string, path wan.Path) misfortune {
+		return misfortune{name, func() { c.breakUpstream(name, path) }}
+	}
+	return []misfortune{
+		fault("connections to upstream are refused", wan.Path{Cut: wan.Refused}),
+		fault("packets to upstream are dropped", wan.Path{Cut: wan.Everything}),
+		fault("upstream is slow", wan.Path{Delay: 250 * time.Millisecond, Rate: 2 << 20}),
+	}
+}
+
+// breakUpstream starts a fault in one region of a healthy cluster. No request may fail, so the fault
+// ends before a later one separates the regions or takes the last healthy node of the other region.
+func (c *chaos) breakUpstream(name string, path wan.Path) {
+	c.calm()
+	c.cluster.WaitConverged()
+	region := c.random.IntN(regionOf(len(c.Sites)-1) + 1)
+	c.logf("%s in region %s", name, systest.RegionName(region))
+	c.setUpstreamPath(region, path)
+	c.offline = region
+	c.broken[upstreamTrouble] = trouble{heal: func() { c.setUpstreamPath(region, usual) }}
+	time.Sleep(upstreamFaultTime)
+}
+
+// restoreUpstream ends the upstream fault, if there is one.
+func (c *chaos) restoreUpstream() {
+	if _, broken := c.broken[upstreamTrouble]; broken {
+		c.heal(upstreamTrouble)
+	}
+}
+
+// keepFetcher ends the upstream fault unless a healthy node other than the given one can fetch.
+func (c *chaos) keepFetcher(except string) {
+	if !slices.ContainsFunc(c.nodes, func(name string) bool {
+		_, broken := c.broken[name]
+		return !broken && name != except && regionOf(c.berths[name].site) != c.offline
+	}) {
+		c.restoreUpstream()
+	}
+}
