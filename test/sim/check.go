@@ -267,6 +267,11 @@ func (b *book) upstreamFor(a answer) string {
 	return ""
 }
 
+// includes reports whether a list has all versions of another, in any order.
+func (a answer) includes(other answer) bool {
+	return len(other.versions) > 0 && !slices.ContainsFunc(other.versions, func(v string) bool { return !slices.Contains(a.versions, v) })
+}
+
 // backwards is the second half of I9: no gateway goes back. What is stale may be made
 // of what is held, of which the age is not known, so that it only must not
 // follow what was fresh.
@@ -287,8 +292,8 @@ func (b *book) backwards() []string {
 		slices.SortFunc(all, func(a, b answer) int { return a.end.Compare(b.end) })
 		for i, late := range all {
 			for _, early := range all[:i] {
-				if !early.stale && early.end.Before(late.start) && late.state < early.state && !b.isOfHeld(late) {
-					bad = append(bad, fmt.Sprintf("%s: I9 went back from %d to %d, which was said at %s", b.describe(late), early.state, late.state, b.at(early.end)))
+				if !early.stale && early.end.Before(late.start) && late.state < early.state && !b.isOfHeld(late) && !late.includes(early) {
+					bad = append(bad, fmt.Sprintf("%s: I9 went back from %d to %d %v, which was said at %s", b.describe(late), early.state, late.state, late.versions, b.at(early.end)))
 					break
 				}
 			}

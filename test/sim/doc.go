@@ -110,9 +110,10 @@
 //
 //	go test ./test/sim -run TestSeedsWithRegions -first 1 -seeds 300
 //
-// The invariants above apply, with two changes to I3. A local region is counted separately. While a route
+// The invariants above apply, with three changes to I3. A local region is counted separately. While a route
 // has a fault and for 3 min afterwards, each region may fetch a file, and mutable responses are not
-// counted. Probes of a route never count as fetches. In addition:
+// counted. A fetch counts as failed if it ends while a route to the checksum database is down. Probes of
+// a route never count as fetches. In addition:
 //
 //   - R1: A request succeeds if its gateway can reach a rank whose route works during the request, unless
 //     upstream rate limited the file. Local and remote nodes count only for their own region. The node

@@ -135,7 +135,7 @@ func (b *book) tooMany(all []fetch) []string {
 		failed := false
 		for _, before := range all[:k] {
 			failed = failed || before.failed(f.start)
-			if before.failed(f.start) || !b.kept(before) {
+			if before.failed(f.start) || !b.kept(before) || !b.verifiable(before) {
 				allowed++
 			}
 		}
@@ -165,6 +165,13 @@ func (b *book) tooOften(all []fetch) []string {
 func (b *book) kept(f fetch) bool {
 	end := f.start.Add(settling)
 	return b.always(f.start.Add(-lingering), end, func(e epoch) bool { return !e.full[f.by] && !e.blind[f.by] })
+}
+
+// verifiable reports whether all routes to the checksum database worked when a fetch ended.
+func (b *book) verifiable(f fetch) bool {
+	return b.always(f.end, f.end.Add(time.Second), func(e epoch) bool {
+		return !slices.ContainsFunc(e.faults, func(f *routeFault) bool { return f.hosts&sumdbHost != 0 && f.state > routeSlow })
+	})
 }
 
 func (b *book) list(all []fetch) string {

@@ -60,10 +60,15 @@ func drawRegions(seed uint64) *regionPlan {
 	for at := time.Duration(0); at < p.length; at += d.span(2, 10) {
 		d.release(at)
 	}
-	for range pick(d.drawer, []int{0, 1, 1, 2, 3}) {
+	faults := pick(d.drawer, []int{0, 1, 1, 2, 3})
+	for range faults {
 		d.routeFault()
 	}
-	d.lifeCycle()
+	// R4 needs a plan without faults to judge a new region.
+	if len(shape) < 4 && (r.IntN(4) == 0 || faults == 0) {
+		d.newRegion()
+	}
+	d.departure()
 	if r.IntN(4) == 0 {
 		d.gatewayOutage()
 	}
@@ -118,14 +123,20 @@ func (d *regionDrawer) routeFault() {
 	d.add(at+d.span(20, 200), "upstream: end of "+f.String(), func(w *World) { w.restoreRoute(f) })
 }
 
-// lifeCycle draws at most one new region, and one node or region that goes away.
-func (d *regionDrawer) lifeCycle() {
-	regions := d.p.regions()
-	if len(regions) < 4 && d.IntN(3) == 0 {
-		region, nodes := fmt.Sprintf("r%d", len(regions)+1), 1+d.IntN(2)
-		d.do(d.p.length/4+d.when()/2, fmt.Sprintf("add region %s with %d nodes", region, nodes), func(w *regionWorld) { w.addRegion(region, nodes) })
-	}
-	region := pick(d.drawer, slices.DeleteFunc(regions, func(region string) bool { return region == d.anchor }))
+// newRegion adds a region, whose gateway then requests the versions that are already cached.
+func (d *regionDrawer) newRegion() {
+	region, nodes, at := fmt.Sprintf("r%d", len(d.p.regions())+1), 1+d.IntN(2), d.p.length/4+d.when()/4
+	d.do(at, fmt.Sprintf("add region %s with %d nodes", region, nodes), func(w *regionWorld) { w.addRegion(region, nodes) })
+	d.do(at+d.span(25, 55), region+" requests all versions of "+modulePath(0), func(w *regionWorld) {
+		for version := range w.out.count(0) {
+			w.build(len(w.gatewaysUp())-1, 0, version)
+		}
+	})
+}
+
+// departure draws at most one node or region that goes away.
+func (d *regionDrawer) departure() {
+	region := pick(d.drawer, slices.DeleteFunc(d.p.regions(), func(region string) bool { return region == d.anchor }))
 	nodes, at := d.p.of(ring.Node, region), d.p.length/4+d.when()/2
 	switch d.IntN(8) {
 	case 0, 1:
