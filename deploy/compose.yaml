@@ -54,6 +54,8 @@ services:
       - --view-from=n3:8082
       - --http-addr=:8080
       - --admin-addr=:8081
+      - --cache-dir=/var/lib/ringmod
+    volumes: ["gateway:/var/lib/ringmod"]
     ports: ["127.0.0.1:8080:8080"]
 
   prometheus:
@@ -63,4 +65,4 @@ services:
       - prometheus:/prometheus
     ports: ["127.0.0.1:9090:9090"]
 
-volumes: {n1: {}, n2: {}, n3: {}, prometheus: {}}
+volumes: {n1: {}, n2: {}, n3: {}, gateway: {}, prometheus: {}}

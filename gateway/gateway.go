@@ -102,8 +102,10 @@ type Config struct {
 	Private string
 	// NodesPrivate returns the private patterns of the nodes, which the setup instructions include. It may be nil.
 	NodesPrivate func() string
-	// Ready returns an error while the gateway should receive no traffic. If nil, it is always ready.
+	// Ready returns an error while the gateway is stopping or reaches no node. If nil, it is always ready.
 	Ready func() error
+	// Available returns an error while the gateway can serve nothing, even from upstream. If nil, Ready is used.
+	Available func() error
 	// Readahead enables prefetching of the objects that go commands are about to request.
 	Readahead bool
 	// Version and Upstreams are shown on the home page, without credentials.

@@ -47,6 +47,7 @@ func routeTable() []route {
 		{path: "/robots.txt", kind: kindPage, check: checkPublic, serve: (*Gateway).serveRobots},
 		{path: "/healthz", kind: kindHealth, check: checkPublic, serve: (*Gateway).serveHealth},
 		{path: "/readyz", kind: kindHealth, check: checkPublic, serve: (*Gateway).serveReady},
+		{path: "/-/available", kind: kindHealth, check: checkPublic, serve: (*Gateway).serveAvailable},
 		{path: indexPath, kind: kindIndex, check: checkEnumerate, enabled: hasIndex, parse: (*Gateway).parseIndex, serve: (*Gateway).serveIndex},
 		{path: privateIndexPath, kind: kindIndex, check: checkEnumerate, enabled: hasIndex, parse: (*Gateway).parseIndex, serve: (*Gateway).serveIndex},
 		{path: athensIndexPath, kind: kindIndex, check: checkEnumerate, enabled: hasIndex, parse: (*Gateway).parseIndex, serve: (*Gateway).serveIndex},
@@ -270,6 +271,14 @@ func hooksDisabled(w http.ResponseWriter, r *http.Request) {
 
 func (g *Gateway) serveHealth(x *exchange, _ resource) { x.readiness(nil) }
 func (g *Gateway) serveReady(x *exchange, _ resource)  { x.readiness(g.cfg.Ready) }
+
+func (g *Gateway) serveAvailable(x *exchange, _ resource) {
+	check := g.cfg.Available
+	if check == nil {
+		check = g.cfg.Ready
+	}
+	x.readiness(check)
+}
 
 func (g *Gateway) serveRobots(x *exchange, _ resource) {
 	x.text(http.StatusOK, "User-agent: *\nDisallow: /\n", "public, max-age=86400")

@@ -19,6 +19,12 @@ type options struct {
 	from                *settings.Origins // of those that the command line did not give
 }
 
+// Resolve extends [daemon.Options.Resolve] with the default of --cache-dir, which only the gateway command has.
+func (o *options) Resolve() error {
+	o.ResolveCacheDir()
+	return o.Options.Resolve()
+}
+
 // bind offers the flags that a process of these parts has.
 func (o *options) bind(flags *pflag.FlagSet) {
 	flags.SortFlags = false
@@ -27,6 +33,8 @@ func (o *options) bind(flags *pflag.FlagSet) {
 	o.bindRing(flags)
 	if o.Node {
 		o.bindNode(flags)
+	} else {
+		flags.Var(settings.Path(&o.CacheDir), "cache-dir", "`directory` for a disposable copy of the known nodes, purges and private patterns, or 'off' (default: $CACHE_DIRECTORY, or else ringmod-gateway in the user's cache directory)")
 	}
 	o.bindSources(flags)
 	if o.Gateway {

@@ -82,6 +82,7 @@ spec:
             - --region=default
             - --http-addr=:8080
             - --admin-addr=:8081
+            - --cache-dir=/var/lib/ringmod
             - --insecure
             - --cluster=ringmod
           ports:
@@ -100,16 +101,20 @@ spec:
             timeoutSeconds: 10 # do not restart pods just because the machine is short of CPU
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /readyz, port: admin}
+            httpGet: {path: /-/available, port: admin} # passes without nodes if the gateway can serve from upstream
             periodSeconds: 5
-            failureThreshold: 10000 # stay ready if the nodes go down: the gateway can still serve from upstream
+            timeoutSeconds: 5
+            failureThreshold: 6 # a brief outage of all nodes must not remove all gateways
           lifecycle:
             preStop:
               sleep: {seconds: 5} # keep accepting connections until the Service removes this endpoint
           volumeMounts:
             - {name: tmp, mountPath: /tmp}
+            - {name: state, mountPath: /var/lib/ringmod}
       volumes:
         - name: tmp
+          emptyDir: {}
+        - name: state
           emptyDir: {}
 ---
 apiVersion: apps/v1

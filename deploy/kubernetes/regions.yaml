@@ -181,6 +181,7 @@ spec:
             - --region=berlin
             - --http-addr=:8080
             - --admin-addr=:8081
+            - --cache-dir=/var/lib/ringmod
             - --peer-ca=/etc/ringmod/ca.pem
             - --peer-cert=/etc/ringmod/gateway-ringmod.pem
             - --peer-key=/etc/ringmod/gateway-ringmod-key.pem
@@ -205,18 +206,22 @@ spec:
             timeoutSeconds: 10 # do not restart pods just because the machine is short of CPU
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /readyz, port: admin}
+            httpGet: {path: /-/available, port: admin} # passes without nodes if the gateway can serve from upstream
             periodSeconds: 5
-            failureThreshold: 10000 # stay ready if the nodes go down: the gateway can still serve from upstream
+            timeoutSeconds: 5
+            failureThreshold: 6 # a brief outage of all nodes must not remove all gateways
           lifecycle:
             preStop:
               sleep: {seconds: 5} # keep accepting connections until the Service removes this endpoint
           volumeMounts:
             - {name: tmp, mountPath: /tmp}
+            - {name: state, mountPath: /var/lib/ringmod}
             - {name: certs, mountPath: /etc/ringmod, readOnly: true}
             - {name: tokens, mountPath: /etc/ringmod-tokens, readOnly: true}
       volumes:
         - name: tmp
+          emptyDir: {}
+        - name: state
           emptyDir: {}
         - name: certs
           projected:
@@ -274,6 +279,7 @@ spec:
             - --region=lisbon
             - --http-addr=:8080
             - --admin-addr=:8081
+            - --cache-dir=/var/lib/ringmod
             - --peer-ca=/etc/ringmod/ca.pem
             - --peer-cert=/etc/ringmod/gateway-ringmod.pem
             - --peer-key=/etc/ringmod/gateway-ringmod-key.pem
@@ -298,18 +304,22 @@ spec:
             timeoutSeconds: 10 # do not restart pods just because the machine is short of CPU
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /readyz, port: admin}
+            httpGet: {path: /-/available, port: admin} # passes without nodes if the gateway can serve from upstream
             periodSeconds: 5
-            failureThreshold: 10000 # stay ready if the nodes go down: the gateway can still serve from upstream
+            timeoutSeconds: 5
+            failureThreshold: 6 # a brief outage of all nodes must not remove all gateways
           lifecycle:
             preStop:
               sleep: {seconds: 5} # keep accepting connections until the Service removes this endpoint
           volumeMounts:
             - {name: tmp, mountPath: /tmp}
+            - {name: state, mountPath: /var/lib/ringmod}
             - {name: certs, mountPath: /etc/ringmod, readOnly: true}
             - {name: tokens, mountPath: /etc/ringmod-tokens, readOnly: true}
       volumes:
         - name: tmp
+          emptyDir: {}
+        - name: state
           emptyDir: {}
         - name: certs
           projected:
@@ -367,6 +377,7 @@ spec:
             - --region=oslo
             - --http-addr=:8080
             - --admin-addr=:8081
+            - --cache-dir=/var/lib/ringmod
             - --peer-ca=/etc/ringmod/ca.pem
             - --peer-cert=/etc/ringmod/gateway-ringmod.pem
             - --peer-key=/etc/ringmod/gateway-ringmod-key.pem
@@ -391,18 +402,22 @@ spec:
             timeoutSeconds: 10 # do not restart pods just because the machine is short of CPU
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /readyz, port: admin}
+            httpGet: {path: /-/available, port: admin} # passes without nodes if the gateway can serve from upstream
             periodSeconds: 5
-            failureThreshold: 10000 # stay ready if the nodes go down: the gateway can still serve from upstream
+            timeoutSeconds: 5
+            failureThreshold: 6 # a brief outage of all nodes must not remove all gateways
           lifecycle:
             preStop:
               sleep: {seconds: 5} # keep accepting connections until the Service removes this endpoint
           volumeMounts:
             - {name: tmp, mountPath: /tmp}
+            - {name: state, mountPath: /var/lib/ringmod}
             - {name: certs, mountPath: /etc/ringmod, readOnly: true}
             - {name: tokens, mountPath: /etc/ringmod-tokens, readOnly: true}
       volumes:
         - name: tmp
+          emptyDir: {}
+        - name: state
           emptyDir: {}
         - name: certs
           projected:

@@ -5,7 +5,8 @@
 //   - Two nodes are never allowed to fetch the same object concurrently, even with hedging.
 //   - If a coordinator fails or reports an object as missing, even during a fetch, every node that
 //     may have a copy is tried first. A missing list is reported immediately.
-//   - A request that arrives before any node is known waits for one for up to 5 s.
+//   - A request that arrives before any node is known waits for one for up to 5 s. With
+//     Config.Restored, it then uses Config.Upstream, and later requests do not wait.
 //   - Config.Upstream is used only if all nodes have been unreachable for 2 s, or were just found
 //     to be. Busy nodes yield cache.Busy instead, so that overload does not shift to the upstream.
 //     Upstream responses are reused for a minute while no node is reachable.
@@ -74,6 +75,9 @@ type Config struct {
 	Conns Conns
 	// Upstream is asked when no node can be reached. nil: there is none.
 	Upstream Upstream
+	// Restored lets Upstream be used while no node is known, from 5 s after New. Set it if the
+	// purges and private patterns were restored from an earlier run.
+	Restored bool
 	// Private are patterns of modules (as in GOPRIVATE) that Upstream is never
 	// asked for.
 	Private string
@@ -90,6 +94,7 @@ type Config struct {
 // Cluster is a gateway.Cache. It is safe for concurrent use.
 type Cluster struct {
 	cfg     Config
+	started time.Time
 	log     *slog.Logger
 	metrics *metrics
 	atlas   atlas
@@ -112,7 +117,7 @@ func New(cfg Config) *Cluster {
 	cfg.Pool = cmp.Or(cfg.Pool, new(wire.Pool))
 	hot, _ := lru.New[module.Version, hotVersion](maxFanouts)
 	c := &Cluster{
-		cfg: cfg, log: cfg.Logger, budget: newBudget(),
+		cfg: cfg, started: time.Now(), log: cfg.Logger, budget: newBudget(),
 		atlas:   atlas{region: cfg.Region, zone: cfg.Zone, peers: cfg.Peers},
 		fanouts: fanouts{hot},
 		spools:  spool.New(cfg.SpoolDir, cfg.SpoolLimit, cfg.Logger),
@@ -189,7 +194,7 @@ func (c *Cluster) smallWithin(ctx context.Context, req cache.Request) (*cache.Ob
 // held finds an object and reads it into memory if it has up to limit bytes. from is what it
 // has found, zero where that has failed.
 func (c *Cluster) held(ctx context.Context, q question, limit int64) (obj *cache.Object, from reply, err error) {
-	r, err := c.find(ctx, q)
+	r, err := c.findOrFetch(ctx, q)
 	if err != nil {
 		return nil, reply{}, err
 	}

@@ -17,6 +17,32 @@ const (
 	permitWait     = 30 * time.Second // for one of them, as long as a node lets a fill wait
 )
 
+// findOrFetch is find, except that a restored gateway uses upstream while it knows no node. It
+// treats its start as the beginning of an outage.
+func (c *Cluster) findOrFetch(ctx context.Context, q question) (reply, error) {
+	if !c.cfg.Restored || q.copies || c.awaitNode(ctx, meeting) {
+		return c.find(ctx, q)
+	}
+	if ctx.Err() != nil {
+		return reply{}, ctx.Err()
+	}
+	r, err := c.lastResort(ctx, q, nil)
+	if err != nil && !q.req.Ahead && c.awaitNode(ctx, outageLimit) { // a node may have what upstream lacks
+		return c.find(ctx, q)
+	}
+	return r, err
+}
+
+// awaitNode reports whether any node is known, waiting for one until limit after the start.
+func (c *Cluster) awaitNode(ctx context.Context, limit time.Duration) bool {
+	for len(c.cfg.View.View().Members()) == 0 {
+		if time.Since(c.started) >= limit || work.Sleep(ctx, lookAgain) != nil {
+			return false
+		}
+	}
+	return true
+}
+
 // lastResort asks upstream itself, where that is allowed.
 func (c *Cluster) lastResort(ctx context.Context, q question, cause error) (reply, error) {
 	if c.cfg.Upstream == nil || q.resume != nil || q.req.Mode != cache.AllowFill ||

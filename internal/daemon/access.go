@@ -43,8 +43,11 @@ func (g *gatewayRole) issuerKeysDir() string {
 	if g.local != nil {
 		return filepath.Join(g.DataDir, "oidc")
 	}
-	if dirs := filepath.SplitList(os.Getenv("CACHE_DIRECTORY")); len(dirs) > 0 { // set by systemd
-		return filepath.Join(dirs[0], "oidc")
+	if g.CacheDir != "" && g.CacheDir != userCacheDir() {
+		return filepath.Join(g.CacheDir, "oidc")
+	}
+	if dir := serviceCacheDir(); dir != "" {
+		return filepath.Join(dir, "oidc")
 	}
 	if dir, err := os.UserCacheDir(); err == nil {
 		return filepath.Join(dir, "ringmod-oidc")

@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/ringmod/ringmod/internal/daemon/internal/clusterstate"
 	"github.com/ringmod/ringmod/internal/refresh"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
@@ -41,7 +42,8 @@ type base struct {
 
 	creds     *identity.Credentials // nil without mTLS
 	members   members
-	follower  *follower // nil in a process with a node
+	follower  *purge.Follower     // nil in a process with a node
+	state     *clusterstate.State // likewise
 	sync      *member.Syncer
 	conns     *conns.Set
 	pool      *wire.Pool
@@ -72,7 +74,7 @@ func (b *base) open(ctx context.Context, log *slog.Logger, openDirect func() (*d
 	}
 	b.log = log.With("node", b.ID)
 	b.trace(ctx)
-	if err := b.openMembership(); err != nil { //nolint:contextcheck // it runs with the context of Run
+	if err := b.openMembership(ctx); err != nil {
 		return err
 	}
 	b.limitHosts()

@@ -29,6 +29,7 @@ type gatewayRole struct {
 
 	local    *NodeRole // nil without a node in this process
 	nodes    *cluster.Cluster
+	fallback *lastResort // nil without an upstream of its own
 	server   *http.Server
 	reporter *report.Reporter
 
@@ -51,10 +52,12 @@ func (g *gatewayRole) build() error {
 	if g.local != nil {
 		peers.node, peers.keys = g.local.node, g.local.hot
 	}
-	nodes := cluster.New(cluster.Config{
+	routing := cluster.Config{
 		Cluster: g.Cluster, Region: g.Region, Zone: g.Zone, Peers: peers, Conns: g.conns, View: g.members,
-		Upstream: g.withoutNodes(), Private: g.Private, Pool: g.pool, Metrics: g.Metrics, Logger: g.log,
-	})
+		Private: g.Private, Pool: g.pool, Metrics: g.Metrics, Logger: g.log,
+	}
+	g.openFallback(&routing)
+	nodes := cluster.New(routing)
 	g.nodes, g.tasks = nodes, append(g.tasks, nodes.Run)
 	var objects gateway.Cache = heeding{nodes, g.hosts}
 	if g.local != nil {
@@ -82,9 +85,9 @@ func (g *gatewayRole) build() error {
 	}
 	front, err := gateway.New(gateway.Config{
 		Index: g.index(), VanityHosts: g.VanityHosts, Ours: g.isOurs,
-		Cache: objects, Access: readers, Purges: g.Purges, Refreshes: g.refreshes, PublicURL: g.public, Sumdbs: sumdbs, Via: g.via,
+		Cache: objects, Access: readers, Purges: g.purges(), Refreshes: g.refreshes, PublicURL: g.public, Sumdbs: sumdbs, Via: g.via,
 		Handlers: g.handlers(hooks, readers), Downloaded: g.downloaded, Policy: g.policy.engine, KnownVersions: g.knownVersions,
-		Region: g.Region, Node: g.ID, Private: g.Private, NodesPrivate: g.nodesPrivate, Readahead: g.Readahead && !g.Offline, Ready: g.ready, Version: Version(), Regions: g.regions, Health: g.pageHealth, Upstreams: g.upstream.Entries(),
+		Region: g.Region, Node: g.ID, Private: g.Private, NodesPrivate: g.nodesPrivate, Readahead: g.Readahead && !g.Offline, Ready: g.ready, Available: g.available, Version: Version(), Regions: g.regions, Health: g.pageHealth, Upstreams: g.upstream.Entries(),
 		Memory: g.machine.Memory, Logger: g.accessLog, Metrics: g.Metrics,
 	})
 	if err != nil {
@@ -132,6 +135,22 @@ func (g *gatewayRole) ready() error {
 	return g.nodes.Ready()
 }
 
+// purges returns the purges in force, including those that a gateway has restored.
+func (g *gatewayRole) purges() gateway.Purges {
+	if g.state != nil {
+		return g.state
+	}
+	return g.Purges
+}
+
+// withAvailable adds the load balancer check to the handler of the admin port.
+func (g *gatewayRole) withAvailable(admin http.Handler) http.Handler {
+	mux := http.NewServeMux()
+	mux.Handle("/", admin)
+	mux.Handle(availablePath, g.server.Handler)
+	return mux
+}
+
 // hooks returns the webhook handler, or nil without --hook-secret-file.
 func (g *gatewayRole) hooks() (http.Handler, error) {
 	if g.HookSecretFile == "" {
@@ -167,7 +186,7 @@ func (g *gatewayRole) publishing(readers *access.List) http.Handler {
 			return admin.PublishHere(ctx, g.local.operator, m, zip, size)
 		}
 	}
-	return publish.New(publish.Config{Access: readers, Send: send, Purges: g.Purges, Logger: g.log})
+	return publish.New(publish.Config{Access: readers, Send: send, Purges: g.purges(), Logger: g.log})
 }
 
 // index returns the source of the module index.

@@ -29,36 +29,41 @@ const heardPause = 3 * time.Second
 type lastResort struct {
 	outside Upstream
 	specs   map[string]sumdb.Spec // of the checksum databases that are served
-	// heard tells whether a node has told what is purged, which must not be fetched here.
-	heard func() bool
-	// private tells what nodes have said is private, beside what this process was told.
-	private func() string
-	// archive reports whether the nodes have an archive, which may contain what upstream lacks.
-	archive func() bool
+	state   clusterState
+	probe   upstreamProbe
 }
 
-// withoutNodes returns what a gateway does when it reaches no node. A node in the
-// same process goes upstream by itself.
-func (g *gatewayRole) withoutNodes() cluster.Upstream {
+// clusterState is what the gateway knows from the nodes. *clusterstate.State implements it.
+type clusterState interface {
+	Known() error
+	Private() string
+	Archive() bool // an archive may contain what upstream lacks
+}
+
+// openFallback sets up the gateway's own upstream for when it reaches no node. A node in the same
+// process makes that unnecessary.
+func (g *gatewayRole) openFallback(cfg *cluster.Config) {
 	if g.Node || g.upstream.Offline() {
-		return nil
+		return
 	}
 	specs := make(map[string]sumdb.Spec)
 	for _, spec := range g.specs() {
 		specs[spec.Name] = spec
 	}
-	return lastResort{g.upstream, specs, g.follower.Heard, g.follower.private, g.follower.archive.Load}
+	g.fallback = &lastResort{outside: g.upstream, specs: specs, state: g.state}
+	cfg.Upstream, cfg.Restored = g.fallback, g.state.Known() == nil
 }
 
 // Get asks upstream. Errors are *cache.Error. The caller closes the body.
-func (l lastResort) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
+func (l *lastResort) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	resp, err := l.fetch(ctx, req)
-	if cache.ReasonOf(err).Absent() && !req.Target.Kind.Sumdb() && req.Target.Kind != target.Query && l.archive() {
+	if cache.ReasonOf(err).Absent() && !req.Target.Kind.Sumdb() && req.Target.Kind != target.Query && l.state.Archive() {
 		return nil, &cache.Error{Reason: cache.Busy, RetryAfter: heardPause, Text: "upstream does not have it, and no node is reachable to read the archive"}
 	}
 	if err != nil {
 		return nil, err
 	}
+	l.probe.responded()
 	obj := &cache.Object{Size: resp.Size, TTL: lastResortTTL, Source: cache.Upstream, Body: resp.Body}
 	if req.Target.Kind == target.Zip || req.Target.Kind.Sumdb() {
 		return obj, nil
@@ -75,15 +80,12 @@ func (l lastResort) Get(ctx context.Context, req cache.Request) (*cache.Object, 
 	return obj, nil
 }
 
-func (l lastResort) fetch(ctx context.Context, req cache.Request) (*upstream.Response, error) {
+func (l *lastResort) fetch(ctx context.Context, req cache.Request) (*upstream.Response, error) {
 	t := req.Target
-	if t.Path != "" && !l.heard() {
-		return nil, &cache.Error{
-			Reason: cache.Busy, RetryAfter: heardPause,
-			Text: "no node is reachable, and this gateway has not yet received the lists of private and purged modules",
-		}
+	if err := l.state.Known(); err != nil && t.Path != "" {
+		return nil, &cache.Error{Reason: cache.Busy, RetryAfter: heardPause, Text: "no node is reachable, and " + err.Error()}
 	}
-	if module.MatchPrefixPatterns(l.private(), t.Path) {
+	if module.MatchPrefixPatterns(l.state.Private(), t.Path) {
 		return nil, &cache.Error{Reason: cache.Busy, RetryAfter: heardPause, Text: "the module is private and no node is reachable"}
 	}
 	if !t.Kind.Sumdb() {

@@ -19,9 +19,9 @@ func TestLastResortChecksForm(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	resort := lastResort{outside: client, heard: func() bool { return true }, private: func() string { return "corp.example.com" }}
+	resort := &lastResort{outside: client}
 	for archive, want := range map[bool]cache.Reason{false: cache.NotFound, true: cache.Busy} {
-		resort.archive = func() bool { return archive }
+		resort.state = fixedState{"corp.example.com", archive}
 		if _, err := getLast(t, resort, "example.com/absent/@v/list"); cache.ReasonOf(err) != want {
 			t.Errorf("upstream lacks it, nodes have an archive = %v: got %v, want %v", archive, err, want)
 		}
@@ -45,22 +45,16 @@ func TestLastResortChecksForm(t *testing.T) {
 	}
 }
 
-func TestHearPrivateReadsWhatAnOlderNodeTells(t *testing.T) {
-	t.Parallel()
-	for told, want := range map[string]string{
-		"":                                     "",
-		"git.example.com, Corp.example.com\n":  "git.example.com,corp.example.com",
-		"git.example.com,corp":                 "git.example.com,corp",
-		"git.example.com/team/lib,*.a.example": "git.example.com/team/lib,*.a.example",
-	} {
-		var p follower
-		if p.setPrivate(told); p.private() != want {
-			t.Errorf("%q: got %q, want %q", told, p.private(), want)
-		}
-	}
+type fixedState struct {
+	private string
+	archive bool
 }
 
-func getLast(t *testing.T, resort lastResort, name string) ([]byte, error) {
+func (fixedState) Known() error      { return nil }
+func (s fixedState) Private() string { return s.private }
+func (s fixedState) Archive() bool   { return s.archive }
+
+func getLast(t *testing.T, resort *lastResort, name string) ([]byte, error) {
 	t.Helper()
 	parsed, err := target.Parse(name)
 	if err != nil {

@@ -4,19 +4,19 @@ import (
 	"context"
 	"log/slog"
 	"path/filepath"
-	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
 
-	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/daemon/internal/clusterstate"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/rpc/watch"
 	"github.com/ringmod/ringmod/node/member"
 	"github.com/ringmod/ringmod/node/polite"
 	"github.com/ringmod/ringmod/node/purge"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
 // membershipFile stores the epoch and the last known members in the data directory.
@@ -31,30 +31,6 @@ type members interface {
 	Changed() <-chan struct{}
 	// Run notifies the other members before it returns.
 	Run(ctx context.Context) error
-}
-
-// follower is the cluster-wide state that a gateway without a node receives from nodes.
-type follower struct {
-	*purge.Follower
-
-	archive  atomic.Bool // the nodes have an archive
-	patterns atomic.Pointer[string]
-}
-
-// setPrivate stores the nodes' private module patterns. Older nodes send them as typed; patterns
-// that do not parse are kept unchanged.
-func (f *follower) setPrivate(list string) {
-	if parsed, err := patterns.Parse(list); err == nil {
-		list = parsed
-	}
-	f.patterns.Store(&list)
-}
-
-func (f *follower) private() string {
-	if list := f.patterns.Load(); list != nil {
-		return *list
-	}
-	return ""
 }
 
 // OpenCertificate loads the mTLS certificate of the process. It returns nil if none is configured.
@@ -74,19 +50,16 @@ func (o *Options) OpenCertificate(log *slog.Logger) (*identity.Credentials, erro
 }
 
 // openMembership sets up member discovery and the connections to nodes.
-func (b *base) openMembership() (err error) {
+func (b *base) openMembership(ctx context.Context) (err error) {
 	if !b.Node {
-		f := &follower{}
-		f.Follower = &purge.Follower{Set: b.Purges, Region: b.Region, Told: b.drop, Self: b.ID, Logger: b.log}
-		f.OnMessage = watch.Handler{OnPrivate: f.setPrivate, OnArchive: f.archive.Store, OnTombstones: f.Take, Refreshes: b.refreshes, Logger: b.log}.Handle
-		b.follower = f
+		b.openState(ctx)
 	}
 	if b.Gossips() {
 		b.Membership, err = b.newMembership()
 		b.members = b.Membership
 	} else {
 		b.members, err = member.NewFollower(member.FollowerConfig{
-			Cluster: b.Cluster, From: b.ViewFrom, Credentials: b.creds.Client, OnMessage: b.follower.OnMessage, Self: b.ID, Logger: b.log,
+			Cluster: b.Cluster, From: b.ViewFrom, Saved: b.state.SavedNodes(), Credentials: b.creds.Client, OnMessage: b.follower.OnMessage, Self: b.ID, Logger: b.log,
 		})
 	}
 	if err != nil {
@@ -99,11 +72,39 @@ func (b *base) openMembership() (err error) {
 		OnView: b.sync.Observe, RTT: b.rtt, Tracers: b.tracers, Metrics: b.Metrics, Logger: b.log,
 	})
 	b.tasks = append(b.tasks, b.conns.Run, b.sync.Run, b.checkRegion)
-	if b.follower != nil && b.Membership != nil {
-		b.follower.View, b.follower.Changed, b.follower.Nodes = b.members.View, b.members.Changed, b.conns
-		b.tasks = append(b.tasks, b.follower.Run)
+	if !b.Node {
+		b.followNodes()
 	}
 	return nil
+}
+
+// openState restores the cluster state of a gateway without a node.
+func (b *base) openState(ctx context.Context) {
+	seeds, _ := b.seeds()
+	b.state = clusterstate.Open(ctx, clusterstate.Config{
+		Dir: b.CacheDir, Cluster: b.Cluster, Seeds: seeds, Gossip: b.Gossips(), HTTPAddr: b.HTTPAddr, Purges: b.Purges, Logger: b.log,
+	})
+	b.follower = &purge.Follower{Set: b.Purges, Region: b.Region, Told: b.drop, Self: b.ID, Logger: b.log}
+	handler := watch.Handler{OnTombstones: b.follower.Take, Refreshes: b.refreshes, Logger: b.log}
+	b.follower.OnMessage = func(ctx context.Context, msg *ringmodv1.WatchViewResponse) {
+		handler.Handle(ctx, msg)
+		b.state.Receive(msg)
+	}
+}
+
+// followNodes adds the tasks that keep the cluster state current.
+func (b *base) followNodes() {
+	b.tasks = append(b.tasks, b.checkSeedsRemain,
+		func(ctx context.Context) error { return b.state.Save(ctx, b.members) },
+		func(ctx context.Context) error { return b.state.Survey(ctx, b.members, b.conns) })
+	if b.Membership == nil {
+		return
+	}
+	b.follower.View, b.follower.Changed, b.follower.Nodes = b.members.View, b.members.Changed, b.conns
+	b.tasks = append(b.tasks, b.follower.Run, func(ctx context.Context) error {
+		b.Membership.JoinAny(ctx, b.state.SavedNodes())
+		return nil
+	})
 }
 
 // rtt returns the round-trip time to a member as measured by gossip, or 0.

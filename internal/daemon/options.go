@@ -151,6 +151,32 @@ func (o *Options) Resolve() error {
 	return o.Check()
 }
 
+// ResolveCacheDir replaces the value of --cache-dir with the directory to use, which is "" for none.
+func (o *Options) ResolveCacheDir() {
+	switch {
+	case o.Node || o.CacheDir == "off":
+		o.CacheDir = ""
+	case o.CacheDir == "":
+		o.CacheDir = cmp.Or(serviceCacheDir(), userCacheDir())
+	}
+}
+
+// serviceCacheDir returns the cache directory that systemd provides, or "".
+func serviceCacheDir() string {
+	dir, _, _ := strings.Cut(os.Getenv("CACHE_DIRECTORY"), string(filepath.ListSeparator))
+	return dir
+}
+
+// userCacheDir returns the gateways' directory in the user's cache directory, or "". It is not
+// "ringmod", which is the default data directory of a node.
+func userCacheDir() string {
+	dir, err := os.UserCacheDir()
+	if err != nil {
+		return ""
+	}
+	return filepath.Join(dir, "ringmod-gateway")
+}
+
 // Check finds mistakes in what is said, wherever that comes from.
 func (o *Options) Check() error {
 	for _, check := range []func() error{o.checkSecurity, o.checkAdvertise, o.checkSeeds, o.checkSources, o.checkArchive, o.checkVulnDB, o.checkPlacement} {
@@ -348,6 +374,9 @@ func (o *Options) Note(ctx context.Context, log *slog.Logger) {
 	}
 	if o.Gateway && o.AuthFile == "" {
 		log.InfoContext(ctx, "authentication is off, every client can download all modules")
+	}
+	if !o.Node && o.CacheDir == "" {
+		log.InfoContext(ctx, "no cache directory, so the gateway needs a node after each start: see --cache-dir")
 	}
 	if o.AuthFile != "" && o.https == nil && (o.public == nil || o.public.Scheme != "https") {
 		log.WarnContext(ctx, "the go command sends tokens only over HTTPS: set --tls-cert and --tls-key, or --public-url if a proxy terminates TLS")

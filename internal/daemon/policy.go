@@ -28,8 +28,8 @@ func (g *gatewayRole) isPrivate(path string) bool {
 
 // nodesPrivate returns the --private of the nodes in other processes, once one has sent it.
 func (g *gatewayRole) nodesPrivate() string {
-	if g.follower == nil {
+	if g.state == nil {
 		return ""
 	}
-	return g.follower.private()
+	return g.state.Private()
 }

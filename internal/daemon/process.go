@@ -79,6 +79,9 @@ func New(ctx context.Context, o *Options, m Machine, log *slog.Logger) (_ *Proce
 	}
 	p.Metrics.MustRegister(health.Metric(p.localStatus))
 	p.admin = gateway.Server(gateway.Admin(p.Metrics, p.ready), p.log)
+	if p.gateway != nil {
+		p.admin.Handler = p.gateway.withAvailable(p.admin.Handler)
+	}
 	return p, nil
 }
 

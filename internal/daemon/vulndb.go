@@ -82,14 +82,14 @@ func (g *gatewayRole) openVulnDB() {
 // vulnDBHandler serves /-/vulndb. A gateway without a node also applies the nodes' --private, so it
 // serves nothing until it has received that setting.
 func (g *gatewayRole) vulnDBHandler() http.Handler {
-	if g.follower == nil {
+	if g.state == nil {
 		return vulnhttp.New(vulnhttp.Config{Snapshot: g.vulns.source.Snapshot, Private: func() string { return g.Private }})
 	}
 	return vulnhttp.New(vulnhttp.Config{
-		Private: func() string { return g.Private + "," + g.follower.private() },
+		Private: func() string { return g.Private + "," + g.state.Private() },
 		Snapshot: func(ctx context.Context) (*vulndb.Snapshot, error) {
 			s, err := g.vulns.source.Snapshot(ctx)
-			if err == nil && !g.follower.Heard() {
+			if err == nil && g.state.Known() != nil {
 				return nil, fmt.Errorf("%w: no node has sent its private module patterns yet; try again", vulndb.ErrUnavailable)
 			}
 			return s, err

@@ -22,12 +22,16 @@ import (
 
 const (
 	firstMessageTimeout = 10 * time.Second
-	messageTimeout      = 25 * time.Second // two missed heartbeats
+	messageTimeout      = 25 * time.Second       // two missed heartbeats
+	attemptDelay        = 500 * time.Millisecond // before the next address is tried as well
 )
 
 var followBackoff = work.Backoff{Min: 500 * time.Millisecond, Max: 5 * time.Second}
 
-var errSilent = errors.New("no heartbeat received")
+var (
+	errSilent    = errors.New("no heartbeat received")
+	errOvertaken = errors.New("another member responded first")
+)
 
 // Watch subscribes to WatchView on conn and calls hear with each message, until the member stops
 // responding, hear fails or ctx is done. self is the caller's ID.
@@ -95,28 +99,76 @@ func followText(text string) string {
 	}
 }
 
-// round tries one after the other, until it has followed one for a while.
+// round follows the first member that responds, until the connection is lost, and reports whether
+// there was one. Attempts overlap, so that unresponsive addresses do not delay the others.
 func (f *Follower) round(ctx context.Context) bool {
+	r := &race{won: work.NewLatch()}
+	var attempts sync.WaitGroup
 	for _, l := range f.leads(ctx) {
-		t := f.tries[l.addr]
+		if ctx.Err() != nil || r.isOver() {
+			break
+		}
+		t, done := f.tries[l.addr], make(chan struct{})
 		t.last = time.Now()
 		f.attempts.Add(1)
-		followed, err := f.follow(ctx, l)
-		if ctx.Err() != nil {
-			return followed
+		attempts.Go(func() {
+			defer close(done)
+			f.attempt(ctx, r, l, t)
+		})
+		select {
+		case <-done:
+		case <-r.won.Opened():
+		case <-time.After(attemptDelay):
 		}
-		if followed {
-			t.err = ""
-			f.log.WarnContext(ctx, "lost connection to the followed member", "addr", l.addr, "err", err)
-			return true
-		}
+	}
+	attempts.Wait()
+	return r.isOver()
+}
+
+// race selects one of several concurrent attempts.
+type race struct {
+	mu  sync.Mutex // held by the attempt that is applying its first message
+	won *work.Latch
+}
+
+func (r *race) isOver() bool {
+	select {
+	case <-r.won.Opened():
+		return true
+	default:
+		return false
+	}
+}
+
+// claim calls accept unless another attempt has won. The caller wins if the result is nil.
+func (r *race) claim(accept func() error) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.isOver() {
+		return errOvertaken
+	}
+	if err := accept(); err != nil {
+		return err
+	}
+	r.won.Open()
+	return nil
+}
+
+// attempt follows l if it responds first, and logs the outcome.
+func (f *Follower) attempt(ctx context.Context, r *race, l lead, t *try) {
+	followed, err := f.follow(ctx, r, l)
+	switch {
+	case ctx.Err() != nil, errors.Is(err, errOvertaken):
+	case followed:
+		t.err = ""
+		f.log.WarnContext(ctx, "lost connection to the followed member", "addr", l.addr, "err", err)
+	default:
 		f.failed.Add(1)
 		if text := err.Error(); text != t.err {
 			t.err = text
 			f.log.WarnContext(ctx, "failed to follow member, trying another", "addr", l.addr, "err", followText(text))
 		}
 	}
-	return false
 }
 
 // leads returns the nodes that are in and the seeds: those last that are down, and those
@@ -127,6 +179,11 @@ func (f *Follower) leads(ctx context.Context) []lead {
 		all = append(all, lead{addr: a.String()})
 	}
 	members := f.Members()
+	if len(members) == 0 {
+		for _, addr := range f.cfg.Saved {
+			all = append(all, lead{addr: addr})
+		}
+	}
 	for _, i := range rand.Perm(len(members)) {
 		if e := members[i].Entry; e.Role == ring.Node && !e.State.IsTombstone() {
 			all = append(all, lead{e.Addr, e.ID, e.Role, !members[i].Up})
@@ -153,7 +210,7 @@ func (f *Follower) leads(ctx context.Context) []lead {
 
 // follow listens to one member until it falls silent, and reports whether it has said
 // anything of use.
-func (f *Follower) follow(ctx context.Context, l lead) (followed bool, err error) {
+func (f *Follower) follow(ctx context.Context, r *race, l lead) (followed bool, err error) {
 	conn, err := f.dial(l)
 	if err != nil {
 		return false, err
@@ -161,7 +218,14 @@ func (f *Follower) follow(ctx context.Context, l lead) (followed bool, err error
 	defer func() { _ = conn.Close() }() // it says only that it was closed already
 	t := telling{began: time.Now()}
 	err = Watch(ctx, conn, f.cfg.Self, func(msg *ringmodv1.WatchViewResponse) error {
-		if err := f.take(&t, msg); err != nil {
+		take := func() error { return f.take(&t, msg) }
+		var err error
+		if followed {
+			err = take()
+		} else {
+			err = r.claim(take)
+		}
+		if err != nil {
 			return err
 		}
 		f.cfg.OnMessage(ctx, msg)

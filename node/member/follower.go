@@ -31,6 +31,9 @@ type FollowerConfig struct {
 	Cluster string
 	// From is host:port of the gRPC services of members to start from. Required.
 	From []string
+	// Saved are the gRPC addresses of nodes known before a restart. They are tried after From, until
+	// any member has responded.
+	Saved []string
 	// Credentials are those for a connection to this member. The id is empty and
 	// the role zero where only an address is known. nil: nothing is encrypted.
 	Credentials func(id string, role ring.Role) credentials.TransportCredentials

@@ -122,7 +122,8 @@ func (c *Cluster) start(m *clusterMember) *Process {
 	if program == "" {
 		program = Binary(c.t)
 	}
-	p := launch(c.t, m.spec.Name, m.spec.Host, m.spec.Env, append([]string{program}, c.args(m)...))
+	env := append([]string{"CACHE_DIRECTORY=" + c.DataDir(m.spec.Name)}, m.spec.Env...)
+	p := launch(c.t, m.spec.Name, m.spec.Host, env, append([]string{program}, c.args(m)...))
 	m.process = p
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -190,7 +191,7 @@ func (c *Cluster) seeds(m *clusterMember) []string {
 	return flags
 }
 
-// DataDir is the folder of the node of this name, started or not.
+// DataDir returns the data directory of a node or the cache directory of a gateway, started or not.
 func (c *Cluster) DataDir(name string) string { return filepath.Join(c.dir, name) }
 
 // Member returns the process of this name that was started last.

@@ -73,7 +73,7 @@ func Run(t testing.TB, env []string, args ...string) (status int, stdout, stderr
 	if len(args) > 0 && slices.Contains([]string{"serve", "node", "gateway"}, args[0]) {
 		env = append([]string{
 			"RINGMOD_DEFAULT_HTTP_ADDR=127.0.0.1:0", "RINGMOD_DEFAULT_GRPC_ADDR=127.0.0.1:0", "RINGMOD_DEFAULT_ADMIN_ADDR=127.0.0.1:0",
-			"RINGMOD_DEFAULT_GOSSIP_ADDR=127.0.0.1:0", "RINGMOD_DEFAULT_DATA_DIR=" + t.TempDir(),
+			"RINGMOD_DEFAULT_GOSSIP_ADDR=127.0.0.1:0", "RINGMOD_DEFAULT_DATA_DIR=" + t.TempDir(), "CACHE_DIRECTORY=" + t.TempDir(),
 		}, env...)
 	}
 	return RunProgram(t, Binary(t), env, args...)

@@ -40,6 +40,7 @@ value() { sed -n "s/^$1=-\?//p" "$unit"; }
 user=$(value User)
 for dir in $(value StateDirectory); do install -d -o "$user" -g "$user" "/var/lib/$dir"; done
 set -a
+for dir in $(value CacheDirectory); do CACHE_DIRECTORY=/var/lib/cache/$dir; install -d -o "$user" -g "$user" "$CACHE_DIRECTORY"; done
 while read -r line; do export "$line"; done < <(value Environment)
 file=$(value EnvironmentFile)
 [ ! -e "$file" ] || . "$file"
@@ -51,7 +52,7 @@ exec setpriv --pdeathsig KILL --reuid "$user" --regid "$user" --init-groups $(va
 func NewMachine(t testing.TB, name string, host Host, files map[string]string, env ...string) *Machine {
 	t.Helper()
 	m := &Machine{Host: host, Dir: t.TempDir(), Units: map[string]*Process{}, t: t, name: name, root: t.TempDir()}
-	m.env = append([]string{"MACHINE=" + name, "ROOT=" + m.root, "HOME=" + m.root, "GOCACHE=" + buildCache(t)}, env...)
+	m.env = append([]string{"MACHINE=" + name, "ROOT=" + m.root, "HOME=" + m.root, "XDG_CACHE_HOME=", "GOCACHE=" + buildCache(t)}, env...)
 	if out, err := exec.CommandContext(t.Context(), "cp", "-a", "/etc", m.root).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}

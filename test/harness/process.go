@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -66,7 +67,7 @@ func launch(t testing.TB, name string, host Host, env, command []string, files .
 	t.Helper()
 	p := &Process{Name: name, t: t, host: host, cmd: exec.Command(command[0], command[1:]...), done: make(chan struct{})}
 	p.client.Transport = &http.Transport{DialContext: p.dial, MaxIdleConnsPerHost: 64}
-	p.cmd.Env = append(os.Environ(), env...)
+	p.cmd.Env = slices.Concat(os.Environ(), []string{"CACHE_DIRECTORY=" + t.TempDir()}, env) // not the developer's
 	p.cmd.ExtraFiles = files
 	p.cmd.Stderr = p
 	stdout, err := p.cmd.StdoutPipe()

@@ -123,6 +123,7 @@ func (r *release) assemble(p platform, layers [][]entry) (v1.Image, error) {
 		User: "65534:65534", Entrypoint: []string{"/" + program}, Cmd: []string{"serve"}, ExposedPorts: map[string]struct{}{"8080/tcp": {}},
 		Env: []string{
 			"PATH=/usr/local/bin:/usr/local/go/bin:/usr/bin:/bin", "RINGMOD_DEFAULT_HTTP_ADDR=:8080", "RINGMOD_DEFAULT_DATA_DIR=/var/lib/ringmod",
+			"RINGMOD_DEFAULT_CACHE_DIR=/var/lib/ringmod",
 		},
 		Labels: map[string]string{
 			"org.opencontainers.image.title": "ringmod", "org.opencontainers.image.version": strings.TrimPrefix(r.version, "v"),

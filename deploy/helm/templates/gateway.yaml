@@ -60,6 +60,7 @@ spec:
             - --region={{ .name }}
             - --http-addr=:8080
             - --admin-addr=:8081
+            - --cache-dir=/var/lib/ringmod
             {{- include "ringmod.identity" (dict "from" $v.certificates.from "file" (printf "gateway-%s" $.Release.Name)) | indent 12 }}
             {{- if $v.secrets.tokens }}
             - --auth-file=/etc/ringmod-tokens/tokens
@@ -83,14 +84,16 @@ spec:
             - {name: admin, containerPort: 8081}
           {{- include "ringmod.container" $v.gateway | nindent 10 }}
           readinessProbe:
-            httpGet: {path: /readyz, port: admin}
+            httpGet: {path: /-/available, port: admin} # passes without nodes if the gateway can serve from upstream
             periodSeconds: 5
-            failureThreshold: 10000 # stay ready if the nodes go down: the gateway can still serve from upstream
+            timeoutSeconds: 5
+            failureThreshold: 6 # a brief outage of all nodes must not remove all gateways
           lifecycle:
             preStop:
               sleep: {seconds: 5} # keep accepting connections until the Service removes this endpoint
           volumeMounts:
             - {name: tmp, mountPath: /tmp}
+            - {name: state, mountPath: /var/lib/ringmod}
             {{- if ne $v.certificates.from "none" }}
             - {name: certs, mountPath: /etc/ringmod, readOnly: true}
             {{- end }}
@@ -107,6 +110,8 @@ spec:
             {{- end }}
       volumes:
         - name: tmp
+          emptyDir: {}
+        - name: state
           emptyDir: {}
         {{- if eq $v.certificates.from "secret" }}
         - name: certs

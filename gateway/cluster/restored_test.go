@@ -1,0 +1,56 @@
+package cluster_test
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ringmod/ringmod/gateway/cluster"
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/ring"
+)
+
+func TestRestoredGatewayWaitsForNodesOnlyAfterItsStart(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		u := &slowUpstream{gate: make(chan struct{})}
+		close(u.gate)
+		c := newCluster(t, newNodes(t), func(cfg *cluster.Config) { cfg.Upstream, cfg.Restored, cfg.Private = u, true, "corp.example.com" })
+		for want := 5 * time.Second; want >= -time.Minute; want -= 7 * time.Second {
+			start := time.Now()
+			checkGet(t, c, request(t, "example.com/m/@v/list"), []byte("x"))
+			if took := time.Since(start); took != max(want, 0) {
+				t.Errorf("took %v, want %v", took, max(want, 0))
+			}
+			time.Sleep(7 * time.Second)
+		}
+		if _, _, err := get(t, c, request(t, "corp.example.com/m/@v/list")); !reasonIs(err, cache.Busy) {
+			t.Errorf("private module: %v", err)
+		}
+	})
+}
+
+type lateView struct{ view atomic.Pointer[ring.View] }
+
+func (v *lateView) View() *ring.View { return v.view.Load() }
+
+type emptyUpstream struct{}
+
+func (emptyUpstream) Get(context.Context, cache.Request) (*cache.Object, error) {
+	return nil, &cache.Error{Reason: cache.NotFound}
+}
+
+func TestRestoredGatewayAsksALateNodeForWhatUpstreamLacks(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f, late := newNodes(t, "eu/a/n1"), &lateView{}
+		late.view.Store(viewOf(t))
+		c := newCluster(t, f, func(cfg *cluster.Config) { cfg.Upstream, cfg.Restored, cfg.View = emptyUpstream{}, true, late })
+		time.AfterFunc(10*time.Second, func() { late.view.Store(f.View()) })
+		if _, _, err := get(t, c, request(t, "example.com/m/@v/list")); len(f.asked()) == 0 {
+			t.Errorf("got %v without asking the node", err)
+		}
+	})
+}

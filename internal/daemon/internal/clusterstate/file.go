@@ -1,0 +1,164 @@
+package clusterstate
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protojson"
+
+	"github.com/ringmod/ringmod/internal/sysfile"
+	"github.com/ringmod/ringmod/node/purge"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// The first line of the file is formatName and the SHA-256 of the rest, which is a record in JSON.
+const (
+	formatName  = "ringmod gateway state 1 "
+	maxFileSize = 64 << 20 // fits purge.MaxTombstones with the longest names and reasons
+)
+
+// record is the content of the file.
+type record struct {
+	Gateway string          `json:"gateway"` // see file.gateway
+	Written time.Time       `json:"written"` // the ages of the tombstones refer to this time
+	Contact time.Time       `json:"contact,omitzero"`
+	Nodes   []string        `json:"nodes"`
+	Message json.RawMessage `json:"message"` // a WatchViewResponse without a view
+
+	message    *ringmodv1.WatchViewResponse
+	tombstones []purge.Tombstone // of message; set by decode
+}
+
+func header(body []byte) string { return fmt.Sprintf("%s%x", formatName, sha256.Sum256(body)) }
+
+func encode(r *record) (data []byte, err error) {
+	if r.Message, err = protojson.Marshal(r.message); err != nil {
+		return nil, err
+	}
+	body, err := json.Marshal(r)
+	body = append(body, '\n')
+	return append([]byte(header(body)+"\n"), body...), err
+}
+
+func decode(data []byte) (*record, error) {
+	head, body, _ := bytes.Cut(data, []byte("\n"))
+	if string(head) != header(body) {
+		return nil, errors.New("the file is damaged or has an unknown format")
+	}
+	r := &record{message: &ringmodv1.WatchViewResponse{}}
+	if err := json.Unmarshal(body, r); err != nil {
+		return nil, err
+	}
+	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(r.Message, r.message); err != nil {
+		return nil, err
+	}
+	r.Nodes = r.Nodes[:min(len(r.Nodes), maxNodes)]
+	for _, addr := range r.Nodes {
+		if _, _, err := net.SplitHostPort(addr); err != nil {
+			return nil, err
+		}
+	}
+	for _, p := range r.message.GetTombstones() {
+		t, err := purge.Decode(p)
+		if err != nil {
+			return nil, err
+		}
+		t.Made = t.Made.Add(-time.Since(r.Written))
+		r.tombstones = append(r.tombstones, t)
+	}
+	return r, nil
+}
+
+// file is the state file of one gateway. It is not safe for concurrent use.
+type file struct {
+	path    string
+	gateway string            // hash of the settings that identify the gateway
+	sum     [sha256.Size]byte // of the content last read or written
+}
+
+// newFile includes the seeds in the name, because different clusters often have the default name.
+func newFile(cfg Config) *file {
+	seeds := slices.Compact(slices.Sorted(slices.Values(cfg.Seeds)))
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %t %q", cfg.Cluster, seeds, cfg.Gossip, cfg.HTTPAddr))
+	id := hex.EncodeToString(sum[:8])
+	return &file{path: filepath.Join(cfg.Dir, "gateway-"+id+".state"), gateway: id}
+}
+
+func (f *file) read() (*record, error) {
+	info, err := os.Stat(f.path)
+	if err != nil {
+		return nil, err
+	}
+	if !info.Mode().IsRegular() || info.Size() > maxFileSize {
+		return nil, errors.New("not a state file")
+	}
+	data, err := sysfile.ReadFile(f.path)
+	if err != nil {
+		return nil, err
+	}
+	f.sum = sha256.Sum256(data)
+	r, err := decode(data)
+	if err == nil && r.Gateway != f.gateway {
+		return nil, errors.New("the file belongs to another gateway")
+	}
+	return r, err
+}
+
+// readIfReplaced returns the file's record if another process has written it, or else nil.
+func (f *file) readIfReplaced() *record {
+	last := f.sum
+	if r, err := f.read(); err == nil && f.sum != last {
+		return r
+	}
+	return nil
+}
+
+func (f *file) write(r *record) error {
+	r.Gateway = f.gateway
+	data, err := encode(r)
+	if err != nil {
+		return err
+	}
+	dir := filepath.Dir(f.path)
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	if err := sysfile.WriteAtomic(f.path, data, 0o600); err != nil {
+		return err
+	}
+	f.sum = sha256.Sum256(data)
+	_ = sysfile.SyncFolder(dir) // not every file system supports it
+	return nil
+}
+
+// discard removes the file, or empties it if its directory is not writable.
+func (f *file) discard() error {
+	if info, err := os.Lstat(f.path); errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) || err == nil && info.IsDir() {
+		return nil
+	}
+	if sysfile.Remove(f.path) == nil {
+		_ = sysfile.SyncFolder(filepath.Dir(f.path))
+		return nil
+	}
+	_ = os.Chmod(f.path, 0o600) // Truncate reports a failure
+	return os.Truncate(f.path, 0)
+}
+
+func (f *file) checkWritable() error {
+	open, err := sysfile.OpenFile(f.path, os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	return open.Close()
+}

@@ -1,0 +1,171 @@
+package clusterstate
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"slices"
+	"time"
+
+	"github.com/ringmod/ringmod/node/member"
+	"github.com/ringmod/ringmod/node/purge"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+const (
+	maxNodes     = 64               // saved addresses
+	refreshEvery = 5 * time.Minute  // saves the time of the last contact if nothing else has changed
+	retryEvery   = 10 * time.Second // after a failed write
+	clockSkew    = time.Minute      // by which a file may be dated in the future
+)
+
+// restore applies the file and returns its addresses. These and the private patterns are safe to
+// use from any intact file.
+func (s *State) restore(ctx context.Context) (nodes []string) {
+	log := s.cfg.Logger.With("path", s.file.path)
+	r, err := s.file.read()
+	if errors.Is(err, fs.ErrNotExist) {
+		log.InfoContext(ctx, "no saved cluster state")
+		return nil
+	}
+	if err != nil {
+		log.WarnContext(ctx, "ignoring the saved cluster state", "err", err)
+		return nil
+	}
+	s.addSettings(settingsOf(r.message))
+	if err := s.checkCurrent(r); err != nil {
+		log.WarnContext(ctx, "saved cluster state may be out of date, not using upstream until a node responds", "err", err)
+		return r.Nodes
+	}
+	saved := purge.NewSet()
+	if _, err := saved.Merge(r.tombstones...); err != nil {
+		log.WarnContext(ctx, "ignoring the saved cluster state", "err", err)
+		return r.Nodes
+	}
+	s.savedPurges.Store(saved)
+	s.contact = r.Contact
+	log.InfoContext(ctx, "restored the cluster state", "nodes", len(r.Nodes), "contact", r.Contact)
+	return r.Nodes
+}
+
+// checkCurrent returns the reason why r may lack purges or private patterns, or nil.
+func (s *State) checkCurrent(r *record) error {
+	switch {
+	case time.Until(r.Written) > clockSkew || time.Until(r.Contact) > clockSkew:
+		return errors.New("the file is dated in the future: check the clock")
+	case time.Since(r.Contact) > MaxAge:
+		return errors.New("the last contact with a node was too long ago")
+	}
+	// The previous process could neither update nor discard a file that is not writable.
+	return s.file.checkWritable()
+}
+
+// snapshot is the state at one time, in a form that is cheap to compare.
+type snapshot struct {
+	settings settings
+	purges   [2]uint64 // digests of the received and the saved ones
+	nodes    []string
+	contact  time.Time
+}
+
+func (s *State) snapshot(nodes []string) snapshot {
+	s.mu.Lock()
+	now := snapshot{settings: *s.settings.Load(), nodes: nodes, contact: s.contact}
+	s.mu.Unlock()
+	if saved := s.savedPurges.Load(); saved != nil {
+		now.purges[1] = saved.Digest()
+	}
+	now.purges[0] = s.cfg.Purges.Digest()
+	return now
+}
+
+// addresses returns the addresses to save, starting with nodes that are up.
+func (s *State) addresses(members []member.Status) []string {
+	var up, down []string
+	for _, m := range members {
+		switch addr := s.address(m); {
+		case !isNode(m) || addr == "":
+		case m.Up:
+			up = append(up, addr)
+		default:
+			down = append(down, addr)
+		}
+	}
+	all := slices.Concat(up, down)
+	return all[:min(len(all), maxNodes)]
+}
+
+// saver is the state of Save.
+type saver struct {
+	*State
+
+	written snapshot // what the file is known to contain
+	failing bool     // a failed write has been logged
+	stuck   bool     // an outdated file that cannot be discarded has been logged
+}
+
+// Save keeps the file current until ctx is done.
+func (s *State) Save(ctx context.Context, members Members) error {
+	if s.file == nil {
+		return nil
+	}
+	w := &saver{State: s, written: s.restored}
+	for {
+		changed, purged, stopping := members.Changed(), s.cfg.Purges.Changed(), ctx.Err() != nil
+		if w.save(ctx, s.snapshot(s.addresses(members.Members())), stopping); stopping {
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+		case <-changed:
+		case <-purged:
+		case <-s.dirty:
+		case <-time.After(retryEvery):
+		}
+	}
+}
+
+// save writes now if it differs from the file. A file that lacks a pattern or a purge is never left behind.
+func (w *saver) save(ctx context.Context, now snapshot, stopping bool) {
+	if len(now.nodes) == 0 {
+		now.nodes = w.written.nodes
+	}
+	newSettings, newPurges := now.settings != w.written.settings, now.purges != w.written.purges
+	newContact := now.contact.Sub(w.written.contact) >= refreshEvery || stopping && !now.contact.Equal(w.written.contact)
+	if !newSettings && !newPurges && !newContact && slices.Equal(now.nodes, w.written.nodes) {
+		return
+	}
+	if other := w.file.readIfReplaced(); other != nil { // by a gateway with the same flags
+		w.addSettings(settingsOf(other.message))
+		now.settings = now.settings.union(settingsOf(other.message))
+	}
+	if w.written.settings.union(now.settings) != w.written.settings {
+		_ = w.file.discard() // a write can be slow, and the process may be killed before it ends
+	}
+	err := w.file.write(w.record(now))
+	if err == nil {
+		w.written, w.failing, w.stuck = now, false, false
+		return
+	}
+	if !w.failing {
+		w.failing = true
+		w.cfg.Logger.WarnContext(ctx, "cannot save the cluster state: set --cache-dir to a writable directory, or to off", "path", w.file.path, "err", err)
+	}
+	if newSettings || newPurges {
+		if err := w.file.discard(); err != nil && !w.stuck {
+			w.stuck = true
+			w.cfg.Logger.ErrorContext(ctx, "cannot remove outdated cluster state: delete the file before restarting the gateway", "path", w.file.path, "err", err)
+		}
+	}
+}
+
+// record returns the content of the file. Its purges are at least as recent as now.
+func (s *State) record(now snapshot) *record {
+	msg := &ringmodv1.WatchViewResponse{Private: now.settings.private, Archive: now.settings.archive}
+	if saved := s.savedPurges.Load(); saved != nil {
+		msg.Tombstones, _ = saved.News(0)
+	}
+	received, _ := s.cfg.Purges.News(0)
+	msg.Tombstones = append(msg.Tombstones, received...)
+	return &record{Written: time.Now(), Contact: now.contact, Nodes: now.nodes, message: msg}
+}

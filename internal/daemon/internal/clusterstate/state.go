@@ -1,0 +1,206 @@
+// Package clusterstate holds the purges and settings that a gateway receives from nodes, and saves
+// them with the nodes' addresses in a disposable file. See docs/design/gateway-state.md.
+//
+// Saved state is kept apart from the membership table and the purge set, so it never reaches
+// another member. Saved purges apply until a node has sent all of its own. A private pattern applies
+// until every node has responded without it.
+package clusterstate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/internal/config/patterns"
+	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/member"
+	"github.com/ringmod/ringmod/node/purge"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
+)
+
+const (
+	// MaxAge is how long after the last contact with a node saved state allows upstream requests.
+	MaxAge = 72 * time.Hour
+
+	// fullBatch is the most tombstones that a node sends in one message. A shorter batch is the last.
+	fullBatch = 256
+)
+
+// ErrUnknown means that the gateway cannot tell which modules are private or purged.
+var ErrUnknown = errors.New("this gateway has not yet received the lists of private and purged modules")
+
+// Members is the gateway's view of the cluster.
+type Members interface {
+	Members() []member.Status
+	Changed() <-chan struct{}
+}
+
+// Config configures a State.
+type Config struct {
+	// Dir is the directory of the file. If empty, nothing is saved.
+	Dir string
+	// Cluster, Seeds, Gossip and HTTPAddr identify the gateway. Each combination has its own file.
+	Cluster  string
+	Seeds    []string
+	Gossip   bool // Seeds and the saved addresses are for gossip, not gRPC
+	HTTPAddr string
+
+	Purges *purge.Set // received from nodes; State only reads it
+	Logger *slog.Logger
+}
+
+// State is safe for concurrent use.
+type State struct {
+	cfg   Config
+	file  *file // nil if nothing is saved
+	dirty work.Signal
+
+	restored    snapshot                  // the state after Open
+	savedPurges atomic.Pointer[purge.Set] // nil if there are none, or once a node has sent its own
+	settings    atomic.Pointer[settings]  // of all nodes; written with mu held
+
+	mu       sync.Mutex
+	followed settings  // in the latest message
+	contact  time.Time // of the latest message, possibly before a restart
+	live     time.Time // when a node first sent all of its purges; zero until then
+}
+
+// settings are the settings of one or more nodes.
+type settings struct {
+	private string // patterns
+	archive bool
+}
+
+// settingsOf reads a message. Older nodes send patterns as typed; those that do not parse are kept unchanged.
+func settingsOf(msg *ringmodv1.WatchViewResponse) settings {
+	list := msg.GetPrivate()
+	if parsed, err := patterns.Parse(list); err == nil {
+		list = parsed
+	}
+	return settings{list, msg.GetArchive()}
+}
+
+// union returns settings that are as restrictive as both.
+func (s settings) union(other settings) settings {
+	var list []string
+	for pattern := range strings.SplitSeq(s.private+","+other.private, ",") {
+		if pattern != "" {
+			list = append(list, pattern)
+		}
+	}
+	slices.Sort(list)
+	return settings{strings.Join(slices.Compact(list), ","), s.archive || other.archive}
+}
+
+// Open returns the state of a starting gateway. It logs any problem with the file and continues without it.
+func Open(ctx context.Context, cfg Config) *State {
+	s := &State{cfg: cfg, dirty: work.NewSignal()}
+	s.settings.Store(&settings{})
+	if cfg.Dir != "" {
+		s.file = newFile(cfg)
+		nodes := s.restore(ctx)
+		s.restored = s.snapshot(nodes)
+	}
+	return s
+}
+
+// Receive records a message from the followed node. Its tombstones must already be in Config.Purges.
+func (s *State) Receive(msg *ringmodv1.WatchViewResponse) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.followed = settingsOf(msg)
+	s.setSettings(s.settings.Load().union(s.followed))
+	if len(msg.GetTombstones()) < fullBatch {
+		if s.contact = time.Now(); s.live.IsZero() {
+			s.live = s.contact
+		}
+		s.savedPurges.Store(nil)
+	}
+}
+
+// setSettings requires s.mu.
+func (s *State) setSettings(to settings) {
+	s.settings.Store(&to)
+	s.dirty.Notify()
+}
+
+func (s *State) addSettings(more settings) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.setSettings(s.settings.Load().union(more))
+}
+
+// Known returns nil if the gateway can tell which modules are private or purged, from a node or
+// from recent saved state. Otherwise the error wraps ErrUnknown.
+func (s *State) Known() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case !s.live.IsZero():
+		return nil
+	case s.contact.IsZero():
+		return ErrUnknown
+	case time.Since(s.contact) > MaxAge:
+		return fmt.Errorf("%w, and its saved copy is more than %.0f hours old", ErrUnknown, MaxAge.Hours())
+	}
+	return nil
+}
+
+// Private returns the patterns that are private on any node.
+func (s *State) Private() string { return s.settings.Load().private }
+
+// Archive reports whether any node has an archive.
+func (s *State) Archive() bool { return s.settings.Load().archive }
+
+// SavedNodes returns the addresses of the nodes that the gateway knew before it started.
+func (s *State) SavedNodes() []string { return s.restored.nodes }
+
+// Check is like [purge.Set.Check], and includes saved purges.
+func (s *State) Check(name string) error {
+	if saved := s.savedPurges.Load(); saved != nil {
+		if err := saved.Check(name); err != nil {
+			return err
+		}
+	}
+	return s.cfg.Purges.Check(name)
+}
+
+// CheckVersion is like [purge.Set.CheckVersion], and includes saved purges.
+func (s *State) CheckVersion(m module.Version) error {
+	if saved := s.savedPurges.Load(); saved != nil {
+		if err := saved.CheckVersion(m); err != nil {
+			return err
+		}
+	}
+	return s.cfg.Purges.CheckVersion(m)
+}
+
+// List is like [purge.Set.List], and includes saved purges.
+func (s *State) List(path string, list []byte) []byte {
+	if saved := s.savedPurges.Load(); saved != nil {
+		list = saved.List(path, list)
+	}
+	return s.cfg.Purges.List(path, list)
+}
+
+func isNode(m member.Status) bool { return m.Entry.Role == ring.Node && !m.Entry.State.IsTombstone() }
+
+// address returns the address at which a starting gateway would contact m, or "".
+func (s *State) address(m member.Status) string {
+	switch {
+	case !s.cfg.Gossip:
+		return m.Entry.Addr
+	case m.Gossip.IsValid():
+		return m.Gossip.String()
+	}
+	return ""
+}

@@ -1,0 +1,116 @@
+package clusterstate
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ringmod/ringmod/node/member"
+	"github.com/ringmod/ringmod/node/purge"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+const (
+	surveyEvery   = 5 * time.Second
+	surveyTimeout = 5 * time.Second // per node
+	surveyCalls   = 8               // concurrently
+
+	// discoveryTime is how long a saved node may be missing from the view and still count. The first
+	// node that responds may itself have just started and not know the others.
+	discoveryTime = 5 * time.Minute
+)
+
+// process identifies one run of a node. Its settings never change.
+type process struct{ id, boot string }
+
+// Survey requests the settings of each node once per start of that node, until ctx is done.
+// The followed node alone is not enough, because nodes can have different settings.
+func (s *State) Survey(ctx context.Context, members Members, nodes purge.Nodes) error {
+	var responses map[process]*settings
+	for ctx.Err() == nil {
+		changed := members.Changed()
+		responses = s.survey(ctx, members.Members(), nodes, responses)
+		select {
+		case <-ctx.Done():
+		case <-changed:
+		case <-time.After(surveyEvery):
+		}
+	}
+	return nil
+}
+
+// survey calls the nodes that have no earlier response, and returns the responses of all current nodes.
+func (s *State) survey(ctx context.Context, members []member.Status, nodes purge.Nodes, earlier map[process]*settings) map[process]*settings {
+	var current []process
+	for _, m := range members {
+		if isNode(m) {
+			current = append(current, process{m.Entry.ID, m.Entry.Boot})
+		}
+	}
+	found := make([]*settings, len(current))
+	var calls errgroup.Group
+	calls.SetLimit(surveyCalls)
+	for i, p := range current {
+		if found[i] = earlier[p]; found[i] == nil && nodes.Usable(p.id) {
+			calls.Go(func() error {
+				got, err := s.request(ctx, nodes, p.id)
+				if err != nil {
+					s.cfg.Logger.DebugContext(ctx, "failed to get a node's settings", "peer", p.id, "err", err)
+					return nil
+				}
+				found[i] = &got
+				s.addSettings(got)
+				return nil
+			})
+		}
+	}
+	_ = calls.Wait()
+
+	responses := make(map[process]*settings)
+	var all settings
+	for i, got := range found {
+		if got != nil {
+			responses[current[i]], all = got, all.union(*got)
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(current) > 0 && len(responses) == len(current) && s.hasDiscovered(members) {
+		s.setSettings(all.union(s.followed))
+	}
+	return responses
+}
+
+// hasDiscovered reports whether members can be taken as the whole cluster. It requires s.mu.
+func (s *State) hasDiscovered(members []member.Status) bool {
+	isMissing := func(addr string) bool {
+		return !slices.ContainsFunc(members, func(m member.Status) bool { return s.address(m) == addr })
+	}
+	return !s.live.IsZero() && (time.Since(s.live) >= discoveryTime || !slices.ContainsFunc(s.SavedNodes(), isMissing))
+}
+
+// request returns the settings in the first message of a watch.
+func (s *State) request(ctx context.Context, nodes purge.Nodes, id string) (settings, error) {
+	conn, err := nodes.Conn(id)
+	if err != nil {
+		return settings{}, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
+	defer cancel()
+	stream, err := ringmodv1.NewClusterServiceClient(conn).WatchView(ctx, &ringmodv1.WatchViewRequest{TombstoneEpoch: math.MaxUint64})
+	if err != nil {
+		return settings{}, err
+	}
+	msg, err := stream.Recv()
+	if err != nil {
+		return settings{}, err
+	}
+	if name := msg.GetView().GetCluster(); name != s.cfg.Cluster {
+		return settings{}, fmt.Errorf("the node belongs to cluster %q", name)
+	}
+	return settingsOf(msg), nil
+}

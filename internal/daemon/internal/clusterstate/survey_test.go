@@ -1,0 +1,93 @@
+package clusterstate
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
+)
+
+func (g *testGateway) Usable(string) bool { return true }
+
+func (g *testGateway) Conn(id string) (grpc.ClientConnInterface, error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.settings[id] == nil {
+		return nil, errors.New("down")
+	}
+	msg := proto.CloneOf(g.settings[id])
+	if msg.GetView() == nil {
+		msg.View = &ringmodv1.View{Cluster: g.cfg.Cluster}
+	}
+	return fakeWatch{msg: msg}, nil
+}
+
+// fakeWatch is a connection whose streams return msg.
+type fakeWatch struct {
+	grpc.ClientConnInterface
+	grpc.ClientStream
+
+	msg *message
+}
+
+func (w fakeWatch) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.CallOption) (grpc.ClientStream, error) {
+	return w, nil
+}
+
+func (fakeWatch) SendMsg(any) error { return nil }
+func (fakeWatch) CloseSend() error  { return nil }
+
+func (w fakeWatch) RecvMsg(to any) error {
+	msg, _ := to.(proto.Message)
+	proto.Merge(msg, w.msg)
+	return nil
+}
+
+func TestPatternAppliesUntilEveryNodeHasDroppedIt(t *testing.T) {
+	inBubble(t, func(t *testing.T, cfg Config) {
+		g := start(t, cfg)
+		g.setNode(1, ring.Active, &message{})
+		g.setNode(2, ring.Active, &message{Private: "corp.example.com", Archive: true})
+		for _, settings := range []*message{nil, {View: &ringmodv1.View{Cluster: "other"}}, {}} {
+			g.receive(&message{}) // it follows n1
+			time.Sleep(time.Hour)
+			g.wantPrivate("corp.example.com")
+			if restarted := start(t, cfg); restarted.Private() != "corp.example.com" || !restarted.Archive() {
+				t.Errorf("after a restart: %+v", restarted.State.settings.Load())
+			}
+			g.setNode(2, ring.Active, settings)
+		}
+		g.wantPrivate("")
+		start(t, cfg).wantPrivate("")
+	})
+}
+
+func TestPatternOfARemovedNodeIsDropped(t *testing.T) {
+	inBubble(t, func(t *testing.T, cfg Config) {
+		g := start(t, cfg)
+		g.setNode(1, ring.Active, &message{})
+		g.setNode(2, ring.Active, &message{Private: "corp.example.com"})
+		g.receive(&message{})
+		g.setNode(2, ring.Forgotten, nil)
+		g.wantPrivate("")
+	})
+}
+
+func TestNodeThatKnowsOnlyItselfDoesNotDropSavedPatterns(t *testing.T) {
+	inBubble(t, func(t *testing.T, cfg Config) {
+		saved(t, cfg)
+		g := start(t, cfg)
+		g.setNode(2, ring.Active, &message{})
+		g.receive(&message{})
+		time.Sleep(discoveryTime - time.Minute)
+		g.wantPrivate("corp.example.com")
+		time.Sleep(2 * time.Minute)
+		g.wantPrivate("")
+	})
+}

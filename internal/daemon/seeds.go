@@ -1,0 +1,98 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/ring"
+)
+
+const (
+	seedCheckEvery = 10 * time.Second // looks for changed addresses
+	seedRecheck    = 10 * time.Minute // without such a change, since DNS records change too
+	seedTimeout    = 3 * time.Second
+)
+
+// seeds returns the addresses from which the process discovers the cluster, and the flag that sets them.
+func (o *Options) seeds() (addrs []string, flag string) {
+	if o.Gossips() {
+		return o.Join, "--join"
+	}
+	return o.ViewFrom, "--view-from"
+}
+
+// checkSeedsRemain warns when a gateway reaches nodes, but a new gateway with the same seeds would not.
+func (b *base) checkSeedsRemain(ctx context.Context) error {
+	seeds, flag := b.seeds()
+	var checked []string
+	var checkedAt time.Time
+	warned := false
+	for len(seeds) > 0 && work.Sleep(ctx, seedCheckEvery) == nil {
+		addrs, example := b.memberAddresses()
+		if example == "" || slices.Equal(addrs, checked) && time.Since(checkedAt) < seedRecheck {
+			continue
+		}
+		checked, checkedAt = addrs, time.Now()
+		gone := !slices.ContainsFunc(seeds, func(seed string) bool { return b.mayLeadTo(ctx, seed, addrs) })
+		if gone && !warned && ctx.Err() == nil {
+			b.log.WarnContext(ctx, "none of the seeds is a cluster member, so a new gateway cannot find the cluster: set "+flag+" to current nodes", //nolint:sloglint // two constants
+				"seed", strings.Join(seeds, ","), "addr", example)
+		}
+		warned = gone
+	}
+	return nil
+}
+
+// memberAddresses returns the addresses of the other members that could be seeds, and that of a node
+// that is up, if there is one.
+func (b *base) memberAddresses() (all []string, up string) {
+	for _, m := range b.members.Members() {
+		addr := m.Entry.Addr
+		if b.Gossips() {
+			addr = m.Gossip.String()
+		}
+		if m.Entry.State.IsTombstone() || m.Entry.ID == b.ID {
+			continue
+		}
+		if all = append(all, addr); m.Entry.Role == ring.Node && b.conns.Usable(m.Entry.ID) {
+			up = addr
+		}
+	}
+	return all, up
+}
+
+// mayLeadTo reports whether seed may lead to one of the members at addrs.
+func (b *base) mayLeadTo(ctx context.Context, seed string, addrs []string) bool {
+	ctx, cancel := context.WithTimeout(ctx, seedTimeout)
+	defer cancel()
+	if slices.Contains(addrs, seed) {
+		return true
+	}
+	host, port, _ := net.SplitHostPort(seed) // checkSeeds has validated it
+	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+	if err != nil {
+		dns, ok := errors.AsType[*net.DNSError](err)
+		return !ok || !dns.IsNotFound
+	}
+	if slices.ContainsFunc(ips, func(ip netip.Addr) bool { return slices.Contains(addrs, net.JoinHostPort(ip.Unmap().String(), port)) }) {
+		return true
+	}
+	// It may be a load balancer, or another address of a member.
+	dial := b.machine.Dial
+	if dial == nil {
+		dial = func(ctx context.Context, addr string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "tcp", addr)
+		}
+	}
+	conn, err := dial(ctx, seed)
+	if err == nil {
+		_ = conn.Close()
+	}
+	return err == nil
+}

@@ -1,0 +1,36 @@
+package member
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/work"
+)
+
+// seedHeadStart is how long only the configured seeds are tried. If they now lead to another
+// cluster with the same name, joining the old nodes too would merge the two.
+const seedHeadStart = 2 * time.Second
+
+// JoinAny tries the gossip addresses of previously known nodes until any node is known or ctx is
+// done. It is for gateways, and runs alongside Run.
+func (m *Membership) JoinAny(ctx context.Context, addrs []string) {
+	var joins sync.WaitGroup
+	defer joins.Wait()
+	for rounds := 0; len(addrs) > 0; rounds++ {
+		delay := seedHeadStart + work.Backoff{Min: attemptDelay, Max: rejoinAlone}.Delay(rounds)
+		for _, addr := range addrs {
+			if work.Sleep(ctx, delay) != nil || len(m.View().Members()) > 0 {
+				return
+			}
+			delay = attemptDelay
+			if list := m.list.Load(); list != nil {
+				joins.Go(func() {
+					if _, err := list.Join([]string{addr}); err != nil {
+						m.log.DebugContext(ctx, "failed to join a saved node", "gossip", addr, "err", err)
+					}
+				})
+			}
+		}
+	}
+}
