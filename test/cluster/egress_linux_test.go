@@ -1,0 +1,34 @@
+package cluster
+
+import (
+	"testing"
+	"time"
+
+	"github.com/ringmod/ringmod/test/internal/systest"
+	"github.com/ringmod/ringmod/test/wan"
+)
+
+// Each region in turn loses its route to upstream while the go command runs in all three.
+func TestBuildsSucceedWhileOneRegionCannotReachUpstream(t *testing.T) {
+	t.Parallel()
+	for name, cut := range map[string]wan.Cut{"dropped": wan.Everything, "refused": wan.Refused} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			runs := int64(5)
+			if testing.Short() {
+				runs = 1
+			}
+			w := systest.StartDistantRegions(t, "")
+			builds := w.StartBuilds(t)
+			defer builds.Stop()
+			builds.More(t, 1) // establishes connections to upstream
+			for region := range w.Gateways {
+				start := time.Now()
+				restore := w.BlockUpstream(t, region, cut)
+				builds.More(t, runs)
+				restore()
+				t.Logf("%s was blocked for %v", systest.RegionName(region), time.Since(start))
+			}
+		})
+	}
+}
