@@ -17,8 +17,8 @@ const (
 	downPause     = time.Second     // before a look whether a member is up again
 	maxCallBytes  = 1 << 20         // of a request, about; a message may have four times that
 
-	// orphaned is how long hints are kept for a member that is not in any more.
-	orphaned = 24 * time.Hour
+	// membershipWait is how long hints for an unknown member are kept while the view has no other node.
+	membershipWait = time.Minute
 )
 
 // callBackoff delays the next announcement after a failed call.
@@ -36,6 +36,9 @@ func (k *Keeper) deliver(ctx context.Context, b *backlog) {
 	k.running.Go(func() {
 		failures := 0
 		for work.Sleep(ctx, gather) == nil {
+			if b.wasMember = b.wasMember || k.isIn(b.id); k.isRemoved(b) {
+				b.forget()
+			}
 			b.settle()
 			batch, pause, empty := b.due()
 			switch {
@@ -48,7 +51,7 @@ func (k *Keeper) deliver(ctx context.Context, b *backlog) {
 				case <-b.wake:
 				}
 			case !k.isIn(b.id) || !k.cfg.Nodes.Usable(b.id):
-				k.keepFor(b)
+				b.hint()
 				_ = work.Sleep(ctx, downPause)
 			case k.announce(ctx, b, batch) != nil:
 				b.hint()
@@ -61,12 +64,12 @@ func (k *Keeper) deliver(ctx context.Context, b *backlog) {
 	})
 }
 
-// keepFor makes hints for a member that is not there, unless it is gone for good.
-func (k *Keeper) keepFor(b *backlog) {
-	if since, waits := b.oldest(); waits && time.Since(since) > orphaned && k.cfg.View() != nil && !k.isIn(b.id) {
-		b.forget()
-	}
-	b.hint()
+// isRemoved reports whether b's member was forgotten or has left. A node that has just started may
+// know only itself, which says nothing about the others.
+func (k *Keeper) isRemoved(b *backlog) bool {
+	view := k.cfg.View()
+	_, in := view.Find(b.id)
+	return view != nil && !in && (b.wasMember || len(view.Members()) > 1 || time.Since(k.started) > membershipWait)
 }
 
 // announce tells b's member of a batch and does what its answer asks for. An error

@@ -16,6 +16,7 @@ import (
 	"github.com/ringmod/ringmod/node/copies"
 	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
 )
 
 const (
@@ -335,24 +336,52 @@ func TestTooManyHints(t *testing.T) {
 	})
 }
 
-// For a member that is not in, hints are kept for a day.
-func TestHintsForWhoIsGone(t *testing.T) {
+func TestHintsOfARemovedMemberAreDroppedAtStart(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		members []string
+		kept    bool // for the first seconds
+	}{
+		{[]string{"a1", "a2"}, false},
+		{[]string{"a1"}, true}, // the node may not have met the others yet
+	} {
+		dir := t.TempDir()
+		path := filepath.Join(dir, "a9.hints")
+		synctest.Test(t, func(t *testing.T) {
+			line := fmt.Sprintf("unsynced\n%d %s\n", time.Now().Unix(), modName(1))
+			if err := os.WriteFile(path, []byte(line), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			r := newRig(t, viewOf(t, test.members...), copies.Config{Dir: dir})
+			time.Sleep(5 * time.Second)
+			if _, err := os.Stat(path); (err == nil) != test.kept || r.Hints() != 0 || r.Lag() != 0 {
+				t.Errorf("%v: file: %v, %d hints, lag of %v", test.members, err, r.Hints(), r.Lag())
+			}
+			time.Sleep(2 * time.Minute)
+			if _, err := os.Stat(path); err == nil || r.Unsynced("a9") || len(r.others.names()) != 0 {
+				t.Errorf("%v: file: %v, announced %v", test.members, err, r.others.names())
+			}
+		})
+	}
+}
+
+func TestHintsAreDroppedWhenTheirMemberIsRemoved(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	path := filepath.Join(dir, "a9.hints")
 	synctest.Test(t, func(t *testing.T) {
-		line := fmt.Sprintf("%d %s\n", time.Now().Unix(), modName(1))
-		if err := os.WriteFile(path, []byte(line), 0o600); err != nil {
-			t.Fatal(err)
+		var view atomic.Pointer[ring.View]
+		view.Store(viewOf(t, "a1", "a2"))
+		r := newRig(t, view.Load(), copies.Config{Dir: dir, View: view.Load})
+		r.others.set(func() { r.others.down = true })
+		r.put(modName(1))
+		time.Sleep(5 * time.Second)
+		if r.Hints() != 1 {
+			t.Fatalf("%d hints for a member that is down, want 1", r.Hints())
 		}
-		r := newRig(t, viewOf(t, "a1", "a2"), copies.Config{Dir: dir})
-		time.Sleep(23 * time.Hour)
-		if _, err := os.Stat(path); err != nil || r.Hints() != 1 || r.Lag() != 0 {
-			t.Errorf("%v, %d hints, lag of %v", err, r.Hints(), r.Lag())
-		}
-		time.Sleep(2 * time.Hour)
-		if _, err := os.Stat(path); err == nil || r.Hints() != 0 || len(r.others.names()) != 0 {
-			t.Errorf("%d hints, told of %v", r.Hints(), r.others.names())
+		view.Store(viewOf(t, "a1"))
+		time.Sleep(5 * time.Second)
+		if files, _ := os.ReadDir(dir); len(files) != 0 || r.Hints() != 0 {
+			t.Errorf("files %v and %d hints remain", files, r.Hints())
 		}
 	})
 }

@@ -44,6 +44,8 @@ type backlog struct {
 	path string // of the file; "" = none
 	wake work.Signal
 
+	wasMember bool // id has been in the view; used only by the delivering goroutine
+
 	mu        sync.Mutex // guards what follows
 	delivered bool       // a goroutine delivers it
 	waiting   map[string]*waiting

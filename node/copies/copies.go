@@ -83,6 +83,7 @@ type Keeper struct {
 	node    Node
 	metrics *metrics
 	pulls   *pulls
+	started time.Time
 
 	mu       sync.Mutex           // guards what follows
 	backlogs map[string]*backlog  // by member
@@ -102,7 +103,7 @@ func New(cfg Config) *Keeper {
 	if cfg.Caller == nil {
 		cfg.Caller = func(context.Context) string { return "" }
 	}
-	k := &Keeper{cfg: cfg, log: cfg.Logger, backlogs: map[string]*backlog{}, mute: map[string]time.Time{}, pulls: newPulls(cfg.Rate)}
+	k := &Keeper{cfg: cfg, log: cfg.Logger, backlogs: map[string]*backlog{}, mute: map[string]time.Time{}, pulls: newPulls(cfg.Rate), started: time.Now()}
 	k.metrics = newMetrics(cfg.Metrics, k)
 	return k
 }
@@ -203,14 +204,19 @@ func (k *Keeper) isIn(id string) bool {
 	return in
 }
 
-// Hints returns how many objects wait for members that were down.
+// Hints returns how many objects wait for members that were down. Removed members do not count.
 func (k *Keeper) Hints() int {
 	n := 0
 	for _, b := range k.all() {
-		n += b.hints()
+		if k.isIn(b.id) {
+			n += b.hints()
+		}
 	}
 	return n
 }
+
+// Receiving reports whether a fill or a pull is about to store an object.
+func (k *Keeper) Receiving() bool { return k.node.Fills() > 0 || !k.pulls.hasRoom(maxPulls) }
 
 // Unsynced reports whether more waited for a member than was kept.
 func (k *Keeper) Unsynced(id string) bool {

@@ -237,6 +237,9 @@ func (h *holder) Take(_ context.Context, t target.Target, obj *cache.Object) err
 	if err != nil {
 		return err
 	}
+	if obj.Age > 0 {
+		return h.mem.PutDocument(t.String(), store.Document{Body: data, Fetched: time.Now().Add(-obj.Age)})
+	}
 	return put(h.keeper.Store(), t.String(), string(data))
 }
 
@@ -273,7 +276,10 @@ func newRig(t *testing.T, view *ring.View, cfg copies.Config) *rig {
 
 func newRigOn(t *testing.T, view *ring.View, cfg copies.Config, o *others, mem *store.Mem) *rig {
 	t.Helper()
-	cfg.Self, cfg.Region, cfg.View, cfg.Nodes = "a1", "a", func() *ring.View { return view }, o
+	cfg.Self, cfg.Region, cfg.Nodes = "a1", "a", o
+	if cfg.View == nil {
+		cfg.View = func() *ring.View { return view }
+	}
 	cfg.Store, cfg.Documents = mem, mem
 	r := &rig{Keeper: copies.New(cfg), t: t, others: o, node: &holder{mem: mem}, view: view}
 	r.node.keeper = r.Keeper
