@@ -53,7 +53,8 @@ func TestDrain(t *testing.T) {
 		{whole, nil, "n3 --stream-timeout 0s", 0, "n3 is leaving: counting objects to hand off\n" +
 			"n3 is leaving: 2 objects (3.0M) to hand off\n" +
 			"n3 is leaving: handoff complete\n" +
-			"n3 has left and all its data is on other nodes. You can delete its data directory.\n", ""},
+			"n3 has left and all its data is on other nodes. You can delete its data directory.\n" +
+			"Remove n3 from any --join and --view-from lists of the other members.\n", ""},
 		{whole[:1], nil, "n3 --stream-timeout 7s", 1, "n3 is leaving: counting objects to hand off, 7 active downloads\n", "before n3 left"},
 		{
 			whole[4:], nil, "n3 --json --stream-timeout 0s", 0,
@@ -82,6 +83,8 @@ func TestForget(t *testing.T) {
 		want string
 	}{
 		{"n3 --force", 0, "n3 was removed"},
+		{"n3 n4 --force", 0, "n3 was removed from the cluster.\nn4 was removed"},
+		{"n3 n4 --force", 0, "n3, n4 from any --join and --view-from"},
 		{"n3", 1, "n3 is up"},
 		{"", 2, "specify one node ID"},
 	} {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -73,9 +74,9 @@ func drainCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "drain NODE",
 		Short: "Hand off a node's data and remove it from the cluster",
-		Long: `Decommission a node without losing replicas. The node hands off its data to the other
-nodes, finishes active downloads, and exits. The command shows progress until the node
-has left.
+		Long: `Decommission a node without losing replicas. The node hands off its data until every new
+replica has it, finishes active downloads, and exits. The last node of a region hands off
+to the other regions. The command shows progress until the node has left.
 
 The drain continues if you interrupt the command or restart the node. Run the command
 again to resume watching. A node that is restarted after it has left rejoins the
@@ -97,16 +98,23 @@ func forgetCommand() *cobra.Command {
 	c := &operate.Client{}
 	var force bool
 	cmd := &cobra.Command{
-		Use:   "forget NODE",
-		Short: "Remove a failed node from the cluster",
-		Long: `Remove a node that is down and will not return. The remaining nodes immediately take
-over its partitions and re-replicate its data.
+		Use:   "forget NODE...",
+		Short: "Remove failed nodes from the cluster",
+		Long: `Remove nodes that are down and will not return. The remaining nodes of their region
+immediately take over their partitions and re-replicate their data. To remove a lost
+region, name all of its nodes. A node that still appears to be up is probed for 3
+seconds, and removed if it does not respond.
 
 The cluster does this automatically after 10 minutes if at least half of the nodes in
 the region are up. A forgotten node that comes back rejoins the cluster.`,
-		Example: "  ringmod forget n3\n  ringmod forget n3 --addr n1.example.com:8082",
-		Args:    oneNode,
-		RunE:    func(cmd *cobra.Command, args []string) error { return c.Forget(cmd.Context(), args[0], force) },
+		Example: "  ringmod forget n3\n  ringmod forget us1 us2 us3 --addr eu1.example.com:8082",
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 || slices.Contains(args, "") {
+				return settings.Usagef("specify one node ID or several, as shown by 'ringmod status'; see '%s --help'", cmd.CommandPath())
+			}
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, args []string) error { return c.Forget(cmd.Context(), args, force) },
 	}
 	bindClient(cmd, c)
 	cmd.Flags().BoolVar(&force, "force", false, "forget the node even if it appears to be up; a running node rejoins")

@@ -7,9 +7,11 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/internal/rpc/identity"
+	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/life"
 	"github.com/ringmod/ringmod/node/member"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -19,6 +21,7 @@ import (
 const (
 	progressEvery = time.Second // admin.proto
 	maxPatience   = time.Hour   // for streams at the end of a drain
+	probeTimeout  = 3 * time.Second
 )
 
 func (s *service) Drain(req *ringmodv1.DrainRequest, stream grpc.ServerStreamingServer[ringmodv1.DrainResponse]) (err error) {
@@ -132,6 +135,9 @@ func (s *service) SetState(ctx context.Context, req *ringmodv1.SetStateRequest) 
 		return nil, status.Error(codes.InvalidArgument, "the state must be FORGOTTEN; use Drain to remove a running node")
 	}
 	err = s.cfg.Membership.Forget(ctx, id, req.GetForce())
+	if errors.Is(err, member.ErrUp) && s.isUnresponsive(ctx, id) {
+		err = s.cfg.Membership.Forget(ctx, id, true)
+	}
 	switch {
 	case errors.Is(err, member.ErrUp):
 		return nil, status.Errorf(codes.FailedPrecondition, "%s is up: drain it to remove it permanently; use --force only if it is wrongly reported as up", id)
@@ -148,4 +154,23 @@ func (s *service) SetState(ctx context.Context, req *ringmodv1.SetStateRequest) 
 		}
 	}
 	return &ringmodv1.SetStateResponse{}, nil
+}
+
+// isUnresponsive probes a member, because gossip takes several seconds to notice a crash. Any
+// response, even an error, shows that the member is running.
+func (s *service) isUnresponsive(ctx context.Context, id string) bool {
+	conn, err := s.cfg.Conns.Conn(id)
+	if err != nil {
+		return false
+	}
+	probe, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	for probe.Err() == nil {
+		_, err := healthpb.NewHealthClient(conn).Check(probe, &healthpb.HealthCheckRequest{}, grpc.WaitForReady(true))
+		if code := status.Code(err); code != codes.Unavailable && code != codes.DeadlineExceeded && code != codes.Canceled {
+			return false
+		}
+		_ = work.Sleep(probe, probeTimeout/10)
+	}
+	return ctx.Err() == nil
 }

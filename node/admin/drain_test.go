@@ -196,3 +196,17 @@ func TestSetState(t *testing.T) {
 		})
 	}
 }
+
+func TestForgetProbesAMemberThatAppearsUp(t *testing.T) {
+	t.Parallel()
+	for mood, want := range map[mood]codes.Code{dead: codes.OK, well: codes.FailedPrecondition, unknown: codes.FailedPrecondition} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, entry("n1", "eu", ""), entry("n2", "eu", ""))
+			c.moods["n2"] = mood
+			_, err := c.operator("n1").SetState(t.Context(), &ringmodv1.SetStateRequest{MemberId: "n2", State: ringmodv1.MemberState_MEMBER_STATE_FORGOTTEN})
+			if status.Code(err) != want || (c.entries[1].State == ring.Forgotten) != (want == codes.OK) {
+				t.Errorf("mood %d: got %v and state %v, want %v", mood, err, c.entries[1].State, want)
+			}
+		})
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -23,16 +24,28 @@ func (c *Client) Drain(ctx context.Context, node string, streams time.Duration) 
 	return err
 }
 
-// Forget takes out a node that will not come back; force: though it seems up.
-func (c *Client) Forget(ctx context.Context, node string, force bool) error {
-	req := &ringmodv1.SetStateRequest{MemberId: node, State: ringmodv1.MemberState_MEMBER_STATE_FORGOTTEN, Force: force}
-	r, err := ask(ctx, c, ringmodv1.AdminServiceClient.SetState, req)
-	if err != nil {
-		return err
+// Forget removes nodes that will not come back, and stops at the first failure. With force, it also
+// removes nodes that are up.
+func (c *Client) Forget(ctx context.Context, nodes []string, force bool) error {
+	for _, node := range nodes {
+		req := &ringmodv1.SetStateRequest{MemberId: node, State: ringmodv1.MemberState_MEMBER_STATE_FORGOTTEN, Force: force}
+		r, err := ask(ctx, c, ringmodv1.AdminServiceClient.SetState, req)
+		if err == nil {
+			err = c.Print(r, func() { fmt.Fprintf(c.Out, "%s was removed from the cluster.\n", Words(r.GetMember().GetId())) })
+		}
+		if err != nil {
+			return err
+		}
 	}
-	return c.Print(r, func() {
-		fmt.Fprintf(c.Out, "%s was removed from the cluster. The remaining nodes start re-replicating its data within seconds.\nRun 'ringmod status' to check progress.\n", Words(r.GetMember().GetId()))
-	})
+	if !c.JSON {
+		fmt.Fprintln(c.Out, "Any remaining nodes of the same region start re-replicating within seconds; see 'ringmod status'.")
+		fmt.Fprintln(c.Out, seedAdvice(nodes...))
+	}
+	return nil
+}
+
+func seedAdvice(nodes ...string) string {
+	return "Remove " + Words(strings.Join(nodes, ", ")) + " from any --join and --view-from lists of the other members."
 }
 
 // drainView shows a drain to people, in one line that changes or in a line for each
@@ -71,7 +84,7 @@ func (v *drainView) text(r *ringmodv1.DrainResponse) string {
 	}
 	switch {
 	case v.left:
-		return node + " has left and all its data is on other nodes. You can delete its data directory."
+		return node + " has left and all its data is on other nodes. You can delete its data directory.\n" + seedAdvice(v.node)
 	case !r.GetCounted():
 		return node + " is leaving: counting objects to hand off" + streams
 	case r.GetObjectsLeft() > 0:
