@@ -10,8 +10,10 @@
 //   - objects that failed recently, with a backoff of up to 1 day.
 //
 // When a node is Leaving or no longer owns a partition, it hands the partition over to the
-// replicas in Next, its heirs: it announces each object that none of them has until one confirms
-// it. A partition is Orphaned once it has been unowned for 24 hours and an heir has all of it.
+// replicas in Next, its heirs. A Leaving node announces each object and document until every heir
+// confirms it, and any other node until one does. If all nodes of a region are Leaving, the heirs
+// are in another region.
+// A partition is Orphaned once it has been unowned for 24 hours and an heir has all of it.
 //
 // A faulty peer can waste at most 5 minutes per round and about 20 MiB of memory. Names from
 // peers must parse and match the requested partition and hash, and content is verified when it
@@ -130,12 +132,9 @@ type Comparer struct {
 	progress Progress
 	compared bool // with all that are there
 	leaving  bool // this node is
-	handed   bool // left is known
-	left     remains
+	handed   bool // drain is known
+	drain    drainState
 }
-
-// remains are what no other replica holds.
-type remains struct{ objects, bytes int64 }
 
 // New returns a Comparer. It does no I/O. It panics when the metrics are registered
 // already.
@@ -167,16 +166,6 @@ func (c *Comparer) Progress() (p Progress, known bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.progress, c.compared && c.digest == digest
-}
-
-// Left returns how much of what this node holds no other replica has confirmed to hold. It
-// is known of a node that is Leaving, once all of it has been compared in the placement of
-// now. What all of them decline that take new objects does not count.
-func (c *Comparer) Left() (objects, bytes int64, known bool) {
-	digest := c.cfg.View().Digest()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.left.objects, c.left.bytes, c.leaving && c.handed && c.digest == digest
 }
 
 // Run compares until ctx is done.

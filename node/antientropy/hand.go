@@ -13,7 +13,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -44,19 +43,19 @@ func (o *Orphans) ClassOf(others func(name string) store.Class) func(name string
 // differ.
 type heirs map[string]map[ring.Partition]store.Sum
 
-// handOver announces to the heirs of foreign partitions what they lack, and returns what
-// none of them has confirmed. It makes orphans of what has been foreign for long and is held
-// by an heir.
+// handOver announces to the heirs of foreign partitions what they lack, and returns what they have
+// not confirmed. It marks partitions as orphans that have long been foreign and that an heir has.
 func (r *round) handOver(ctx context.Context) (left remains) {
 	all := heirs{}
 	for _, id := range members(r.plan.heirs) {
 		theirs := slices.DeleteFunc(slices.Clone(r.plan.heirs[id]), func(p ring.Partition) bool { return r.sums[p].Objects == 0 })
-		if len(theirs) == 0 || !r.cfg.Nodes.Usable(id) || ctx.Err() != nil {
+		if len(theirs) == 0 || ctx.Err() != nil || !r.reaches(id) {
 			continue
 		}
 		differing, err := r.digests(ctx, id, theirs, r.sums)
 		if err != nil {
 			r.failed(ctx, id, err)
+			r.heirFailed(id, err)
 			continue
 		}
 		all[id] = differing
@@ -78,8 +77,7 @@ func (r *round) handOver(ctx context.Context) (left remains) {
 			rest := r.hand(ctx, p, all)
 			mu.Lock()
 			defer mu.Unlock()
-			left.objects += rest.objects
-			left.bytes += rest.bytes
+			left.add(rest)
 			orphans[p] = rest.objects == 0 && r.now.Sub(began) >= orphanGrace
 			return nil
 		})
@@ -87,36 +85,50 @@ func (r *round) handOver(ctx context.Context) (left remains) {
 	_ = group.Wait()
 	r.mem.foreign = since
 	r.cfg.Orphans.set.Store(orphans)
-	c := r.Comparer
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.left, c.handed = left, ctx.Err() == nil
 	return left
 }
 
-// hand hands over one partition, and returns what no heir has confirmed.
+// hand hands over one partition, and returns what is unconfirmed. A leaving node needs the
+// confirmation of every heir. For any other node one is enough, because it keeps its own copy.
 func (r *round) hand(ctx context.Context, p ring.Partition, all heirs) remains {
-	var ids []string
-	for _, id := range slices.Sorted(maps.Keys(all)) {
-		if _, has := slices.BinarySearch(r.plan.heirs[id], p); !has || r.isBarred(id) {
-			continue
+	ids := r.plan.heirIDs(p)
+	groups := [][]string{ids}
+	if r.plan.leaving && len(ids) > 0 {
+		groups = slices.Collect(slices.Chunk(ids, 1))
+	}
+	open, failed := unconfirmed{}, false
+	for _, group := range groups {
+		if err := r.handToAny(ctx, p, group, all, open); err != nil {
+			r.log.DebugContext(ctx, "partition handover failed", "partition", p, "err", err)
+			failed = true
 		}
-		theirs, differs := all[id][p]
-		if !differs || r.isSettled(check{pairKey{id, p, true}, r.sums[p], theirs}) {
-			return remains{}
+	}
+	if failed {
+		r.again()
+		return remains{objects: r.sums[p].Objects, bytes: r.sums[p].Bytes}
+	}
+	return open.remains()
+}
+
+var errNoHeir = errors.New("no new replica is reachable")
+
+// handToAny announces the objects of a partition that none of these heirs has, and adds those that
+// none confirms to open.
+func (r *round) handToAny(ctx context.Context, p ring.Partition, ids []string, all heirs, open unconfirmed) error {
+	ids = slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return all[id] == nil || r.isBarred(id) })
+	if len(ids) == 0 {
+		return errNoHeir
+	}
+	for _, id := range ids {
+		if theirs, differs := all[id][p]; !differs || r.isSettled(check{pairKey{id, p, true}, r.sums[p], theirs}) {
+			return nil
 		}
-		ids = append(ids, id)
 	}
 	lacking, err := r.unheld(ctx, p, ids, all)
-	if err == nil && len(ids) > 0 {
-		var left remains
-		if left, err = r.announce(ctx, lacking, ids); err == nil {
-			return left
-		}
+	if err != nil {
+		return err
 	}
-	r.log.DebugContext(ctx, "partition handover failed", "partition", p, "err", err)
-	r.again()
-	return remains{r.sums[p].Objects, r.sums[p].Bytes}
+	return r.announce(ctx, lacking, ids, open)
 }
 
 // unheld returns what none of these heirs holds of a partition. Where one holds all,
@@ -135,7 +147,7 @@ func (r *round) unheld(ctx context.Context, p ring.Partition, ids []string, all 
 			}
 		})
 		if err != nil {
-			r.bar(id)
+			r.heirFailed(id, err)
 			return nil, err
 		}
 		if lacking = not; misses == 0 {
@@ -148,75 +160,106 @@ func (r *round) unheld(ctx context.Context, p ring.Partition, ids []string, all 
 	return slices.Collect(maps.Values(lacking)), nil
 }
 
-// announce tells heirs of objects, and returns those that none has confirmed.
-func (r *round) announce(ctx context.Context, keys []store.Key, ids []string) (left remains, err error) {
+// announce tells heirs of objects, and adds those that none confirms to open.
+func (r *round) announce(ctx context.Context, keys []store.Key, ids []string, open unconfirmed) error {
 	for some := range slices.Chunk(keys, handBatch) {
-		view := r.cfg.View()
-		req := &ringmodv1.AnnounceRequest{Holder: r.cfg.Self, ViewDigest: view.Digest(), ViewSeq: view.Seq()}
+		req := &ringmodv1.AnnounceRequest{}
 		for _, k := range some {
 			theCopy, err := r.copyOf(k.Name)
 			if errors.Is(err, fs.ErrNotExist) {
 				continue // evicted meanwhile
 			}
 			if err != nil {
-				return remains{}, err
+				return err
 			}
 			req.Copies = append(req.Copies, theCopy)
 		}
 		if len(req.GetCopies()) == 0 {
 			continue
 		}
-		open, held := make([]bool, len(req.GetCopies())), make([]bool, len(req.GetCopies()))
+		best := make([]verdict, len(req.GetCopies()))
 		for _, id := range ids {
-			if err := r.tell(ctx, id, req, open, held); err != nil {
-				r.bar(id)
-				return remains{}, err
+			verdicts, err := r.tell(ctx, id, req)
+			if err != nil {
+				r.heirFailed(id, err)
+				return err
+			}
+			for i, v := range verdicts {
+				best[i] = max(best[i], v)
 			}
 		}
 		for i, each := range req.GetCopies() {
-			if open[i] && !held[i] {
-				left.objects++
-				left.bytes += int64(each.GetSize())
-			}
-		}
-	}
-	return left, nil
-}
-
-// tell announces to one heir. Of each copy it notes whether the heir holds it, or may
-// yet come to: one that takes new objects and declines will not.
-func (r *round) tell(ctx context.Context, id string, req *ringmodv1.AnnounceRequest, open, held []bool) error {
-	conn, err := r.cfg.Nodes.Conn(id)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, callLimit)
-	defer cancel()
-	resp, err := ringmodv1.NewPeerServiceClient(conn).Announce(ctx, req)
-	if err != nil {
-		return err
-	}
-	if len(resp.GetOutcomes()) != len(req.GetCopies()) {
-		return fmt.Errorf("%w: %d outcomes for %d copies", errRules, len(resp.GetOutcomes()), len(req.GetCopies()))
-	}
-	r.compareViews(id, resp.GetViewDigest(), resp.GetViewSeq())
-	i, _ := r.plan.view.Find(id)
-	declines := resp.GetViewDigest() == req.GetViewDigest() && !r.plan.view.Member(i).ReadOnly
-	for n, outcome := range resp.GetOutcomes() {
-		switch outcome {
-		case ringmodv1.Outcome_OUTCOME_CONFLICT:
-			if t, err := target.Parse(req.GetCopies()[n].GetTarget()); err == nil {
-				r.log.ErrorContext(ctx, "replicas differ", "key", t.String(), "peer", id)
-				r.metrics.conflicts.Inc()
-			}
-			held[n] = true
-		case ringmodv1.Outcome_OUTCOME_HELD:
-			held[n] = true
-		case ringmodv1.Outcome_OUTCOME_WANTED:
-			open[n] = true
-		default:
-			open[n] = open[n] || !declines
+			open.note(each, best[i])
 		}
 	}
 	return nil
+}
+
+// verdict is what an heir does with an announced object, from worst to best.
+type verdict uint8
+
+const (
+	declined verdict = iota // waiting will not help: the heir has evicted or purged it
+	pending
+	confirmed
+)
+
+// tell completes req, sends it to one heir and returns a verdict for each copy.
+func (r *round) tell(ctx context.Context, id string, req *ringmodv1.AnnounceRequest) ([]verdict, error) {
+	conn, err := r.cfg.Nodes.Conn(id)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	defer cancel()
+	view := r.plan.view
+	req.Holder, req.ViewDigest, req.ViewSeq = r.cfg.Self, view.Digest(), view.Seq()
+	resp, err := ringmodv1.NewPeerServiceClient(conn).Announce(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	if len(resp.GetOutcomes()) != len(req.GetCopies()) {
+		return nil, fmt.Errorf("%w: %d outcomes for %d copies", errRules, len(resp.GetOutcomes()), len(req.GetCopies()))
+	}
+	r.compareViews(id, resp.GetViewDigest(), resp.GetViewSeq())
+	verdicts := make([]verdict, len(resp.GetOutcomes()))
+	for n, outcome := range resp.GetOutcomes() {
+		name := req.GetCopies()[n].GetTarget()
+		_, attached := req.GetDocuments()[name]
+		switch {
+		case outcome == ringmodv1.Outcome_OUTCOME_CONFLICT:
+			r.log.ErrorContext(ctx, "replicas differ", "key", name, "peer", id)
+			r.metrics.conflicts.Inc()
+			verdicts[n] = confirmed
+		case outcome == ringmodv1.Outcome_OUTCOME_HELD:
+			verdicts[n] = confirmed
+		case outcome == ringmodv1.Outcome_OUTCOME_WANTED && req.GetWait() && (!attached || !resp.GetSupportsHandover()):
+			verdicts[n] = confirmed // a pulled document that was merged with another one is never reported as held
+		case outcome == ringmodv1.Outcome_OUTCOME_WANTED:
+			r.waitFor(id, "")
+			verdicts[n] = pending
+		default:
+			if obstacle := r.whyDeclined(id, resp); obstacle != "" {
+				r.waitFor(id, obstacle)
+				verdicts[n] = pending
+			}
+		}
+	}
+	return verdicts, nil
+}
+
+// whyDeclined returns the temporary condition that makes an heir decline objects, or "" if it has none.
+func (r *round) whyDeclined(id string, resp *ringmodv1.AnnounceResponse) string {
+	view := r.plan.view
+	i, _ := view.Find(id)
+	switch heir := view.Member(i); {
+	case heir.ReadOnly:
+		return "has a full or read-only disk: free space on it"
+	case heir.Region != r.cfg.Region && !resp.GetSupportsHandover():
+		return "is too old to accept data from another region: upgrade it"
+	case resp.GetViewDigest() != view.Digest():
+		return "has a different view of the cluster"
+	default:
+		return ""
+	}
 }

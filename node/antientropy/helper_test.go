@@ -32,7 +32,7 @@ func partition(t testing.TB, name string) ring.Partition {
 	return ring.OfTarget(parsed)
 }
 
-// world is a region of nodes that are nothing but stores and Comparers.
+// world is a cluster of nodes that are nothing but stores and Comparers. The first letter of an ID is the region.
 type world struct {
 	t      *testing.T
 	period time.Duration // of the nodes that are added from now on; 0 = the usual
@@ -40,6 +40,7 @@ type world struct {
 	mu       sync.Mutex
 	states   map[string]ring.State
 	readOnly map[string]bool
+	fetch    map[string]ring.FetchMode
 	view     *ring.View
 	changed  chan struct{}
 	nodes    map[string]*node
@@ -73,9 +74,9 @@ func (w *world) place(states map[string]ring.State) {
 	}
 	var members []ring.Member
 	for id, state := range w.states {
-		m := ringtest.Node(id, "a")
+		m := ringtest.Node(id, id[:1])
 		m.Epoch, m.State, m.ReadOnly = 1, state, w.readOnly[id]
-		members = append(members, m)
+		members = append(members, m.WithFetch(w.fetch[id]))
 	}
 	w.view = ringtest.View(w.t, members...)
 	close(w.changed)
@@ -122,7 +123,10 @@ type node struct {
 	used      map[string]time.Time
 	pulled    []string // in order
 	pulling   int
-	refuses   bool            // Announce declines
+	refuses   bool // Announce declines
+	old       bool // Announce behaves like that of a release without SupportsHandover
+	stuck     bool // Announce wants objects but never pulls them
+	receiving bool
 	told      map[string]bool // what was announced
 	fails     error
 	conflicts []string
@@ -140,7 +144,7 @@ func (w *world) add(id string) *node {
 	n := &node{Mem: store.NewMem(), w: w, id: id, orphans: &antientropy.Orphans{}, evicted: map[string]time.Time{}, used: map[string]time.Time{}, told: map[string]bool{}}
 	n.Place = antientropy.Place
 	n.Comparer = antientropy.New(antientropy.Config{
-		Self: id, Region: "a", Period: w.period, View: w.currentView, Changed: w.changes, Nodes: w, Store: n, Pulls: n, Orphans: n.orphans, Declines: n.declines,
+		Self: id, Region: id[:1], Period: w.period, View: w.currentView, Changed: w.changes, Nodes: w, Store: n, Pulls: n, Orphans: n.orphans, Declines: n.declines,
 		Logger: slog.New(slog.NewTextHandler(w.t.Output(), nil)),
 		OnConflict: func(t target.Target, _ string, _ *ringmodv1.Copy) {
 			n.mu.Lock()
@@ -249,6 +253,12 @@ func (n *node) declines(t target.Target, theirs *ringmodv1.Copy) bool {
 	return ok && theirs.GetStoredAge().AsDuration() >= time.Since(gone)
 }
 
+func (n *node) Receiving() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.receiving
+}
+
 // evict removes an object for want of room.
 func (n *node) evict(name string) {
 	_ = n.Remove(name)
@@ -306,7 +316,8 @@ func (n *node) fetch(ctx context.Context, t target.Target, sum [32]byte, holder 
 func (n *node) announce(ctx context.Context, req *ringmodv1.AnnounceRequest) *ringmodv1.AnnounceResponse {
 	resp := &ringmodv1.AnnounceResponse{ViewDigest: req.GetViewDigest(), ViewSeq: req.GetViewSeq()}
 	n.mu.Lock()
-	refuses := n.refuses
+	refuses, stuck := n.refuses || n.old && req.GetHolder()[0] != n.id[0], n.stuck
+	resp.SupportsHandover = !n.old
 	n.mu.Unlock()
 	for _, c := range req.GetCopies() {
 		outcome := ringmodv1.Outcome_OUTCOME_WANTED
@@ -318,6 +329,11 @@ func (n *node) announce(ctx context.Context, req *ringmodv1.AnnounceRequest) *ri
 			outcome = ringmodv1.Outcome_OUTCOME_DECLINED
 		case n.holds(t.String()):
 			outcome = ringmodv1.Outcome_OUTCOME_HELD
+		case stuck:
+		case !t.Kind.Immutable():
+			if resp.GetSupportsHandover() && n.PutDocument(t.String(), store.Document{Body: req.GetDocuments()[t.String()]}) == nil {
+				outcome = ringmodv1.Outcome_OUTCOME_HELD
+			}
 		default:
 			n.set(func() { n.told[t.String()] = true })
 			_ = n.fetch(ctx, t, [32]byte(c.GetSha256()), req.GetHolder())

@@ -23,6 +23,7 @@ type memory struct {
 	settled map[pairKey]pair
 	failed  map[uint64]failure           // by hash of the target
 	foreign map[ring.Partition]time.Time // since when a partition with objects is not ours
+	handed  map[documentKey]uint64       // hash of the content that the heir confirmed
 }
 
 type pairKey struct {
@@ -43,7 +44,7 @@ type failure struct {
 }
 
 func newMemory() memory {
-	return memory{settled: map[pairKey]pair{}, failed: map[uint64]failure{}, foreign: map[ring.Partition]time.Time{}}
+	return memory{settled: map[pairKey]pair{}, failed: map[uint64]failure{}, foreign: map[ring.Partition]time.Time{}, handed: map[documentKey]uint64{}}
 }
 
 // isSettled reports whether a difference needs no other look.

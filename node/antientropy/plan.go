@@ -11,6 +11,7 @@ import (
 // plan is what one view means for this node.
 type plan struct {
 	view     *ring.View
+	region   string
 	leaving  bool                        // this node is
 	ours     []bool                      // by partition: a replica in Next
 	foreign  []bool                      // by partition: what is here is for the heirs
@@ -20,7 +21,7 @@ type plan struct {
 
 func newPlan(view *ring.View, self, region string) *plan {
 	p := &plan{
-		view: view, ours: make([]bool, ring.Partitions), foreign: make([]bool, ring.Partitions),
+		view: view, region: region, ours: make([]bool, ring.Partitions), foreign: make([]bool, ring.Partitions),
 		partners: map[string][]ring.Partition{}, heirs: map[string][]ring.Partition{},
 	}
 	me, in := view.Find(self)
@@ -36,10 +37,37 @@ func newPlan(view *ring.View, self, region string) *plan {
 		case p.ours[part]:
 			add(p.partners, view, part, me, current, next)
 		case p.foreign[part]:
-			add(p.heirs, view, part, me, next)
+			add(p.heirs, view, part, me, p.heirsOf(part))
 		}
 	}
 	return p
+}
+
+// heirsOf returns the nodes that take over a foreign partition. If all nodes of the region are
+// leaving, these are the partition's replicas in its first remaining region, preferring shared regions
+// to local ones and local regions to remote ones.
+func (p *plan) heirsOf(part ring.Partition) []ring.Index {
+	next := p.view.Next()
+	if !p.leaving || next.Size(p.region) > 0 {
+		return next.Replicas(p.region, part)
+	}
+	var best []ring.Index
+	for _, region := range next.RegionOrder(part) {
+		replicas := next.Replicas(region, part)
+		if best == nil || next.Member(replicas[0]).Fetch() < next.Member(best[0]).Fetch() {
+			best = replicas
+		}
+	}
+	return best
+}
+
+// heirIDs is heirsOf with member IDs.
+func (p *plan) heirIDs(part ring.Partition) []string {
+	var ids []string
+	for _, i := range p.heirsOf(part) {
+		ids = append(ids, p.view.Member(i).ID)
+	}
+	return ids
 }
 
 // add notes a partition for each member of the lists but me.

@@ -37,6 +37,7 @@ type round struct {
 	checks    []check
 	open      map[ring.Partition]int // wants of each, those that were refused left out
 	barred    map[string]bool        // peers that have failed, of which nothing more is asked
+	obstacles map[string]string      // by heir, see waitFor
 	alone     bool                   // a partner that can be reached was not compared
 	unsettled bool                   // there is a reason to come back soon
 }
@@ -62,7 +63,7 @@ type check struct {
 }
 
 // round compares once, and reports whether all has come that should, and whether the
-// node is Leaving and has something left.
+// node is Leaving.
 func (c *Comparer) round(ctx context.Context, view *ring.View) (settled, hands bool) {
 	if c.mem.plan == nil || c.mem.plan.view != view {
 		c.mem.plan = newPlan(view, c.cfg.Self, c.cfg.Region)
@@ -71,12 +72,16 @@ func (c *Comparer) round(ctx context.Context, view *ring.View) (settled, hands b
 	r := &round{
 		Comparer: c, plan: c.mem.plan, now: time.Now(), room: c.cfg.Store.HasRoom(),
 		wants: map[wantKey]*want{}, open: map[ring.Partition]int{}, cold: map[ring.Partition]int64{}, barred: map[string]bool{},
+		obstacles: map[string]string{},
 	}
 	var err error
 	if r.sums, err = c.sums(ctx); err != nil {
 		if ctx.Err() == nil {
 			c.log.ErrorContext(ctx, "failed to read the index", "err", err)
 		}
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.handed = false
 		return false, false
 	}
 	for _, id := range members(r.plan.partners) {
@@ -93,8 +98,11 @@ func (c *Comparer) round(ctx context.Context, view *ring.View) (settled, hands b
 	r.pullAll(ctx)
 	r.settle()
 	left := r.handOver(ctx)
+	if r.plan.leaving {
+		r.finishDrainRound(ctx, left)
+	}
 	c.metrics.rounds.Inc()
-	return !r.unsettled && ctx.Err() == nil, r.plan.leaving && left.objects > 0
+	return !r.unsettled && ctx.Err() == nil, r.plan.leaving
 }
 
 func (r *round) compareWith(ctx context.Context, id string) {

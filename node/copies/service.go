@@ -1,10 +1,13 @@
 package copies
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"slices"
 	"time"
@@ -12,6 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/upstream"
@@ -35,7 +39,7 @@ func (k *Keeper) Announce(ctx context.Context, req *ringmodv1.AnnounceRequest) (
 		return nil, status.Error(codes.ResourceExhausted, "the replication queue is full")
 	}
 	k.compare(k.cfg.Caller(ctx), req.GetViewDigest(), req.GetViewSeq())
-	resp := &ringmodv1.AnnounceResponse{Outcomes: make([]ringmodv1.Outcome, n)}
+	resp := &ringmodv1.AnnounceResponse{Outcomes: make([]ringmodv1.Outcome, n), SupportsHandover: true}
 	for i, c := range req.GetCopies() {
 		resp.Outcomes[i] = k.consider(ctx, c, req)
 	}
@@ -58,6 +62,7 @@ func (k *Keeper) consider(ctx context.Context, c *ringmodv1.Copy, req *ringmodv1
 		return ringmodv1.Outcome_OUTCOME_DECLINED
 	}
 	digest := [32]byte(c.GetSha256())
+	body, attached := req.GetDocuments()[c.GetTarget()]
 	switch outcome := k.outcome(t, c, digest); {
 	case outcome == ringmodv1.Outcome_OUTCOME_CONFLICT:
 		k.log.ErrorContext(ctx, "replica conflict detected", "key", t.String(), "peer", holder, "theirs", fmt.Sprintf("%x", digest))
@@ -65,12 +70,30 @@ func (k *Keeper) consider(ctx context.Context, c *ringmodv1.Copy, req *ringmodv1
 		return outcome
 	case outcome == ringmodv1.Outcome_OUTCOME_WANTED && k.cfg.Declines != nil && k.cfg.Declines(t, c):
 		return ringmodv1.Outcome_OUTCOME_DECLINED
+	case outcome == ringmodv1.Outcome_OUTCOME_WANTED && attached && !t.Kind.Immutable() && cmp.Or(k.cfg.Caller(ctx), holder) == holder:
+		return k.takeDocument(ctx, t, c, body)
 	case outcome == ringmodv1.Outcome_OUTCOME_WANTED && !k.isHere(ctx, t):
 		k.pulls.add(&pull{target: t, digest: digest, holder: holder}, req.GetWait())
 		return outcome
 	default:
 		return outcome
 	}
+}
+
+// takeDocument merges a document that came with its announcement into the stored one.
+func (k *Keeper) takeDocument(ctx context.Context, t target.Target, c *ringmodv1.Copy, body []byte) ringmodv1.Outcome {
+	age := max(0, c.GetAge().AsDuration())
+	fetched := time.Now().Add(-age)
+	obj := &cache.Object{Size: int64(len(body)), SHA256: [32]byte(c.GetSha256()), Age: age, Body: io.NopCloser(bytes.NewReader(body))}
+	if err := k.node.Take(ctx, t, obj); err != nil {
+		k.log.WarnContext(ctx, "rejected a document from a draining node", "key", t.String(), "err", err)
+		return ringmodv1.Outcome_OUTCOME_DECLINED
+	}
+	// Take does not report disk errors. The second allows for rounding in the index.
+	if doc, err := k.cfg.Documents.Document(t.String()); err != nil || doc.Fetched.Before(fetched.Add(-time.Second)) {
+		return ringmodv1.Outcome_OUTCOME_WANTED
+	}
+	return ringmodv1.Outcome_OUTCOME_HELD
 }
 
 func (k *Keeper) outcome(t target.Target, c *ringmodv1.Copy, digest [32]byte) ringmodv1.Outcome {
@@ -131,9 +154,10 @@ func (k *Keeper) isReplica(t target.Target, id string) bool {
 	return in && (slices.Contains(view.Next().Replicas(k.cfg.Region, p), i) || slices.Contains(view.Current().Replicas(k.cfg.Region, p), i))
 }
 
-// isHolder reports whether a member is a node that may be pulled from.
+// isHolder reports whether a member is a node that may be pulled from: one of this region, or of a
+// region whose nodes are all leaving.
 func (k *Keeper) isHolder(id string) bool {
 	view := k.cfg.View()
 	i, in := view.Find(id)
-	return in && view.Member(i).Region == k.cfg.Region
+	return in && (view.Member(i).Region == k.cfg.Region || view.Next().Size(view.Member(i).Region) == 0)
 }

@@ -1,6 +1,7 @@
 package life_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -72,7 +73,7 @@ func (w *world) startSaved(n int, c *copies, saved *state) *proc {
 	id := fmt.Sprintf("n%d", n)
 	cfg := member.Config{
 		Cluster: "test", Spec: ring.DefaultSpec(), Transport: transport, State: saved, Logger: slog.New(slog.DiscardHandler),
-		Entry: ring.Member{ID: id, State: ring.Joining, Role: ring.Node, Region: "eu", Addr: id + ":8082"},
+		Entry: ring.Member{ID: id, State: ring.Joining, Role: ring.Node, Region: cmp.Or(c.region, "eu"), Addr: id + ":8082"},
 	}
 	if n > 1 {
 		cfg.Seeds = []string{"10.0.0.1:8083"}
@@ -103,7 +104,8 @@ func (w *world) startSaved(n int, c *copies, saved *state) *proc {
 
 // copies say what a test wants of a node's data.
 type copies struct {
-	view func() *ring.View
+	view   func() *ring.View
+	region string // of the node; "" means eu
 
 	mu      sync.Mutex
 	known   bool

@@ -2,9 +2,11 @@ package life
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/rpc/identity"
+	"github.com/ringmod/ringmod/node/member"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -21,7 +23,7 @@ func (l *Life) Drain(ctx context.Context, streams time.Duration) error {
 	if l.isLeaving() {
 		return nil
 	}
-	if l.others(ring.Active) == 0 {
+	if !l.hasSuccessor() {
 		return ErrLast
 	}
 	l.moving.Lock()
@@ -66,11 +68,17 @@ func (l *Life) Handover() (Handover, error) {
 
 // leave goes when everything has been handed over, and tells whether it has.
 func (l *Life) leave(ctx context.Context) bool {
-	if !l.handedOver() {
+	before, _ := l.Handover()
+	done := l.handedOver()
+	h, _ := l.Handover()
+	if h.Waiting != "" && h.Waiting != before.Waiting {
+		l.log.WarnContext(ctx, "drain is waiting", "reason", h.Waiting)
+	}
+	if !done {
 		l.compare()
 		return false
 	}
-	l.log.InfoContext(ctx, "handover complete")
+	l.log.InfoContext(ctx, "handover complete", "declined", h.Declined)
 	if err := l.cfg.Membership.Leave(ctx); err != nil {
 		l.log.WarnContext(ctx, "left the cluster, but failed to notify other members", "err", err)
 	}
@@ -83,18 +91,30 @@ func (l *Life) leave(ctx context.Context) bool {
 	return true
 }
 
-// handedOver tells whether others hold all that is here, as the view has it in which
-// this node leaves.
+// hasSuccessor reports whether another active node is up in any region.
+func (l *Life) hasSuccessor() bool {
+	spec := l.cfg.Membership.View().Spec()
+	return slices.ContainsFunc(l.cfg.Membership.Members(), func(s member.Status) bool {
+		return s.Entry.ID != l.self && s.Up && s.Entry.State == ring.Active && spec.Places(s.Entry)
+	})
+}
+
+// handedOver updates the progress of the drain, and reports whether the node may leave.
 func (l *Life) handedOver() bool {
-	if !l.current() || l.others(ring.Active) == 0 {
+	if !l.current() {
 		return false
 	}
-	if l.cfg.Copies == nil {
-		return true
+	objects, bytes, known := int64(0), int64(0), true
+	if l.cfg.Copies != nil {
+		objects, bytes, known = l.cfg.Copies.Left()
 	}
-	objects, bytes, known := l.cfg.Copies.Left()
+	waiting, declined := l.cfg.Obstacles()
+	if !l.hasSuccessor() {
+		waiting, known = "no other active node is up: start one", false
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.handover.Waiting, l.handover.Declined = waiting, declined
 	if known {
 		l.handover.Known, l.handover.Objects, l.handover.Bytes = true, objects, bytes
 		l.most = max(l.most, bytes)

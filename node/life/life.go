@@ -12,8 +12,8 @@
 //
 // Drain makes a node Leaving. It keeps serving while its successors pull the objects that they
 // lack. It then becomes Left, announces its departure, lets running streams finish and closes
-// Gone, which ends the process. A node without a successor refuses to drain. An interrupted
-// drain resumes after a restart.
+// Gone, which ends the process. Only the last active node of the cluster refuses to drain.
+// An interrupted drain resumes after a restart.
 //
 // # Readiness
 //
@@ -67,7 +67,7 @@ type Conns interface {
 type Copies interface {
 	// Progress tells how much of what this node should hold and was used lately is here.
 	Progress() (p antientropy.Progress, known bool)
-	// Left tells how much of what is here no successor has confirmed to hold.
+	// Left tells how much of what is here some successor has not confirmed.
 	Left() (objects, bytes int64, known bool)
 	// Wake asks for a comparison soon.
 	Wake()
@@ -82,6 +82,9 @@ type Config struct {
 	OnReady    func(now bool)        // called when the node becomes ready, and when it is no more; nil: none
 	Metrics    prometheus.Registerer // nil: none
 	Logger     *slog.Logger          // nil: silent
+
+	// Obstacles returns Handover.Waiting and Handover.Declined. It may be nil.
+	Obstacles func() (waiting string, declined int64)
 }
 
 // Life is that of one process of a node.
@@ -111,14 +114,17 @@ type Life struct {
 // Handover is how far a node is that leaves.
 type Handover struct {
 	Known   bool  // what is left has been counted
-	Objects int64 // that no successor has confirmed to hold
+	Objects int64 // that some successor has not confirmed
 	Bytes   int64 // of them
 	Streams int   // that the node is still answering
 	Gone    bool  // it has left, and its process ends
+
+	Waiting  string // what blocks the drain and how to fix it; empty if nothing does
+	Declined int64  // objects that a successor will not store; they do not block the drain
 }
 
 // ErrLast says that no node could take over what this one holds.
-var ErrLast = errors.New("no other active node in its region is up to take over its data")
+var ErrLast = errors.New("no other active node in the cluster is up to take over its data")
 
 // ErrEnded says that the process ends before the node has left. It goes on with it
 // when it is started again.
@@ -135,6 +141,9 @@ func New(cfg Config) *Life {
 	}
 	if cfg.OnReady == nil {
 		cfg.OnReady = func(bool) {}
+	}
+	if cfg.Obstacles == nil {
+		cfg.Obstacles = func() (string, int64) { return "", 0 }
 	}
 	own := cfg.Membership.Entry()
 	l := &Life{

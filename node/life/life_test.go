@@ -286,3 +286,16 @@ func TestDrainTheLast(t *testing.T) {
 		}
 	})
 }
+
+func TestLastNodeOfARegionDrainsIfAnotherRegionIsUp(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(w *world) {
+		w.start(1, all())
+		p := w.start(2, &copies{known: true, region: "us"})
+		w.awaitReady(p)
+		if err := p.Drain(t.Context(), 0); err != nil {
+			t.Fatal(err)
+		}
+		w.is("n2", ring.Left, 10*time.Second)
+	})
+}

@@ -156,7 +156,11 @@ type AnnounceRequest struct {
 	// The digest of the caller's view. Ignored if view_seq is 0.
 	ViewDigest uint64 `protobuf:"fixed64,4,opt,name=view_digest,json=viewDigest,proto3" json:"view_digest,omitempty"`
 	// The highest epoch in the caller's view, or 0 if it has no view yet.
-	ViewSeq       uint64 `protobuf:"varint,5,opt,name=view_seq,json=viewSeq,proto3" json:"view_seq,omitempty"`
+	ViewSeq uint64 `protobuf:"varint,5,opt,name=view_seq,json=viewSeq,proto3" json:"view_seq,omitempty"`
+	// The content of lists, @latest and queries in copies, by target. A draining holder
+	// sends it because expired documents cannot be pulled. The receiver merges each with
+	// its own and reports HELD. Ignored unless the caller is the holder.
+	Documents     map[string][]byte `protobuf:"bytes,6,rep,name=documents,proto3" json:"documents,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -226,6 +230,13 @@ func (x *AnnounceRequest) GetViewSeq() uint64 {
 	return 0
 }
 
+func (x *AnnounceRequest) GetDocuments() map[string][]byte {
+	if x != nil {
+		return x.Documents
+	}
+	return nil
+}
+
 // AnnounceResponse is the response of PeerService.Announce.
 type AnnounceResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -234,9 +245,12 @@ type AnnounceResponse struct {
 	// The digest of the responder's view. Ignored if view_seq is 0.
 	ViewDigest uint64 `protobuf:"fixed64,2,opt,name=view_digest,json=viewDigest,proto3" json:"view_digest,omitempty"`
 	// The highest epoch in the responder's view, or 0 if it has no view yet.
-	ViewSeq       uint64 `protobuf:"varint,3,opt,name=view_seq,json=viewSeq,proto3" json:"view_seq,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ViewSeq uint64 `protobuf:"varint,3,opt,name=view_seq,json=viewSeq,proto3" json:"view_seq,omitempty"`
+	// Whether the responder reads AnnounceRequest.documents and accepts objects from the
+	// last nodes of another region. Older nodes do neither.
+	SupportsHandover bool `protobuf:"varint,4,opt,name=supports_handover,json=supportsHandover,proto3" json:"supports_handover,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *AnnounceResponse) Reset() {
@@ -288,6 +302,13 @@ func (x *AnnounceResponse) GetViewSeq() uint64 {
 		return x.ViewSeq
 	}
 	return 0
+}
+
+func (x *AnnounceResponse) GetSupportsHandover() bool {
+	if x != nil {
+		return x.SupportsHandover
+	}
+	return false
 }
 
 // PartitionDigest summarizes a node's objects in one partition. Two nodes are in sync
@@ -1531,19 +1552,24 @@ var File_ringmod_v1_peer_proto protoreflect.FileDescriptor
 const file_ringmod_v1_peer_proto_rawDesc = "" +
 	"\n" +
 	"\x15ringmod/v1/peer.proto\x12\n" +
-	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x16ringmod/v1/cache.proto\x1a\x18ringmod/v1/cluster.proto\x1a\x16ringmod/v1/error.proto\"\xa3\x01\n" +
+	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x16ringmod/v1/cache.proto\x1a\x18ringmod/v1/cluster.proto\x1a\x16ringmod/v1/error.proto\"\xab\x02\n" +
 	"\x0fAnnounceRequest\x12(\n" +
 	"\x06copies\x18\x01 \x03(\v2\x10.ringmod.v1.CopyR\x06copies\x12\x16\n" +
 	"\x06holder\x18\x02 \x01(\tR\x06holder\x12\x12\n" +
 	"\x04wait\x18\x03 \x01(\bR\x04wait\x12\x1f\n" +
 	"\vview_digest\x18\x04 \x01(\x06R\n" +
 	"viewDigest\x12\x19\n" +
-	"\bview_seq\x18\x05 \x01(\x04R\aviewSeq\"\x7f\n" +
+	"\bview_seq\x18\x05 \x01(\x04R\aviewSeq\x12H\n" +
+	"\tdocuments\x18\x06 \x03(\v2*.ringmod.v1.AnnounceRequest.DocumentsEntryR\tdocuments\x1a<\n" +
+	"\x0eDocumentsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xac\x01\n" +
 	"\x10AnnounceResponse\x12/\n" +
 	"\boutcomes\x18\x01 \x03(\x0e2\x13.ringmod.v1.OutcomeR\boutcomes\x12\x1f\n" +
 	"\vview_digest\x18\x02 \x01(\x06R\n" +
 	"viewDigest\x12\x19\n" +
-	"\bview_seq\x18\x03 \x01(\x04R\aviewSeq\"\x8f\x01\n" +
+	"\bview_seq\x18\x03 \x01(\x04R\aviewSeq\x12+\n" +
+	"\x11supports_handover\x18\x04 \x01(\bR\x10supportsHandover\"\x8f\x01\n" +
 	"\x0fPartitionDigest\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\rR\tpartition\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\x12\x14\n" +
@@ -1665,7 +1691,7 @@ func file_ringmod_v1_peer_proto_rawDescGZIP() []byte {
 }
 
 var file_ringmod_v1_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_ringmod_v1_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_ringmod_v1_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_ringmod_v1_peer_proto_goTypes = []any{
 	(Outcome)(0),                      // 0: ringmod.v1.Outcome
 	(HostState)(0),                    // 1: ringmod.v1.HostState
@@ -1690,53 +1716,55 @@ var file_ringmod_v1_peer_proto_goTypes = []any{
 	(*PlaceRequest)(nil),              // 20: ringmod.v1.PlaceRequest
 	(*PlaceResponse)(nil),             // 21: ringmod.v1.PlaceResponse
 	(*GoImport)(nil),                  // 22: ringmod.v1.GoImport
-	(*Copy)(nil),                      // 23: ringmod.v1.Copy
-	(*Tombstone)(nil),                 // 24: ringmod.v1.Tombstone
-	(*durationpb.Duration)(nil),       // 25: google.protobuf.Duration
-	(*RefreshOrder)(nil),              // 26: ringmod.v1.RefreshOrder
-	(*ErrorDetail)(nil),               // 27: ringmod.v1.ErrorDetail
-	(*IndexedVersion)(nil),            // 28: ringmod.v1.IndexedVersion
+	nil,                               // 23: ringmod.v1.AnnounceRequest.DocumentsEntry
+	(*Copy)(nil),                      // 24: ringmod.v1.Copy
+	(*Tombstone)(nil),                 // 25: ringmod.v1.Tombstone
+	(*durationpb.Duration)(nil),       // 26: google.protobuf.Duration
+	(*RefreshOrder)(nil),              // 27: ringmod.v1.RefreshOrder
+	(*ErrorDetail)(nil),               // 28: ringmod.v1.ErrorDetail
+	(*IndexedVersion)(nil),            // 29: ringmod.v1.IndexedVersion
 }
 var file_ringmod_v1_peer_proto_depIdxs = []int32{
-	23, // 0: ringmod.v1.AnnounceRequest.copies:type_name -> ringmod.v1.Copy
-	0,  // 1: ringmod.v1.AnnounceResponse.outcomes:type_name -> ringmod.v1.Outcome
-	4,  // 2: ringmod.v1.DigestsRequest.digests:type_name -> ringmod.v1.PartitionDigest
-	4,  // 3: ringmod.v1.DigestsResponse.digests:type_name -> ringmod.v1.PartitionDigest
-	9,  // 4: ringmod.v1.KeysResponse.keys:type_name -> ringmod.v1.Key
-	23, // 5: ringmod.v1.Key.copy:type_name -> ringmod.v1.Copy
-	24, // 6: ringmod.v1.TombstonesRequest.tombstones:type_name -> ringmod.v1.Tombstone
-	24, // 7: ringmod.v1.TombstonesResponse.tombstones:type_name -> ringmod.v1.Tombstone
-	25, // 8: ringmod.v1.TombstonesResponse.forgotten_age:type_name -> google.protobuf.Duration
-	12, // 9: ringmod.v1.TombstonesResponse.held:type_name -> ringmod.v1.HeldVersions
-	26, // 10: ringmod.v1.OutdateRequest.orders:type_name -> ringmod.v1.RefreshOrder
-	1,  // 11: ringmod.v1.HostHold.state:type_name -> ringmod.v1.HostState
-	25, // 12: ringmod.v1.HostHold.left:type_name -> google.protobuf.Duration
-	27, // 13: ringmod.v1.HostHold.error:type_name -> ringmod.v1.ErrorDetail
-	15, // 14: ringmod.v1.HostsRequest.holds:type_name -> ringmod.v1.HostHold
-	15, // 15: ringmod.v1.HostsResponse.holds:type_name -> ringmod.v1.HostHold
-	28, // 16: ringmod.v1.FollowModuleIndexResponse.versions:type_name -> ringmod.v1.IndexedVersion
-	22, // 17: ringmod.v1.PlaceResponse.imports:type_name -> ringmod.v1.GoImport
-	2,  // 18: ringmod.v1.PeerService.Announce:input_type -> ringmod.v1.AnnounceRequest
-	5,  // 19: ringmod.v1.PeerService.Digests:input_type -> ringmod.v1.DigestsRequest
-	7,  // 20: ringmod.v1.PeerService.Keys:input_type -> ringmod.v1.KeysRequest
-	10, // 21: ringmod.v1.PeerService.Tombstones:input_type -> ringmod.v1.TombstonesRequest
-	13, // 22: ringmod.v1.PeerService.Outdate:input_type -> ringmod.v1.OutdateRequest
-	16, // 23: ringmod.v1.PeerService.Hosts:input_type -> ringmod.v1.HostsRequest
-	18, // 24: ringmod.v1.PeerService.FollowModuleIndex:input_type -> ringmod.v1.FollowModuleIndexRequest
-	20, // 25: ringmod.v1.PeerService.Place:input_type -> ringmod.v1.PlaceRequest
-	3,  // 26: ringmod.v1.PeerService.Announce:output_type -> ringmod.v1.AnnounceResponse
-	6,  // 27: ringmod.v1.PeerService.Digests:output_type -> ringmod.v1.DigestsResponse
-	8,  // 28: ringmod.v1.PeerService.Keys:output_type -> ringmod.v1.KeysResponse
-	11, // 29: ringmod.v1.PeerService.Tombstones:output_type -> ringmod.v1.TombstonesResponse
-	14, // 30: ringmod.v1.PeerService.Outdate:output_type -> ringmod.v1.OutdateResponse
-	17, // 31: ringmod.v1.PeerService.Hosts:output_type -> ringmod.v1.HostsResponse
-	19, // 32: ringmod.v1.PeerService.FollowModuleIndex:output_type -> ringmod.v1.FollowModuleIndexResponse
-	21, // 33: ringmod.v1.PeerService.Place:output_type -> ringmod.v1.PlaceResponse
-	26, // [26:34] is the sub-list for method output_type
-	18, // [18:26] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	24, // 0: ringmod.v1.AnnounceRequest.copies:type_name -> ringmod.v1.Copy
+	23, // 1: ringmod.v1.AnnounceRequest.documents:type_name -> ringmod.v1.AnnounceRequest.DocumentsEntry
+	0,  // 2: ringmod.v1.AnnounceResponse.outcomes:type_name -> ringmod.v1.Outcome
+	4,  // 3: ringmod.v1.DigestsRequest.digests:type_name -> ringmod.v1.PartitionDigest
+	4,  // 4: ringmod.v1.DigestsResponse.digests:type_name -> ringmod.v1.PartitionDigest
+	9,  // 5: ringmod.v1.KeysResponse.keys:type_name -> ringmod.v1.Key
+	24, // 6: ringmod.v1.Key.copy:type_name -> ringmod.v1.Copy
+	25, // 7: ringmod.v1.TombstonesRequest.tombstones:type_name -> ringmod.v1.Tombstone
+	25, // 8: ringmod.v1.TombstonesResponse.tombstones:type_name -> ringmod.v1.Tombstone
+	26, // 9: ringmod.v1.TombstonesResponse.forgotten_age:type_name -> google.protobuf.Duration
+	12, // 10: ringmod.v1.TombstonesResponse.held:type_name -> ringmod.v1.HeldVersions
+	27, // 11: ringmod.v1.OutdateRequest.orders:type_name -> ringmod.v1.RefreshOrder
+	1,  // 12: ringmod.v1.HostHold.state:type_name -> ringmod.v1.HostState
+	26, // 13: ringmod.v1.HostHold.left:type_name -> google.protobuf.Duration
+	28, // 14: ringmod.v1.HostHold.error:type_name -> ringmod.v1.ErrorDetail
+	15, // 15: ringmod.v1.HostsRequest.holds:type_name -> ringmod.v1.HostHold
+	15, // 16: ringmod.v1.HostsResponse.holds:type_name -> ringmod.v1.HostHold
+	29, // 17: ringmod.v1.FollowModuleIndexResponse.versions:type_name -> ringmod.v1.IndexedVersion
+	22, // 18: ringmod.v1.PlaceResponse.imports:type_name -> ringmod.v1.GoImport
+	2,  // 19: ringmod.v1.PeerService.Announce:input_type -> ringmod.v1.AnnounceRequest
+	5,  // 20: ringmod.v1.PeerService.Digests:input_type -> ringmod.v1.DigestsRequest
+	7,  // 21: ringmod.v1.PeerService.Keys:input_type -> ringmod.v1.KeysRequest
+	10, // 22: ringmod.v1.PeerService.Tombstones:input_type -> ringmod.v1.TombstonesRequest
+	13, // 23: ringmod.v1.PeerService.Outdate:input_type -> ringmod.v1.OutdateRequest
+	16, // 24: ringmod.v1.PeerService.Hosts:input_type -> ringmod.v1.HostsRequest
+	18, // 25: ringmod.v1.PeerService.FollowModuleIndex:input_type -> ringmod.v1.FollowModuleIndexRequest
+	20, // 26: ringmod.v1.PeerService.Place:input_type -> ringmod.v1.PlaceRequest
+	3,  // 27: ringmod.v1.PeerService.Announce:output_type -> ringmod.v1.AnnounceResponse
+	6,  // 28: ringmod.v1.PeerService.Digests:output_type -> ringmod.v1.DigestsResponse
+	8,  // 29: ringmod.v1.PeerService.Keys:output_type -> ringmod.v1.KeysResponse
+	11, // 30: ringmod.v1.PeerService.Tombstones:output_type -> ringmod.v1.TombstonesResponse
+	14, // 31: ringmod.v1.PeerService.Outdate:output_type -> ringmod.v1.OutdateResponse
+	17, // 32: ringmod.v1.PeerService.Hosts:output_type -> ringmod.v1.HostsResponse
+	19, // 33: ringmod.v1.PeerService.FollowModuleIndex:output_type -> ringmod.v1.FollowModuleIndexResponse
+	21, // 34: ringmod.v1.PeerService.Place:output_type -> ringmod.v1.PlaceResponse
+	27, // [27:35] is the sub-list for method output_type
+	19, // [19:27] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_peer_proto_init() }
@@ -1753,7 +1781,7 @@ func file_ringmod_v1_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_ringmod_v1_peer_proto_rawDesc), len(file_ringmod_v1_peer_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   21,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -36,7 +36,7 @@ const (
 // PeerService carries replication, anti-entropy and shared state between nodes. Only
 // nodes may call it, except for Announce, which gateways call for read repair.
 //
-// It transfers no object data: a node pulls objects with CacheService.Get in MODE_PEEK.
+// It transfers no immutable objects: a node pulls them with CacheService.Get in MODE_PEEK.
 // See CacheService for conventions.
 type PeerServiceClient interface {
 	// Announce notifies a node of objects that it should replicate. The node pulls the
@@ -211,7 +211,7 @@ func (c *peerServiceClient) Place(ctx context.Context, in *PlaceRequest, opts ..
 // PeerService carries replication, anti-entropy and shared state between nodes. Only
 // nodes may call it, except for Announce, which gateways call for read repair.
 //
-// It transfers no object data: a node pulls objects with CacheService.Get in MODE_PEEK.
+// It transfers no immutable objects: a node pulls them with CacheService.Get in MODE_PEEK.
 // See CacheService for conventions.
 type PeerServiceServer interface {
 	// Announce notifies a node of objects that it should replicate. The node pulls the

@@ -1,0 +1,285 @@
+package antientropy
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"io/fs"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/store"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
+)
+
+const (
+	// drainGrace limits how long new and declined objects delay a drain that is otherwise complete.
+	// Without it, a node that keeps serving misses, or whose heirs keep evicting, would never leave.
+	drainGrace = 30 * time.Second
+	newFor     = 10 * time.Second // age up to which an object is new
+	stalledFor = 30 * time.Second // without progress, after which the heirs are named
+
+	documentBatch = 32
+	maxAttached   = 1 << 20 // bytes of documents in one announcement; the heir pulls any others
+)
+
+// documentStore is an optional ability of Store.
+type documentStore interface {
+	DocumentNames(ctx context.Context) ([]string, error)
+	Document(name string) (store.Document, error)
+}
+
+// receiver is an optional ability of Puller.
+type receiver interface {
+	Receiving() bool
+}
+
+var (
+	_ documentStore = (*store.Disk)(nil)
+	_ documentStore = (*store.Mem)(nil)
+)
+
+// remains counts the objects that heirs have not confirmed.
+type remains struct {
+	objects, bytes int64 // pending
+	recent         int64 // pending objects that are new
+	declined       int64
+}
+
+func (a *remains) add(b remains) {
+	*a = remains{a.objects + b.objects, a.bytes + b.bytes, a.recent + b.recent, a.declined + b.declined}
+}
+
+// unconfirmed has one entry per object name, however many heirs lack the object.
+type unconfirmed map[string]remains
+
+func (u unconfirmed) note(c *ringmodv1.Copy, v verdict) {
+	entry := u[c.GetTarget()]
+	switch v {
+	case confirmed:
+		return
+	case declined:
+		entry.declined = 1
+	case pending:
+		entry.objects, entry.bytes = 1, int64(c.GetSize())
+		if c.GetStoredAge() != nil && c.GetStoredAge().AsDuration() < newFor {
+			entry.recent = 1
+		}
+	}
+	u[c.GetTarget()] = entry
+}
+
+func (u unconfirmed) remains() (sum remains) {
+	for _, each := range u {
+		sum.add(each)
+	}
+	return sum
+}
+
+// drainState is the result of the last round of a Leaving node.
+type drainState struct {
+	remains
+
+	sums     []store.Sum // of the store at the start of the round
+	waiting  string
+	caughtUp time.Time // since when only new and declined objects remain; zero if others do
+	changed  time.Time // when the number of pending objects last changed
+}
+
+// Left returns how much of this node's data some heir has not confirmed. It is known for a Leaving
+// node once everything has been compared in the current placement.
+//
+// Objects that are arriving or were declined keep the result from being a known zero for at most
+// 30 s after all others are confirmed.
+func (c *Comparer) Left() (objects, bytes int64, known bool) {
+	digest := c.cfg.View().Digest()
+	c.mu.Lock()
+	d, known := c.drain, c.leaving && c.handed && c.digest == digest
+	c.mu.Unlock()
+	switch {
+	case !known || d.caughtUp.IsZero():
+		return d.objects, d.bytes, known
+	case time.Since(d.caughtUp) >= drainGrace:
+		return 0, 0, true
+	case d.objects+d.declined > 0:
+		return max(d.objects, d.declined), d.bytes, true
+	}
+	// Checked before the sums, so that an object that is stored in between is not missed.
+	if pulls, ok := c.cfg.Pulls.(receiver); ok && pulls.Receiving() {
+		return 0, 0, false
+	}
+	sums, err := c.sums(context.Background())
+	return 0, 0, err == nil && slices.Equal(sums, d.sums)
+}
+
+// Obstacles describes the heirs that block a drain, if any, and returns the number of objects that
+// an heir declined because it has evicted or purged them.
+func (c *Comparer) Obstacles() (waiting string, declined int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.drain.waiting, c.drain.declined
+}
+
+// waitFor records that an heir lacks objects. The reason follows its ID in a sentence, and is empty
+// if the heir is copying them.
+func (r *round) waitFor(id, reason string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.obstacles[id] = cmp.Or(r.obstacles[id], reason)
+}
+
+// reaches reports whether an heir is usable, and records an obstacle if it is not.
+func (r *round) reaches(id string) bool {
+	usable := r.cfg.Nodes.Usable(id)
+	if !usable {
+		r.waitFor(id, "is down or unreachable: restart it, or forget it if it will not come back")
+	}
+	return usable
+}
+
+// heirFailed excludes an heir from the rest of the round.
+func (r *round) heirFailed(id string, err error) {
+	r.bar(id)
+	if s := status.Convert(err); s.Code() == codes.ResourceExhausted { // its pull queue is full
+		r.waitFor(id, "")
+	} else {
+		r.waitFor(id, "failed: "+s.Message())
+	}
+}
+
+// finishDrainRound hands over the documents and publishes the result of the round.
+func (r *round) finishDrainRound(ctx context.Context, left remains) {
+	var err error
+	if left.objects == left.recent { // an heir keeps a version in a list only if it finds the zip
+		var documents remains
+		documents, err = r.handDocuments(ctx)
+		left.add(documents)
+	}
+	c := r.Comparer
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	d := drainState{remains: left, sums: r.sums, changed: c.drain.changed}
+	if left.objects != c.drain.objects {
+		d.changed = time.Now()
+	}
+	var waiting []string
+	for _, id := range slices.Sorted(maps.Keys(r.obstacles)) {
+		if reason := r.obstacles[id]; reason != "" {
+			waiting = append(waiting, id+" "+reason)
+		} else if left.objects > left.recent && time.Since(d.changed) >= stalledFor {
+			waiting = append(waiting, id+" is making no progress: check its disk limit and its connection to this node")
+		}
+	}
+	if err != nil {
+		waiting = append(waiting, "cannot read the cached lists: "+err.Error())
+	}
+	d.waiting = strings.Join(waiting, "; ")
+	if left.objects == left.recent && len(waiting) == 0 {
+		if d.caughtUp = c.drain.caughtUp; d.caughtUp.IsZero() {
+			d.caughtUp = time.Now()
+		}
+	}
+	c.drain, c.handed = d, err == nil && ctx.Err() == nil
+}
+
+type documentKey struct{ heir, name string }
+
+// handDocuments sends each list, @latest and query to the heirs that have not confirmed its content.
+// Upstream cannot restore the imported and deleted versions in them.
+func (r *round) handDocuments(ctx context.Context) (remains, error) {
+	documents, ok := r.cfg.Store.(documentStore)
+	if !ok {
+		return remains{}, nil
+	}
+	names, err := documents.DocumentNames(ctx)
+	if err != nil {
+		return remains{}, err
+	}
+	byHeir := map[string][]string{}
+	for _, name := range names {
+		if t, err := target.Parse(name); err == nil && !t.Kind.Sumdb() {
+			for _, id := range r.plan.heirIDs(ring.OfTarget(t)) {
+				byHeir[id] = append(byHeir[id], name)
+			}
+		}
+	}
+	var mu sync.Mutex // guards open and err
+	open := unconfirmed{}
+	for id, names := range byHeir {
+		work.Each(ctx, atOnce, slices.Collect(slices.Chunk(names, documentBatch)), func(batch []string) {
+			req, readErr := r.documentRequest(documents, id, batch)
+			verdicts := r.tellDocuments(ctx, id, req)
+			mu.Lock()
+			defer mu.Unlock()
+			if readErr != nil {
+				err = readErr
+			}
+			for i, c := range req.GetCopies() {
+				open.note(c, verdicts[i])
+			}
+		})
+	}
+	return open.remains(), err
+}
+
+// documentRequest returns an announcement of the named documents that an heir has not confirmed.
+func (r *round) documentRequest(documents documentStore, id string, names []string) (*ringmodv1.AnnounceRequest, error) {
+	req := &ringmodv1.AnnounceRequest{Wait: true, Documents: map[string][]byte{}}
+	size := 0
+	for _, name := range names {
+		doc, err := documents.Document(name)
+		if errors.Is(err, fs.ErrNotExist) {
+			continue // purged meanwhile
+		}
+		if err != nil {
+			return nil, err
+		}
+		sum := sha256.Sum256(doc.Body)
+		r.mu.Lock()
+		handed := r.mem.handed[documentKey{id, name}] == xxhash.Sum64(sum[:])
+		r.mu.Unlock()
+		if handed {
+			continue
+		}
+		req.Copies = append(req.Copies, &ringmodv1.Copy{
+			Target: name, Size: uint64(len(doc.Body)), Sha256: sum[:], Age: durationpb.New(max(0, time.Since(doc.Fetched))),
+		})
+		if size+len(doc.Body) <= maxAttached {
+			req.Documents[name], size = doc.Body, size+len(doc.Body)
+		}
+	}
+	return req, nil
+}
+
+// tellDocuments is tell for documents. If the call fails, all of them are pending.
+func (r *round) tellDocuments(ctx context.Context, id string, req *ringmodv1.AnnounceRequest) []verdict {
+	allPending := slices.Repeat([]verdict{pending}, len(req.GetCopies()))
+	if len(allPending) == 0 || r.isBarred(id) || !r.reaches(id) {
+		return allPending
+	}
+	verdicts, err := r.tell(ctx, id, req)
+	if err != nil {
+		r.heirFailed(id, err)
+		return allPending
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for i, c := range req.GetCopies() {
+		if verdicts[i] == confirmed {
+			r.mem.handed[documentKey{id, c.GetTarget()}] = xxhash.Sum64(c.GetSha256())
+		}
+	}
+	return verdicts
+}
