@@ -268,7 +268,7 @@ func (b *book) upstreamFor(a answer) string {
 }
 
 // includes reports whether a list has all versions of another, in any order.
-func (a answer) includes(other answer) bool {
+func (a *answer) includes(other answer) bool {
 	return len(other.versions) > 0 && !slices.ContainsFunc(other.versions, func(v string) bool { return !slices.Contains(a.versions, v) })
 }
 
