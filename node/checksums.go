@@ -70,6 +70,8 @@ func askDatabase(ctx context.Context, db *sumdb.DB, t target.Target, mode cache.
 		return db.LookupDirect(ctx, t.Module())
 	case t.Kind == target.SumdbLookup:
 		return db.Lookup(ctx, t.Module())
+	case mode == cache.Coordinate && !upstream.HasBundle(ctx):
+		return db.Relay(ctx, t)
 	case t.Kind == target.SumdbTile:
 		return db.Tile(ctx, t)
 	default:

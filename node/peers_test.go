@@ -85,6 +85,7 @@ func TestAfterACoordinator(t *testing.T) {
 	said := func(reason cache.Reason, source string) error {
 		return &cache.Error{Reason: reason, Source: source, Text: "x"}
 	}
+	unreachable := &cache.Error{Reason: cache.Slow, Source: "proxy.example", Unreachable: true}
 	for _, test := range []struct {
 		name   string
 		route  []string
@@ -106,7 +107,10 @@ func TestAfterACoordinator(t *testing.T) {
 		{"gone", []string{"far1", "far2"}, said(cache.Gone, "proxy.example"), []string{"far1"}, 0, cache.Gone},
 		{"denied", []string{"far1", "far2"}, said(cache.Denied, "proxy.example"), []string{"far1"}, 0, cache.Denied},
 		{"contradicted", []string{"far1", "far2"}, said(cache.Mismatch, "sum.example"), []string{"far1"}, 0, cache.Mismatch},
-		{"slow", []string{"far1", "far2"}, said(cache.Slow, "proxy.example"), []string{"far1"}, 0, cache.Slow},
+		{"slow, seen from far away", []string{"far1", "far2"}, said(cache.Slow, "proxy.example"), []string{"far1"}, 1, 0},
+		{"slow, seen from here", []string{"near1", "near2"}, said(cache.Slow, "proxy.example"), []string{"near1"}, 0, cache.Slow},
+		{"no route from far away", []string{"far1", "far2"}, unreachable, []string{"far1", "far2"}, 0, 0},
+		{"no route from here", []string{"near1", "near2"}, unreachable, []string{"near1", "near2"}, 0, 0},
 		{"broken, seen from far away", []string{"far1", "far2"}, said(cache.Broken, "proxy.example"), []string{"far1"}, 1, 0},
 		{"broken, seen from here", []string{"near1", "near2"}, said(cache.Broken, "proxy.example"), []string{"near1"}, 0, cache.Broken},
 		{"this node", []string{"self", "far1"}, nil, nil, 1, 0},

@@ -76,6 +76,13 @@ func (g group) coordinator() candidate {
 	return slices.MinFunc(g.ranks, func(a, b candidate) int { return cmp.Compare(a.turn, b.turn) })
 }
 
+// fetchesForOthers reports whether g is usable and accepts the misses of other regions.
+func (g group) fetchesForOthers(v *ring.View) bool {
+	coordinator := g.coordinator()
+	i, _ := v.Find(coordinator.id)
+	return coordinator.usable && v.Member(i).Fetch() != ring.FetchLocal
+}
+
 // without returns g as it is when those are left out.
 func (g group) without(ids []string) group {
 	if len(ids) == 0 {

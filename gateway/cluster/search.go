@@ -172,25 +172,41 @@ func (s *search) round(ctx context.Context, w *waiter) (reply, error) {
 		return reply{}, errNoNode()
 	}
 	p := ring.OfTarget(s.req.Target)
+	var isolated error // from a coordinator that reaches neither upstream nor another region
+	var isolatedRegion string
 	for g := range s.atlas.groups(view, p) {
+		if isolated != nil && (g.region == isolatedRegion || !g.fetchesForOthers(view)) {
+			continue
+		}
 		r, then, err := s.ask(ctx, g)
 		switch {
 		case err == nil:
 			return r, nil
 		case then == next:
 			s.checkAll(ctx, view, p)
-			continue
+		case then == elsewhere && cache.IsUnreachable(err):
+			isolated, isolatedRegion = err, g.region
 		case then == elsewhere:
-			if r, ok := s.elsewhere(ctx, view, p); ok {
-				return r, nil
-			}
-			if r, ok := s.awaitReplicas(ctx, w, view, p); ok {
-				return r, nil
-			}
+			return s.copyOr(ctx, w, view, p, err)
+		default:
+			return reply{}, err
 		}
-		return reply{}, err
+	}
+	if isolated != nil {
+		return s.copyOr(ctx, w, view, p, isolated)
 	}
 	return reply{}, errExhausted
+}
+
+// copyOr returns a copy from any region, or else err, the failure of a fill.
+func (s *search) copyOr(ctx context.Context, w *waiter, view *ring.View, p ring.Partition, err error) (reply, error) {
+	if r, ok := s.elsewhere(ctx, view, p); ok {
+		return r, nil
+	}
+	if r, ok := s.awaitReplicas(ctx, w, view, p); ok {
+		return r, nil
+	}
+	return reply{}, err
 }
 
 // ask asks the nodes of one region, one after the other, until one answers. Where

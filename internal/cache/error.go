@@ -63,6 +63,9 @@ type Error struct {
 	Text string
 	// RetryAfter is when asking again makes sense; 0 where that is not known.
 	RetryAfter time.Duration
+	// Unreachable is set with Broken or Slow if the node's route to Source is at fault, rather than
+	// the object, so that a node with another route may succeed.
+	Unreachable bool
 	// MissingProof is set if a file was refused because its checksum could not be verified.
 	MissingProof MissingProof
 	// Err is the cause, for logs and errors.Is; may be nil.
@@ -120,4 +123,10 @@ func ReasonOf(err error) Reason {
 		return e.Reason
 	}
 	return Internal
+}
+
+// IsUnreachable reports whether err is an *Error with Unreachable set.
+func IsUnreachable(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && e.Unreachable
 }

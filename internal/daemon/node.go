@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/reflection"
 
 	"github.com/ringmod/ringmod/gateway/report"
+	"github.com/ringmod/ringmod/internal/egress"
 	"github.com/ringmod/ringmod/internal/modules/modname"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
@@ -63,6 +64,7 @@ type NodeRole struct {
 	disk      Disk
 	dbs       []*sumdb.DB
 	finder    node.Finder // nil without version control
+	egress    *egress.Monitor
 	hot       *hot.Keys
 	audits    *audit.Auditor
 	modules   *modindex.Keeper
@@ -124,7 +126,8 @@ func (n *NodeRole) build(ctx context.Context, log *slog.Logger) error {
 		Seeded: len(n.Join) > 0, Told: n.drop, Held: held.Matching, Stat: n.disk.Stat, Metrics: n.Metrics, Logger: n.log,
 	}))
 	copied, compared := n.replicate(orphans)
-	others := peer.New(peer.Config{Self: n.ID, Region: n.Region, View: n.members.View, Nodes: n.conns, Logger: n.log})
+	monitored := n.monitorUpstream()
+	others := peer.New(peer.Config{Egress: n.egress, Self: n.ID, Region: n.Region, View: n.members.View, Nodes: n.conns, Logger: n.log})
 	objects, kept, err := n.openArchive(copied.Store(), others, verifier)
 	if err != nil {
 		return err
@@ -135,7 +138,7 @@ func (n *NodeRole) build(ctx context.Context, log *slog.Logger) error {
 	})
 	writes := node.NewWriteBehind(objects, n.log)
 	held.Use(writes.Names)
-	if n.dbs, err = n.databases(others, &node.ChecksumFiles{Store: n.disk, Documents: n.disk, Writes: writes}); err != nil {
+	if n.dbs, err = n.databases(monitored, others, &node.ChecksumFiles{Store: n.disk, Documents: n.disk, Writes: writes}); err != nil {
 		return err
 	}
 	inspector.Use(n.dbs, n.Private)
@@ -144,7 +147,7 @@ func (n *NodeRole) build(ctx context.Context, log *slog.Logger) error {
 		copier = copied
 	}
 	n.node = node.New(node.Config{
-		Store: objects, Documents: copied.Documents(), Upstream: n.upstream, Archive: kept, Peers: others, Databases: n.dbs, Writes: writes, Verifier: verifier,
+		Store: objects, Documents: copied.Documents(), Upstream: monitored, Archive: kept, Peers: others, Databases: n.dbs, Writes: writes, Verifier: verifier,
 		Copier: copier, Verified: n.modules.Add, Fills: n.fills, Hot: n.disk.Hot(), Used: n.disk.Used, Purges: purges{n.Purges, n.Purger}, Refreshes: n.refreshes, Private: n.Private,
 		Readahead: n.Readahead, Usage: n.disk.Usage, Inventories: n.inventories,
 		Metrics: n.nodeMetrics, Logger: n.log,
@@ -258,11 +261,12 @@ func (n *NodeRole) services(copied *copies.Keeper, compared *antientropy.Compare
 	})
 	refreshes := &admin.Refreshes{Orders: n.refreshes, Renewer: n.node, Followers: n.Membership.Watchers}
 	node.RegisterPeer(n.grpc, node.PeerParts{Announcer: copied, Comparer: compared, Purger: n.Purger, Outdater: refreshes, Visitor: visitor, Index: n.modules, Finder: n.finder})
+	ringmodv1.RegisterEgressServiceServer(n.grpc, n.egress)
 	member.Register(n.grpc, n.Membership)
 	n.reporter = &admin.Local{
 		Version: Version(), Started: time.Now(), View: n.members.View, Usage: n.disk.Usage, Fills: n.node.Fills, Streams: streams, Copies: copied,
 		Compared: compared, Moved: n.Life.Moved, Hosts: n.hosts, Databases: n.dbs, Replicas: n.Replicas, Certificates: n.certificates,
-		Gateways: n.gateways, ClosedPorts: n.closedPorts, Upstreams: n.upstream.Hosts(),
+		Gateways: n.gateways, ClosedPorts: n.closedPorts, Upstreams: n.upstream.Hosts(), Routes: n.egress.Routes,
 		Archive: n.archiveReport(), JoinError: n.Membership.JoinError,
 		ReplicaSetting: func() (count, ignored int) {
 			return n.Membership.Entry().Replicas.Count, n.Membership.IgnoredReplicas()

@@ -156,11 +156,11 @@ func (o *Options) openCredentials(log *slog.Logger) (*credentials.Credentials, e
 
 // databases opens the checksum databases of --sumdb, which are reached by way of
 // the other nodes where these may know more.
-func (n *NodeRole) databases(others *peer.Peers, files *node.ChecksumFiles) ([]*sumdb.DB, error) {
+func (n *NodeRole) databases(outside Upstream, others *peer.Peers, files *node.ChecksumFiles) ([]*sumdb.DB, error) {
 	var dbs []*sumdb.DB
 	for _, spec := range n.specs() {
 		db, err := sumdb.New(sumdb.Config{
-			Spec: spec, Remote: others.Copies(n.withArchive(remoteDatabase{n.upstream, spec})), Members: others.Lookups(), Storage: files, Heads: files,
+			Spec: spec, Remote: others.Copies(n.withArchive(remoteDatabase{outside, spec})), Members: others.Lookups(), Storage: files, Heads: files,
 			Refused: func(why string) { n.nodeMetrics.SumdbRefused(spec.Name, why) }, Brought: upstream.HasProofs, Logger: n.log,
 			Advanced: func(size int64) { n.ages.keeper.Observe(spec.Key, size) },
 		})

@@ -72,6 +72,21 @@ func reasons() []reason {
 			effect: "Cached modules are still served; others cannot be verified and fail.",
 			cure:   "The next request retries. If the error persists, check the network.",
 		}, {
+			code: "no-route", verdict: failing, find: noRoute, after: []string{"upstream-down", "sumdb-down"},
+			text:   "{Who} cannot reach {sources}, and no other node is known to[: {error}].",
+			effect: "Cached modules are still served; others may fail.",
+			cure:   "Nodes retry within 30 seconds. If the error persists, check the network.",
+		}, {
+			code: "route-down", verdict: degraded, find: routeDown,
+			text:   "{Who} in region {region} cannot reach {sources}[: {error}].",
+			effect: "No requests fail: other nodes fetch in {its} place.",
+			cure:   "Check the region's firewall, DNS and forward proxy. If it has no internet access by design, set --fetch remote on its nodes.",
+		}, {
+			code: "route-slow", verdict: degraded, find: routeIsSlow,
+			text:   "{Who} in region {region} {has} a slow route to {sources}[: {error}].",
+			effect: "No requests fail: faster nodes fetch in {its} place.",
+			cure:   "If that is normal for the region, set --fetch remote on its nodes.",
+		}, {
 			code: "sumdb-refused", verdict: failing, find: sumdbRefused,
 			text:   "{Who} failed verification {age} ago[ at {seers}][: {error}].",
 			effect: "Cached modules are still served; others fail while this continues.",
@@ -88,7 +103,7 @@ func reasons() []reason {
 			cure:   "Check {its} log for connection errors.",
 		}, {
 			code: "gateway-errors", verdict: failing, find: gatewayErrors,
-			after:  []string{"no-nodes", "copies-unreachable", "upstream-down", "upstream-held", "sumdb-down", "sumdb-refused", "gateway-without-nodes"},
+			after:  []string{"no-nodes", "copies-unreachable", "upstream-down", "upstream-held", "sumdb-down", "no-route", "sumdb-refused", "gateway-without-nodes"},
 			text:   "{Who} returned errors for {failures} of {requests} requests in the last 5 minutes[: {error}].",
 			effect: "Builds fail.",
 			cure:   "Search {its} log for requests with status 500 or higher.",
@@ -132,6 +147,11 @@ func reasons() []reason {
 			text:   "The --replicas of {who} was changed, but the cluster-wide replication factor of {setting} overrides it.",
 			effect: "The change has no effect.",
 			cure:   "Run `ringmod replicas {flag}` to apply it, or `ringmod replicas {setting}` to keep the current factor.",
+		}, {
+			code: "fetch-differs", verdict: degraded, find: fetchDiffers,
+			text:   "The nodes of region {region} have different --fetch modes[: {values}].",
+			effect: "Each node follows its own mode, so files may be fetched twice or over the wrong link.",
+			cure:   "Restart them with the same mode. No action is needed during a rolling change.",
 		}, {
 			code: "rules-invalid", verdict: degraded, find: rulesInvalid,
 			text:   "{Who} could not reload the rules file[ ({error})].",

@@ -52,7 +52,7 @@ func (c *cluster) hosts(s ringmodv1.HostState, is func(*ringmodv1.HostReport) bo
 	all := sights{}
 	for _, m := range c.in {
 		for _, h := range m.GetReport().GetHosts() {
-			if h.GetState() == s && is(h) {
+			if h.GetState() == s && is(h) && (s != ringmodv1.HostState_HOST_STATE_DOWN || !c.isCovered(m)) {
 				all.add(h.GetHost(), m.GetMember().GetId(), h.GetLastError(), h.GetLastErrorAge().AsDuration(), h.GetHeld().AsDuration())
 			}
 		}

@@ -120,7 +120,7 @@ func explain(v *ring.View, up func(id string) bool, t target.Target, held func(i
 		x.Ranks = append(x.Ranks, ranks(v, region, p, up, held)...)
 	}
 	for _, region := range v.Next().Homes(p) {
-		if _, ok := coordinator(v, region, p, up); ok {
+		if i, ok := coordinator(v, region, p, up); ok && v.Member(i).Fetch() == ring.FetchShared {
 			x.HomeRegion = region
 			break
 		}

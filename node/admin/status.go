@@ -163,7 +163,8 @@ type Local struct {
 	// the node joins or leaves.
 	Moved     func() (perMille int, ok bool)
 	Hosts     *polite.Hosts
-	Upstreams []string // names of those hosts that are in --upstream
+	Routes    func() []*ringmodv1.UpstreamRoute // to upstream
+	Upstreams []string                          // names of those hosts that are in --upstream
 	// Databases are the checksum databases that this node serves.
 	Databases []*sumdb.DB
 	Replicas  int // in each region, by its settings
@@ -196,6 +197,9 @@ func (l *Local) Report() *ringmodv1.MemberReport {
 	}
 	if l.Archive != nil {
 		r.Archive = l.Archive()
+	}
+	if l.Routes != nil {
+		r.Routes = l.Routes()
 	}
 	if l.Certificates != nil {
 		r.Certificates = l.Certificates()

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/egress"
 	"github.com/ringmod/ringmod/internal/plain"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream"
@@ -31,7 +32,7 @@ const (
 )
 
 var (
-	errAway      = errors.New("host is unreachable")
+	errAway      = egress.ErrUnreachable
 	errDiscovery = errors.New("go-import discovery failed")
 )
 

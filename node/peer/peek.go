@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/egress"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
@@ -16,7 +17,40 @@ import (
 
 // Peek implements route.Peers.
 func (p *Peers) Peek(ctx context.Context, t target.Target) (*cache.Object, error) {
-	return p.peek(ctx, t, func(*cache.Object) bool { return true })
+	return p.peek(ctx, t, anyCopy)
+}
+
+func anyCopy(*cache.Object) bool { return true }
+
+// PeekFormerHomes is Peek in the other regions that may have fetched t before this node became its
+// coordinator.
+func (p *Peers) PeekFormerHomes(ctx context.Context, t target.Target) (*cache.Object, error) {
+	return p.peekAt(ctx, t, nil, p.formerHomes(t, route.Searched(ctx)), anyCopy)
+}
+
+// formerHomes returns the nodes to ask in PeekFormerHomes. Each of them delays a fetch by a round
+// trip, so regions that have had equal, working routes from the start do not ask each other.
+func (p *Peers) formerHomes(t target.Target, searched string) []string {
+	view, partition := p.cfg.View(), ring.OfTarget(t)
+	self, ok := p.self(view)
+	if !ok || self.Fetch() == ring.FetchLocal {
+		return nil
+	}
+	var ids []string
+	bypassed, precedes := p.cfg.Egress.BypassedWithin(t, warmTime), true
+	for _, region := range view.Next().Homes(partition) {
+		if precedes = precedes && region != p.cfg.Region; region == p.cfg.Region || region == searched {
+			continue
+		}
+		for _, node := range p.leaders(view, region, partition) {
+			state, shares := p.cfg.Egress.State(node, t), node.Fetch() == ring.FetchShared
+			replaced := precedes && state == egress.Failing
+			if state != egress.Slow && (p.cfg.Egress.IsFormerHome(region) || shares && (replaced || bypassed)) {
+				ids = append(ids, node.ID)
+			}
+		}
+	}
+	return ids
 }
 
 // PeekSame is Peek for the bytes of that SHA-256.
@@ -25,8 +59,12 @@ func (p *Peers) PeekSame(ctx context.Context, t target.Target, sum [32]byte) (*c
 }
 
 func (p *Peers) peek(ctx context.Context, t target.Target, wanted func(*cache.Object) bool) (*cache.Object, error) {
-	began, near := time.Now(), p.holders(ctx, t)
-	ids := append(near, p.elsewhere(t)...)
+	return p.peekAt(ctx, t, p.holders(ctx, t), p.elsewhere(t), wanted)
+}
+
+// peekAt asks nodes of this region and of others concurrently.
+func (p *Peers) peekAt(ctx context.Context, t target.Target, near, far []string, wanted func(*cache.Object) bool) (*cache.Object, error) {
+	began, ids := time.Now(), slices.Concat(near, far)
 	longest := peekLimit
 	if len(ids) > len(near) {
 		longest = farPeekLimit
@@ -115,10 +153,8 @@ func (p *Peers) holders(ctx context.Context, t target.Target) []string {
 		}
 	}
 	if lookup, ok := route.LookupOf(ctx); ok {
-		for _, c := range p.coordinators(view, p.cfg.Region, ring.OfTarget(lookup)) {
-			if i, ok := view.Find(c.ID); ok {
-				add(view.Member(i))
-			}
+		for _, m := range p.leaders(view, p.cfg.Region, ring.OfTarget(lookup)) {
+			add(m)
 		}
 	}
 	past, young := p.past(now)
@@ -143,14 +179,13 @@ func (p *Peers) elsewhere(t target.Target) []string {
 	if view == nil {
 		return nil
 	}
-	self, in := view.Find(p.cfg.Self)
-	full := in && view.Member(self).ReadOnly
+	self, _ := p.self(view)
 	var ids []string
 	for _, region := range view.Next().Regions() {
-		if region == p.cfg.Region || !full && !p.returned(region) {
+		if region == p.cfg.Region || !self.ReadOnly && !p.returned(region) {
 			continue
 		}
-		for _, c := range p.coordinators(view, region, ring.OfTarget(t)) {
+		for _, c := range p.leaders(view, region, ring.OfTarget(t)) {
 			ids = append(ids, c.ID)
 		}
 	}

@@ -8,9 +8,9 @@
 // meantime. A node with a read-only disk queries the coordinators of all regions. A search never
 // waits for a fill and never queries a node twice.
 //
-// The coordinators of an object are the two lowest active and usable ranks of each possible home
-// region, home first, up to four nodes. Read-only nodes come last within their region. Nodes may
-// briefly disagree on the coordinator, which at worst causes an extra fill.
+// The coordinators of an object are the two lowest active and usable ranks of each region. They are
+// ordered by fetch mode and by the state of their routes to upstream (see preference), and then home
+// region first. Nodes may briefly disagree on the first one, which at worst causes an extra fill.
 package peer
 
 import (
@@ -23,23 +23,21 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/egress"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
-	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/ring"
 )
 
 const (
-	peekLimit       = 500 * time.Millisecond // for the first message of a node that is peeked at
-	farPeekLimit    = 2 * time.Second        // the same in another region
-	asleep          = time.Second            // by which a look takes longer only in a process that was stopped
-	watchEvery      = time.Second            // for regions that are out of reach
-	warmTime        = 30 * time.Minute       // for which they may hold what others do not
-	perRegion       = 2                      // coordinators of a region that are tried
-	maxCoordinators = 4
-	maxYoung        = 16 // nodes that are peeked at by a process that does not know the replicas of before
-	maxPast         = 16 // views that are kept
+	peekLimit    = 500 * time.Millisecond // for the first message of a node that is peeked at
+	farPeekLimit = 2 * time.Second        // the same in another region
+	asleep       = time.Second            // by which a look takes longer only in a process that was stopped
+	watchEvery   = time.Second            // for regions that are out of reach
+	warmTime     = 30 * time.Minute       // for which they may hold what others do not
+	maxYoung     = 16                     // nodes that are peeked at by a process that does not know the replicas of before
+	maxPast      = 16                     // views that are kept
 )
 
 // Nodes is the way to the other nodes; *conns.Set is one.
@@ -58,7 +56,8 @@ type Config struct {
 	Region string            // of this node
 	View   func() *ring.View // the placement as it is known now; may return nil
 	Nodes  Nodes
-	Logger *slog.Logger // nil = silent
+	Egress *egress.Monitor // nil means that all routes to upstream are healthy
+	Logger *slog.Logger    // nil = silent
 }
 
 // Peers are the other nodes.
@@ -136,47 +135,10 @@ func (p *Peers) returned(region string) bool {
 	return ok && time.Since(at) <= warmTime
 }
 
-// Coordinators implements route.Peers.
-func (p *Peers) Coordinators(t target.Target) []route.Coordinator {
-	view, partition := p.cfg.View(), ring.OfTarget(t)
-	var all []route.Coordinator
-	for _, region := range view.Next().Homes(partition) {
-		all = append(all, p.coordinators(view, region, partition)...)
-	}
-	return all[:min(len(all), maxCoordinators)]
-}
-
-// coordinators returns those of one region: the ACTIVE ones of the ranks that are coming,
-// and behind them, should all of these be joining, of those of now.
-func (p *Peers) coordinators(view *ring.View, region string, partition ring.Partition) []route.Coordinator {
-	var all, full []route.Coordinator
-	ranks := slices.Clone(view.Next().Ranks(region, partition))
-	for _, i := range view.Current().Ranks(region, partition) {
-		if !slices.Contains(ranks, i) {
-			ranks = append(ranks, i)
-		}
-	}
-	for _, i := range ranks {
-		m := view.Member(i)
-		self := m.ID == p.cfg.Self
-		if m.State != ring.Active || (!self && !p.cfg.Nodes.Usable(m.ID)) {
-			continue
-		}
-		c := route.Coordinator{ID: m.ID, Self: self, Far: region != p.cfg.Region, Full: m.ReadOnly}
-		if m.ReadOnly {
-			full = append(full, c)
-		} else {
-			all = append(all, c)
-		}
-	}
-	all = append(all, full...)
-	return all[:min(len(all), perRegion)]
-}
-
 // Answers implements route.Peers.
 func (p *Peers) Answers(ctx context.Context, id string) bool { return p.cfg.Nodes.Answers(ctx, id) }
 
-// Usable implements an ability of route.Peers.
+// Usable reports whether a node is not known to be down.
 func (p *Peers) Usable(id string) bool { return p.cfg.Nodes.Usable(id) }
 
 // Coordinate implements route.Peers.

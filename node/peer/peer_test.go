@@ -185,11 +185,15 @@ func TestCoordinators(t *testing.T) {
 		var want []node.Coordinator
 		for _, region := range homes {
 			for _, id := range ranks[region][:min(2, len(ranks[region]))] {
-				want = append(want, node.Coordinator{ID: id, Self: id == self, Far: region != self[:1]})
+				c := node.Coordinator{ID: id, Self: id == self}
+				if region != self[:1] {
+					c.Far, c.Region = true, region
+				}
+				want = append(want, c)
 			}
 		}
-		if got := coordinators(self); !slices.Equal(got, want[:4]) {
-			t.Errorf("seen by %s: %v, want %v", self, got, want[:4])
+		if got := coordinators(self); !slices.Equal(got, want) {
+			t.Errorf("seen by %s: %v, want %v", self, got, want)
 		}
 	}
 	first := ranks[homes[0]]

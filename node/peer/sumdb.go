@@ -2,49 +2,45 @@ package peer
 
 import (
 	"context"
+	"errors"
 	"io"
 
-	"google.golang.org/grpc"
-
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/gate"
+	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/node/sumdb"
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
-// Lookups is the way to the lookups of checksum databases that leads through the
-// region and the coordinators, so that a lookup crosses upstream once. It answers
-// NotCached where this node is the one to ask the database, by way of Copies, and
-// where no other could.
+// Lookups returns a source of checksum database lookups that uses the region's copies and the
+// coordinators, so that the cluster sends each lookup upstream once. It returns NotCached when it
+// is this node's turn to ask the database.
 func (p *Peers) Lookups() sumdb.Remote { return lookups{p} }
 
 type lookups struct{ peers *Peers }
 
+func (p *Peers) failover() route.Failover { return route.Failover{Peers: p, Log: p.cfg.Logger} }
+
+// errOwnTurn ends a failover that has reached this node.
+var errOwnTurn = errors.New("this node is the next coordinator")
+
 // Fetch implements sumdb.Remote.
-func (l lookups) Fetch(ctx context.Context, t target.Target) ([]byte, error) {
-	coordinators := l.peers.Coordinators(t)
-	if len(coordinators) > 0 && !coordinators[0].Self {
+func (l lookups) Fetch(ctx context.Context, t target.Target) (data []byte, err error) {
+	first := l.peers.failover().First(t)
+	if !first.Self {
 		if data, ok := l.peers.copyOf(ctx, t); ok {
 			return data, nil
 		}
 	}
-	var ids []string
-	for _, c := range coordinators {
+	err = l.peers.failover().Run(ctx, t, first, func(c route.Coordinator) (err error) {
 		if c.Self {
-			break
+			return errOwnTurn
 		}
-		ids = append(ids, c.ID)
-	}
-	missing := func(err error) bool { return cache.ReasonOf(err).Missing() }
-	data, err := fanout.Any(ctx, ids, fanout.Call[[]byte]{ // no Timeout: the stream has heartbeats
-		Final: missing, Logger: l.peers.cfg.Logger,
-		Remote: func(ctx context.Context, _ grpc.ClientConnInterface, id string) ([]byte, error) {
-			return l.forward(ctx, id, t)
-		},
+		data, err = l.forward(ctx, c.ID, t)
+		return err
 	})
-	if err == nil || missing(err) {
+	if reason := cache.ReasonOf(err); err == nil || reason.Missing() || reason == cache.Busy {
 		return data, err
 	}
 	return nil, &cache.Error{Reason: cache.NotCached, Text: "no other node could serve " + t.Describe()}
@@ -72,9 +68,9 @@ func (l lookups) forward(ctx context.Context, id string, t target.Target) ([]byt
 	return send(ctx, false)
 }
 
-// Copies returns a way to checksum databases that looks for lookups and tiles at
-// the other nodes of the region before it takes the way direct. It waits for
-// no fill, as proving a record wants many tiles.
+// Copies returns a source of checksum database files that tries the region's copies before direct.
+// It never waits for a fill, because one proof needs many tiles. While this node should not or
+// cannot use direct, coordinators relay tiles and tree heads for it.
 func (p *Peers) Copies(direct sumdb.Remote) sumdb.Remote { return copies{p, direct} }
 
 type copies struct {
@@ -83,13 +79,31 @@ type copies struct {
 }
 
 // Fetch implements sumdb.Remote.
-func (r copies) Fetch(ctx context.Context, t target.Target) ([]byte, error) {
+func (r copies) Fetch(ctx context.Context, t target.Target) (data []byte, err error) {
 	if t.Kind.Immutable() {
 		if data, ok := r.peers.copyOf(ctx, t); ok {
 			return data, nil
 		}
 	}
-	return r.direct.Fetch(ctx, t)
+	if t.Kind == target.SumdbLookup || route.IsRelay(ctx) || upstream.HasBundle(ctx) {
+		return r.direct.Fetch(ctx, t)
+	}
+	first := route.Coordinator{Self: true}
+	if self, ok := r.peers.self(r.peers.cfg.View()); ok && r.peers.preference(self, t) > shared {
+		first = r.peers.failover().First(t)
+	}
+	err = r.peers.failover().Run(ctx, t, first, func(c route.Coordinator) (err error) {
+		if c.Self {
+			data, err = r.direct.Fetch(ctx, t)
+			return err
+		}
+		obj, err := r.peers.Coordinate(ctx, c.ID, cache.Request{Target: t, Mode: cache.Coordinate, Hops: 1})
+		if err == nil {
+			data, err = readAll(obj, t)
+		}
+		return err
+	})
+	return data, err
 }
 
 // copyOf returns what another node of the region has of t.

@@ -231,25 +231,32 @@ func failure(hold Hold, detail *ringmodv1.ErrorDetail) *cache.Error {
 	return e
 }
 
-// Share is the part of a cluster's fills that falls to a node: as each region is home
-// to as many partitions as any other, and a node of a region to as many as its weight says.
-// It is 1 for a node that is alone or not in the view.
+// remoteShare is the part of the limits for all regions with --fetch remote together. They need it
+// only while they are cut off.
+const remoteShare = 0.1
+
+// Share returns a node's part of the cluster's limits. Regions get equal parts, except for those
+// with --fetch remote, and divide them by node weight. It is 1 for a node that is alone or not in
+// the view.
 func Share(view *ring.View, self string) float64 {
-	if view == nil {
+	i, ok := view.Find(self)
+	if !ok {
 		return 1
 	}
-	weights := make(map[string]int)
-	var own ring.Member
+	own, weights, fetches := view.Member(i), make(map[string]int), make(map[string]bool)
 	for _, m := range view.Members() {
 		weights[m.Region] += m.Weight
-		if m.ID == self {
-			own = m
+		if m.Fetch() != ring.FetchRemote {
+			fetches[m.Region] = true
 		}
 	}
-	if own.ID == "" {
-		return 1
+	ofRegion := 1 / float64(len(weights))
+	if remote := len(weights) - len(fetches); remote > 0 && len(fetches) > 0 {
+		if ofRegion = (1 - remoteShare) / float64(len(fetches)); !fetches[own.Region] {
+			ofRegion = remoteShare / float64(remote)
+		}
 	}
-	return float64(own.Weight) / float64(weights[own.Region]) / float64(len(weights))
+	return ofRegion * float64(own.Weight) / float64(weights[own.Region])
 }
 
 // ShareOfGateway is what a gateway, which asks upstream when it reaches no node, takes: as a node

@@ -34,9 +34,8 @@ type record struct {
 // database cannot be reached for that, it is returned all the same.
 //
 // For a version that is not stored, Config.Members is asked first: what it
-// returns is proven as what the database returns, and that there is no such record
-// is believed. Any other failure leads to the database, whose errors are returned
-// as they are.
+// returns is proven as what the database returns. "Not found" and rate limiting are
+// final. Any other failure leads to the database, and back to Config.Members if that is unreachable.
 func (d *DB) Lookup(ctx context.Context, m module.Version) ([]byte, error) {
 	return d.lookupBy(ctx, m, d.cfg.Members)
 }
@@ -69,13 +68,28 @@ func (d *DB) lookupBy(ctx context.Context, m module.Version, members Remote) ([]
 		if members == nil {
 			return d.lookup(ctx, d.cfg.Remote, m, rest)
 		}
+		isFinal := func(err error) bool {
+			return err == nil || cache.ReasonOf(err).Missing() || cache.ReasonOf(err) == cache.Busy
+		}
 		data, err := d.lookup(route.WithLookup(ctx, t), members, m, rest)
-		if err == nil || cache.ReasonOf(err).Missing() {
+		if isFinal(err) {
 			return data, err
 		}
 		d.log.DebugContext(ctx, "checksum lookup failed on all peers", "key", d.file(rest), "err", err)
-		return d.LookupDirect(ctx, m)
+		data, err = d.LookupDirect(ctx, m)
+		if cache.IsUnreachable(err) { // this node now comes last
+			if data, err := d.lookup(route.WithLookup(ctx, t), members, m, rest); isFinal(err) {
+				return data, err
+			}
+		}
+		return data, err
 	})
+}
+
+// Relay returns a tile or the tree head from Config.Remote for another node, which verifies it. It
+// shares no work with this node's own requests, because those may be waiting for that node.
+func (d *DB) Relay(ctx context.Context, t target.Target) ([]byte, error) {
+	return d.cfg.Remote.Fetch(route.WithRelay(ctx), t)
 }
 
 // storedRecord returns the record of m from storage, if it is there undamaged.

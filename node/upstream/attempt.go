@@ -17,6 +17,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/egress"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
 	"github.com/ringmod/ringmod/internal/work"
@@ -116,7 +117,10 @@ type failure struct {
 // it; its body is watched, its errors are raw. An error is a *cache.Error.
 func (c *Client) send(ctx context.Context, r request, header http.Header) (*http.Response, error) {
 	h := r.src.host
-	deadline := time.Now().Add(c.cfg.Timeouts.Retry)
+	deadline := time.Now()
+	if !egress.IsProbe(ctx) {
+		deadline = deadline.Add(c.cfg.Timeouts.Retry)
+	}
 	for n := 1; ; n++ {
 		if err := h.Turn(ctx, deadline); err != nil {
 			return nil, noTurn(ctx, h, err)

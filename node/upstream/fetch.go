@@ -13,6 +13,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/egress"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/gate"
 	"github.com/ringmod/ringmod/node/polite"
@@ -35,6 +36,9 @@ func (c *Client) Fetch(ctx context.Context, t target.Target, v Validators) (*Res
 		return nil, isOff()
 	}
 	resp, vcs, best := c.walk(ctx, t, v)
+	if vcs && egress.IsProbe(ctx) {
+		return nil, cmp.Or(best, isOff())
+	}
 	if vcs && gate.IsAhead(ctx) {
 		return nil, &cache.Error{Reason: cache.NotCached, Text: "modules are not prefetched from version control"}
 	}
@@ -78,15 +82,37 @@ func (c *Client) Refs(ctx context.Context, path, url string) (map[string]string,
 
 // listFor returns the entries that may be asked for a module.
 func (c *Client) listFor(path string) []entry {
-	private := module.MatchPrefixPatterns(c.cfg.Private, path)
 	switch {
-	case c.cfg.Unproxied == nil && private, c.cfg.Unproxied != nil && c.cfg.Unproxied(path):
+	case path == egress.PublicProbe:
+		return c.entries
+	case path == egress.PrivateProbe, c.isUnproxied(path):
 		return c.private
-	case private && slices.ContainsFunc(c.entries, entry.isPublic):
+	case module.MatchPrefixPatterns(c.cfg.Private, path) && slices.ContainsFunc(c.entries, entry.isPublic):
 		return append(slices.DeleteFunc(slices.Clone(c.entries), entry.isPublic), entry{kind: directEntry, name: "direct"})
 	default:
 		return c.entries
 	}
+}
+
+// SourceOf returns the first source on the network that is asked for a module.
+func (c *Client) SourceOf(path string) egress.Source {
+	entries := c.listFor(path)
+	i := slices.IndexFunc(entries, func(e entry) bool { return e.kind != fileEntry })
+	switch {
+	case i >= 0 && entries[i].kind == directEntry:
+		return egress.Repository(path)
+	case c.isUnproxied(path):
+		return egress.Private
+	}
+	return egress.Public
+}
+
+// isUnproxied reports whether a module uses the private list.
+func (c *Client) isUnproxied(path string) bool {
+	if c.cfg.Unproxied != nil {
+		return c.cfg.Unproxied(path)
+	}
+	return module.MatchPrefixPatterns(c.cfg.Private, path)
 }
 
 // walk asks the entries until one answers, or vcs is to be asked. Without an answer best is
@@ -145,9 +171,12 @@ func (c *Client) ask(ctx context.Context, e entry, t target.Target, v Validators
 // get fetches r. The Response's body holds a slot of the host until
 // it has ended or is closed.
 func (c *Client) get(ctx context.Context, r request, v Validators) (*Response, *cache.Error) {
-	leave, err := r.src.host.Enter(ctx, r.kind == target.Zip, time.Now().Add(c.cfg.Timeouts.Retry))
-	if err != nil {
-		return nil, asError(noTurn(ctx, r.src.host, err))
+	leave := func() {}
+	if !egress.IsProbe(ctx) { // stalled requests may hold every slot
+		var err error
+		if leave, err = r.src.host.Enter(ctx, r.kind == target.Zip, time.Now().Add(c.cfg.Timeouts.Retry)); err != nil {
+			return nil, asError(noTurn(ctx, r.src.host, err))
+		}
 	}
 	header := http.Header{}
 	if v.ETag != "" {

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
 )
 
 // troubles make a well cluster unwell, each in one way.
@@ -65,6 +66,24 @@ var troubles = []struct { //nolint:gochecknoglobals // constant
 			m.Hosts = append(m.Hosts, &ringmodv1.HostReport{Host: "sum.golang.org", State: ringmodv1.HostState_HOST_STATE_DOWN, LastError: "no such host", LastErrorAge: durationpb.New(time.Second)})
 		}
 	}},
+	{"no-route", func(r *ringmodv1.StatusResponse) {
+		for _, m := range reports(r) {
+			m.Routes = routes(ringmodv1.RouteState_ROUTE_STATE_FAILING, "mods.example.org: no response within 3s")
+		}
+	}},
+	{"route-down", func(r *ringmodv1.StatusResponse) {
+		find(r, "eu-1").Report.Routes = routes(ringmodv1.RouteState_ROUTE_STATE_OK, "")
+		for _, id := range []string{"us-1", "us-2"} {
+			m := find(r, id).GetReport()
+			m.Routes = routes(ringmodv1.RouteState_ROUTE_STATE_FAILING, "mods.example.org: connection refused")
+			m.GetHosts()[0].State = ringmodv1.HostState_HOST_STATE_DOWN
+		}
+	}},
+	{"route-slow", func(r *ringmodv1.StatusResponse) {
+		for _, id := range []string{"us-1", "us-2"} {
+			find(r, id).Report.Routes = routes(ringmodv1.RouteState_ROUTE_STATE_SLOW, "responses take 510ms, and 26ms in the fastest region")
+		}
+	}},
 	{"sumdb-refused", func(r *ringmodv1.StatusResponse) {
 		db := reports(r)[0].GetChecksumDatabases()[0]
 		db.Trouble, db.TroubleAge = "forked", durationpb.New(2*time.Minute)
@@ -116,6 +135,9 @@ var troubles = []struct { //nolint:gochecknoglobals // constant
 		m.Member.SpecHash, m.Report.Replicas = 8, 3
 	}},
 	{"replicas-ignored", func(r *ringmodv1.StatusResponse) { find(r, "eu-2").Report.IgnoredReplicas = 3 }},
+	{"fetch-differs", func(r *ringmodv1.StatusResponse) {
+		find(r, "us-2").Member.Features = ring.Member{}.WithFetch(ring.FetchRemote).Features
+	}},
 	{"rules-invalid", func(r *ringmodv1.StatusResponse) {
 		withRules(r, &ringmodv1.RulesStatus{Digest: "5d41402abc4b", Error: `/etc/ringmod/rules.yaml: line 4: unknown key "min_age"`})
 	}},
@@ -199,4 +221,8 @@ func shut(r *ringmodv1.StatusResponse, port, at, why string) {
 			from.ClosedPorts = append(from.ClosedPorts, &ringmodv1.ClosedPort{Member: to, Port: port, Address: to + ".example.com" + at, Error: why, Age: durationpb.New(time.Minute)})
 		}
 	}
+}
+
+func routes(state ringmodv1.RouteState, cause string) []*ringmodv1.UpstreamRoute {
+	return []*ringmodv1.UpstreamRoute{{Source: "public", State: state, Cause: cause}}
 }

@@ -42,6 +42,8 @@ var callers = map[string][]Role{
 	ringmodv1.PeerService_FollowModuleIndex_FullMethodName: nodes,
 	ringmodv1.PeerService_Place_FullMethodName:             nodes,
 
+	ringmodv1.EgressService_ExchangeEgress_FullMethodName: nodes,
+
 	// Status and Explain change nothing, and members pass them on.
 	ringmodv1.AdminService_Status_FullMethodName:   all,
 	ringmodv1.AdminService_Explain_FullMethodName:  all,

@@ -122,7 +122,7 @@ func Detail(e *cache.Error) *ringmodv1.ErrorDetail {
 	if text == "" && e.Err != nil {
 		text = e.Err.Error()
 	}
-	detail := &ringmodv1.ErrorDetail{Reason: reasons[known(e.Reason)].wire, Source: Line(e.Source), Text: Line(text)}
+	detail := &ringmodv1.ErrorDetail{Reason: reasons[known(e.Reason)].wire, Source: Line(e.Source), Text: Line(text), Unreachable: e.Unreachable}
 	detail.MissingProof, detail.MissingProofDatabase = ringmodv1.ProofPart(e.MissingProof.Part), Line(e.MissingProof.Database)
 	if e.RetryAfter > 0 {
 		detail.RetryAfter = durationpb.New(e.RetryAfter)
@@ -154,7 +154,7 @@ func FromStatus(err error, node string) error {
 // that this version does not know is Internal.
 func fromDetail(d *ringmodv1.ErrorDetail, code codes.Code, node string) error {
 	e := &cache.Error{Reason: cache.Internal, Source: Line(d.GetSource()), Text: Line(d.GetText()), RetryAfter: duration(d.GetRetryAfter())}
-	e.Source, e.MissingProof = cmp.Or(e.Source, node), MissingProof(d)
+	e.Source, e.MissingProof, e.Unreachable = cmp.Or(e.Source, node), MissingProof(d), d.GetUnreachable()
 	for reason, row := range reasons {
 		if row.wire == d.GetReason() {
 			e.Reason = cache.Reason(reason)

@@ -160,7 +160,7 @@ func (d *Documents) known(ctx context.Context, req cache.Request) (answer, error
 	if err := d.Jobs.Absence(t); err != nil {
 		return d.withoutUpstream(ctx, req, doc, err)
 	}
-	r, started, err := d.refresh(ctx, t, doc, req.Mode == cache.Coordinate, d.Routes.Of(req))
+	r, started, err := d.refresh(ctx, req, doc)
 	switch {
 	case fresh && (r == nil || req.Mode != cache.Coordinate): // meanwhile
 		return answer{doc, cache.Disk, false}, nil
@@ -231,6 +231,8 @@ func (d *Documents) refreshed(ctx context.Context, req cache.Request, old store.
 		source = r.source
 	}
 	switch {
+	case req.Mode == cache.Coordinate && cache.IsUnreachable(r.err): // the next coordinator may do better than a stale response
+		return answer{}, r.err
 	case cache.ReasonOf(r.err) == cache.NotCached: // no node could ask upstream
 		return d.withoutUpstream(ctx, req, d.stored(ctx, req.Target), r.err)
 	case r.err != nil:

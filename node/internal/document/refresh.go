@@ -2,7 +2,6 @@ package document
 
 import (
 	"context"
-	"errors"
 	"io"
 	"time"
 
@@ -40,11 +39,13 @@ type key struct {
 type conversation struct {
 	key
 
-	route  []route.Coordinator
-	number uint64        // of the latest order to refresh the module when it began
-	began  time.Time     // before any node was asked
-	done   chan struct{} // closed at the end
-	dead   chan struct{} // closed when the disk is, for which it may wait
+	forwards bool // a request that may be forwarded has joined; guarded by Documents.mu, like key
+
+	first  route.Coordinator // the coordinator to try first
+	number uint64            // of the latest order to refresh the module when it began
+	began  time.Time         // before any node was asked
+	done   chan struct{}     // closed at the end
+	dead   chan struct{}     // closed when the disk is, for which it may wait
 
 	// What it has brought, to be read when done is closed.
 	doc    store.Document // without Fetched where a node has made it from what it holds
@@ -53,15 +54,16 @@ type conversation struct {
 	err    error
 }
 
-// refresh joins the running refresh of t or starts one by that route. As
-// with flights, a request that must not wait for other nodes joins those that ask upstream. One
-// that began before the latest order may bring what was before it.
-func (d *Documents) refresh(ctx context.Context, t target.Target, old store.Document, directOnly bool, coordinators []route.Coordinator) (r *conversation, started bool, err error) {
+// refresh joins the running refresh for req or starts one. As with fills, a request from another node
+// joins only one that asks upstream. One that began before the latest refresh order is not joined.
+func (d *Documents) refresh(ctx context.Context, req cache.Request, old store.Document) (r *conversation, started bool, err error) {
+	t, first := req.Target, d.Routes.First(req)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	number := d.Jobs.Orders.Latest(t.Path).Number
 	for _, direct := range []bool{true, false} {
-		if r := d.refreshes[key{t.String(), direct}]; r != nil && r.number >= number && (direct || !directOnly) {
+		if r := d.refreshes[key{t.String(), direct}]; r != nil && r.number >= number && (direct || req.Mode != cache.Coordinate) {
+			r.forwards = r.forwards || route.MayForward(req)
 			return r, false, nil
 		}
 	}
@@ -69,7 +71,7 @@ func (d *Documents) refresh(ctx context.Context, t target.Target, old store.Docu
 		return nil, false, jobs.TooMany()
 	}
 	r = &conversation{
-		key: key{t.String(), len(coordinators) == 0}, route: coordinators, number: number, began: time.Now(),
+		key: key{t.String(), first.Self}, first: first, forwards: route.MayForward(req), number: number, began: time.Now(),
 		done: make(chan struct{}), dead: make(chan struct{}), source: cache.Upstream,
 	}
 	limit := refreshTimeout
@@ -78,7 +80,7 @@ func (d *Documents) refresh(ctx context.Context, t target.Target, old store.Docu
 	}
 	ctx = context.WithoutCancel(ctx)
 	if err := d.Jobs.Go(func() {
-		err := d.Jobs.Do(ctx, t, r.direct, limit, func(ctx context.Context) error { return d.ask(ctx, t, old, r) })
+		err := d.Jobs.Do(ctx, t, first.Self, limit, func(ctx context.Context, slot *jobs.Slot) error { return d.ask(ctx, t, old, r, slot) })
 		d.end(r, err, !old.Fetched.IsZero())
 	}); err != nil {
 		return nil, false, err
@@ -142,18 +144,27 @@ func (d *Documents) trouble(t target.Target) (failed, justNow bool) {
 }
 
 // ask gets a newer document than old.
-func (d *Documents) ask(ctx context.Context, t target.Target, old store.Document, r *conversation) error {
+func (d *Documents) ask(ctx context.Context, t target.Target, old store.Document, r *conversation, slot *jobs.Slot) error {
 	now, err := d.Store.Document(t.String())
 	if err == nil && now.Fetched.After(old.Fetched) && d.isFresh(t, now) {
 		r.doc = now // another refresh ended between our caller's look and this one
 		return nil
 	}
-	if r.direct {
-		err = d.askUpstream(ctx, t, old, r)
-	} else {
-		err = d.askCoordinators(ctx, t, old, r)
-	}
-	if err == nil || cache.ReasonOf(err).Missing() {
+	err = d.Routes.Failover().Run(ctx, t, r.first, func(c route.Coordinator) error {
+		switch {
+		case c.Self && r.first.Self:
+			return d.askUpstream(ctx, t, old, r)
+		case c.Self:
+			return d.joinDirect(ctx, t, old, r)
+		case !d.demote(r):
+			return route.ErrStop
+		}
+		if err := slot.Switch(ctx, false); err != nil {
+			return err
+		}
+		return d.Routes.Forward(ctx, t, c, func(s *route.Supply) error { return d.take(ctx, t, s, r) })
+	})
+	if err == nil || cache.ReasonOf(err).Missing() || cache.IsUnreachable(err) && !d.demote(r) {
 		return err
 	}
 	// The youngest document of the region may be younger than ours.
@@ -197,14 +208,23 @@ func (d *Documents) askUpstream(ctx context.Context, t target.Target, old store.
 	return nil
 }
 
-// askCoordinators asks those of the route and, when all have failed,
-// upstream, by a refresh that nodes which take this one for the coordinator can join.
-func (d *Documents) askCoordinators(ctx context.Context, t target.Target, old store.Document, r *conversation) error {
-	err := d.Routes.Coordinated(ctx, t, r.route, func(s *route.Supply) error { return d.take(ctx, t, s, r) })
-	if !errors.Is(err, route.ErrNoCoordinator) {
-		return err
+// demote prepares r for asking another node, after which requests from nodes no longer join it.
+// It reports false if only such requests have joined, because their senders fail over themselves.
+func (d *Documents) demote(r *conversation) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if r.direct && d.refreshes[r.key] == r {
+		delete(d.refreshes, r.key)
+		if r.direct = false; r.forwards && d.refreshes[r.key] == nil {
+			d.refreshes[r.key] = r
+		}
 	}
-	own, _, err := d.refresh(ctx, t, old, true, nil)
+	return r.forwards
+}
+
+// joinDirect asks upstream through a refresh that other nodes can join.
+func (d *Documents) joinDirect(ctx context.Context, t target.Target, old store.Document, r *conversation) error {
+	own, _, err := d.refresh(ctx, cache.Request{Target: t, Mode: cache.Coordinate}, old)
 	switch {
 	case err != nil:
 		return err

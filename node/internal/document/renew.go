@@ -2,7 +2,6 @@ package document
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
@@ -50,16 +49,17 @@ type getter func(context.Context, cache.Request) (*cache.Object, error)
 // coordinator. A @latest that no coordinator has
 // is not asked for: most modules are used without. Errors are *cache.Error.
 func (d *Documents) Renew(ctx context.Context, t target.Target, number uint64, self getter) (body []byte, changed bool, err error) {
-	coordinators := d.Routes.Of(cache.Request{Target: t, Mode: cache.AllowFill})
-	err = d.Routes.InTurn(ctx, t, coordinators, func(c route.Coordinator) (bad error) {
-		body, changed, bad = renewAt(ctx, t, number, func(ctx context.Context, req cache.Request) (*cache.Object, error) {
-			return d.Routes.Peers.Coordinate(ctx, c.ID, req)
-		})
-		return bad
+	failover := d.Routes.Failover()
+	err = failover.Run(ctx, t, failover.First(t), func(c route.Coordinator) (err error) {
+		get := self
+		if !c.Self {
+			get = func(ctx context.Context, req cache.Request) (*cache.Object, error) {
+				return d.Routes.Peers.Coordinate(ctx, c.ID, req)
+			}
+		}
+		body, changed, err = renewAt(ctx, t, number, get)
+		return err
 	})
-	if errors.Is(err, route.ErrNoCoordinator) {
-		return renewAt(ctx, t, number, self)
-	}
 	return body, changed, err
 }
 

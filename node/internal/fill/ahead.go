@@ -69,18 +69,18 @@ func refused(err error) error {
 	return &cache.Error{Reason: cache.Busy, Text: "the prefetch was abandoned", Err: err}
 }
 
-// bespeak leaves the fetch of t to its coordinator, if that is another node and no client waits
-// for t. When it returns nil, the coordinator has t, or a client waits.
-func (f *Fills) bespeak(ctx context.Context, t target.Target, coordinators []route.Coordinator) error {
-	if len(coordinators) == 0 || !gate.IsAhead(ctx) {
+// prefetchRemotely leaves a prefetch to its coordinator, if that is another node. It returns nil when
+// the coordinator has t, or when a client begins to wait.
+func (f *Fills) prefetchRemotely(ctx context.Context, t target.Target, c route.Coordinator) error {
+	if c.Self || !gate.IsAhead(ctx) {
 		return nil
 	}
 	waiting, end := gate.UntilWanted(ctx)
 	defer end()
-	err := f.bespoken.Acquire(waiting, 1)
+	err := f.remotePrefetches.Acquire(waiting, 1)
 	if err == nil {
-		err = f.Routes.Bespeak(waiting, t, coordinators[0])
-		f.bespoken.Release(1)
+		err = f.Routes.Prefetch(waiting, t, c)
+		f.remotePrefetches.Release(1)
 	}
 	if !gate.IsAhead(ctx) {
 		return nil

@@ -34,8 +34,8 @@ const (
 	// maxAnew is how often a fill is begun for one caller whose object the disk did not
 	// keep until it was opened.
 	maxAnew = 3
-	// maxBespoken is how many fetches other nodes are asked for at once that no client waits for.
-	maxBespoken = 64
+	// maxRemotePrefetches limits concurrent prefetch requests to other nodes.
+	maxRemotePrefetches = 64
 )
 
 // Copier sees to it that other nodes have what is stored here; *copies.Keeper is one.
@@ -66,16 +66,16 @@ type Config struct {
 type Fills struct {
 	Config
 
-	flights  flights
-	memory   *memory
-	bespoken *semaphore.Weighted
+	flights          flights
+	memory           *memory
+	remotePrefetches *semaphore.Weighted
 }
 
 // New returns the fills of a node.
 func New(cfg Config) *Fills {
 	return &Fills{
 		Config: cfg, flights: flights{running: map[flightKey]*flight{}, waiting: cfg.Jobs.Metrics.Queued}, memory: newMemory(cfg.Spool),
-		bespoken: semaphore.NewWeighted(maxBespoken),
+		remotePrefetches: semaphore.NewWeighted(maxRemotePrefetches),
 	}
 }
 
@@ -129,7 +129,7 @@ func (f *Fills) join(ctx context.Context, req cache.Request) (running *flight, s
 	if err := ctx.Err(); err != nil { // while this process was stopped, the caller went elsewhere
 		return nil, false, err
 	}
-	running, started, err = f.flights.start(ctx, req, f.Routes.Of(req))
+	running, started, err = f.flights.start(ctx, req, f.Routes.First(req))
 	if started {
 		if err := f.Jobs.Go(func() { f.run(t, running) }); err != nil { //nolint:contextcheck // the fill has a context of its own
 			f.flights.remove(running)
@@ -146,14 +146,14 @@ func (f *Fills) joined(req cache.Request) *flight {
 	if order := f.Jobs.Orders.Latest(req.Target.Path); order.Number > 0 {
 		f.flights.outdate(req.Target.String(), order.Given)
 	}
-	return f.flights.join(req.Target.String(), req.Mode == cache.Coordinate)
+	return f.flights.join(req)
 }
 
 // run brings a flight to its end.
 func (f *Fills) run(t target.Target, fl *flight) {
 	ctx, span := spans.Start(fl.ctx, trace.SpanKindInternal, "fill", spans.Key.String(t.String()))
 	var o local.Small
-	err := f.bespeak(ctx, t, fl.route)
+	err := f.prefetchRemotely(ctx, t, fl.first)
 	if err == nil {
 		err = f.fill(ctx, t, fl, &o)
 	}
@@ -170,7 +170,8 @@ func (f *Fills) run(t target.Target, fl *flight) {
 
 // fill does the work of fl when it is its turn. What is small goes to o.
 func (f *Fills) fill(ctx context.Context, t target.Target, fl *flight, o *local.Small) error {
-	return f.Jobs.Do(ctx, t, len(fl.route) == 0, timeout, func(ctx context.Context) (err error) {
+	return f.Jobs.Do(ctx, t, fl.first.Self, timeout, func(ctx context.Context, slot *jobs.Slot) (err error) {
+		fl.slot = slot
 		if fl.isAhead() {
 			fl.begin()
 		}
@@ -189,33 +190,50 @@ func (f *Fills) fill(ctx context.Context, t target.Target, fl *flight, o *local.
 	})
 }
 
-// supplied calls use with one supply after the other, until use has made the
-// object from one or a source has said what settles the matter. use may have
-// taken bytes of a supply that then failed. When all coordinators have failed, upstream is
-// asked here; own is the fill that does so already, if there is one.
-func (f *Fills) supplied(ctx context.Context, t target.Target, fl *flight, use func(*route.Supply) error) (own *flight, err error) {
+// supplied passes one source after another to use, until it succeeds or a failure is final. use may
+// have consumed part of a source that then failed. If this node's turn comes while another of its
+// fills is asking upstream, supplied returns that fill instead.
+func (f *Fills) supplied(ctx context.Context, t target.Target, fl *flight, use func(*route.Supply) error) (other *flight, err error) {
 	if done, err := f.Routes.Region(ctx, t, use); done {
 		return nil, err
 	}
-	if len(fl.route) > 0 {
-		if err := f.Routes.Coordinated(ctx, t, fl.route, use); !errors.Is(err, route.ErrNoCoordinator) {
+	if upstream.HasBundle(ctx) {
+		return nil, f.askBundle(ctx, t, use)
+	}
+	err = f.Routes.Failover().Run(ctx, t, fl.first, func(c route.Coordinator) (err error) {
+		switch {
+		case gate.IsAhead(ctx) && c != fl.first: // a prefetch does not fail over
+			return route.ErrStop
+		case c.Self:
+			other, err = f.coordinate(ctx, t, fl, use)
+			return err
+		case !f.flights.demote(fl):
+			return route.ErrStop
+		}
+		if err := fl.slot.Switch(ctx, false); err != nil {
+			return err
+		}
+		return f.Routes.Forward(ctx, t, c, use)
+	})
+	return other, err
+}
+
+// coordinate is this node's turn in supplied.
+func (f *Fills) coordinate(ctx context.Context, t target.Target, fl *flight, use func(*route.Supply) error) (other *flight, err error) {
+	if other := f.flights.promote(fl); other != nil {
+		return other, nil
+	}
+	if !fl.first.Self {
+		if err := fl.slot.Switch(ctx, true); err != nil {
 			return nil, err
 		}
-		if gate.IsAhead(ctx) { // the coordinator had it a moment ago
-			return nil, fault.NotCached(t)
-		}
-		if own := f.flights.promote(fl); own != nil {
-			return own, nil
-		}
-		leave, err := f.Jobs.Enter(ctx, t.Kind, true)
-		if err != nil {
-			return nil, err
-		}
-		defer leave()
-		if obj, err := f.Files.Open(ctx, t); err == nil { // brought by a fill for another node
+		if obj, err := f.Files.Open(ctx, t); err == nil { // fetched for another node meanwhile
 			defer obj.Body.Close()
 			return nil, use(route.OfNode(obj))
 		}
+	}
+	if done, err := f.Routes.FormerHomes(ctx, t, use); done {
+		return nil, err
 	}
 	return nil, f.askOutside(ctx, t, use)
 }
@@ -224,9 +242,6 @@ func (f *Fills) supplied(ctx context.Context, t target.Target, fl *flight, use f
 // Without a checksum record the archive decides which content is right, so upstream is asked only
 // once the archive is known to have no other.
 func (f *Fills) askOutside(ctx context.Context, t target.Target, use func(*route.Supply) error) error {
-	if upstream.HasBundle(ctx) {
-		return f.askBundle(ctx, t, use)
-	}
 	if !f.Routes.HasSource() {
 		return fault.Offline(t)
 	}

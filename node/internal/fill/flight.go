@@ -41,13 +41,21 @@ type flightKey struct {
 	direct bool
 }
 
-// join returns a running fill of name, or nil. A request that must not wait for other nodes
-// joins direct ones only: two nodes that take each other for the coordinator would
-// wait for each other for ever.
-func (fs *flights) join(name string, directOnly bool) *flight {
+// join returns the running fill that req may wait for, or nil.
+func (fs *flights) join(req cache.Request) *flight {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
-	return fs.find(name, directOnly)
+	return fs.findFor(req)
+}
+
+// findFor is join with fs.mu held. A request from another node joins only a direct fill. Otherwise,
+// two nodes that each consider the other to be the coordinator would deadlock.
+func (fs *flights) findFor(req cache.Request) *flight {
+	f := fs.find(req.Target.String(), req.Mode == cache.Coordinate)
+	if f != nil && route.MayForward(req) {
+		f.forwards = true
+	}
+	return f
 }
 
 func (fs *flights) find(name string, directOnly bool) *flight {
@@ -71,20 +79,20 @@ func (fs *flights) outdate(name string, before time.Time) {
 	}
 }
 
-// start returns a running fill of name as join does, or a new one by that route,
+// start returns a running fill of name as join does, or a new one that tries first,
 // which the caller must run in its context, and end with remove.
-func (fs *flights) start(ctx context.Context, req cache.Request, coordinators []route.Coordinator) (f *flight, started bool, err error) {
+func (fs *flights) start(ctx context.Context, req cache.Request, first route.Coordinator) (f *flight, started bool, err error) {
 	name := req.Target.String()
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
-	if f := fs.find(name, req.Mode == cache.Coordinate); f != nil {
+	if f := fs.findFor(req); f != nil {
 		return f, false, nil
 	}
 	if len(fs.running) >= jobs.MaxQueued || req.Ahead && fs.queued.Load() >= maxAhead {
 		return nil, false, jobs.TooMany()
 	}
 	f = newFlight(name)
-	f.direct, f.route, f.span = len(coordinators) == 0, coordinators, spans.Of(ctx)
+	f.direct, f.first, f.span, f.forwards = first.Self, first, spans.Of(ctx), route.MayForward(req)
 	f.ctx, f.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	if req.Ahead {
 		fs.beAhead(f)
@@ -93,20 +101,44 @@ func (fs *flights) start(ctx context.Context, req cache.Request, coordinators []
 	return f, true, nil
 }
 
-// promote makes f, whose coordinators have all failed, the fill that asks upstream itself,
-// and returns nil, or returns the one that there is.
-func (fs *flights) promote(f *flight) *flight {
+// promote makes f the fill that asks upstream and returns nil, unless another one already does.
+func (fs *flights) promote(f *flight) (other *flight) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
-	if own := fs.running[flightKey{f.name, true}]; own != nil {
-		return own
+	if f.direct {
+		return nil
 	}
-	if fs.running[f.flightKey] == f { // else it was ended
+	if other := fs.running[flightKey{f.name, true}]; other != nil {
+		other.forwards = true
+		return other
+	}
+	if fs.running[f.flightKey] == f { // otherwise it is outdated or has ended
 		delete(fs.running, f.flightKey)
 		f.direct = true
 		fs.running[f.flightKey] = f
 	}
 	return nil
+}
+
+// demote prepares f for asking another node, after which requests from nodes no longer join it.
+// It reports false if only such requests have joined, because their senders fail over themselves.
+func (fs *flights) demote(f *flight) bool {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	if !f.direct {
+		return true
+	}
+	listed := fs.running[f.flightKey] == f
+	if listed {
+		delete(fs.running, f.flightKey)
+	}
+	f.direct = false
+	if listed && f.forwards && fs.running[f.flightKey] == nil {
+		fs.running[f.flightKey] = f
+	} else if listed {
+		fs.outdated = append(fs.outdated, f)
+	}
+	return f.forwards
 }
 
 func (fs *flights) remove(f *flight) {
@@ -126,10 +158,13 @@ func (fs *flights) remove(f *flight) {
 type flight struct {
 	flightKey // direct is guarded by the flights' lock
 
+	forwards bool // a request that may be forwarded has joined; guarded by the flights' lock
+
 	began  time.Time
-	route  []route.Coordinator // none: direct from the start
-	span   trace.SpanContext   // of the request that began it
-	ctx    context.Context     //nolint:containedctx // of the fill; ends when its object is purged
+	first  route.Coordinator // the coordinator to try first
+	slot   *jobs.Slot        // only the fill's goroutine uses it
+	span   trace.SpanContext // of the request that began it
+	ctx    context.Context   //nolint:containedctx // of the fill; ends when its object is purged
 	cancel context.CancelFunc
 
 	ahead // how it began, when no client waited for it
@@ -260,7 +295,9 @@ func (f *Fills) Running() int {
 
 // Followers returns how many wait for the fill of name or read from it; false: there is none.
 func (f *Fills) Followers(name string) (int, bool) {
-	running := f.flights.join(name, false)
+	f.flights.mu.Lock()
+	running := f.flights.find(name, false)
+	f.flights.mu.Unlock()
 	if running == nil {
 		return 0, false
 	}

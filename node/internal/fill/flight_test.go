@@ -9,6 +9,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/internal/local"
+	"github.com/ringmod/ringmod/node/internal/route"
 )
 
 // TestFlightEndsOnce has a fill go on for a while after it was ended: a follower that looks late learns
@@ -17,7 +18,7 @@ func TestFlightEndsOnce(t *testing.T) {
 	t.Parallel()
 	fs := &flights{running: map[flightKey]*flight{}}
 	req := cache.Request{Target: target.Target{Path: "a"}, Mode: cache.Coordinate}
-	f, _, err := fs.start(t.Context(), req, nil)
+	f, _, err := fs.start(t.Context(), req, route.Coordinator{Self: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -25,7 +26,7 @@ func TestFlightEndsOnce(t *testing.T) {
 	f.finish(local.Small{}, why)
 	f.cancel()
 	delete(fs.running, f.flightKey)
-	next, started, err := fs.start(t.Context(), req, nil)
+	next, started, err := fs.start(t.Context(), req, route.Coordinator{Self: true})
 	if err != nil || !started {
 		t.Fatal("no new flight", err)
 	}
@@ -34,7 +35,7 @@ func TestFlightEndsOnce(t *testing.T) {
 	if s := f.now(); !errors.Is(s.err, why) || s.data != nil {
 		t.Errorf("got %v, %q, want %v", s.err, s.data, why)
 	}
-	if fs.join(req.Target.String(), true) != next {
+	if fs.join(req) != next {
 		t.Error("the end of the first flight has taken the second away")
 	}
 }

@@ -107,19 +107,19 @@ func (j *Jobs) Aside(ctx context.Context, t target.Target, part func() error) {
 
 // Do does the work of a job for t, once it is its turn, until it ends, limit is over or the
 // node stops. direct says that it asks upstream itself. A failure is logged and remembered.
-func (j *Jobs) Do(ctx context.Context, t target.Target, direct bool, limit time.Duration, do func(context.Context) error) error {
+func (j *Jobs) Do(ctx context.Context, t target.Target, direct bool, limit time.Duration, do func(context.Context, *Slot) error) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	defer context.AfterFunc(j.stopping, cancel)() //nolint:contextcheck // it ends what ctx bounds as well
 	start := time.Now()
 	err := func() (err error) {
 		defer work.Recover(ctx, j.log, "fetching "+t.Describe(), &err, "key", t.String())
-		leave, err := j.Enter(ctx, t.Kind, direct)
-		if err != nil {
+		slot := &Slot{jobs: j, kind: t.Kind}
+		if err := slot.Switch(ctx, direct); err != nil {
 			return err
 		}
-		defer leave()
-		return do(ctx)
+		defer slot.release()
+		return do(ctx, slot)
 	}()
 	if gate.IsAhead(ctx) && err != nil && !cache.ReasonOf(err).Missing() {
 		return err // no client has met it
@@ -156,10 +156,35 @@ func (j *Jobs) logEnd(ctx context.Context, t target.Target, err error, took time
 	j.log.Log(ctx, level, "fill failed", "key", t.String(), "reason", reason.String(), "err", err)
 }
 
-// Enter waits for a place. Jobs that ask upstream have places of their own: nodes whose places
+// Slot is a running job's share of the concurrency limit.
+type Slot struct {
+	jobs   *Jobs
+	kind   target.Kind
+	direct bool
+	leave  func() // nil if the slot is not held
+}
+
+// Switch waits for a slot for asking upstream (direct) or another node, unless s is one already.
+func (s *Slot) Switch(ctx context.Context, direct bool) (err error) {
+	if s.leave == nil || s.direct != direct {
+		s.release()
+		s.direct = direct
+		s.leave, err = s.jobs.enter(ctx, s.kind, direct)
+	}
+	return err
+}
+
+func (s *Slot) release() {
+	if s.leave != nil {
+		s.leave()
+		s.leave = nil
+	}
+}
+
+// enter waits for a place. Jobs that ask upstream have places of their own: nodes whose places
 // are all taken by fills that wait for each other would get nowhere. What no client waits for
 // waits until one does, or until the node stops.
-func (j *Jobs) Enter(ctx context.Context, kind target.Kind, direct bool) (leave func(), err error) {
+func (j *Jobs) enter(ctx context.Context, kind target.Kind, direct bool) (leave func(), err error) {
 	places := &j.forwards
 	if direct {
 		places = &j.direct

@@ -151,13 +151,13 @@ func (r *Routes) archived(ctx context.Context, t target.Target, patient bool, us
 		return false, err
 	}
 	defer obj.Body.Close()
-	body := &saying{Reader: obj.Body}
+	body := &errorRecorder{Reader: obj.Body}
 	err = use(&Supply{Source: cache.Archive, Name: "archive", Size: obj.Size, Body: body, H1: obj.H1})
 	switch {
 	case err == nil:
 		r.Jobs.Metrics.Supplied(t.Kind, fromArchive)
 		return true, nil
-	case isOurs(ctx, err):
+	case isLocal(ctx, err):
 		return true, err
 	case body.err == nil && isAboutBytes(err):
 		r.Archive.Refuse(ctx, t, err)

@@ -13,25 +13,24 @@ import (
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
-// maxPeeks is how many copies of the region are tried, one after the other, when
-// they break off while they are read.
+// maxPeeks limits the copies that are tried when reading them fails.
 const maxPeeks = 3
 
 // Origins of fills, for metrics.
 const (
-	fromPeer     = "peer" // a copy in the region
-	fromHome     = "home" // by way of a coordinator
+	fromPeer     = "peer" // another node's copy
+	fromHome     = "home" // a coordinator
 	fromArchive  = "archive"
 	FromUpstream = "upstream"
 )
 
-// Supply gives the bytes of an object, from the first on.
+// Supply is the content of an object from one source, starting at its first byte.
 type Supply struct {
-	Source cache.Source // for answers
-	Name   string       // of an upstream, for errors
-	Size   int64        // -1 while unknown
+	Source cache.Source
+	Name   string // of an upstream, for errors
+	Size   int64  // -1 if unknown
 	Body   io.Reader
-	Object *cache.Object // of a node, which verifies what it gives; nil for an upstream
+	Object *cache.Object // set if the source is a node, which verifies what it sends
 	H1     string        // the hash that the archive has fixed for the object, or ""
 }
 
@@ -43,68 +42,79 @@ func (s *Supply) Check(t target.Target, h1 string) error {
 	return &cache.Error{Reason: cache.Mismatch, Source: s.Name, Text: fmt.Sprintf("%s has hash %s, but it was archived with hash %s", t.Describe(), h1, s.H1)}
 }
 
-// OfNode returns the supply that is an object of another node.
+// OfNode returns the supply for another node's object.
 func OfNode(obj *cache.Object) *Supply {
 	return &Supply{Source: obj.Source, Size: obj.Size, Body: obj.Body, Object: obj}
 }
 
-// Region lets use take copies on the disks of the region. done is false where there are none
-// that are good.
+// Region passes copies on the region's other nodes to use. done is false if none was good.
 func (r *Routes) Region(ctx context.Context, t target.Target, use func(*Supply) error) (done bool, err error) {
 	if r.Peers == nil {
 		return false, nil
 	}
+	return r.copies(ctx, t, r.Peers.Peek, cache.Peer, use)
+}
+
+// FormerHomes is Region for the other regions that may have fetched t earlier.
+func (r *Routes) FormerHomes(ctx context.Context, t target.Target, use func(*Supply) error) (done bool, err error) {
+	peers, ok := r.Peers.(formerHomes)
+	if !ok {
+		return false, nil
+	}
+	return r.copies(ctx, t, peers.PeekFormerHomes, cache.Region, use)
+}
+
+type peekFunc func(context.Context, target.Target) (*cache.Object, error)
+
+func (r *Routes) copies(ctx context.Context, t target.Target, peek peekFunc, source cache.Source, use func(*Supply) error) (done bool, err error) {
 	for range maxPeeks {
-		obj, err := r.Peers.Peek(ctx, t)
+		obj, err := peek(ctx, t)
 		if err != nil {
 			return false, nil //nolint:nilerr // no node has it
 		}
-		obj.Source = cache.Peer
+		obj.Source = source
 		err = r.use(t, fromPeer, obj, use)
-		if err == nil || isOurs(ctx, err) {
+		if err == nil || isLocal(ctx, err) {
 			return true, err
 		}
-		r.Log.DebugContext(ctx, "failed to fetch from a replica in the region", "key", t.String(), "err", err)
+		r.Log.DebugContext(ctx, "failed to read another node's copy", "key", t.String(), "err", err)
 		if !t.Kind.Immutable() {
-			return false, nil // it was the youngest
+			return false, nil // it was the newest
 		}
 	}
 	return false, nil
 }
 
-// Coordinated lets use take what the coordinators of route give, which never forward. use may
-// have taken bytes of one that then failed.
-func (r *Routes) Coordinated(ctx context.Context, t target.Target, route []Coordinator, use func(*Supply) error) error {
-	return r.InTurn(ctx, t, route, func(c Coordinator) error {
-		mode := cache.Coordinate
-		if gate.IsAhead(ctx) { // it has been bespoken
-			mode = cache.Peek
-		}
-		obj, err := r.Peers.Coordinate(ctx, c.ID, cache.Request{
-			Target: t, Mode: mode, Hops: 1, Refresh: r.Jobs.Orders.Latest(t.Path).Number,
-		})
-		r.Jobs.Metrics.Forwarded(err)
-		if err != nil {
-			return err
-		}
-		switch {
-		case obj.Source == cache.Upstream, obj.Source == cache.Archive:
-		case c.Far:
-			obj.Source = cache.Region
-		default:
-			obj.Source = cache.Peer
-		}
-		return r.use(t, fromHome, obj, use)
+// Forward requests t from c, which is another node, and passes the response to use. After an
+// error, use may have consumed part of it.
+func (r *Routes) Forward(ctx context.Context, t target.Target, c Coordinator, use func(*Supply) error) error {
+	mode := cache.Coordinate
+	if gate.IsAhead(ctx) { // c has already prefetched it
+		mode = cache.Peek
+	}
+	obj, err := r.Peers.Coordinate(ctx, c.ID, cache.Request{
+		Target: t, Mode: mode, Hops: 1, Refresh: r.Jobs.Orders.Latest(t.Path).Number,
 	})
+	r.Jobs.Metrics.Forwarded(err)
+	if err != nil {
+		return err
+	}
+	switch {
+	case obj.Source == cache.Upstream, obj.Source == cache.Archive:
+	case c.Far, obj.Source == cache.Region:
+		obj.Source = cache.Region
+	default:
+		obj.Source = cache.Peer
+	}
+	return r.use(t, fromHome, obj, use)
 }
 
-// use lets use take obj of a node, and closes it. The error is what the node has
-// said or what is wrong with it where it is to blame, else an error of isOurs, or
-// no *cache.Error.
+// use passes another node's object to use, and closes it. It returns a *cache.Error only if that
+// node sent one or the local disk failed.
 func (r *Routes) use(t target.Target, origin string, obj *cache.Object, use func(*Supply) error) error {
 	defer obj.Body.Close()
-	s, said := OfNode(obj), &saying{Reader: obj.Body}
-	s.Body = said
+	s, body := OfNode(obj), &errorRecorder{Reader: obj.Body}
+	s.Body = body
 	err := use(s)
 	switch {
 	case err == nil:
@@ -112,30 +122,29 @@ func (r *Routes) use(t target.Target, origin string, obj *cache.Object, use func
 		return nil
 	case errors.Is(err, fault.ErrDisk):
 		return err
-	case said.err != nil:
-		return said.err
+	case body.err != nil:
+		return body.err
 	default:
-		return fmt.Errorf("invalid content: %v", err) //nolint:errorlint // its reason is not what the node has said
+		return fmt.Errorf("invalid content: %v", err) //nolint:errorlint // the reason is not that node's response
 	}
 }
 
-// saying notes what a read from a node failed with: that is the node's failure
-// and not ours.
-type saying struct {
+// errorRecorder keeps the error of a read, to distinguish a source's failure from its consumer's.
+type errorRecorder struct {
 	io.Reader
 
 	err error
 }
 
-func (s *saying) Read(p []byte) (int, error) {
-	n, err := s.Reader.Read(p)
+func (r *errorRecorder) Read(p []byte) (int, error) {
+	n, err := r.Reader.Read(p)
 	if err != nil && err != io.EOF {
-		s.err = err
+		r.err = err
 	}
 	return n, err
 }
 
-// ReadAll returns all bytes of s, which are no more than what a kind that is not a zip may have.
+// ReadAll reads s, up to the size limit for the kind of t.
 func (s *Supply) ReadAll(t target.Target) ([]byte, error) {
 	limit := upstream.Limit(t.Kind)
 	data, err := io.ReadAll(io.LimitReader(s.Body, limit+1))

@@ -21,6 +21,7 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/internal/fault"
 	"github.com/ringmod/ringmod/node/internal/jobs"
+	"github.com/ringmod/ringmod/node/internal/route"
 	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -117,6 +118,9 @@ func (s *service) Get(req *ringmodv1.GetRequest, stream grpc.ServerStreamingServ
 	ctx = out.disk.With(ctx)
 	if parsed.Mode == cache.Peek { // another node, which has the use
 		ctx = store.Unused(ctx)
+	}
+	if parsed.Mode == cache.Coordinate {
+		ctx = route.WithSearched(ctx, req.GetCallerRegion())
 	}
 	obj, err := s.cfg.Cache.Get(ctx, parsed)
 	if err != nil {

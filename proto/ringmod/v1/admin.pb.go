@@ -643,8 +643,10 @@ type MemberReport struct {
 	// The node's --replicas if it was edited after the node adopted a cluster-wide
 	// setting, and differs from that setting. Otherwise 0.
 	IgnoredReplicas uint32 `protobuf:"varint,41,opt,name=ignored_replicas,json=ignoredReplicas,proto3" json:"ignored_replicas,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The node's routes to upstream. Older nodes leave it empty.
+	Routes        []*UpstreamRoute `protobuf:"bytes,31,rep,name=routes,proto3" json:"routes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MemberReport) Reset() {
@@ -899,6 +901,13 @@ func (x *MemberReport) GetIgnoredReplicas() uint32 {
 		return x.IgnoredReplicas
 	}
 	return 0
+}
+
+func (x *MemberReport) GetRoutes() []*UpstreamRoute {
+	if x != nil {
+		return x.Routes
+	}
+	return nil
 }
 
 // ArchiveReport is the status of a node's archive.
@@ -4514,7 +4523,7 @@ var File_ringmod_v1_admin_proto protoreflect.FileDescriptor
 const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"\x16ringmod/v1/admin.proto\x12\n" +
-	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16ringmod/v1/cache.proto\x1a\x18ringmod/v1/cluster.proto\x1a\x16ringmod/v1/error.proto\x1a\x15ringmod/v1/peer.proto\"=\n" +
+	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16ringmod/v1/cache.proto\x1a\x18ringmod/v1/cluster.proto\x1a\x17ringmod/v1/egress.proto\x1a\x16ringmod/v1/error.proto\x1a\x15ringmod/v1/peer.proto\"=\n" +
 	"\rModuleVersion\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\"%\n" +
@@ -4542,7 +4551,7 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x03rtt\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03rtt\x12/\n" +
 	"\x05since\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x05since\x120\n" +
 	"\x06report\x18\x05 \x01(\v2\x18.ringmod.v1.MemberReportR\x06report\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\tR\aversion\"\xba\n" +
+	"\aversion\x18\x06 \x01(\tR\aversion\"\xed\n" +
 	"\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x121\n" +
@@ -4580,7 +4589,8 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\bdisk_fix\x18\x1e \x01(\tR\adiskFix\x12\x1d\n" +
 	"\n" +
 	"join_error\x18( \x01(\tR\tjoinError\x12)\n" +
-	"\x10ignored_replicas\x18) \x01(\rR\x0fignoredReplicasB\x12\n" +
+	"\x10ignored_replicas\x18) \x01(\rR\x0fignoredReplicas\x121\n" +
+	"\x06routes\x18\x1f \x03(\v2\x19.ringmod.v1.UpstreamRouteR\x06routesB\x12\n" +
 	"\x10_moved_per_mille\"\xc1\x03\n" +
 	"\rArchiveReport\x12\x10\n" +
 	"\x03url\x18\x01 \x01(\tR\x03url\x12\x18\n" +
@@ -4963,13 +4973,14 @@ var file_ringmod_v1_admin_proto_goTypes = []any{
 	(*CertificateStatus)(nil),     // 55: ringmod.v1.CertificateStatus
 	(*timestamppb.Timestamp)(nil), // 56: google.protobuf.Timestamp
 	(*GatewayReport)(nil),         // 57: ringmod.v1.GatewayReport
-	(HostState)(0),                // 58: ringmod.v1.HostState
-	(*Tombstone)(nil),             // 59: ringmod.v1.Tombstone
-	(MemberState)(0),              // 60: ringmod.v1.MemberState
-	(*Holding)(nil),               // 61: ringmod.v1.Holding
-	(*ErrorDetail)(nil),           // 62: ringmod.v1.ErrorDetail
-	(*ReplicaSetting)(nil),        // 63: ringmod.v1.ReplicaSetting
-	(*RingSpec)(nil),              // 64: ringmod.v1.RingSpec
+	(*UpstreamRoute)(nil),         // 58: ringmod.v1.UpstreamRoute
+	(HostState)(0),                // 59: ringmod.v1.HostState
+	(*Tombstone)(nil),             // 60: ringmod.v1.Tombstone
+	(MemberState)(0),              // 61: ringmod.v1.MemberState
+	(*Holding)(nil),               // 62: ringmod.v1.Holding
+	(*ErrorDetail)(nil),           // 63: ringmod.v1.ErrorDetail
+	(*ReplicaSetting)(nil),        // 64: ringmod.v1.ReplicaSetting
+	(*RingSpec)(nil),              // 65: ringmod.v1.RingSpec
 }
 var file_ringmod_v1_admin_proto_depIdxs = []int32{
 	52, // 0: ringmod.v1.StatusResponse.view:type_name -> ringmod.v1.View
@@ -4993,94 +5004,95 @@ var file_ringmod_v1_admin_proto_depIdxs = []int32{
 	10, // 18: ringmod.v1.MemberReport.closed_ports:type_name -> ringmod.v1.ClosedPort
 	57, // 19: ringmod.v1.MemberReport.gateways:type_name -> ringmod.v1.GatewayReport
 	9,  // 20: ringmod.v1.MemberReport.archive:type_name -> ringmod.v1.ArchiveReport
-	54, // 21: ringmod.v1.ArchiveReport.lag:type_name -> google.protobuf.Duration
-	54, // 22: ringmod.v1.ArchiveReport.trouble_age:type_name -> google.protobuf.Duration
-	54, // 23: ringmod.v1.ArchiveReport.evicted_age:type_name -> google.protobuf.Duration
-	54, // 24: ringmod.v1.ClosedPort.age:type_name -> google.protobuf.Duration
-	58, // 25: ringmod.v1.HostReport.state:type_name -> ringmod.v1.HostState
-	54, // 26: ringmod.v1.HostReport.held:type_name -> google.protobuf.Duration
-	54, // 27: ringmod.v1.HostReport.last_error_age:type_name -> google.protobuf.Duration
-	54, // 28: ringmod.v1.ChecksumDatabase.trouble_age:type_name -> google.protobuf.Duration
-	54, // 29: ringmod.v1.ChecksumDatabase.unreachable:type_name -> google.protobuf.Duration
-	2,  // 30: ringmod.v1.ExplainRequest.module:type_name -> ringmod.v1.ModuleVersion
-	20, // 31: ringmod.v1.ExplainResponse.objects:type_name -> ringmod.v1.Explanation
-	39, // 32: ringmod.v1.ExplainResponse.findings:type_name -> ringmod.v1.AuditFinding
-	18, // 33: ringmod.v1.ExplainResponse.advice:type_name -> ringmod.v1.Advice
-	16, // 34: ringmod.v1.ExplainResponse.held:type_name -> ringmod.v1.HeldModule
-	17, // 35: ringmod.v1.HeldModule.versions:type_name -> ringmod.v1.HeldVersion
-	54, // 36: ringmod.v1.HeldVersion.used_age:type_name -> google.protobuf.Duration
-	19, // 37: ringmod.v1.Advice.retractions:type_name -> ringmod.v1.Retraction
-	21, // 38: ringmod.v1.Explanation.ranks:type_name -> ringmod.v1.Rank
-	59, // 39: ringmod.v1.Explanation.tombstone:type_name -> ringmod.v1.Tombstone
-	60, // 40: ringmod.v1.Rank.state:type_name -> ringmod.v1.MemberState
-	61, // 41: ringmod.v1.Rank.holding:type_name -> ringmod.v1.Holding
-	62, // 42: ringmod.v1.Rank.last_error:type_name -> ringmod.v1.ErrorDetail
-	54, // 43: ringmod.v1.Rank.last_error_age:type_name -> google.protobuf.Duration
-	54, // 44: ringmod.v1.DrainRequest.stream_timeout:type_name -> google.protobuf.Duration
-	60, // 45: ringmod.v1.DrainResponse.state:type_name -> ringmod.v1.MemberState
-	60, // 46: ringmod.v1.SetStateRequest.state:type_name -> ringmod.v1.MemberState
-	53, // 47: ringmod.v1.SetStateResponse.member:type_name -> ringmod.v1.Member
-	63, // 48: ringmod.v1.ReplicasResponse.setting:type_name -> ringmod.v1.ReplicaSetting
-	28, // 49: ringmod.v1.ReplicasResponse.nodes:type_name -> ringmod.v1.NodeReplicas
-	2,  // 50: ringmod.v1.PurgeRequest.module:type_name -> ringmod.v1.ModuleVersion
-	59, // 51: ringmod.v1.PurgeResponse.tombstones:type_name -> ringmod.v1.Tombstone
-	41, // 52: ringmod.v1.PurgeResponse.held:type_name -> ringmod.v1.HeldResponse
-	33, // 53: ringmod.v1.PurgesResponse.purges:type_name -> ringmod.v1.PurgeRecord
-	54, // 54: ringmod.v1.PurgeRecord.age:type_name -> google.protobuf.Duration
-	54, // 55: ringmod.v1.PurgeRecord.left:type_name -> google.protobuf.Duration
-	36, // 56: ringmod.v1.ScrubResponse.findings:type_name -> ringmod.v1.ScrubFinding
-	62, // 57: ringmod.v1.ScrubResponse.error:type_name -> ringmod.v1.ErrorDetail
-	39, // 58: ringmod.v1.AuditResponse.findings:type_name -> ringmod.v1.AuditFinding
-	62, // 59: ringmod.v1.AuditResponse.error:type_name -> ringmod.v1.ErrorDetail
-	2,  // 60: ringmod.v1.AuditFinding.module:type_name -> ringmod.v1.ModuleVersion
-	54, // 61: ringmod.v1.AuditFinding.first_seen_age:type_name -> google.protobuf.Duration
-	54, // 62: ringmod.v1.AuditFinding.looked_age:type_name -> google.protobuf.Duration
-	54, // 63: ringmod.v1.AuditFinding.closed_age:type_name -> google.protobuf.Duration
-	54, // 64: ringmod.v1.AuditFinding.used_age:type_name -> google.protobuf.Duration
-	17, // 65: ringmod.v1.HeldResponse.described:type_name -> ringmod.v1.HeldVersion
-	64, // 66: ringmod.v1.SetSpecRequest.spec:type_name -> ringmod.v1.RingSpec
-	52, // 67: ringmod.v1.SetSpecResponse.view:type_name -> ringmod.v1.View
-	62, // 68: ringmod.v1.ImportResponse.error:type_name -> ringmod.v1.ErrorDetail
-	2,  // 69: ringmod.v1.PublishRequest.module:type_name -> ringmod.v1.ModuleVersion
-	1,  // 70: ringmod.v1.PublishResponse.outcome:type_name -> ringmod.v1.PublishOutcome
-	48, // 71: ringmod.v1.PublishResponse.omitted:type_name -> ringmod.v1.PublishedFile
-	48, // 72: ringmod.v1.PublishResponse.included:type_name -> ringmod.v1.PublishedFile
-	2,  // 73: ringmod.v1.RefreshRequest.module:type_name -> ringmod.v1.ModuleVersion
-	51, // 74: ringmod.v1.RefreshResponse.objects:type_name -> ringmod.v1.Refreshed
-	62, // 75: ringmod.v1.Refreshed.error:type_name -> ringmod.v1.ErrorDetail
-	3,  // 76: ringmod.v1.AdminService.Status:input_type -> ringmod.v1.StatusRequest
-	14, // 77: ringmod.v1.AdminService.Explain:input_type -> ringmod.v1.ExplainRequest
-	22, // 78: ringmod.v1.AdminService.Drain:input_type -> ringmod.v1.DrainRequest
-	24, // 79: ringmod.v1.AdminService.SetState:input_type -> ringmod.v1.SetStateRequest
-	26, // 80: ringmod.v1.AdminService.Replicas:input_type -> ringmod.v1.ReplicasRequest
-	29, // 81: ringmod.v1.AdminService.Purge:input_type -> ringmod.v1.PurgeRequest
-	31, // 82: ringmod.v1.AdminService.Purges:input_type -> ringmod.v1.PurgesRequest
-	34, // 83: ringmod.v1.AdminService.Scrub:input_type -> ringmod.v1.ScrubRequest
-	37, // 84: ringmod.v1.AdminService.Audit:input_type -> ringmod.v1.AuditRequest
-	40, // 85: ringmod.v1.AdminService.Held:input_type -> ringmod.v1.HeldRequest
-	42, // 86: ringmod.v1.AdminService.SetSpec:input_type -> ringmod.v1.SetSpecRequest
-	44, // 87: ringmod.v1.AdminService.Import:input_type -> ringmod.v1.ImportRequest
-	49, // 88: ringmod.v1.AdminService.Refresh:input_type -> ringmod.v1.RefreshRequest
-	46, // 89: ringmod.v1.AdminService.Publish:input_type -> ringmod.v1.PublishRequest
-	4,  // 90: ringmod.v1.AdminService.Status:output_type -> ringmod.v1.StatusResponse
-	15, // 91: ringmod.v1.AdminService.Explain:output_type -> ringmod.v1.ExplainResponse
-	23, // 92: ringmod.v1.AdminService.Drain:output_type -> ringmod.v1.DrainResponse
-	25, // 93: ringmod.v1.AdminService.SetState:output_type -> ringmod.v1.SetStateResponse
-	27, // 94: ringmod.v1.AdminService.Replicas:output_type -> ringmod.v1.ReplicasResponse
-	30, // 95: ringmod.v1.AdminService.Purge:output_type -> ringmod.v1.PurgeResponse
-	32, // 96: ringmod.v1.AdminService.Purges:output_type -> ringmod.v1.PurgesResponse
-	35, // 97: ringmod.v1.AdminService.Scrub:output_type -> ringmod.v1.ScrubResponse
-	38, // 98: ringmod.v1.AdminService.Audit:output_type -> ringmod.v1.AuditResponse
-	41, // 99: ringmod.v1.AdminService.Held:output_type -> ringmod.v1.HeldResponse
-	43, // 100: ringmod.v1.AdminService.SetSpec:output_type -> ringmod.v1.SetSpecResponse
-	45, // 101: ringmod.v1.AdminService.Import:output_type -> ringmod.v1.ImportResponse
-	50, // 102: ringmod.v1.AdminService.Refresh:output_type -> ringmod.v1.RefreshResponse
-	47, // 103: ringmod.v1.AdminService.Publish:output_type -> ringmod.v1.PublishResponse
-	90, // [90:104] is the sub-list for method output_type
-	76, // [76:90] is the sub-list for method input_type
-	76, // [76:76] is the sub-list for extension type_name
-	76, // [76:76] is the sub-list for extension extendee
-	0,  // [0:76] is the sub-list for field type_name
+	58, // 21: ringmod.v1.MemberReport.routes:type_name -> ringmod.v1.UpstreamRoute
+	54, // 22: ringmod.v1.ArchiveReport.lag:type_name -> google.protobuf.Duration
+	54, // 23: ringmod.v1.ArchiveReport.trouble_age:type_name -> google.protobuf.Duration
+	54, // 24: ringmod.v1.ArchiveReport.evicted_age:type_name -> google.protobuf.Duration
+	54, // 25: ringmod.v1.ClosedPort.age:type_name -> google.protobuf.Duration
+	59, // 26: ringmod.v1.HostReport.state:type_name -> ringmod.v1.HostState
+	54, // 27: ringmod.v1.HostReport.held:type_name -> google.protobuf.Duration
+	54, // 28: ringmod.v1.HostReport.last_error_age:type_name -> google.protobuf.Duration
+	54, // 29: ringmod.v1.ChecksumDatabase.trouble_age:type_name -> google.protobuf.Duration
+	54, // 30: ringmod.v1.ChecksumDatabase.unreachable:type_name -> google.protobuf.Duration
+	2,  // 31: ringmod.v1.ExplainRequest.module:type_name -> ringmod.v1.ModuleVersion
+	20, // 32: ringmod.v1.ExplainResponse.objects:type_name -> ringmod.v1.Explanation
+	39, // 33: ringmod.v1.ExplainResponse.findings:type_name -> ringmod.v1.AuditFinding
+	18, // 34: ringmod.v1.ExplainResponse.advice:type_name -> ringmod.v1.Advice
+	16, // 35: ringmod.v1.ExplainResponse.held:type_name -> ringmod.v1.HeldModule
+	17, // 36: ringmod.v1.HeldModule.versions:type_name -> ringmod.v1.HeldVersion
+	54, // 37: ringmod.v1.HeldVersion.used_age:type_name -> google.protobuf.Duration
+	19, // 38: ringmod.v1.Advice.retractions:type_name -> ringmod.v1.Retraction
+	21, // 39: ringmod.v1.Explanation.ranks:type_name -> ringmod.v1.Rank
+	60, // 40: ringmod.v1.Explanation.tombstone:type_name -> ringmod.v1.Tombstone
+	61, // 41: ringmod.v1.Rank.state:type_name -> ringmod.v1.MemberState
+	62, // 42: ringmod.v1.Rank.holding:type_name -> ringmod.v1.Holding
+	63, // 43: ringmod.v1.Rank.last_error:type_name -> ringmod.v1.ErrorDetail
+	54, // 44: ringmod.v1.Rank.last_error_age:type_name -> google.protobuf.Duration
+	54, // 45: ringmod.v1.DrainRequest.stream_timeout:type_name -> google.protobuf.Duration
+	61, // 46: ringmod.v1.DrainResponse.state:type_name -> ringmod.v1.MemberState
+	61, // 47: ringmod.v1.SetStateRequest.state:type_name -> ringmod.v1.MemberState
+	53, // 48: ringmod.v1.SetStateResponse.member:type_name -> ringmod.v1.Member
+	64, // 49: ringmod.v1.ReplicasResponse.setting:type_name -> ringmod.v1.ReplicaSetting
+	28, // 50: ringmod.v1.ReplicasResponse.nodes:type_name -> ringmod.v1.NodeReplicas
+	2,  // 51: ringmod.v1.PurgeRequest.module:type_name -> ringmod.v1.ModuleVersion
+	60, // 52: ringmod.v1.PurgeResponse.tombstones:type_name -> ringmod.v1.Tombstone
+	41, // 53: ringmod.v1.PurgeResponse.held:type_name -> ringmod.v1.HeldResponse
+	33, // 54: ringmod.v1.PurgesResponse.purges:type_name -> ringmod.v1.PurgeRecord
+	54, // 55: ringmod.v1.PurgeRecord.age:type_name -> google.protobuf.Duration
+	54, // 56: ringmod.v1.PurgeRecord.left:type_name -> google.protobuf.Duration
+	36, // 57: ringmod.v1.ScrubResponse.findings:type_name -> ringmod.v1.ScrubFinding
+	63, // 58: ringmod.v1.ScrubResponse.error:type_name -> ringmod.v1.ErrorDetail
+	39, // 59: ringmod.v1.AuditResponse.findings:type_name -> ringmod.v1.AuditFinding
+	63, // 60: ringmod.v1.AuditResponse.error:type_name -> ringmod.v1.ErrorDetail
+	2,  // 61: ringmod.v1.AuditFinding.module:type_name -> ringmod.v1.ModuleVersion
+	54, // 62: ringmod.v1.AuditFinding.first_seen_age:type_name -> google.protobuf.Duration
+	54, // 63: ringmod.v1.AuditFinding.looked_age:type_name -> google.protobuf.Duration
+	54, // 64: ringmod.v1.AuditFinding.closed_age:type_name -> google.protobuf.Duration
+	54, // 65: ringmod.v1.AuditFinding.used_age:type_name -> google.protobuf.Duration
+	17, // 66: ringmod.v1.HeldResponse.described:type_name -> ringmod.v1.HeldVersion
+	65, // 67: ringmod.v1.SetSpecRequest.spec:type_name -> ringmod.v1.RingSpec
+	52, // 68: ringmod.v1.SetSpecResponse.view:type_name -> ringmod.v1.View
+	63, // 69: ringmod.v1.ImportResponse.error:type_name -> ringmod.v1.ErrorDetail
+	2,  // 70: ringmod.v1.PublishRequest.module:type_name -> ringmod.v1.ModuleVersion
+	1,  // 71: ringmod.v1.PublishResponse.outcome:type_name -> ringmod.v1.PublishOutcome
+	48, // 72: ringmod.v1.PublishResponse.omitted:type_name -> ringmod.v1.PublishedFile
+	48, // 73: ringmod.v1.PublishResponse.included:type_name -> ringmod.v1.PublishedFile
+	2,  // 74: ringmod.v1.RefreshRequest.module:type_name -> ringmod.v1.ModuleVersion
+	51, // 75: ringmod.v1.RefreshResponse.objects:type_name -> ringmod.v1.Refreshed
+	63, // 76: ringmod.v1.Refreshed.error:type_name -> ringmod.v1.ErrorDetail
+	3,  // 77: ringmod.v1.AdminService.Status:input_type -> ringmod.v1.StatusRequest
+	14, // 78: ringmod.v1.AdminService.Explain:input_type -> ringmod.v1.ExplainRequest
+	22, // 79: ringmod.v1.AdminService.Drain:input_type -> ringmod.v1.DrainRequest
+	24, // 80: ringmod.v1.AdminService.SetState:input_type -> ringmod.v1.SetStateRequest
+	26, // 81: ringmod.v1.AdminService.Replicas:input_type -> ringmod.v1.ReplicasRequest
+	29, // 82: ringmod.v1.AdminService.Purge:input_type -> ringmod.v1.PurgeRequest
+	31, // 83: ringmod.v1.AdminService.Purges:input_type -> ringmod.v1.PurgesRequest
+	34, // 84: ringmod.v1.AdminService.Scrub:input_type -> ringmod.v1.ScrubRequest
+	37, // 85: ringmod.v1.AdminService.Audit:input_type -> ringmod.v1.AuditRequest
+	40, // 86: ringmod.v1.AdminService.Held:input_type -> ringmod.v1.HeldRequest
+	42, // 87: ringmod.v1.AdminService.SetSpec:input_type -> ringmod.v1.SetSpecRequest
+	44, // 88: ringmod.v1.AdminService.Import:input_type -> ringmod.v1.ImportRequest
+	49, // 89: ringmod.v1.AdminService.Refresh:input_type -> ringmod.v1.RefreshRequest
+	46, // 90: ringmod.v1.AdminService.Publish:input_type -> ringmod.v1.PublishRequest
+	4,  // 91: ringmod.v1.AdminService.Status:output_type -> ringmod.v1.StatusResponse
+	15, // 92: ringmod.v1.AdminService.Explain:output_type -> ringmod.v1.ExplainResponse
+	23, // 93: ringmod.v1.AdminService.Drain:output_type -> ringmod.v1.DrainResponse
+	25, // 94: ringmod.v1.AdminService.SetState:output_type -> ringmod.v1.SetStateResponse
+	27, // 95: ringmod.v1.AdminService.Replicas:output_type -> ringmod.v1.ReplicasResponse
+	30, // 96: ringmod.v1.AdminService.Purge:output_type -> ringmod.v1.PurgeResponse
+	32, // 97: ringmod.v1.AdminService.Purges:output_type -> ringmod.v1.PurgesResponse
+	35, // 98: ringmod.v1.AdminService.Scrub:output_type -> ringmod.v1.ScrubResponse
+	38, // 99: ringmod.v1.AdminService.Audit:output_type -> ringmod.v1.AuditResponse
+	41, // 100: ringmod.v1.AdminService.Held:output_type -> ringmod.v1.HeldResponse
+	43, // 101: ringmod.v1.AdminService.SetSpec:output_type -> ringmod.v1.SetSpecResponse
+	45, // 102: ringmod.v1.AdminService.Import:output_type -> ringmod.v1.ImportResponse
+	50, // 103: ringmod.v1.AdminService.Refresh:output_type -> ringmod.v1.RefreshResponse
+	47, // 104: ringmod.v1.AdminService.Publish:output_type -> ringmod.v1.PublishResponse
+	91, // [91:105] is the sub-list for method output_type
+	77, // [77:91] is the sub-list for method input_type
+	77, // [77:77] is the sub-list for extension type_name
+	77, // [77:77] is the sub-list for extension extendee
+	0,  // [0:77] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_admin_proto_init() }
@@ -5090,6 +5102,7 @@ func file_ringmod_v1_admin_proto_init() {
 	}
 	file_ringmod_v1_cache_proto_init()
 	file_ringmod_v1_cluster_proto_init()
+	file_ringmod_v1_egress_proto_init()
 	file_ringmod_v1_error_proto_init()
 	file_ringmod_v1_peer_proto_init()
 	file_ringmod_v1_admin_proto_msgTypes[6].OneofWrappers = []any{}

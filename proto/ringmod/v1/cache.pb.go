@@ -356,8 +356,8 @@ type GetRequest struct {
 	// An identifier for the client's request, at most 64 bytes. May be empty. Nodes
 	// currently check only its length.
 	RequestId string `protobuf:"bytes,10,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// The caller's region, or empty if it has none. Informational; nodes currently ignore
-	// it.
+	// The caller's region, or empty if it has none. In MODE_COORDINATE, the receiver
+	// does not look for copies there.
 	CallerRegion string `protobuf:"bytes,11,opt,name=caller_region,json=callerRegion,proto3" json:"caller_region,omitempty"`
 	// The maximum age of a mutable object. Nodes currently ignore it and apply their own
 	// limits.

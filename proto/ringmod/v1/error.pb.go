@@ -211,8 +211,11 @@ type ErrorDetail struct {
 	MissingProof ProofPart `protobuf:"varint,8,opt,name=missing_proof,json=missingProof,proto3,enum=ringmod.v1.ProofPart" json:"missing_proof,omitempty"`
 	// The name of the checksum database that missing_proof refers to.
 	MissingProofDatabase string `protobuf:"bytes,9,opt,name=missing_proof_database,json=missingProofDatabase,proto3" json:"missing_proof_database,omitempty"`
-	unknownFields        protoimpl.UnknownFields
-	sizeCache            protoimpl.SizeCache
+	// Whether the responder cannot reach the source at all, so that a node with another
+	// route may succeed. Older nodes leave it unset.
+	Unreachable   bool `protobuf:"varint,10,opt,name=unreachable,proto3" json:"unreachable,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ErrorDetail) Reset() {
@@ -308,12 +311,19 @@ func (x *ErrorDetail) GetMissingProofDatabase() string {
 	return ""
 }
 
+func (x *ErrorDetail) GetUnreachable() bool {
+	if x != nil {
+		return x.Unreachable
+	}
+	return false
+}
+
 var File_ringmod_v1_error_proto protoreflect.FileDescriptor
 
 const file_ringmod_v1_error_proto_rawDesc = "" +
 	"\n" +
 	"\x16ringmod/v1/error.proto\x12\n" +
-	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\"\xf8\x02\n" +
+	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\"\x9a\x03\n" +
 	"\vErrorDetail\x12*\n" +
 	"\x06reason\x18\x01 \x01(\x0e2\x12.ringmod.v1.ReasonR\x06reason\x12:\n" +
 	"\vretry_after\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\n" +
@@ -325,7 +335,9 @@ const file_ringmod_v1_error_proto_rawDesc = "" +
 	"viewDigest\x12\x19\n" +
 	"\bview_seq\x18\a \x01(\x04R\aviewSeq\x12:\n" +
 	"\rmissing_proof\x18\b \x01(\x0e2\x15.ringmod.v1.ProofPartR\fmissingProof\x124\n" +
-	"\x16missing_proof_database\x18\t \x01(\tR\x14missingProofDatabase*\x94\x02\n" +
+	"\x16missing_proof_database\x18\t \x01(\tR\x14missingProofDatabase\x12 \n" +
+	"\vunreachable\x18\n" +
+	" \x01(\bR\vunreachable*\x94\x02\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fREASON_INTERNAL\x10\x01\x12\x14\n" +

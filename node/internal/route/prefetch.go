@@ -7,9 +7,9 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-// Bespeak has c get t, for which no client waits, unless a node of the region has it already. It
-// returns when t is there. No other node is asked when c refuses.
-func (r *Routes) Bespeak(ctx context.Context, t target.Target, c Coordinator) error {
+// Prefetch asks c to fetch t at low priority, unless the region has a copy, and waits until it has.
+// It does not fail over.
+func (r *Routes) Prefetch(ctx context.Context, t target.Target, c Coordinator) error {
 	if obj, err := r.Peers.Peek(ctx, t); err == nil {
 		return obj.Body.Close()
 	}

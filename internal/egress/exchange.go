@@ -1,0 +1,212 @@
+package egress
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/ringmod/ringmod/internal/rpc/wire"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
+)
+
+const (
+	exchangeTimeout = 2 * time.Second
+	retryInterval   = 5 * time.Second // after a failed exchange
+	maxSourceLen    = 300
+)
+
+// peer is the state of the exchange with one boot of another node.
+type peer struct {
+	boot    string
+	acked   uint64 // the version of this node's report that the peer has
+	sending bool
+	retryAt time.Time
+	older   bool // it does not implement EgressService
+
+	version         uint64 // of the peer's report; 0 if there is none yet
+	routes          map[Source]summary
+	hadObjectsFirst bool // when this node first heard from it
+}
+
+// others returns the other nodes that are usable.
+func (m *Monitor) others() []ring.Member {
+	var nodes []ring.Member
+	for _, node := range m.cfg.View().Members() {
+		if node.ID != m.cfg.Self.ID && m.cfg.Nodes.Usable(node.ID) {
+			nodes = append(nodes, node)
+		}
+	}
+	return nodes
+}
+
+// reportOf returns what the current boot of a node has reported, which may be nothing.
+func (m *Monitor) reportOf(node ring.Member) peer {
+	if p := m.peers[node.ID]; p != nil && p.boot == node.Boot {
+		return *p
+	}
+	return peer{}
+}
+
+func (m *Monitor) peer(id, boot string) *peer {
+	if p := m.peers[id]; p == nil || p.boot != boot {
+		m.peers[id] = &peer{boot: boot}
+	}
+	return m.peers[id]
+}
+
+// publish schedules sending this node's report to all others.
+func (m *Monitor) publish() {
+	m.version++
+	m.wake.Notify()
+}
+
+// sendReports starts an exchange with each node that lacks the current report. An idle cluster
+// sends nothing.
+func (m *Monitor) sendReports(ctx context.Context, tasks *sync.WaitGroup) {
+	view := m.cfg.View()
+	maps.DeleteFunc(m.peers, func(id string, _ *peer) bool {
+		_, member := view.Find(id)
+		return !member
+	})
+	for _, node := range m.others() {
+		p := m.peer(node.ID, node.Boot)
+		if p.acked == m.version || p.sending || p.older || time.Now().Before(p.retryAt) {
+			continue
+		}
+		p.sending = true
+		report := m.report()
+		tasks.Go(func() { m.send(ctx, node.ID, p, report) })
+	}
+}
+
+func (m *Monitor) send(ctx context.Context, id string, p *peer, report *ringmodv1.EgressReport) {
+	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
+	defer cancel()
+	var resp *ringmodv1.ExchangeEgressResponse
+	conn, err := m.cfg.Nodes.Conn(id)
+	if err == nil {
+		resp, err = ringmodv1.NewEgressServiceClient(conn).ExchangeEgress(ctx, &ringmodv1.ExchangeEgressRequest{Report: report})
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	defer m.wake.Notify()
+	if err == nil {
+		err = m.receive(id, resp.GetReport())
+	}
+	p.sending = false
+	switch {
+	case err == nil:
+		p.acked = report.GetVersion()
+	case status.Code(err) == codes.Unimplemented:
+		p.older, p.hadObjectsFirst = true, true
+	default:
+		p.retryAt = time.Now().Add(retryInterval)
+		m.cfg.Logger.DebugContext(ctx, "failed to exchange upstream routes with peer", "peer", id, "err", err)
+	}
+}
+
+// ExchangeEgress implements EgressService.
+func (m *Monitor) ExchangeEgress(ctx context.Context, req *ringmodv1.ExchangeEgressRequest) (*ringmodv1.ExchangeEgressResponse, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err := m.receive(m.cfg.Caller(ctx), req.GetReport()); err != nil {
+		return nil, err
+	}
+	return &ringmodv1.ExchangeEgressResponse{Report: m.report()}, nil
+}
+
+// receive stores a report from the node with the given ID, which is "" if peers are not authenticated.
+func (m *Monitor) receive(from string, report *ringmodv1.EgressReport) error {
+	id := report.GetNodeId()
+	switch {
+	case from != "" && from != id, ring.CheckName("node id", id, 1, ring.MaxIDLen) != nil, len(report.GetBoot()) > ring.MaxBootLen:
+		return status.Error(codes.InvalidArgument, "the report does not identify its sender")
+	case len(report.GetRoutes()) > maxRoutes, len(report.GetFormerHomes()) > maxFormerHomes:
+		return status.Error(codes.InvalidArgument, "the report has too many entries")
+	}
+	view := m.cfg.View()
+	i, member := view.Find(id)
+	if !member || view.Member(i).Boot != report.GetBoot() {
+		return nil // this node asks for the report when it learns of that boot
+	}
+	p, sameRegion := m.peer(id, report.GetBoot()), view.Member(i).Region == m.cfg.Self.Region
+	if report.GetVersion() < p.version {
+		return nil
+	}
+	if p.version == 0 {
+		p.hadObjectsFirst = report.GetHasObjects()
+	}
+	routes := make(map[Source]summary, len(report.GetRoutes()))
+	for _, encoded := range report.GetRoutes() {
+		if source, s := Source(encoded.GetSource()), decodeRoute(encoded); len(source) <= maxSourceLen {
+			routes[source] = s
+			if s.state > p.routes[source].state && (s.state == Failing || s.state == Slow && sameRegion) {
+				m.checkOwnRoute(source)
+			}
+		}
+	}
+	p.version, p.routes = max(report.GetVersion(), 1), routes
+	if sameRegion {
+		m.adoptFormerHomes(report.GetFormerHomes())
+	}
+	m.changed.Notify()
+	m.wake.Notify()
+	return nil
+}
+
+// checkOwnRoute responds to a peer's trouble with a source. This node may share that trouble, and
+// if it does not, the peer needs to know that it can give up its stalled requests.
+func (m *Monitor) checkOwnRoute(source Source) {
+	if _, isDatabase := source.Database(); !isDatabase && source != Public && source != Private {
+		return
+	}
+	if r := m.route(source); r != nil {
+		r.replyOwed = true
+		r.probeWanted = r.probeWanted || time.Since(r.prompt) > minProbeGap
+	}
+}
+
+func (m *Monitor) report() *ringmodv1.EgressReport {
+	return &ringmodv1.EgressReport{
+		NodeId: m.cfg.Self.ID, Boot: m.cfg.Self.Boot, Version: m.version, Routes: m.encodeRoutes(),
+		HasObjects: m.fetched || m.cfg.HasObjects(), FormerHomes: m.encodeFormerHomes(),
+	}
+}
+
+func (m *Monitor) encodeRoutes() []*ringmodv1.UpstreamRoute {
+	var all []*ringmodv1.UpstreamRoute
+	for _, source := range slices.Sorted(maps.Keys(m.routes)) {
+		r := m.routes[source]
+		if r.state == OK && r.responded.IsZero() {
+			continue // nothing is known yet
+		}
+		s := r.summary()
+		encoded := &ringmodv1.UpstreamRoute{Source: string(source), State: s.state, BytesPerSecond: s.rate, Cause: wire.Line(r.cause)}
+		if s.latency > 0 {
+			encoded.Latency = durationpb.New(s.latency)
+		}
+		if !s.responded.IsZero() {
+			encoded.ResponseAge = durationpb.New(time.Since(s.responded))
+		}
+		all = append(all, encoded)
+	}
+	return all
+}
+
+func decodeRoute(encoded *ringmodv1.UpstreamRoute) summary {
+	s := summary{state: OK, latency: min(max(encoded.GetLatency().AsDuration(), 0), time.Hour), rate: encoded.GetBytesPerSecond()}
+	if state := encoded.GetState(); state == Slow || state == Failing {
+		s.state = state
+	}
+	if age := encoded.GetResponseAge(); age != nil {
+		s.responded = time.Now().Add(-max(age.AsDuration(), 0))
+	}
+	return s
+}

@@ -1,0 +1,197 @@
+package egress
+
+import (
+	"context"
+	"errors"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/target"
+)
+
+const (
+	// minRateBytes is the size of the smallest download that measures bandwidth rather than latency.
+	minRateBytes = 1 << 20
+	// verdictTimeout limits how long a failed request waits for a probe of its route.
+	verdictTimeout = minProbeGap + probeTimeout + checkInterval
+	// deniedTimeout limits how long a refusal waits to learn whether other nodes are refused too.
+	deniedTimeout = 2 * time.Second
+)
+
+// request is one fetch from upstream. Monitor.mu guards its mutable fields.
+type request struct {
+	monitor *Monitor
+	route   *route
+	ctx     context.Context //nolint:containedctx // the caller's, which lasts as long as the body
+	cancel  context.CancelFunc
+
+	waiting time.Time     // since when it has been blocked on upstream; zero if it is not
+	aborted *cache.Error  // why the monitor canceled it
+	body    io.ReadCloser // nil until the response has arrived
+
+	size, receivedBefore int64 // bytes of this response, and of the route when it arrived
+	blocked              time.Duration
+}
+
+// Fetch calls open, which requests t from upstream, and observes the request and its body.
+//
+// If the route is at fault, errors are a *cache.Error with Unreachable set. A request that is
+// stuck on a failing route is canceled as soon as another node is known to have a working one.
+func (m *Monitor) Fetch(ctx context.Context, t target.Target, open func(context.Context) (io.ReadCloser, error)) (io.ReadCloser, error) {
+	source, start := m.cfg.SourceOf(t), time.Now()
+	m.mu.Lock()
+	r := m.route(source)
+	if r == nil {
+		m.mu.Unlock()
+		return open(ctx)
+	}
+	openCtx, cancel := context.WithCancel(ctx)
+	req := &request{monitor: m, route: r, ctx: ctx, cancel: cancel, waiting: start}
+	r.requests[req], r.used = struct{}{}, start
+	if len(r.requests) == 1 {
+		m.wake.Notify()
+	}
+	m.mu.Unlock()
+
+	body, err := open(openCtx)
+
+	m.mu.Lock()
+	req.waiting, req.body, req.receivedBefore = time.Time{}, body, r.received
+	outcome, best := classify(err), m.baseline(source)
+	r.denied, m.fetched = outcome == denied, m.fetched || err == nil
+	if outcome == responded {
+		r.respond(time.Since(start), best.patience())
+	} else if e, ok := errors.AsType[*cache.Error](err); ok && source.isRepository() && errors.Is(err, ErrUnreachable) {
+		r.module = t.Path
+		r.fail(e)
+	}
+	m.update(r, best)
+	m.mu.Unlock()
+	if err != nil {
+		req.end()
+		return nil, req.explain(err)
+	}
+	return &observedBody{req, sync.OnceFunc(req.end)}, nil
+}
+
+// suspicious reports whether the request has waited for too long while no other got a prompt response.
+func (req *request) suspicious(now time.Time, patience time.Duration, prompt time.Time) bool {
+	if req.body != nil {
+		patience = stallTimeout
+	}
+	return !req.waiting.IsZero() && now.Sub(req.waiting) > patience && now.Sub(prompt) > patience
+}
+
+func (req *request) abortIfStalled(now time.Time, cause *cache.Error) {
+	if !req.waiting.IsZero() && now.Sub(req.waiting) > stallTimeout {
+		req.aborted = cause
+		req.cancel()
+	}
+}
+
+func (req *request) end() {
+	req.cancel()
+	req.monitor.mu.Lock()
+	defer req.monitor.mu.Unlock()
+	delete(req.route.requests, req)
+}
+
+// explain returns err, with Unreachable set if the route is at fault. It may wait for a probe.
+func (req *request) explain(err error) error {
+	m, r, start, outcome := req.monitor, req.route, time.Now(), classify(err)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	e, _ := errors.AsType[*cache.Error](err)
+	switch {
+	case req.ctx.Err() != nil:
+		return err
+	case req.aborted != nil:
+		return unreachable(req.aborted)
+	case outcome != failed && outcome != denied, len(m.others()) == 0:
+		return err
+	}
+	if r.failure == nil && !r.source.isRepository() {
+		r.probeWanted = true
+		m.wake.Notify()
+		m.await(req.ctx, start.Add(verdictTimeout), func() bool {
+			return r.failure != nil || !r.probing && r.probeEnd.After(start) || r.responded.After(start)
+		})
+	}
+	if outcome == denied {
+		// A refusal is final, unless it is aimed at this node, as by a firewall or geoblocking.
+		m.await(req.ctx, r.failedAt.Add(deniedTimeout), func() bool { return r.failure == nil || m.worksElsewhere(r) })
+		if !m.worksElsewhere(r) {
+			return err
+		}
+	}
+	if r.failure == nil {
+		return err
+	}
+	return unreachable(e)
+}
+
+func unreachable(cause *cache.Error) error {
+	e := *cause
+	e.Unreachable = true
+	if e.Reason != cache.Slow {
+		e.Reason = cache.Broken
+	}
+	return &e
+}
+
+// await waits until done reports true, the deadline passes or ctx ends. The caller holds m.mu,
+// which is released while waiting.
+func (m *Monitor) await(ctx context.Context, deadline time.Time, done func() bool) {
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	for !done() && ctx.Err() == nil {
+		changed := m.changed.Wait()
+		m.mu.Unlock()
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+		m.mu.Lock()
+	}
+}
+
+// observedBody is a response body that reports its progress.
+type observedBody struct {
+	*request
+
+	endOnce func()
+}
+
+func (b *observedBody) Read(p []byte) (int, error) {
+	m, r := b.monitor, b.route
+	m.mu.Lock()
+	b.waiting = time.Now()
+	m.mu.Unlock()
+
+	n, err := b.body.Read(p)
+
+	m.mu.Lock()
+	b.blocked += time.Since(b.waiting)
+	b.waiting = time.Time{}
+	b.size, r.received = b.size+int64(n), r.received+int64(n)
+	if err == io.EOF && b.size >= minRateBytes && !r.source.isRepository() {
+		// Concurrent downloads share the link, so their bytes count too. Time that the reader
+		// spent on its disk or on verification does not.
+		rate := float64(r.received-b.receivedBefore) / max(b.blocked, time.Millisecond).Seconds()
+		r.rates, r.rated = append(r.rates[max(0, len(r.rates)-rateSamples+1):], max(uint64(rate), 1)), time.Now()
+		b.size = 0
+		m.update(r, m.baseline(r.source))
+	}
+	m.mu.Unlock()
+	if err != nil && err != io.EOF {
+		err = b.explain(err)
+	}
+	return n, err
+}
+
+func (b *observedBody) Close() error {
+	defer b.endOnce()
+	return b.body.Close()
+}

@@ -1,0 +1,330 @@
+package egress
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/plain"
+	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/ring"
+)
+
+// A route is slow if a response, or one MiB of a download, takes slowFactor times as long as in the
+// fastest other region, and at least slowMargin longer.
+const (
+	slowFactor = 3
+	slowMargin = 200 * time.Millisecond
+)
+
+const (
+	checkInterval   = 25 * time.Millisecond // while requests or a probe are active
+	stallTimeout    = time.Second           // a request that waits for longer is suspicious on any route
+	probeTimeout    = 3 * time.Second
+	vcsProbeTimeout = time.Minute
+	stallProbeGap   = 2 * time.Second        // between probes caused by waiting requests
+	minProbeGap     = 500 * time.Millisecond // between any two probes
+	maxProbeGap     = 15 * time.Second       // while a route is slow or failing
+
+	rateSamples = 4
+	// rateLifetime is how long a low download rate counts. Probes are too small to measure it again.
+	rateLifetime = 5 * time.Minute
+	// vcsLifetime is how long a repository host is tracked after this node's last request to it.
+	vcsLifetime = time.Hour
+)
+
+// route is what this node knows about its access to one source. Monitor.mu guards it.
+type route struct {
+	source   Source
+	module   string // for probing a repository host
+	requests map[*request]struct{}
+	used     time.Time // when the last request began
+
+	responded time.Time     // when the last response arrived
+	prompt    time.Time     // the same, for a response that was not suspiciously late
+	denied    bool          // the last request was refused with 401 or 403
+	latency   time.Duration // the minimum since the last probe, including that probe; 0 if unknown
+	probed    bool          // a probe has confirmed that latency is not just one slow file or a queue
+	received  int64         // bytes of all responses
+	rates     []uint64      // bytes per second of the last large downloads
+	rated     time.Time     // when the last of them ended
+	failure   *cache.Error  // nil unless the route is failing
+	failedAt  time.Time
+
+	probeWanted bool
+	probing     bool
+	probeStart  time.Time
+	probeEnd    time.Time
+	probes      int // since the route was last OK
+
+	state     State
+	cause     string
+	recovered time.Time
+	published summary
+	replyOwed bool // a peer waits to hear whether this route works
+}
+
+// summary is what nodes know about each other's routes.
+type summary struct {
+	state     State
+	latency   time.Duration
+	rate      uint64
+	responded time.Time
+}
+
+func (r *route) summary() summary {
+	s := summary{state: r.state, latency: r.latency, responded: r.responded}
+	if len(r.rates) > 0 {
+		s.rate = slices.Max(r.rates)
+	}
+	return s
+}
+
+// respond records a response that took the given time.
+func (r *route) respond(took, patience time.Duration) {
+	r.responded, r.failure = time.Now(), nil
+	if took < patience {
+		r.prompt = r.responded
+	}
+	if took = max(took, 1); !r.source.isRepository() && (r.latency == 0 || took < r.latency) {
+		r.latency = took
+	}
+}
+
+func (r *route) fail(err *cache.Error) {
+	if r.failure == nil {
+		r.failedAt = time.Now()
+	}
+	r.failure = err
+}
+
+// baseline is the best that the other regions that share their route achieve. Zero is unknown.
+type baseline struct {
+	latency time.Duration
+	rate    uint64
+}
+
+func (m *Monitor) baseline(source Source) (best baseline) {
+	for _, node := range m.others() {
+		s := m.reportOf(node).routes[source]
+		if node.Region == m.cfg.Self.Region || node.Fetch() != ring.FetchShared || s.state != OK {
+			continue
+		}
+		if s.latency > 0 && (best.latency == 0 || s.latency < best.latency) {
+			best.latency = s.latency
+		}
+		best.rate = max(best.rate, s.rate)
+	}
+	return best
+}
+
+// slowLimit returns the time beyond which a route is slow, given the best one.
+func slowLimit(best time.Duration) time.Duration { return max(slowFactor*best, best+slowMargin) }
+
+func perMiB(rate uint64) time.Duration {
+	return time.Duration(float64(time.Second) * (1 << 20) / float64(rate))
+}
+
+// patience returns how long a response may take without raising suspicion.
+func (b baseline) patience() time.Duration {
+	if b.latency == 0 {
+		return stallTimeout
+	}
+	return min(stallTimeout, slowLimit(b.latency))
+}
+
+// assess returns the state of r and its cause.
+func (m *Monitor) assess(r *route, best baseline) (State, string) {
+	limit, rate := slowLimit(best.latency), r.summary().rate
+	if r.state == Slow {
+		limit = (limit + best.latency) / 2 // hysteresis
+	}
+	switch {
+	case r.failure != nil:
+		return Failing, r.failure.Error()
+	case m.cfg.Self.Fetch() != ring.FetchShared: // the operator has decided
+		return OK, ""
+	case r.probed && best.latency > 0 && r.latency > limit:
+		return Slow, fmt.Sprintf("responses take %v, and %v in the fastest region", r.latency.Round(time.Millisecond), best.latency.Round(time.Millisecond))
+	case len(r.rates) > 1 && best.rate > 0 && perMiB(rate) > slowLimit(perMiB(best.rate)):
+		return Slow, fmt.Sprintf("downloads run at %s/s, and at %s/s in the fastest region", plain.Size(rate), plain.Size(best.rate))
+	}
+	return OK, ""
+}
+
+// update reassesses r, and schedules a report if the other nodes' picture of it is outdated.
+func (m *Monitor) update(r *route, best baseline) {
+	was := r.state
+	if r.state, r.cause = m.assess(r, best); r.state != was {
+		m.logChange(r)
+	}
+	if r.state == OK && was != OK {
+		r.recovered, r.probes = time.Now(), 0
+	}
+	now, old := r.summary(), r.published
+	replied := r.replyOwed && !r.probeWanted && !r.probing
+	relevant := !r.source.isRepository() || r.state != OK || old.state > OK
+	if relevant && (replied || now.state != old.state || differs(now.latency, old.latency) || differs(rateTime(now.rate), rateTime(old.rate))) {
+		r.published, r.replyOwed = now, r.replyOwed && !replied
+		m.publish()
+	}
+}
+
+func rateTime(rate uint64) time.Duration {
+	if rate == 0 {
+		return 0
+	}
+	return perMiB(rate)
+}
+
+// differs reports whether a measurement is new, or has changed enough to affect another node's assessment.
+func differs(a, b time.Duration) bool {
+	return (a == 0) != (b == 0) || (a-b).Abs() > max(min(a, b)/4, slowMargin/4)
+}
+
+func (m *Monitor) logChange(r *route) {
+	switch r.state {
+	case Failing:
+		m.cfg.Logger.Warn("cannot reach upstream, preferring other nodes", "upstream", string(r.source), "err", r.cause)
+	case Slow:
+		m.cfg.Logger.Info("upstream is slow, preferring other regions", "upstream", string(r.source), "reason", r.cause)
+	default:
+		m.cfg.Logger.Info("route to upstream recovered", "upstream", string(r.source))
+	}
+}
+
+// supervise applies the passage of time to r, and returns the delay until it must run again.
+func (m *Monitor) supervise(ctx context.Context, tasks *sync.WaitGroup, r *route) time.Duration {
+	now, best := time.Now(), m.baseline(r.source)
+	if r.source.isRepository() && len(r.requests) == 0 && now.Sub(r.used) > vcsLifetime {
+		delete(m.routes, r.source)
+		m.publish()
+		return retryInterval
+	}
+	if r.state == Slow && now.Sub(r.rated) > rateLifetime {
+		r.rates = nil
+	}
+	// Waiting for the end of a slow probe would send more requests down the slow route.
+	if waited := now.Sub(r.probeStart); r.probing && !r.source.isRepository() && waited > best.patience() && r.prompt.Before(r.probeStart) {
+		r.latency, r.probed = max(r.latency, waited), true
+	}
+	m.update(r, best)
+	if len(m.others()) == 0 && r.state == OK {
+		return retryInterval
+	}
+	if r.failure != nil && !r.source.isRepository() && m.worksElsewhere(r) {
+		for req := range r.requests {
+			req.abortIfStalled(now, r.failure)
+		}
+	}
+	delay := retryInterval
+	if gap, needed := r.probeGap(now, best); needed && !r.probing {
+		if delay = r.probeEnd.Add(gap).Sub(now); delay <= 0 || r.probeEnd.IsZero() {
+			r.probing, r.probeWanted, r.probeStart = true, false, now
+			module := r.module
+			tasks.Go(func() { m.probe(ctx, r, module) })
+			delay = retryInterval
+		}
+	}
+	if !r.source.isRepository() && (r.probing || len(r.requests) > 0) {
+		return min(delay, checkInterval)
+	}
+	return delay
+}
+
+// probeGap reports whether r needs a probe, and how long after the previous one.
+func (r *route) probeGap(now time.Time, best baseline) (gap time.Duration, needed bool) {
+	switch {
+	case r.source.isRepository():
+		return maxProbeGap, r.state != OK
+	case r.probeWanted:
+		return minProbeGap, true
+	}
+	gap, needed = work.Backoff{Min: minProbeGap, Max: maxProbeGap}.Ceiling(r.probes), r.state != OK
+	for req := range r.requests {
+		if r.state != Failing && req.suspicious(now, best.patience(), r.prompt) {
+			if !needed || gap > stallProbeGap {
+				gap = stallProbeGap
+			}
+			return gap, true
+		}
+	}
+	return gap, needed
+}
+
+// worksElsewhere reports whether a node that would fetch for this one has had a response since r
+// failed. Without that, upstream itself may be slow, and a waiting request is the best chance.
+func (m *Monitor) worksElsewhere(r *route) bool {
+	return slices.ContainsFunc(m.others(), func(node ring.Member) bool {
+		s := m.reportOf(node).routes[r.source]
+		willing := node.Fetch() != ring.FetchLocal || node.Region == m.cfg.Self.Region
+		return willing && s.state != Failing && s.responded.After(r.failedAt.Add(-stallTimeout))
+	})
+}
+
+func (m *Monitor) probe(ctx context.Context, r *route, module string) {
+	probeCtx, timeout := context.WithValue(ctx, probeKey{}, true), probeTimeout
+	if r.source.isRepository() {
+		probeCtx, timeout = ctx, vcsProbeTimeout
+	}
+	probeCtx, cancel := context.WithTimeout(probeCtx, timeout)
+	defer cancel()
+	err := func() (err error) {
+		defer work.Recover(ctx, m.cfg.Logger, "probing upstream", &err)
+		return m.cfg.Probe(probeCtx, r.source, module)
+	}()
+	e, _ := errors.AsType[*cache.Error](err)
+	if e != nil && probeCtx.Err() != nil {
+		e = &cache.Error{Reason: cache.Slow, Source: e.Source, Text: fmt.Sprintf("no response within %v", timeout), Err: ErrUnreachable}
+	}
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	defer m.changed.Notify()
+	defer m.wake.Notify()
+	r.probing, r.probeEnd = false, time.Now()
+	best := m.baseline(r.source)
+	switch outcome := classify(err); {
+	case ctx.Err() != nil:
+		return
+	case outcome == responded, outcome == denied && !r.denied: // an allowlist may refuse only the probe
+		if r.prompt.Before(r.probeStart) {
+			r.latency = 0
+		}
+		r.respond(r.probeEnd.Sub(r.probeStart), best.patience())
+		r.probed = true
+	case outcome == inconclusive, r.responded.After(r.probeStart):
+	default:
+		r.fail(e)
+	}
+	if r.state != OK {
+		r.probes++
+	}
+	m.update(r, best)
+}
+
+// outcome is what the result of a request says about its route.
+type outcome uint8
+
+const (
+	inconclusive outcome = iota // throttled, or not sent
+	responded
+	denied
+	failed
+)
+
+func classify(err error) outcome {
+	switch reason := cache.ReasonOf(err); {
+	case err == nil, reason.Missing():
+		return responded
+	case reason == cache.Denied:
+		return denied
+	case reason == cache.Broken, reason == cache.Slow:
+		return failed
+	}
+	return inconclusive
+}

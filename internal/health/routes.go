@@ -1,0 +1,123 @@
+package health
+
+import (
+	"slices"
+	"strings"
+
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
+)
+
+const (
+	routeSlow    = ringmodv1.RouteState_ROUTE_STATE_SLOW
+	routeFailing = ringmodv1.RouteState_ROUTE_STATE_FAILING
+)
+
+func fetchMode(m *ringmodv1.MemberStatus) ring.FetchMode {
+	return ring.Member{Features: m.GetMember().GetFeatures()}.Fetch()
+}
+
+func fetches(mode ring.FetchMode) is {
+	return func(m *ringmodv1.MemberStatus) bool { return fetchMode(m) == mode }
+}
+
+// routesIn returns a node's routes that are in a state.
+func routesIn(m *ringmodv1.MemberStatus, state ringmodv1.RouteState) []*ringmodv1.UpstreamRoute {
+	return slices.DeleteFunc(slices.Clone(m.GetReport().GetRoutes()), func(r *ringmodv1.UpstreamRoute) bool { return r.GetState() != state })
+}
+
+// isCovered reports whether m has failing routes, and other nodes fetch from all those sources in
+// its place. Its connection errors then fail no request.
+func (c *cluster) isCovered(m *ringmodv1.MemberStatus) bool {
+	failing := routesIn(m, routeFailing)
+	return len(failing) > 0 && !slices.ContainsFunc(failing, func(r *ringmodv1.UpstreamRoute) bool { return !c.hasSubstitute(m, r.GetSource()) })
+}
+
+// hasSubstitute reports whether a node that would fetch for m has had a response from source, and
+// still can.
+func (c *cluster) hasSubstitute(m *ringmodv1.MemberStatus, source string) bool {
+	return slices.ContainsFunc(c.members(isNode, isUp), func(other *ringmodv1.MemberStatus) bool {
+		willing := fetchMode(other) != ring.FetchLocal || other.GetMember().GetRegion() == m.GetMember().GetRegion()
+		return willing && slices.ContainsFunc(other.GetReport().GetRoutes(), func(r *ringmodv1.UpstreamRoute) bool {
+			return r.GetSource() == source && r.GetState() != routeFailing
+		})
+	})
+}
+
+// routeFindings returns a finding for each region in which nodes have a route that matches. A
+// region with --fetch remote is not expected to have a good route.
+func (c *cluster) routeFindings(state ringmodv1.RouteState, match func(*ringmodv1.MemberStatus, *ringmodv1.UpstreamRoute) bool) (found []finding) {
+	for _, region := range c.regions() {
+		var nodes, sources []string
+		var cause string
+		for _, m := range c.members(isNode, isUp, inRegion(region), not(fetches(ring.FetchRemote))) {
+			for _, r := range routesIn(m, state) {
+				if match(m, r) {
+					nodes, sources = append(nodes, m.GetMember().GetId()), append(sources, describeSource(r.GetSource()))
+					if cause == "" {
+						cause = r.GetCause()
+					}
+				}
+			}
+		}
+		if len(nodes) > 0 {
+			found = append(found, finding{who: c.group(unique(nodes)...), region: region, words: words{
+				"region": region, "sources": strings.Join(unique(sources), " and "), "error": cause,
+			}})
+		}
+	}
+	return found
+}
+
+// describeSource does not name version control hosts, which can reveal module paths.
+func describeSource(source string) string {
+	kind, _, _ := strings.Cut(source, "/")
+	switch kind {
+	case "private":
+		return "the private upstream"
+	case "sumdb":
+		return "the checksum database"
+	case "vcs":
+		return "a code host"
+	}
+	return "upstream"
+}
+
+func routeDown(c *cluster) []finding {
+	return c.routeFindings(routeFailing, func(m *ringmodv1.MemberStatus, r *ringmodv1.UpstreamRoute) bool {
+		return c.hasSubstitute(m, r.GetSource())
+	})
+}
+
+func noRoute(c *cluster) []finding {
+	found := c.routeFindings(routeFailing, func(m *ringmodv1.MemberStatus, r *ringmodv1.UpstreamRoute) bool {
+		return !c.hasSubstitute(m, r.GetSource()) && !strings.HasPrefix(r.GetSource(), "vcs/") // see hostDown
+	})
+	if len(found) == 0 {
+		return nil
+	}
+	var nodes []string
+	for _, f := range found {
+		nodes = append(nodes, f.who.names...)
+	}
+	return []finding{{who: c.group(nodes...), words: found[0].words}} // one cause is likely behind all
+}
+
+func routeIsSlow(c *cluster) []finding {
+	return c.routeFindings(routeSlow, func(*ringmodv1.MemberStatus, *ringmodv1.UpstreamRoute) bool { return true })
+}
+
+// fetchDiffers finds regions whose nodes disagree on --fetch.
+func fetchDiffers(c *cluster) (found []finding) {
+	for _, region := range c.regions() {
+		var modes, values []string
+		for _, m := range c.members(isNode, isUp, inRegion(region)) {
+			mode := fetchMode(m).String()
+			modes, values = append(modes, mode), append(values, mode+" on "+m.GetMember().GetId())
+		}
+		if len(unique(modes)) > 1 {
+			found = append(found, finding{region: region, words: words{"region": region, "values": strings.Join(values, ", ")}})
+		}
+	}
+	return found
+}

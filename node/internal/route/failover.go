@@ -1,0 +1,241 @@
+package route
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/internal/fault"
+)
+
+// The delay after a node has failed, which spreads out the requests that were waiting for it.
+const (
+	minRetryDelay = 50 * time.Millisecond
+	maxRetryDelay = 250 * time.Millisecond
+)
+
+// maxFileFailures is the number of regions that try a file for which upstream itself fails.
+const maxFileFailures = 2
+
+// ErrStop is returned by the function passed to Failover.Run to end it with the previous failure.
+var ErrStop = errors.New("the request may not be forwarded")
+
+// failure classifies a coordinator's error by what it says about the next coordinator.
+type failure uint8
+
+const (
+	// final: every coordinator would return the same, or must not be asked. This includes "not
+	// found" and rate limiting.
+	final failure = iota
+	// nodeFailure: the node is down, overloaded or has no source. Any other may succeed.
+	nodeFailure
+	// routeFailure: the node cannot reach upstream. Any other may succeed.
+	routeFailure
+	// fileFailure: upstream failed for this file, or the node is too old to tell. Another region
+	// may use a different mirror.
+	fileFailure
+)
+
+func classify(ctx context.Context, c Coordinator, err error) failure {
+	e, responded := errors.AsType[*cache.Error](err)
+	switch {
+	case err == nil, isLocal(ctx, err):
+		return final
+	case !responded && c.Self:
+		return final
+	case !responded, e.Reason == cache.NotCached:
+		return nodeFailure
+	case !c.Self && (e.Reason == cache.Internal || e.Reason == cache.Busy && e.Source == c.ID):
+		return nodeFailure
+	case e.Unreachable:
+		return routeFailure
+	case e.Reason == cache.Broken, e.Reason == cache.Slow:
+		return fileFailure
+	}
+	return final
+}
+
+// isLocal reports whether err would end a fill whichever node supplied the bytes.
+func isLocal(ctx context.Context, err error) bool {
+	return errors.Is(err, fault.ErrDisk) || ctx.Err() != nil
+}
+
+// Failover tries the coordinators of an object in order. This node is the last, unless it comes earlier.
+type Failover struct {
+	Peers     Peers  // nil without a cluster
+	NoSource  bool   // this node has neither an upstream nor an archive
+	Offline   bool   // it has no upstream, so unresponsive nodes get a second chance
+	OnFailure func() // called when another node is skipped or fails; may be nil
+	Log       *slog.Logger
+}
+
+// First returns the coordinator to try first.
+func (f Failover) First(t target.Target) Coordinator { return f.candidates(t)[0] }
+
+func (f Failover) candidates(t target.Target) []Coordinator {
+	var all []Coordinator
+	if f.Peers != nil {
+		all = slices.Clone(f.Peers.Coordinators(t))
+	}
+	if f.NoSource {
+		all = slices.DeleteFunc(all, isSelf)
+	}
+	if !slices.ContainsFunc(all, isSelf) {
+		all = append(all, Coordinator{Self: true})
+	}
+	return all
+}
+
+func isSelf(c Coordinator) bool { return c.Self }
+
+// Run calls try with first, and then with other coordinators until a result is final. If none is,
+// it returns the most informative error: an upstream failure, or else this node's own.
+//
+// The coordinators are listed again after each failure, which has often changed their order.
+func (f Failover) Run(ctx context.Context, t target.Target, first Coordinator, try func(Coordinator) error) error {
+	a := attempts{Failover: f, target: t, regions: map[region]failure{}}
+	for c, ok := first, true; ok; c, ok = a.next() {
+		err := try(c)
+		if errors.Is(err, ErrStop) {
+			return a.result()
+		}
+		kind := classify(ctx, c, err)
+		if kind == final {
+			return err
+		}
+		a.record(ctx, c, kind, err)
+	}
+	if f.Offline && a.upstreamErr == nil {
+		for _, c := range a.silent { // they may only have been slow
+			if err := try(c); classify(ctx, c, err) != nodeFailure {
+				return err
+			}
+		}
+	}
+	return a.result()
+}
+
+// region identifies a coordinator's region. The zero value is this node's.
+type region struct {
+	far  bool
+	name string
+}
+
+func (c Coordinator) region() region { return region{c.Far, c.Region} }
+
+// attempts is the state of one Run.
+type attempts struct {
+	Failover
+
+	target  target.Target
+	tried   []Coordinator
+	silent  []Coordinator
+	checks  map[string]<-chan bool // health checks by node ID; each yields one result
+	regions map[region]failure     // the last upstream failure in each region
+
+	fileFailures int
+	timedOut     bool // an upstream request has already cost a timeout
+	upstreamErr  *cache.Error
+	ownErr       error
+}
+
+// next returns the best coordinator that is still worth trying.
+func (a *attempts) next() (Coordinator, bool) {
+	for _, c := range a.candidates(a.target) {
+		failed, hasFailed := a.regions[c.region()]
+		switch {
+		case a.fileFailures == maxFileFailures:
+			return Coordinator{}, false
+		case a.wasTried(c), failed == fileFailure:
+		case c.Failing && (hasFailed || a.timedOut):
+			// One attempt per region notices a route that has just recovered.
+		case a.checks[c.ID] != nil && !<-a.checks[c.ID]:
+			a.tried, a.silent = append(a.tried, c), append(a.silent, c)
+			a.count()
+		default:
+			return c, true
+		}
+	}
+	return Coordinator{}, false
+}
+
+func (a *attempts) wasTried(c Coordinator) bool {
+	return slices.ContainsFunc(a.tried, func(old Coordinator) bool { return old.Self && c.Self || old.ID == c.ID })
+}
+
+func (a *attempts) count() {
+	if a.OnFailure != nil {
+		a.OnFailure()
+	}
+}
+
+func (a *attempts) record(ctx context.Context, c Coordinator, kind failure, err error) {
+	a.tried = append(a.tried, c)
+	if c.Self {
+		a.ownErr = err
+	} else {
+		a.count()
+		a.Log.DebugContext(ctx, "coordinator request failed", "key", a.target.String(), "peer", c.ID, "err", err)
+	}
+	e, responded := errors.AsType[*cache.Error](err)
+	if kind != nodeFailure {
+		a.regions[c.region()], a.timedOut = kind, a.timedOut || e.Reason == cache.Slow
+		if kind == fileFailure {
+			a.fileFailures++
+		}
+		if kind == fileFailure || a.fileFailures == 0 {
+			a.upstreamErr = e
+		}
+	}
+	if responded {
+		return
+	}
+	others := slices.DeleteFunc(a.candidates(a.target), a.wasTried)
+	if errors.Is(err, wire.ErrSilent) {
+		a.silent = append(a.silent, c)
+		a.checkHealth(ctx, others)
+	}
+	if len(others) > 0 && !others[0].Self {
+		_ = work.Sleep(ctx, minRetryDelay+rand.N(maxRetryDelay-minRetryDelay))
+	}
+}
+
+// checkHealth checks nodes concurrently, so that several unresponsive ones cost only one timeout.
+func (a *attempts) checkHealth(ctx context.Context, nodes []Coordinator) {
+	if a.checks != nil {
+		return
+	}
+	a.checks = make(map[string]<-chan bool, len(nodes))
+	for _, c := range slices.DeleteFunc(slices.Clone(nodes), isSelf) {
+		result := make(chan bool, 1)
+		a.checks[c.ID] = result
+		go func() {
+			healthy := false
+			defer func() { result <- healthy }()
+			defer work.Recover(ctx, a.Log, "checking peer health", nil, "peer", c.ID)
+			healthy = a.Peers.Answers(ctx, c.ID)
+		}()
+	}
+}
+
+// result returns the error after all attempts have failed. It keeps Unreachable only if no other
+// region was reached, which tells a gateway that it may have better luck there.
+func (a *attempts) result() error {
+	if a.upstreamErr == nil {
+		return cmp.Or(a.ownErr, fault.NotCached(a.target))
+	}
+	if _, own := a.regions[region{}]; !a.upstreamErr.Unreachable || own && len(a.regions) == 1 {
+		return a.upstreamErr
+	}
+	e := *a.upstreamErr
+	e.Unreachable = false
+	return &e
+}

@@ -1,0 +1,121 @@
+package peer
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/ringmod/ringmod/internal/egress"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/internal/route"
+	"github.com/ringmod/ringmod/ring"
+)
+
+// perRegion is the number of coordinators in each region.
+const perRegion = 2
+
+// preference is the order in which nodes are asked to fetch. Equal ones keep the home order of
+// their regions, and their rank within each.
+type preference uint8
+
+const (
+	ownLocal     preference = iota // in this region, with --fetch local
+	shared                         // with --fetch shared
+	sharedSlow                     // the same, with a much slower route than another region
+	ownRemote                      // in this region, with --fetch remote
+	otherRemote                    // in another region, with --fetch remote; better than a failed build
+	routeFailing                   // cannot reach upstream, unless it has just recovered
+	excluded                       // in another region, with --fetch local
+)
+
+func (p *Peers) preference(node ring.Member, t target.Target) preference {
+	own, mode, state := node.Region == p.cfg.Region, node.Fetch(), p.cfg.Egress.State(node, t)
+	switch {
+	case mode == ring.FetchLocal && !own:
+		return excluded
+	case state == egress.Failing:
+		return routeFailing
+	case mode == ring.FetchLocal:
+		return ownLocal
+	case mode == ring.FetchRemote && own:
+		return ownRemote
+	case mode == ring.FetchRemote:
+		return otherRemote
+	case state == egress.Slow:
+		return sharedSlow
+	}
+	return shared
+}
+
+// Coordinators implements route.Peers.
+func (p *Peers) Coordinators(t target.Target) []route.Coordinator {
+	type candidate struct {
+		ring.Member
+
+		preference preference
+	}
+	view, partition := p.cfg.View(), ring.OfTarget(t)
+	var all []candidate
+	for _, region := range view.Next().Homes(partition) {
+		var nodes []candidate
+		for _, node := range p.ranked(view, region, partition) {
+			nodes = append(nodes, candidate{node, p.preference(node, t)})
+		}
+		if len(nodes) > 0 && !slices.ContainsFunc(nodes, func(c candidate) bool { return c.preference != routeFailing }) {
+			for _, node := range view.Members() { // any node of the region is better than none
+				if node.Region == region && p.mayCoordinate(node) && p.preference(node, t) < routeFailing {
+					nodes = append(nodes, candidate{node, p.preference(node, t)})
+				}
+			}
+		}
+		slices.SortStableFunc(nodes, func(a, b candidate) int { return cmp.Compare(a.preference, b.preference) })
+		all = append(all, nodes[:min(len(nodes), perRegion)]...)
+	}
+	slices.SortStableFunc(all, func(a, b candidate) int { return cmp.Compare(a.preference, b.preference) })
+	var coordinators []route.Coordinator
+	for _, c := range all {
+		coordinator := route.Coordinator{ID: c.ID, Self: c.ID == p.cfg.Self, Full: c.ReadOnly, Failing: c.preference == routeFailing}
+		if c.Region != p.cfg.Region {
+			coordinator.Far, coordinator.Region = true, c.Region
+		}
+		if c.preference != excluded {
+			coordinators = append(coordinators, coordinator)
+		}
+	}
+	return coordinators
+}
+
+// ranked returns a region's usable, active ranks for a partition: those of the next placement, then
+// those of the current one. Nodes with a read-only disk come last.
+func (p *Peers) ranked(view *ring.View, region string, partition ring.Partition) []ring.Member {
+	var writable, readOnly []ring.Member
+	ranks := slices.Concat(view.Next().Ranks(region, partition), view.Current().Ranks(region, partition))
+	for n, i := range ranks {
+		switch node := view.Member(i); {
+		case slices.Index(ranks, i) < n, !p.mayCoordinate(node):
+		case node.ReadOnly:
+			readOnly = append(readOnly, node)
+		default:
+			writable = append(writable, node)
+		}
+	}
+	return append(writable, readOnly...)
+}
+
+// leaders returns the nodes of a region that coordinate a partition while upstream is reachable.
+func (p *Peers) leaders(view *ring.View, region string, partition ring.Partition) []ring.Member {
+	nodes := p.ranked(view, region, partition)
+	return nodes[:min(len(nodes), perRegion)]
+}
+
+func (p *Peers) mayCoordinate(node ring.Member) bool {
+	return node.State == ring.Active && (node.ID == p.cfg.Self || p.cfg.Nodes.Usable(node.ID))
+}
+
+// self returns this node's entry, if it is in the view.
+func (p *Peers) self(view *ring.View) (ring.Member, bool) {
+	i, ok := view.Find(p.cfg.Self)
+	if !ok {
+		return ring.Member{}, false
+	}
+	return view.Member(i), true
+}
