@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -25,12 +26,14 @@ import (
 // The first line of the file is formatName and the SHA-256 of the rest, which is a record in JSON.
 const (
 	formatName  = "ringmod gateway state 1 "
+	fileSuffix  = ".state"
 	maxFileSize = 64 << 20 // fits purge.MaxTombstones with the longest names and reasons
 )
 
 // record is the content of the file.
 type record struct {
 	Gateway string          `json:"gateway"` // see file.gateway
+	Seeds   []string        `json:"seeds"`
 	Written time.Time       `json:"written"` // the ages of the tombstones refer to this time
 	Contact time.Time       `json:"contact,omitzero"`
 	Nodes   []string        `json:"nodes"`
@@ -83,16 +86,43 @@ func decode(data []byte) (*record, error) {
 // file is the state file of one gateway. It is not safe for concurrent use.
 type file struct {
 	path    string
-	gateway string            // hash of the settings that identify the gateway
+	gateway string // hash of the settings that identify the gateway, except its seeds
+	seeds   []string
 	sum     [sha256.Size]byte // of the content last read or written
 }
 
-// newFile includes the seeds in the name, because different clusters often have the default name.
-func newFile(cfg Config) *file {
+// findFile returns the gateway's most recent file, or else a new one. Different clusters often have
+// the default name, so the seeds must match too, but only in part, since operators edit them.
+func findFile(cfg Config) *file {
 	seeds := slices.Compact(slices.Sorted(slices.Values(cfg.Seeds)))
-	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %t %q", cfg.Cluster, seeds, cfg.Gossip, cfg.HTTPAddr))
-	id := hex.EncodeToString(sum[:8])
-	return &file{path: filepath.Join(cfg.Dir, "gateway-"+id+".state"), gateway: id}
+	id := shortHash(fmt.Sprintf("%q %t %q", cfg.Cluster, cfg.Gossip, cfg.HTTPAddr))
+	prefix := "gateway-" + id + "-"
+	named := func(name string) *file { return &file{path: filepath.Join(cfg.Dir, name), gateway: id, seeds: seeds} }
+
+	found := named(prefix + shortHash(fmt.Sprintf("%q", seeds)) + fileSuffix)
+	var newest time.Time
+	entries, _ := os.ReadDir(cfg.Dir) // reading or writing the file reports any problem
+	for _, entry := range entries {
+		if !strings.HasPrefix(entry.Name(), prefix) || !strings.HasSuffix(entry.Name(), fileSuffix) {
+			continue
+		}
+		f := named(entry.Name())
+		if r, err := f.read(); err == nil && r.Written.After(newest) {
+			found, newest = f, r.Written
+		}
+	}
+	return found
+}
+
+func shortHash(text string) string {
+	sum := sha256.Sum256([]byte(text))
+	return hex.EncodeToString(sum[:6])
+}
+
+// owns reports whether r was written by this gateway, possibly with other seeds of the same cluster.
+func (f *file) owns(r *record) bool {
+	isKnown := func(seed string) bool { return slices.Contains(r.Seeds, seed) || slices.Contains(r.Nodes, seed) }
+	return r.Gateway == f.gateway && (slices.Equal(f.seeds, r.Seeds) || slices.ContainsFunc(f.seeds, isKnown))
 }
 
 func (f *file) read() (*record, error) {
@@ -109,7 +139,7 @@ func (f *file) read() (*record, error) {
 	}
 	f.sum = sha256.Sum256(data)
 	r, err := decode(data)
-	if err == nil && r.Gateway != f.gateway {
+	if err == nil && !f.owns(r) {
 		return nil, errors.New("the file belongs to another gateway")
 	}
 	return r, err
@@ -125,7 +155,7 @@ func (f *file) readIfReplaced() *record {
 }
 
 func (f *file) write(r *record) error {
-	r.Gateway = f.gateway
+	r.Gateway, r.Seeds = f.gateway, f.seeds
 	data, err := encode(r)
 	if err != nil {
 		return err

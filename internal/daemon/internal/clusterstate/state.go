@@ -48,7 +48,7 @@ type Members interface {
 type Config struct {
 	// Dir is the directory of the file. If empty, nothing is saved.
 	Dir string
-	// Cluster, Seeds, Gossip and HTTPAddr identify the gateway. Each combination has its own file.
+	// Cluster, Seeds, Gossip and HTTPAddr identify the gateway's file.
 	Cluster  string
 	Seeds    []string
 	Gossip   bool // Seeds and the saved addresses are for gossip, not gRPC
@@ -106,7 +106,7 @@ func Open(ctx context.Context, cfg Config) *State {
 	s := &State{cfg: cfg, dirty: work.NewSignal()}
 	s.settings.Store(&settings{})
 	if cfg.Dir != "" {
-		s.file = newFile(cfg)
+		s.file = findFile(cfg)
 		nodes := s.restore(ctx)
 		s.restored = s.snapshot(nodes)
 	}

@@ -264,6 +264,19 @@ func TestGatewaysDoNotShareState(t *testing.T) {
 	})
 }
 
+func TestStateSurvivesEditedSeeds(t *testing.T) {
+	inBubble(t, func(t *testing.T, cfg Config) {
+		saved(t, cfg)
+		edited := cfg
+		for _, seeds := range [][]string{{"10.0.0.1:8082"}, {"n2:8082", "n3:8082"}} {
+			edited.Seeds = seeds
+			start(t, edited).wantKnown(true)
+		}
+		start(t, edited).receive(&message{Private: "new.example.com"})
+		start(t, cfg).wantPrivate("corp.example.com,new.example.com") // the edit was reverted
+	})
+}
+
 func TestGatewaysWithTheSameFlagsKeepEachOthersPatterns(t *testing.T) {
 	inBubble(t, func(t *testing.T, cfg Config) {
 		a, b := start(t, cfg), start(t, cfg)
