@@ -55,10 +55,10 @@ func (b *base) openMembership(ctx context.Context) (err error) {
 		b.openState(ctx)
 	}
 	if b.Gossips() {
-		b.Membership, err = b.newMembership()
+		b.Membership, err = b.newMembership() //nolint:contextcheck // it runs with the context of Run
 		b.members = b.Membership
 	} else {
-		b.members, err = member.NewFollower(member.FollowerConfig{
+		b.members, err = member.NewFollower(member.FollowerConfig{ //nolint:contextcheck // likewise
 			Cluster: b.Cluster, From: b.ViewFrom, Saved: b.state.SavedNodes(), Credentials: b.creds.Client, OnMessage: b.follower.OnMessage, Self: b.ID, Logger: b.log,
 		})
 	}

@@ -113,7 +113,7 @@ func (s *State) Save(ctx context.Context, members Members) error {
 	for {
 		changed, purged, stopping := members.Changed(), s.cfg.Purges.Changed(), ctx.Err() != nil
 		if w.save(ctx, s.snapshot(s.addresses(members.Members())), stopping); stopping {
-			return nil
+			return nil //nolint:nilerr // the process is stopping
 		}
 		select {
 		case <-ctx.Done():

@@ -49,8 +49,9 @@ type testGateway struct {
 	settings map[string]*message // of the nodes that respond
 }
 
-func configIn(dir string) Config {
-	return Config{Dir: dir, Cluster: "ringmod", Seeds: []string{"n1:8082", "n2:8082"}, HTTPAddr: ":8080"}
+func newConfig(t *testing.T) Config {
+	t.Helper()
+	return Config{Dir: filepath.Join(t.TempDir(), "cache"), Cluster: "ringmod", Seeds: []string{"n1:8082", "n2:8082"}, HTTPAddr: ":8080"}
 }
 
 func start(t *testing.T, cfg Config) *testGateway {
@@ -139,14 +140,10 @@ func saved(t *testing.T, cfg Config) string {
 	return g.file.path
 }
 
-func inBubble(t *testing.T, test func(t *testing.T, cfg Config)) {
-	t.Helper()
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) { test(t, configIn(filepath.Join(t.TempDir(), "cache"))) })
-}
-
 func TestStateSurvivesACrash(t *testing.T) {
-	inBubble(t, func(t *testing.T, cfg Config) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		cfg := newConfig(t)
 		for gossip, addr := range map[bool]string{false: "10.0.0.1:8082", true: "10.0.0.1:8083"} {
 			cfg.Gossip = gossip
 			first := start(t, cfg)
@@ -176,7 +173,9 @@ func TestStateSurvivesACrash(t *testing.T) {
 }
 
 func TestAgeCountsFromTheLastContact(t *testing.T) {
-	inBubble(t, func(t *testing.T, cfg Config) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		cfg := newConfig(t)
 		g := start(t, cfg)
 		g.setNode(1, ring.Active, nil)
 		g.receive(&message{Private: "corp.example.com"})
@@ -208,7 +207,9 @@ func TestAgeCountsFromTheLastContact(t *testing.T) {
 }
 
 func TestSavedPurgesExpireOnTime(t *testing.T) {
-	inBubble(t, func(t *testing.T, cfg Config) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		cfg := newConfig(t)
 		g := start(t, cfg)
 		g.receive(&message{Tombstones: []*ringmodv1.Tombstone{{Name: leaked, Epoch: 1, Age: durationpb.New(29 * 24 * time.Hour)}}})
 		g.stop()
@@ -220,7 +221,9 @@ func TestSavedPurgesExpireOnTime(t *testing.T) {
 }
 
 func TestNodeReplacesSavedPurgesAfterItsLastBatch(t *testing.T) {
-	inBubble(t, func(t *testing.T, cfg Config) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		cfg := newConfig(t)
 		saved(t, cfg)
 		g := start(t, cfg)
 		batch := &message{}
@@ -245,7 +248,9 @@ func TestNodeReplacesSavedPurgesAfterItsLastBatch(t *testing.T) {
 }
 
 func TestGatewaysDoNotShareState(t *testing.T) {
-	inBubble(t, func(t *testing.T, cfg Config) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		cfg := newConfig(t)
 		saved(t, cfg)
 		for _, change := range []func(*Config){
 			func(c *Config) { c.Cluster = "other" },
@@ -265,7 +270,9 @@ func TestGatewaysDoNotShareState(t *testing.T) {
 }
 
 func TestStateSurvivesEditedSeeds(t *testing.T) {
-	inBubble(t, func(t *testing.T, cfg Config) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		cfg := newConfig(t)
 		saved(t, cfg)
 		edited := cfg
 		for _, seeds := range [][]string{{"10.0.0.1:8082"}, {"n2:8082", "n3:8082"}} {
@@ -278,7 +285,9 @@ func TestStateSurvivesEditedSeeds(t *testing.T) {
 }
 
 func TestGatewaysWithTheSameFlagsKeepEachOthersPatterns(t *testing.T) {
-	inBubble(t, func(t *testing.T, cfg Config) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		cfg := newConfig(t)
 		a, b := start(t, cfg), start(t, cfg)
 		a.receive(&message{Private: "a.example.com"})
 		b.receive(&message{Private: "b.example.com"})
@@ -308,7 +317,9 @@ func TestBadFileIsLoggedOnceAndNotTrusted(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T, cfg Config) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				cfg := newConfig(t)
 				path := saved(t, cfg)
 				data, _ := os.ReadFile(path)
 				if err := os.WriteFile(path, damage(data), 0o600); err != nil {
@@ -338,7 +349,9 @@ func TestFailedWriteLeavesNoOutdatedFile(t *testing.T) {
 		"heartbeat":   {&message{}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T, cfg Config) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				cfg := newConfig(t)
 				g := start(t, cfg)
 				g.receive(&message{})
 				// The name of the temporary file is now too long, so writes fail even for root.
@@ -370,7 +383,9 @@ func TestReadOnlyFileIsNotTrusted(t *testing.T) {
 	if os.Getuid() <= 0 {
 		t.Skip("needs a Unix user other than root")
 	}
-	inBubble(t, func(t *testing.T, cfg Config) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		cfg := newConfig(t)
 		path := saved(t, cfg)
 		running := start(t, cfg)
 		if err := errors.Join(os.Chmod(path, 0o400), os.Chmod(cfg.Dir, 0o500)); err != nil {

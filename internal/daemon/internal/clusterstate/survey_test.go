@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -50,7 +51,9 @@ func (w fakeWatch) RecvMsg(to any) error {
 }
 
 func TestPatternAppliesUntilEveryNodeHasDroppedIt(t *testing.T) {
-	inBubble(t, func(t *testing.T, cfg Config) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		cfg := newConfig(t)
 		g := start(t, cfg)
 		g.setNode(1, ring.Active, &message{})
 		g.setNode(2, ring.Active, &message{Private: "corp.example.com", Archive: true})
@@ -69,7 +72,9 @@ func TestPatternAppliesUntilEveryNodeHasDroppedIt(t *testing.T) {
 }
 
 func TestPatternOfARemovedNodeIsDropped(t *testing.T) {
-	inBubble(t, func(t *testing.T, cfg Config) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		cfg := newConfig(t)
 		g := start(t, cfg)
 		g.setNode(1, ring.Active, &message{})
 		g.setNode(2, ring.Active, &message{Private: "corp.example.com"})
@@ -80,7 +85,9 @@ func TestPatternOfARemovedNodeIsDropped(t *testing.T) {
 }
 
 func TestNodeThatKnowsOnlyItselfDoesNotDropSavedPatterns(t *testing.T) {
-	inBubble(t, func(t *testing.T, cfg Config) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		cfg := newConfig(t)
 		saved(t, cfg)
 		g := start(t, cfg)
 		g.setNode(2, ring.Active, &message{})
