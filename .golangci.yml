@@ -93,7 +93,7 @@ linters:
             - pkg: github.com/ringmod/ringmod/gateway
               desc: nodes do not depend on gateways
         cluster:
-          files: ["${config-path}/internal/{rpc,fanout,refresh,telemetry,health,testing,policy,oidc}/**.go"]
+          files: ["${config-path}/internal/{rpc,fanout,refresh,telemetry,health,testing,policy,oidc,egress}/**.go"]
           deny:
             - pkg: github.com/ringmod/ringmod/cmd
               desc: the command is the top layer

@@ -33,6 +33,14 @@ func TestOtherRegions(t *testing.T) {
 		{"our region is down, another fills", zipName, func(f *fakeNodes) {
 			f.nodes["e1"].down = true
 		}, cache.Upstream, 0, 0, true},
+		{"our region reaches neither upstream nor other regions", zipName, func(f *fakeNodes) {
+			f.nodes["e1"].says = &cache.Error{Reason: cache.Slow, Unreachable: true}
+		}, cache.Upstream, 0, 0, true},
+		{"no region reaches upstream", zipName, func(f *fakeNodes) {
+			for _, n := range f.nodes {
+				n.says = &cache.Error{Reason: cache.Slow, Unreachable: true}
+			}
+		}, 0, cache.Slow, 0, false},
 		{"the nearest first", zipName, func(f *fakeNodes) {
 			f.nodes["e1"].down, f.nodes["u1"].fails = true, said(cache.Internal)
 			f.nodes["a1"].holds[zipName] = data

@@ -24,6 +24,7 @@ import (
 	"github.com/ringmod/ringmod/internal/vulndb"
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/verify"
+	"github.com/ringmod/ringmod/ring"
 )
 
 // vulnDBFile stores the vulnerability database in the data directory.
@@ -58,7 +59,8 @@ func (n *NodeRole) openVulnDB() error {
 		Client: &http.Client{Transport: transport}, Module: vulnfeed.ModuleSource{Latest: n.latestUncached, Zip: n.zipUncached}, Logger: n.log,
 	})
 	cfg := vulnsync.Config{
-		Cluster: n.vulnDBCluster(), Self: n.ID, File: filepath.Join(n.DataDir, vulnDBFile),
+		Reluctant: n.Fetch == ring.FetchRemote,
+		Cluster:   n.vulnDBCluster(), Self: n.ID, File: filepath.Join(n.DataDir, vulnDBFile),
 		Interval: n.VulnDBInterval, Disabled: n.vulnSources.Off(), Seeded: len(n.Join) > 0, Metrics: n.Metrics,
 	}
 	if !feed.Empty() {

@@ -291,7 +291,9 @@ func (m *Monitor) probe(ctx context.Context, r *route, module string) {
 	switch outcome := classify(err); {
 	case ctx.Err() != nil:
 		return
-	case outcome == responded, outcome == denied && !r.denied: // an allowlist may refuse only the probe
+	case outcome == denied && !r.denied: // an allowlist may refuse only the probe
+		r.failure, r.probed = nil, false
+	case outcome == responded:
 		if r.prompt.Before(r.probeStart) {
 			r.latency = 0
 		}

@@ -11,9 +11,12 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/ringmod/ringmod/internal/health"
 	"github.com/ringmod/ringmod/internal/health/healthtest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
 )
 
 // TestEachTroubleHasOneReason judges a cluster in every kind of trouble, with all that follows
@@ -165,5 +168,19 @@ func TestRestartedGatewayIsOne(t *testing.T) {
 		if got := strings.Join(ids, " "); got != want {
 			t.Errorf("follows %v: got %s, want %s", follows, got, want)
 		}
+	}
+}
+
+func TestOfficeWithOneNodeAndNoUpstreamIsHealthy(t *testing.T) {
+	t.Parallel()
+	r := healthtest.Well()
+	office := proto.CloneOf(r.GetMembers()[0])
+	office.Member.Id, office.Member.Region, office.Member.Features = "office-1", "office", uint64(ring.FetchRemote)
+	office.Report.Routes = []*ringmodv1.UpstreamRoute{{Source: "public", State: ringmodv1.RouteState_ROUTE_STATE_FAILING}}
+	office.Report.Hosts[0].State = ringmodv1.HostState_HOST_STATE_DOWN
+	r.Members[0].Report.Routes = []*ringmodv1.UpstreamRoute{{Source: "public", State: ringmodv1.RouteState_ROUTE_STATE_OK}}
+	r.Members, r.Regions = append(r.Members, office), append(r.Regions, &ringmodv1.RegionStatus{Region: "office", Nodes: 1, NodesUp: 1})
+	if reasons := health.Judge(r, healthtest.Now).GetReasons(); len(reasons) > 0 {
+		t.Errorf("got %v, want no reason", reasons)
 	}
 }

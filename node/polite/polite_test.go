@@ -13,6 +13,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
+	"github.com/ringmod/ringmod/ring"
 )
 
 // soon is a budget as requests have it.
@@ -396,6 +397,20 @@ func TestReports(t *testing.T) {
 			t.Errorf("got %s, want %s", got, want)
 		}
 	})
+}
+
+func TestRemoteRegionsShareATenthOfTheLimits(t *testing.T) {
+	t.Parallel()
+	remote := func(id string) ring.Member { return ringtest.Node(id, id).WithFetch(ring.FetchRemote) }
+	view := ringtest.View(t, ringtest.Node("a", "a"), ringtest.Node("b", "b").WithFetch(ring.FetchLocal), remote("c"), remote("d"))
+	for id, want := range map[string]float64{"a": 0.45, "b": 0.45, "c": 0.05, "d": 0.05} {
+		if got := Share(view, id); got != want {
+			t.Errorf("share of %s: %v, want %v", id, got, want)
+		}
+	}
+	if got := Share(ringtest.View(t, remote("c"), remote("d")), "c"); got != 0.5 {
+		t.Errorf("share among remote regions only: %v, want 0.5", got)
+	}
 }
 
 func TestShare(t *testing.T) {

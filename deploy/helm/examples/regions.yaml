@@ -14,8 +14,8 @@ regions:
     node: {pod: {nodeSelector: {topology.kubernetes.io/region: lisbon}}}
     gateway: {pod: {nodeSelector: {topology.kubernetes.io/region: lisbon}}}
     ingress: {host: go.lisbon.example.com}
-  - name: oslo # a smaller site
-    node: {pod: {nodeSelector: {topology.kubernetes.io/region: oslo}}}
+  - name: oslo # a smaller site, for which the others fetch
+    node: {replicas: 1, settings: {fetch: remote}, pod: {nodeSelector: {topology.kubernetes.io/region: oslo}}}
     gateway: {replicas: 1, pod: {nodeSelector: {topology.kubernetes.io/region: oslo}}}
     ingress: {host: go.oslo.example.com}
 

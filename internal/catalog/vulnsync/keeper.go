@@ -35,11 +35,12 @@ type Config struct {
 	File string // stores the snapshot
 	// Fetch reads the sources; previous may be nil. If only some sources fail, it returns both a snapshot
 	// and an error. It is nil on a node without sources.
-	Fetch    func(ctx context.Context, previous *vulndb.Snapshot) (*vulndb.Snapshot, error)
-	Interval time.Duration // between refreshes; 0 means one hour
-	Disabled bool          // the node neither stores nor serves the database
-	Seeded   bool          // there should be other nodes, though none may be known yet
-	Metrics  prometheus.Registerer
+	Fetch     func(ctx context.Context, previous *vulndb.Snapshot) (*vulndb.Snapshot, error)
+	Interval  time.Duration // between refreshes; 0 means one hour
+	Reluctant bool          // the node reads the sources only if all others have failed
+	Disabled  bool          // the node neither stores nor serves the database
+	Seeded    bool          // there should be other nodes, though none may be known yet
+	Metrics   prometheus.Registerer
 }
 
 // Keeper stores, refreshes and replicates a node's copy of the database.
@@ -50,7 +51,7 @@ type Keeper struct {
 	joinedBy time.Time // until then, a poll of no nodes says nothing about the cluster
 	failures prometheus.Counter
 	fetching atomic.Bool
-	failed   atomic.Bool // the last fetch failed
+	failed   atomic.Bool // the last fetch failed, or the node is reluctant
 
 	// Only Run uses these.
 	attempts int // failed fetches since the snapshot was last fresh
@@ -68,6 +69,7 @@ func NewKeeper(cfg Config) *Keeper {
 	k := &Keeper{replica: replica{wake: work.NewSignal()}, cfg: cfg}
 	k.registerMetrics()
 	k.absent.Store(cfg.Disabled)
+	k.failed.Store(cfg.Reluctant)
 	if cfg.Seeded {
 		k.joinedBy = time.Now().Add(joinWait)
 	}
@@ -169,7 +171,7 @@ func (k *Keeper) refresh(ctx context.Context) error {
 	defer k.fetching.Store(false)
 	k.setLoadFailure(nil)
 	err := k.fetch(ctx)
-	k.failed.Store(err != nil)
+	k.failed.Store(err != nil || k.cfg.Reluctant)
 	if err != nil && ctx.Err() == nil {
 		delay := work.Backoff{Min: minRetry, Max: k.cfg.Interval / 2}.Delay(k.attempts)
 		k.attempts++
