@@ -40,7 +40,7 @@ func TestDrain(t *testing.T) {
 	const leaving, left = ringmodv1.MemberState_MEMBER_STATE_LEAVING, ringmodv1.MemberState_MEMBER_STATE_LEFT
 	some := &ringmodv1.DrainResponse{State: leaving, Counted: true, ObjectsLeft: 2, BytesLeft: 3 << 20}
 	whole := []*ringmodv1.DrainResponse{
-		{State: leaving}, some, some, {State: leaving, Counted: true}, {State: left, Counted: true},
+		{State: leaving}, some, some, {State: leaving, Counted: true}, {State: left, Counted: true, Replicated: true},
 	}
 	for _, test := range []struct {
 		says   []*ringmodv1.DrainResponse
@@ -58,7 +58,7 @@ func TestDrain(t *testing.T) {
 		{whole[:1], nil, "n3 --stream-timeout 7s", 1, "n3 is leaving: counting objects to hand off, 7 active downloads\n", "before n3 left"},
 		{
 			whole[4:], nil, "n3 --json --stream-timeout 0s", 0,
-			`{"state":"MEMBER_STATE_LEFT","objects_left":"0","bytes_left":"0","streams_left":0,"counted":true}` + "\n", "",
+			`{"state":"MEMBER_STATE_LEFT","objects_left":"0","bytes_left":"0","streams_left":0,"counted":true,"waiting":"","objects_declined":"0","replicated":true}` + "\n", "",
 		},
 		{whole[:1], status.Error(codes.Aborted, "it ends"), "n3 --stream-timeout 0s", 1, "n3 is leaving: counting objects to hand off\n", "it ends"},
 		{nil, nil, "n4", 1, "", `there is no member "n4"`},
@@ -70,6 +70,25 @@ func TestDrain(t *testing.T) {
 		got := strings.ReplaceAll(stdout, `, "`, `,"`) // protojson varies its spaces
 		if exit != test.exit || got != test.stdout || !strings.Contains(stderr, test.stderr) || strings.Count(stderr, "\n") > 1 {
 			t.Errorf("drain %s: exit %d\n%s%s\nwant %d\n%s%s", test.args, exit, stdout, stderr, test.exit, test.stdout, test.stderr)
+		}
+	}
+}
+
+func TestDrainAllowsDeletionOnlyAfterFullReplication(t *testing.T) {
+	t.Parallel()
+	const leaving, left = ringmodv1.MemberState_MEMBER_STATE_LEAVING, ringmodv1.MemberState_MEMBER_STATE_LEFT
+	for _, test := range []struct {
+		last *ringmodv1.DrainResponse
+		exit int
+	}{
+		{&ringmodv1.DrainResponse{State: left, Counted: true, Replicated: true}, 0},
+		{&ringmodv1.DrainResponse{State: left, Counted: true}, 0}, // an older node
+		{&ringmodv1.DrainResponse{State: left, Counted: true, ObjectsDeclined: 7}, 1},
+	} {
+		addr := serveMember(t, &fakeMember{drained: []*ringmodv1.DrainResponse{{State: leaving, Waiting: "n2 is down"}, test.last}})
+		exit, stdout, stderr := command(t, "drain", "n3", "--addr", addr)
+		if exit != test.exit || strings.Contains(stdout, "can delete") != test.last.GetReplicated() || !strings.Contains(stdout, "n2 is down") {
+			t.Errorf("after %v: exit %d, want %d\n%s%s", test.last, exit, test.exit, stdout, stderr)
 		}
 	}
 }

@@ -83,7 +83,10 @@ again to resume watching. A node that is restarted after it has left rejoins the
 cluster, so disable automatic restarts.
 
 To restart or upgrade a node, stop it with SIGTERM instead. To remove a failed node, use
-'ringmod forget'.`,
+'ringmod forget'.
+
+Exit status: 1 if the node did not leave or other nodes declined some of its data, 0
+otherwise.`,
 		Example: "  ringmod drain n3\n  ringmod drain n3 --addr n1.example.com:8082 --stream-timeout 5m",
 		Args:    oneNode,
 		RunE:    func(cmd *cobra.Command, args []string) error { return c.Drain(cmd.Context(), args[0], streams) },

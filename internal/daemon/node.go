@@ -249,7 +249,10 @@ func (n *NodeRole) services(copied *copies.Keeper, compared *antientropy.Compare
 		wire.ServerOptions(n.pool), spans.ServerOptions(n.tracers), n.creds.ServerOptions(), []grpc.ServerOption{grpc.ChainStreamInterceptor(intercept...)},
 	)...)
 	n.health = grpchealth.NewServer()
-	n.Life = life.New(life.Config{Membership: n.Membership, Conns: n.conns, Copies: usageHandover{compared, &n.usage}, Streams: streams.Running, OnReady: n.setReady, Metrics: n.Metrics, Logger: n.log})
+	n.Life = life.New(life.Config{
+		Membership: n.Membership, Conns: n.conns, Copies: usageHandover{compared, &n.usage}, Obstacles: compared.Obstacles,
+		Streams: streams.Running, OnReady: n.setReady, Metrics: n.Metrics, Logger: n.log,
+	})
 	n.setReady(false)
 	visitor := polite.NewKeeper(polite.KeeperConfig{
 		Self: n.ID, Region: n.Region, Hosts: n.hosts, View: n.members.View, Changed: n.members.Changed, Nodes: n.conns, Seeded: len(n.Join) > 0, Logger: n.log,

@@ -55,7 +55,9 @@ func (s *service) drainSelf(req *ringmodv1.DrainRequest, stream grpc.ServerStrea
 		if err != nil {
 			return status.Error(codes.Aborted, err.Error())
 		}
-		if err := stream.Send(progress(h)); err != nil || h.Gone {
+		r := progress(h)
+		r.Replicated = h.Gone && h.Known && h.Declined == 0
+		if err := stream.Send(r); err != nil || h.Gone {
 			return err
 		}
 		select {
@@ -70,6 +72,7 @@ func progress(h life.Handover) *ringmodv1.DrainResponse {
 	r := &ringmodv1.DrainResponse{
 		State: ringmodv1.MemberState_MEMBER_STATE_LEAVING, Counted: h.Known,
 		ObjectsLeft: uint64(max(0, h.Objects)), BytesLeft: uint64(max(0, h.Bytes)), StreamsLeft: uint32(max(0, h.Streams)),
+		Waiting: h.Waiting, ObjectsDeclined: uint64(max(0, h.Declined)),
 	}
 	if h.Gone {
 		r.State = ringmodv1.MemberState_MEMBER_STATE_LEFT
@@ -98,10 +101,11 @@ func (s *service) passDrain(req *ringmodv1.DrainRequest, stream grpc.ServerStrea
 		return status.Errorf(codes.Unavailable, "%s is unreachable: %v", id, err)
 	}
 	from, err := ringmodv1.NewAdminServiceClient(conn).Drain(identity.PassOn(ctx), req)
+	started := false
 	for err == nil {
 		var r *ringmodv1.DrainResponse
 		if r, err = from.Recv(); err == nil {
-			err = stream.Send(r)
+			started, err = true, stream.Send(r)
 		}
 		if err == nil && r.GetState() == ringmodv1.MemberState_MEMBER_STATE_LEFT {
 			return nil
@@ -109,6 +113,9 @@ func (s *service) passDrain(req *ringmodv1.DrainRequest, stream grpc.ServerStrea
 	}
 	if m, _ := s.member(id); m.Entry.State == ring.Left && ctx.Err() == nil { // its process was faster than its last word
 		return stream.Send(progress(life.Handover{Known: true, Gone: true}))
+	}
+	if started && status.Code(err) == codes.Unavailable {
+		return status.Errorf(codes.Aborted, "lost the connection to %s before it left; if it has stopped, restart it to resume the drain", id)
 	}
 	return err
 }

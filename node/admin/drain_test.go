@@ -25,6 +25,7 @@ type leaver struct {
 	refuses error
 	since   time.Time
 	streams time.Duration
+	refused int64         // objects that were declined
 	stops   time.Duration // after which its process ends; 0: never
 }
 
@@ -47,7 +48,7 @@ func (l *leaver) Handover() (life.Handover, error) {
 		return life.Handover{}, life.ErrEnded
 	}
 	left := int64((leavesAfter - took) / time.Second)
-	return life.Handover{Known: true, Objects: max(0, left), Bytes: 10 * max(0, left), Streams: 1, Gone: took >= leavesAfter}, nil
+	return life.Handover{Known: true, Objects: max(0, left), Bytes: 10 * max(0, left), Streams: 1, Gone: took >= leavesAfter, Declined: l.refused}, nil
 }
 
 // drained is a cluster whose nodes n1 and n2 can leave.
@@ -206,6 +207,26 @@ func TestForgetProbesAMemberThatAppearsUp(t *testing.T) {
 			_, err := c.operator("n1").SetState(t.Context(), &ringmodv1.SetStateRequest{MemberId: "n2", State: ringmodv1.MemberState_MEMBER_STATE_FORGOTTEN})
 			if status.Code(err) != want || (c.entries[1].State == ring.Forgotten) != (want == codes.OK) {
 				t.Errorf("mood %d: got %v and state %v, want %v", mood, err, c.entries[1].State, want)
+			}
+		})
+	}
+}
+
+func TestDrainReportsFullReplicationOnlyIfNothingWasDeclined(t *testing.T) {
+	t.Parallel()
+	for _, declined := range []int64{0, 2} {
+		synctest.Test(t, func(t *testing.T) {
+			c, _ := drained(t, func(l *leaver) { l.refused = declined })
+			stream, err := c.operator("n1").Drain(t.Context(), &ringmodv1.DrainRequest{NodeId: "n2"})
+			for left := false; !left; {
+				var r *ringmodv1.DrainResponse
+				if err == nil {
+					r, err = stream.Recv()
+				}
+				left = r.GetState() == ringmodv1.MemberState_MEMBER_STATE_LEFT
+				if err != nil || r.GetReplicated() != (left && declined == 0) || r.GetObjectsDeclined() != uint64(declined) {
+					t.Fatalf("with %d declined: %v, %v", declined, r, err)
+				}
 			}
 		})
 	}

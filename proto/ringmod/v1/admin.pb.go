@@ -2231,7 +2231,15 @@ type DrainResponse struct {
 	// The number of responses that the node is still streaming.
 	StreamsLeft uint32 `protobuf:"varint,4,opt,name=streams_left,json=streamsLeft,proto3" json:"streams_left,omitempty"`
 	// Whether objects_left and bytes_left are known yet.
-	Counted       bool `protobuf:"varint,5,opt,name=counted,proto3" json:"counted,omitempty"`
+	Counted bool `protobuf:"varint,5,opt,name=counted,proto3" json:"counted,omitempty"`
+	// What blocks the drain and how to fix it, for people. Empty if nothing does.
+	Waiting string `protobuf:"bytes,6,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	// The number of objects that a new replica declined, usually because it has evicted
+	// them. They have fewer copies than the replication factor, possibly none.
+	ObjectsDeclined uint64 `protobuf:"varint,7,opt,name=objects_declined,json=objectsDeclined,proto3" json:"objects_declined,omitempty"`
+	// Whether the node has left and every new replica confirmed each object. It is also
+	// false if that is unknown: the node runs an older release or had already left.
+	Replicated    bool `protobuf:"varint,8,opt,name=replicated,proto3" json:"replicated,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2297,6 +2305,27 @@ func (x *DrainResponse) GetStreamsLeft() uint32 {
 func (x *DrainResponse) GetCounted() bool {
 	if x != nil {
 		return x.Counted
+	}
+	return false
+}
+
+func (x *DrainResponse) GetWaiting() string {
+	if x != nil {
+		return x.Waiting
+	}
+	return ""
+}
+
+func (x *DrainResponse) GetObjectsDeclined() uint64 {
+	if x != nil {
+		return x.ObjectsDeclined
+	}
+	return 0
+}
+
+func (x *DrainResponse) GetReplicated() bool {
+	if x != nil {
+		return x.Replicated
 	}
 	return false
 }
@@ -4705,14 +4734,19 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x05_rank\"i\n" +
 	"\fDrainRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12@\n" +
-	"\x0estream_timeout\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\rstreamTimeout\"\xbd\x01\n" +
+	"\x0estream_timeout\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\rstreamTimeout\"\xa2\x02\n" +
 	"\rDrainResponse\x12-\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x17.ringmod.v1.MemberStateR\x05state\x12!\n" +
 	"\fobjects_left\x18\x02 \x01(\x04R\vobjectsLeft\x12\x1d\n" +
 	"\n" +
 	"bytes_left\x18\x03 \x01(\x04R\tbytesLeft\x12!\n" +
 	"\fstreams_left\x18\x04 \x01(\rR\vstreamsLeft\x12\x18\n" +
-	"\acounted\x18\x05 \x01(\bR\acounted\"s\n" +
+	"\acounted\x18\x05 \x01(\bR\acounted\x12\x18\n" +
+	"\awaiting\x18\x06 \x01(\tR\awaiting\x12)\n" +
+	"\x10objects_declined\x18\a \x01(\x04R\x0fobjectsDeclined\x12\x1e\n" +
+	"\n" +
+	"replicated\x18\b \x01(\bR\n" +
+	"replicated\"s\n" +
 	"\x0fSetStateRequest\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\tR\bmemberId\x12-\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x17.ringmod.v1.MemberStateR\x05state\x12\x14\n" +

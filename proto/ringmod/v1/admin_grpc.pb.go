@@ -66,8 +66,8 @@ type AdminServiceClient interface {
 	// SetState marks a member that will not return as FORGOTTEN.
 	//
 	// Errors: InvalidArgument for any other state; NotFound for an unknown ID;
-	// FailedPrecondition if the member is the receiver itself, or is up and force is
-	// false.
+	// FailedPrecondition if the member is the receiver itself, or is up, responds to a
+	// probe, and force is false.
 	SetState(ctx context.Context, in *SetStateRequest, opts ...grpc.CallOption) (*SetStateResponse, error)
 	// Replicas returns the replication factor, and optionally sets it for the whole
 	// cluster first. It then waits up to 5 seconds for the nodes that are up to adopt it.
@@ -362,8 +362,8 @@ type AdminServiceServer interface {
 	// SetState marks a member that will not return as FORGOTTEN.
 	//
 	// Errors: InvalidArgument for any other state; NotFound for an unknown ID;
-	// FailedPrecondition if the member is the receiver itself, or is up and force is
-	// false.
+	// FailedPrecondition if the member is the receiver itself, or is up, responds to a
+	// probe, and force is false.
 	SetState(context.Context, *SetStateRequest) (*SetStateResponse, error)
 	// Replicas returns the replication factor, and optionally sets it for the whole
 	// cluster first. It then waits up to 5 seconds for the nodes that are up to adopt it.

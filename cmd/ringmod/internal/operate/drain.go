@@ -21,6 +21,10 @@ func (c *Client) Drain(ctx context.Context, node string, streams time.Duration) 
 	if err == nil && !v.left {
 		err = fmt.Errorf("%s stopped reporting progress before %s left; see 'ringmod status'", c.Addr, node)
 	}
+	if err == nil && v.declined > 0 {
+		err = fmt.Errorf("other nodes declined %s of %s, probably for lack of space: keep its data directory, and add disk space and import its objects directory if you need them",
+			Number(int(v.declined), "object", "objects"), node)
+	}
 	return err
 }
 
@@ -57,10 +61,12 @@ type drainView struct {
 	node     string
 	last     string
 	left     bool
+	declined uint64
 }
 
 func (v *drainView) show(r *ringmodv1.DrainResponse) error {
 	v.left = v.left || r.GetState() == ringmodv1.MemberState_MEMBER_STATE_LEFT
+	v.declined = r.GetObjectsDeclined()
 	if v.json {
 		return printJSONLine(v.out, r)
 	}
@@ -83,8 +89,17 @@ func (v *drainView) text(r *ringmodv1.DrainResponse) string {
 		streams = ", " + Number(int(n), "active download", "active downloads")
 	}
 	switch {
+	case v.left && v.declined > 0:
+		return node + " has left, but some of its data is not fully replicated.\n" + seedAdvice(v.node)
+	case v.left && !r.GetReplicated():
+		return node + " has left, but did not confirm that its data is fully replicated: it runs an older release, or had already left.\n" +
+			"Keep its data directory if it may have modules that neither upstream nor an archive has.\n" + seedAdvice(v.node)
 	case v.left:
 		return node + " has left and all its data is on other nodes. You can delete its data directory.\n" + seedAdvice(v.node)
+	case r.GetWaiting() != "":
+		return node + " is waiting: " + Words(r.GetWaiting())
+	case v.declined > 0:
+		return fmt.Sprintf("%s is leaving: other nodes declined %s%s", node, Number(int(v.declined), "object", "objects"), streams)
 	case !r.GetCounted():
 		return node + " is leaving: counting objects to hand off" + streams
 	case r.GetObjectsLeft() > 0:
