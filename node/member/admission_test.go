@@ -53,7 +53,8 @@ func TestNewNodeStartsAClusterOnlyIfNoneSeemsToExist(t *testing.T) {
 				for _, seed := range w.startAll(2, func(c *Config) { c.Cluster = "other" }) {
 					if test.state == absent {
 						seed.stop()
-					} else if test.state == unreachable {
+					}
+					if test.state == unreachable {
 						w.net.Isolate(seed.addr)
 					}
 				}
