@@ -52,7 +52,11 @@ func (l localFirst) Get(ctx context.Context, req cache.Request) (*cache.Object, 
 	return l.cluster.Get(ctx, req)
 }
 
-func (l localFirst) alone() bool { return len(l.members.View().Members()) < 2 }
+// alone reports whether no other node can serve: there is none, or all are new and cannot reach the cluster.
+func (l localFirst) alone() bool {
+	view := l.members.View()
+	return len(view.Members()) < 2 || len(view.Current().Regions()) == 0 && l.members.JoinError() != nil
+}
 
 // reachable is the nodes of a cluster, of which one may be in this process.
 type reachable struct {

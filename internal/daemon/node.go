@@ -270,7 +270,7 @@ func (n *NodeRole) services(copied *copies.Keeper, compared *antientropy.Compare
 		Version: Version(), Started: time.Now(), View: n.members.View, Usage: n.disk.Usage, Fills: n.node.Fills, Streams: streams, Copies: copied,
 		Compared: compared, Moved: n.Life.Moved, Hosts: n.hosts, Databases: n.dbs, Replicas: n.Replicas, Certificates: n.certificates,
 		Gateways: n.gateways, ClosedPorts: n.closedPorts, Upstreams: n.upstream.Hosts(), Routes: n.egress.Routes,
-		Archive: n.archiveReport(), JoinError: n.Membership.JoinError,
+		Archive: n.archiveReport(), JoinError: n.Life.JoinError,
 		ReplicaSetting: func() (count, ignored int) {
 			return n.Membership.Entry().Replicas.Count, n.Membership.IgnoredReplicas()
 		},

@@ -177,7 +177,7 @@ type Local struct {
 	Certificates func() []*ringmodv1.CertificateStatus // that it shows or trusts
 	Gateways     func() []*ringmodv1.GatewayReport     // that have told it how they do
 	ClosedPorts  func() []*ringmodv1.ClosedPort        // of other members that are up
-	JoinError    func() error                          // see member.Membership.JoinError
+	JoinError    func() error                          // see life.Life.JoinError
 }
 
 // Copies tells what other nodes are still to get; *copies.Keeper does.

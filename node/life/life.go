@@ -6,7 +6,8 @@
 // A Joining node pulls its share of the data and receives no requests for it. It becomes Active
 // when it has 95% of the bytes used in the last 7 days, or after 15 min; the previous owners
 // supply the rest on demand. It becomes Active immediately if no node with data is up in its
-// region, as in a new cluster, and after 3 s if no seed responds.
+// region, as in a new cluster. A node that cannot reach the cluster stays Joining, and the 15 min
+// start when it can; see member.Membership.JoinError for the nodes that may start a cluster.
 //
 // # Leaving
 //
@@ -101,6 +102,8 @@ type Life struct {
 	digest uint64    // of the view when a comparison was asked for last; of Run alone
 	asked  time.Time // when that was; of Run alone
 	known  time.Time // since when other nodes have this one as active; zero: they have not; of Run alone
+
+	admission admission
 
 	moving sync.Mutex // held to change the state
 
@@ -216,6 +219,9 @@ func (l *Life) step(ctx context.Context) time.Duration {
 
 // join ends joining when its time has come.
 func (l *Life) join(ctx context.Context) {
+	if !l.admitted(ctx) {
+		return
+	}
 	why, now := l.joined()
 	if !now {
 		l.compare()
@@ -237,7 +243,7 @@ func (l *Life) join(ctx context.Context) {
 func (l *Life) joined() (why string, now bool) {
 	switch {
 	case !l.met():
-		return "no seed has answered", time.Since(l.started) >= joinPatience
+		return "starting a new cluster", time.Since(l.started) >= joinPatience
 	case !l.current():
 		return "", false
 	case l.others(ring.Active, ring.Leaving) == 0:
@@ -249,7 +255,7 @@ func (l *Life) joined() (why string, now bool) {
 	if known && p.Missing*1000 <= p.Total*joinMissing {
 		return "its share is here", true
 	}
-	return "joining took too long", time.Since(l.started) >= joinMax
+	return "joining took too long", l.sinceAdmitted() >= joinMax
 }
 
 func (l *Life) met() bool {

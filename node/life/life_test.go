@@ -34,20 +34,17 @@ func TestFreshCluster(t *testing.T) {
 	})
 }
 
-// Whose seeds do not answer is on its own after a while.
-func TestAlone(t *testing.T) {
+func TestMemberThatRestartsAloneBecomesReady(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
-		p := w.start(2, all())
-		time.Sleep(2 * time.Second)
-		if got := p.Entry().State; got != ring.Joining {
-			t.Errorf("%s after 2 s, want joining", got)
-		}
-		w.is("n2", ring.Active, 2*time.Second)
+		saved := &state{}
+		saved.saved.Epoch, saved.saved.State = 3, ring.Active
+		p := w.startSaved(2, all(), saved)
+		time.Sleep(4 * time.Second)
 		if err := p.Ready(); err == nil {
 			t.Error("ready without having met anybody, want 15 s of patience")
 		}
-		time.Sleep(13 * time.Second)
+		time.Sleep(12 * time.Second)
 		if err := p.Ready(); err != nil {
 			t.Errorf("after 16 s: %v, want ready", err)
 		}

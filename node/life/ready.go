@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -28,6 +29,9 @@ const (
 // Ready returns nil if a rollout may continue with the next node, or else the reason to wait.
 func (l *Life) Ready() error {
 	if state := l.cfg.Membership.Entry().State; state != ring.Active {
+		if err := l.JoinError(); err != nil && state == ring.Joining {
+			return fmt.Errorf("the node cannot join the cluster: %w", err)
+		}
 		return l.why(state)
 	}
 	l.mu.Lock()
@@ -47,7 +51,7 @@ func (l *Life) watch(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
 	}
-	if missing != nil && time.Since(l.started) >= readyMax {
+	if missing != nil && l.sinceAdmitted() >= readyMax {
 		l.log.WarnContext(ctx, "readiness checks timed out, reporting ready anyway", "err", missing)
 		missing = nil
 	}
@@ -117,14 +121,8 @@ func (l *Life) seen(ctx context.Context) (seen, wanted int) {
 			ids = append(ids, s.Entry.ID)
 		}
 	}
-	rand.Shuffle(len(ids), func(i, j int) { ids[i], ids[j] = ids[j], ids[i] })
 	wanted = min(witnesses, len(ids))
-	for r := range fanout.Stream(ctx, ids[:min(maxQueried, len(ids))], fanout.Call[*ringmodv1.GetViewResponse]{
-		Conns: l.cfg.Conns, Timeout: queryTimeout, Logger: l.log,
-		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.GetViewResponse, error) {
-			return ringmodv1.NewClusterServiceClient(conn).GetView(ctx, &ringmodv1.GetViewRequest{})
-		},
-	}) {
+	for r := range l.views(ctx, ids) {
 		if r.Err != nil {
 			l.log.DebugContext(ctx, "failed to fetch view from member", "peer", r.ID, "err", r.Err)
 		} else if isActiveIn(r.Value.GetView(), own) {
@@ -135,6 +133,17 @@ func (l *Life) seen(ctx context.Context) (seen, wanted int) {
 		}
 	}
 	return seen, wanted
+}
+
+// views requests the member tables of a random sample of the nodes. It reorders ids.
+func (l *Life) views(ctx context.Context, ids []string) iter.Seq[fanout.Result[*ringmodv1.GetViewResponse]] {
+	rand.Shuffle(len(ids), func(i, j int) { ids[i], ids[j] = ids[j], ids[i] })
+	return fanout.Stream(ctx, ids[:min(maxQueried, len(ids))], fanout.Call[*ringmodv1.GetViewResponse]{
+		Conns: l.cfg.Conns, Timeout: queryTimeout, Logger: l.log,
+		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.GetViewResponse, error) {
+			return ringmodv1.NewClusterServiceClient(conn).GetView(ctx, &ringmodv1.GetViewRequest{})
+		},
+	})
 }
 
 // isActiveIn reports whether view lists this start of the node as active.

@@ -1,0 +1,79 @@
+package life
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/ringmod/ringmod/ring"
+)
+
+// Anti-entropy ignores unreachable partners once the process has run for 15 s, so a node that was
+// blocked for longer than lateAdmission may seem to lack nothing. It waits recompare for a new round.
+const (
+	lateAdmission = 10 * time.Second
+	recompare     = 2 * wakeEvery
+)
+
+// admission tracks whether a Joining node can reach the cluster.
+type admission struct {
+	blockedFor time.Duration // from the start until the node was last blocked; used only by Run
+	reached    bool          // a node with data has responded over gRPC; used only by Run
+	err        error         // why none has; guarded by Life.mu
+}
+
+// JoinError returns the reason why the node cannot reach its cluster, or nil.
+func (l *Life) JoinError() error {
+	if err := l.cfg.Membership.JoinError(); err != nil || l.cfg.Membership.Entry().State != ring.Joining {
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.admission.err
+}
+
+// sinceAdmitted returns how long the node has been able to reach the cluster.
+func (l *Life) sinceAdmitted() time.Duration { return time.Since(l.started) - l.admission.blockedFor }
+
+// admitted reports whether a Joining node can copy its share, so that its progress is meaningful.
+func (l *Life) admitted(ctx context.Context) bool {
+	if l.cfg.Membership.JoinError() != nil || !l.reachSource(ctx) {
+		l.admission.blockedFor = time.Since(l.started)
+		return false
+	}
+	if l.admission.blockedFor > lateAdmission && l.sinceAdmitted() < recompare && len(l.sources()) > 0 {
+		l.compare()
+		return false
+	}
+	return true
+}
+
+// sources returns the nodes of the region that are up and have data.
+func (l *Life) sources() (ids []string) {
+	for _, s := range l.cfg.Membership.Members() {
+		if e := s.Entry; s.Up && e.ID != l.self && e.Role == ring.Node && e.Region == l.region && (e.State == ring.Active || e.State == ring.Leaving) {
+			ids = append(ids, e.ID)
+		}
+	}
+	return ids
+}
+
+// reachSource reports whether one of the sources has responded over gRPC, or there is none. Gossip
+// uses another port and no certificates, so it proves nothing about replication.
+func (l *Life) reachSource(ctx context.Context) bool {
+	if l.admission.reached {
+		return true
+	}
+	var err error
+	for r := range l.views(ctx, l.sources()) {
+		if r.Err == nil {
+			l.admission.reached, err = true, nil
+			break
+		}
+		err = fmt.Errorf("no node of region %s responds on its --grpc-addr (check firewalls and certificates): %s: %w", l.region, r.ID, r.Err)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.admission.err = err
+	return err == nil
+}
