@@ -93,7 +93,7 @@ func (o *options) bindMember(flags *pflag.FlagSet) {
 // bindRing offers what must be the same at all members.
 func (o *options) bindRing(flags *pflag.FlagSet) {
 	flags.StringVar(&o.Cluster, "cluster", defaultCluster, "cluster `name`; members of other clusters are rejected")
-	flags.IntVar(&o.Replicas, "replicas", ring.DefaultSpec().Replicas, "replication factor per region, 1 to 5, capped at the number of nodes; the cluster uses the value set on most nodes and ignores gateways")
+	flags.IntVar(&o.Replicas, "replicas", ring.DefaultSpec().Replicas, "replication factor per region, 1 to 5, capped at the number of nodes; the cluster uses the value of most nodes, until 'ringmod replicas' overrides it")
 }
 
 func (o *options) bindNode(flags *pflag.FlagSet) {

@@ -200,8 +200,9 @@ func gatewayCommand() *cobra.Command {
 		Use:   "gateway",
 		Short: "Run an HTTP gateway",
 		Long: `Run a gateway, which serves the GOPROXY protocol from the cluster's nodes and prefers
-those in its own --region. Gateways have no persistent state, so you can run any number
+those in its own --region. Gateways store no modules, so you can run any number
 of them.
+Each saves the known nodes, purges and private patterns in --cache-dir.
 
 A gateway discovers the cluster by gossip (--join). If it must not have the gossip key,
 use --view-from to get the membership from a node instead.`,

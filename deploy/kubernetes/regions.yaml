@@ -688,7 +688,7 @@ metadata:
   name: ringmod-node-oslo
 spec:
   serviceName: ringmod-node-oslo
-  replicas: 2
+  replicas: 1
   podManagementPolicy: Parallel # start together after an outage; rolling updates are still one at a time
   selector:
     matchLabels: {app: ringmod-node-oslo}
@@ -744,6 +744,7 @@ spec:
             - --credentials=/etc/ringmod-credentials/credentials.yaml
             - --archive=s3://modules/go
             - --cluster=ringmod
+            - --fetch=remote
             - --private=git.example.com
             - --upstream=https://mirror.example.com
           env:
@@ -792,11 +793,6 @@ spec:
                     - {key: ca.crt, path: ca.pem}
                     - {key: tls.crt, path: node-ringmod-node-oslo-0.pem}
                     - {key: tls.key, path: node-ringmod-node-oslo-0-key.pem}
-              - secret:
-                  name: ringmod-node-oslo-1-cert
-                  items:
-                    - {key: tls.crt, path: node-ringmod-node-oslo-1.pem}
-                    - {key: tls.key, path: node-ringmod-node-oslo-1-key.pem}
         - name: credentials
           secret: {secretName: ringmod-credentials, defaultMode: 0440}
   volumeClaimTemplates:
@@ -951,18 +947,6 @@ spec:
   usages: [digital signature, client auth, server auth]
   privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
   secretName: ringmod-node-oslo-0-cert
-  issuerRef:
-    name: ringmod-ca
----
-apiVersion: cert-manager.io/v1
-kind: Certificate
-metadata:
-  name: ringmod-node-oslo-1
-spec:
-  uris: [spiffe://ringmod/node/ringmod-node-oslo-1]
-  usages: [digital signature, client auth, server auth]
-  privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
-  secretName: ringmod-node-oslo-1-cert
   issuerRef:
     name: ringmod-ca
 ---

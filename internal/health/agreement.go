@@ -131,7 +131,7 @@ func regionOfOne(c *cluster) (found []finding) {
 		if len(all) != 1 || !isUp(all[0]) || had(forgotten) || had(leaving) { // other reasons cover these
 			continue
 		}
-		if fetchMode(all[0]) != ring.FetchShared { // an office, set up deliberately
+		if FetchMode(all[0]) != ring.FetchShared { // an office, set up deliberately
 			continue
 		}
 		f := finding{who: c.group(ids(all)...), region: name, words: words{"region": name, "regions": strings.Join(names, ", ")}}

@@ -13,12 +13,13 @@ const (
 	routeFailing = ringmodv1.RouteState_ROUTE_STATE_FAILING
 )
 
-func fetchMode(m *ringmodv1.MemberStatus) ring.FetchMode {
+// FetchMode returns a node's fetch mode.
+func FetchMode(m *ringmodv1.MemberStatus) ring.FetchMode {
 	return ring.Member{Features: m.GetMember().GetFeatures()}.Fetch()
 }
 
 func fetches(mode ring.FetchMode) is {
-	return func(m *ringmodv1.MemberStatus) bool { return fetchMode(m) == mode }
+	return func(m *ringmodv1.MemberStatus) bool { return FetchMode(m) == mode }
 }
 
 // routesIn returns a node's routes that are in a state.
@@ -37,7 +38,7 @@ func (c *cluster) isCovered(m *ringmodv1.MemberStatus) bool {
 // still can.
 func (c *cluster) hasSubstitute(m *ringmodv1.MemberStatus, source string) bool {
 	return slices.ContainsFunc(c.members(isNode, isUp), func(other *ringmodv1.MemberStatus) bool {
-		willing := fetchMode(other) != ring.FetchLocal || other.GetMember().GetRegion() == m.GetMember().GetRegion()
+		willing := FetchMode(other) != ring.FetchLocal || other.GetMember().GetRegion() == m.GetMember().GetRegion()
 		return willing && slices.ContainsFunc(other.GetReport().GetRoutes(), func(r *ringmodv1.UpstreamRoute) bool {
 			return r.GetSource() == source && r.GetState() != routeFailing
 		})
@@ -112,7 +113,7 @@ func fetchDiffers(c *cluster) (found []finding) {
 	for _, region := range c.regions() {
 		var modes, values []string
 		for _, m := range c.members(isNode, isUp, inRegion(region)) {
-			mode := fetchMode(m).String()
+			mode := FetchMode(m).String()
 			modes, values = append(modes, mode), append(values, mode+" on "+m.GetMember().GetId())
 		}
 		if len(unique(modes)) > 1 {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/health"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
 )
 
 // membersOf shows a member a line, gateways that follow nodes among them. A column in which
@@ -30,6 +31,9 @@ func membersOf(r *ringmodv1.StatusResponse) *Table {
 		e, state := m.GetMember(), state(m.GetMember().GetState())+moved(m)
 		if e.GetReadOnly() || m.GetReport().GetDiskReadOnly() {
 			state += ", read-only"
+		}
+		if mode := health.FetchMode(m); mode != ring.FetchShared {
+			state += ", fetch " + mode.String()
 		}
 		up := "up "
 		if !m.GetUp() {

@@ -6,12 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/health"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
 )
 
 // ErrFailing tells of a cluster in which something fails, which has been said already.
@@ -114,17 +116,24 @@ func printVerdict(out io.Writer, v ringmodv1.HealthVerdict, width int, sentences
 func well(r *ringmodv1.StatusResponse) []string {
 	up := len(*membersOf(r)) - 1
 	for _, m := range r.GetMembers() {
-		if !m.GetUp() { // it has left
+		if !m.GetUp() || ring.State(m.GetMember().GetState()).IsTombstone() { // it has left
 			up--
 		}
 	}
 	said := []string{fmt.Sprintf("%s up, and all modules are fully replicated.", Number(up, "member is", "members are"))}
 	want := r.GetView().GetSpec().GetReplicas()
 	for _, g := range r.GetRegions() {
-		if n := g.GetNodes(); n < want {
+		if n := g.GetNodes(); n < want && !isOffice(r, g.GetRegion()) {
 			said = append(said, fmt.Sprintf("Add a node to region %s to keep %s of each module there and tolerate a node failure.",
 				g.GetRegion(), Number(int(n)+1, "copy", "copies")))
 		}
 	}
 	return said
+}
+
+// isOffice reports whether a region has --fetch remote, so that other regions have its modules too.
+func isOffice(r *ringmodv1.StatusResponse, region string) bool {
+	return slices.ContainsFunc(r.GetMembers(), func(m *ringmodv1.MemberStatus) bool {
+		return m.GetMember().GetRegion() == region && health.FetchMode(m) == ring.FetchRemote
+	})
 }
