@@ -47,17 +47,21 @@ func (d *Documents) withArchived(ctx context.Context, t target.Target, list, pre
 	return withLines(list, additions(list, archived))
 }
 
-// withAvailable adds to a stale list the versions that were cached or archived since.
+// withAvailable adds to a stale list the versions that were cached or archived since, and stores the result.
 func (d *Documents) withAvailable(ctx context.Context, t target.Target, doc store.Document) store.Document {
 	f := d.factsOf(ctx, t.Path, nil)
 	d.Routes.ReadArchiveVersions(ctx, t, false, f.archived)
 	added := additions(doc.Body, resolve.CompleteInventory(f.available().With(resolve.Info)...))
 	added = append(added, d.retained(ctx, t.Path, nil, withLines(doc.Body, added))...)
-	doc.Body = withLines(doc.Body, added)
-	if ordered := d.Jobs.Orders.Latest(t.Path).Given; len(added) > 0 && ordered.After(doc.Fetched) { // or gateways would take it for older
+	if len(added) == 0 {
+		return doc
+	}
+	// Gateways ignore a list that is older than their last one, so the new date must outlast the refresh order.
+	doc = store.Document{Body: withLines(doc.Body, added), Source: doc.Source, Fetched: younger(doc.Fetched)}
+	if ordered := d.Jobs.Orders.Latest(t.Path).Given; ordered.After(doc.Fetched) {
 		doc.Fetched = ordered
 	}
-	return doc
+	return d.keep(ctx, t, doc)
 }
 
 // Name adds an imported version to the stored list of its module. The version stays listed while its
