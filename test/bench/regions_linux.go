@@ -41,7 +41,7 @@ func (j *journey) runLayout(ctx context.Context, l layout) (result, error) {
 	defer far.Close()
 	far.rate = l.rate
 	return j.repeatWhileLate(func() (result, error) {
-		network, err := wan.Open(2, wan.Path{Delay: l.distance / 2})
+		network, err := wan.Open(2, wan.Path{Delay: l.distance / 2}) //nolint:contextcheck // the links must outlive the members, until Close
 		if errors.Is(err, fs.ErrPermission) {
 			return result{}, fmt.Errorf("%w: network namespaces require root: %w", errSkipped, err)
 		} else if err != nil {
