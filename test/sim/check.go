@@ -118,11 +118,35 @@ func (b *book) judgeAge(a answer) string {
 	case b.isOfHeld(a):
 		return ""
 	case a.state < 1:
-		return "I1 upstream never said this"
+		return fmt.Sprint("I1 upstream never said this: ", a.versions)
 	case superseded && next.Before(a.start.Add(-fresh)):
 		return "I9 not marked stale, but upstream has said something else since " + b.at(next)
 	}
 	return ""
+}
+
+// extendedState is like state for a list of upstream that was extended with later versions whose zips
+// the cluster has had. It returns -1 for any other list.
+func (b *book) extendedState(t target.Target, versions []string) int {
+	mod, _ := place(t)
+	b.mu.Lock()
+	nodes := b.nodes
+	b.mu.Unlock()
+	n, published := 0, b.w.out.count(mod)
+	for n < published && slices.Contains(versions, versionOf(n)) {
+		n++
+	}
+	explained := n
+	for later := n + 1; later < published; later++ {
+		zip := file(mod, later, ".zip").String()
+		if slices.Contains(versions, versionOf(later)) && slices.ContainsFunc(nodes, func(m *machine) bool { return m.disk.hasHad(zip) }) {
+			explained++
+		}
+	}
+	if n == 0 || explained != len(versions) {
+		return -1
+	}
+	return n
 }
 
 // judgeDownloadable checks that a client that forbids fetching is offered only versions whose zip the cluster has had.

@@ -94,6 +94,9 @@ func (c *clients) get(gw *machine, t target.Target, h how) answer {
 		if t.Kind == target.List {
 			a.versions = strings.Fields(string(body))
 		}
+		if a.state < 0 && a.status == http.StatusOK && t.Kind == target.List {
+			a.state = c.w.book.extendedState(t, a.versions)
+		}
 	}
 	if !a.whole || a.status != http.StatusOK {
 		a.held = a.held.and(c.w.book.holders(t))

@@ -80,6 +80,7 @@
 //   - I9: A mutable response that is not marked stale is at most one minute old, judged by both its Age
 //     header and upstream's later publications. A gateway never reverts to an older response. While
 //     upstream reports that the module does not exist, the response may be built from cached versions.
+//     A list may also include cached versions that were published after upstream's response.
 //   - I10: From 90 s after a purge, a gateway that has reached all members for 90 s neither serves nor
 //     lists the version. After healing, all members know the purge and no disk has its files, so no node
 //     restores them. Some members may never learn of a lifted purge. One minute after the lift, the
