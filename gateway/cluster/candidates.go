@@ -67,6 +67,7 @@ const (
 // none is.
 type group struct {
 	region string
+	fetch  ring.FetchMode
 	ranks  []candidate
 }
 
@@ -77,10 +78,8 @@ func (g group) coordinator() candidate {
 }
 
 // fetchesForOthers reports whether g is usable and accepts the misses of other regions.
-func (g group) fetchesForOthers(v *ring.View) bool {
-	coordinator := g.coordinator()
-	i, _ := v.Find(coordinator.id)
-	return coordinator.usable && v.Member(i).Fetch() != ring.FetchLocal
+func (g group) fetchesForOthers() bool {
+	return g.coordinator().usable && g.fetch != ring.FetchLocal
 }
 
 // without returns g as it is when those are left out.
@@ -130,9 +129,11 @@ type atlas struct {
 // of both come last. Those that do not seem usable are on their own.
 func (a atlas) group(v *ring.View, region string, p ring.Partition) (usable, rest group) {
 	nodes := make([]candidate, 0, ring.MaxReplicas+3)
+	var fetch ring.FetchMode
 	add := func(t *ring.Table, from int, ranks []ring.Index, active bool) {
 		for rank, i := range ranks {
 			m := v.Member(i)
+			fetch = max(fetch, m.Fetch())
 			known := slices.ContainsFunc(nodes, func(n candidate) bool { return n.id == m.ID })
 			if !known && (m.State == ring.Active || !active) {
 				nodes = append(nodes, a.candidate(m, from+rank, t.ReplicaCount(region), turn(v, region, p, i)))
@@ -146,7 +147,7 @@ func (a atlas) group(v *ring.View, region string, p ring.Partition) (usable, res
 	add(next, n, next.Ranks(region, p)[n:], true)
 	add(current, c, current.Ranks(region, p)[c:], false)
 
-	usable, rest = group{region, nodes[:0]}, group{region: region}
+	usable, rest = group{region, fetch, nodes[:0]}, group{region: region, fetch: fetch}
 	for _, n := range nodes {
 		g := &rest
 		if n.usable {
@@ -206,8 +207,17 @@ func (a atlas) groups(v *ring.View, p ring.Partition) iter.Seq[group] {
 	}
 }
 
-// nearer compares groups by their nearest nodes.
-func nearer(x, y group) int { return cmp.Compare(x.distance(), y.distance()) }
+// nearer compares groups by their nearest nodes. Regions with --fetch local come last, because they
+// would fetch this gateway's misses themselves.
+func nearer(x, y group) int {
+	switch xLocal, yLocal := x.fetch == ring.FetchLocal, y.fetch == ring.FetchLocal; {
+	case xLocal && !yLocal:
+		return 1
+	case yLocal && !xLocal:
+		return -1
+	}
+	return cmp.Compare(x.distance(), y.distance())
+}
 
 func (g group) distance() time.Duration {
 	distance := time.Duration(math.MaxInt64)

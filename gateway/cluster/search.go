@@ -175,7 +175,7 @@ func (s *search) round(ctx context.Context, w *waiter) (reply, error) {
 	var isolated error // from a coordinator that reaches neither upstream nor another region
 	var isolatedRegion string
 	for g := range s.atlas.groups(view, p) {
-		if isolated != nil && (g.region == isolatedRegion || !g.fetchesForOthers(view)) {
+		if isolated != nil && (g.region == isolatedRegion || !g.fetchesForOthers()) {
 			continue
 		}
 		r, then, err := s.ask(ctx, g)

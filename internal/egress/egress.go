@@ -189,7 +189,7 @@ func (m *Monitor) BypassedWithin(t target.Target, period time.Duration) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	r := m.routes[source]
-	return r != nil && (r.state != OK || time.Since(r.recovered) < period)
+	return r != nil && (r.state != OK || time.Since(r.changed) < period)
 }
 
 // Routes returns this node's routes, sorted by source.

@@ -361,6 +361,20 @@ func TestRouteIsSlowOnlyIfAnotherRegionIsMuchFaster(t *testing.T) {
 	}
 }
 
+func TestLowRateIsForgottenWhenLatencyRecovers(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, "eu-1", "us-1")
+		c.setLink(link{latency: 500 * time.Millisecond, rate: 2 << 20}, "us-1")
+		for _, id := range []string{"eu-1", "us-1", "us-1"} {
+			_, _ = c.fetch(id, publicZip, 2<<20)
+		}
+		c.want(publicZip, egress.Slow, "us-1")
+		c.setLink(link{latency: 25 * time.Millisecond}, "us-1")
+		time.Sleep(20 * time.Second)
+		c.want(publicZip, egress.OK, "us-1")
+	})
+}
+
 func TestUnreachableCodeHostAffectsOnlyItsModules(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, "eu-1", "us-1")

@@ -189,6 +189,9 @@ func (m *Monitor) encodeRoutes() []*ringmodv1.UpstreamRoute {
 		}
 		s := r.summary()
 		encoded := &ringmodv1.UpstreamRoute{Source: string(source), State: s.state, BytesPerSecond: s.rate, Cause: wire.Line(r.cause)}
+		if !r.changed.IsZero() {
+			encoded.StateAge = durationpb.New(time.Since(r.changed))
+		}
 		if s.latency > 0 {
 			encoded.Latency = durationpb.New(s.latency)
 		}

@@ -63,7 +63,7 @@ type route struct {
 
 	state     State
 	cause     string
-	recovered time.Time
+	changed   time.Time // when state last changed
 	published summary
 	replyOwed bool // a peer waits to hear whether this route works
 }
@@ -160,10 +160,11 @@ func (m *Monitor) assess(r *route, best baseline) (State, string) {
 func (m *Monitor) update(r *route, best baseline) {
 	was := r.state
 	if r.state, r.cause = m.assess(r, best); r.state != was {
+		r.changed = time.Now()
 		m.logChange(r)
 	}
-	if r.state == OK && was != OK {
-		r.recovered, r.probes = time.Now(), 0
+	if r.state == OK {
+		r.probes = 0
 	}
 	now, old := r.summary(), r.published
 	replied := r.replyOwed && !r.probeWanted && !r.probing
@@ -294,10 +295,14 @@ func (m *Monitor) probe(ctx context.Context, r *route, module string) {
 	case outcome == denied && !r.denied: // an allowlist may refuse only the probe
 		r.failure, r.probed = nil, false
 	case outcome == responded:
+		took := r.probeEnd.Sub(r.probeStart)
+		if r.failure != nil || r.latency > slowLimit(took) {
+			r.rates = nil // they were measured before the route improved
+		}
 		if r.prompt.Before(r.probeStart) {
 			r.latency = 0
 		}
-		r.respond(r.probeEnd.Sub(r.probeStart), best.patience())
+		r.respond(took, best.patience())
 		r.probed = true
 	case outcome == inconclusive, r.responded.After(r.probeStart):
 	default:

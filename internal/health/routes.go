@@ -1,8 +1,10 @@
 package health
 
 import (
+	"cmp"
 	"slices"
 	"strings"
+	"time"
 
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -51,18 +53,17 @@ func (c *cluster) routeFindings(state ringmodv1.RouteState, match func(*ringmodv
 	for _, region := range c.regions() {
 		var nodes, sources []string
 		var cause string
+		var age time.Duration
 		for _, m := range c.members(isNode, isUp, inRegion(region), not(fetches(ring.FetchRemote))) {
 			for _, r := range routesIn(m, state) {
 				if match(m, r) {
 					nodes, sources = append(nodes, m.GetMember().GetId()), append(sources, describeSource(r.GetSource()))
-					if cause == "" {
-						cause = r.GetCause()
-					}
+					cause, age = cmp.Or(cause, r.GetCause()), max(age, r.GetStateAge().AsDuration())
 				}
 			}
 		}
 		if len(nodes) > 0 {
-			found = append(found, finding{who: c.group(unique(nodes)...), region: region, words: words{
+			found = append(found, finding{who: c.group(unique(nodes)...), region: region, age: age, words: words{
 				"region": region, "sources": strings.Join(unique(sources), " and "), "error": cause,
 			}})
 		}
@@ -104,8 +105,16 @@ func noRoute(c *cluster) []finding {
 	return []finding{{who: c.group(nodes...), words: found[0].words}} // one cause is likely behind all
 }
 
+// routeIsSlow degrades the verdict only after slowFor, because a burst of load can delay one probe.
 func routeIsSlow(c *cluster) []finding {
-	return c.routeFindings(routeSlow, func(*ringmodv1.MemberStatus, *ringmodv1.UpstreamRoute) bool { return true })
+	const slowFor = time.Minute
+	found := c.routeFindings(routeSlow, func(*ringmodv1.MemberStatus, *ringmodv1.UpstreamRoute) bool { return true })
+	for i, f := range found {
+		if f.age < slowFor {
+			found[i].verdict = ok
+		}
+	}
+	return found
 }
 
 // fetchDiffers finds regions whose nodes disagree on --fetch.

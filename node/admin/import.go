@@ -2,6 +2,7 @@ package admin
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -21,6 +22,7 @@ import (
 	"github.com/ringmod/ringmod/node/upstream"
 	"github.com/ringmod/ringmod/node/verify"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
 )
 
 const (
@@ -48,6 +50,9 @@ func (s *service) Import(stream grpc.BidiStreamingServer[ringmodv1.ImportRequest
 	if s.cfg.Filler == nil {
 		return malformed("this is a gateway and stores no modules: set --addr to a node")
 	}
+	if err := s.checkStaying(); err != nil {
+		return err
+	}
 	s.order(ctx).InfoContext(ctx, "import requested")
 	i := &importer{service: s, fill: s.cfg.Filler, stream: stream, proofs: proofs{files: map[string][]byte{}}, named: map[string]bool{}}
 	i.along = &i.proofs
@@ -61,10 +66,21 @@ func (s *service) Import(stream grpc.BidiStreamingServer[ringmodv1.ImportRequest
 	if errors.Is(context.Cause(ctx), errStopping) {
 		return errStopping
 	}
-	if err != nil {
+	if err := cmp.Or(err, s.checkStaying()); err != nil {
 		return err
 	}
 	return i.checkRetained(ctx)
+}
+
+// checkStaying returns an error if this node is being drained. Its hand-over could end before it
+// includes the imported files.
+func (s *service) checkStaying() error {
+	for _, m := range s.cfg.Membership.Members() {
+		if m.Entry.ID == s.cfg.Self && (m.Entry.State == ring.Leaving || m.Entry.State == ring.Left) {
+			return &cache.Error{Reason: cache.Busy, Text: "node " + s.cfg.Self + " is leaving the cluster: run the import with the --addr of another node"}
+		}
+	}
+	return nil
 }
 
 // importer is one Import.

@@ -34,6 +34,7 @@ func spawn(ctx context.Context, name string, args ...string) (*process, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	p := &process{cancel: cancel, log: newTail(), done: make(chan struct{})}
 	p.cmd = exec.CommandContext(ctx, name, args...)
+	p.cmd.Env = append(os.Environ(), "RINGMOD_CACHE_DIR=off") // leave the user's cache directory alone
 	p.cmd.Stdout, p.cmd.Stderr = p.log, p.log
 	p.cmd.Cancel = func() error { return p.cmd.Process.Signal(syscall.SIGTERM) }
 	p.cmd.WaitDelay = 10 * time.Second

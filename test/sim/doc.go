@@ -130,7 +130,7 @@
 //     files, or another region does if the node was the last.
 //   - R7: When the members have been connected and a module unchanged for 130 s, all gateways return the
 //     same list and @latest. They list and serve imported versions, unless the importing region is lost.
-//   - R8: A local region never fetches for another. A remote region does not use upstream if it has been
+//   - R8: A local region fetches for another only if that one's gateway can use no other node. A remote region does not use upstream if it has been
 //     able to reach a shared node with a working route for a minute.
 //
 // R3, R4 and R5 apply only while all members are connected and none has just joined or left.

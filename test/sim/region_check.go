@@ -230,6 +230,18 @@ func (w *regionWorld) requestsDuring(t target.Target, from, to time.Time) (n int
 	return n
 }
 
+// hasAlternative reports whether the gateway of a request could use a node without making a local
+// region fetch for another. If it could not, that fetch is better than a failed build.
+func (w *regionWorld) hasAlternative(a answer) bool {
+	b, region := w.book, w.machines[a.gateway].region
+	return slices.ContainsFunc(w.nodes(""), func(m *machine) bool {
+		return (m.region == region || w.modes[m.region] != ring.FetchLocal) && !b.rumoured(m.id, a.start) &&
+			b.always(a.start.Add(-settling), a.end, func(e epoch) bool {
+				return e.close(a.gateway, m.id) && slices.Contains(e.ranks(m.region, a.target), m.id)
+			})
+	})
+}
+
 // checkMode checks R8.
 func (w *regionWorld) checkMode(f fetch) {
 	b, by := w.book, w.machines[f.by]
@@ -240,9 +252,10 @@ func (w *regionWorld) checkMode(f fetch) {
 	case ring.FetchLocal:
 		// A lookup may be for any file of its version.
 		if !slices.ContainsFunc(b.answers, func(a answer) bool {
-			return w.machines[a.gateway].region == by.region && a.target.Path == f.target.Path && !a.start.After(f.start) &&
-				(a.target.Version == f.target.Version || !a.target.Kind.Immutable())
-		}) || f.region != "" && f.region != by.region {
+			region := w.machines[a.gateway].region
+			return a.target.Path == f.target.Path && !a.start.After(f.start) && (a.target.Version == f.target.Version || !a.target.Kind.Immutable()) &&
+				(region == by.region && (f.region == "" || f.region == region) || region != by.region && !w.hasAlternative(a))
+		}) {
 			w.violate("R8", "%s %s for region %s, although %s is local", b.at(f.start), &f, f.region, by.region)
 		}
 	case ring.FetchRemote:

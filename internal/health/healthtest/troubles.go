@@ -224,5 +224,5 @@ func shut(r *ringmodv1.StatusResponse, port, at, why string) {
 }
 
 func routes(state ringmodv1.RouteState, cause string) []*ringmodv1.UpstreamRoute {
-	return []*ringmodv1.UpstreamRoute{{Source: "public", State: state, Cause: cause}}
+	return []*ringmodv1.UpstreamRoute{{Source: "public", State: state, Cause: cause, StateAge: durationpb.New(time.Hour)}}
 }

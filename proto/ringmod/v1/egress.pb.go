@@ -278,7 +278,9 @@ type UpstreamRoute struct {
 	// The time since the last response. Unset if there was none.
 	ResponseAge *durationpb.Duration `protobuf:"bytes,5,opt,name=response_age,json=responseAge,proto3" json:"response_age,omitempty"`
 	// Why the route is slow or failing, in one line. The wording is not stable.
-	Cause         string `protobuf:"bytes,6,opt,name=cause,proto3" json:"cause,omitempty"`
+	Cause string `protobuf:"bytes,6,opt,name=cause,proto3" json:"cause,omitempty"`
+	// The time since the state last changed. Unset if it never has.
+	StateAge      *durationpb.Duration `protobuf:"bytes,7,opt,name=state_age,json=stateAge,proto3" json:"state_age,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -355,6 +357,13 @@ func (x *UpstreamRoute) GetCause() string {
 	return ""
 }
 
+func (x *UpstreamRoute) GetStateAge() *durationpb.Duration {
+	if x != nil {
+		return x.StateAge
+	}
+	return nil
+}
+
 var File_ringmod_v1_egress_proto protoreflect.FileDescriptor
 
 const file_ringmod_v1_egress_proto_rawDesc = "" +
@@ -375,14 +384,15 @@ const file_ringmod_v1_egress_proto_rawDesc = "" +
 	"\fformer_homes\x18\x06 \x03(\v2).ringmod.v1.EgressReport.FormerHomesEntryR\vformerHomes\x1aY\n" +
 	"\x10FormerHomesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12/\n" +
-	"\x05value\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05value:\x028\x01\"\x88\x02\n" +
+	"\x05value\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05value:\x028\x01\"\xc0\x02\n" +
 	"\rUpstreamRoute\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12,\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x16.ringmod.v1.RouteStateR\x05state\x123\n" +
 	"\alatency\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\alatency\x12(\n" +
 	"\x10bytes_per_second\x18\x04 \x01(\x04R\x0ebytesPerSecond\x12<\n" +
 	"\fresponse_age\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\vresponseAge\x12\x14\n" +
-	"\x05cause\x18\x06 \x01(\tR\x05cause*l\n" +
+	"\x05cause\x18\x06 \x01(\tR\x05cause\x126\n" +
+	"\tstate_age\x18\a \x01(\v2\x19.google.protobuf.DurationR\bstateAge*l\n" +
 	"\n" +
 	"RouteState\x12\x1b\n" +
 	"\x17ROUTE_STATE_UNSPECIFIED\x10\x00\x12\x12\n" +
@@ -416,21 +426,22 @@ var file_ringmod_v1_egress_proto_goTypes = []any{
 	(*durationpb.Duration)(nil),    // 6: google.protobuf.Duration
 }
 var file_ringmod_v1_egress_proto_depIdxs = []int32{
-	3, // 0: ringmod.v1.ExchangeEgressRequest.report:type_name -> ringmod.v1.EgressReport
-	3, // 1: ringmod.v1.ExchangeEgressResponse.report:type_name -> ringmod.v1.EgressReport
-	4, // 2: ringmod.v1.EgressReport.routes:type_name -> ringmod.v1.UpstreamRoute
-	5, // 3: ringmod.v1.EgressReport.former_homes:type_name -> ringmod.v1.EgressReport.FormerHomesEntry
-	0, // 4: ringmod.v1.UpstreamRoute.state:type_name -> ringmod.v1.RouteState
-	6, // 5: ringmod.v1.UpstreamRoute.latency:type_name -> google.protobuf.Duration
-	6, // 6: ringmod.v1.UpstreamRoute.response_age:type_name -> google.protobuf.Duration
-	6, // 7: ringmod.v1.EgressReport.FormerHomesEntry.value:type_name -> google.protobuf.Duration
-	1, // 8: ringmod.v1.EgressService.ExchangeEgress:input_type -> ringmod.v1.ExchangeEgressRequest
-	2, // 9: ringmod.v1.EgressService.ExchangeEgress:output_type -> ringmod.v1.ExchangeEgressResponse
-	9, // [9:10] is the sub-list for method output_type
-	8, // [8:9] is the sub-list for method input_type
-	8, // [8:8] is the sub-list for extension type_name
-	8, // [8:8] is the sub-list for extension extendee
-	0, // [0:8] is the sub-list for field type_name
+	3,  // 0: ringmod.v1.ExchangeEgressRequest.report:type_name -> ringmod.v1.EgressReport
+	3,  // 1: ringmod.v1.ExchangeEgressResponse.report:type_name -> ringmod.v1.EgressReport
+	4,  // 2: ringmod.v1.EgressReport.routes:type_name -> ringmod.v1.UpstreamRoute
+	5,  // 3: ringmod.v1.EgressReport.former_homes:type_name -> ringmod.v1.EgressReport.FormerHomesEntry
+	0,  // 4: ringmod.v1.UpstreamRoute.state:type_name -> ringmod.v1.RouteState
+	6,  // 5: ringmod.v1.UpstreamRoute.latency:type_name -> google.protobuf.Duration
+	6,  // 6: ringmod.v1.UpstreamRoute.response_age:type_name -> google.protobuf.Duration
+	6,  // 7: ringmod.v1.UpstreamRoute.state_age:type_name -> google.protobuf.Duration
+	6,  // 8: ringmod.v1.EgressReport.FormerHomesEntry.value:type_name -> google.protobuf.Duration
+	1,  // 9: ringmod.v1.EgressService.ExchangeEgress:input_type -> ringmod.v1.ExchangeEgressRequest
+	2,  // 10: ringmod.v1.EgressService.ExchangeEgress:output_type -> ringmod.v1.ExchangeEgressResponse
+	10, // [10:11] is the sub-list for method output_type
+	9,  // [9:10] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_ringmod_v1_egress_proto_init() }
