@@ -68,6 +68,13 @@ func stepAfter(err error, mode cache.Mode, immutable bool) step {
 	return next
 }
 
+// isThrottled reports whether err, from the node with that ID, is an upstream's rate limit rather than
+// the node's own overload.
+func isThrottled(err error, node string) bool {
+	e, ok := errors.AsType[*cache.Error](err)
+	return ok && e.Reason == cache.Busy && e.Source != "" && e.Source != node
+}
+
 // crowded reports whether err says that a node is busy, not dead.
 func crowded(err error) bool {
 	e, ok := errors.AsType[*wire.PeerError](err)

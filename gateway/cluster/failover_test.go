@@ -24,7 +24,7 @@ var (
 	corrupt     = &wire.PeerError{Node: "n", Code: codes.DataLoss, Err: wire.ErrProtocol}
 )
 
-func said(r cache.Reason) error { return &cache.Error{Reason: r, Source: "a node", Text: r.String()} }
+func said(r cache.Reason) error { return &cache.Error{Reason: r, Text: r.String()} }
 
 // three is a region of three nodes, the first replica in our zone, so that it is
 // read from: rank 0 when first is 0, rank 1 when it is 1.

@@ -36,6 +36,9 @@ func TestOtherRegions(t *testing.T) {
 		{"our region reaches neither upstream nor other regions", zipName, func(f *fakeNodes) {
 			f.nodes["e1"].says = &cache.Error{Reason: cache.Slow, Unreachable: true}
 		}, cache.Upstream, 0, 0, true},
+		{"upstream is rate limiting", zipName, func(f *fakeNodes) {
+			f.nodes["e1"].says = &cache.Error{Reason: cache.Busy, Source: "proxy.example"}
+		}, 0, cache.Busy, 0, false},
 		{"no region reaches upstream", zipName, func(f *fakeNodes) {
 			for _, n := range f.nodes {
 				n.says = &cache.Error{Reason: cache.Slow, Unreachable: true}

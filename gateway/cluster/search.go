@@ -236,7 +236,11 @@ func (s *search) ask(ctx context.Context, g group) (reply, step, error) {
 		if ctx.Err() != nil {
 			return reply{}, give, ctx.Err()
 		}
-		switch then := stepAfter(err, mode, s.immutable); then {
+		then := stepAfter(err, mode, s.immutable)
+		if isThrottled(err, first.id) { // filling elsewhere would evade the limit
+			then = elsewhere
+		}
+		switch then {
 		case fill:
 			s.heard = append(s.heard, first.id)
 			if s.spread > first.rank && !first.replica { // it gets a copy now; the replicas have one

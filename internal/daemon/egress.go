@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/url"
 	"slices"
+	"strings"
 
 	"golang.org/x/mod/module"
 
@@ -25,6 +26,20 @@ func (n *NodeRole) monitorUpstream() Upstream {
 	})
 	n.tasks = append(n.tasks, n.egress.Run)
 	return monitoredUpstream{n.upstream, n.egress}
+}
+
+// upstreamHosts returns the hosts of this node's proxies and checksum databases, or nil without a proxy.
+func (n *NodeRole) upstreamHosts() []string {
+	hosts := n.upstream.Hosts()
+	if len(hosts) == 0 || n.upstream.Offline() {
+		return nil
+	}
+	for _, spec := range n.specs() {
+		if hosts = append(hosts, spec.Name); spec.URL != nil {
+			hosts = append(hosts, strings.ToLower(spec.URL.Host))
+		}
+	}
+	return hosts
 }
 
 func (n *NodeRole) sourceOf(t target.Target) egress.Source {

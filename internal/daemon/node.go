@@ -127,7 +127,7 @@ func (n *NodeRole) build(ctx context.Context, log *slog.Logger) error {
 	}))
 	copied, compared := n.replicate(orphans)
 	monitored := n.monitorUpstream()
-	others := peer.New(peer.Config{Egress: n.egress, Self: n.ID, Region: n.Region, View: n.members.View, Nodes: n.conns, Logger: n.log})
+	others := peer.New(peer.Config{Egress: n.egress, Upstreams: n.upstreamHosts(), Self: n.ID, Region: n.Region, View: n.members.View, Nodes: n.conns, Logger: n.log})
 	objects, kept, err := n.openArchive(copied.Store(), others, verifier)
 	if err != nil {
 		return err

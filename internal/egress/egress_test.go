@@ -375,6 +375,35 @@ func TestLowRateIsForgottenWhenLatencyRecovers(t *testing.T) {
 	})
 }
 
+func TestStuckDownloadMovesToTheLastRegionThatWorks(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		file  string
+		stuck link
+	}{
+		"trickling zip": {publicZip, link{rate: 10 << 10}}, "hanging git server": {privateZip, link{latency: 2 * time.Minute}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T) {
+				c := newCluster(t, "eu-1", "us-1")
+				if _, err := c.fetchOver(test.stuck, "us-1", test.file, 1<<20); err != nil {
+					t.Errorf("before another region is known to work: %v", err)
+				}
+				_, _ = c.fetch("eu-1", test.file, 1)
+				if took, err := c.fetchOver(test.stuck, "us-1", test.file, 1<<20); !cache.IsUnreachable(err) || took > 25*time.Second {
+					t.Errorf("got %v after %v, want an unreachable upstream within 25s", err, took)
+				}
+				c.want(test.file, egress.Slow, "us-1")
+				if _, err := c.fetchOver(test.stuck, "eu-1", test.file, 1<<20); err != nil {
+					t.Errorf("in the last region: %v", err)
+				}
+				time.Sleep(5 * time.Minute)
+				c.want(test.file, egress.OK, "us-1", "eu-1")
+			})
+		})
+	}
+}
+
 func TestUnreachableCodeHostAffectsOnlyItsModules(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, "eu-1", "us-1")

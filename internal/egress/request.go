@@ -31,8 +31,11 @@ type request struct {
 	aborted *cache.Error  // why the monitor canceled it
 	body    io.ReadCloser // nil until the response has arrived
 
-	size, receivedBefore int64 // bytes of this response, and of the route when it arrived
-	blocked              time.Duration
+	size, receivedBefore int64         // bytes of this response, and of the route when it arrived
+	blocked              time.Duration // in reads of the body
+
+	sizeAtProgress    int64 // size and blocked when it last gained minProgress bytes
+	blockedAtProgress time.Duration
 }
 
 // Fetch calls open, which requests t from upstream, and observes the request and its body.
@@ -86,9 +89,26 @@ func (req *request) suspicious(now time.Time, patience time.Duration, prompt tim
 
 func (req *request) abortIfStalled(now time.Time, cause *cache.Error) {
 	if !req.waiting.IsZero() && now.Sub(req.waiting) > stallTimeout {
-		req.aborted = cause
-		req.cancel()
+		req.abort(cause)
 	}
+}
+
+func (req *request) abort(cause *cache.Error) {
+	req.aborted = cause
+	req.cancel()
+}
+
+// stuck describes why the request is making too little progress, or returns "". A proxy may take
+// long to begin a response, because it may be fetching the module itself.
+func (req *request) stuck(now time.Time) string {
+	switch waited := now.Sub(req.waiting); {
+	case req.waiting.IsZero(), req.aborted != nil:
+	case req.body != nil && req.blocked-req.blockedAtProgress+waited > stuckTimeout:
+		return "a download made almost no progress for " + stuckTimeout.String()
+	case req.body == nil && req.route.source.isRepository() && waited > vcsStuckTimeout:
+		return "a version control command took more than " + vcsStuckTimeout.String()
+	}
+	return ""
 }
 
 func (req *request) end() {
@@ -176,6 +196,9 @@ func (b *observedBody) Read(p []byte) (int, error) {
 	b.blocked += time.Since(b.waiting)
 	b.waiting = time.Time{}
 	b.size, r.received = b.size+int64(n), r.received+int64(n)
+	if b.size-b.sizeAtProgress >= minProgress {
+		b.sizeAtProgress, b.blockedAtProgress = b.size, b.blocked
+	}
 	if err == io.EOF && b.size >= minRateBytes && !r.source.isRepository() {
 		// Concurrent downloads share the link, so their bytes count too. Time that the reader
 		// spent on its disk or on verification does not.

@@ -30,8 +30,14 @@ const (
 	minProbeGap     = 500 * time.Millisecond // between any two probes
 	maxProbeGap     = 15 * time.Second       // while a route is slow or failing
 
+	// A download is stuck if it gets less than minProgress bytes in stuckTimeout, and a version
+	// control command if it runs for vcsStuckTimeout. Probes may still succeed then.
+	minProgress     = 256 << 10
+	stuckTimeout    = 10 * time.Second
+	vcsStuckTimeout = 20 * time.Second
+
 	rateSamples = 4
-	// rateLifetime is how long a low download rate counts. Probes are too small to measure it again.
+	// rateLifetime is how long a low rate or a stuck download counts. Probes are too small to measure them again.
 	rateLifetime = 5 * time.Minute
 	// vcsLifetime is how long a repository host is tracked after this node's last request to it.
 	vcsLifetime = time.Hour
@@ -54,6 +60,8 @@ type route struct {
 	rated     time.Time     // when the last of them ended
 	failure   *cache.Error  // nil unless the route is failing
 	failedAt  time.Time
+	stuck     string // describes the last stuck download, if it still counts
+	stuckAt   time.Time
 
 	probeWanted bool
 	probing     bool
@@ -146,6 +154,8 @@ func (m *Monitor) assess(r *route, best baseline) (State, string) {
 	switch {
 	case r.failure != nil:
 		return Failing, r.failure.Error()
+	case r.stuck != "":
+		return Slow, r.stuck
 	case m.cfg.Self.Fetch() != ring.FetchShared: // the operator has decided
 		return OK, ""
 	case r.probed && best.latency > 0 && r.latency > limit:
@@ -168,8 +178,8 @@ func (m *Monitor) update(r *route, best baseline) {
 	}
 	now, old := r.summary(), r.published
 	replied := r.replyOwed && !r.probeWanted && !r.probing
-	relevant := !r.source.isRepository() || r.state != OK || old.state > OK
-	if relevant && (replied || now.state != old.state || differs(now.latency, old.latency) || differs(rateTime(now.rate), rateTime(old.rate))) {
+	changed := now.state != old.state || now.responded.IsZero() != old.responded.IsZero()
+	if replied || changed || differs(now.latency, old.latency) || differs(rateTime(now.rate), rateTime(old.rate)) {
 		r.published, r.replyOwed = now, r.replyOwed && !replied
 		m.publish()
 	}
@@ -209,6 +219,7 @@ func (m *Monitor) supervise(ctx context.Context, tasks *sync.WaitGroup, r *route
 	if r.state == Slow && now.Sub(r.rated) > rateLifetime {
 		r.rates = nil
 	}
+	m.checkProgress(r, now)
 	// Waiting for the end of a slow probe would send more requests down the slow route.
 	if waited := now.Sub(r.probeStart); r.probing && !r.source.isRepository() && waited > best.patience() && r.prompt.Before(r.probeStart) {
 		r.latency, r.probed = max(r.latency, waited), true
@@ -223,7 +234,7 @@ func (m *Monitor) supervise(ctx context.Context, tasks *sync.WaitGroup, r *route
 		}
 	}
 	delay := retryInterval
-	if gap, needed := r.probeGap(now, best); needed && !r.probing {
+	if gap, needed := r.probeGap(now, best, m.hasOtherRegion()); needed && !r.probing {
 		if delay = r.probeEnd.Add(gap).Sub(now); delay <= 0 || r.probeEnd.IsZero() {
 			r.probing, r.probeWanted, r.probeStart = true, false, now
 			module := r.module
@@ -237,17 +248,45 @@ func (m *Monitor) supervise(ctx context.Context, tasks *sync.WaitGroup, r *route
 	return delay
 }
 
-// probeGap reports whether r needs a probe, and how long after the previous one.
-func (r *route) probeGap(now time.Time, best baseline) (gap time.Duration, needed bool) {
+// checkProgress cancels stuck requests and marks r slow, if another region is known to do better.
+// The last such region therefore keeps its requests, however slow upstream is.
+func (m *Monitor) checkProgress(r *route, now time.Time) {
+	if now.Sub(r.stuckAt) > rateLifetime {
+		r.stuck = ""
+	}
+	for req := range r.requests {
+		if cause := req.stuck(now); cause != "" && m.hasAlternative(r) {
+			r.stuck, r.stuckAt = cause, now
+			req.abort(&cache.Error{Reason: cache.Slow, Source: string(r.source), Text: cause})
+		}
+	}
+}
+
+func (m *Monitor) hasOtherRegion() bool {
+	return slices.ContainsFunc(m.others(), func(node ring.Member) bool { return node.Region != m.cfg.Self.Region })
+}
+
+// hasAlternative reports whether another region that shares its route has used it successfully.
+func (m *Monitor) hasAlternative(r *route) bool {
+	return slices.ContainsFunc(m.others(), func(node ring.Member) bool {
+		s := m.reportOf(node).routes[r.source]
+		return node.Region != m.cfg.Self.Region && node.Fetch() == ring.FetchShared && s.state == OK && !s.responded.IsZero()
+	})
+}
+
+// probeGap reports whether r needs a probe, and how long after the previous one. Waiting requests
+// count only with watchStalls: nodes of one region rarely have different routes, and responses for
+// new versions are often late.
+func (r *route) probeGap(now time.Time, best baseline, watchStalls bool) (gap time.Duration, needed bool) {
 	switch {
 	case r.source.isRepository():
-		return maxProbeGap, r.state != OK
+		return maxProbeGap, r.state == Failing
 	case r.probeWanted:
 		return minProbeGap, true
 	}
 	gap, needed = work.Backoff{Min: minProbeGap, Max: maxProbeGap}.Ceiling(r.probes), r.state != OK
 	for req := range r.requests {
-		if r.state != Failing && req.suspicious(now, best.patience(), r.prompt) {
+		if watchStalls && r.state != Failing && req.suspicious(now, best.patience(), r.prompt) {
 			if !needed || gap > stallProbeGap {
 				gap = stallProbeGap
 			}
@@ -297,7 +336,7 @@ func (m *Monitor) probe(ctx context.Context, r *route, module string) {
 	case outcome == responded:
 		took := r.probeEnd.Sub(r.probeStart)
 		if r.failure != nil || r.latency > slowLimit(took) {
-			r.rates = nil // they were measured before the route improved
+			r.rates, r.stuck = nil, "" // they were measured before the route improved
 		}
 		if r.prompt.Before(r.probeStart) {
 			r.latency = 0

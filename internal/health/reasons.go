@@ -77,7 +77,7 @@ func reasons() []reason {
 			effect: "Cached modules are still served; others may fail.",
 			cure:   "Nodes retry within 30 seconds. If the error persists, check the network.",
 		}, {
-			code: "route-down", verdict: degraded, find: routeDown,
+			code: "route-down", verdict: degraded, find: routeDown, after: []string{"upstream-down", "sumdb-down", "no-route"},
 			text:   "{Who} in region {region} cannot reach {sources}[: {error}].",
 			effect: "No requests fail: other nodes fetch in {its} place.",
 			cure:   "Check the region's firewall, DNS and forward proxy. If it has no internet access by design, set --fetch remote on its nodes.",

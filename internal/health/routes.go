@@ -41,6 +41,11 @@ func (c *cluster) isCovered(m *ringmodv1.MemberStatus) bool {
 func (c *cluster) hasSubstitute(m *ringmodv1.MemberStatus, source string) bool {
 	return slices.ContainsFunc(c.members(isNode, isUp), func(other *ringmodv1.MemberStatus) bool {
 		willing := FetchMode(other) != ring.FetchLocal || other.GetMember().GetRegion() == m.GetMember().GetRegion()
+		if len(other.GetReport().GetRoutes()) == 0 { // an older node reports only hosts
+			return willing && slices.ContainsFunc(other.GetReport().GetHosts(), func(h *ringmodv1.HostReport) bool {
+				return h.GetUpstream() && h.GetState() == ringmodv1.HostState_HOST_STATE_OK && h.GetLastError() == ""
+			})
+		}
 		return willing && slices.ContainsFunc(other.GetReport().GetRoutes(), func(r *ringmodv1.UpstreamRoute) bool {
 			return r.GetSource() == source && r.GetState() != routeFailing
 		})

@@ -20,7 +20,7 @@ type preference uint8
 const (
 	ownLocal     preference = iota // in this region, with --fetch local
 	shared                         // with --fetch shared
-	sharedSlow                     // the same, with a much slower route than another region
+	sharedSlow                     // with a much slower route than another region
 	ownRemote                      // in this region, with --fetch remote
 	otherRemote                    // in another region, with --fetch remote; better than a failed build
 	routeFailing                   // cannot reach upstream, unless it has just recovered
@@ -34,7 +34,7 @@ func (p *Peers) preference(node ring.Member, t target.Target) preference {
 		return excluded
 	case state == egress.Failing:
 		return routeFailing
-	case mode == ring.FetchLocal:
+	case mode == ring.FetchLocal && state == egress.OK:
 		return ownLocal
 	case mode == ring.FetchRemote && own:
 		return ownRemote
@@ -82,6 +82,13 @@ func (p *Peers) Coordinators(t target.Target) []route.Coordinator {
 		}
 	}
 	return coordinators
+}
+
+// HasOtherMirror reports whether this region fetches from proxies that do not include source, the
+// origin of an error. Version control is the same for all regions.
+func (p *Peers) HasOtherMirror(source string) bool {
+	self, _ := p.self(p.cfg.View())
+	return self.Fetch() != ring.FetchRemote && len(p.cfg.Upstreams) > 0 && source != "direct" && !slices.Contains(p.cfg.Upstreams, source)
 }
 
 // ranked returns a region's usable, active ranks for a partition: those of the next placement, then

@@ -4,9 +4,11 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
+	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/peer"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -27,5 +29,33 @@ func TestFetchModesOrderTheCoordinators(t *testing.T) {
 				t.Errorf("coordinators of %s: %v, want %v first and lab only for itself", self, got, want)
 			}
 		}
+	}
+}
+
+func TestAbsenceFromAnotherMirrorIsConfirmedInTheOwnRegion(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		own   string
+		found bool
+	}{"different mirror": {"mirror.example", true}, "same mirror": {"origin", false}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				view := ringtest.View(t, member("a-1", ring.Active), member("b-1", ring.Active))
+				mod := target.MustParse("example.com/m/@v/v1.0.0.mod")
+				homes := view.Next().Homes(ring.OfTarget(mod))
+				home, other := homes[0]+"-1", homes[1]+"-1"
+				w := newWorld(t, map[string][]byte{mod.String(): []byte("module example.com/m\n")})
+				w.start(home, view, func(cfg *node.Config) { cfg.Upstream = &origin{fetched: map[string]int{}} })
+				w.start(other, view, func(cfg *node.Config) {
+					cfg.Peers = peer.New(peer.Config{
+						Self: other, Region: homes[1], View: func() *ring.View { return view }, Nodes: w.set(other, view), Upstreams: []string{test.own},
+					})
+				})
+				if _, err := fetch(t.Context(), w.set("g-1", view), other, mod); (err == nil) != test.found {
+					t.Errorf("got %v, want found = %t", err, test.found)
+				}
+			})
+		})
 	}
 }

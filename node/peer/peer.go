@@ -56,8 +56,10 @@ type Config struct {
 	Region string            // of this node
 	View   func() *ring.View // the placement as it is known now; may return nil
 	Nodes  Nodes
-	Egress *egress.Monitor // nil means that all routes to upstream are healthy
-	Logger *slog.Logger    // nil = silent
+	// Upstreams are the hosts of this node's proxies and checksum databases. It may be empty.
+	Upstreams []string
+	Egress    *egress.Monitor // nil means that all routes to upstream are healthy
+	Logger    *slog.Logger    // nil = silent
 }
 
 // Peers are the other nodes.

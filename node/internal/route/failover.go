@@ -22,8 +22,8 @@ const (
 	maxRetryDelay = 250 * time.Millisecond
 )
 
-// maxFileFailures is the number of regions that try a file for which upstream itself fails.
-const maxFileFailures = 2
+// maxFileTimeouts is the number of regions that wait for a file that times out on a working route.
+const maxFileTimeouts = 2
 
 // ErrStop is returned by the function passed to Failover.Run to end it with the previous failure.
 var ErrStop = errors.New("the request may not be forwarded")
@@ -39,8 +39,8 @@ const (
 	nodeFailure
 	// routeFailure: the node cannot reach upstream. Any other may succeed.
 	routeFailure
-	// fileFailure: upstream failed for this file, or the node is too old to tell. Another region
-	// may use a different mirror.
+	// fileFailure: upstream failed or refused this file, or the node is too old to tell. Another
+	// region may have a different mirror, address or credentials.
 	fileFailure
 )
 
@@ -57,7 +57,7 @@ func classify(ctx context.Context, c Coordinator, err error) failure {
 		return nodeFailure
 	case e.Unreachable:
 		return routeFailure
-	case e.Reason == cache.Broken, e.Reason == cache.Slow:
+	case e.Reason == cache.Broken, e.Reason == cache.Slow, e.Reason == cache.Denied:
 		return fileFailure
 	}
 	return final
@@ -108,6 +108,9 @@ func (f Failover) Run(ctx context.Context, t target.Target, first Coordinator, t
 			return a.result()
 		}
 		kind := classify(ctx, c, err)
+		if kind == final && c.Far && cache.ReasonOf(err).Missing() {
+			return a.confirmAbsence(ctx, err, try)
+		}
 		if kind == final {
 			return err
 		}
@@ -141,7 +144,8 @@ type attempts struct {
 	checks  map[string]<-chan bool // health checks by node ID; each yields one result
 	regions map[region]failure     // the last upstream failure in each region
 
-	fileFailures int
+	fileFailed   bool
+	fileTimeouts int
 	timedOut     bool // an upstream request has already cost a timeout
 	upstreamErr  *cache.Error
 	ownErr       error
@@ -152,7 +156,7 @@ func (a *attempts) next() (Coordinator, bool) {
 	for _, c := range a.candidates(a.target) {
 		failed, hasFailed := a.regions[c.region()]
 		switch {
-		case a.fileFailures == maxFileFailures:
+		case a.fileTimeouts == maxFileTimeouts:
 			return Coordinator{}, false
 		case a.wasTried(c), failed == fileFailure:
 		case c.Failing && (hasFailed || a.timedOut):
@@ -165,6 +169,25 @@ func (a *attempts) next() (Coordinator, bool) {
 		}
 	}
 	return Coordinator{}, false
+}
+
+// confirmAbsence repeats a request in this region if another region's "not found" came from a mirror
+// that this region does not use.
+func (a *attempts) confirmAbsence(ctx context.Context, absence error, try func(Coordinator) error) error {
+	e, _ := errors.AsType[*cache.Error](absence)
+	peers, ok := a.Peers.(mirrors)
+	if _, failed := a.regions[region{}]; failed || !ok || !peers.HasOtherMirror(e.Source) {
+		return absence
+	}
+	all := a.candidates(a.target)
+	i := slices.IndexFunc(all, func(c Coordinator) bool { return !c.Far && !c.Failing && !a.wasTried(c) })
+	if i < 0 {
+		return absence
+	}
+	if err := try(all[i]); classify(ctx, all[i], err) == final {
+		return err
+	}
+	return absence
 }
 
 func (a *attempts) wasTried(c Coordinator) bool {
@@ -188,11 +211,11 @@ func (a *attempts) record(ctx context.Context, c Coordinator, kind failure, err 
 	e, responded := errors.AsType[*cache.Error](err)
 	if kind != nodeFailure {
 		a.regions[c.region()], a.timedOut = kind, a.timedOut || e.Reason == cache.Slow
-		if kind == fileFailure {
-			a.fileFailures++
+		if kind == fileFailure && e.Reason == cache.Slow {
+			a.fileTimeouts++
 		}
-		if kind == fileFailure || a.fileFailures == 0 {
-			a.upstreamErr = e
+		if kind == fileFailure || !a.fileFailed {
+			a.upstreamErr, a.fileFailed = e, kind == fileFailure
 		}
 	}
 	if responded {

@@ -48,6 +48,12 @@ type formerHomes interface {
 	PeekFormerHomes(ctx context.Context, t target.Target) (*cache.Object, error)
 }
 
+// mirrors is an optional method of Peers.
+type mirrors interface {
+	// HasOtherMirror reports whether this region fetches from proxies that do not include source.
+	HasOtherMirror(source string) bool
+}
+
 // Coordinator is a node that may fetch from upstream.
 type Coordinator struct {
 	ID      string
