@@ -58,7 +58,7 @@ func TestDrain(t *testing.T) {
 		{whole[:1], nil, "n3 --stream-timeout 7s", 1, "n3 is leaving: counting objects to hand off, 7 active downloads\n", "before n3 left"},
 		{
 			whole[4:], nil, "n3 --json --stream-timeout 0s", 0,
-			`{"state":"MEMBER_STATE_LEFT","objects_left":"0","bytes_left":"0","streams_left":0,"counted":true,"waiting":"","objects_declined":"0","replicated":true}` + "\n", "",
+			`{"state":"MEMBER_STATE_LEFT","objects_left":"0","bytes_left":"0","streams_left":0,"counted":true,"waiting":"","objects_declined":"0","replicated":true,"objects_lost":"0"}` + "\n", "",
 		},
 		{whole[:1], status.Error(codes.Aborted, "it ends"), "n3 --stream-timeout 0s", 1, "n3 is leaving: counting objects to hand off\n", "it ends"},
 		{nil, nil, "n4", 1, "", `there is no member "n4"`},
@@ -95,7 +95,7 @@ func TestDrainAllowsDeletionOnlyAfterFullReplication(t *testing.T) {
 
 func TestForget(t *testing.T) {
 	t.Parallel()
-	addr := serveMember(t, &fakeMember{})
+	addr := serveMember(t, memberKnowing("n3", "n4"))
 	for _, test := range []struct {
 		args string
 		exit int
@@ -111,5 +111,30 @@ func TestForget(t *testing.T) {
 		if got := fmt.Sprint(stdout, stderr); exit != test.exit || !strings.Contains(got, test.want) {
 			t.Errorf("forget %s: exit %d, %q, want %d, %q", test.args, exit, got, test.exit, test.want)
 		}
+	}
+}
+
+func memberKnowing(ids ...string) *fakeMember {
+	r := &ringmodv1.StatusResponse{}
+	for _, id := range ids {
+		r.Members = append(r.Members, &ringmodv1.MemberStatus{Member: &ringmodv1.Member{Id: id}})
+	}
+	return &fakeMember{status: r}
+}
+
+func TestForgetRemovesNothingIfANameIsUnknown(t *testing.T) {
+	t.Parallel()
+	exit, stdout, stderr := command(t, "forget", "n3", "typo", "--force", "--addr", serveMember(t, memberKnowing("n3")))
+	if exit != 1 || stdout != "" || !strings.Contains(stderr, "typo") {
+		t.Errorf("exit %d, want 1 and no removal:\n%s%s", exit, stdout, stderr)
+	}
+}
+
+func TestDrainReportsLostObjects(t *testing.T) {
+	t.Parallel()
+	last := &ringmodv1.DrainResponse{State: ringmodv1.MemberState_MEMBER_STATE_LEFT, Counted: true, ObjectsLost: 7}
+	exit, stdout, stderr := command(t, "drain", "n3", "--addr", serveMember(t, &fakeMember{drained: []*ringmodv1.DrainResponse{last}}))
+	if exit != 0 || !strings.Contains(stdout, "7 ") {
+		t.Errorf("exit %d, want 0 and the number of lost objects:\n%s%s", exit, stdout, stderr)
 	}
 }

@@ -86,7 +86,8 @@ To restart or upgrade a node, stop it with SIGTERM instead. To remove a failed n
 'ringmod forget'.
 
 Exit status: 1 if the node did not leave or other nodes declined some of its data, 0
-otherwise.`,
+otherwise. For a node that has already left, the status is 0 however its drain ended, so
+a script must not retry a failed drain and then delete the data directory.`,
 		Example: "  ringmod drain n3\n  ringmod drain n3 --addr n1.example.com:8082 --stream-timeout 5m",
 		Args:    oneNode,
 		RunE:    func(cmd *cobra.Command, args []string) error { return c.Drain(cmd.Context(), args[0], streams) },

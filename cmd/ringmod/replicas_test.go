@@ -31,3 +31,11 @@ func TestReplicasFailsUnlessTheFactorIsInEffect(t *testing.T) {
 		}
 	}
 }
+
+func TestReplicasDoesNotAdviseUpgradingNodesThatAreDown(t *testing.T) {
+	t.Parallel()
+	_, stdout, stderr := command(t, "replicas", "4", "--addr", serveMember(t, &fakeMember{}))
+	if strings.Contains(stdout+stderr, "upgrade") {
+		t.Errorf("got:\n%s%s", stdout, stderr)
+	}
+}

@@ -250,7 +250,7 @@ func (n *NodeRole) services(copied *copies.Keeper, compared *antientropy.Compare
 	)...)
 	n.health = grpchealth.NewServer()
 	n.Life = life.New(life.Config{
-		Membership: n.Membership, Conns: n.conns, Copies: usageHandover{compared, &n.usage}, Obstacles: compared.Obstacles,
+		Membership: n.Membership, Conns: n.conns, Copies: usageHandover{compared, &n.usage}, Obstacles: compared.Obstacles, Lost: compared.Lost,
 		Streams: streams.Running, OnReady: n.setReady, Metrics: n.Metrics, Logger: n.log,
 	})
 	n.setReady(false)

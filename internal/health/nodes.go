@@ -140,9 +140,17 @@ func nodeJoining(c *cluster) []finding {
 	return c.one(all, words{"moved": moved(all, " and has %d%% of its share"), "when": when(joinsWithin - longest(all))})
 }
 
-func nodeLeaving(c *cluster) []finding {
-	all := c.members(isNode, isUp, inState(leaving))
-	return c.one(all, words{"moved": moved(all, " and has transferred %d%%")})
+func isBlocked(m *ringmodv1.MemberStatus) bool { return m.GetReport().GetDrainWaiting() != "" }
+
+func nodeLeaving(c *cluster) (found []finding) {
+	for _, m := range c.members(isNode, isUp, inState(leaving), isBlocked) {
+		found = append(found, finding{
+			who: c.group(m.GetMember().GetId()), cure: "The drain is waiting: {waiting}.",
+			words: words{"moved": "", "waiting": m.GetReport().GetDrainWaiting()},
+		})
+	}
+	all := c.members(isNode, isUp, inState(leaving), not(isBlocked))
+	return append(found, c.one(all, words{"moved": moved(all, " and has transferred %d%%")})...)
 }
 
 // moved says how far one member is.

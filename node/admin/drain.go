@@ -56,7 +56,7 @@ func (s *service) drainSelf(req *ringmodv1.DrainRequest, stream grpc.ServerStrea
 			return status.Error(codes.Aborted, err.Error())
 		}
 		r := progress(h)
-		r.Replicated = h.Gone && h.Known && h.Declined == 0
+		r.Replicated = h.Gone && h.Known && h.Declined == 0 && h.Lost == 0
 		if err := stream.Send(r); err != nil || h.Gone {
 			return err
 		}
@@ -72,7 +72,7 @@ func progress(h life.Handover) *ringmodv1.DrainResponse {
 	r := &ringmodv1.DrainResponse{
 		State: ringmodv1.MemberState_MEMBER_STATE_LEAVING, Counted: h.Known,
 		ObjectsLeft: uint64(max(0, h.Objects)), BytesLeft: uint64(max(0, h.Bytes)), StreamsLeft: uint32(max(0, h.Streams)),
-		Waiting: h.Waiting, ObjectsDeclined: uint64(max(0, h.Declined)),
+		Waiting: h.Waiting, ObjectsDeclined: uint64(max(0, h.Declined)), ObjectsLost: uint64(max(0, h.Lost)),
 	}
 	if h.Gone {
 		r.State = ringmodv1.MemberState_MEMBER_STATE_LEFT

@@ -25,7 +25,9 @@ type leaver struct {
 	refuses error
 	since   time.Time
 	streams time.Duration
-	refused int64         // objects that were declined
+	refused int64 // objects that were declined
+	lost    int64
+	waiting string
 	stops   time.Duration // after which its process ends; 0: never
 }
 
@@ -48,7 +50,9 @@ func (l *leaver) Handover() (life.Handover, error) {
 		return life.Handover{}, life.ErrEnded
 	}
 	left := int64((leavesAfter - took) / time.Second)
-	return life.Handover{Known: true, Objects: max(0, left), Bytes: 10 * max(0, left), Streams: 1, Gone: took >= leavesAfter, Declined: l.refused}, nil
+	return life.Handover{
+		Known: true, Objects: max(0, left), Bytes: 10 * max(0, left), Streams: 1, Gone: took >= leavesAfter, Declined: l.refused, Lost: l.lost, Waiting: l.waiting,
+	}, nil
 }
 
 // drained is a cluster whose nodes n1 and n2 can leave.
@@ -230,4 +234,38 @@ func TestDrainReportsFullReplicationOnlyIfNothingWasDeclined(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestDrainWithLostObjectsIsNotFullyReplicated(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := drained(t, func(l *leaver) { l.lost, l.since = 2, time.Now().Add(-leavesAfter) })
+		stream, err := c.operator("n1").Drain(t.Context(), &ringmodv1.DrainRequest{NodeId: "n2"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if r, err := stream.Recv(); err != nil || r.GetReplicated() || r.GetObjectsLost() != 2 {
+			t.Errorf("got %v, %v, want 2 lost and not replicated", r, err)
+		}
+	})
+}
+
+func TestStatusShowsWhatADrainWaitsFor(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const waiting = "n3 is down"
+		c, _ := drained(t, func(l *leaver) { l.waiting = waiting })
+		for i := range c.entries {
+			if c.entries[i].ID == "n2" {
+				c.entries[i].State = ring.Leaving
+			}
+		}
+		r, err := c.operator("n1").Status(t.Context(), &ringmodv1.StatusRequest{})
+		for _, reason := range r.GetHealth().GetReasons() {
+			if reason.GetCode() == "node-leaving" && strings.Contains(reason.GetCure(), waiting) {
+				return
+			}
+		}
+		t.Errorf("got %v, %v, want node-leaving with %q", r.GetHealth(), err, waiting)
+	})
 }

@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -37,13 +38,41 @@ func (s *service) Replicas(ctx context.Context, req *ringmodv1.ReplicasRequest) 
 		return nil, err
 	}
 	s.order(ctx).InfoContext(ctx, "replication factor set", "replicas", want)
-	ctx, cancel := context.WithTimeout(ctx, adoptTimeout)
+	deadline := time.Now().Add(adoptTimeout)
+	resp := s.awaitAdoption(ctx, want, deadline.Add(-probeTimeout), nil)
+	down := map[string]bool{} // gossip may not have noticed yet
+	var mu sync.Mutex
+	var probes sync.WaitGroup
+	for _, n := range resp.GetNodes() {
+		if isPending(n) && n.GetId() != s.cfg.Self {
+			probes.Go(func() {
+				unresponsive := s.isUnresponsive(ctx, n.GetId())
+				mu.Lock()
+				defer mu.Unlock()
+				down[n.GetId()] = unresponsive
+			})
+		}
+	}
+	probes.Wait()
+	return s.awaitAdoption(ctx, want, deadline, down), nil
+}
+
+func isPending(n *ringmodv1.NodeReplicas) bool { return n.GetUp() && !n.GetAdopted() }
+
+// awaitAdoption waits until a factor is in effect and all nodes that are up have adopted it, or until
+// the deadline. Nodes in down count as down unless they adopt it.
+func (s *service) awaitAdoption(ctx context.Context, want uint32, deadline time.Time, down map[string]bool) *ringmodv1.ReplicasResponse {
+	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	for {
 		resp := s.replicas()
-		pending := slices.ContainsFunc(resp.GetNodes(), func(n *ringmodv1.NodeReplicas) bool { return n.GetUp() && !n.GetAdopted() })
-		if !pending && resp.GetReplicas() == want || work.Sleep(ctx, adoptPoll) != nil {
-			return resp, nil
+		for _, n := range resp.GetNodes() {
+			if isPending(n) && down[n.GetId()] {
+				n.Up = false
+			}
+		}
+		if !slices.ContainsFunc(resp.GetNodes(), isPending) && resp.GetReplicas() == want || work.Sleep(ctx, adoptPoll) != nil {
+			return resp
 		}
 	}
 }

@@ -108,7 +108,12 @@ func (s *service) localReport(context.Context) (*ringmodv1.MemberReport, error) 
 	if s.cfg.Reporter == nil {
 		return nil, errors.ErrUnsupported
 	}
-	return s.cfg.Reporter.Report(), nil
+	r := s.cfg.Reporter.Report()
+	if s.cfg.Leaver != nil {
+		h, _ := s.cfg.Leaver.Handover()
+		r.DrainWaiting = h.Waiting
+	}
+	return r, nil
 }
 
 func remoteReport(ctx context.Context, conn grpc.ClientConnInterface, id string) (*ringmodv1.MemberReport, error) {

@@ -11,8 +11,8 @@
 //
 // When a node is Leaving or no longer owns a partition, it hands the partition over to the
 // replicas in Next, its heirs. A Leaving node announces each object and document until every heir
-// confirms it, and any other node until one does. If all nodes of a region are Leaving, the heirs
-// are in another region.
+// has checked its file and confirms it, and any other node until one heir lists it. If all nodes of
+// a region are Leaving, the heirs are in another region.
 // A partition is Orphaned once it has been unowned for 24 hours and an heir has all of it.
 //
 // A faulty peer can waste at most 5 minutes per round and about 20 MiB of memory. Names from

@@ -31,6 +31,7 @@ const (
 	newFor     = 10 * time.Second // age up to which an object is new
 	stalledFor = 30 * time.Second // without progress, after which the heirs are named
 
+	lossPage      = 1024
 	documentBatch = 32
 	maxAttached   = 1 << 20 // bytes of documents in one announcement; the heir pulls any others
 )
@@ -41,6 +42,12 @@ type documentStore interface {
 	Document(name string) (store.Document, error)
 }
 
+// checkedStore is an optional ability of Store.
+type checkedStore interface {
+	Open(ctx context.Context, name string) (*store.Object, error)
+	Losses(from string, most int) (all []store.Loss, next string, err error)
+}
+
 // receiver is an optional ability of Puller.
 type receiver interface {
 	Receiving() bool
@@ -49,6 +56,7 @@ type receiver interface {
 var (
 	_ documentStore = (*store.Disk)(nil)
 	_ documentStore = (*store.Mem)(nil)
+	_ checkedStore  = (*store.Disk)(nil)
 )
 
 // remains counts the objects that heirs have not confirmed.
@@ -93,6 +101,7 @@ type drainState struct {
 	remains
 
 	sums     []store.Sum // of the store at the start of the round
+	lost     int64       // see Lost
 	waiting  string
 	caughtUp time.Time // since when only new and declined objects remain; zero if others do
 	changed  time.Time // when the number of pending objects last changed
@@ -101,8 +110,8 @@ type drainState struct {
 // Left returns how much of this node's data some heir has not confirmed. It is known for a Leaving
 // node once everything has been compared in the current placement.
 //
-// Objects that are arriving or were declined keep the result from being a known zero for at most
-// 30 s after all others are confirmed.
+// Objects that are arriving, were declined or await repair keep the result from being a known zero
+// for at most 30 s after all others are confirmed.
 func (c *Comparer) Left() (objects, bytes int64, known bool) {
 	digest := c.cfg.View().Digest()
 	c.mu.Lock()
@@ -113,8 +122,8 @@ func (c *Comparer) Left() (objects, bytes int64, known bool) {
 		return d.objects, d.bytes, known
 	case time.Since(d.caughtUp) >= drainGrace:
 		return 0, 0, true
-	case d.objects+d.declined > 0:
-		return max(d.objects, d.declined), d.bytes, true
+	case d.objects+d.declined+d.lost > 0:
+		return max(d.objects, d.declined, d.lost), d.bytes, true
 	}
 	// Checked before the sums, so that an object that is stored in between is not missed.
 	if pulls, ok := c.cfg.Pulls.(receiver); ok && pulls.Receiving() {
@@ -130,6 +139,14 @@ func (c *Comparer) Obstacles() (waiting string, declined int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.drain.waiting, c.drain.declined
+}
+
+// Lost returns the number of objects that a Leaving node cannot hand over because they were corrupt
+// and have not been repaired.
+func (c *Comparer) Lost() int64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.drain.lost
 }
 
 // waitFor records that an heir lacks objects. The reason follows its ID in a sentence, and is empty
@@ -159,18 +176,47 @@ func (r *round) heirFailed(id string, err error) {
 	}
 }
 
-// finishDrainRound hands over the documents and publishes the result of the round.
+// inspect opens an object that is in the index but has no file of the right size, so that the store
+// records a truncated file as lost and has it repaired.
+func (r *round) inspect(ctx context.Context, name string) {
+	if s, ok := r.cfg.Store.(checkedStore); ok {
+		if obj, err := s.Open(store.Unused(ctx), name); err == nil {
+			obj.File.Close()
+		}
+	}
+}
+
+// countLost returns the number of corrupt objects that have not been repaired.
+func (r *round) countLost() (lost int64, err error) {
+	s, more := r.cfg.Store.(checkedStore)
+	for from := ""; more; more = err == nil && from != "" {
+		var page []store.Loss
+		page, from, err = s.Losses(from, lossPage)
+		lost += int64(len(page))
+	}
+	return lost, err
+}
+
+// finishDrainRound has the heirs check their files, hands over the documents and publishes the
+// result of the round.
 func (r *round) finishDrainRound(ctx context.Context, left remains) {
+	// So far only indexes were compared. Files are checked last, to find damage that occurred during the drain.
+	if left.objects == left.recent {
+		r.verifying = true
+		left = r.handOver(ctx)
+	}
 	var err error
 	if left.objects == left.recent { // an heir keeps a version in a list only if it finds the zip
 		var documents remains
 		documents, err = r.handDocuments(ctx)
 		left.add(documents)
 	}
+	lost, lostErr := r.countLost()
+	err = cmp.Or(err, lostErr)
 	c := r.Comparer
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	d := drainState{remains: left, sums: r.sums, changed: c.drain.changed}
+	d := drainState{remains: left, sums: r.sums, lost: lost, changed: c.drain.changed}
 	if left.objects != c.drain.objects {
 		d.changed = time.Now()
 	}
@@ -183,7 +229,7 @@ func (r *round) finishDrainRound(ctx context.Context, left remains) {
 		}
 	}
 	if err != nil {
-		waiting = append(waiting, "cannot read the cached lists: "+err.Error())
+		waiting = append(waiting, "cannot read its own index: "+err.Error())
 	}
 	d.waiting = strings.Join(waiting, "; ")
 	if left.objects == left.recent && len(waiting) == 0 {

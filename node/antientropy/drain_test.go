@@ -210,3 +210,49 @@ func TestRetiringRegionAvoidsRemoteRegions(t *testing.T) {
 		})
 	}
 }
+
+func TestDrainReplacesAnHeirsDamagedFile(t *testing.T) {
+	t.Parallel()
+	for _, whileBlocked := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, "a1", "a2", "a3")
+			for _, n := range w.nodes {
+				n.putCold(modName(1))
+			}
+			w.down["a3"] = whileBlocked
+			w.place(map[string]ring.State{"a1": ring.Leaving})
+			heir := w.nodes["a2"]
+			damage := func() { heir.damaged = map[string]bool{modName(1): true} }
+			if !whileBlocked {
+				damage()
+			}
+			w.run()
+			if whileBlocked {
+				time.Sleep(time.Minute)
+				heir.set(damage)
+				w.set(func() { w.down["a3"] = false })
+			}
+			done := w.nodes["a1"].drainsWithin(10 * time.Second)
+			if pulled := heir.taken(); !done || !slices.Equal(pulled, []string{modName(1)}) {
+				t.Errorf("damaged while blocked: %v; drained: %v, and the heir pulled %v", whileBlocked, done, pulled)
+			}
+		})
+	}
+}
+
+func TestDrainWaitsBrieflyForRepairsAndCountsLostObjects(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, "a1", "a2")
+		leaving := w.nodes["a1"]
+		leaving.losses = []store.Loss{{Entry: store.Entry{Name: modName(1)}}}
+		w.place(map[string]ring.State{"a1": ring.Leaving})
+		w.run()
+		if leaving.drainsWithin(10 * time.Second) {
+			t.Error("drained without waiting for the repair")
+		}
+		if done := leaving.drainsWithin(time.Minute); !done || leaving.Lost() != 1 {
+			t.Errorf("drained: %v with %d lost, want true and 1", done, leaving.Lost())
+		}
+	})
+}

@@ -119,6 +119,9 @@ func (r *round) handToAny(ctx context.Context, p ring.Partition, ids []string, a
 	if len(ids) == 0 {
 		return errNoHeir
 	}
+	if r.verifying && !r.isVerified(ids[0], p) {
+		return r.verify(ctx, ids[0], p, open)
+	}
 	for _, id := range ids {
 		if theirs, differs := all[id][p]; !differs || r.isSettled(check{pairKey{id, p, true}, r.sums[p], theirs}) {
 			return nil
@@ -129,6 +132,34 @@ func (r *round) handToAny(ctx context.Context, p ring.Partition, ids []string, a
 		return err
 	}
 	return r.announce(ctx, lacking, ids, open)
+}
+
+// isVerified reports whether an heir has recently checked its files for all of this node's objects
+// in a partition.
+func (r *round) isVerified(id string, p ring.Partition) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	v, ok := r.mem.verified[pairKey{id, p, true}]
+	return ok && v.ours == r.sums[p] && time.Since(v.at) < verifiedFor
+}
+
+// verify announces every object of a partition to an heir, which checks its files, and adds those
+// that it does not confirm to open.
+func (r *round) verify(ctx context.Context, id string, p ring.Partition, open unconfirmed) error {
+	var keys []store.Key
+	for k, err := range r.ourKeys(ctx, p) {
+		if err != nil {
+			return err
+		}
+		keys = append(keys, k)
+	}
+	if err := r.announce(ctx, keys, []string{id}, open); err != nil || len(open) > 0 {
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.mem.verified[pairKey{id, p, true}] = pair{ours: r.sums[p], at: time.Now()}
+	return nil
 }
 
 // unheld returns what none of these heirs holds of a partition. Where one holds all,
@@ -163,11 +194,12 @@ func (r *round) unheld(ctx context.Context, p ring.Partition, ids []string, all 
 // announce tells heirs of objects, and adds those that none confirms to open.
 func (r *round) announce(ctx context.Context, keys []store.Key, ids []string, open unconfirmed) error {
 	for some := range slices.Chunk(keys, handBatch) {
-		req := &ringmodv1.AnnounceRequest{}
+		req := &ringmodv1.AnnounceRequest{Verify: r.verifying}
 		for _, k := range some {
 			theCopy, err := r.copyOf(k.Name)
 			if errors.Is(err, fs.ErrNotExist) {
-				continue // evicted meanwhile
+				r.inspect(ctx, k.Name)
+				continue // evicted meanwhile, or damaged
 			}
 			if err != nil {
 				return err
@@ -210,7 +242,13 @@ func (r *round) tell(ctx context.Context, id string, req *ringmodv1.AnnounceRequ
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	limit := callLimit
+	if req.GetVerify() {
+		for _, c := range req.GetCopies() {
+			limit += time.Duration(c.GetSize()) * time.Second / minVerify
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	view := r.plan.view
 	req.Holder, req.ViewDigest, req.ViewSeq = r.cfg.Self, view.Digest(), view.Seq()

@@ -127,6 +127,8 @@ type node struct {
 	old       bool // Announce behaves like that of a release without SupportsHandover
 	stuck     bool // Announce wants objects but never pulls them
 	receiving bool
+	damaged   map[string]bool // in the index, but the file is corrupt
+	losses    []store.Loss
 	told      map[string]bool // what was announced
 	fails     error
 	conflicts []string
@@ -259,6 +261,12 @@ func (n *node) Receiving() bool {
 	return n.receiving
 }
 
+func (n *node) Losses(string, int) ([]store.Loss, string, error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.losses, "", nil
+}
+
 // evict removes an object for want of room.
 func (n *node) evict(name string) {
 	_ = n.Remove(name)
@@ -322,6 +330,12 @@ func (n *node) announce(ctx context.Context, req *ringmodv1.AnnounceRequest) *ri
 	for _, c := range req.GetCopies() {
 		outcome := ringmodv1.Outcome_OUTCOME_WANTED
 		t, err := target.Parse(c.GetTarget())
+		n.set(func() {
+			if req.GetVerify() && !n.old && n.damaged[c.GetTarget()] {
+				delete(n.damaged, c.GetTarget())
+				_ = n.Remove(c.GetTarget())
+			}
+		})
 		switch {
 		case err != nil || len(c.GetSha256()) != 32:
 			n.w.t.Errorf("announced: %v", c)

@@ -14,16 +14,18 @@ const (
 	firstFailed = time.Minute
 	lastFailed  = 24 * time.Hour
 	orphanGrace = 24 * time.Hour
+	verifiedFor = time.Hour
 )
 
 // memory is what a Comparer knows from one round to the next.
 type memory struct {
-	began   time.Time // when Run did
-	plan    *plan     // of the last round
-	settled map[pairKey]pair
-	failed  map[uint64]failure           // by hash of the target
-	foreign map[ring.Partition]time.Time // since when a partition with objects is not ours
-	handed  map[documentKey]uint64       // hash of the content that the heir confirmed
+	began    time.Time // when Run did
+	plan     *plan     // of the last round
+	settled  map[pairKey]pair
+	verified map[pairKey]pair             // partitions whose files an heir has checked; theirs is unused
+	failed   map[uint64]failure           // by hash of the target
+	foreign  map[ring.Partition]time.Time // since when a partition with objects is not ours
+	handed   map[documentKey]uint64       // hash of the content that the heir confirmed
 }
 
 type pairKey struct {
@@ -44,7 +46,10 @@ type failure struct {
 }
 
 func newMemory() memory {
-	return memory{settled: map[pairKey]pair{}, failed: map[uint64]failure{}, foreign: map[ring.Partition]time.Time{}, handed: map[documentKey]uint64{}}
+	return memory{
+		settled: map[pairKey]pair{}, verified: map[pairKey]pair{}, failed: map[uint64]failure{},
+		foreign: map[ring.Partition]time.Time{}, handed: map[documentKey]uint64{},
+	}
 }
 
 // isSettled reports whether a difference needs no other look.

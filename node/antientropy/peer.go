@@ -18,6 +18,7 @@ const (
 	callLimit = 30 * time.Second // for a call of Digests or Announce
 	listLimit = 2 * time.Minute  // for all keys of a partition
 	peerLimit = 5 * time.Minute  // for all partitions of a peer
+	minVerify = 4 << 20          // bytes per second at which an heir checks its files, beyond callLimit
 	maxPage   = 1024             // keys in a message (peer.proto)
 	maxKeys   = 1 << 20          // of a partition
 )

@@ -30,6 +30,8 @@ type round struct {
 	now  time.Time
 	room bool
 
+	verifying bool // handOver makes the heirs check their files
+
 	mu        sync.Mutex // also held to use mem
 	wants     map[wantKey]*want
 	missing   int64 // bytes of the wants and of what has failed

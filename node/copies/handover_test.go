@@ -2,6 +2,8 @@ package copies_test
 
 import (
 	"context"
+	"os"
+	"path/filepath"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,6 +12,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/node/copies"
+	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -50,5 +53,38 @@ func TestAttachedDocumentIsStoredOnlyIfItsHolderSentIt(t *testing.T) {
 				t.Errorf("caller %q: %v, %v, stored %q, want %v", caller, resp, err, doc.Body, want)
 			}
 		})
+	}
+}
+
+func TestVerifyingAnnouncementConfirmsOnlyIntactFiles(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	disk, err := store.OpenDisk(store.DiskConfig{Dir: dir})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer disk.Close()
+	view := viewOf(t, "a1", "a2")
+	k := copies.New(copies.Config{Self: "a1", Region: "a", View: func() *ring.View { return view }, Store: disk, Documents: disk})
+	k.Use(&holder{mem: store.NewMem()})
+	for i, test := range []struct {
+		name   string
+		damage func(path string) error
+		want   ringmodv1.Outcome
+	}{
+		{"intact", func(string) error { return nil }, held},
+		{"missing", os.Remove, wanted},
+		{"corrupt", func(path string) error { return os.WriteFile(path, []byte("evil"), 0o644) }, wanted},
+	} {
+		if err := put(disk, modName(i), "good"); err != nil {
+			t.Fatal(err)
+		}
+		if err := test.damage(filepath.Join(dir, "objects", modName(i))); err != nil {
+			t.Fatal(err)
+		}
+		resp, err := k.Announce(t.Context(), &ringmodv1.AnnounceRequest{Holder: "a2", Copies: []*ringmodv1.Copy{copyOf(modName(i), "good")}, Verify: true})
+		if err != nil || resp.GetOutcomes()[0] != test.want {
+			t.Errorf("%s: %v, %v, want %v", test.name, resp, err, test.want)
+		}
 	}
 }

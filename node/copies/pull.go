@@ -235,7 +235,7 @@ var errChanged = errors.New("content differs from the announced hash")
 // pull gets an object and hands it to the node.
 func (k *Keeper) pull(ctx context.Context, p *pull) (result string, err error) {
 	defer work.Recover(ctx, k.log, "pulling a copy", &err, "peer", p.holder)
-	if k.isHere(ctx, p.target) || k.adopts(ctx, p.target) {
+	if k.isHere(ctx, p.target) || k.isIntact(ctx, p.target) {
 		return pulledNothing, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, pullLimit)
@@ -270,9 +270,9 @@ func (k *Keeper) isHere(ctx context.Context, t target.Target) bool {
 	return err == nil && (h.GetCopy() != nil || h.GetFilling())
 }
 
-// adopts reports whether an object is here after all: after the loss of its index a disk
-// finds it when it is asked for.
-func (k *Keeper) adopts(ctx context.Context, t target.Target) bool {
+// isIntact reports whether an object's file can be opened. Opening verifies the file, drops the
+// index entry of a missing or corrupt one, and adopts one that has no entry.
+func (k *Keeper) isIntact(ctx context.Context, t target.Target) bool {
 	if !t.Kind.Immutable() {
 		return false
 	}

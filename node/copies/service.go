@@ -63,7 +63,11 @@ func (k *Keeper) consider(ctx context.Context, c *ringmodv1.Copy, req *ringmodv1
 	}
 	digest := [32]byte(c.GetSha256())
 	body, attached := req.GetDocuments()[c.GetTarget()]
-	switch outcome := k.outcome(t, c, digest); {
+	outcome := ringmodv1.Outcome_OUTCOME_WANTED
+	if !req.GetVerify() || !t.Kind.Immutable() || k.isIntact(ctx, t) {
+		outcome = k.outcome(t, c, digest)
+	}
+	switch {
 	case outcome == ringmodv1.Outcome_OUTCOME_CONFLICT:
 		k.log.ErrorContext(ctx, "replica conflict detected", "key", t.String(), "peer", holder, "theirs", fmt.Sprintf("%x", digest))
 		k.cfg.OnConflict(t, holder, c)

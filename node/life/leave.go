@@ -78,7 +78,7 @@ func (l *Life) leave(ctx context.Context) bool {
 		l.compare()
 		return false
 	}
-	l.log.InfoContext(ctx, "handover complete", "declined", h.Declined)
+	l.log.InfoContext(ctx, "handover complete", "declined", h.Declined, "lost", h.Lost)
 	if err := l.cfg.Membership.Leave(ctx); err != nil {
 		l.log.WarnContext(ctx, "left the cluster, but failed to notify other members", "err", err)
 	}
@@ -109,12 +109,13 @@ func (l *Life) handedOver() bool {
 		objects, bytes, known = l.cfg.Copies.Left()
 	}
 	waiting, declined := l.cfg.Obstacles()
+	lost := l.cfg.Lost()
 	if !l.hasSuccessor() {
 		waiting, known = "no other active node is up: start one", false
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.handover.Waiting, l.handover.Declined = waiting, declined
+	l.handover.Waiting, l.handover.Declined, l.handover.Lost = waiting, declined, lost
 	if known {
 		l.handover.Known, l.handover.Objects, l.handover.Bytes = true, objects, bytes
 		l.most = max(l.most, bytes)

@@ -86,6 +86,8 @@ type Config struct {
 
 	// Obstacles returns Handover.Waiting and Handover.Declined. It may be nil.
 	Obstacles func() (waiting string, declined int64)
+	// Lost returns Handover.Lost. It may be nil.
+	Lost func() int64
 }
 
 // Life is that of one process of a node.
@@ -124,6 +126,7 @@ type Handover struct {
 
 	Waiting  string // what blocks the drain and how to fix it; empty if nothing does
 	Declined int64  // objects that a successor will not store; they do not block the drain
+	Lost     int64  // objects that were corrupt here and have not been repaired
 }
 
 // ErrLast says that no node could take over what this one holds.
@@ -144,6 +147,9 @@ func New(cfg Config) *Life {
 	}
 	if cfg.OnReady == nil {
 		cfg.OnReady = func(bool) {}
+	}
+	if cfg.Lost == nil {
+		cfg.Lost = func() int64 { return 0 }
 	}
 	if cfg.Obstacles == nil {
 		cfg.Obstacles = func() (string, int64) { return "", 0 }

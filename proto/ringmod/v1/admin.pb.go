@@ -643,6 +643,8 @@ type MemberReport struct {
 	// The node's --replicas if it was edited after the node adopted a cluster-wide
 	// setting, and differs from that setting. Otherwise 0.
 	IgnoredReplicas uint32 `protobuf:"varint,41,opt,name=ignored_replicas,json=ignoredReplicas,proto3" json:"ignored_replicas,omitempty"`
+	// DrainResponse.waiting of a leaving node. Older nodes leave it empty.
+	DrainWaiting string `protobuf:"bytes,42,opt,name=drain_waiting,json=drainWaiting,proto3" json:"drain_waiting,omitempty"`
 	// The node's routes to upstream. Older nodes leave it empty.
 	Routes        []*UpstreamRoute `protobuf:"bytes,31,rep,name=routes,proto3" json:"routes,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -901,6 +903,13 @@ func (x *MemberReport) GetIgnoredReplicas() uint32 {
 		return x.IgnoredReplicas
 	}
 	return 0
+}
+
+func (x *MemberReport) GetDrainWaiting() string {
+	if x != nil {
+		return x.DrainWaiting
+	}
+	return ""
 }
 
 func (x *MemberReport) GetRoutes() []*UpstreamRoute {
@@ -2239,7 +2248,9 @@ type DrainResponse struct {
 	ObjectsDeclined uint64 `protobuf:"varint,7,opt,name=objects_declined,json=objectsDeclined,proto3" json:"objects_declined,omitempty"`
 	// Whether the node has left and every new replica confirmed each object. It is also
 	// false if that is unknown: the node runs an older release or had already left.
-	Replicated    bool `protobuf:"varint,8,opt,name=replicated,proto3" json:"replicated,omitempty"`
+	Replicated bool `protobuf:"varint,8,opt,name=replicated,proto3" json:"replicated,omitempty"`
+	// The number of objects that were corrupt on the node and could not be repaired.
+	ObjectsLost   uint64 `protobuf:"varint,9,opt,name=objects_lost,json=objectsLost,proto3" json:"objects_lost,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2328,6 +2339,13 @@ func (x *DrainResponse) GetReplicated() bool {
 		return x.Replicated
 	}
 	return false
+}
+
+func (x *DrainResponse) GetObjectsLost() uint64 {
+	if x != nil {
+		return x.ObjectsLost
+	}
+	return 0
 }
 
 // SetStateRequest is the request of AdminService.SetState.
@@ -4580,8 +4598,7 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x03rtt\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03rtt\x12/\n" +
 	"\x05since\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x05since\x120\n" +
 	"\x06report\x18\x05 \x01(\v2\x18.ringmod.v1.MemberReportR\x06report\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\tR\aversion\"\xed\n" +
-	"\n" +
+	"\aversion\x18\x06 \x01(\tR\aversion\"\x92\v\n" +
 	"\fMemberReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x121\n" +
 	"\x06uptime\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x06uptime\x12\x1d\n" +
@@ -4618,7 +4635,8 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\bdisk_fix\x18\x1e \x01(\tR\adiskFix\x12\x1d\n" +
 	"\n" +
 	"join_error\x18( \x01(\tR\tjoinError\x12)\n" +
-	"\x10ignored_replicas\x18) \x01(\rR\x0fignoredReplicas\x121\n" +
+	"\x10ignored_replicas\x18) \x01(\rR\x0fignoredReplicas\x12#\n" +
+	"\rdrain_waiting\x18* \x01(\tR\fdrainWaiting\x121\n" +
 	"\x06routes\x18\x1f \x03(\v2\x19.ringmod.v1.UpstreamRouteR\x06routesB\x12\n" +
 	"\x10_moved_per_mille\"\xc1\x03\n" +
 	"\rArchiveReport\x12\x10\n" +
@@ -4734,7 +4752,7 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x05_rank\"i\n" +
 	"\fDrainRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12@\n" +
-	"\x0estream_timeout\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\rstreamTimeout\"\xa2\x02\n" +
+	"\x0estream_timeout\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\rstreamTimeout\"\xc5\x02\n" +
 	"\rDrainResponse\x12-\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x17.ringmod.v1.MemberStateR\x05state\x12!\n" +
 	"\fobjects_left\x18\x02 \x01(\x04R\vobjectsLeft\x12\x1d\n" +
@@ -4746,7 +4764,8 @@ const file_ringmod_v1_admin_proto_rawDesc = "" +
 	"\x10objects_declined\x18\a \x01(\x04R\x0fobjectsDeclined\x12\x1e\n" +
 	"\n" +
 	"replicated\x18\b \x01(\bR\n" +
-	"replicated\"s\n" +
+	"replicated\x12!\n" +
+	"\fobjects_lost\x18\t \x01(\x04R\vobjectsLost\"s\n" +
 	"\x0fSetStateRequest\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\tR\bmemberId\x12-\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x17.ringmod.v1.MemberStateR\x05state\x12\x14\n" +

@@ -160,7 +160,11 @@ type AnnounceRequest struct {
 	// The content of lists, @latest and queries in copies, by target. A draining holder
 	// sends it because expired documents cannot be pulled. The receiver merges each with
 	// its own and reports HELD. Ignored unless the caller is the holder.
-	Documents     map[string][]byte `protobuf:"bytes,6,rep,name=documents,proto3" json:"documents,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Documents map[string][]byte `protobuf:"bytes,6,rep,name=documents,proto3" json:"documents,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// If true, the receiver checks the file of each object against its checksums before it
+	// reports HELD, and pulls the object again if the check fails. It must not be combined
+	// with wait. Older nodes only check that the file exists and has the right size.
+	Verify        bool `protobuf:"varint,7,opt,name=verify,proto3" json:"verify,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -235,6 +239,13 @@ func (x *AnnounceRequest) GetDocuments() map[string][]byte {
 		return x.Documents
 	}
 	return nil
+}
+
+func (x *AnnounceRequest) GetVerify() bool {
+	if x != nil {
+		return x.Verify
+	}
+	return false
 }
 
 // AnnounceResponse is the response of PeerService.Announce.
@@ -1552,7 +1563,7 @@ var File_ringmod_v1_peer_proto protoreflect.FileDescriptor
 const file_ringmod_v1_peer_proto_rawDesc = "" +
 	"\n" +
 	"\x15ringmod/v1/peer.proto\x12\n" +
-	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x16ringmod/v1/cache.proto\x1a\x18ringmod/v1/cluster.proto\x1a\x16ringmod/v1/error.proto\"\xab\x02\n" +
+	"ringmod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x16ringmod/v1/cache.proto\x1a\x18ringmod/v1/cluster.proto\x1a\x16ringmod/v1/error.proto\"\xc3\x02\n" +
 	"\x0fAnnounceRequest\x12(\n" +
 	"\x06copies\x18\x01 \x03(\v2\x10.ringmod.v1.CopyR\x06copies\x12\x16\n" +
 	"\x06holder\x18\x02 \x01(\tR\x06holder\x12\x12\n" +
@@ -1560,7 +1571,8 @@ const file_ringmod_v1_peer_proto_rawDesc = "" +
 	"\vview_digest\x18\x04 \x01(\x06R\n" +
 	"viewDigest\x12\x19\n" +
 	"\bview_seq\x18\x05 \x01(\x04R\aviewSeq\x12H\n" +
-	"\tdocuments\x18\x06 \x03(\v2*.ringmod.v1.AnnounceRequest.DocumentsEntryR\tdocuments\x1a<\n" +
+	"\tdocuments\x18\x06 \x03(\v2*.ringmod.v1.AnnounceRequest.DocumentsEntryR\tdocuments\x12\x16\n" +
+	"\x06verify\x18\a \x01(\bR\x06verify\x1a<\n" +
 	"\x0eDocumentsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xac\x01\n" +

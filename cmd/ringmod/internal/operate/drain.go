@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -29,8 +30,13 @@ func (c *Client) Drain(ctx context.Context, node string, streams time.Duration) 
 }
 
 // Forget removes nodes that will not come back, and stops at the first failure. With force, it also
-// removes nodes that are up.
+// removes nodes that are up. If any name is unknown, it removes none.
 func (c *Client) Forget(ctx context.Context, nodes []string, force bool) error {
+	if len(nodes) > 1 {
+		if err := c.checkMembers(ctx, nodes); err != nil {
+			return err
+		}
+	}
 	for _, node := range nodes {
 		req := &ringmodv1.SetStateRequest{MemberId: node, State: ringmodv1.MemberState_MEMBER_STATE_FORGOTTEN, Force: force}
 		r, err := ask(ctx, c, ringmodv1.AdminServiceClient.SetState, req)
@@ -44,6 +50,19 @@ func (c *Client) Forget(ctx context.Context, nodes []string, force bool) error {
 	if !c.JSON {
 		fmt.Fprintln(c.Out, "Any remaining nodes of the same region start re-replicating within seconds; see 'ringmod status'.")
 		fmt.Fprintln(c.Out, seedAdvice(nodes...))
+	}
+	return nil
+}
+
+func (c *Client) checkMembers(ctx context.Context, ids []string) error {
+	r, err := c.status(ctx)
+	if err != nil {
+		return err
+	}
+	for _, id := range ids {
+		if !slices.ContainsFunc(r.GetMembers(), func(m *ringmodv1.MemberStatus) bool { return m.GetMember().GetId() == id }) {
+			return fmt.Errorf("unknown member %q: no node was removed; see 'ringmod status' for the IDs", id)
+		}
 	}
 	return nil
 }
@@ -89,6 +108,9 @@ func (v *drainView) text(r *ringmodv1.DrainResponse) string {
 		streams = ", " + Number(int(n), "active download", "active downloads")
 	}
 	switch {
+	case v.left && r.GetObjectsLost() > 0:
+		return fmt.Sprintf("%s has left without handing off %s that it could not repair. Its log names the corrupt files; restore them from a backup if you need them.\n%s",
+			node, Number(int(r.GetObjectsLost()), "object", "objects"), seedAdvice(v.node))
 	case v.left && v.declined > 0:
 		return node + " has left, but some of its data is not fully replicated.\n" + seedAdvice(v.node)
 	case v.left && !r.GetReplicated():

@@ -27,8 +27,11 @@ func (c *Client) Replicas(ctx context.Context, req *ringmodv1.ReplicasRequest) e
 	case r.GetSetting().GetCount() != want:
 		return fmt.Errorf("another command has set the replication factor to %d; run this one again to override it", r.GetSetting().GetCount())
 	default:
-		return fmt.Errorf("the replication factor is still %d; it becomes %d when most nodes have adopted the setting: start or upgrade the others",
-			r.GetReplicas(), want)
+		fix := "start the nodes that are down"
+		if slices.ContainsFunc(r.GetNodes(), func(n *ringmodv1.NodeReplicas) bool { return n.GetUp() && !n.GetAdopted() }) {
+			fix = "start or upgrade the others"
+		}
+		return fmt.Errorf("the replication factor is still %d; it becomes %d when most nodes have adopted the setting: %s", r.GetReplicas(), want, fix)
 	}
 }
 

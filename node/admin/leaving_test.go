@@ -1,0 +1,66 @@
+package admin_test
+
+import (
+	"errors"
+	"io"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/ringmod/ringmod/node/admin"
+	"github.com/ringmod/ringmod/node/member"
+	"github.com/ringmod/ringmod/ring"
+)
+
+// changing is a membership in which the state of all members can change during a call.
+type changing struct {
+	*cluster
+
+	state atomic.Int32
+}
+
+func (c *changing) Members() []member.Status {
+	all := c.cluster.Members()
+	for i := range all {
+		all[i].Entry.State = ring.State(c.state.Load())
+	}
+	return all
+}
+
+type unusedFiller struct{ admin.Filler }
+
+func TestLeavingNodeRefusesImports(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		start, end ring.State
+		refused    bool
+	}{
+		{ring.Active, ring.Active, false},
+		{ring.Leaving, ring.Active, true}, // only the check at the start can refuse this one
+		{ring.Active, ring.Leaving, true},
+		{ring.Active, ring.Left, true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newScrubbed(t)
+			members, cfg := &changing{cluster: c.cluster}, c.config("n1")
+			members.state.Store(int32(test.start))
+			cfg.Membership, cfg.Filler = members, unusedFiller{}
+			c.reserve("n1", cfg)
+			stream, err := c.operator("n1").Import(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			synctest.Wait()
+			members.state.Store(int32(test.end))
+			for err = stream.CloseSend(); err == nil; {
+				_, err = stream.Recv()
+			}
+			if test.refused && status.Code(err) != codes.ResourceExhausted || !test.refused && !errors.Is(err, io.EOF) {
+				t.Errorf("%v, then %v: got %v, want refused: %v", test.start, test.end, err, test.refused)
+			}
+		})
+	}
+}
