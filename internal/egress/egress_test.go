@@ -245,12 +245,6 @@ func (t *tables) Apply(changes ...table.Change) error {
 	return nil
 }
 
-func inBubble(t *testing.T, test func(*testing.T)) {
-	t.Helper()
-	t.Parallel()
-	synctest.Test(t, test)
-}
-
 func TestBrokenRouteIsSharedAndRecovers(t *testing.T) {
 	t.Parallel()
 	stalled := link{rate: 1}
@@ -259,7 +253,8 @@ func TestBrokenRouteIsSharedAndRecovers(t *testing.T) {
 		"geoblocked": {link{err: &cache.Error{Reason: cache.Denied}}, link{err: &cache.Error{Reason: cache.Denied}}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, "eu-1", "us-1", "us-2")
 				c.setLink(fault.probe, "us-1")
 				c.setLink(dropped(), "us-2")
@@ -290,7 +285,8 @@ func TestTroubleWithOneFileIsNotTheRoute(t *testing.T) {
 		"403": {err: &cache.Error{Reason: cache.Denied}}, "429": {err: &cache.Error{Reason: cache.Busy}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, "eu-1", "us-1")
 				_, _ = c.fetch("eu-1", publicZip, 1)
 				took, err := c.fetchOver(file, "us-1", publicZip, 1)
@@ -315,7 +311,8 @@ func TestRequestIsKeptIfNoNodeDoesBetter(t *testing.T) {
 		"the credentials are all denied": {ring.FetchShared, link{err: &cache.Error{Reason: cache.Denied}}, link{err: &cache.Error{Reason: cache.Denied}}, cache.Denied},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, "us-1")
 				c.start("eu-1", test.mode)
 				c.setLink(test.own, "us-1")
@@ -342,7 +339,8 @@ func TestRouteIsSlowOnlyIfAnotherRegionIsMuchFaster(t *testing.T) {
 		"in the same region": {"us-2", link{latency: 500 * time.Millisecond}, egress.OK},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, test.other, "us-1")
 				c.setLink(fast, test.other)
 				c.setLink(test.own, "us-1")
@@ -362,7 +360,8 @@ func TestRouteIsSlowOnlyIfAnotherRegionIsMuchFaster(t *testing.T) {
 }
 
 func TestLowRateIsForgottenWhenLatencyRecovers(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, "eu-1", "us-1")
 		c.setLink(link{latency: 500 * time.Millisecond, rate: 2 << 20}, "us-1")
 		for _, id := range []string{"eu-1", "us-1", "us-1"} {
@@ -384,7 +383,8 @@ func TestStuckDownloadMovesToTheLastRegionThatWorks(t *testing.T) {
 		"trickling zip": {publicZip, link{rate: 10 << 10}}, "hanging git server": {privateZip, link{latency: 2 * time.Minute}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, "eu-1", "us-1")
 				if _, err := c.fetchOver(test.stuck, "us-1", test.file, 1<<20); err != nil {
 					t.Errorf("before another region is known to work: %v", err)
@@ -405,7 +405,8 @@ func TestStuckDownloadMovesToTheLastRegionThatWorks(t *testing.T) {
 }
 
 func TestUnreachableCodeHostAffectsOnlyItsModules(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, "eu-1", "us-1")
 		c.setLink(refused(), "us-1")
 		if _, err := c.fetch("us-1", privateZip, 1); !cache.IsUnreachable(err) {
@@ -420,7 +421,8 @@ func TestUnreachableCodeHostAffectsOnlyItsModules(t *testing.T) {
 }
 
 func TestHealthyClusterIsQuiet(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, "eu-1", "eu-2", "us-1")
 		_, _ = c.fetch("eu-1", publicZip, 1)
 		_, _ = c.fetch("us-1", publicZip, 1)
@@ -437,7 +439,8 @@ func TestHealthyClusterIsQuiet(t *testing.T) {
 }
 
 func TestSingleNodeSendsNoProbes(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, "eu-1")
 		c.setLink(dropped(), "eu-1")
 		took, _ := c.fetch("eu-1", publicZip, 1)
@@ -448,7 +451,8 @@ func TestSingleNodeSendsNoProbes(t *testing.T) {
 }
 
 func TestOnlyRegionsThatHadObjectsAreFormerHomes(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, "eu-1", "us-1")
 		want := func(id, region string, is bool) {
 			t.Helper()
@@ -473,7 +477,8 @@ func TestOnlyRegionsThatHadObjectsAreFormerHomes(t *testing.T) {
 }
 
 func TestSavedFormerHomeExpires(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, "ap-1") // at midnight on 1 January 2000
 		_ = c.node("ap-1").tables.Apply(table.Put("former-homes", "eu", []byte("2000-01-01T00:01:00Z")))
 		c.start("ap-1", ring.FetchShared)

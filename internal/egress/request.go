@@ -199,7 +199,8 @@ func (b *observedBody) Read(p []byte) (int, error) {
 	if b.size-b.sizeAtProgress >= minProgress {
 		b.sizeAtProgress, b.blockedAtProgress = b.size, b.blocked
 	}
-	if err == io.EOF && b.size >= minRateBytes && !r.source.isRepository() {
+	ended := err == io.EOF //nolint:errorlint // as io.Reader defines it
+	if ended && b.size >= minRateBytes && !r.source.isRepository() {
 		// Concurrent downloads share the link, so their bytes count too. Time that the reader
 		// spent on its disk or on verification does not.
 		rate := float64(r.received-b.receivedBefore) / max(b.blocked, time.Millisecond).Seconds()
@@ -208,7 +209,7 @@ func (b *observedBody) Read(p []byte) (int, error) {
 		m.update(r, m.baseline(r.source))
 	}
 	m.mu.Unlock()
-	if err != nil && err != io.EOF {
+	if err != nil && !ended {
 		err = b.explain(err)
 	}
 	return n, err

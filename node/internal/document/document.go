@@ -103,6 +103,7 @@ func (d *Documents) Get(ctx context.Context, req cache.Request) (*cache.Object, 
 		obj.TTL = askAgain
 	} else if !a.Fetched.IsZero() {
 		obj.Age = max(0, time.Since(a.Fetched))
+		obj.Stale = a.stale || obj.Age > FreshFor // it may have expired while supersede was waiting
 		// Then we are to be asked again, as there is something newer soon after.
 		obj.TTL = max(refreshAfter-obj.Age, min(askAgain, FreshFor-obj.Age), 0)
 	}
