@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/egress"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/upstream"
 )
@@ -16,7 +17,6 @@ const (
 	// availablePath is the health check for load balancers, on both ports of a gateway.
 	availablePath = "/-/available"
 
-	probeModule  = "golang.org/x/mod" // any public path will do, because "not found" is a response too
 	probeTimeout = 3 * time.Second
 	probeEvery   = 10 * time.Second
 )
@@ -31,8 +31,8 @@ func (g *gatewayRole) available() error {
 		return fmt.Errorf("%w; there is no upstream to fall back to", noNode)
 	}
 	err := g.state.Known()
-	if err == nil && g.isPrivate(probeModule) {
-		err = errors.New("even " + probeModule + " matches --private")
+	if err == nil && g.isPrivate(egress.PublicProbe) {
+		err = errors.New("even " + egress.PublicProbe + " matches --private")
 	}
 	if err == nil {
 		err = g.fallback.probe.check(g.upstream)
@@ -78,18 +78,8 @@ func (p *upstreamProbe) check(source Upstream) error {
 }
 
 func (p *upstreamProbe) run(source Upstream) {
-	ctx, cancel := context.WithTimeout(context.Background(), probeTimeout)
-	defer cancel()
 	start := time.Now()
-	resp, err := source.Fetch(ctx, target.Target{Kind: target.List, Path: probeModule}, upstream.Validators{})
-	switch reason := cache.ReasonOf(err); {
-	case err == nil:
-		resp.Body.Close()
-	case ctx.Err() != nil:
-		err = fmt.Errorf("no response within %v", probeTimeout)
-	case reason.Absent(), reason == cache.Denied:
-		err = nil
-	}
+	err := probeUpstream(source)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.at.Before(start) {
@@ -97,4 +87,26 @@ func (p *upstreamProbe) run(source Upstream) {
 	}
 	close(p.pending)
 	p.pending = nil
+}
+
+// probeUpstream requests a version list that does not exist. A refusal is a failure: it looks the
+// same whether upstream refuses only this module or all of them.
+func probeUpstream(source Upstream) error {
+	list, err := target.ForModule(egress.PublicProbe, target.List)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(egress.WithProbe(context.Background()), probeTimeout)
+	defer cancel()
+	resp, err := source.Fetch(ctx, list, upstream.Validators{})
+	switch {
+	case err == nil:
+		resp.Body.Close()
+		return nil
+	case ctx.Err() != nil:
+		return fmt.Errorf("no response within %v", probeTimeout)
+	case cache.ReasonOf(err).Absent(): // also if the only upstream is direct, which is not probed
+		return nil
+	}
+	return fmt.Errorf("%s: %w", list, err)
 }

@@ -1,0 +1,49 @@
+package daemon
+
+import (
+	"context"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+
+	"github.com/ringmod/ringmod/internal/egress"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/upstream"
+)
+
+func TestProbePassesOnlyIfUpstreamAnswersAListRequest(t *testing.T) {
+	t.Parallel()
+	for status, want := range map[int]bool{
+		http.StatusOK: true, http.StatusNotFound: true, http.StatusGone: true,
+		http.StatusUnauthorized: false, http.StatusForbidden: false, http.StatusTooManyRequests: false, http.StatusInternalServerError: false,
+	} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path != "/"+egress.PublicProbe+"/@v/list" {
+				t.Errorf("the probe requested %s", r.URL.Path)
+			}
+			w.WriteHeader(status)
+		}))
+		t.Cleanup(server.Close)
+		client, err := upstream.New(upstream.Config{List: server.URL})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := new(upstreamProbe).check(probeOnly{client, t}); (err == nil) != want {
+			t.Errorf("status %d: got %v, want available = %v", status, err, want)
+		}
+	}
+}
+
+// probeOnly rejects requests that could fall back to version control, where the probe module does not exist.
+type probeOnly struct {
+	Upstream
+
+	t *testing.T
+}
+
+func (p probeOnly) Fetch(ctx context.Context, t target.Target, v upstream.Validators) (*upstream.Response, error) {
+	if !egress.IsProbe(ctx) {
+		p.t.Error("the request is not marked as a probe")
+	}
+	return p.Upstream.Fetch(ctx, t, v)
+}
