@@ -28,6 +28,7 @@ type seedReport struct {
 	resolved bool                       // the seeds have been looked up
 	self     bool                       // the seeds include this process
 	first    bool                       // the first seed names only this process
+	named    []netip.AddrPort           // the addresses of the seeds
 	outcomes map[netip.AddrPort]outcome // of the seeds that are not up
 	failures []string                   // of all addresses, with their causes
 	blocked  bool                       // some address is unreachable or has rejected this process
@@ -36,7 +37,7 @@ type seedReport struct {
 // err lists the failures.
 func (s *seedReport) err() error {
 	if len(s.failures) == 0 {
-		return errors.New("no member in --join has responded yet")
+		return errors.New("no node in --join has responded yet")
 	}
 	text := strings.Join(s.failures[:min(len(s.failures), maxListedFailures)], "; ")
 	if more := len(s.failures) - maxListedFailures; more > 0 {
@@ -48,7 +49,7 @@ func (s *seedReport) err() error {
 // publish reports the state of the attempts to join the wanted addresses.
 func (r *rejoiner) publish(wanted []netip.AddrPort) {
 	isOwn := func(a netip.AddrPort) bool { return slices.Contains(r.own, a) }
-	s := &seedReport{resolved: true, outcomes: make(map[netip.AddrPort]outcome), self: slices.ContainsFunc(r.named, isOwn)}
+	s := &seedReport{resolved: true, named: r.named, outcomes: make(map[netip.AddrPort]outcome), self: slices.ContainsFunc(r.named, isOwn)}
 	if len(r.seeds.all) > 0 {
 		addrs := r.seeds.all[0].addrs
 		s.first = slices.ContainsFunc(addrs, isOwn) && !slices.ContainsFunc(addrs, func(a netip.AddrPort) bool {
@@ -97,14 +98,13 @@ func (m *Membership) JoinError() error {
 // admitted reports whether a Joining node has met an existing cluster, or may start one.
 //
 // Seeds that are not running look like seeds that are lost, so a node starts a cluster only if it is
-// a seed itself or has met another new member. The new nodes must also outnumber the seeds that
-// may belong to an existing cluster. A host that is off looks like one behind a firewall, so the
-// first seed alone disregards those.
+// a seed itself or one of its seeds is another new node. A gateway that knows no active node proves
+// nothing, and neither do the new nodes that it introduces. The new nodes must also outnumber the
+// seeds that may belong to an existing cluster. A host that is off looks like one behind a firewall,
+// so the first seed alone disregards those.
 func (m *Membership) admitted(seeds *seedReport, members []Status) bool {
-	met := false
 	select {
 	case <-m.Joined():
-		met = true
 	default:
 		if len(members) > 1 {
 			return false // the first exchange is in progress
@@ -127,5 +127,16 @@ func (m *Membership) admitted(seeds *seedReport, members []Status) bool {
 			doubts++
 		}
 	}
-	return len(m.cfg.Seeds) == 0 || seeds.resolved && (met || seeds.self) && newNodes > doubts
+	return len(m.cfg.Seeds) == 0 || seeds.resolved && (seeds.self || newNodes > 1 && seeds.reachedNode(members)) && newNodes > doubts
+}
+
+// reachedNode reports whether a seed has responded that is not known to be a gateway.
+func (s *seedReport) reachedNode(members []Status) bool {
+	return slices.ContainsFunc(s.named, func(addr netip.AddrPort) bool {
+		if i := slices.IndexFunc(members, func(m Status) bool { return m.Up && m.Gossip == addr }); i >= 0 {
+			return members[i].Entry.Role == ring.Node
+		}
+		// It may be a load balancer, or another address of a member.
+		return s.outcomes[addr] == reached && !slices.ContainsFunc(members, func(m Status) bool { return m.Gossip == addr })
+	})
 }

@@ -90,6 +90,44 @@ func TestNewNodesThatListOnlyEachOtherStartACluster(t *testing.T) {
 	})
 }
 
+func TestGatewayAdmitsNewNodesOnlyIfItKnowsAnActiveNode(t *testing.T) {
+	t.Parallel()
+	// Node 1 is down, 2 is the gateway, and the nodes from 3 on are new.
+	for name, test := range map[string]struct{ newNodes, seed int }{
+		"gateway lists the node":  {1, 1},
+		"gateway lists two nodes": {2, 1},
+		"node lists the gateway":  {1, 2},
+		"two nodes list it":       {2, 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			inBubble(t, func(w *world) {
+				w.startAll(1)[0].stop()
+				cfg := w.config(2)
+				cfg.Entry.Role, cfg.Entry.Addr = ring.Gateway, ""
+				var nodes []*proc
+				for i := range test.newNodes {
+					nodes = append(nodes, w.startNew(3+i, test.seed))
+					cfg.Seeds = append(cfg.Seeds, at(3+i).String())
+				}
+				w.start(cfg, at(2))
+				for range 300 {
+					time.Sleep(100 * time.Millisecond)
+					for _, p := range nodes {
+						if p.JoinError() == nil {
+							w.t.Fatalf("%s may become active", p.id)
+						}
+					}
+				}
+				w.start(w.config(1), at(1))
+				for _, p := range nodes {
+					within(w.t, repaired, func() bool { return p.Up("n2") && p.JoinError() == nil })
+				}
+			})
+		})
+	}
+}
+
 // A headless service resolves to all pods, so none of them is the first seed.
 func TestBlockedPodOfAHeadlessServiceWaits(t *testing.T) {
 	t.Parallel()
