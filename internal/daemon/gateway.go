@@ -85,7 +85,7 @@ func (g *gatewayRole) build() error {
 	}
 	front, err := gateway.New(gateway.Config{
 		Index: g.index(), VanityHosts: g.VanityHosts, Ours: g.isOurs,
-		Cache: objects, Access: readers, Purges: g.purges(), Refreshes: g.refreshes, PublicURL: g.public, Sumdbs: sumdbs, Via: g.via,
+		Cache: objects, Access: readers, Purges: g.Purges, Refreshes: g.refreshes, PublicURL: g.public, Sumdbs: sumdbs, Via: g.via,
 		Handlers: g.handlers(hooks, readers), Downloaded: g.downloaded, Policy: g.policy.engine, KnownVersions: g.knownVersions,
 		Region: g.Region, Node: g.ID, Private: g.Private, NodesPrivate: g.nodesPrivate, Readahead: g.Readahead && !g.Offline, Ready: g.ready, Available: g.available, Version: Version(), Regions: g.regions, Health: g.pageHealth, Upstreams: g.upstream.Entries(),
 		Memory: g.machine.Memory, Logger: g.accessLog, Metrics: g.Metrics,
@@ -135,14 +135,6 @@ func (g *gatewayRole) ready() error {
 	return g.nodes.Ready()
 }
 
-// purges returns the purges in force, including those that a gateway has restored.
-func (g *gatewayRole) purges() gateway.Purges {
-	if g.state != nil {
-		return g.state
-	}
-	return g.Purges
-}
-
 // withAvailable adds the load balancer check to the handler of the admin port.
 func (g *gatewayRole) withAvailable(admin http.Handler) http.Handler {
 	mux := http.NewServeMux()
@@ -186,7 +178,7 @@ func (g *gatewayRole) publishing(readers *access.List) http.Handler {
 			return admin.PublishHere(ctx, g.local.operator, m, zip, size)
 		}
 	}
-	return publish.New(publish.Config{Access: readers, Send: send, Purges: g.purges(), Logger: g.log})
+	return publish.New(publish.Config{Access: readers, Send: send, Purges: g.Purges, Logger: g.log})
 }
 
 // index returns the source of the module index.

@@ -88,7 +88,7 @@ func (b *base) openState(ctx context.Context) {
 	handler := watch.Handler{OnTombstones: b.follower.Take, Refreshes: b.refreshes, Logger: b.log}
 	b.follower.OnMessage = func(ctx context.Context, msg *ringmodv1.WatchViewResponse) {
 		handler.Handle(ctx, msg)
-		b.state.Receive(msg)
+		b.state.Receive(msg, b.members.Members())
 	}
 }
 

@@ -26,7 +26,7 @@ func (g *gatewayRole) modulePage(site *page.Site, inventory *api.Client) http.Ha
 	renderer := render.New(render.Config{Logger: g.log})
 	h := module.New(module.Config{
 		Site: site, Inventory: inventory, Store: storedFiles{g}, Renderer: renderer, Decide: g.policy.engine.Decide,
-		Purged: g.purges().CheckVersion, VulnDB: g.vulns.source.Peek, Private: g.isPrivate, Logger: g.log,
+		Purged: g.Purges.CheckVersion, VulnDB: g.vulns.source.Peek, Private: g.isPrivate, Logger: g.log,
 	})
 	g.closers = append(g.closers, h.Close, renderer.Close)
 	return h

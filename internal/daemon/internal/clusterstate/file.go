@@ -77,7 +77,7 @@ func decode(data []byte) (*record, error) {
 		if err != nil {
 			return nil, err
 		}
-		t.Made = t.Made.Add(-time.Since(r.Written))
+		t.Made = t.Made.Add(-max(0, time.Since(r.Written)))
 		r.tombstones = append(r.tombstones, t)
 	}
 	return r, nil

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/node/member"
-	"github.com/ringmod/ringmod/node/purge"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -19,8 +18,8 @@ const (
 	clockSkew    = time.Minute      // by which a file may be dated in the future
 )
 
-// restore applies the file and returns its addresses. These and the private patterns are safe to
-// use from any intact file.
+// restore applies the file and returns its addresses. These, the private patterns and the purges are
+// safe to use from any intact file.
 func (s *State) restore(ctx context.Context) (nodes []string) {
 	log := s.cfg.Logger.With("path", s.file.path)
 	r, err := s.file.read()
@@ -33,16 +32,13 @@ func (s *State) restore(ctx context.Context) (nodes []string) {
 		return nil
 	}
 	s.addSettings(settingsOf(r.message))
-	if err := s.checkCurrent(r); err != nil {
+	if _, err = s.cfg.Purges.Merge(r.tombstones...); err == nil {
+		err = s.checkCurrent(r)
+	}
+	if err != nil {
 		log.WarnContext(ctx, "saved cluster state may be out of date, not using upstream until a node responds", "err", err)
 		return r.Nodes
 	}
-	saved := purge.NewSet()
-	if _, err := saved.Merge(r.tombstones...); err != nil {
-		log.WarnContext(ctx, "ignoring the saved cluster state", "err", err)
-		return r.Nodes
-	}
-	s.savedPurges.Store(saved)
 	s.contact = r.Contact
 	log.InfoContext(ctx, "restored the cluster state", "nodes", len(r.Nodes), "contact", r.Contact)
 	return r.Nodes
@@ -63,24 +59,22 @@ func (s *State) checkCurrent(r *record) error {
 // snapshot is the state at one time, in a form that is cheap to compare.
 type snapshot struct {
 	settings settings
-	purges   [2]uint64 // digests of the received and the saved ones
+	purges   uint64 // digest
 	nodes    []string
 	contact  time.Time
 }
 
 func (s *State) snapshot(nodes []string) snapshot {
 	s.mu.Lock()
-	now := snapshot{settings: *s.settings.Load(), nodes: nodes, contact: s.contact}
-	s.mu.Unlock()
-	if saved := s.savedPurges.Load(); saved != nil {
-		now.purges[1] = saved.Digest()
-	}
-	now.purges[0] = s.cfg.Purges.Digest()
-	return now
+	defer s.mu.Unlock()
+	return snapshot{settings: *s.settings.Load(), purges: s.cfg.Purges.Digest(), nodes: nodes, contact: s.contact}
 }
 
-// addresses returns the addresses to save, starting with nodes that are up.
+// addresses returns the addresses to save, starting with nodes that are up, or nil if members is no cluster.
 func (s *State) addresses(members []member.Status) []string {
+	if !slices.ContainsFunc(members, hasJoined) {
+		return nil
+	}
 	var up, down []string
 	for _, m := range members {
 		switch addr := s.address(m); {
@@ -162,10 +156,6 @@ func (w *saver) save(ctx context.Context, now snapshot, stopping bool) {
 // record returns the content of the file. Its purges are at least as recent as now.
 func (s *State) record(now snapshot) *record {
 	msg := &ringmodv1.WatchViewResponse{Private: now.settings.private, Archive: now.settings.archive}
-	if saved := s.savedPurges.Load(); saved != nil {
-		msg.Tombstones, _ = saved.News(0)
-	}
-	received, _ := s.cfg.Purges.News(0)
-	msg.Tombstones = append(msg.Tombstones, received...)
+	msg.Tombstones, _ = s.cfg.Purges.News(0)
 	return &record{Written: time.Now(), Contact: now.contact, Nodes: now.nodes, message: msg}
 }

@@ -1,8 +1,8 @@
 // Package clusterstate holds the purges and settings that a gateway receives from nodes, and saves
 // them with the nodes' addresses in a disposable file. See docs/design/gateway-state.md.
 //
-// Saved state is kept apart from the membership table and the purge set, so it never reaches
-// another member. Saved purges apply until a node has sent all of its own. A private pattern applies
+// Saved purges merge with received ones as if the gateway had not restarted. They never reach another
+// member, because a gateway has no gRPC server and gossip carries no purges. A private pattern applies
 // until every node has responded without it.
 package clusterstate
 
@@ -16,8 +16,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/work"
@@ -54,7 +52,7 @@ type Config struct {
 	Gossip   bool // Seeds and the saved addresses are for gossip, not gRPC
 	HTTPAddr string
 
-	Purges *purge.Set // received from nodes; State only reads it
+	Purges *purge.Set // Open adds the saved purges; the caller adds those from nodes
 	Logger *slog.Logger
 }
 
@@ -64,9 +62,8 @@ type State struct {
 	file  *file // nil if nothing is saved
 	dirty work.Signal
 
-	restored    snapshot                  // the state after Open
-	savedPurges atomic.Pointer[purge.Set] // nil if there are none, or once a node has sent its own
-	settings    atomic.Pointer[settings]  // of all nodes; written with mu held
+	restored snapshot                 // the state after Open
+	settings atomic.Pointer[settings] // of all nodes; written with mu held
 
 	mu       sync.Mutex
 	followed settings  // in the latest message
@@ -114,16 +111,22 @@ func Open(ctx context.Context, cfg Config) *State {
 }
 
 // Receive records a message from the followed node. Its tombstones must already be in Config.Purges.
-func (s *State) Receive(msg *ringmodv1.WatchViewResponse) {
+//
+// A node that has not joined a cluster knows none of its purges, so the message counts as contact only
+// if it or members has a node that has joined. Both are needed: a message has only the changed entries,
+// and gossip can lag behind it.
+func (s *State) Receive(msg *ringmodv1.WatchViewResponse, members []member.Status) {
+	joined := slices.ContainsFunc(members, hasJoined) || slices.ContainsFunc(msg.GetView().GetMembers(), func(m *ringmodv1.Member) bool {
+		return hasJoined(member.Status{Entry: ring.Member{Role: ring.Role(m.GetRole()), State: ring.State(m.GetState())}})
+	})
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.followed = settingsOf(msg)
 	s.setSettings(s.settings.Load().union(s.followed))
-	if len(msg.GetTombstones()) < fullBatch {
+	if joined && len(msg.GetTombstones()) < fullBatch {
 		if s.contact = time.Now(); s.live.IsZero() {
 			s.live = s.contact
 		}
-		s.savedPurges.Store(nil)
 	}
 }
 
@@ -164,35 +167,9 @@ func (s *State) Archive() bool { return s.settings.Load().archive }
 // SavedNodes returns the addresses of the nodes that the gateway knew before it started.
 func (s *State) SavedNodes() []string { return s.restored.nodes }
 
-// Check is like [purge.Set.Check], and includes saved purges.
-func (s *State) Check(name string) error {
-	if saved := s.savedPurges.Load(); saved != nil {
-		if err := saved.Check(name); err != nil {
-			return err
-		}
-	}
-	return s.cfg.Purges.Check(name)
-}
-
-// CheckVersion is like [purge.Set.CheckVersion], and includes saved purges.
-func (s *State) CheckVersion(m module.Version) error {
-	if saved := s.savedPurges.Load(); saved != nil {
-		if err := saved.CheckVersion(m); err != nil {
-			return err
-		}
-	}
-	return s.cfg.Purges.CheckVersion(m)
-}
-
-// List is like [purge.Set.List], and includes saved purges.
-func (s *State) List(path string, list []byte) []byte {
-	if saved := s.savedPurges.Load(); saved != nil {
-		list = saved.List(path, list)
-	}
-	return s.cfg.Purges.List(path, list)
-}
-
 func isNode(m member.Status) bool { return m.Entry.Role == ring.Node && !m.Entry.State.IsTombstone() }
+
+func hasJoined(m member.Status) bool { return isNode(m) && m.Entry.State != ring.Joining }
 
 // address returns the address at which a starting gateway would contact m, or "".
 func (s *State) address(m member.Status) string {

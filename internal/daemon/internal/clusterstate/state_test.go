@@ -38,6 +38,7 @@ func purgeOf(name string) []*ringmodv1.Tombstone {
 // testGateway is a State with its background tasks, and a cluster that the test controls.
 type testGateway struct {
 	*State
+	*purge.Set
 
 	t       *testing.T
 	stop    func()
@@ -58,7 +59,7 @@ func start(t *testing.T, cfg Config) *testGateway {
 	t.Helper()
 	g := &testGateway{t: t, settings: map[string]*message{}}
 	cfg.Purges, cfg.Logger = purge.NewSet(), slog.New(slog.NewTextHandler(g, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	g.State = Open(t.Context(), cfg)
+	g.State, g.Set = Open(t.Context(), cfg), cfg.Purges
 	ctx, cancel := context.WithCancel(t.Context())
 	var tasks sync.WaitGroup
 	tasks.Go(func() { _ = g.Save(ctx, g) })
@@ -109,10 +110,18 @@ func (g *testGateway) setNode(n int, state ring.State, settings *message) {
 	synctest.Wait()
 }
 
-// receive delivers a message from the followed node.
+// viewOf returns a view with one node.
+func viewOf(state ringmodv1.MemberState) *ringmodv1.View {
+	return &ringmodv1.View{Members: []*ringmodv1.Member{{Role: ringmodv1.Role_ROLE_NODE, State: state}}}
+}
+
+// receive delivers a message from the followed node, which is active unless msg has a view.
 func (g *testGateway) receive(msg *message) {
+	if msg.GetView() == nil {
+		msg.View = viewOf(ringmodv1.MemberState_MEMBER_STATE_ACTIVE)
+	}
 	(&purge.Follower{Set: g.cfg.Purges, Logger: g.cfg.Logger, Told: func(func(string) bool) {}}).Take(g.t.Context(), msg.GetTombstones())
-	g.Receive(msg)
+	g.Receive(msg, g.Members())
 	synctest.Wait()
 }
 
@@ -161,9 +170,6 @@ func TestStateSurvivesACrash(t *testing.T) {
 			version := module.Version{Path: "example.com/leaked", Version: "v1.0.0"}
 			if list := g.List(version.Path, []byte("v1.0.0\nv1.1.0\n")); g.Check(leaked) == nil || g.CheckVersion(version) == nil || string(list) != "v1.1.0\n" {
 				t.Errorf("the purge was lost; the list is %q", list)
-			}
-			if g.cfg.Purges.Len() > 0 {
-				t.Error("saved purges are in the set that members exchange")
 			}
 			if info, err := os.Stat(g.file.path); err != nil || runtime.GOOS != "windows" && info.Mode() != 0o600 {
 				t.Errorf("file: %v, %v", info, err)
@@ -220,30 +226,72 @@ func TestSavedPurgesExpireOnTime(t *testing.T) {
 	})
 }
 
-func TestNodeReplacesSavedPurgesAfterItsLastBatch(t *testing.T) {
+func TestSavedPurgeAppliesUntilItIsLifted(t *testing.T) {
+	t.Parallel()
+	for _, downtime := range []time.Duration{time.Minute, MaxAge + time.Hour} {
+		synctest.Test(t, func(t *testing.T) {
+			cfg := newConfig(t)
+			saved(t, cfg)
+			time.Sleep(downtime)
+			g := start(t, cfg)
+			for _, step := range []struct {
+				name   string
+				sent   []*ringmodv1.Tombstone
+				purged bool
+			}{
+				{"no purges", nil, true},
+				{"an earlier lift", []*ringmodv1.Tombstone{{Name: leaked, Epoch: 6, Lifted: true}}, true},
+				{"a later lift", []*ringmodv1.Tombstone{{Name: leaked, Epoch: 8, Lifted: true}}, false},
+			} {
+				g.receive(&message{Tombstones: step.sent})
+				for _, each := range []*testGateway{g, start(t, cfg)} {
+					if err := each.Check(leaked); (err != nil) != step.purged {
+						t.Errorf("down for %v, then a node sent %s: got %v, want purged = %v", downtime, step.name, err, step.purged)
+					}
+				}
+			}
+		})
+	}
+}
+
+func TestPurgesAreUnknownUntilTheLastBatch(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cfg := newConfig(t)
-		saved(t, cfg)
 		g := start(t, cfg)
 		batch := &message{}
 		for i := range fullBatch {
 			batch.Tombstones = append(batch.Tombstones, purgeOf(fmt.Sprintf("example.com/m/@v/v1.0.%d.zip", i))...)
 		}
 		g.receive(batch)
-		if g.Check(leaked) == nil || start(t, cfg).Check(leaked) == nil {
-			t.Error("a saved purge was dropped before the node had sent all of its own")
-		}
-		g.receive(&message{})
-		if g.Check(leaked) != nil || start(t, cfg).Check(leaked) != nil {
-			t.Error("a purge that the cluster does not have is still in force")
-		}
-
-		cfg.HTTPAddr = ":9090"
-		g = start(t, cfg)
-		g.receive(batch)
 		g.wantKnown(false)
 		start(t, cfg).wantKnown(false)
+		g.receive(&message{})
+		g.wantKnown(true)
+	})
+}
+
+func TestNodeThatHasNotJoinedIsNoContact(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		cfg := newConfig(t)
+		saved(t, cfg)
+		time.Sleep(MaxAge - time.Hour)
+		g := start(t, cfg)
+		g.setNode(2, ring.Joining, &message{})
+		g.receive(&message{View: viewOf(ringmodv1.MemberState_MEMBER_STATE_JOINING)})
+		time.Sleep(2 * time.Hour)
+		g.wantKnown(false)
+		g.wantPrivate("corp.example.com")
+		restarted := start(t, cfg)
+		restarted.wantKnown(false)
+		if got := restarted.SavedNodes(); !slices.Equal(got, []string{"10.0.0.1:8082"}) {
+			t.Errorf("saved nodes are %q, want the node of the cluster", got)
+		}
+
+		g.setNode(2, ring.Active, &message{})
+		g.receive(&message{View: &ringmodv1.View{}}) // a heartbeat
+		g.wantKnown(true)
 	})
 }
 

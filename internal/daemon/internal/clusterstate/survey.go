@@ -79,7 +79,7 @@ func (s *State) survey(ctx context.Context, members []member.Status, nodes purge
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(current) > 0 && len(responses) == len(current) && s.hasDiscovered(members) {
+	if slices.ContainsFunc(members, hasJoined) && len(responses) == len(current) && s.hasDiscovered(members) {
 		s.setSettings(all.union(s.followed))
 	}
 	return responses
