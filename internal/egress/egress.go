@@ -57,20 +57,8 @@ func (s Source) isRepository() bool {
 	return ok
 }
 
-// Modules that probes request from the proxies. They cannot exist, so the expected response is 404.
-const (
-	PublicProbe  = "ringmod.invalid/probe"
-	PrivateProbe = "ringmod.invalid/private-probe"
-)
-
 // ErrUnreachable is wrapped by the error of a version control command that could not connect.
 var ErrUnreachable = errors.New("host is unreachable")
-
-type probeKey struct{}
-
-// IsProbe reports whether ctx belongs to a probe of a proxy or checksum database. Such a request
-// must not queue, retry or fall back to version control.
-func IsProbe(ctx context.Context) bool { return ctx.Value(probeKey{}) != nil }
 
 // State is a node's assessment of its route to a source.
 type State = ringmodv1.RouteState

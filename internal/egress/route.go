@@ -307,7 +307,7 @@ func (m *Monitor) worksElsewhere(r *route) bool {
 }
 
 func (m *Monitor) probe(ctx context.Context, r *route, module string) {
-	probeCtx, timeout := context.WithValue(ctx, probeKey{}, true), probeTimeout
+	probeCtx, timeout := WithProbe(ctx), probeTimeout
 	if r.source.isRepository() {
 		probeCtx, timeout = ctx, vcsProbeTimeout
 	}

@@ -70,7 +70,7 @@ func (l *Life) watch(ctx context.Context) {
 func (l *Life) check(ctx context.Context) error {
 	if !l.met() {
 		if time.Since(l.started) < seedPatience {
-			return errors.New("no member in --join has responded yet")
+			return errors.New("no node in --join has responded yet")
 		}
 		return nil
 	}
