@@ -125,7 +125,8 @@ func (n *NodeRole) build(ctx context.Context, log *slog.Logger) error {
 		Self: n.ID, Set: n.Purges, State: purged, File: file, View: n.members.View, Changed: n.members.Changed, Nodes: n.conns, Disk: n.disk,
 		Seeded: len(n.Join) > 0, Told: n.drop, Held: held.Matching, Stat: n.disk.Stat, Metrics: n.Metrics, Logger: n.log,
 	}))
-	copied, compared := n.replicate(orphans)
+	var writes *node.WriteBehind // set below, before anything runs
+	copied, compared := n.replicate(orphans, func() bool { return len(writes.Names("")) > 0 })
 	monitored := n.monitorUpstream()
 	others := peer.New(peer.Config{Egress: n.egress, Upstreams: n.upstreamHosts(), Self: n.ID, Region: n.Region, View: n.members.View, Nodes: n.conns, Logger: n.log})
 	objects, kept, err := n.openArchive(copied.Store(), others, verifier)
@@ -136,7 +137,7 @@ func (n *NodeRole) build(ctx context.Context, log *slog.Logger) error {
 		Self: n.ID, Disk: n.disk, View: n.members.View, Changed: n.members.Changed, Nodes: n.conns, Seeded: len(n.Join) > 0, Private: n.Private, Purged: n.Purges.CheckVersion, Ordered: n.Purges.Ordered,
 		Ending: n.ending, Metrics: n.Metrics, Logger: n.log,
 	})
-	writes := node.NewWriteBehind(objects, n.log)
+	writes = node.NewWriteBehind(objects, n.log)
 	held.Use(writes.Names)
 	if n.dbs, err = n.databases(monitored, others, &node.ChecksumFiles{Store: n.disk, Documents: n.disk, Writes: writes}); err != nil {
 		return err
@@ -190,7 +191,7 @@ type purges struct {
 func (p purges) Wait(ctx context.Context) error { return p.keeper.Wait(ctx) }
 
 // replicate sets up replication and anti-entropy.
-func (n *NodeRole) replicate(orphans *antientropy.Orphans) (*copies.Keeper, *antientropy.Comparer) {
+func (n *NodeRole) replicate(orphans *antientropy.Orphans, unflushed func() bool) (*copies.Keeper, *antientropy.Comparer) {
 	var pulls copies.Nodes = n.conns
 	if n.machine.Pulls != nil {
 		pulls = n.machine.Pulls(pulls)
@@ -201,7 +202,7 @@ func (n *NodeRole) replicate(orphans *antientropy.Orphans) (*copies.Keeper, *ant
 	})
 	compared := antientropy.New(antientropy.Config{
 		Self: n.ID, Region: n.Region, View: n.members.View, Changed: n.members.Changed, Nodes: n.conns, Store: n.disk, Pulls: copied, Hints: copied,
-		Orphans: orphans, Declines: n.declines, OnConflict: n.conflict, OnView: n.sync.Observe, Caller: n.caller, Metrics: n.Metrics, Logger: n.log,
+		Orphans: orphans, Unflushed: unflushed, Declines: n.declines, OnConflict: n.conflict, OnView: n.sync.Observe, Caller: n.caller, Metrics: n.Metrics, Logger: n.log,
 	})
 	n.tasks = append(n.tasks, copied.Run, compared.Run)
 	return copied, compared

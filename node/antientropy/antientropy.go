@@ -88,6 +88,8 @@ type Config struct {
 	Period       time.Duration // of rounds; 0 = DefaultPeriod
 	// Declines reports what is not to be pulled though it is missing; nil = nothing.
 	Declines func(t target.Target, theirs *ringmodv1.Copy) bool
+	// Unflushed reports whether fetched objects are waiting to be written to Store. It may be nil.
+	Unflushed func() bool
 	// OnConflict is called with a copy that differs from ours; nil = not called. It must not
 	// block.
 	OnConflict func(t target.Target, peer string, theirs *ringmodv1.Copy)

@@ -126,7 +126,7 @@ func (c *Comparer) Left() (objects, bytes int64, known bool) {
 		return max(d.objects, d.declined, d.lost), d.bytes, true
 	}
 	// Checked before the sums, so that an object that is stored in between is not missed.
-	if pulls, ok := c.cfg.Pulls.(receiver); ok && pulls.Receiving() {
+	if pulls, ok := c.cfg.Pulls.(receiver); ok && pulls.Receiving() || c.cfg.Unflushed != nil && c.cfg.Unflushed() {
 		return 0, 0, false
 	}
 	sums, err := c.sums(context.Background())

@@ -144,6 +144,24 @@ func TestDrainIncludesObjectsThatArriveLate(t *testing.T) {
 	})
 }
 
+func TestDrainWaitsForUnflushedObjects(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, "a1", "a2")
+		leaving := w.nodes["a1"]
+		leaving.unflushed.Store(true)
+		w.place(map[string]ring.State{"a1": ring.Leaving})
+		w.run()
+		if leaving.drainsWithin(10 * time.Second) {
+			t.Error("drained before the write")
+		}
+		leaving.unflushed.Store(false)
+		if !leaving.drainsWithin(5 * time.Second) {
+			t.Error("not drained after the write")
+		}
+	})
+}
+
 func TestConstantArrivalsDoNotBlockADrain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -127,6 +128,7 @@ type node struct {
 	old       bool // Announce behaves like that of a release without SupportsHandover
 	stuck     bool // Announce wants objects but never pulls them
 	receiving bool
+	unflushed atomic.Bool
 	damaged   map[string]bool // in the index, but the file is corrupt
 	losses    []store.Loss
 	told      map[string]bool // what was announced
@@ -146,7 +148,7 @@ func (w *world) add(id string) *node {
 	n := &node{Mem: store.NewMem(), w: w, id: id, orphans: &antientropy.Orphans{}, evicted: map[string]time.Time{}, used: map[string]time.Time{}, told: map[string]bool{}}
 	n.Place = antientropy.Place
 	n.Comparer = antientropy.New(antientropy.Config{
-		Self: id, Region: id[:1], Period: w.period, View: w.currentView, Changed: w.changes, Nodes: w, Store: n, Pulls: n, Orphans: n.orphans, Declines: n.declines,
+		Self: id, Region: id[:1], Period: w.period, View: w.currentView, Changed: w.changes, Nodes: w, Store: n, Pulls: n, Orphans: n.orphans, Declines: n.declines, Unflushed: n.unflushed.Load,
 		Logger: slog.New(slog.NewTextHandler(w.t.Output(), nil)),
 		OnConflict: func(t target.Target, _ string, _ *ringmodv1.Copy) {
 			n.mu.Lock()

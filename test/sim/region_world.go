@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -193,7 +194,10 @@ func (w *regionWorld) loseRegion(region string) {
 
 // drain drains nodes one after another in the background. The operator repeats a command that fails.
 func (w *regionWorld) drain(ids ...string) {
-	nodes := w.named(ids)
+	nodes, handedOver := w.named(ids), map[*machine]func() time.Time{}
+	for _, m := range nodes {
+		handedOver[m] = watchHandover(m)
+	}
 	w.users.Go(func() {
 		for _, m := range nodes {
 			d := &drain{node: m, period: period{from: time.Now()}}
@@ -206,9 +210,29 @@ func (w *regionWorld) drain(ids ...string) {
 				}
 			}
 			d.to = time.Now()
-			d.copies = w.otherCopies(d)
+			d.copies = w.otherCopies(d, handedOver[m]())
 		}
 	})
+}
+
+// watchHandover returns a function that returns the last time at which a node had not left. Its
+// streams can delay the end of the drain well beyond that.
+func watchHandover(m *machine) func() time.Time {
+	var last atomic.Int64
+	last.Store(time.Now().UnixNano())
+	if p := m.running; p != nil {
+		go func() {
+			for p.Membership.Entry().State != ring.Left {
+				last.Store(time.Now().UnixNano())
+				select {
+				case <-p.done:
+					return
+				case <-time.After(250 * time.Millisecond):
+				}
+			}
+		}()
+	}
+	return func() time.Time { return time.Unix(0, last.Load()) }
 }
 
 // sendDrain returns nil when the node reports that it has left.
@@ -226,13 +250,13 @@ func (w *regionWorld) sendDrain(m *machine) error {
 }
 
 // otherCopies returns the other holders of each object that a drained node had to hand over.
-func (w *regionWorld) otherCopies(d *drain) map[string][]string {
-	const finishing = 35 * time.Second // streams may store more objects after the handover
+func (w *regionWorld) otherCopies(d *drain, handedOver time.Time) map[string][]string {
+	const tooNew = 11 * time.Second // a busy node does not wait for its last 10 s of fetches
 	w.book.mu.Lock()
 	nodes := w.book.nodes
 	w.book.mu.Unlock()
 	copies := map[string][]string{}
-	for _, name := range d.node.disk.heldBefore(slices.MaxFunc([]time.Time{d.from, d.to.Add(-finishing)}, time.Time.Compare)) {
+	for _, name := range d.node.disk.heldBefore(slices.MaxFunc([]time.Time{d.from, handedOver.Add(-tooNew)}, time.Time.Compare)) {
 		copies[name] = nil
 		for _, m := range nodes {
 			if m != d.node && m.disk.has(name) {
