@@ -27,8 +27,15 @@ func (c *Cluster) findOrFetch(ctx context.Context, q question) (reply, error) {
 		return reply{}, ctx.Err()
 	}
 	r, err := c.lastResort(ctx, q, nil)
-	if err != nil && !q.req.Ahead && c.awaitNode(ctx, outageLimit) { // a node may have what upstream lacks
+	if err == nil || q.req.Ahead {
+		return r, err
+	}
+	waits := time.Since(c.started) < outageLimit
+	if c.awaitNode(ctx, outageLimit) { // a node may have what upstream lacks
 		return c.find(ctx, q)
+	}
+	if waits && cache.ReasonOf(err) == cache.Broken && ctx.Err() == nil { // upstream may have recovered meanwhile
+		return c.lastResort(ctx, q, nil)
 	}
 	return r, err
 }

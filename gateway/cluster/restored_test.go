@@ -54,3 +54,27 @@ func TestRestoredGatewayAsksALateNodeForWhatUpstreamLacks(t *testing.T) {
 		}
 	})
 }
+
+// recoveringUpstream refuses connections until a given time.
+type recoveringUpstream struct {
+	slowUpstream
+
+	until time.Time
+}
+
+func (u *recoveringUpstream) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
+	if time.Now().Before(u.until) {
+		return nil, &cache.Error{Reason: cache.Broken}
+	}
+	return u.slowUpstream.Get(ctx, req)
+}
+
+func TestRestoredGatewayRetriesUpstreamAfterWaitingForNodes(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		u := &recoveringUpstream{slowUpstream: slowUpstream{gate: make(chan struct{})}, until: time.Now().Add(10 * time.Second)}
+		close(u.gate)
+		c := newCluster(t, newNodes(t), func(cfg *cluster.Config) { cfg.Upstream, cfg.Restored = u, true })
+		checkGet(t, c, request(t, "example.com/m/@v/list"), []byte("x"))
+	})
+}

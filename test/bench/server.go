@@ -16,7 +16,7 @@ import (
 )
 
 // startLimit bounds how long a server may take until it serves.
-const startLimit = 20 * time.Second
+const startLimit = time.Minute
 
 // process is a server that runs as a child until stop.
 type process struct {
