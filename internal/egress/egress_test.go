@@ -359,6 +359,18 @@ func TestRouteIsSlowOnlyIfAnotherRegionIsMuchFaster(t *testing.T) {
 	}
 }
 
+func TestSlowRouteIsFoundBehindAnAllowlist(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, "eu-1", "us-1")
+		_, _ = c.fetch("eu-1", publicZip, 1)
+		c.setLink(link{latency: 500 * time.Millisecond, err: &cache.Error{Reason: cache.Denied}}, "us-1")
+		_, _ = c.fetchOver(link{latency: 500 * time.Millisecond}, "us-1", publicZip, 1)
+		time.Sleep(time.Minute)
+		c.want(publicZip, egress.Slow, "us-1")
+	})
+}
+
 func TestLowRateIsForgottenWhenLatencyRecovers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -331,17 +331,17 @@ func (m *Monitor) probe(ctx context.Context, r *route, module string) {
 	switch outcome := classify(err); {
 	case ctx.Err() != nil:
 		return
-	case outcome == denied && !r.denied: // an allowlist may refuse only the probe
-		r.failure, r.probed = nil, false
-	case outcome == responded:
-		took := r.probeEnd.Sub(r.probeStart)
+	case outcome == responded, outcome == denied && !r.denied: // an allowlist may refuse only the probe
+		took, lastResponse := r.probeEnd.Sub(r.probeStart), r.responded
 		if r.failure != nil || r.latency > slowLimit(took) {
 			r.rates, r.stuck = nil, "" // they were measured before the route improved
 		}
 		if r.prompt.Before(r.probeStart) {
 			r.latency = 0
 		}
-		r.respond(took, best.patience())
+		if r.respond(took, best.patience()); outcome == denied {
+			r.responded = lastResponse // a refusal measures latency, but does not show that fetches work
+		}
 		r.probed = true
 	case outcome == inconclusive, r.responded.After(r.probeStart):
 	default:

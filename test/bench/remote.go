@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/ringmod/ringmod/internal/egress"
 )
 
 // remoteRate is how many bytes a second of an answer arrive from far away.
@@ -78,7 +80,7 @@ func (u *remote) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (u *remote) open(r *http.Request) (io.ReadSeekCloser, int, error) {
-	if strings.HasPrefix(r.URL.Path, "/bench.example/") { // no other proxy has these
+	if strings.HasPrefix(r.URL.Path, "/bench.example/") || strings.HasPrefix(r.URL.Path, "/"+egress.PublicProbe+"/") { // no other proxy has these
 		if f, err := os.OpenInRoot(u.made, strings.TrimPrefix(r.URL.Path, "/")); err == nil {
 			return f, http.StatusOK, nil
 		}
