@@ -65,7 +65,7 @@ func (m *Monitor) Fetch(ctx context.Context, t target.Target, open func(context.
 	outcome, best := classify(err), m.baseline(source)
 	r.denied, m.fetched = outcome == denied, m.fetched || err == nil
 	if outcome == responded {
-		r.respond(time.Since(start), best.patience())
+		r.respond(time.Since(start), best.promptLimit())
 	} else if e, ok := errors.AsType[*cache.Error](err); ok && source.isRepository() && errors.Is(err, ErrUnreachable) {
 		r.module = t.Path
 		r.fail(e)
@@ -80,11 +80,11 @@ func (m *Monitor) Fetch(ctx context.Context, t target.Target, open func(context.
 }
 
 // suspicious reports whether the request has waited for too long while no other got a prompt response.
-func (req *request) suspicious(now time.Time, patience time.Duration, prompt time.Time) bool {
+func (req *request) suspicious(now time.Time, promptLimit time.Duration, prompt time.Time) bool {
 	if req.body != nil {
-		patience = stallTimeout
+		promptLimit = stallTimeout
 	}
-	return !req.waiting.IsZero() && now.Sub(req.waiting) > patience && now.Sub(prompt) > patience
+	return !req.waiting.IsZero() && now.Sub(req.waiting) > promptLimit && now.Sub(prompt) > promptLimit
 }
 
 func (req *request) abortIfStalled(now time.Time, cause *cache.Error) {

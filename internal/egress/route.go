@@ -93,9 +93,9 @@ func (r *route) summary() summary {
 }
 
 // respond records a response that took the given time.
-func (r *route) respond(took, patience time.Duration) {
+func (r *route) respond(took, promptLimit time.Duration) {
 	r.responded, r.failure = time.Now(), nil
-	if took < patience {
+	if took < promptLimit {
 		r.prompt = r.responded
 	}
 	if took = max(took, 1); !r.source.isRepository() && (r.latency == 0 || took < r.latency) {
@@ -137,8 +137,8 @@ func perMiB(rate uint64) time.Duration {
 	return time.Duration(float64(time.Second) * (1 << 20) / float64(rate))
 }
 
-// patience returns how long a response may take without raising suspicion.
-func (b baseline) patience() time.Duration {
+// promptLimit returns how long a response may take without raising suspicion.
+func (b baseline) promptLimit() time.Duration {
 	if b.latency == 0 {
 		return stallTimeout
 	}
@@ -221,7 +221,7 @@ func (m *Monitor) supervise(ctx context.Context, tasks *sync.WaitGroup, r *route
 	}
 	m.checkProgress(r, now)
 	// Waiting for the end of a slow probe would send more requests down the slow route.
-	if waited := now.Sub(r.probeStart); r.probing && !r.source.isRepository() && waited > best.patience() && r.prompt.Before(r.probeStart) {
+	if waited := now.Sub(r.probeStart); r.probing && !r.source.isRepository() && waited > best.promptLimit() && r.prompt.Before(r.probeStart) {
 		r.latency, r.probed = max(r.latency, waited), true
 	}
 	m.update(r, best)
@@ -286,7 +286,7 @@ func (r *route) probeGap(now time.Time, best baseline, watchStalls bool) (gap ti
 	}
 	gap, needed = work.Backoff{Min: minProbeGap, Max: maxProbeGap}.Ceiling(r.probes), r.state != OK
 	for req := range r.requests {
-		if watchStalls && r.state != Failing && req.suspicious(now, best.patience(), r.prompt) {
+		if watchStalls && r.state != Failing && req.suspicious(now, best.promptLimit(), r.prompt) {
 			if !needed || gap > stallProbeGap {
 				gap = stallProbeGap
 			}
@@ -339,7 +339,7 @@ func (m *Monitor) probe(ctx context.Context, r *route, module string) {
 		if r.prompt.Before(r.probeStart) {
 			r.latency = 0
 		}
-		if r.respond(took, best.patience()); outcome == denied {
+		if r.respond(took, best.promptLimit()); outcome == denied {
 			r.responded = lastResponse // a refusal measures latency, but does not show that fetches work
 		}
 		r.probed = true
