@@ -32,8 +32,19 @@ func (s *service) Drain(req *ringmodv1.DrainRequest, stream grpc.ServerStreaming
 	if req.GetNodeId() == s.cfg.Self {
 		return s.drainSelf(req, stream)
 	}
-	return s.passDrain(req, stream)
+	// A node that has just restarted may still be known at its old address.
+	for deadline := time.Now().Add(reconnectTimeout); ; {
+		err := s.passDrain(req, stream)
+		if status.Code(err) != codes.Unavailable || time.Now().After(deadline) || work.Sleep(stream.Context(), reconnectDelay) != nil {
+			return err
+		}
+	}
 }
+
+const (
+	reconnectTimeout = 5 * time.Second
+	reconnectDelay   = 250 * time.Millisecond
+)
 
 // drainSelf leaves, and reports until it has left.
 func (s *service) drainSelf(req *ringmodv1.DrainRequest, stream grpc.ServerStreamingServer[ringmodv1.DrainResponse]) error {

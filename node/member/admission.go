@@ -98,8 +98,8 @@ func (m *Membership) JoinError() error {
 // admitted reports whether a Joining node has met an existing cluster, or may start one.
 //
 // Seeds that are not running look like seeds that are lost, so a node starts a cluster only if it is
-// a seed itself or one of its seeds is another new node. A gateway that knows no active node proves
-// nothing, and neither do the new nodes that it introduces. The new nodes must also outnumber the
+// a seed itself or one of its seeds is another new node. Meeting a gateway that knows no active node,
+// or the new nodes that it introduces, is enough only if no seed has failed to respond. The new nodes must also outnumber the
 // seeds that may belong to an existing cluster. A host that is off looks like one behind a firewall,
 // so the first seed alone disregards those.
 func (m *Membership) admitted(seeds *seedReport, members []Status) bool {
@@ -127,7 +127,15 @@ func (m *Membership) admitted(seeds *seedReport, members []Status) bool {
 			doubts++
 		}
 	}
-	return len(m.cfg.Seeds) == 0 || seeds.resolved && (seeds.self || newNodes > 1 && seeds.reachedNode(members)) && newNodes > doubts
+	mayFound := seeds.self || newNodes > 1 && seeds.reachedNode(members) || len(members) > 1 && seeds.reachedAll(members)
+	return len(m.cfg.Seeds) == 0 || seeds.resolved && mayFound && newNodes > doubts
+}
+
+// reachedAll reports whether every seed that has an address has responded.
+func (s *seedReport) reachedAll(members []Status) bool {
+	return !slices.ContainsFunc(s.named, func(addr netip.AddrPort) bool {
+		return s.outcomes[addr] != reached && !slices.ContainsFunc(members, func(m Status) bool { return m.Up && m.Gossip == addr })
+	})
 }
 
 // reachedNode reports whether a seed has responded that is not known to be a gateway.

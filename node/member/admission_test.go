@@ -90,14 +90,23 @@ func TestNewNodesThatListOnlyEachOtherStartACluster(t *testing.T) {
 	})
 }
 
-func TestGatewayAdmitsNewNodesOnlyIfItKnowsAnActiveNode(t *testing.T) {
+func TestFirstNodeMayJoinThroughAGateway(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(w *world) {
+		cfg := w.config(1)
+		cfg.Entry.Role, cfg.Entry.Addr, cfg.Seeds = ring.Gateway, "", nil
+		w.start(cfg, at(1))
+		node := w.startNew(2, 1)
+		within(w.t, 5*time.Second, func() bool { return node.JoinError() == nil })
+	})
+}
+
+func TestGatewayDoesNotAdmitANodeWhoseSeedIsDown(t *testing.T) {
 	t.Parallel()
 	// Node 1 is down, 2 is the gateway, and the nodes from 3 on are new.
 	for name, test := range map[string]struct{ newNodes, seed int }{
 		"gateway lists the node":  {1, 1},
 		"gateway lists two nodes": {2, 1},
-		"node lists the gateway":  {1, 2},
-		"two nodes list it":       {2, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -167,6 +167,7 @@ func serve(t testing.TB, c *Credentials) (*grpc.Server, *memconn.Listener) {
 	ringmodv1.RegisterAdminServiceServer(server, ringmodv1.UnimplementedAdminServiceServer{})
 	ringmodv1.RegisterInventoryServiceServer(server, ringmodv1.UnimplementedInventoryServiceServer{})
 	ringmodv1.RegisterImpactServiceServer(server, ringmodv1.UnimplementedImpactServiceServer{})
+	ringmodv1.RegisterEgressServiceServer(server, ringmodv1.UnimplementedEgressServiceServer{})
 	ringmodv1.RegisterUsageServiceServer(server, ringmodv1.UnimplementedUsageServiceServer{})
 	ringmodv1.RegisterVulnDBServiceServer(server, ringmodv1.UnimplementedVulnDBServiceServer{})
 	ringmodv1.RegisterAgeServiceServer(server, ringmodv1.UnimplementedAgeServiceServer{})

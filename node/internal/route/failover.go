@@ -99,9 +99,10 @@ func isSelf(c Coordinator) bool { return c.Self }
 // Run calls try with first, and then with other coordinators until a result is final. If none is,
 // it returns the most informative error: an upstream failure, or else this node's own.
 //
-// The coordinators are listed again after each failure, which has often changed their order.
+// The coordinators are listed again only after a route has failed, which changes their order. Nodes
+// notice a dead coordinator at different times, and would otherwise choose different successors.
 func (f Failover) Run(ctx context.Context, t target.Target, first Coordinator, try func(Coordinator) error) error {
-	a := attempts{Failover: f, target: t, regions: map[region]failure{}}
+	a := attempts{Failover: f, target: t, list: f.candidates(t), regions: map[region]failure{}}
 	for c, ok := first, true; ok; c, ok = a.next() {
 		err := try(c)
 		if errors.Is(err, ErrStop) {
@@ -139,6 +140,7 @@ type attempts struct {
 	Failover
 
 	target  target.Target
+	list    []Coordinator
 	tried   []Coordinator
 	silent  []Coordinator
 	checks  map[string]<-chan bool // health checks by node ID; each yields one result
@@ -153,7 +155,7 @@ type attempts struct {
 
 // next returns the best coordinator that is still worth trying.
 func (a *attempts) next() (Coordinator, bool) {
-	for _, c := range a.candidates(a.target) {
+	for _, c := range a.list {
 		failed, hasFailed := a.regions[c.region()]
 		switch {
 		case a.fileTimeouts == maxFileTimeouts:
@@ -161,7 +163,7 @@ func (a *attempts) next() (Coordinator, bool) {
 		case a.wasTried(c), failed == fileFailure:
 		case c.Failing && (hasFailed || a.timedOut):
 			// One attempt per region notices a route that has just recovered.
-		case a.checks[c.ID] != nil && !<-a.checks[c.ID]:
+		case a.checks[c.ID] != nil && !<-a.checks[c.ID], a.isDown(c):
 			a.tried, a.silent = append(a.tried, c), append(a.silent, c)
 			a.count()
 		default:
@@ -179,15 +181,20 @@ func (a *attempts) confirmAbsence(ctx context.Context, absence error, try func(C
 	if _, failed := a.regions[region{}]; failed || !ok || !peers.HasOtherMirror(e.Source) {
 		return absence
 	}
-	all := a.candidates(a.target)
-	i := slices.IndexFunc(all, func(c Coordinator) bool { return !c.Far && !c.Failing && !a.wasTried(c) })
+	i := slices.IndexFunc(a.list, func(c Coordinator) bool { return !c.Far && !c.Failing && !a.wasTried(c) })
 	if i < 0 {
 		return absence
 	}
-	if err := try(all[i]); classify(ctx, all[i], err) == final {
+	if err := try(a.list[i]); classify(ctx, a.list[i], err) == final {
 		return err
 	}
 	return absence
+}
+
+// isDown reports whether c has become unusable since it was listed.
+func (a *attempts) isDown(c Coordinator) bool {
+	peers, ok := a.Peers.(interface{ Usable(id string) bool })
+	return ok && !c.Self && !peers.Usable(c.ID)
 }
 
 func (a *attempts) wasTried(c Coordinator) bool {
@@ -218,10 +225,13 @@ func (a *attempts) record(ctx context.Context, c Coordinator, kind failure, err 
 			a.upstreamErr, a.fileFailed = e, kind == fileFailure
 		}
 	}
+	if kind == routeFailure {
+		a.list = a.candidates(a.target)
+	}
 	if responded {
 		return
 	}
-	others := slices.DeleteFunc(a.candidates(a.target), a.wasTried)
+	others := slices.DeleteFunc(slices.Clone(a.list), a.wasTried)
 	if errors.Is(err, wire.ErrSilent) {
 		a.silent = append(a.silent, c)
 		a.checkHealth(ctx, others)

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/dynamicpb"
 
 	"github.com/ringmod/ringmod/internal/cache"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -45,6 +46,15 @@ func largest(t *testing.T, field protoreflect.FieldDescriptor, limits map[protor
 		return protoreflect.ValueOfEnum(math.MaxInt32)
 	case protoreflect.BoolKind:
 		return protoreflect.ValueOfBool(true)
+	case protoreflect.MessageKind:
+		message := dynamicpb.NewMessage(field.Message())
+		for i := range field.Message().Fields().Len() {
+			inner := field.Message().Fields().Get(i)
+			message.Set(inner, largest(t, inner, limits))
+		}
+		setting := &ringmodv1.ReplicaSetting{} // the only message in a Member
+		proto.Merge(setting, message)
+		return protoreflect.ValueOfMessage(setting.ProtoReflect())
 	default:
 		t.Fatalf("%s has kind %v, which has no largest value here", field.Name(), kind)
 		return protoreflect.Value{}
