@@ -173,6 +173,21 @@ func (m *Monitor) checkOwnRoute(source Source) {
 	}
 }
 
+// checkOtherRoutes probes the other sources that the cluster uses, because a firewall rarely blocks
+// just one. Otherwise a request would have to discover each of them.
+func (m *Monitor) checkOtherRoutes(failing Source) {
+	sources := slices.Collect(maps.Keys(m.routes))
+	for _, p := range m.peers {
+		sources = slices.AppendSeq(sources, maps.Keys(p.routes))
+	}
+	for _, source := range sources {
+		if source != failing {
+			m.checkOwnRoute(source)
+		}
+	}
+	m.wake.Notify()
+}
+
 func (m *Monitor) report() *ringmodv1.EgressReport {
 	return &ringmodv1.EgressReport{
 		NodeId: m.cfg.Self.ID, Boot: m.cfg.Self.Boot, Version: m.version, Routes: m.encodeRoutes(),

@@ -172,6 +172,9 @@ func (m *Monitor) update(r *route, best baseline) {
 	if r.state, r.cause = m.assess(r, best); r.state != was {
 		r.changed = time.Now()
 		m.logChange(r)
+		if r.state == Failing && !r.source.isRepository() {
+			m.checkOtherRoutes(r.source)
+		}
 	}
 	if r.state == OK {
 		r.probes = 0
