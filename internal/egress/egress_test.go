@@ -1,6 +1,8 @@
 package egress_test
 
 import (
+	"context"
+	"io"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -155,6 +157,29 @@ func TestLowRateIsForgottenWhenLatencyRecovers(t *testing.T) {
 		c.setLink(link{latency: 25 * time.Millisecond}, "us-1")
 		time.Sleep(20 * time.Second)
 		c.want(publicZip, egress.OK, "us-1")
+	})
+}
+
+// A busy node finds its responses buffered, so its reads never block although its route is no faster.
+func TestBusyNodeDoesNotMakeAnEqualRouteLookSlow(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, "eu-1", "us-1")
+		body, err := c.node("eu-1").Fetch(t.Context(), target.MustParse(publicZip), func(ctx context.Context) (io.ReadCloser, error) {
+			return link{}.open(ctx, 2<<20)
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer body.Close()
+		time.Sleep(time.Second)
+		if _, err := io.Copy(io.Discard, body); err != nil {
+			t.Fatal(err)
+		}
+		for range 2 {
+			_, _ = c.fetchOver(link{rate: 2 << 20}, "us-1", publicZip, 2<<20)
+		}
+		c.want(publicZip, egress.OK, "eu-1", "us-1")
 	})
 }
 

@@ -32,6 +32,7 @@ type request struct {
 	body    io.ReadCloser // nil until the response has arrived
 
 	size, receivedBefore int64         // bytes of this response, and of the route when it arrived
+	arrived              time.Time     // when the response began
 	blocked              time.Duration // in reads of the body
 
 	sizeAtProgress    int64 // size and blocked when it last gained minProgress bytes
@@ -61,7 +62,7 @@ func (m *Monitor) Fetch(ctx context.Context, t target.Target, open func(context.
 	body, err := open(openCtx)
 
 	m.mu.Lock()
-	req.waiting, req.body, req.receivedBefore = time.Time{}, body, r.received
+	req.waiting, req.body, req.arrived, req.receivedBefore = time.Time{}, body, time.Now(), r.received
 	outcome, best := classify(err), m.baseline(source)
 	r.denied, m.fetched = outcome == denied, m.fetched || err == nil
 	if outcome == responded {
@@ -201,10 +202,12 @@ func (b *observedBody) Read(p []byte) (int, error) {
 	}
 	ended := err == io.EOF //nolint:errorlint // as io.Reader defines it
 	if ended && b.size >= minRateBytes && !r.source.isRepository() {
-		// Concurrent downloads share the link, so their bytes count too. Time that the reader
-		// spent on its disk or on verification does not.
-		rate := float64(r.received-b.receivedBefore) / max(b.blocked, time.Millisecond).Seconds()
-		r.rates, r.rated = append(r.rates[max(0, len(r.rates)-rateSamples+1):], max(uint64(rate), 1)), time.Now()
+		// Concurrent downloads share the link, so their bytes count too.
+		rate := func(d time.Duration) uint64 {
+			return max(uint64(float64(r.received-b.receivedBefore)/max(d, time.Millisecond).Seconds()), 1)
+		}
+		sample := rateRange{low: rate(time.Since(b.arrived)), high: rate(b.blocked)}
+		r.rates, r.rated = append(r.rates[max(0, len(r.rates)-rateSamples+1):], sample), time.Now()
 		b.size = 0
 		m.update(r, m.baseline(r.source))
 	}

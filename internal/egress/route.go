@@ -56,7 +56,7 @@ type route struct {
 	latency   time.Duration // the minimum since the last probe, including that probe; 0 if unknown
 	probed    bool          // a probe has confirmed that latency is not just one slow file or a queue
 	received  int64         // bytes of all responses
-	rates     []uint64      // bytes per second of the last large downloads
+	rates     []rateRange   // of the last large downloads
 	rated     time.Time     // when the last of them ended
 	failure   *cache.Error  // nil unless the route is failing
 	failedAt  time.Time
@@ -85,11 +85,19 @@ type summary struct {
 }
 
 func (r *route) summary() summary {
-	s := summary{state: r.state, latency: r.latency, responded: r.responded}
-	if len(r.rates) > 0 {
-		s.rate = slices.Max(r.rates)
+	return summary{state: r.state, latency: r.latency, rate: r.bestRate().low, responded: r.responded}
+}
+
+// rateRange bounds the bandwidth of a route, in bytes per second. While a node is busy, a response
+// collects in buffers, so the time that its reads block gives only an upper bound. A route is slow
+// only if its upper bound is far below the rate that another region achieved.
+type rateRange struct{ low, high uint64 }
+
+func (r *route) bestRate() (best rateRange) {
+	for _, sample := range r.rates {
+		best = rateRange{max(best.low, sample.low), max(best.high, sample.high)}
 	}
-	return s
+	return best
 }
 
 // respond records a response that took the given time.
@@ -147,7 +155,7 @@ func (b baseline) promptLimit() time.Duration {
 
 // assess returns the state of r and its cause.
 func (m *Monitor) assess(r *route, best baseline) (State, string) {
-	limit, rate := slowLimit(best.latency), r.summary().rate
+	limit, rate := slowLimit(best.latency), r.bestRate().high
 	if r.state == Slow {
 		limit = (limit + best.latency) / 2 // hysteresis
 	}
