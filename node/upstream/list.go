@@ -8,13 +8,12 @@ import (
 	"net/netip"
 	"net/url"
 	"os"
-	"path"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/goenv"
 	"github.com/ringmod/ringmod/internal/sysfile"
 )
 
@@ -42,41 +41,20 @@ func (e entry) isPublic() bool {
 	return e.kind == proxyEntry && strings.HasSuffix(strings.ToLower(strings.TrimSuffix(e.base.Hostname(), ".")), ".golang.org")
 }
 
-// listItem is an entry as it was written, with the separator behind it.
-type listItem struct {
-	text string
-	sep  string // ",", "|" or "" at the end
-}
-
-func splitList(list string) []listItem {
-	var items []listItem
-	for list != "" {
-		text, sep, rest := list, "", ""
-		if i := strings.IndexAny(list, ",|"); i >= 0 {
-			text, sep, rest = list[:i], list[i:i+1], list[i+1:]
-		}
-		if text = strings.TrimSpace(text); text != "" {
-			items = append(items, listItem{text, sep})
-		}
-		list = rest
-	}
-	return items
-}
-
 // parseList follows proxyList in cmd/go/internal/modfetch/proxy.go, except that
 // an empty list is allowed here.
 func parseList(list string) ([]entry, error) {
-	items := splitList(list)
+	items := goenv.Split(list)
 	if len(items) == 0 && list != "" {
 		return nil, fmt.Errorf("upstream list contains no entries: specify a proxy such as https://mirror.example.com, or \"off\"")
 	}
 	var entries []entry
 	for i, item := range items {
-		e, err := parseEntry(item.text)
+		e, err := parseEntry(item.Text)
 		if err != nil {
-			return nil, fmt.Errorf("upstream entry %d (%s): %w", i+1, redact(item.text), err)
+			return nil, fmt.Errorf("upstream entry %d (%s): %w", i+1, redact(item.Text), err)
 		}
-		e.onError = item.sep == "|"
+		e.onError = item.Sep == "|"
 		entries = append(entries, e)
 		if e.kind == directEntry || e.kind == offEntry {
 			break
@@ -101,7 +79,7 @@ func parseEntry(text string) (entry, error) {
 	if several.MatchString(text) {
 		return entry{}, errSeveral
 	}
-	base, err := url.Parse(withScheme(sysfile.URL(text)))
+	base, err := url.Parse(goenv.WithScheme(sysfile.URL(text)))
 	if err != nil {
 		return entry{}, fmt.Errorf("not a valid URL") // the parser's words may quote a password
 	}
@@ -122,14 +100,6 @@ func parseEntry(text string) (entry, error) {
 	default:
 		return entry{}, fmt.Errorf("scheme must be https, http or file")
 	}
-}
-
-// withScheme adds https:// where cmd/go does: to what looks like a host.
-func withScheme(text string) string {
-	if strings.ContainsAny(text, ".:/") && !strings.Contains(text, ":/") && !filepath.IsAbs(text) && !path.IsAbs(text) {
-		return "https://" + text
-	}
-	return text
 }
 
 func checkProxyURL(base *url.URL) error {
@@ -208,10 +178,10 @@ func lookupHost(host string) []netip.Addr {
 }
 
 func dropSelf(list string, m machine, self []netip.AddrPort) (kept string, dropped []string) {
-	var items []listItem
-	for _, item := range splitList(list) {
-		if m.leadsTo(item.text, self) {
-			dropped = append(dropped, redact(withScheme(item.text)))
+	var items []goenv.Entry
+	for _, item := range goenv.Split(list) {
+		if m.leadsTo(item.Text, self) {
+			dropped = append(dropped, redact(goenv.WithScheme(item.Text)))
 			continue
 		}
 		items = append(items, item)
@@ -219,15 +189,12 @@ func dropSelf(list string, m machine, self []netip.AddrPort) (kept string, dropp
 	if len(dropped) == 0 {
 		return list, nil
 	}
-	for _, item := range items {
-		kept += item.text + item.sep
-	}
-	return strings.TrimRight(kept, ",|"), dropped
+	return goenv.Join(items), dropped
 }
 
 // leadsTo reports whether an entry is the URL of one of the listeners.
 func (m machine) leadsTo(text string, self []netip.AddrPort) bool {
-	u, err := url.Parse(withScheme(text))
+	u, err := url.Parse(goenv.WithScheme(text))
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" {
 		return false
 	}

@@ -7,18 +7,17 @@ package doctor
 import (
 	"context"
 	"crypto/x509"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"os"
 	"os/exec"
-	"strings"
 	"time"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/shell"
 	"github.com/ringmod/ringmod/internal/config/netrc"
+	"github.com/ringmod/ringmod/internal/goenv"
 )
 
 // Machine is what a developer's machine says of itself.
@@ -35,34 +34,18 @@ type Machine struct {
 
 // This returns the machine that the program runs on, by the go command in PATH.
 func This(ctx context.Context) (*Machine, error) {
-	out, err := goEnv(ctx, os.Environ(), "-json")
-	if err != nil {
-		return nil, err
-	}
 	m := &Machine{Getenv: os.Getenv, Netrc: netrc.Path(), Dial: (&net.Dialer{Timeout: patience}).DialContext, Now: time.Now, Shell: shell.Here()}
-	if err := json.Unmarshal(out, &m.Go); err != nil {
-		return nil, fmt.Errorf("cannot parse the output of 'go env -json': %w", err)
+	var err error
+	if m.Go, err = goenv.Read(ctx, goenv.Options{}); err == nil {
+		m.Default, err = goenv.DefaultProxy(ctx)
 	}
-	if out, err = goEnv(ctx, append(os.Environ(), "GOENV=off", "GOPROXY="), "GOPROXY"); err != nil {
-		return nil, err
-	}
-	m.Default = strings.TrimSpace(string(out))
-	return m, nil
-}
-
-// goEnv runs 'go env' with an environment.
-func goEnv(ctx context.Context, environ []string, arg string) ([]byte, error) {
-	cmd := exec.CommandContext(ctx, "go", "env", arg)
-	cmd.Env = environ
-	out, err := cmd.Output()
-	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
-		line, _, _ := strings.Cut(strings.TrimSpace(string(exit.Stderr)), "\n")
-		return nil, fmt.Errorf("'go env' failed: %s", line)
-	}
-	if err != nil {
+	if _, missing := errors.AsType[*exec.Error](err); missing {
 		return nil, fmt.Errorf("cannot run 'go env': %w; install Go, or add its bin directory to PATH", err)
 	}
-	return out, nil
+	if err != nil {
+		return nil, fmt.Errorf("'go env' failed: %w", err)
+	}
+	return m, nil
 }
 
 // Verdict is what a finding means for a build.

@@ -42,7 +42,7 @@ func (g *gateway) base() *gateway { return &gateway{url: gatewayclient.BaseURL(g
 
 // trouble is the verdict on a gateway that fails: behind "|" the go command goes on.
 func (g *gateway) trouble() Verdict {
-	if g.next && g.behind == "|" {
+	if g.next && g.Sep == "|" {
 		return Note
 	}
 	return Fail

@@ -6,34 +6,26 @@ import (
 	"path"
 	"slices"
 	"strings"
+
+	"github.com/ringmod/ringmod/internal/goenv"
 )
 
 // entry is one of GOPROXY.
 type entry struct {
-	text    string
-	behind  string // the separator: "," goes on after 404 and 410 alone, "|" after any failure
-	at, end int    // in GOPROXY
+	goenv.Entry
+
+	index int // in the result of goenv.Split
 }
 
 // entries reads a list as the go command does, to "direct" or "off", which are the last.
 func entries(list string) (all []entry) {
-	for at := 0; at < len(list); {
-		end := len(list)
-		if i := strings.IndexAny(list[at:], ",|"); i >= 0 {
-			end = at + i
-		}
-		e := entry{text: strings.TrimSpace(list[at:end]), behind: list[end:min(end+1, len(list))], at: at, end: end}
-		if at = end + 1; e.text == "" {
-			continue
-		}
-		if all = append(all, e); e.builtin() {
+	for i, e := range goenv.Split(list) {
+		if all = append(all, entry{e, i}); !e.IsProxy() {
 			break
 		}
 	}
 	return all
 }
-
-func (e entry) builtin() bool { return e.text == "direct" || e.text == "off" }
 
 // publicProxies are asked by nothing here, nor is what a go command asks that has no settings.
 var publicProxies = []string{ //nolint:gochecknoglobals // a table
@@ -45,13 +37,13 @@ func (m *Machine) isPublic(host string) bool {
 	return slices.Contains(publicProxies, strings.TrimPrefix(host, "www.")) ||
 		slices.ContainsFunc(entries(m.Default), func(e entry) bool {
 			u := e.url()
-			return !e.builtin() && u != nil && u.Hostname() == host
+			return e.IsProxy() && u != nil && u.Hostname() == host
 		})
 }
 
 // url returns where an entry leads, nil where that is no host.
 func (e entry) url() *url.URL {
-	text := e.text
+	text := e.Text
 	if !strings.Contains(text, ":/") && !path.IsAbs(text) { // as the go command does
 		text = "https://" + text
 	}
@@ -65,8 +57,9 @@ func (e entry) url() *url.URL {
 
 // instead returns GOPROXY with another text for e.
 func (x *exam) instead(e entry, text string) string {
-	list := x.Go["GOPROXY"]
-	return x.set("GOPROXY", list[:e.at]+text+list[e.end:])
+	list := goenv.Split(x.Go["GOPROXY"])
+	list[e.index].Text = text
+	return x.set("GOPROXY", goenv.Join(list))
 }
 
 // proxies asks the gateways of GOPROXY.
@@ -74,18 +67,18 @@ func (x *exam) proxies(ctx context.Context) {
 	all := entries(x.Go["GOPROXY"])
 	for i, e := range all {
 		u := e.url()
-		if e.builtin() || u == nil || x.isPublic(u.Hostname()) {
+		if !e.IsProxy() || u == nil || x.isPublic(u.Hostname()) {
 			continue
 		}
 		g := &gateway{entry: e, url: u, next: i+1 < len(all)}
 		x.gateways = append(x.gateways, g)
 		x.examine(ctx, g)
 		if g.ringmod && i > 0 {
-			x.say(Note, "GOPROXY", x.set("GOPROXY", e.text+","+all[0].text), "%s is listed before %s, which is used only as a fallback", all[0].text, g)
+			x.say(Note, "GOPROXY", x.set("GOPROXY", e.Text+","+all[0].Text), "%s is listed before %s, which is used only as a fallback", all[0].Text, g)
 		}
-		if g.ringmod && e.behind == "|" && g.next {
+		if g.ringmod && e.Sep == "|" && g.next {
 			x.say(Note, "GOPROXY", x.set("GOPROXY", strings.ReplaceAll(x.Go["GOPROXY"], "|", ",")),
-				"with '|', the go command falls back to %s on any error, including failed verification; with ',', only on 404 and 410", all[i+1].text)
+				"with '|', the go command falls back to %s on any error, including failed verification; with ',', only on 404 and 410", all[i+1].Text)
 		}
 	}
 	if len(x.gateways) == 0 {

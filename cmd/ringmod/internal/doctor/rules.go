@@ -34,9 +34,9 @@ func (x *exam) hasRules(ctx context.Context, g *gateway) bool {
 func (x *exam) proxyBypasses(g *gateway) {
 	list := x.Go["GOPROXY"]
 	if entries(list)[0] != g.entry {
-		x.say(Note, "rules", x.set("GOPROXY", g.text), "the rules do not apply to modules that an earlier GOPROXY entry serves")
+		x.say(Note, "rules", x.set("GOPROXY", g.Text), "the rules do not apply to modules that an earlier GOPROXY entry serves")
 	}
-	if g.next && g.behind == "|" {
+	if g.next && g.Sep == "|" {
 		x.say(Note, "rules", x.set("GOPROXY", strings.ReplaceAll(list, "|", ",")), "with '|' in GOPROXY, the go command downloads refused versions from the next entry")
 	}
 	if patterns := x.Go["GONOPROXY"]; patterns != "" && patterns != "none" {

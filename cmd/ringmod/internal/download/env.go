@@ -3,17 +3,16 @@ package download
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/modlist"
 	"github.com/ringmod/ringmod/internal/config/netrc"
+	"github.com/ringmod/ringmod/internal/goenv"
 )
 
 // Env holds the go command's settings for one directory.
@@ -21,24 +20,20 @@ type Env struct {
 	GOMOD, GOWORK, GOMODCACHE, GOFLAGS string
 	GOPROXY, GONOPROXY, GOAUTH         string
 
-	Dir   string `json:"-"`
-	Netrc string `json:"-"`
+	Dir, Netrc string
 }
 
 // ReadEnv runs "go env" in dir. The go command may first download a toolchain, which it reports on stderr.
 func ReadEnv(ctx context.Context, dir string, stderr io.Writer) (*Env, error) {
-	cmd := exec.CommandContext(ctx, "go", "env", "-json", "GOMOD", "GOWORK", "GOMODCACHE", "GOFLAGS", "GOPROXY", "GONOPROXY", "GOAUTH")
-	cmd.Dir, cmd.Stderr = dir, stderr
-	out, err := cmd.Output()
+	s, err := goenv.Read(ctx, goenv.Options{Dir: dir, SwitchToolchain: true, Stderr: stderr})
 	if err != nil {
 		return nil, fmt.Errorf("'go env' failed: %w", err)
 	}
-	env := &Env{Dir: dir, Netrc: netrc.Path()}
-	if err := json.Unmarshal(out, env); err != nil {
-		return nil, fmt.Errorf("cannot parse the output of 'go env': %w", err)
-	}
-	env.GOAUTH = cmp.Or(env.GOAUTH, "netrc") // empty before Go 1.24
-	return env, nil
+	return &Env{
+		GOMOD: s["GOMOD"], GOWORK: s["GOWORK"], GOMODCACHE: s["GOMODCACHE"], GOFLAGS: s["GOFLAGS"], GOPROXY: s["GOPROXY"], GONOPROXY: s["GONOPROXY"],
+		GOAUTH: cmp.Or(s["GOAUTH"], "netrc"), // empty before Go 1.24
+		Dir:    dir, Netrc: netrc.Path(),
+	}, nil
 }
 
 // HasProject reports whether the directory is in a module or a workspace.

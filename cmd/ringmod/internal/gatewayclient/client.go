@@ -10,8 +10,6 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/url"
-	"os"
-	"os/exec"
 	"slices"
 	"strings"
 	"time"
@@ -20,6 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/proxyclient"
+	"github.com/ringmod/ringmod/internal/goenv"
 	"github.com/ringmod/ringmod/internal/plain"
 	"github.com/ringmod/ringmod/internal/work"
 )
@@ -60,7 +59,8 @@ func Connect(ctx context.Context, o Flags, warn func(format string, args ...any)
 		}
 		return c, err
 	}
-	for _, u := range proxyclient.URLs(GoEnv(ctx, "GOPROXY")) {
+	env, _ := goenv.Current(ctx)
+	for _, u := range proxyclient.URLs(env["GOPROXY"]) {
 		if strings.HasSuffix(u.Hostname(), ".golang.org") { // the public mirror, which may be unreachable
 			continue
 		}
@@ -76,17 +76,6 @@ func Connect(ctx context.Context, o Flags, warn func(format string, args ...any)
 		}
 	}
 	return nil, ErrNoGateway
-}
-
-// GoEnv returns a setting of the go command. If Go is not installed, it reads only the environment.
-func GoEnv(ctx context.Context, name string) string {
-	if value := os.Getenv(name); value != "" {
-		return value
-	}
-	cmd := exec.CommandContext(ctx, "go", "env", name)
-	cmd.Env = append(os.Environ(), "GOTOOLCHAIN=local")
-	out, _ := cmd.Output()
-	return strings.TrimSpace(string(out))
 }
 
 func newClient(u *url.URL) *Client {

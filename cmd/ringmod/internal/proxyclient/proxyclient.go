@@ -14,14 +14,13 @@ import (
 	"net/http"
 	"net/url"
 	"os"
-	"path"
 	"path/filepath"
-	"strings"
 	"sync/atomic"
 	"time"
 
 	"golang.org/x/mod/module"
 
+	"github.com/ringmod/ringmod/internal/goenv"
 	"github.com/ringmod/ringmod/internal/sysfile"
 	"github.com/ringmod/ringmod/internal/target"
 )
@@ -78,21 +77,10 @@ func (c *Client) Close() { c.http.CloseIdleConnections() }
 
 // parseList parses GOPROXY. The go command reports invalid entries, so they only end the list here.
 func parseList(list string) (proxies []*proxy) {
-	for list != "" {
-		text, p := list, &proxy{}
-		if i := strings.IndexAny(list, ",|"); i >= 0 {
-			text, p.onError, list = list[:i], list[i] == '|', list[i+1:]
-		} else {
-			list = ""
-		}
-		if text = strings.TrimSpace(text); text == "" {
-			continue
-		}
-		if strings.ContainsAny(text, ".:/") && !strings.Contains(text, ":/") && !filepath.IsAbs(text) && !path.IsAbs(text) {
-			text = "https://" + text
-		}
+	for _, e := range goenv.Split(list) {
+		p := &proxy{onError: e.Sep == "|"}
 		// The go command refuses to send a password without TLS.
-		if u, err := url.Parse(text); err == nil && (u.Scheme == "https" || u.User == nil && (u.Scheme == "http" || u.Scheme == "file")) {
+		if u, err := url.Parse(goenv.WithScheme(e.Text)); err == nil && (u.Scheme == "https" || u.User == nil && (u.Scheme == "http" || u.Scheme == "file")) {
 			p.url = u
 		}
 		proxies = append(proxies, p)

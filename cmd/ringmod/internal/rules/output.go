@@ -1,20 +1,18 @@
 package rules
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net/url"
-	"os"
 	"strconv"
 	"strings"
 	"time"
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/operate"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/proxyclient"
+	"github.com/ringmod/ringmod/internal/goenv"
 	"github.com/ringmod/ringmod/internal/plain"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
@@ -78,17 +76,17 @@ func until(d *ringmodv1.PolicyDecision) string {
 
 // warnOfBypasses warns about settings with which the go command would not obey the gateway's rules.
 func (c *Checker) warnOfBypasses(ctx context.Context, gateway *url.URL, versions []module.Version) {
-	list := gatewayclient.GoEnv(ctx, "GOPROXY")
+	env, _ := goenv.Current(ctx)
+	list := env["GOPROXY"]
 	if strings.Contains(list, "|") {
 		c.Warn("GOPROXY contains '|', after which the go command downloads refused versions from the next entry; use ','")
 	}
 	if urls := proxyclient.URLs(list); list != "" && (len(urls) == 0 || urls[0].Host != gateway.Host) {
 		c.Warn("GOPROXY does not start with %s, so builds on this machine can bypass its rules", gateway)
 	}
-	patterns := cmp.Or(gatewayclient.GoEnv(ctx, "GONOPROXY"), os.Getenv("GOPRIVATE"))
 	var direct []string
 	for _, m := range versions {
-		if module.MatchPrefixPatterns(patterns, m.Path) {
+		if module.MatchPrefixPatterns(env["GONOPROXY"], m.Path) {
 			direct = append(direct, m.String())
 		}
 	}
