@@ -20,7 +20,7 @@ RELEASED ?= 550fe045fdddb6654ad256389350f67a81bb4112
 EARLIER_RELEASES := 8423adcbbad967ea331b69e637af7fc892de2bb0 52e65920971c4c18add674e3e8621fdefc176d45
 
 # The packages that test ringmod in separate processes.
-SYSTEM := $(addprefix test/,chaos cli cluster deploy proxy storage)
+SYSTEM := $(addprefix test/,chaos cli cluster deploy proxy smoke storage)
 OTHERS = $$(go list ./... | grep -vF $(addprefix -e /,$(SYSTEM)))
 
 # Without Prometheus, the alert and dashboard tests are skipped. CI requires it.
@@ -38,14 +38,43 @@ build: ## compile all packages and write a static binary to bin/
 	go build ./...
 	CGO_ENABLED=0 go build -trimpath -o bin/ringmod ./cmd/ringmod
 
+# make test and make test-system divide the short tests between them. What one selects with -run, the other
+# excludes with -skip and the same pattern, so no test is lost when it is renamed or added.
+#
+# The packages of make test.
+QUICK = ./cmd/... ./gateway/... ./internal/... ./node/... ./proto/... ./ring/... ./test/compat ./test/smoke
+# The simulator seeds of make test.
+QUICK_SEEDS := ^TestSeeds/^1$$
+# $(call tests-in,FILES) is a pattern for the tests in FILES.
+tests-in = ^($(shell sed -n 's/^func \(Test[[:alnum:]_]*\).t .*/\1/p' $(1) | paste -sd '|' -))$$
+# The tests that run the manual's commands, which include curl and zip.
+GUIDES = $(call tests-in,cmd/ringmod/guides_test.go)
+# The tests that need an idle machine.
+ALONE_FILES = $(shell grep -rlF --include '*_test.go' systest.Alone $(SYSTEM))
+ALONE = $(call tests-in,$(ALONE_FILES))
+
 # -pgo=off avoids compiling everything a second time with cmd/ringmod/default.pgo. go vet runs in lint.
+# -shuffle disables the test cache, so only CI uses it.
+CI ?=
+SHORT = go test -pgo=off -vet=off -short -timeout 20m $(if $(filter true,$(CI)),-shuffle=on)
+
 .PHONY: test
-test: $(BIN)/govulncheck ## run the short tests, which need no network and take about 10 minutes on two cores
+test: ## run the unit and smoke tests; needs only Go and git
+	$(SHORT) -skip '$(GUIDES)' $(QUICK)
+	$(SHORT) -run '$(QUICK_SEEDS)' ./test/sim
+
+# The test cache cannot tell when a program is installed, and would repeat a result with skipped tests.
+.PHONY: test-system
+test-system: $(BIN)/govulncheck ## run the remaining short tests; installs the programs that they need
 	@.ci/need git git ca-certificates
 	@.ci/need curl curl ca-certificates
 	@.ci/need zip zip
 	@$(need-prometheus)
-	go test -pgo=off -vet=off -shuffle=on -short -timeout 20m ./...
+	status=0; \
+	$(SHORT) -count=1 -skip '$(ALONE)|$(QUICK_SEEDS)' $$(go list ./... | grep -vxF "$$(go list $(QUICK))") || status=$$?; \
+	$(SHORT) -count=1 -run '$(GUIDES)' ./cmd/ringmod || status=$$?; \
+	$(SHORT) -count=1 -run '$(ALONE)' -p 1 $(addprefix ./,$(sort $(dir $(ALONE_FILES)))) || status=$$?; \
+	exit $$status
 
 # The race detector needs cgo and a C compiler. SYSTEM is excluded because its ringmod processes are not instrumented.
 # Packages that use testing/synctest run with -cpu 1: the Go 1.26 race detector crashes if two timers in one bubble

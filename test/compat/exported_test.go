@@ -7,6 +7,7 @@ import (
 	"go/parser"
 	"go/token"
 	"go/types"
+	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
@@ -64,6 +65,7 @@ func TestPublicAPIMatchesItsListing(t *testing.T) {
 // exportedBelow describes what the packages of the module in dir export.
 func exportedBelow(t *testing.T, dir string) api {
 	t.Helper()
+	trackTree(t, dir)
 	all, err := packages.Load(&packages.Config{
 		Dir: dir, Mode: packages.NeedName | packages.NeedTypes, BuildFlags: []string{"-pgo=off"},
 		Env: append(os.Environ(), "GOOS=linux"), // the same result on every development machine
@@ -81,6 +83,21 @@ func exportedBelow(t *testing.T, dir string) api {
 		}
 	}
 	return describe(offered)
+}
+
+// trackTree makes the files below dir inputs of the test. The test cache records the directories that a test
+// reads, with the size and time of each entry, but not what a child process such as go list reads.
+func trackTree(t *testing.T, dir string) {
+	t.Helper()
+	err := filepath.WalkDir(dir, func(name string, entry fs.DirEntry, err error) error {
+		if err == nil && entry.IsDir() && name != dir && strings.HasPrefix(entry.Name(), ".") {
+			return filepath.SkipDir
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
 }
 
 func isInternal(path string) bool { return slices.Contains(strings.Split(path, "/"), "internal") }

@@ -51,7 +51,7 @@ func NeedPrometheus(t testing.TB) string {
 	t.Helper()
 	program, err := exec.LookPath("prometheus")
 	if err != nil && os.Getenv("CI") != "true" {
-		t.Skipf("%v: make test installs it", err)
+		t.Skipf("%v: make test-system installs it", err)
 	}
 	if err != nil {
 		t.Fatal(err)

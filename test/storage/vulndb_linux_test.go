@@ -28,7 +28,7 @@ func needGovulncheck(t *testing.T) string {
 		_, err = os.Stat(program)
 	}
 	if err != nil && os.Getenv("CI") != "true" {
-		t.Skipf("%v: make test installs it", err)
+		t.Skipf("%v: make test-system installs it", err)
 	}
 	if err != nil {
 		t.Fatal(err)
