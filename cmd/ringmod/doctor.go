@@ -20,7 +20,8 @@ gateway in GOPROXY, check connectivity, the TLS certificate and authentication. 
 module argument, also check that the module can be downloaded. Where possible, each
 problem is followed by a command that fixes it.
 
-No other hosts are contacted, and nothing is changed.
+GOAUTH commands run as they do for the go command. Otherwise, no other hosts are
+contacted, and nothing is changed.
 
 Exit status: 1 if a build would fail, 0 otherwise.`,
 		Example: "  ringmod doctor\n  ringmod doctor golang.org/x/text@v0.31.0",

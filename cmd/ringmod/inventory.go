@@ -12,7 +12,7 @@ import (
 
 const inventoryConnection = `The command queries --gateway or --addr if one is set, otherwise the first ringmod gateway
 in GOPROXY, otherwise the node on this machine. For a gateway, it takes the token from
---token-file, RINGMOD_TOKEN or your netrc file.`
+--token-file, RINGMOD_TOKEN, your netrc file or GOAUTH.`
 
 // bindInventory adds the connection and output flags of the inventory commands.
 func bindInventory(cmd *cobra.Command, c *inventory.Client) *cobra.Command {

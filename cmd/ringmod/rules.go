@@ -20,7 +20,7 @@ grace period or an exception. PROJECT is a directory, go.mod, go.work, go.sum, l
 MODULE@VERSION, or - for stdin. The default is the current directory.
 
 The command uses the rules of --gateway, or of the first ringmod gateway in GOPROXY. It
-takes the token from --token-file, RINGMOD_TOKEN or your netrc file.
+takes the token from --token-file, RINGMOD_TOKEN, your netrc file or GOAUTH.
 
 With --rules, it uses that file instead. If the file has min-age or vulnerable rules, it
 is sent to the gateway for evaluation. With --rules and no PROJECT, the command only

@@ -15,6 +15,7 @@ import (
 	"os/exec"
 	"time"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/httpclient"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/shell"
 	"github.com/ringmod/ringmod/internal/config/netrc"
 	"github.com/ringmod/ringmod/internal/goenv"
@@ -70,6 +71,7 @@ type Finding struct {
 type exam struct {
 	*Machine
 
+	http     *httpclient.Client
 	gateways []*gateway
 	found    []Finding
 }
@@ -82,6 +84,7 @@ func (x *exam) say(v Verdict, subject, paste, format string, args ...any) {
 // PATH@VERSION).
 func Examine(ctx context.Context, m *Machine, module string) []Finding {
 	x := &exam{Machine: m}
+	x.http = x.newClient()
 	x.proxies(ctx)
 	x.private()
 	x.checksums()

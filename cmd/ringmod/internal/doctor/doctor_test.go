@@ -113,7 +113,7 @@ func states() []state {
 		{name: "a token that is unknown", env: proxy(secure), netrc: strings.Replace(login, "right", "old", 1), fails: true, want: []string{
 			"FAIL  token: " + secure + " rejected the token for secure.example.com:8443 in NETRC; ask its operators for a new one",
 		}},
-		{name: "a GOAUTH command", env: map[string]string{"GOPROXY": secure, "GOAUTH": "helper"}, want: []string{"run 'go mod download -x'"}},
+		{name: "a GOAUTH command", env: map[string]string{"GOPROXY": secure, "GOAUTH": "no-such-helper"}, fails: true, want: []string{"run 'go mod download -x'"}},
 		{name: "GOAUTH is off", env: map[string]string{"GOPROXY": secure, "GOAUTH": "off"}, netrc: login, fails: true, want: []string{"          go env -u GOAUTH"}},
 		{name: "a proxy in between", shell: with("HTTP_PROXY", "http://proxy.test:3128"), want: []string{
 			"note  HTTP_PROXY: requests to http://open.test:8080 go through an HTTP proxy, which may block or modify them\n          export NO_PROXY=open.test",

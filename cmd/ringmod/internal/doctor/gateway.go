@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"io"
@@ -12,8 +13,7 @@ import (
 	"golang.org/x/net/http/httpproxy"
 
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/gatewayclient"
-	"github.com/ringmod/ringmod/internal/config/netrc"
-	"github.com/ringmod/ringmod/internal/config/textfile"
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/httpclient"
 	"github.com/ringmod/ringmod/internal/plain"
 )
 
@@ -33,6 +33,8 @@ type gateway struct {
 	ringmod bool
 	serves  bool // the checksum database
 	usable  bool
+
+	signedIn bool // the last request had credentials
 }
 
 func (g *gateway) String() string { return g.url.Redacted() }
@@ -66,14 +68,11 @@ func (x *exam) get(ctx context.Context, g *gateway, name string) (*answer, error
 	if err != nil {
 		return nil, err
 	}
-	if login, ok := x.login(g); ok {
-		req.SetBasicAuth(login.Login, login.Password)
+	if user := g.url.User; user != nil && g.url.Scheme == "https" {
+		password, _ := user.Password()
+		req.SetBasicAuth(user.Username(), password)
 	}
-	transport := &http.Transport{
-		DialContext: x.Dial, TLSClientConfig: &tls.Config{RootCAs: x.Roots, Time: x.Now, MinVersion: tls.VersionTLS12}, DisableKeepAlives: true, ForceAttemptHTTP2: true,
-		Proxy: func(r *http.Request) (*url.URL, error) { return x.between(r.URL) },
-	}
-	resp, err := (&http.Client{Transport: transport}).Do(req)
+	resp, err := x.http.Do(req)
 	if err != nil {
 		return nil, err
 	}
@@ -82,6 +81,7 @@ func (x *exam) get(ctx context.Context, g *gateway, name string) (*answer, error
 	if err == nil {
 		_, err = io.Copy(io.Discard, resp.Body)
 	}
+	g.signedIn = req.Header.Get("Authorization") != "" || x.http.HasCredentials(ctx, req.URL)
 	return &answer{resp.StatusCode, resp.Header, body, resp.TLS}, err
 }
 
@@ -97,26 +97,13 @@ func (x *exam) between(u *url.URL) (*url.URL, error) {
 	return c.ProxyFunc()(u)
 }
 
-// login returns what the go command signs in with.
-func (x *exam) login(g *gateway) (netrc.Machine, bool) {
-	if g.url.Scheme != "https" {
-		return netrc.Machine{}, false
-	}
-	if g.url.User != nil {
-		password, _ := g.url.User.Password()
-		return netrc.Machine{Login: g.url.User.Username(), Password: password}, true
-	}
-	for _, m := range x.logins() {
-		if m.Name == g.url.Host && x.Go["GOAUTH"] != "off" {
-			return m, true
-		}
-	}
-	return netrc.Machine{}, false
-}
-
-func (x *exam) logins() netrc.Machines {
-	data, _ := textfile.Netrc.ReadFile(x.Netrc)
-	return netrc.Parse(data)
+// newClient returns a client that tries the netrc file even if GOAUTH omits it, unless GOAUTH is off.
+func (x *exam) newClient() *httpclient.Client {
+	t := httpclient.NewTransport()
+	t.DialContext, t.DisableKeepAlives = x.Dial, true
+	t.TLSClientConfig = &tls.Config{RootCAs: x.Roots, Time: x.Now, MinVersion: tls.VersionTLS12}
+	t.Proxy = func(r *http.Request) (*url.URL, error) { return x.between(r.URL) }
+	return httpclient.New(httpclient.Config{GOAUTH: cmp.Or(x.Go["GOAUTH"], "netrc") + ";netrc", Netrc: x.Netrc, Transport: t, LikeGo: true})
 }
 
 // examine asks whether a gateway answers, and how.

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"net"
 	"net/http"
-	"net/url"
 	"strings"
 	"time"
 )
@@ -15,9 +14,6 @@ import (
 // unreachable says why a gateway could not be asked.
 func (x *exam) unreachable(ctx context.Context, g *gateway, err error) {
 	say := func(paste, format string, args ...any) { x.say(g.trouble(), "GOPROXY", paste, format, args...) }
-	if failed, ok := errors.AsType[*url.Error](err); ok {
-		err = failed.Err
-	}
 	meanwhile := x.unset("GOPROXY") + "    # until the gateway is reachable"
 	if unknown, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
 		say(x.Shell.Trust()+"    # get the CA certificate from the operators", "the certificate of %s is signed by %q, a CA that this machine does not trust",

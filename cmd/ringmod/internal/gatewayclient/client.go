@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/httpclient"
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/proxyclient"
 	"github.com/ringmod/ringmod/internal/goenv"
 	"github.com/ringmod/ringmod/internal/plain"
@@ -33,11 +34,25 @@ const (
 // ErrNoGateway means that no proxy in GOPROXY responded as a ringmod gateway.
 var ErrNoGateway = errors.New("found no ringmod gateway in GOPROXY")
 
-// Client calls a server that has identified itself as a ringmod gateway.
+// Client sends requests to a gateway. Without a token, it uses the credentials that GOAUTH provides.
 type Client struct {
 	url   *url.URL // without credentials
 	token string
-	http  *http.Client
+	http  *httpclient.Client
+}
+
+// Open returns a client for --gateway, without contacting the server.
+func Open(ctx context.Context, o Flags, warn func(format string, args ...any)) (*Client, error) {
+	u, err := o.URL()
+	if err != nil {
+		return nil, err
+	}
+	var env goenv.Settings
+	if u.Scheme == "https" { // GOAUTH applies to nothing else
+		env, _ = goenv.Current(ctx)
+	}
+	c := newClient(u, env)
+	return c, c.authenticate(ctx, o, u, warn)
 }
 
 // Connect returns a client for --gateway or, without that flag, for the first gateway in GOPROXY.
@@ -45,12 +60,8 @@ type Client struct {
 // that are configured for their own host.
 func Connect(ctx context.Context, o Flags, warn func(format string, args ...any)) (*Client, error) {
 	if o.Gateway != "" {
-		u, err := o.URL()
+		c, err := Open(ctx, o, warn)
 		if err != nil {
-			return nil, err
-		}
-		c := newClient(u)
-		if err := c.authenticate(ctx, o, u, warn); err != nil {
 			return nil, err
 		}
 		isGateway, err := c.probe(ctx)
@@ -64,7 +75,7 @@ func Connect(ctx context.Context, o Flags, warn func(format string, args ...any)
 		if strings.HasSuffix(u.Hostname(), ".golang.org") { // the public mirror, which may be unreachable
 			continue
 		}
-		c := newClient(BaseURL(u))
+		c := newClient(BaseURL(u), env)
 		if u.Scheme == "https" { // an ingress may require them; a netrc error is reported below
 			c.token, _ = Flags{}.FindToken(ctx, u)
 		}
@@ -78,19 +89,16 @@ func Connect(ctx context.Context, o Flags, warn func(format string, args ...any)
 	return nil, ErrNoGateway
 }
 
-func newClient(u *url.URL) *Client {
+func newClient(u *url.URL, env goenv.Settings) *Client {
 	bare := *u
 	bare.User = nil
-	return &Client{url: &bare, http: &http.Client{
-		Transport: &http.Transport{Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true, IdleConnTimeout: time.Minute},
-		// A redirect could send module names to another host.
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-	}}
+	// FindToken reads the netrc file, whatever GOAUTH says.
+	return &Client{url: &bare, http: httpclient.New(httpclient.Config{GOAUTH: env["GOAUTH"]})}
 }
 
 func (c *Client) authenticate(ctx context.Context, o Flags, u *url.URL, warn func(string, ...any)) (err error) {
 	if c.token, err = o.FindToken(ctx, u); c.token != "" {
-		WarnUnencrypted(u, warn)
+		warnUnencrypted(u, warn)
 	}
 	return err
 }
@@ -99,7 +107,7 @@ func (c *Client) authenticate(ctx context.Context, o Flags, u *url.URL, warn fun
 func (c *Client) URL() *url.URL { return c.url }
 
 // Close closes idle connections.
-func (c *Client) Close() { c.http.CloseIdleConnections() }
+func (c *Client) Close() { c.http.Close() }
 
 // probe reports whether the server is a ringmod gateway. It sends a request that the go command sends to every proxy.
 func (c *Client) probe(ctx context.Context) (bool, error) {
@@ -128,18 +136,29 @@ func (c *Client) do(ctx context.Context, method string, u *url.URL, body []byte)
 	if err != nil {
 		return nil, err
 	}
-	if c.token != "" {
-		req.SetBasicAuth("token", c.token)
-	}
 	if body != nil {
 		req.Header.Set("Content-Type", "application/json")
 	}
-	resp, err := c.http.Do(req)
+	resp, err := c.Do(req)
 	if errors.Is(err, context.DeadlineExceeded) {
 		return nil, fmt.Errorf("no response from %s in time; check the URL or increase --timeout", c.url)
 	}
+	return resp, err
+}
+
+// CanAuthenticate reports whether the client has a token, or GOAUTH commands that may provide one.
+func (c *Client) CanAuthenticate() bool {
+	return c.token != "" || c.url.Scheme == "https" && c.http.HasCommands()
+}
+
+// Do sends a request for a path under c.URL with the user's credentials. It follows no redirects.
+func (c *Client) Do(req *http.Request) (*http.Response, error) {
+	if c.token != "" {
+		req.SetBasicAuth("token", c.token)
+	}
+	resp, err := c.http.Do(req)
 	if err != nil {
-		return nil, fmt.Errorf("cannot connect to %s: %w", c.url, errors.Unwrap(err))
+		return nil, fmt.Errorf("cannot connect to %s: %w", c.url, err)
 	}
 	return resp, nil
 }
@@ -204,10 +223,10 @@ func (c *Client) statusError(resp *http.Response, body []byte) error {
 	switch status := resp.StatusCode; {
 	case json.Unmarshal(body, &api) == nil && api.Error.Message != "":
 		return &api.Error
-	case status == http.StatusUnauthorized && c.token == "":
+	case status == http.StatusUnauthorized && resp.Request.Header.Get("Authorization") == "":
 		return fmt.Errorf("%s requires a token: %s", c.url, TokenHint)
 	case status == http.StatusUnauthorized:
-		return fmt.Errorf("%s rejected the token from --token-file, RINGMOD_TOKEN or your netrc file: %s", c.url, plain.Line(string(body), maxMessage))
+		return fmt.Errorf("%s rejected the token from --token-file, RINGMOD_TOKEN, your netrc file or GOAUTH: %s", c.url, plain.Line(string(body), maxMessage))
 	case status/100 == 3:
 		return fmt.Errorf("%s redirects to %s; set --gateway to the gateway's own URL", c.url, plain.Line(resp.Header.Get("Location"), maxMessage))
 	case status == http.StatusNotFound || status == http.StatusMethodNotAllowed:

@@ -73,10 +73,10 @@ func readToken(name string) (string, error) {
 }
 
 // TokenHint lists the ways to provide a token.
-const TokenHint = "set RINGMOD_TOKEN, use --token-file, or add the host to your netrc file"
+const TokenHint = "set RINGMOD_TOKEN or GOAUTH, use --token-file, or add the host to your netrc file"
 
-// WarnUnencrypted calls warn if a token that is sent to u crosses a network without TLS.
-func WarnUnencrypted(u *url.URL, warn func(format string, args ...any)) {
+// warnUnencrypted calls warn if a token that is sent to u crosses a network without TLS.
+func warnUnencrypted(u *url.URL, warn func(format string, args ...any)) {
 	if u.Scheme == "http" && u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback() {
 		warn("sending the token to %s without encryption; use an https:// URL", u.Host)
 	}

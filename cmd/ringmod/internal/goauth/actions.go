@@ -8,10 +8,10 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
 	"path/filepath"
 	"time"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/httpclient"
 	"github.com/ringmod/ringmod/internal/config/privatefile"
 	"github.com/ringmod/ringmod/internal/oidc"
 	"github.com/ringmod/ringmod/internal/work"
@@ -77,14 +77,8 @@ func (j actionsJob) request(ctx context.Context) (token string, retry bool, err 
 	query.Set("audience", j.audience)
 	req.URL.RawQuery = query.Encode()
 	req.Header.Set("Authorization", "Bearer "+j.secret)
-	client := &http.Client{
-		Transport:     &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true},
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-	}
-	resp, err := client.Do(req)
-	if e, ok := errors.AsType[*url.Error](err); ok {
-		err = e.Err // the URL identifies the job
-	}
+	req.Close = true
+	resp, err := httpclient.New(httpclient.Config{}).Do(req)
 	if err != nil {
 		return "", true, err
 	}

@@ -6,9 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
 	"strings"
-	"time"
 
 	"golang.org/x/mod/module"
 	"google.golang.org/protobuf/encoding/protojson"
@@ -23,26 +21,22 @@ import (
 const maxPublishResponse = 8 << 20
 
 // publishGateway publishes over HTTP with a token.
-type publishGateway struct {
-	url   *url.URL // without credentials
-	token string
-}
+type publishGateway struct{ *gatewayclient.Client }
 
 func (c *Client) publishGateway(ctx context.Context, opts PublishOptions) (*publishGateway, error) {
-	u, err := opts.URL()
+	client, err := gatewayclient.Open(ctx, opts.Flags, c.Warn)
 	if err != nil {
 		return nil, err
 	}
-	token, err := opts.FindToken(ctx, u)
-	if err != nil {
-		return nil, err
+	g := &publishGateway{client}
+	if !g.CanAuthenticate() {
+		return nil, g.noToken()
 	}
-	if token == "" {
-		return nil, settings.Usagef("no token for %s: %s", u.Host, gatewayclient.TokenHint)
-	}
-	gatewayclient.WarnUnencrypted(u, c.Warn)
-	u.User = nil
-	return &publishGateway{url: u, token: token}, nil
+	return g, nil
+}
+
+func (g *publishGateway) noToken() error {
+	return settings.Usagef("no token for %s: %s", g.URL().Host, gatewayclient.TokenHint)
 }
 
 // put uploads the zip of m, whose hash is h1.
@@ -51,23 +45,19 @@ func (g *publishGateway) put(ctx context.Context, m module.Version, content *io.
 	if err != nil {
 		return nil, err
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPut, g.url.JoinPath("-/publish", t.String()).String(), content)
+	req, err := http.NewRequestWithContext(ctx, http.MethodPut, g.URL().JoinPath("-/publish", t.String()).String(), content)
 	if err != nil {
 		return nil, err
 	}
 	req.ContentLength = content.Size()
-	req.SetBasicAuth("token", g.token)
+	req.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(io.NewSectionReader(content.Outer())), nil }
+	req.Close = true // otherwise net/http uploads the body after a refusal, to reuse the connection
 	req.Header.Set("Content-Type", "application/zip")
 	req.Header.Set("Accept", "application/json")
 	req.Header.Set("Expect", "100-continue") // a refused request then costs no upload
-	client := &http.Client{
-		Transport: &http.Transport{Proxy: http.ProxyFromEnvironment, ExpectContinueTimeout: time.Second, DisableKeepAlives: true},
-		// Following a redirect would turn the PUT into a GET, or send the module to another host.
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-	}
-	resp, err := client.Do(req)
-	if errors.Is(err, context.DeadlineExceeded) {
-		return nil, fmt.Errorf("no response from %s within --timeout; it is safe to run the command again", g.url)
+	resp, err := g.Do(req)
+	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return nil, fmt.Errorf("no response from %s within --timeout; it is safe to run the command again", g.URL())
 	}
 	if err != nil {
 		return nil, err
@@ -75,7 +65,7 @@ func (g *publishGateway) put(ctx context.Context, m module.Version, content *io.
 	defer resp.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxPublishResponse))
 	if err != nil {
-		return nil, fmt.Errorf("reading the response of %s: %w", g.url, err)
+		return nil, fmt.Errorf("reading the response of %s: %w", g.URL(), err)
 	}
 	return g.result(resp, body, h1)
 }
@@ -93,11 +83,13 @@ func (g *publishGateway) result(resp *http.Response, body []byte, h1 string) (*r
 		return &ringmodv1.PublishResponse{Outcome: ringmodv1.PublishOutcome_PUBLISH_OUTCOME_CREATED, H1: h1}, nil
 	case status == http.StatusOK && confirmed:
 		return &ringmodv1.PublishResponse{Outcome: ringmodv1.PublishOutcome_PUBLISH_OUTCOME_HELD, H1: h1}, nil
+	case status == http.StatusUnauthorized && resp.Request.Header.Get("Authorization") == "":
+		return nil, g.noToken()
 	case status < http.StatusMultipleChoices:
-		return nil, fmt.Errorf("%s returned %d but did not confirm the hash; check that --gateway is the URL of a ringmod gateway", g.url, status)
+		return nil, fmt.Errorf("%s returned %d but did not confirm the hash; check that --gateway is the URL of a ringmod gateway", g.URL(), status)
 	case status < http.StatusBadRequest:
-		return nil, fmt.Errorf("%s redirects to %s; set --gateway to the gateway's own URL", g.url, Words(resp.Header.Get("Location")))
+		return nil, fmt.Errorf("%s redirects to %s; set --gateway to the gateway's own URL", g.URL(), Words(resp.Header.Get("Location")))
 	default:
-		return nil, fmt.Errorf("%s returned %d: %s", g.url, status, plain.Line(string(body), 600))
+		return nil, fmt.Errorf("%s returned %d: %s", g.URL(), status, plain.Line(string(body), 600))
 	}
 }

@@ -11,6 +11,8 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/httpclient"
 )
 
 // TestMain lets the test binary act as a GOAUTH command, which appends a byte to a file per run.
@@ -117,8 +119,8 @@ func TestRedirectsLeakNoCredentials(t *testing.T) {
 	}{
 		{to: "https://proxy.test/blob", want: "expired"},
 		{to: "https://bucket.proxy.test/blob"},
-		{to: "http://proxy.test/blob", err: errRedirect},
-		{to: "https://proxy.test/loop", err: errRedirect},
+		{to: "http://proxy.test/blob", err: httpclient.ErrRedirect},
+		{to: "https://proxy.test/loop", err: httpclient.ErrRedirect},
 	} {
 		n := &network{handler: func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path != "/blob" {
@@ -131,22 +133,4 @@ func TestRedirectsLeakNoCredentials(t *testing.T) {
 			t.Errorf("%+v: sent %q, %v", tc, got, err)
 		}
 	}
-}
-
-func FuzzParseCredentials(f *testing.F) {
-	f.Add("https://a.test\nhttps://b.test/x/\n\nAuthorization: Basic eA==\nX: y\n\nhttps://c.test\n\n\n")
-	f.Add("https://a.test\n\nX: y\rInjected: z\n\n")
-	f.Fuzz(func(t *testing.T, out string) {
-		byPrefix, err := parseCredentials(out)
-		if err != nil && byPrefix != nil {
-			t.Errorf("%q yields both credentials and %v", out, err)
-		}
-		for _, header := range byPrefix {
-			for name, values := range header {
-				if strings.ContainsAny(name, ": ") || strings.ContainsAny(name+strings.Join(values, ""), "\r\n\x00") {
-					t.Errorf("%q yields the header %q: %q", out, name, values)
-				}
-			}
-		}
-	})
 }

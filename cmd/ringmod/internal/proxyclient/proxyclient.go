@@ -10,16 +10,15 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"net"
 	"net/http"
 	"net/url"
 	"os"
 	"path/filepath"
 	"sync/atomic"
-	"time"
 
 	"golang.org/x/mod/module"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/httpclient"
 	"github.com/ringmod/ringmod/internal/goenv"
 	"github.com/ringmod/ringmod/internal/sysfile"
 	"github.com/ringmod/ringmod/internal/target"
@@ -43,8 +42,7 @@ type Config struct {
 type Client struct {
 	cfg     Config
 	proxies []*proxy
-	http    *http.Client
-	auth    *authenticator
+	http    *httpclient.Client
 }
 
 // proxy is an entry of GOPROXY.
@@ -58,22 +56,19 @@ type proxy struct {
 // New returns a Client. It runs GOAUTH commands only when it first needs credentials.
 func New(cfg Config) *Client {
 	if cfg.Transport == nil {
-		cfg.Transport = &http.Transport{
-			Proxy: http.ProxyFromEnvironment, DialContext: (&net.Dialer{Timeout: connectTimeout}).DialContext, TLSHandshakeTimeout: connectTimeout,
-			ForceAttemptHTTP2: true, MaxIdleConnsPerHost: 256,
-			DisableCompression: true, // offsets in Range headers must count the bytes as stored
-		}
+		transport := httpclient.NewTransport()
+		transport.DisableCompression = true // offsets in Range headers must count the bytes as stored
+		cfg.Transport = transport
 	}
 	if cfg.Received == nil {
 		cfg.Received = func(int) {}
 	}
-	c := &Client{cfg: cfg, proxies: parseList(cfg.GOPROXY), auth: newAuthenticator(cfg.GOAUTH, cfg.Netrc)}
-	c.http = &http.Client{Transport: cfg.Transport, CheckRedirect: checkRedirect}
-	return c
+	client := httpclient.New(httpclient.Config{GOAUTH: cfg.GOAUTH, Netrc: cfg.Netrc, Transport: cfg.Transport, LikeGo: true})
+	return &Client{cfg: cfg, proxies: parseList(cfg.GOPROXY), http: client}
 }
 
 // Close closes idle connections.
-func (c *Client) Close() { c.http.CloseIdleConnections() }
+func (c *Client) Close() { c.http.Close() }
 
 // parseList parses GOPROXY. The go command reports invalid entries, so they only end the list here.
 func parseList(list string) (proxies []*proxy) {
@@ -151,26 +146,4 @@ func (d *transfer) copyFile(name string) error {
 		return err
 	}
 	return d.receive(f, func() {})
-}
-
-const (
-	connectTimeout = 15 * time.Second
-	maxRedirects   = 10
-)
-
-var errRedirect = errors.New("redirect from HTTPS to HTTP, or too many redirects")
-
-// checkRedirect keeps TLS, and keeps credentials from other hosts.
-func checkRedirect(req *http.Request, via []*http.Request) error {
-	if len(via) >= maxRedirects || via[0].URL.Scheme == "https" && req.URL.Scheme != "https" {
-		return errRedirect
-	}
-	if req.URL.Host != via[0].URL.Host {
-		for name := range req.Header {
-			if name != "Range" && name != "If-Range" && name != "User-Agent" {
-				delete(req.Header, name)
-			}
-		}
-	}
-	return nil
 }

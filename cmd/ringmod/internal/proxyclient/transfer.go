@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"maps"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -16,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ringmod/ringmod/cmd/ringmod/internal/httpclient"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 )
@@ -99,7 +99,7 @@ func isTemporary(err error) bool {
 	}
 	_, local := errors.AsType[*fs.PathError](err)
 	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
-	return !local && !untrusted && !errors.Is(err, errTooLarge) && !errors.Is(err, errRedirect)
+	return !local && !untrusted && !errors.Is(err, errTooLarge) && !errors.Is(err, httpclient.ErrRedirect)
 }
 
 // attempt requests the rest of the file.
@@ -139,39 +139,17 @@ func (d *transfer) attempt(ctx context.Context, u *url.URL) error {
 	return nil
 }
 
-// request sends one request, or two if the first makes GOAUTH supply other credentials.
 func (d *transfer) request(ctx context.Context, u *url.URL) (*http.Response, error) {
-	send := func(credentials http.Header) (*http.Response, error) {
-		req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
-		if err != nil {
-			return nil, err
-		}
-		req.Header.Set("User-Agent", d.client.cfg.UserAgent)
-		maps.Copy(req.Header, credentials)
-		if d.size > 0 && d.validator != "" {
-			req.Header.Set("Range", fmt.Sprintf("bytes=%d-", d.size))
-			req.Header.Set("If-Range", d.validator)
-		}
-		resp, err := d.client.http.Do(req)
-		if withURL, ok := errors.AsType[*url.Error](err); ok {
-			err = withURL.Err // the URL may contain a token
-		}
-		return resp, err
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
+	if err != nil {
+		return nil, err
 	}
-	if u.Scheme != "https" {
-		return send(nil)
+	req.Header.Set("User-Agent", d.client.cfg.UserAgent)
+	if d.size > 0 && d.validator != "" {
+		req.Header.Set("Range", fmt.Sprintf("bytes=%d-", d.size))
+		req.Header.Set("If-Range", d.validator)
 	}
-	sent := d.client.auth.credentials(ctx, u)
-	resp, err := send(sent)
-	if err != nil || resp.StatusCode/100 != 4 {
-		return resp, err
-	}
-	renewed, changed := d.client.auth.renew(ctx, u, sent, resp)
-	if !changed {
-		return resp, nil
-	}
-	resp.Body.Close()
-	return send(renewed)
+	return d.client.http.Do(req)
 }
 
 // validatorOf returns what identifies the content of a response. Replicas may have different zips

@@ -1,4 +1,4 @@
-package proxyclient
+package httpclient
 
 import (
 	"bytes"
