@@ -5,9 +5,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
-	"encoding/base64"
 	"encoding/binary"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"hash"
@@ -17,6 +15,8 @@ import (
 
 	"github.com/klauspost/compress/flate"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/ringmod/ringmod/internal/modules/modhash"
 )
 
 // item is one file of a zip on its way to the hash.
@@ -50,15 +50,11 @@ func (d *Download) hash(ctx context.Context, src *source, files []*zip.File) (st
 	if err := d.v.hashAll(ctx, src, slices.DeleteFunc(slices.Clone(items), d.known)); err != nil {
 		return "", err
 	}
-	slices.SortFunc(items, func(a, b *item) int { return cmp.Compare(a.Name, b.Name) })
-	total := sha256.New()
-	var line []byte
-	for _, each := range items {
-		line = append(hex.AppendEncode(line[:0], each.sum[:]), "  "...)
-		line = append(append(line, each.Name...), '\n')
-		total.Write(line)
+	sums := make([]modhash.File, len(items))
+	for i, each := range items {
+		sums[i] = modhash.File{Name: each.Name, Sum: each.sum}
 	}
-	return "h1:" + base64.StdEncoding.EncodeToString(total.Sum(nil)), nil
+	return modhash.Files(sums), nil
 }
 
 // hashAll hashes items, as many neighbours at a time as fit into a window.

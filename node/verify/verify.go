@@ -19,16 +19,15 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
-	"io"
 	"time"
 
 	"golang.org/x/mod/modfile"
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/semver"
-	"golang.org/x/mod/sumdb/dirhash"
 	modzip "golang.org/x/mod/zip"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/modules/modhash"
 	"github.com/ringmod/ringmod/internal/plain"
 	"github.com/ringmod/ringmod/internal/target"
 )
@@ -86,9 +85,7 @@ func Mod(t target.Target, data []byte) (h1 string, err error) {
 	if modfile.ModulePath(data) == "" {
 		return "", broken(nil, "go.mod of %s has no module directive", t.Describe())
 	}
-	return dirhash.Hash1([]string{"go.mod"}, func(string) (io.ReadCloser, error) {
-		return io.NopCloser(bytes.NewReader(data)), nil
-	})
+	return modhash.Mod(data), nil
 }
 
 // List checks the answer to a target of kind List: each line that is not blank

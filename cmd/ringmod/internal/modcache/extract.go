@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
@@ -14,7 +13,6 @@ import (
 	"os"
 	"path"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -24,6 +22,7 @@ import (
 	modzip "golang.org/x/mod/zip"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/ringmod/ringmod/internal/modules/modhash"
 	"github.com/ringmod/ringmod/internal/plain"
 	"github.com/ringmod/ringmod/node/verify"
 )
@@ -85,7 +84,11 @@ func (c *Cache) extract(ctx context.Context, m module.Version, zipFile, dir stri
 			return "", err
 		}
 	}
-	return hash1(entries), nil
+	sums := make([]modhash.File, len(entries))
+	for i, e := range entries {
+		sums[i] = modhash.File{Name: e.Name, Sum: e.sum}
+	}
+	return modhash.Files(sums), nil
 }
 
 // readDirectory returns the entries of a zip whose names and sizes are valid for m.
@@ -178,16 +181,6 @@ func (e *entry) write(name string, buf []byte) (err error) {
 	_, err = io.CopyBuffer(to, r, buf)
 	digest.Sum(e.sum[:0])
 	return err
-}
-
-// hash1 returns what dirhash.Hash1 computes, from the digests of the entries.
-func hash1(entries []entry) string {
-	slices.SortFunc(entries, func(a, b entry) int { return cmp.Compare(a.Name, b.Name) })
-	summary := sha256.New()
-	for _, e := range entries {
-		fmt.Fprintf(summary, "%x  %s\n", e.sum, e.Name)
-	}
-	return "h1:" + base64.StdEncoding.EncodeToString(summary.Sum(nil))
 }
 
 const bufferSize = 64 << 10

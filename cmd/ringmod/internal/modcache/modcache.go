@@ -6,11 +6,9 @@
 package modcache
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"math/rand/v2"
 	"os"
@@ -22,8 +20,8 @@ import (
 
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/semver"
-	"golang.org/x/mod/sumdb/dirhash"
 
+	"github.com/ringmod/ringmod/internal/modules/modhash"
 	"github.com/ringmod/ringmod/internal/sysfile"
 	"github.com/ringmod/ringmod/internal/work"
 )
@@ -75,11 +73,7 @@ func (e *Entry) Mod() ([]byte, error) { return sysfile.ReadFile(e.base + ".mod")
 
 // AddMod stores the go.mod file if its hash is sum, and otherwise returns a *MismatchError.
 func (e *Entry) AddMod(ctx context.Context, data []byte, sum string) error {
-	got, err := dirhash.Hash1([]string{"go.mod"}, func(string) (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(data)), nil })
-	if err != nil {
-		return err
-	}
-	if got != sum {
+	if got := modhash.Mod(data); got != sum {
 		return &MismatchError{Got: got, Want: sum}
 	}
 	if err := writeFile(e.base+".mod", data); err != nil {
