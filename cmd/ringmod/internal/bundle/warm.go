@@ -13,8 +13,6 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -310,7 +308,7 @@ func readList(args []string, stdin io.Reader) (*modlist.List, []modname.Name, er
 	var words []string // of names
 	var packages []modname.Name
 	for _, arg := range args {
-		name, data, err := readListed(arg, stdin)
+		name, data, err := modlist.ReadInput(arg, stdin)
 		if errors.Is(err, fs.ErrNotExist) {
 			arg = strings.Replace(arg, "/...@", "@", 1)
 			if n, ok := inMajorVersion(arg); ok {
@@ -354,25 +352,6 @@ func parseNames(words []string) ([]modname.Name, error) {
 		return nil, settings.Usagef("%w", err)
 	}
 	return names, nil
-}
-
-// readListed reads the file that an argument names. For a directory, that is its go.work or else its go.mod.
-func readListed(arg string, stdin io.Reader) (name string, data []byte, err error) {
-	if arg == "-" {
-		data, err = textfile.List.ReadAll("standard input", stdin)
-		return "standard input", data, err
-	}
-	if info, err := os.Stat(arg); err != nil || !info.IsDir() {
-		data, err = textfile.List.ReadFile(arg)
-		return arg, data, err
-	}
-	for _, base := range [...]string{"go.work", "go.mod"} {
-		name = filepath.Join(arg, base)
-		if data, err = textfile.List.ReadFile(name); !errors.Is(err, fs.ErrNotExist) {
-			return name, data, err
-		}
-	}
-	return arg, nil, fmt.Errorf("directory %s has no go.mod or go.work", arg)
 }
 
 // isTemporary reports whether err is a failure, as opposed to a final answer such as "not found".

@@ -26,12 +26,12 @@ type Sources struct {
 }
 
 // ErrNoProject means that a directory has neither a go.work nor a go.mod.
-var ErrNoProject = errors.New("no go.mod or go.work in this directory")
+var ErrNoProject = errors.New("the directory has no go.mod or go.work")
 
 // ReadSources reads a project directory, any file that [List.Add] accepts, or stdin if name is "-".
 // It uses no network, and omits versions of which only go.mod is needed.
 func ReadSources(name string, stdin io.Reader) (*Sources, error) {
-	name, data, err := readInput(name, stdin)
+	name, data, err := ReadInput(name, stdin)
 	if err != nil {
 		return nil, err
 	}
@@ -53,7 +53,9 @@ func ReadSources(name string, stdin io.Reader) (*Sources, error) {
 	return s, nil
 }
 
-func readInput(name string, stdin io.Reader) (string, []byte, error) {
+// ReadInput returns the display name and content of a file, or of stdin if name is "-". For a
+// directory, it reads go.work or else go.mod.
+func ReadInput(name string, stdin io.Reader) (string, []byte, error) {
 	if name == "-" {
 		data, err := textfile.List.ReadAll("standard input", stdin)
 		return "standard input", data, err
