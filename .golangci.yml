@@ -1,6 +1,6 @@
 # Run by `make lint`. Each line that switches something off says why. What is
 # left out on purpose: length and complexity limits, repetition, magic numbers,
-# line length, wrapping of every error: those are for review.
+# wrapping of every error: those are for review.
 version: "2"
 run:
   timeout: 10m
@@ -35,6 +35,7 @@ linters:
     - importas
     - interfacebloat
     - intrange
+    - lll
     - modernize
     - nakedret
     - nolintlint
@@ -93,7 +94,7 @@ linters:
             - pkg: github.com/ringmod/ringmod/gateway
               desc: nodes do not depend on gateways
         cluster:
-          files: ["${config-path}/internal/{rpc,fanout,refresh,telemetry,health,testing,policy,oidc,egress}/**.go"]
+          files: ["${config-path}/internal/{rpc,fanout,refresh,telemetry,health,testing,policy,oidc,egress,peersync}/**.go"]
           deny:
             - pkg: github.com/ringmod/ringmod/cmd
               desc: the command is the top layer
@@ -210,6 +211,8 @@ linters:
           alias: ringmodv1
     interfacebloat:
       max: 5
+    lll:
+      line-length: 160
     nolintlint:
       allow-unused: false
       require-explanation: true
@@ -247,6 +250,11 @@ linters:
   exclusions:
     generated: strict
     rules:
+      # The wiring is mostly long literals, which are readable only with one field on each line.
+      - path-except: ^internal/daemon/
+        linters: [lll]
+      - path: _test\.go
+        linters: [lll]
       # In the bubble of a synctest, Sleep is how time passes.
       - path: _test\.go
         linters: [forbidigo]

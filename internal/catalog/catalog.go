@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ringmod/ringmod/internal/fanout"
+	"github.com/ringmod/ringmod/internal/peersync"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -39,15 +40,7 @@ type Cluster struct {
 
 // Nodes returns the IDs of the nodes that may store modules, including Self.
 func (c *Cluster) Nodes() []string {
-	ids := []string{c.Self}
-	if view := c.View(); view != nil {
-		for _, m := range view.Members() {
-			if m.ID != c.Self && m.Role == ring.Node && m.State < ring.Left {
-				ids = append(ids, m.ID)
-			}
-		}
-	}
-	return ids
+	return append([]string{c.Self}, peersync.IDs(peersync.Cluster{Self: c.Self, View: c.View}.Others())...)
 }
 
 // All calls every node concurrently: local for this one, and remote for the others. It returns the

@@ -2,35 +2,25 @@ package daemon
 
 import (
 	"context"
-	"net/http"
 	"os"
 	"path/filepath"
-	"sync"
 
 	"github.com/ringmod/ringmod/gateway/access"
+	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/oidc"
 )
 
-// openAccess reads --auth-file and keeps the keys of its OIDC issuers current.
-func (g *gatewayRole) openAccess() (*access.List, error) {
-	transport := sync.OnceValues(func() (*http.Transport, error) {
-		secure, err := trust(g.log)
-		return &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: secure, DisableKeepAlives: true}, err
-	})
-	tokens, err := access.OpenWith(g.AuthFile, oidc.Config{
-		Dir: g.issuerKeysDir(), Logger: g.log,
-		Transport: roundTripFunc(func(req *http.Request) (*http.Response, error) {
-			t, err := transport()
-			if err != nil {
-				return nil, err
-			}
-			return t.RoundTrip(req)
-		}),
-	})
-	if err != nil {
-		return nil, err
+// openAccess reads --auth-file and keeps the keys of its OIDC issuers current. It returns nil
+// without authentication.
+func (b *base) openAccess() (*access.List, error) {
+	if b.AuthFile == "" {
+		return nil, nil //nolint:nilnil // no authentication
 	}
-	g.tasks = append(g.tasks, func(ctx context.Context) error {
+	tokens, err := access.OpenWith(b.AuthFile, oidc.Config{Dir: b.issuerKeysDir(), Transport: b.occasionalTransport(), Logger: b.log})
+	if err != nil {
+		return nil, settings.Usagef("--auth-file: %w", err)
+	}
+	b.run(func(ctx context.Context) error {
 		tokens.Run(ctx)
 		return nil
 	})
@@ -39,12 +29,12 @@ func (g *gatewayRole) openAccess() (*access.List, error) {
 
 // issuerKeysDir returns the directory for the keys of OIDC issuers, or "" if there is none. It is
 // never in the temporary directory, where another user could supply keys.
-func (g *gatewayRole) issuerKeysDir() string {
-	if g.local != nil {
-		return filepath.Join(g.DataDir, "oidc")
+func (b *base) issuerKeysDir() string {
+	if b.Node {
+		return filepath.Join(b.DataDir, "oidc")
 	}
-	if g.CacheDir != "" && g.CacheDir != userCacheDir() {
-		return filepath.Join(g.CacheDir, "oidc")
+	if b.CacheDir != "" && b.CacheDir != userCacheDir() {
+		return filepath.Join(b.CacheDir, "oidc")
 	}
 	if dir := serviceCacheDir(); dir != "" {
 		return filepath.Join(dir, "oidc")

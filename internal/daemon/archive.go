@@ -17,6 +17,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/fanout"
+	"github.com/ringmod/ringmod/internal/peersync"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/admin"
@@ -25,36 +26,48 @@ import (
 	"github.com/ringmod/ringmod/node/peer"
 	"github.com/ringmod/ringmod/node/publisher"
 	"github.com/ringmod/ringmod/node/purge"
-	"github.com/ringmod/ringmod/node/store"
 	"github.com/ringmod/ringmod/node/sumdb"
 	"github.com/ringmod/ringmod/node/verify"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// openArchive opens the store that --archive names, if any. Objects committed to the returned store
-// are archived, and fills read the archive through kept.
-func (n *NodeRole) openArchive(objects store.Store, others *peer.Peers, verifier *verify.Verifier) (_ store.Store, kept node.Archive, err error) {
-	if n.Archive == "" {
-		return objects, nil, nil
+// nodeArchive is the store that --archive names. Its fields are nil without one.
+type nodeArchive struct {
+	store  archive.Store
+	keeper *archiver.Keeper
+}
+
+func (b *base) openArchive(s storage, others *peer.Peers, purger *purge.Keeper) (nodeArchive, error) {
+	if b.Archive == "" {
+		return nodeArchive{}, nil
 	}
-	secure, err := trust(n.log)
+	secure, err := trust(b.log)
 	if err != nil {
-		return nil, nil, err
+		return nodeArchive{}, err
 	}
-	place, err := archive.Open(archive.Config{URL: n.Archive, TLS: secure, Encryption: n.ArchiveEncryption, KMSKeyID: n.ArchiveKMSKeyID})
+	bucket, err := archive.Open(archive.Config{URL: b.Archive, TLS: secure, Encryption: b.ArchiveEncryption, KMSKeyID: b.ArchiveKMSKeyID})
 	if err != nil {
-		return nil, nil, settings.Usagef("--archive: %w", err)
+		return nodeArchive{}, settings.Usagef("--archive: %w", err)
 	}
-	place = cmp.Or(n.machine.Archive, place)
-	n.archive = place
-	n.archiver = archiver.New(archiver.Config{
-		Archive: place, Disk: n.disk, Purges: n.Purges, Mine: coordinates(others), Metrics: n.Metrics, Logger: n.log,
-		URL: n.Archive, ReadOnly: n.ArchiveReadOnly, Catalog: filepath.Join(n.DataDir, catalogFile), Verifier: verifier, Peers: n.askCatalogs,
-		Tables: n.disk.Tables(), Private: n.Private,
-		Ready: func(ctx context.Context) error { return n.Purger.Wait(ctx) },
+	bucket = cmp.Or(b.machine.Archive, bucket)
+	keeper := archiver.New(archiver.Config{
+		Archive:  bucket,
+		Disk:     s.disk,
+		Purges:   b.Purges,
+		Mine:     coordinates(others),
+		Metrics:  b.Metrics,
+		Logger:   b.log,
+		URL:      b.Archive,
+		ReadOnly: b.ArchiveReadOnly,
+		Catalog:  filepath.Join(b.DataDir, catalogFile),
+		Verifier: s.verifier,
+		Peers:    b.askCatalogs,
+		Tables:   s.disk.Tables(),
+		Private:  b.Private,
+		Ready:    purger.Wait,
 	})
-	n.archiving.Store(n.archiver)
-	return n.archiver.Store(objects), n.archiver, nil
+	b.run(keeper.Run)
+	return nodeArchive{bucket, keeper}, nil
 }
 
 // writableArchive returns the URL of the archive that this node writes to, or "".
@@ -65,29 +78,18 @@ func (o *Options) writableArchive() string {
 	return o.Archive
 }
 
-// hurryArchiver is store.DiskConfig.Archiving. The disk opens before the archiver exists.
-func (n *NodeRole) hurryArchiver() bool {
-	keeper := n.archiving.Load()
-	return keeper == nil || keeper.Hurry()
-}
-
 const catalogTimeout = 2 * time.Second
 
 // askCatalogs is archiver.Config.Peers.
-func (n *NodeRole) askCatalogs(ctx context.Context, name string) []ringmodv1.ArchivePresence {
-	view := n.members.View()
-	if view == nil {
+func (b *base) askCatalogs(ctx context.Context, name string) []ringmodv1.ArchivePresence {
+	if b.members.View() == nil {
 		return []ringmodv1.ArchivePresence{ringmodv1.ArchivePresence_ARCHIVE_PRESENCE_UNSPECIFIED}
 	}
-	var others []string
-	for _, m := range view.Members() {
-		if m.ID != n.ID {
-			others = append(others, m.ID)
-		}
-	}
 	var presences []ringmodv1.ArchivePresence
-	for _, r := range fanout.All(ctx, others, fanout.Call[*ringmodv1.StatResponse]{
-		Conns: usableConns{n.conns}, Timeout: catalogTimeout, Logger: n.log,
+	for _, r := range fanout.All(ctx, peersync.IDs(b.peers.Others()), fanout.Call[*ringmodv1.StatResponse]{
+		Conns:   usableConns{b.conns},
+		Timeout: catalogTimeout,
+		Logger:  b.log,
 		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.StatResponse, error) {
 			return ringmodv1.NewCacheServiceClient(conn).Stat(ctx, &ringmodv1.StatRequest{Targets: []string{name}})
 		},
@@ -101,57 +103,54 @@ func (n *NodeRole) askCatalogs(ctx context.Context, name string) []ringmodv1.Arc
 	return presences
 }
 
-// purgeArchive adds the archive to the configuration of purges. Its functions run after openArchive.
-func (n *NodeRole) purgeArchive(cfg purge.Config) purge.Config {
-	if n.Archive == "" {
-		return cfg
+// addTo makes the admin service cover the archive.
+func (a nodeArchive) addTo(cfg *admin.Config, readOnly bool) {
+	if a.keeper == nil {
+		return
 	}
-	cfg.Archived = func(ctx context.Context, name string, prefix bool) ([]string, bool, error) {
-		return n.archiver.Matching(ctx, name, prefix)
+	cfg.Archived, cfg.Archive = a.keeper.Versions, &admin.Archive{Published: a.keeper.Published}
+	if !readOnly {
+		cfg.Archive.Secure = a.keeper.Secure
 	}
-	cfg.DeleteArchived = func(ctx context.Context, all []purge.Tombstone) error { return n.archiver.Purge(ctx, all) }
-	cfg.LiftArchived = func(ctx context.Context, all []purge.Tombstone) error { return n.archiver.Lift(ctx, all) }
-	return cfg
 }
 
-func (n *NodeRole) adminArchive() *admin.Archive {
-	if n.archiver == nil {
-		return nil
+func (b *base) newPublisher(a nodeArchive, n *node.Node, verifier *verify.Verifier) *publisher.Publisher {
+	cfg := publisher.Config{Archive: a.store, Node: n, Purges: b.Purges, Verifier: verifier, ReadOnly: b.ArchiveReadOnly, Logger: b.log}
+	if a.keeper != nil {
+		cfg.Guarded, cfg.Secure = a.keeper.Archive(), a.keeper.Secure
 	}
-	a := &admin.Archive{Published: n.archiver.Published}
-	if !n.ArchiveReadOnly {
-		a.Secure = n.archiver.Secure
-	}
-	return a
+	p := publisher.New(cfg)
+	b.run(p.Run)
+	return p
 }
 
-func (n *NodeRole) newPublisher(verifier *verify.Verifier) *publisher.Publisher {
-	cfg := publisher.Config{Archive: n.archive, Node: n.node, Purges: n.Purges, Verifier: verifier, ReadOnly: n.ArchiveReadOnly, Logger: n.log}
-	if n.archiver != nil {
-		cfg.Guarded, cfg.Secure = n.archiver.Archive(), n.archiver.Secure
-	}
-	return publisher.New(cfg)
-}
-
-// databaseOf returns the checksum database by which a module is verified.
-func (n *NodeRole) databaseOf(path string) archiver.Database {
-	if len(n.dbs) == 0 || module.MatchPrefixPatterns(n.Private, path) {
+// databaseOf returns the checksum database that verifies a module.
+func (b *base) databaseOf(dbs []*sumdb.DB, path string) archiver.Database {
+	if len(dbs) == 0 || module.MatchPrefixPatterns(b.Private, path) {
 		return archiver.Database{}
 	}
-	return archiver.Database{Name: n.dbs[0].Name(), Key: n.dbs[0].Key()}
+	return archiver.Database{Name: dbs[0].Name(), Key: dbs[0].Key()}
 }
 
-func (n *NodeRole) archiveReport() func() *ringmodv1.ArchiveReport {
-	if n.archiver == nil {
+// archiveReport returns the value of admin.Local.Archive.
+func (b *base) archiveReport(a nodeArchive, disk Disk) func() *ringmodv1.ArchiveReport {
+	if a.keeper == nil {
 		return nil
 	}
 	return func() *ringmodv1.ArchiveReport {
-		s := n.archiver.State()
+		s := a.keeper.State()
 		r := &ringmodv1.ArchiveReport{
-			Url: n.Archive, Objects: uint64(s.Objects), Bytes: uint64(s.Bytes), Trouble: s.Trouble,
-			BadFiles: uint64(s.BadFiles), BadFile: s.BadFile, ForeignFile: s.ForeignFile, Id: s.ID, ReadOnly: n.ArchiveReadOnly,
+			Url:         b.Archive,
+			Objects:     uint64(s.Objects),
+			Bytes:       uint64(s.Bytes),
+			Trouble:     s.Trouble,
+			BadFiles:    uint64(s.BadFiles),
+			BadFile:     s.BadFile,
+			ForeignFile: s.ForeignFile,
+			Id:          s.ID,
+			ReadOnly:    b.ArchiveReadOnly,
 		}
-		if u := n.disk.Usage(); u.EvictedUnarchived > 0 {
+		if u := disk.Usage(); u.EvictedUnarchived > 0 {
 			r.EvictedObjects, r.EvictedAge = uint64(u.EvictedUnarchived), durationpb.New(time.Since(u.LastEvictedUnarchived))
 		}
 		if s.Oldest > 0 {
@@ -164,13 +163,13 @@ func (n *NodeRole) archiveReport() func() *ringmodv1.ArchiveReport {
 	}
 }
 
-// withArchive adds the archive as a source of a checksum database's files.
-func (n *NodeRole) withArchive(remote sumdb.Remote) sumdb.Remote {
-	if n.archiver == nil {
+// wrapDatabase adds the archive as a source of a checksum database's files.
+func (a nodeArchive) wrapDatabase(remote sumdb.Remote) sumdb.Remote {
+	if a.keeper == nil {
 		return remote
 	}
 	given, _ := lru.New[string, bool](givenKept)
-	return archivedDatabase{remote, n.archiver, given}
+	return archivedDatabase{remote, a.keeper, given}
 }
 
 // givenKept is the number of requested checksum database files that are remembered.

@@ -4,13 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/egress"
-	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/node/upstream"
+	"github.com/ringmod/ringmod/internal/work"
 )
 
 const (
@@ -27,7 +25,7 @@ func (g *gatewayRole) available() error {
 	if noNode == nil || errors.Is(noNode, errStopping) {
 		return noNode
 	}
-	if g.fallback == nil {
+	if g.nodes.fallback == nil {
 		return fmt.Errorf("%w; there is no upstream to fall back to", noNode)
 	}
 	err := g.state.Known()
@@ -35,7 +33,7 @@ func (g *gatewayRole) available() error {
 		err = errors.New("even " + egress.PublicProbe + " matches --private")
 	}
 	if err == nil {
-		err = g.fallback.probe.check(g.upstream)
+		err = g.nodes.fallback.probe.check(g.upstream)
 	}
 	if err != nil {
 		return fmt.Errorf("%w; cannot fall back to upstream: %w", noNode, err)
@@ -44,69 +42,30 @@ func (g *gatewayRole) available() error {
 }
 
 // upstreamProbe tracks whether upstream responds. The zero value is ready for use.
-type upstreamProbe struct {
-	mu      sync.Mutex
-	err     error
-	at      time.Time     // of err
-	pending chan struct{} // closed when the running probe ends; nil if there is none
-}
+type upstreamProbe struct{ result work.Memo[error] }
 
 // responded records a successful request, which makes a probe unnecessary. Failed requests are not
 // recorded, because they may concern only one module.
-func (p *upstreamProbe) responded() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.err, p.at = nil, time.Now()
-}
+func (p *upstreamProbe) responded() { p.result.Set(nil) }
 
 // check returns the latest result, after sending a request if that result has expired.
 func (p *upstreamProbe) check(source Upstream) error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if time.Since(p.at) < probeEvery {
-		return p.err
-	}
-	if p.pending == nil {
-		p.pending = make(chan struct{})
-		go p.run(source)
-	}
-	done := p.pending
-	p.mu.Unlock()
-	<-done
-	p.mu.Lock()
-	return p.err
-}
-
-func (p *upstreamProbe) run(source Upstream) {
-	start := time.Now()
-	err := probeUpstream(source)
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.at.Before(start) {
-		p.err, p.at = err, time.Now()
-	}
-	close(p.pending)
-	p.pending = nil
+	return p.result.Get(probeEvery, func() error { return probeUpstream(source) })
 }
 
 // probeUpstream requests a version list that does not exist. A refusal is a failure: it looks the
 // same whether upstream refuses only this module or all of them.
 func probeUpstream(source Upstream) error {
-	list, err := target.ForModule(egress.PublicProbe, target.List)
-	if err != nil {
-		return err
-	}
 	ctx, cancel := context.WithTimeout(egress.WithProbe(context.Background()), probeTimeout)
 	defer cancel()
-	resp, err := source.Fetch(ctx, list, upstream.Validators{})
+	err := requestList(ctx, source, egress.PublicProbe)
 	switch {
 	case err == nil:
-		resp.Body.Close()
 		return nil
 	case ctx.Err() != nil:
 		return fmt.Errorf("no response within %v", probeTimeout)
 	case cache.ReasonOf(err).Absent(): // also if the only upstream is direct, which is not probed
 		return nil
 	}
-	return fmt.Errorf("%s: %w", list, err)
+	return fmt.Errorf("%s/@v/list: %w", egress.PublicProbe, err)
 }

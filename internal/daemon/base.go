@@ -10,13 +10,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/ringmod/ringmod/gateway/report"
 	"github.com/ringmod/ringmod/internal/daemon/internal/clusterstate"
+	"github.com/ringmod/ringmod/internal/peersync"
 	"github.com/ringmod/ringmod/internal/refresh"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/node"
-	"github.com/ringmod/ringmod/node/direct"
 	"github.com/ringmod/ringmod/node/member"
 	"github.com/ringmod/ringmod/node/polite"
 	"github.com/ringmod/ringmod/node/purge"
@@ -46,6 +47,7 @@ type base struct {
 	state     *clusterstate.State // likewise
 	sync      *member.Syncer
 	conns     *conns.Set
+	peers     peersync.Cluster
 	pool      *wire.Pool
 	refreshes *refresh.Orders
 
@@ -53,21 +55,25 @@ type base struct {
 	upstream Upstream
 	via      string // Via header of upstream requests
 
+	gatewayReporter *report.Reporter // nil without a gateway in this process
+
 	drops    []func(func(name string) bool) // remove purged objects from memory
 	tasks    []func(context.Context) error  // run until the servers have stopped
 	closers  []func()                       // called in reverse order
 	stopping atomic.Bool
 }
 
-// open sets up the member's identity, its view of the cluster and its upstream client.
-// openDirect is nil for a gateway, which has no disk for clones.
-func (b *base) open(ctx context.Context, log *slog.Logger, openDirect func() (*direct.Direct, error)) (err error) {
+// run adds tasks that Process.Run starts.
+func (b *base) run(tasks ...func(context.Context) error) { b.tasks = append(b.tasks, tasks...) }
+
+// openMember sets up the member's identity, its view of the cluster and its limits for upstream hosts.
+func (b *base) openMember(ctx context.Context, log *slog.Logger) (err error) {
 	if b.creds, err = b.OpenCertificate(log); err != nil {
 		return err
 	}
 	if b.creds != nil {
 		b.NodeID = b.creds.Self().ID
-		b.tasks = append(b.tasks, b.creds.Run)
+		b.run(b.creds.Run)
 	}
 	if b.ID, err = b.identity(); err != nil {
 		return err
@@ -79,10 +85,7 @@ func (b *base) open(ctx context.Context, log *slog.Logger, openDirect func() (*d
 	}
 	b.limitHosts()
 	b.via = "1.1 " + pseudonymOf(b.ID) + rand.Text()[:8]
-	if b.upstream = b.machine.Upstream; b.upstream == nil {
-		b.upstream, err = b.upstreamClient(openDirect)
-	}
-	return err
+	return nil
 }
 
 // drop removes newly purged objects from memory.

@@ -48,7 +48,7 @@ type vital interface {
 // with.
 func (n *NodeRole) watchDisk(ctx context.Context, catchUp func()) error {
 	err := watchDisk(ctx, n.disk, func(readOnly, dead bool) {
-		n.health.SetServingStatus("", serving(!dead)) // first: the rest may have to wait for the disk
+		n.server.health.SetServingStatus("", serving(!dead)) // first: the rest may have to wait for the disk
 		if dead {
 			n.node.Abandon()
 		}

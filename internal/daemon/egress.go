@@ -8,33 +8,65 @@ import (
 	"strings"
 
 	"golang.org/x/mod/module"
+	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/egress"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/peer"
 	"github.com/ringmod/ringmod/node/sumdb"
 	"github.com/ringmod/ringmod/node/upstream"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-// monitorUpstream sets up the measurement of this node's routes, and returns an upstream whose
-// requests it observes.
-func (n *NodeRole) monitorUpstream() Upstream {
-	n.egress = egress.New(egress.Config{
-		Self: n.Membership.Entry(), View: n.members.View, Changed: n.members.Changed, Nodes: n.conns, Caller: n.caller,
-		SourceOf: n.sourceOf, Probe: n.probe,
-		HasObjects: func() bool { return n.disk.Usage().Objects > 0 }, Tables: n.disk.Tables(), Logger: n.log,
+// routes are a node's ways to get objects that it lacks.
+type routes struct {
+	monitor  *egress.Monitor
+	upstream Upstream // its requests are observed by monitor
+	peers    *peer.Peers
+}
+
+func (b *base) newRoutes(services grpc.ServiceRegistrar, disk Disk) routes {
+	monitor := egress.New(egress.Config{
+		Self:       b.Membership.Entry(),
+		Peers:      b.peers,
+		Caller:     b.caller,
+		SourceOf:   b.sourceOf,
+		Probe:      b.probe,
+		HasObjects: func() bool { return disk.Usage().Objects > 0 },
+		Tables:     disk.Tables(),
+		Logger:     b.log,
 	})
-	n.tasks = append(n.tasks, n.egress.Run)
-	return monitoredUpstream{n.upstream, n.egress}
+	ringmodv1.RegisterEgressServiceServer(services, monitor)
+	others := peer.New(peer.Config{
+		Egress:    monitor,
+		Upstreams: b.upstreamHosts(),
+		Self:      b.ID,
+		Region:    b.Region,
+		View:      b.members.View,
+		Nodes:     b.conns,
+		Logger:    b.log,
+	})
+	b.run(monitor.Run, others.Run)
+	return routes{monitor, monitoredUpstream{b.upstream, monitor}, others}
+}
+
+// coordinates returns a function that reports whether this node coordinates the upstream fetch of
+// a target. A node that knows no other node yet does.
+func coordinates(others *peer.Peers) func(t target.Target) bool {
+	return func(t target.Target) bool {
+		first := others.Coordinators(t)
+		return len(first) == 0 || first[0].Self
+	}
 }
 
 // upstreamHosts returns the hosts of this node's proxies and checksum databases, or nil without a proxy.
-func (n *NodeRole) upstreamHosts() []string {
-	hosts := n.upstream.Hosts()
-	if len(hosts) == 0 || n.upstream.Offline() {
+func (b *base) upstreamHosts() []string {
+	hosts := b.upstream.Hosts()
+	if len(hosts) == 0 || b.upstream.Offline() {
 		return nil
 	}
-	for _, spec := range n.specs() {
+	for _, spec := range b.specs() {
 		if hosts = append(hosts, spec.Name); spec.URL != nil {
 			hosts = append(hosts, strings.ToLower(spec.URL.Host))
 		}
@@ -42,29 +74,29 @@ func (n *NodeRole) upstreamHosts() []string {
 	return hosts
 }
 
-func (n *NodeRole) sourceOf(t target.Target) egress.Source {
-	client, isClient := n.upstream.(*upstream.Client)
+func (b *base) sourceOf(t target.Target) egress.Source {
+	client, isClient := b.upstream.(*upstream.Client)
 	switch {
 	case t.Kind.Sumdb():
 		return egress.Database(t.DB)
 	case isClient:
 		return client.SourceOf(t.Path)
-	case module.MatchPrefixPatterns(n.Private, t.Path):
+	case module.MatchPrefixPatterns(b.Private, t.Path):
 		return egress.Private
 	}
 	return egress.Public
 }
 
 // probe requests the tree head of a checksum database, or else a version list.
-func (n *NodeRole) probe(ctx context.Context, source egress.Source, path string) error {
+func (b *base) probe(ctx context.Context, source egress.Source, path string) error {
 	if name, ok := source.Database(); ok {
-		specs := n.specs()
+		specs := b.specs()
 		i := slices.IndexFunc(specs, func(s sumdb.Spec) bool { return s.Name == name })
 		latest, err := target.ForSumdb(name, "latest")
 		if i < 0 || err != nil {
 			return &cache.Error{Reason: cache.NotCached, Text: "checksum database " + name + " is not served by this proxy"}
 		}
-		_, err = remoteDatabase{n.upstream, specs[i]}.Fetch(ctx, latest)
+		_, err = remoteDatabase{b.upstream, specs[i]}.Fetch(ctx, latest)
 		return err
 	}
 	switch source {
@@ -73,11 +105,16 @@ func (n *NodeRole) probe(ctx context.Context, source egress.Source, path string)
 	case egress.Private:
 		path = egress.PrivateProbe
 	}
+	return requestList(ctx, b.upstream, path)
+}
+
+// requestList requests the version list of a module and discards it.
+func requestList(ctx context.Context, source Upstream, path string) error {
 	list, err := target.ForModule(path, target.List)
 	if err != nil {
 		return err
 	}
-	resp, err := n.upstream.Fetch(ctx, list, upstream.Validators{})
+	resp, err := source.Fetch(ctx, list, upstream.Validators{})
 	if err != nil {
 		return err
 	}

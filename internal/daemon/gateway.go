@@ -2,21 +2,20 @@ package daemon
 
 import (
 	"context"
-	"io"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
 
-	"golang.org/x/mod/module"
-
 	"github.com/ringmod/ringmod/gateway"
 	"github.com/ringmod/ringmod/gateway/access"
-	"github.com/ringmod/ringmod/gateway/cluster"
 	"github.com/ringmod/ringmod/gateway/hook"
 	"github.com/ringmod/ringmod/gateway/publish"
-	"github.com/ringmod/ringmod/gateway/report"
+	"github.com/ringmod/ringmod/internal/catalog/api"
+	"github.com/ringmod/ringmod/internal/catalog/usage"
 	"github.com/ringmod/ringmod/internal/config/settings"
-	"github.com/ringmod/ringmod/internal/refresh"
+	"github.com/ringmod/ringmod/internal/daemon/internal/pagestatus"
+	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/telemetry/spans"
 	"github.com/ringmod/ringmod/node/admin"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
@@ -27,81 +26,116 @@ import (
 type gatewayRole struct {
 	*base
 
-	local    *NodeRole // nil without a node in this process
-	nodes    *cluster.Cluster
-	fallback *lastResort // nil without an upstream of its own
-	server   *http.Server
-	reporter *report.Reporter
-
-	vulns  gatewayVulnDB
-	usage  gatewayUsage
-	ages   gatewayAges
-	policy gatewayPolicy
-
-	localStatus func() *ringmodv1.StatusResponse
-	health      cachedHealth
+	nodes  *nodeClient
+	ages   policy.Ages
+	usage  *usage.Recorder
+	server *http.Server
 }
 
-func openGateway(b *base, local *NodeRole, localStatus func() *ringmodv1.StatusResponse) (*gatewayRole, error) {
-	g := &gatewayRole{base: b, local: local, localStatus: localStatus}
-	return g, g.build()
-}
-
-func (g *gatewayRole) build() error {
-	peers := reachable{Set: g.conns, self: g.ID}
-	if g.local != nil {
-		peers.node, peers.keys = g.local.node, g.local.hot
-	}
-	routing := cluster.Config{
-		Cluster: g.Cluster, Region: g.Region, Zone: g.Zone, Peers: peers, Conns: g.conns, View: g.members,
-		Private: g.Private, Pool: g.pool, Metrics: g.Metrics, Logger: g.log,
-	}
-	g.openFallback(&routing)
-	nodes := cluster.New(routing)
-	g.nodes, g.tasks = nodes, append(g.tasks, nodes.Run)
-	var objects gateway.Cache = heeding{nodes, g.hosts}
-	if g.local != nil {
-		objects = localFirst{g.local.node, g.Membership, nodes}
-	}
-	hooks, err := g.hooks()
+// openGateway builds the gateway role. localStatus describes the cluster without calling a node.
+func openGateway(b *base, nodes *nodeClient, localStatus func() *ringmodv1.StatusResponse) (*gatewayRole, error) {
+	hooks, err := b.openHooks(nodes)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	var readers *access.List // nil without authentication
-	if g.AuthFile != "" {
-		if readers, err = g.openAccess(); err != nil {
-			return settings.Usagef("--auth-file: %w", err)
-		}
+	readers, err := b.openAccess()
+	if err != nil {
+		return nil, err
 	}
-	g.openVulnDB()
-	g.openUsage()
-	g.openAges()
-	if err := g.openPolicy(); err != nil {
-		return err
+	g := &gatewayRole{base: b, nodes: nodes, usage: b.newUsageRecorder(nodes), ages: b.newAgeClient(nodes)}
+	rules, err := b.openPolicy(g.ages, nodes.vulnDB)
+	if err != nil {
+		return nil, err
 	}
+	inventory := &api.Client{
+		Nodes: nodes.preferred, Conns: nodes.conns, Policy: rules, Get: nodes.cluster.Get, VulnDB: nodes.vulnDB.Snapshot, Logger: b.log,
+	}
+	status := &pagestatus.Source{
+		Nodes:   nodes.preferred,
+		Conns:   nodes.conns,
+		Local:   localStatus,
+		View:    b.members.View,
+		HasNode: b.Node,
+		Logger:  b.log,
+	}
+	handlers := b.apiHandlers(nodes, inventory, hooks, readers)
+	if b.WebUI {
+		maps.Copy(handlers, b.webUI(nodes, inventory, status))
+	}
+	front, err := g.newFrontend(readers, inventory, status, handlers)
+	if err != nil {
+		return nil, err
+	}
+	b.gatewayReporter = b.reportGateway(front, nodes, rules)
+	g.server = b.newHTTPServer(front)
+	return g, nil
+}
+
+// apiHandlers returns the handlers of the routes that package gateway does not implement itself.
+func (b *base) apiHandlers(nodes *nodeClient, inventory *api.Client, hooks http.Handler, readers *access.List) map[string]http.Handler {
+	database := b.vulnDBHandler(nodes.vulnDB)
+	return map[string]http.Handler{
+		"/-/hooks/push": hooks,
+		publish.Prefix:  publish.New(publish.Config{Access: readers, Send: nodes.publish, Purges: b.Purges, Logger: b.log}),
+		api.Prefix:      api.NewHandler(inventory),
+		"/-/vulndb":     database,
+		"/-/vulndb/":    database,
+	}
+}
+
+// newFrontend returns the handler of all client requests.
+func (g *gatewayRole) newFrontend(
+	readers *access.List, inventory *api.Client, status *pagestatus.Source, handlers map[string]http.Handler,
+) (*gateway.Gateway, error) {
 	var sumdbs []string
 	for _, spec := range g.specs() {
 		sumdbs = append(sumdbs, spec.Name)
 	}
 	front, err := gateway.New(gateway.Config{
-		Index: g.index(), VanityHosts: g.VanityHosts, Ours: g.isOurs,
-		Cache: objects, Access: readers, Purges: g.Purges, Refreshes: g.refreshes, PublicURL: g.public, Sumdbs: sumdbs, Via: g.via,
-		Handlers: g.handlers(hooks, readers), Downloaded: g.downloaded, Policy: g.policy.engine, KnownVersions: g.knownVersions,
-		Region: g.Region, Node: g.ID, Private: g.Private, NodesPrivate: g.nodesPrivate, Readahead: g.Readahead && !g.Offline, Ready: g.ready, Available: g.available, Version: Version(), Regions: g.regions, Health: g.pageHealth, Upstreams: g.upstream.Entries(),
-		Memory: g.machine.Memory, Logger: g.accessLog, Metrics: g.Metrics,
+		Index:         g.nodes.index,
+		VanityHosts:   g.VanityHosts,
+		Ours:          g.isOurs,
+		Cache:         g.nodes.cache,
+		Access:        readers,
+		Purges:        g.Purges,
+		Refreshes:     g.refreshes,
+		PublicURL:     g.public,
+		Sumdbs:        sumdbs,
+		Via:           g.via,
+		Handlers:      handlers,
+		Downloaded:    g.usage.Record,
+		Policy:        inventory.Policy,
+		KnownVersions: func(ctx context.Context, path string) ([]string, error) { return knownVersions(ctx, inventory, path) },
+		Region:        g.Region,
+		Node:          g.ID,
+		Private:       g.Private,
+		NodesPrivate:  g.nodesPrivate,
+		Readahead:     g.Readahead && !g.Offline,
+		Ready:         g.ready,
+		Available:     g.available,
+		Version:       Version(),
+		Regions:       g.regions,
+		Health:        status.Health,
+		Upstreams:     g.upstream.Entries(),
+		Memory:        g.machine.Memory,
+		Logger:        g.accessLog,
+		Metrics:       g.Metrics,
 	})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	g.closers = append(g.closers, front.Close)
-	g.drops = append(g.drops, nodes.Drop, front.Drop)
-	g.report(front)
-	g.server = gateway.Server(spans.Handler(g.tracers, front), g.log)
-	if g.https != nil {
-		g.server.TLSConfig = g.https.Config()
-		g.tasks = append(g.tasks, func(ctx context.Context) error { return g.https.Run(ctx, g.log) })
+	g.drops = append(g.drops, g.nodes.cluster.Drop, front.Drop)
+	return front, nil
+}
+
+func (b *base) newHTTPServer(front http.Handler) *http.Server {
+	server := gateway.Server(spans.Handler(b.tracers, front), b.log)
+	if b.https != nil {
+		server.TLSConfig = b.https.Config()
+		b.run(func(ctx context.Context) error { return b.https.Run(ctx, b.log) })
 	}
-	return nil
+	return server
 }
 
 func (g *gatewayRole) serve() error {
@@ -117,14 +151,14 @@ func (g *gatewayRole) serve() error {
 
 // drain waits for active requests to finish, or until ctx ends.
 func (g *gatewayRole) drain(ctx context.Context) {
-	if listener, ok := g.Listeners.HTTP.(interface{ leave(ctx context.Context) }); ok {
-		listener.leave(ctx)
+	if listener, ok := g.Listeners.HTTP.(interface{ Leave(ctx context.Context) }); ok {
+		listener.Leave(ctx)
 	}
 	if err := g.server.Shutdown(ctx); err != nil {
 		g.log.WarnContext(ctx, "closing unfinished streams", "err", err)
 		_ = g.server.Close()
 	}
-	g.flushUsage(ctx)
+	g.usage.Flush(ctx) // after the last request, while the connections to nodes are still open
 }
 
 // ready returns the reason why clients should use another gateway, or nil.
@@ -132,7 +166,7 @@ func (g *gatewayRole) ready() error {
 	if g.stopping.Load() {
 		return errStopping
 	}
-	return g.nodes.Ready()
+	return g.nodes.cluster.Ready()
 }
 
 // withAvailable adds the load balancer check to the handler of the admin port.
@@ -143,23 +177,16 @@ func (g *gatewayRole) withAvailable(admin http.Handler) http.Handler {
 	return mux
 }
 
-// hooks returns the webhook handler, or nil without --hook-secret-file.
-func (g *gatewayRole) hooks() (http.Handler, error) {
-	if g.HookSecretFile == "" {
+// openHooks returns the webhook handler, or nil without --hook-secret-file.
+func (b *base) openHooks(nodes *nodeClient) (http.Handler, error) {
+	if b.HookSecretFile == "" {
 		return nil, nil //nolint:nilnil // no hooks
 	}
-	secrets, err := hook.OpenSecrets(g.HookSecretFile, g.log)
+	secrets, err := hook.OpenSecrets(b.HookSecretFile, b.log)
 	if err != nil {
 		return nil, settings.Usagef("--hook-secret-file: %w", err)
 	}
-	relay := g.nodes.Refresh
-	if g.local != nil {
-		relay = func(ctx context.Context, s refresh.Subject) error {
-			_, err := g.local.operator.Refresh(ctx, &ringmodv1.RefreshRequest{Subject: &ringmodv1.RefreshRequest_Prefix{Prefix: s.Path}})
-			return err
-		}
-	}
-	return hook.New(hook.Config{Secrets: secrets, Refresh: relay, Logger: g.log}), nil
+	return hook.New(hook.Config{Secrets: secrets, Refresh: nodes.refresh, Logger: b.log}), nil
 }
 
 // isOurs reports whether a pseudonym in a Via header is that of a member.
@@ -169,25 +196,6 @@ func (g *gatewayRole) isOurs(pseudonym string) bool {
 
 // pseudonymOf returns the prefix of a member's pseudonym in Via headers.
 func pseudonymOf(id string) string { return "ringmod-" + id + "-" }
-
-// publishing returns the handler for module uploads.
-func (g *gatewayRole) publishing(readers *access.List) http.Handler {
-	send := g.nodes.Publish
-	if g.local != nil {
-		send = func(ctx context.Context, m module.Version, zip io.ReaderAt, size int64) (*ringmodv1.PublishResponse, error) {
-			return admin.PublishHere(ctx, g.local.operator, m, zip, size)
-		}
-	}
-	return publish.New(publish.Config{Access: readers, Send: send, Purges: g.Purges, Logger: g.log})
-}
-
-// index returns the source of the module index.
-func (g *gatewayRole) index() gateway.Index {
-	if g.local != nil {
-		return g.local.modules.ModuleIndex
-	}
-	return g.nodes.ModuleIndex
-}
 
 // regions summarizes the cluster for the gateway's page.
 func (g *gatewayRole) regions() []gateway.Region {

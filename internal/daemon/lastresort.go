@@ -8,7 +8,6 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"github.com/ringmod/ringmod/gateway/cluster"
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/node/sumdb"
@@ -40,25 +39,27 @@ type clusterState interface {
 	Archive() bool // an archive may contain what upstream lacks
 }
 
-// openFallback sets up the gateway's own upstream for when it reaches no node. A node in the same
-// process makes that unnecessary.
-func (g *gatewayRole) openFallback(cfg *cluster.Config) {
-	if g.Node || g.upstream.Offline() {
-		return
+// newLastResort returns the gateway's own upstream for when it reaches no node, or nil if it is offline.
+func (b *base) newLastResort() *lastResort {
+	if b.upstream.Offline() {
+		return nil
 	}
 	specs := make(map[string]sumdb.Spec)
-	for _, spec := range g.specs() {
+	for _, spec := range b.specs() {
 		specs[spec.Name] = spec
 	}
-	g.fallback = &lastResort{outside: g.upstream, specs: specs, state: g.state}
-	cfg.Upstream, cfg.Restored = g.fallback, g.state.Known() == nil
+	return &lastResort{outside: b.upstream, specs: specs, state: b.state}
 }
 
 // Get asks upstream. Errors are *cache.Error. The caller closes the body.
 func (l *lastResort) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	resp, err := l.fetch(ctx, req)
 	if cache.ReasonOf(err).Absent() && !req.Target.Kind.Sumdb() && req.Target.Kind != target.Query && l.state.Archive() {
-		return nil, &cache.Error{Reason: cache.Busy, RetryAfter: heardPause, Text: "upstream does not have it, and no node is reachable to read the archive"}
+		return nil, &cache.Error{
+			Reason:     cache.Busy,
+			RetryAfter: heardPause,
+			Text:       "upstream does not have it, and no node is reachable to read the archive",
+		}
 	}
 	if err != nil {
 		return nil, err

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/daemon/internal/fdstore"
 	"github.com/ringmod/ringmod/node/member"
 )
 
@@ -30,7 +31,7 @@ func (o *Options) listen(ctx context.Context, log *slog.Logger) (l *Listeners, e
 		}
 	}()
 	if o.Gateway {
-		l.HTTP, err = listenKept(ctx, "http-addr", o.HTTPAddr)
+		l.HTTP, err = fdstore.Listen(o.HTTPAddr, func() (net.Listener, error) { return listenOn(ctx, "http-addr", o.HTTPAddr) })
 	}
 	if err == nil && o.Node {
 		l.GRPC, err = listenOn(ctx, "grpc-addr", o.GRPCAddr)

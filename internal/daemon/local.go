@@ -2,9 +2,10 @@ package daemon
 
 import (
 	"context"
-	"errors"
 	"io"
 	"time"
+
+	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/gateway"
 	"github.com/ringmod/ringmod/internal/cache"
@@ -14,7 +15,6 @@ import (
 	"github.com/ringmod/ringmod/node"
 	"github.com/ringmod/ringmod/node/hot"
 	"github.com/ringmod/ringmod/node/member"
-	"github.com/ringmod/ringmod/node/polite"
 )
 
 const lookAgain = 20 * time.Millisecond // for other members
@@ -58,24 +58,33 @@ func (l localFirst) alone() bool {
 	return len(view.Members()) < 2 || len(view.Current().Regions()) == 0 && l.members.JoinError() != nil
 }
 
-// reachable is the nodes of a cluster, of which one may be in this process.
-type reachable struct {
+// localConns reaches the node in this process directly, and the others over the network.
+type localConns struct {
 	*conns.Set
 
-	self string
-	node *node.Node // nil: a gateway
-	keys *hot.Keys  // of node
+	self     string
+	node     *node.Node
+	hot      *hot.Keys
+	services grpc.ClientConnInterface
 }
 
-// Get asks a node; the one in this process hands over its file.
-func (r reachable) Get(ctx context.Context, id string, req cache.Request, o wire.Options) (*cache.Object, error) {
-	if r.node == nil || id != r.self {
+// Conn implements fanout.Conns.
+func (r localConns) Conn(id string) (grpc.ClientConnInterface, error) {
+	if id == r.self {
+		return r.services, nil
+	}
+	return r.Set.Conn(id)
+}
+
+// Get implements cluster.Peers. The local node returns its open file instead of a stream.
+func (r localConns) Get(ctx context.Context, id string, req cache.Request, o wire.Options) (*cache.Object, error) {
+	if id != r.self {
 		return r.Set.Get(ctx, id, req, o)
 	}
 	if o.Resume == nil {
 		obj, err := r.node.Get(ctx, req)
 		if o.Fanout > 0 && cache.ReasonOf(err) == cache.NotCached {
-			r.keys.Lacks(req.Target, o.Fanout)
+			r.hot.Lacks(req.Target, o.Fanout)
 		}
 		return obj, err
 	}
@@ -83,7 +92,7 @@ func (r reachable) Get(ctx context.Context, id string, req cache.Request, o wire
 }
 
 // resume goes on in our own copy where the stream of another node broke.
-func (r reachable) resume(ctx context.Context, req cache.Request, from *wire.Resume) (*cache.Object, error) {
+func (r localConns) resume(ctx context.Context, req cache.Request, from *wire.Resume) (*cache.Object, error) {
 	req.Whole = true
 	obj, err := r.node.Get(ctx, req)
 	if err != nil {
@@ -102,26 +111,10 @@ func (r reachable) resume(ctx context.Context, req cache.Request, from *wire.Res
 	return obj, nil
 }
 
-func (r reachable) Answers(ctx context.Context, id string) bool {
-	return r.node != nil && id == r.self || r.Set.Answers(ctx, id)
+func (r localConns) Answers(ctx context.Context, id string) bool {
+	return id == r.self || r.Set.Answers(ctx, id)
 }
 
-func (r reachable) Usable(id string) bool {
-	return r.node != nil && id == r.self || r.Set.Usable(id)
-}
-
-// heeding is a gateway's way to the nodes. What they say of upstream hosts holds for its own
-// requests to these as well, when no node can be reached.
-type heeding struct {
-	nodes gateway.Cache
-	hosts *polite.Hosts
-}
-
-// Get implements gateway.Cache.
-func (h heeding) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
-	obj, err := h.nodes.Get(ctx, req)
-	if e, ok := errors.AsType[*cache.Error](err); ok {
-		h.hosts.Heed(e)
-	}
-	return obj, err
+func (r localConns) Usable(id string) bool {
+	return id == r.self || r.Set.Usable(id)
 }

@@ -3,6 +3,7 @@ package daemon
 import (
 	"context"
 	"net"
+	"net/http"
 	"net/url"
 	"time"
 
@@ -42,6 +43,9 @@ type Machine struct {
 	Pulls     func(copies.Nodes) copies.Nodes
 	PullRate  int64 // bytes per second; 0 = copies.DefaultRate
 	Memory    int64 // of a gateway, in bytes; 0 = 64 MiB
+
+	VulnDBTransport http.RoundTripper
+	VulnDBInterval  time.Duration // between refreshes; 0 means one hour
 }
 
 // Disk is where a node keeps what it holds; *store.Disk is one.

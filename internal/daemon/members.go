@@ -10,6 +10,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/config/settings"
 	"github.com/ringmod/ringmod/internal/daemon/internal/clusterstate"
+	"github.com/ringmod/ringmod/internal/peersync"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/rpc/watch"
@@ -59,7 +60,13 @@ func (b *base) openMembership(ctx context.Context) (err error) {
 		b.members = b.Membership
 	} else {
 		b.members, err = member.NewFollower(member.FollowerConfig{ //nolint:contextcheck // likewise
-			Cluster: b.Cluster, From: b.ViewFrom, Saved: b.state.SavedNodes(), Credentials: b.creds.Client, OnMessage: b.follower.OnMessage, Self: b.ID, Logger: b.log,
+			Cluster:     b.Cluster,
+			From:        b.ViewFrom,
+			Saved:       b.state.SavedNodes(),
+			Credentials: b.creds.Client,
+			OnMessage:   b.follower.OnMessage,
+			Self:        b.ID,
+			Logger:      b.log,
 		})
 	}
 	if err != nil {
@@ -68,10 +75,27 @@ func (b *base) openMembership(ctx context.Context) (err error) {
 	b.Metrics.MustRegister(member.NewCollector(b.members))
 	b.sync = member.NewSyncer(b.members, func(id string) (grpc.ClientConnInterface, error) { return b.conns.Conn(id) }, b.log)
 	b.conns = conns.New(conns.Config{
-		Self: b.ID, Region: b.Region, View: b.members, Credentials: b.creds.Client, Dial: b.machine.Dial, Pool: b.pool,
-		OnView: b.sync.Observe, RTT: b.rtt, Tracers: b.tracers, Metrics: b.Metrics, Logger: b.log,
+		Self:        b.ID,
+		Region:      b.Region,
+		View:        b.members,
+		Credentials: b.creds.Client,
+		Dial:        b.machine.Dial,
+		Pool:        b.pool,
+		OnView:      b.sync.Observe,
+		RTT:         b.rtt,
+		Tracers:     b.tracers,
+		Metrics:     b.Metrics,
+		Logger:      b.log,
 	})
-	b.tasks = append(b.tasks, b.conns.Run, b.sync.Run, b.checkRegion)
+	b.peers = peersync.Cluster{
+		Self:    b.ID,
+		Region:  b.Region,
+		View:    b.members.View,
+		Changed: b.members.Changed,
+		Nodes:   b.conns,
+		Seeded:  len(b.Join) > 0,
+	}
+	b.run(b.conns.Run, b.sync.Run, b.checkRegion)
 	if !b.Node {
 		b.followNodes()
 	}
@@ -94,14 +118,14 @@ func (b *base) openState(ctx context.Context) {
 
 // followNodes adds the tasks that keep the cluster state current.
 func (b *base) followNodes() {
-	b.tasks = append(b.tasks, b.checkSeedsRemain,
+	b.run(b.checkSeedsRemain,
 		func(ctx context.Context) error { return b.state.Save(ctx, b.members) },
 		func(ctx context.Context) error { return b.state.Survey(ctx, b.members, b.conns) })
 	if b.Membership == nil {
 		return
 	}
 	b.follower.View, b.follower.Changed, b.follower.Nodes = b.members.View, b.members.Changed, b.conns
-	b.tasks = append(b.tasks, b.follower.Run, func(ctx context.Context) error {
+	b.run(b.follower.Run, func(ctx context.Context) error {
 		b.Membership.JoinAny(ctx, b.state.SavedNodes())
 		return nil
 	})
@@ -117,8 +141,19 @@ func (b *base) rtt(id string) time.Duration {
 
 func (b *base) newMembership() (*member.Membership, error) {
 	cfg := member.Config{
-		Cluster: b.Cluster, Spec: b.spec(), Transport: b.Listeners.Gossip, Advertise: b.advertise(), KeyFile: b.GossipKeyFile, Seeds: b.Join,
-		Tombstones: b.Purges, Refreshes: b.refreshes, Private: b.Private, Archive: b.Archive != "" && b.Node, Version: Version(), NewView: b.machine.NewView, Logger: b.log,
+		Cluster:    b.Cluster,
+		Spec:       b.spec(),
+		Transport:  b.Listeners.Gossip,
+		Advertise:  b.advertise(),
+		KeyFile:    b.GossipKeyFile,
+		Seeds:      b.Join,
+		Tombstones: b.Purges,
+		Refreshes:  b.refreshes,
+		Private:    b.Private,
+		Archive:    b.Archive != "" && b.Node,
+		Version:    Version(),
+		NewView:    b.machine.NewView,
+		Logger:     b.log,
 	}
 	addr := ""
 	if b.Node {

@@ -3,28 +3,20 @@ package daemon
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
-	"errors"
-	"log/slog"
-	"net"
-	"net/http"
-	"net/netip"
 	"net/url"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
-	"time"
 
 	"github.com/ringmod/ringmod/gateway"
 	"github.com/ringmod/ringmod/internal/catalog/vulnfeed"
+	"github.com/ringmod/ringmod/internal/config/patterns"
 	"github.com/ringmod/ringmod/internal/config/pemfile"
 	"github.com/ringmod/ringmod/internal/config/settings"
-	"github.com/ringmod/ringmod/internal/rpc/identity"
-	"github.com/ringmod/ringmod/node"
-	"github.com/ringmod/ringmod/node/archive"
-	"github.com/ringmod/ringmod/node/member"
+	"github.com/ringmod/ringmod/internal/daemon/internal/godefaults"
+	"github.com/ringmod/ringmod/internal/goenv"
 	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/sumdb"
 	"github.com/ringmod/ringmod/ring"
 )
 
@@ -35,6 +27,7 @@ type Parts struct{ Node, Gateway bool }
 // configuration file.
 type Options struct {
 	Parts
+	derived
 
 	HTTPAddr, GRPCAddr, GossipAddr, AdminAddr string
 
@@ -63,12 +56,9 @@ type Options struct {
 	ArchiveEncryption    string
 	ArchiveKMSKeyID      string
 	ArchiveReadOnly      bool
-	limit                store.Limit // diskLimit
 
 	Upstream, Private string
 	PrivateUpstream   string
-	upstreamOfGo      bool // upstream is what 'go env' says and not a setting of ours
-	privateOfGo       bool // and private
 	Credentials       string
 	GitConfig         string
 	Sumdbs            []string
@@ -78,23 +68,29 @@ type Options struct {
 	HostRate          float64
 	HostRequests      int
 	Readahead         bool
-	clients, fills    int // at a time; 0: any number of clients, node.DefaultFills
 
-	VulnDB          string
-	vulnSources     vulnfeed.Sources  // parsed from VulnDB
-	VulnDBTransport http.RoundTripper // replaces the network in simulations
-	VulnDBInterval  time.Duration     // replaces the hour between refreshes in simulations
+	VulnDB string
 
 	TLSCert, TLSKey string
-	https           *pemfile.Server // nil: HTTP
 	PublicURL       string
-	public          *url.URL // publicURL
 	VanityHosts     []string
 	AuthFile        string
 	RulesFile       string
 	HookSecretFile  string
 	CacheDir        string // where a gateway without a node saves the cluster state; "" saves nothing
 	WebUI           bool
+}
+
+// derived holds the values that Resolve, Check and FitFiles compute from the settings.
+type derived struct {
+	limit        store.Limit      // from DiskLimit
+	vulnSources  vulnfeed.Sources // from VulnDB
+	https        *pemfile.Server  // nil without TLSCert
+	public       *url.URL         // nil without PublicURL
+	upstreamOfGo bool             // Upstream is the go command's GOPROXY
+	privateOfGo  bool             // Private is from the go command's GOPRIVATE and GONOSUMDB
+	clients      int              // limit on concurrent clients, or 0
+	fills        int              // limit on concurrent fills; 0 means node.DefaultFills
 }
 
 // DefaultDiskLimit is --disk-limit where it is not given.
@@ -135,7 +131,8 @@ func (o *Options) Resolve() error {
 		o.Upstream = "off"
 	}
 	if o.Upstream == "" {
-		list, err := goEnv("GOPROXY")
+		env, err := goenv.Read(context.Background(), goenv.Options{})
+		list := env["GOPROXY"]
 		switch {
 		case err != nil && !o.Node: // its last resort, which it can do without
 			list = "off"
@@ -149,6 +146,38 @@ func (o *Options) Resolve() error {
 	}
 	o.GitConfig = cmp.Or(o.GitConfig, os.Getenv("GIT_CONFIG_GLOBAL"))
 	return o.Check()
+}
+
+// UseGoSumdb takes the checksum database from the go command's settings, for a process
+// that was given no --sumdb. Call it before Resolve.
+func (o *Options) UseGoSumdb() error {
+	switch spec := godefaults.Sumdb(context.Background()); {
+	case spec == "off":
+		// Only a process that stands in for this machine's GOPROXY stops verifying: on a server with its
+		// own --upstream, a stray variable must not. Offline mode contacts no database anyway.
+		if o.Upstream == "" && !o.Offline {
+			o.Sumdbs = []string{"off"}
+		}
+	case spec != "":
+		if _, err := sumdb.ParseSpec(spec); err != nil {
+			return settings.Usagef("GOSUMDB, the default of --sumdb: %w", err)
+		}
+		o.Sumdbs = []string{spec}
+	}
+	return nil
+}
+
+// readPrivate reads --private, or else GOPRIVATE and GONOSUMDB.
+func (o *Options) readPrivate() (err error) {
+	if o.Private != "" {
+		if o.Private, err = patterns.Parse(o.Private); err != nil {
+			return settings.Usagef("--private: %w", err)
+		}
+		return nil
+	}
+	o.privateOfGo = true
+	o.Private, err = godefaults.Private(context.Background())
+	return err
 }
 
 // ResolveCacheDir replaces the value of --cache-dir with the directory to use, which is "" for none.
@@ -177,125 +206,6 @@ func userCacheDir() string {
 	return filepath.Join(dir, "ringmod-gateway")
 }
 
-// Check finds mistakes in what is said, wherever that comes from.
-func (o *Options) Check() error {
-	for _, check := range []func() error{o.checkSecurity, o.checkAdvertise, o.checkSeeds, o.checkSources, o.checkArchive, o.checkVulnDB, o.checkPlacement} {
-		if err := check(); err != nil {
-			return err
-		}
-	}
-	var err error
-	if o.limit, err = store.ParseLimit(cmp.Or(o.DiskLimit, DefaultDiskLimit)); err != nil {
-		return settings.Usagef("--disk-limit %q: %w", o.DiskLimit, err)
-	}
-	return nil
-}
-
-// checkArchive validates the archive's settings. checkSources has validated its URL.
-func (o *Options) checkArchive() error {
-	if o.ArchiveReadOnly && o.Archive == "" {
-		return settings.Usagef("--archive-read-only requires --archive")
-	}
-	if o.ArchiveEncryption == "" && o.ArchiveKMSKeyID == "" {
-		return nil
-	}
-	if _, err := archive.Open(archive.Config{URL: o.Archive, Encryption: o.ArchiveEncryption, KMSKeyID: o.ArchiveKMSKeyID}); err != nil {
-		return settings.Usagef("%w", err)
-	}
-	return nil
-}
-
-// checkSecurity refuses to talk to other machines without authenticating them.
-func (o *Options) checkSecurity() error {
-	given, err := identity.CheckFiles(o.PeerCert, o.PeerKey, o.PeerCA)
-	if err != nil {
-		return settings.Usagef("%w", err)
-	}
-	if o.Insecure {
-		return nil
-	}
-	if o.Node && !given && !IsLoopback(o.GRPCAddr) {
-		return settings.Usagef("--grpc-addr %s is reachable from other machines: enable mTLS with --peer-cert, --peer-key and --peer-ca "+
-			"(see 'ringmod certs'), use a loopback address, or set --insecure", o.GRPCAddr)
-	}
-	if o.Gossips() && o.GossipKeyFile == "" && !IsLoopback(o.GossipAddr) {
-		return settings.Usagef("--gossip-addr %s is reachable from other machines: encrypt gossip with --gossip-key-file "+
-			"(see 'ringmod certs'), use a loopback address, or set --insecure", o.GossipAddr)
-	}
-	return nil
-}
-
-// Gossips reports whether the process takes part in gossip.
-func (o *Options) Gossips() bool { return len(o.ViewFrom) == 0 }
-
-// IsLoopback reports whether only this machine can reach addr. What is no
-// address at all is for the listener to refuse.
-func IsLoopback(addr string) bool {
-	host, _, err := net.SplitHostPort(addr)
-	ip := net.ParseIP(host)
-	return err != nil || host == "localhost" || ip != nil && ip.IsLoopback()
-}
-
-func (o *Options) checkAdvertise() error {
-	if o.AdvertiseAddr != "" {
-		ip, err := netip.ParseAddr(o.AdvertiseAddr)
-		if err != nil || ip.IsUnspecified() || ip.IsMulticast() {
-			return settings.Usagef("--advertise-addr %q must be an IP address at which other members can reach this machine", o.AdvertiseAddr)
-		}
-		return nil
-	}
-	for _, each := range []struct {
-		used       bool
-		flag, addr string
-	}{{o.Node, "grpc-addr", o.GRPCAddr}, {o.Gossips(), "gossip-addr", o.GossipAddr}} {
-		host, _, err := net.SplitHostPort(each.addr)
-		ip := net.ParseIP(host)
-		if each.used && err == nil && (host == "" || ip != nil && ip.IsUnspecified()) {
-			return settings.Usagef("--%s %s listens on all addresses: set --advertise-addr to the IP address that other members should use", each.flag, each.addr)
-		}
-	}
-	return nil
-}
-
-// advertise returns --advertise-addr, invalid where there is none.
-func (o *Options) advertise() netip.Addr {
-	ip, _ := netip.ParseAddr(o.AdvertiseAddr) // checkAdvertise has seen it
-	return ip
-}
-
-func (o *Options) checkSeeds() error {
-	for flag, seeds := range map[string][]string{"join": o.Join, "view-from": o.ViewFrom} {
-		for _, seed := range seeds {
-			host, port, err := net.SplitHostPort(seed)
-			if number, bad := strconv.ParseUint(port, 10, 16); err != nil || host == "" || bad != nil || number == 0 {
-				return settings.Usagef("--%s %q must be host:port, such as %s", flag, seed, map[string]string{"join": "n1.example.com:8083", "view-from": "n1.example.com:8082"}[flag])
-			}
-		}
-	}
-	if len(o.ViewFrom) > 0 {
-		o.Join = nil // which is for the nodes, where one file serves both
-	}
-	return nil
-}
-
-// checkPlacement holds the settings that a cluster places objects by against
-// the rules of ring.
-func (o *Options) checkPlacement() error {
-	if err := o.spec().Validate(); err != nil {
-		return settings.Usagef("--replicas: %w", err)
-	}
-	if o.Durability > 2 || o.Durability < 1 && o.Node {
-		return settings.Usagef("--durability must be 1 or 2, not %d", o.Durability)
-	}
-	if o.Durability > o.Replicas {
-		return settings.Usagef("--durability %d requires --replicas %d or more, not %d", o.Durability, o.Durability, o.Replicas)
-	}
-	if err := o.member("this", "127.0.0.1:1").Check(); err != nil {
-		return settings.Usagef("--region, --zone, --weight: %w", err)
-	}
-	return nil
-}
-
 func (o *Options) spec() ring.Spec {
 	spec := ring.DefaultSpec()
 	spec.Replicas = o.Replicas
@@ -314,102 +224,4 @@ func (o *Options) member(id, addr string) ring.Member {
 		}
 	}
 	return m
-}
-
-const nodeIDFile = "node-id"
-
-// identity returns the member's id. A node keeps its own in the data folder, where it stays the same
-// when the host is renamed. It takes another one until it has met other nodes, which know it by its id.
-func (o *Options) identity() (string, error) {
-	if !o.Node {
-		return o.newIdentity()
-	}
-	file := filepath.Join(o.DataDir, nodeIDFile)
-	kept, err := os.ReadFile(file)
-	id := strings.TrimSpace(string(kept))
-	switch {
-	case err != nil && !errors.Is(err, os.ErrNotExist):
-		return "", err
-	case id != "" && (o.NodeID == "" || o.NodeID == id):
-		return id, nil
-	case id != "" && !o.isAlone():
-		return "", settings.Usagef("the data directory %s belongs to node %q, not %q; use --node-id %s or another --data-dir", o.DataDir, id, o.NodeID, id)
-	}
-	if id, err = o.newIdentity(); err != nil {
-		return "", err
-	}
-	return id, os.WriteFile(file, []byte(id+"\n"), 0o644)
-}
-
-// isAlone reports whether the node of the data folder has run, and has met no other one.
-func (o *Options) isAlone() bool {
-	saved, err := member.FileState(filepath.Join(o.DataDir, membershipFile)).Load()
-	return err == nil && saved.Epoch > 0 && len(saved.Seeds) == 0
-}
-
-// newIdentity is the id that was given, or one from the host's name. Gateways
-// come and go, several on a host: theirs is drawn anew at each start.
-func (o *Options) newIdentity() (string, error) {
-	id := o.NodeID
-	if id == "" {
-		host, err := os.Hostname()
-		if err != nil {
-			return "", settings.Usagef("cannot read the host name (%w); set --node-id", err)
-		}
-		if id = host; !o.Node {
-			id += "-gateway-" + strings.ToLower(rand.Text()[:6])
-		}
-	}
-	if err := o.member(id, "127.0.0.1:1").Check(); err != nil {
-		return "", settings.Usagef("--node-id: %w", err)
-	}
-	return id, nil
-}
-
-// Note logs, a line each, which protection is switched off and which settings do not count
-// as they were written.
-func (o *Options) Note(ctx context.Context, log *slog.Logger) {
-	if o.Node && len(o.Sumdbs) == 0 {
-		log.WarnContext(ctx, "checksum database is off, modules are not verified")
-	}
-	if o.Gateway && o.AuthFile == "" {
-		log.InfoContext(ctx, "authentication is off, every client can download all modules")
-	}
-	if !o.Node && o.CacheDir == "" {
-		log.InfoContext(ctx, "no cache directory, so the gateway needs a node after each start: see --cache-dir")
-	}
-	if o.AuthFile != "" && o.https == nil && (o.public == nil || o.public.Scheme != "https") {
-		log.WarnContext(ctx, "the go command sends tokens only over HTTPS: set --tls-cert and --tls-key, or --public-url if a proxy terminates TLS")
-	}
-	if files := maxFiles(); files > 0 && files < fewFiles {
-		log.WarnContext(ctx, "open file limit is low and restricts concurrency: raise ulimit -n (LimitNOFILE)", "files", files, "clients", o.clients, "fills", o.fills)
-	}
-	if literal(o.DataDir) {
-		whole, _ := filepath.Abs(o.DataDir)
-		log.WarnContext(ctx, "data directory name contains unexpanded shell syntax: move the directory and use its full path", "path", whole)
-	}
-}
-
-// literal reports whether a path has what only a shell would replace or remove.
-func literal(path string) bool {
-	return path != settings.Clean(path) || strings.HasPrefix(path, "~") || strings.HasPrefix(path, "$")
-}
-
-const (
-	fewFiles = 4096 // below it the log tells the limit
-	ownFiles = 32   // listeners, the index, the log, members
-)
-
-// FitFiles bounds what goes on at a time by how many files the process may have open. A
-// client takes two, its connection and what it reads; all of them get a half. A fill takes
-// about five, with the connection to an upstream, and as many connections may be idle.
-func (o *Options) FitFiles() {
-	most := maxFiles()
-	o.fills = node.DefaultFills
-	if most == 0 {
-		return
-	}
-	o.clients = max(4, (most-ownFiles)/4)
-	o.fills = min(o.fills, max(2, (most-ownFiles)/16))
-	o.HostRequests = min(o.HostRequests, o.fills)
 }

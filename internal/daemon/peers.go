@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -9,11 +10,14 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/modules/resolve"
+	"github.com/ringmod/ringmod/internal/peersync"
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/modindex"
 	"github.com/ringmod/ringmod/node/upstream"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
 )
 
 // Timeouts for a request to other nodes for the files of a module.
@@ -33,39 +37,25 @@ func (c usableConns) Conn(id string) (grpc.ClientConnInterface, error) {
 	return c.Set.Conn(id)
 }
 
-// otherNodes returns the other nodes that are up: those of this region, followed by the rest if
-// allRegions is set.
-func (b *base) otherNodes(allRegions bool) []string {
-	var near, far []string
-	for _, m := range b.members.View().Members() {
-		switch {
-		case m.ID == b.ID || !b.conns.Usable(m.ID):
-		case m.Region == b.Region:
-			near = append(near, m.ID)
-		case allRegions:
-			far = append(far, m.ID)
-		}
-	}
-	return append(near, far...)
-}
-
 // inventories returns the files of a module on other nodes, and whether all nodes that are up responded.
-func (n *NodeRole) inventories(ctx context.Context, path string, allRegions bool) (resolve.Inventory, bool) {
-	return n.collectFiles(ctx, path, allRegions, func(resolve.Inventory) bool { return false })
+func (b *base) inventories(ctx context.Context, path string, allRegions bool) (resolve.Inventory, bool) {
+	return b.collectFiles(ctx, path, allRegions, func(resolve.Inventory) bool { return false })
 }
 
 // collectFiles is like inventories, but succeeds as soon as enough is true for the responses so far.
-func (n *NodeRole) collectFiles(ctx context.Context, path string, allRegions bool, enough func(resolve.Inventory) bool) (resolve.Inventory, bool) {
-	if n.members.View() == nil {
+func (b *base) collectFiles(ctx context.Context, path string, allRegions bool, enough func(resolve.Inventory) bool) (resolve.Inventory, bool) {
+	if b.members.View() == nil {
 		return nil, false
 	}
-	timeout := regionInventoryTimeout
-	if allRegions {
-		timeout = clusterInventoryTimeout
+	nodes, timeout := b.peers.Usable(), clusterInventoryTimeout
+	if !allRegions {
+		nodes, timeout = slices.DeleteFunc(nodes, func(m ring.Member) bool { return m.Region != b.Region }), regionInventoryTimeout
 	}
 	all, complete := resolve.Inventory{}, true
-	for r := range fanout.Stream(ctx, n.otherNodes(allRegions), fanout.Call[*ringmodv1.HeldResponse]{
-		Conns: n.conns, Timeout: timeout, Logger: n.log,
+	for r := range fanout.Stream(ctx, peersync.IDs(nodes), fanout.Call[*ringmodv1.HeldResponse]{
+		Conns:   b.conns,
+		Timeout: timeout,
+		Logger:  b.log,
 		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.HeldResponse, error) {
 			return ringmodv1.NewAdminServiceClient(conn).Held(ctx, &ringmodv1.HeldRequest{Name: path, Local: true, Describe: true})
 		},
@@ -82,14 +72,17 @@ func (n *NodeRole) collectFiles(ctx context.Context, path string, allRegions boo
 }
 
 // regions gives a node's lists access to the versions in all regions. See node.Node.UseRegions.
-type regions struct{ n *NodeRole }
+type regions struct {
+	b       *base
+	modules *modindex.Keeper
+}
 
 // Indexed returns the versions of a module in this node's module index.
-func (r regions) Indexed(path string) ([]string, bool) { return r.n.modules.Versions(path) }
+func (r regions) Indexed(path string) ([]string, bool) { return r.modules.Versions(path) }
 
 // Locate collects the files of a module from all other nodes, until it has enough.
 func (r regions) Locate(ctx context.Context, path string, enough func(resolve.Inventory) bool) (resolve.Inventory, bool) {
-	return r.n.collectFiles(ctx, path, true, enough)
+	return r.b.collectFiles(ctx, path, true, enough)
 }
 
 // Read returns a small object and its age from the first node that has it. It asks all nodes, because
@@ -100,10 +93,11 @@ func (r regions) Read(ctx context.Context, t target.Target) ([]byte, time.Durati
 		age  time.Duration
 	}
 	err := fanout.ErrNoNode
-	for result := range fanout.Stream(ctx, r.n.otherNodes(true), fanout.Call[content]{
-		Timeout: clusterInventoryTimeout, Logger: r.n.log,
+	for result := range fanout.Stream(ctx, r.b.peers.UsableIDs(), fanout.Call[content]{
+		Timeout: clusterInventoryTimeout,
+		Logger:  r.b.log,
 		Remote: func(ctx context.Context, _ grpc.ClientConnInterface, id string) (content, error) {
-			obj, err := r.n.conns.Get(ctx, id, cache.Request{Target: t, Mode: cache.Peek, Hops: 1}, wire.Options{})
+			obj, err := r.b.conns.Get(ctx, id, cache.Request{Target: t, Mode: cache.Peek, Hops: 1}, wire.Options{})
 			if err != nil {
 				return content{}, err
 			}

@@ -4,32 +4,36 @@ import (
 	"golang.org/x/mod/module"
 
 	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/policy/engine"
 )
 
-type gatewayPolicy struct{ engine *engine.Engine }
-
-// openPolicy loads --rules. It must follow openVulnDB and openAges.
-func (g *gatewayRole) openPolicy() error {
-	e, err := engine.New(engine.Config{
-		File: g.RulesFile, Ages: g.ages.client, VulnDB: g.vulns.source, Private: g.isPrivate, Metrics: g.Metrics, Logger: g.log,
+// openPolicy loads --rules.
+func (b *base) openPolicy(ages policy.Ages, vulns engine.VulnDB) (*engine.Engine, error) {
+	rules, err := engine.New(engine.Config{
+		File:    b.RulesFile,
+		Ages:    ages,
+		VulnDB:  vulns,
+		Private: b.isPrivate,
+		Metrics: b.Metrics,
+		Logger:  b.log,
 	})
 	if err != nil {
-		return settings.Usagef("--rules: %w", err)
+		return nil, settings.Usagef("--rules: %w", err)
 	}
-	g.policy.engine, g.tasks = e, append(g.tasks, e.Run)
-	return nil
+	b.run(rules.Run)
+	return rules, nil
 }
 
 // isPrivate reports whether this gateway's --private, or that of its nodes, covers a module.
-func (g *gatewayRole) isPrivate(path string) bool {
-	return module.MatchPrefixPatterns(g.Private, path) || module.MatchPrefixPatterns(g.nodesPrivate(), path)
+func (b *base) isPrivate(path string) bool {
+	return module.MatchPrefixPatterns(b.Private, path) || module.MatchPrefixPatterns(b.nodesPrivate(), path)
 }
 
 // nodesPrivate returns the --private of the nodes in other processes, once one has sent it.
-func (g *gatewayRole) nodesPrivate() string {
-	if g.state == nil {
+func (b *base) nodesPrivate() string {
+	if b.state == nil {
 		return ""
 	}
-	return g.state.Private()
+	return b.state.Private()
 }

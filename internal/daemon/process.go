@@ -1,7 +1,8 @@
 // Package daemon assembles and runs one ringmod process: a node, a gateway or both.
 //
 // It is the only package that imports both. A Process consists of the state that every cluster
-// member has (base), a NodeRole and a gatewayRole.
+// member has (base), a NodeRole and a gatewayRole. openNode and openGateway build the roles in
+// steps. Each step is a method of base that takes the components it needs and returns new ones.
 package daemon
 
 import (
@@ -20,6 +21,7 @@ import (
 
 	"github.com/ringmod/ringmod/gateway"
 	"github.com/ringmod/ringmod/internal/health"
+	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/refresh"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/telemetry/counts"
@@ -50,7 +52,13 @@ type Process struct {
 // New opens the listeners and the data directory and builds the process. Run starts it.
 func New(ctx context.Context, o *Options, m Machine, log *slog.Logger) (_ *Process, err error) {
 	p := &Process{base: &base{
-		Options: o, machine: m, accessLog: log, Listeners: m.Listeners, Metrics: prometheus.NewRegistry(), pool: &wire.Pool{}, refreshes: refresh.New(),
+		Options:   o,
+		machine:   m,
+		accessLog: log,
+		Listeners: m.Listeners,
+		Metrics:   prometheus.NewRegistry(),
+		pool:      &wire.Pool{},
+		refreshes: refresh.New(),
 	}}
 	defer func() {
 		if err != nil {
@@ -69,10 +77,12 @@ func New(ctx context.Context, o *Options, m Machine, log *slog.Logger) (_ *Proce
 		p.NodeRole, err = openNode(ctx, p.base, log)
 	} else {
 		p.Purges = purge.NewSet()
-		err = p.open(ctx, log, nil)
+		if err = p.openMember(ctx, log); err == nil {
+			err = p.openUpstream(ctx, nil)
+		}
 	}
 	if err == nil && o.Gateway {
-		p.gateway, err = openGateway(p.base, p.NodeRole, p.localStatus) //nolint:contextcheck // its handlers use the contexts of their requests
+		p.gateway, err = openGateway(p.base, p.nodeClient(), p.localStatus) //nolint:contextcheck // its handlers use the contexts of their requests
 	}
 	if err != nil {
 		return nil, err
@@ -83,6 +93,21 @@ func New(ctx context.Context, o *Options, m Machine, log *slog.Logger) (_ *Proce
 		p.admin.Handler = p.gateway.withAvailable(p.admin.Handler)
 	}
 	return p, nil
+}
+
+func (p *Process) nodeClient() *nodeClient {
+	if p.NodeRole != nil {
+		return p.localNodeClient(p.NodeRole)
+	}
+	return p.remoteNodeClient()
+}
+
+// Ages returns the gateway's source of ages, or nil in a process without a gateway.
+func (p *Process) Ages() policy.Ages {
+	if p.gateway == nil {
+		return nil
+	}
+	return p.gateway.ages
 }
 
 // Close releases what New opened.
@@ -129,7 +154,7 @@ func (p *Process) Run(ctx, now context.Context, ready func()) error {
 			}
 			return err
 		})
-		start(func() error { return n.grpc.Serve(p.Listeners.GRPC) })
+		start(func() error { return n.server.grpc.Serve(p.Listeners.GRPC) })
 	}
 	if p.gateway != nil {
 		start(p.gateway.serve)

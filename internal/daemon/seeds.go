@@ -41,7 +41,8 @@ func (b *base) checkSeedsRemain(ctx context.Context) error {
 		checked, checkedAt = addrs, time.Now()
 		gone := !slices.ContainsFunc(seeds, func(seed string) bool { return b.mayLeadTo(ctx, seed, addrs) })
 		if gone && !warned && ctx.Err() == nil {
-			b.log.WarnContext(ctx, "none of the seeds is a cluster member, so a new gateway cannot find the cluster: set "+flag+" to current nodes", //nolint:sloglint // two constants
+			b.log.WarnContext(ctx, //nolint:sloglint // two constants
+				"none of the seeds is a cluster member, so a new gateway cannot find the cluster: set "+flag+" to current nodes",
 				"seed", strings.Join(seeds, ","), "addr", example)
 		}
 		warned = gone

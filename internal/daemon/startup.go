@@ -2,12 +2,15 @@ package daemon
 
 import (
 	"context"
+	"log/slog"
 	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/ringmod/ringmod/internal/config/settings"
 )
 
 // logStartup logs the effective configuration and warns about likely mistakes.
@@ -104,4 +107,34 @@ func (b *base) Host() string {
 	}
 	name, _ := os.Hostname()
 	return name
+}
+
+// Note logs, a line each, which protection is switched off and which settings do not count
+// as they were written.
+func (o *Options) Note(ctx context.Context, log *slog.Logger) {
+	if o.Node && len(o.Sumdbs) == 0 {
+		log.WarnContext(ctx, "checksum database is off, modules are not verified")
+	}
+	if o.Gateway && o.AuthFile == "" {
+		log.InfoContext(ctx, "authentication is off, every client can download all modules")
+	}
+	if !o.Node && o.CacheDir == "" {
+		log.InfoContext(ctx, "no cache directory, so the gateway needs a node after each start: see --cache-dir")
+	}
+	if o.AuthFile != "" && o.https == nil && (o.public == nil || o.public.Scheme != "https") {
+		log.WarnContext(ctx, "the go command sends tokens only over HTTPS: set --tls-cert and --tls-key, or --public-url if a proxy terminates TLS")
+	}
+	if files := maxFiles(); files > 0 && files < fewFiles {
+		log.WarnContext(ctx, "open file limit is low and restricts concurrency: raise ulimit -n (LimitNOFILE)",
+			"files", files, "clients", o.clients, "fills", o.fills)
+	}
+	if literal(o.DataDir) {
+		whole, _ := filepath.Abs(o.DataDir)
+		log.WarnContext(ctx, "data directory name contains unexpanded shell syntax: move the directory and use its full path", "path", whole)
+	}
+}
+
+// literal reports whether a path has what only a shell would replace or remove.
+func literal(path string) bool {
+	return path != settings.Clean(path) || strings.HasPrefix(path, "~") || strings.HasPrefix(path, "$")
 }

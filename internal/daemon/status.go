@@ -12,40 +12,69 @@ import (
 	"github.com/ringmod/ringmod/gateway"
 	"github.com/ringmod/ringmod/gateway/report"
 	"github.com/ringmod/ringmod/internal/health"
+	"github.com/ringmod/ringmod/internal/policy/engine"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/telemetry/counts"
+	"github.com/ringmod/ringmod/node/admin"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
 )
 
-// report makes the gateway's state visible in 'ringmod status'.
-func (g *gatewayRole) report(front *gateway.Gateway) {
-	host, _ := os.Hostname()
-	cfg := report.Config{
-		About: &ringmodv1.GatewayReport{
-			Id: g.ID, Region: g.Region, Version: Version(), Follows: !g.Gossips(), Host: host, Address: g.Listeners.HTTP.Addr().String(),
-			RecordsUsage: true,
+// localStatus describes the cluster without contacting other members.
+func (p *Process) localStatus() *ringmodv1.StatusResponse {
+	view := p.members.View()
+	r := &ringmodv1.StatusResponse{
+		MemberId: p.ID,
+		Regions:  admin.Regions(view, p.isUp),
+		View: &ringmodv1.View{
+			Spec: &ringmodv1.RingSpec{Partitions: ring.Partitions, Replicas: uint32(view.Spec().Replicas)}, ViewDigest: view.Digest(), ViewSeq: view.Seq(),
 		},
-		Tally: front.Tally, Reachable: g.nodes.Reachable, Certificates: g.certificates, View: g.members.View, Rules: g.policy.engine.Status,
 	}
-	if g.local == nil {
-		cfg.Nodes = g.conns
+	own := &ringmodv1.MemberStatus{
+		Member: &ringmodv1.Member{Id: p.ID, Region: p.Region, Role: ringmodv1.Role_ROLE_GATEWAY, State: ringmodv1.MemberState_MEMBER_STATE_ACTIVE},
+		Up:     true,
 	}
-	g.reporter = report.New(cfg)
-	g.Metrics.MustRegister(counts.Live(func(tell counts.Tell) {
-		digest := health.RulesLabel(&ringmodv1.GatewayReport{Rules: cfg.Rules()})
-		tell("ringmod_rules_info", "Always 1 on a gateway. The digest label identifies its rules, or is none.", 1, "digest", digest)
-	}))
-	g.tasks = append(g.tasks, g.reporter.Run)
-	if g.local != nil {
-		g.local.localGateway = g.reporter
+	for _, m := range p.members.Members() {
+		s := &ringmodv1.MemberStatus{
+			Up:    p.isUp(m.Entry.ID),
+			Since: durationpb.New(time.Since(m.Since)),
+			Member: &ringmodv1.Member{
+				Id: m.Entry.ID, Region: m.Entry.Region, Zone: m.Entry.Zone, Role: ringmodv1.Role(m.Entry.Role), State: ringmodv1.MemberState(m.Entry.State),
+				SpecHash: m.Entry.Spec, ReadOnly: m.Entry.ReadOnly,
+			},
+		}
+		if r.Members = append(r.Members, s); m.Entry.ID == p.ID {
+			own = s
+		}
+	}
+	if own.GetSince() == nil { // a gateway that follows a node
+		r.Members = append(r.Members, own)
+	}
+	own.Report = p.report()
+	return r
+}
+
+// isUp reports whether a member can be reached; this one always can.
+func (p *Process) isUp(id string) bool { return id == p.ID || p.members.Up(id) }
+
+// report describes this process.
+func (p *Process) report() *ringmodv1.MemberReport {
+	if p.NodeRole != nil {
+		return p.NodeRole.reporter.Report()
+	}
+	view := p.members.View()
+	return &ringmodv1.MemberReport{
+		ViewDigest: view.Digest(),
+		ViewSeq:    view.Seq(),
+		Gateways:   []*ringmodv1.GatewayReport{p.gatewayReporter.Now()},
 	}
 }
 
 // gateways returns the reports that this node has received, and that of its own gateway.
-func (n *NodeRole) gateways() []*ringmodv1.GatewayReport {
-	all := n.Membership.Gateways()
-	if n.localGateway != nil {
-		own := n.localGateway.Now()
+func (b *base) gateways() []*ringmodv1.GatewayReport {
+	all := b.Membership.Gateways()
+	if b.gatewayReporter != nil {
+		own := b.gatewayReporter.Now()
 		own.Age = &durationpb.Duration{}
 		all = append(all, own)
 	}
@@ -53,7 +82,7 @@ func (n *NodeRole) gateways() []*ringmodv1.GatewayReport {
 }
 
 // closedPorts returns the ports of other members that this node cannot reach.
-func (n *NodeRole) closedPorts() []*ringmodv1.ClosedPort {
+func (b *base) closedPorts() []*ringmodv1.ClosedPort {
 	var all []*ringmodv1.ClosedPort
 	add := func(id, port, addr string, since time.Time, err error) {
 		c := &ringmodv1.ClosedPort{Member: id, Port: port, Address: addr, Age: durationpb.New(time.Since(since))}
@@ -65,10 +94,10 @@ func (n *NodeRole) closedPorts() []*ringmodv1.ClosedPort {
 		}
 		all = append(all, c)
 	}
-	for _, c := range n.conns.Closed() {
+	for _, c := range b.conns.Closed() {
 		add(c.ID, "grpc", c.Addr, c.Since, c.Err)
 	}
-	for _, c := range n.Membership.Closed() {
+	for _, c := range b.Membership.Closed() {
 		add(c.Member, c.Port, c.Addr, c.Since, c.Err)
 	}
 	return all
@@ -79,7 +108,40 @@ func (b *base) certificates() []*ringmodv1.CertificateStatus {
 	all := b.creds.Status()
 	if b.https != nil {
 		from, to := b.https.Valid()
-		all = append(all, &ringmodv1.CertificateStatus{Use: "https", File: b.TLSCert, NotAfter: timestamppb.New(to), NotBefore: timestamppb.New(from)})
+		all = append(all, &ringmodv1.CertificateStatus{
+			Use:       "https",
+			File:      b.TLSCert,
+			NotAfter:  timestamppb.New(to),
+			NotBefore: timestamppb.New(from),
+		})
 	}
 	return all
+}
+
+// reportGateway makes the gateway's state visible in 'ringmod status'.
+func (b *base) reportGateway(front *gateway.Gateway, nodes *nodeClient, rules *engine.Engine) *report.Reporter {
+	host, _ := os.Hostname()
+	reporter := report.New(report.Config{
+		About: &ringmodv1.GatewayReport{
+			Id:           b.ID,
+			Region:       b.Region,
+			Version:      Version(),
+			Follows:      !b.Gossips(),
+			Host:         host,
+			Address:      b.Listeners.HTTP.Addr().String(),
+			RecordsUsage: true,
+		},
+		Tally:        front.Tally,
+		Reachable:    nodes.cluster.Reachable,
+		Certificates: b.certificates,
+		View:         b.members.View,
+		Rules:        rules.Status,
+		Nodes:        nodes.reportTo,
+	})
+	b.Metrics.MustRegister(counts.Live(func(emit counts.Tell) {
+		digest := health.RulesLabel(&ringmodv1.GatewayReport{Rules: rules.Status()})
+		emit("ringmod_rules_info", "Always 1 on a gateway. The digest label identifies its rules, or is none.", 1, "digest", digest)
+	}))
+	b.run(reporter.Run)
+	return reporter
 }

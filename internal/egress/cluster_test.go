@@ -14,6 +14,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/egress"
+	"github.com/ringmod/ringmod/internal/peersync"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/testing/ringtest"
@@ -102,7 +103,7 @@ func (c *cluster) start(id string, mode ring.FetchMode) {
 		n.tables, n.filled, n.entry.Boot = old.tables, true, old.entry.Boot+"x"
 	}
 	n.Monitor = egress.New(egress.Config{
-		Self: n.entry, View: c.View, Changed: c.changed.Wait, Nodes: c, Caller: func(context.Context) string { return "" },
+		Self: n.entry, Peers: peersync.Cluster{Self: id, View: c.View, Changed: c.changed.Wait, Nodes: c}, Caller: func(context.Context) string { return "" },
 		HasObjects: func() bool { return n.filled }, Tables: n.tables,
 		SourceOf: func(t target.Target) egress.Source {
 			if strings.HasPrefix(t.Path, "git.") {

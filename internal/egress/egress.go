@@ -18,8 +18,7 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/grpc"
-
+	"github.com/ringmod/ringmod/internal/peersync"
 	"github.com/ringmod/ringmod/internal/table"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
@@ -73,19 +72,11 @@ const (
 // maxRoutes limits the sources that a node tracks, because clients choose repository hosts.
 const maxRoutes = 64
 
-// Nodes provides connections to the other nodes. *conns.Set implements it.
-type Nodes interface {
-	Conn(id string) (grpc.ClientConnInterface, error)
-	Usable(id string) bool
-}
-
 // Config configures a Monitor.
 type Config struct {
-	Self    ring.Member // only its ID, boot ID, region and fetch mode are used
-	View    func() *ring.View
-	Changed func() <-chan struct{} // returns a channel that is closed when the membership changes
-	Nodes   Nodes
-	Caller  func(context.Context) string // the authenticated ID of a caller, or ""
+	Self   ring.Member // only its ID, boot ID, region and fetch mode are used
+	Peers  peersync.Cluster
+	Caller func(context.Context) string // the authenticated ID of a caller, or ""
 
 	// SourceOf returns the source that this node would fetch a target from.
 	SourceOf func(target.Target) Source
@@ -105,6 +96,7 @@ type Monitor struct {
 
 	cfg     Config
 	wake    work.Signal    // Run has work to do
+	resync  work.Signal    // this node's report has changed
 	changed work.Broadcast // a probe has ended or a report has arrived
 
 	mu      sync.Mutex
@@ -118,7 +110,7 @@ type Monitor struct {
 // New returns a Monitor. It reads the former home regions from cfg.Tables.
 func New(cfg Config) *Monitor {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	m := &Monitor{cfg: cfg, wake: work.NewSignal(), routes: map[Source]*route{}, peers: map[string]*peer{}, version: 1}
+	m := &Monitor{cfg: cfg, wake: work.NewSignal(), resync: work.NewSignal(), routes: map[Source]*route{}, peers: map[string]*peer{}, version: 1}
 	m.loadFormerHomes()
 	return m
 }
@@ -127,16 +119,19 @@ func New(cfg Config) *Monitor {
 func (m *Monitor) Run(ctx context.Context) error {
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
+	tasks.Go(func() {
+		m.cfg.Peers.Run(ctx, peersync.Loop{Exchange: m.sendReport, Retry: retryInterval, Resync: m.resync})
+	})
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
-		membership := m.cfg.Changed()
+		membership := m.cfg.Peers.Changed()
 		m.mu.Lock()
 		delay := retryInterval
 		for _, r := range m.routes {
 			delay = min(delay, m.supervise(ctx, &tasks, r))
 		}
-		m.sendReports(ctx, &tasks)
+		m.forgetFormerPeers()
 		m.updateFormerHomes(ctx, &tasks)
 		m.mu.Unlock()
 		timer.Reset(delay)

@@ -4,13 +4,14 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/ringmod/ringmod/internal/fanout"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -24,26 +25,13 @@ const (
 
 // peer is the state of the exchange with one boot of another node.
 type peer struct {
-	boot    string
-	acked   uint64 // the version of this node's report that the peer has
-	sending bool
-	retryAt time.Time
-	older   bool // it does not implement EgressService
+	boot  string
+	acked uint64 // the version of this node's report that the peer has
+	older bool   // it does not implement EgressService
 
 	version         uint64 // of the peer's report; 0 if there is none yet
 	routes          map[Source]summary
 	hadObjectsFirst bool // when this node first heard from it
-}
-
-// others returns the other nodes that are usable.
-func (m *Monitor) others() []ring.Member {
-	var nodes []ring.Member
-	for _, node := range m.cfg.View().Members() {
-		if node.ID != m.cfg.Self.ID && m.cfg.Nodes.Usable(node.ID) {
-			nodes = append(nodes, node)
-		}
-	}
-	return nodes
 }
 
 // reportOf returns what the current boot of a node has reported, which may be nothing.
@@ -64,52 +52,48 @@ func (m *Monitor) peer(id, boot string) *peer {
 // publish schedules sending this node's report to all others.
 func (m *Monitor) publish() {
 	m.version++
+	m.resync.Notify()
 	m.wake.Notify()
 }
 
-// sendReports starts an exchange with each node that lacks the current report. An idle cluster
-// sends nothing.
-func (m *Monitor) sendReports(ctx context.Context, tasks *sync.WaitGroup) {
-	view := m.cfg.View()
+func (m *Monitor) forgetFormerPeers() {
+	view := m.cfg.Peers.View()
 	maps.DeleteFunc(m.peers, func(id string, _ *peer) bool {
 		_, member := view.Find(id)
 		return !member
 	})
-	for _, node := range m.others() {
-		p := m.peer(node.ID, node.Boot)
-		if p.acked == m.version || p.sending || p.older || time.Now().Before(p.retryAt) {
-			continue
-		}
-		p.sending = true
-		report := m.report()
-		tasks.Go(func() { m.send(ctx, node.ID, p, report) })
-	}
 }
 
-func (m *Monitor) send(ctx context.Context, id string, p *peer, report *ringmodv1.EgressReport) {
-	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
-	defer cancel()
-	var resp *ringmodv1.ExchangeEgressResponse
-	conn, err := m.cfg.Nodes.Conn(id)
-	if err == nil {
-		resp, err = ringmodv1.NewEgressServiceClient(conn).ExchangeEgress(ctx, &ringmodv1.ExchangeEgressRequest{Report: report})
-	}
+// sendReport exchanges reports with a node, unless it has the current one. An idle cluster sends nothing.
+func (m *Monitor) sendReport(ctx context.Context, node ring.Member) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	p := m.peer(node.ID, node.Boot)
+	if p.acked == m.version || p.older {
+		return nil
+	}
+	report := m.report()
+	m.mu.Unlock()
+	resp, err := fanout.Any(ctx, []string{node.ID}, fanout.Call[*ringmodv1.ExchangeEgressResponse]{
+		Conns: m.cfg.Peers.Nodes, Timeout: exchangeTimeout, Logger: m.cfg.Logger,
+		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.ExchangeEgressResponse, error) {
+			return ringmodv1.NewEgressServiceClient(conn).ExchangeEgress(ctx, &ringmodv1.ExchangeEgressRequest{Report: report})
+		},
+	})
+	m.mu.Lock()
 	defer m.wake.Notify()
 	if err == nil {
-		err = m.receive(id, resp.GetReport())
+		err = m.receive(node.ID, resp.GetReport())
 	}
-	p.sending = false
 	switch {
 	case err == nil:
 		p.acked = report.GetVersion()
 	case status.Code(err) == codes.Unimplemented:
 		p.older, p.hadObjectsFirst = true, true
 	default:
-		p.retryAt = time.Now().Add(retryInterval)
-		m.cfg.Logger.DebugContext(ctx, "failed to exchange upstream routes with peer", "peer", id, "err", err)
+		m.cfg.Logger.DebugContext(ctx, "failed to exchange upstream routes with peer", "peer", node.ID, "err", err)
 	}
+	return err
 }
 
 // ExchangeEgress implements EgressService.
@@ -131,7 +115,7 @@ func (m *Monitor) receive(from string, report *ringmodv1.EgressReport) error {
 	case len(report.GetRoutes()) > maxRoutes, len(report.GetFormerHomes()) > maxFormerHomes:
 		return status.Error(codes.InvalidArgument, "the report has too many entries")
 	}
-	view := m.cfg.View()
+	view := m.cfg.Peers.View()
 	i, member := view.Find(id)
 	if !member || view.Member(i).Boot != report.GetBoot() {
 		return nil // this node asks for the report when it learns of that boot

@@ -74,7 +74,7 @@ func (m *Monitor) updateFormerHomes(ctx context.Context, tasks *sync.WaitGroup) 
 
 func (m *Monitor) decideFormerHomes() {
 	hadObjects, waiting := map[string]bool{}, map[string]bool{}
-	for _, node := range m.others() {
+	for _, node := range m.cfg.Peers.Usable() {
 		p := m.reportOf(node)
 		hadObjects[node.Region] = hadObjects[node.Region] || p.hadObjectsFirst
 		waiting[node.Region] = waiting[node.Region] || p.version == 0 && !p.older

@@ -130,7 +130,7 @@ func (req *request) explain(err error) error {
 		return err
 	case req.aborted != nil:
 		return unreachable(req.aborted)
-	case outcome != failed && outcome != denied, len(m.others()) == 0:
+	case outcome != failed && outcome != denied, len(m.cfg.Peers.Usable()) == 0:
 		return err
 	}
 	if r.failure == nil && !r.source.isRepository() {

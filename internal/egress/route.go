@@ -125,7 +125,7 @@ type baseline struct {
 }
 
 func (m *Monitor) baseline(source Source) (best baseline) {
-	for _, node := range m.others() {
+	for _, node := range m.cfg.Peers.Usable() {
 		s := m.reportOf(node).routes[source]
 		if node.Region == m.cfg.Self.Region || node.Fetch() != ring.FetchShared || s.state != OK {
 			continue
@@ -236,7 +236,7 @@ func (m *Monitor) supervise(ctx context.Context, tasks *sync.WaitGroup, r *route
 		r.latency, r.probed = max(r.latency, waited), true
 	}
 	m.update(r, best)
-	if len(m.others()) == 0 && r.state == OK {
+	if len(m.cfg.Peers.Usable()) == 0 && r.state == OK {
 		return retryInterval
 	}
 	if r.failure != nil && !r.source.isRepository() && m.worksElsewhere(r) {
@@ -274,12 +274,12 @@ func (m *Monitor) checkProgress(r *route, now time.Time) {
 }
 
 func (m *Monitor) hasOtherRegion() bool {
-	return slices.ContainsFunc(m.others(), func(node ring.Member) bool { return node.Region != m.cfg.Self.Region })
+	return slices.ContainsFunc(m.cfg.Peers.Usable(), func(node ring.Member) bool { return node.Region != m.cfg.Self.Region })
 }
 
 // hasAlternative reports whether another region that shares its route has used it successfully.
 func (m *Monitor) hasAlternative(r *route) bool {
-	return slices.ContainsFunc(m.others(), func(node ring.Member) bool {
+	return slices.ContainsFunc(m.cfg.Peers.Usable(), func(node ring.Member) bool {
 		s := m.reportOf(node).routes[r.source]
 		return node.Region != m.cfg.Self.Region && node.Fetch() == ring.FetchShared && s.state == OK && !s.responded.IsZero()
 	})
@@ -310,7 +310,7 @@ func (r *route) probeGap(now time.Time, best baseline, watchStalls bool) (gap ti
 // worksElsewhere reports whether a node that would fetch for this one has had a response since r
 // failed. Without that, upstream itself may be slow, and a waiting request is the best chance.
 func (m *Monitor) worksElsewhere(r *route) bool {
-	return slices.ContainsFunc(m.others(), func(node ring.Member) bool {
+	return slices.ContainsFunc(m.cfg.Peers.Usable(), func(node ring.Member) bool {
 		s := m.reportOf(node).routes[r.source]
 		willing := node.Fetch() != ring.FetchLocal || node.Region == m.cfg.Self.Region
 		return willing && s.state != Failing && s.responded.After(r.failedAt.Add(-stallTimeout))

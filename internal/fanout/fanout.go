@@ -2,12 +2,11 @@
 package fanout
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"iter"
 	"log/slog"
-	"runtime/debug"
 	"sync"
 	"time"
 
@@ -113,14 +112,7 @@ func (c Call[T]) isLocal(id string) bool { return c.Local != nil && id == c.Self
 // invoke calls Local or Remote. It returns a panic as an error, because the caller cannot recover
 // one from another goroutine.
 func (c Call[T]) invoke(ctx context.Context, id string) (value T, err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			err = &PanicError{Value: p}
-			if c.Logger != nil {
-				c.Logger.ErrorContext(ctx, "panic while calling a node", "peer", id, "err", fmt.Sprint(p), "stack", string(debug.Stack()))
-			}
-		}
-	}()
+	defer work.Recover(ctx, cmp.Or(c.Logger, discard), "calling a node", &err, "peer", id)
 	if c.isLocal(id) {
 		return c.Local(ctx)
 	}
@@ -133,7 +125,4 @@ func (c Call[T]) invoke(ctx context.Context, id string) (value T, err error) {
 	return c.Remote(ctx, conn, id)
 }
 
-// PanicError is the error of a call that panicked.
-type PanicError struct{ Value any }
-
-func (e *PanicError) Error() string { return fmt.Sprintf("panic: %v", e.Value) }
+var discard = slog.New(slog.DiscardHandler) //nolint:gochecknoglobals // never written

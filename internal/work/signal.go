@@ -57,3 +57,13 @@ func (l *Latch) Open() { l.once.Do(func() { close(l.ch) }) }
 
 // Opened returns a channel that is closed when the latch is open.
 func (l *Latch) Opened() <-chan struct{} { return l.ch }
+
+// IsOpen reports whether the latch is open.
+func (l *Latch) IsOpen() bool {
+	select {
+	case <-l.ch:
+		return true
+	default:
+		return false
+	}
+}

@@ -3,15 +3,14 @@ package modindex
 import (
 	"context"
 	"maps"
-	"math/rand/v2"
 	"slices"
-	"sync"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/ringmod/ringmod/internal/peersync"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
@@ -24,42 +23,27 @@ const (
 	followFor   = time.Hour // ± a quarter: then the two nodes compare again
 )
 
-// followAll follows every other node that can be reached: one first, which tells what all have.
+// followAll streams the index from every usable node.
 func (k *Keeper) followAll(ctx context.Context) {
-	var running sync.WaitGroup
-	defer running.Wait()
-	var followed sync.Map
-	ready := k.ready.Opened()
-	for ctx.Err() == nil {
-		changed := k.cfg.Changed()
-		usable := slices.DeleteFunc(k.others(), func(m ring.Member) bool { return !k.cfg.Nodes.Usable(m.ID) })
-		if !k.isReady() {
-			usable = usable[:min(1, len(usable))]
-		}
-		for _, m := range usable {
-			if _, is := followed.LoadOrStore(m.ID, true); !is {
-				running.Go(func() {
-					defer followed.Delete(m.ID)
-					err := k.follow(ctx, m.ID)
-					k.log.DebugContext(ctx, "module index stream ended", "peer", m.ID, "err", err)
-					_ = work.Sleep(ctx, followAgain/2+rand.N(followAgain))
-				})
+	k.peers.Run(ctx, peersync.Loop{Retry: followAgain, Interval: followAgain, Exchange: func(ctx context.Context, peer ring.Member) error {
+		// One node sends the whole index first, so that the others need to send only differences.
+		if !k.ready.IsOpen() && slices.Index(k.peers.UsableIDs(), peer.ID) > 0 {
+			select {
+			case <-k.ready.Opened():
+			case <-time.After(followAgain / 2):
+				return nil
 			}
 		}
-		select {
-		case <-ctx.Done():
-		case <-changed:
-		case <-time.After(followAgain):
-		case <-ready:
-			ready = nil
-		}
-	}
+		err := k.follow(ctx, peer.ID)
+		k.log.DebugContext(ctx, "module index stream ended", "peer", peer.ID, "err", err)
+		return nil // Interval reopens the stream
+	}})
 }
 
 // follow takes in what another node has, until one of them falls silent.
 func (k *Keeper) follow(ctx context.Context, id string) (err error) {
 	defer work.Recover(ctx, k.log, "following the module index", &err, "peer", id)
-	ctx, cancel := context.WithTimeout(ctx, followFor*3/4+rand.N(followFor/2))
+	ctx, cancel := context.WithTimeout(ctx, work.Jitter(followFor, 0.25))
 	defer cancel()
 	conn, err := k.cfg.Nodes.Conn(id)
 	if err != nil {

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/mod/module"
 	"google.golang.org/grpc"
 
+	"github.com/ringmod/ringmod/internal/peersync"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
@@ -26,10 +27,9 @@ import (
 )
 
 const (
-	patience  = 5 * time.Second // with other nodes at start
-	lookEvery = time.Hour       // at what the disk has
-	lookAgain = time.Minute     // when that has failed
-	maxWait   = 1 << 16         // versions that wait to be written
+	lookEvery = time.Hour   // at what the disk has
+	lookAgain = time.Minute // when that has failed
+	maxWait   = 1 << 16     // versions that wait to be written
 )
 
 // Nodes connects to the other nodes; *conns.Set does.
@@ -67,6 +67,7 @@ type Config struct {
 // Keeper keeps the index of one node. Its methods may be called concurrently.
 type Keeper struct {
 	cfg   Config
+	peers peersync.Cluster
 	log   *slog.Logger
 	index *index
 	read  *work.Latch // open when the index on the disk was read
@@ -85,6 +86,7 @@ func New(cfg Config) *Keeper {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	k := &Keeper{cfg: cfg, log: cfg.Logger, index: newIndex(cfg.Disk, cfg.Ordered), read: work.NewLatch(), ready: work.NewLatch(), heard: work.NewSignal(), wake: work.NewSignal()}
+	k.peers = peersync.Cluster{Self: cfg.Self, View: cfg.View, Changed: cfg.Changed, Nodes: cfg.Nodes}
 	if cfg.Metrics != nil {
 		cfg.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "ringmod_module_index_versions", Help: "Versions in this node's module index.",
@@ -97,7 +99,7 @@ func New(cfg Config) *Keeper {
 // Others are told before it returns, unless the disk is busy, so that the index outlives this node.
 func (k *Keeper) Add(m module.Version) {
 	f := store.First{Version: m.String(), Time: time.Now().UnixMicro()}
-	if !k.isReady() || !k.index.tryAdd(f) {
+	if !k.ready.IsOpen() || !k.index.tryAdd(f) {
 		k.put(f)
 	}
 }
@@ -141,26 +143,17 @@ func (k *Keeper) Run(ctx context.Context) error {
 
 // await returns when this node has heard all that another one knows, or there is none that tells.
 func (k *Keeper) await(ctx context.Context) {
-	if k.isAlone() && !k.cfg.Seeded {
+	if len(k.peers.Others()) == 0 && !k.cfg.Seeded {
 		k.ready.Open()
 	}
-	for !k.isReady() && ctx.Err() == nil {
+	for !k.ready.IsOpen() && ctx.Err() == nil {
 		select {
 		case <-k.ready.Opened():
 		case <-k.heard:
-		case <-time.After(patience):
+		case <-time.After(peersync.StartupTimeout):
 			k.ready.Open()
 		case <-ctx.Done():
 		}
-	}
-}
-
-func (k *Keeper) isReady() bool {
-	select {
-	case <-k.ready.Opened():
-		return true
-	default:
-		return false
 	}
 }
 
@@ -190,13 +183,6 @@ func (k *Keeper) save(ctx context.Context) {
 			_ = work.Sleep(ctx, lookAgain)
 		}
 	}
-}
-
-// isAlone reports whether there is no other node, up or not.
-func (k *Keeper) isAlone() bool { return len(k.others()) == 0 }
-
-func (k *Keeper) others() []ring.Member {
-	return slices.DeleteFunc(slices.Clone(k.cfg.View().Members()), func(m ring.Member) bool { return m.ID == k.cfg.Self })
 }
 
 // round adds what the disk has and the index does not, then what is stored from now on, until it is time to look

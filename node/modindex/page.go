@@ -23,7 +23,7 @@ const (
 // ModuleIndex is that of CacheService. Errors are *cache.Error.
 func (k *Keeper) ModuleIndex(ctx context.Context, req *ringmodv1.ModuleIndexRequest) (*ringmodv1.ModuleIndexResponse, error) {
 	end := int64(maxTime)
-	if !k.isAlone() {
+	if len(k.peers.Others()) > 0 {
 		end = k.index.end()
 	}
 	resp := &ringmodv1.ModuleIndexResponse{Next: max(1, req.GetSince())}

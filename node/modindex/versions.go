@@ -12,7 +12,7 @@ import (
 // if the index cannot be read or has not caught up with the cluster yet.
 func (k *Keeper) Versions(path string) (versions []string, ok bool) {
 	disk, ok := k.cfg.Disk.(interface{ Tables() table.DB })
-	if !ok || !k.isReady() {
+	if !ok || !k.ready.IsOpen() {
 		return nil, false
 	}
 	k.index.mu.Lock() // before the disk, to which these entries move

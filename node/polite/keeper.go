@@ -4,27 +4,28 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
-	"math/rand/v2"
 	"strings"
-	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/peersync"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
 )
 
 const (
-	tellLimit = 2 * time.Second // for one node
-	tellMost  = 64              // nodes that are told at the same time
-	askEvery  = 15 * time.Second
-	firstWait = 5 * time.Second
-	maxHolds  = 1024 // in a message
-	maxName   = 255  // bytes of a host's name
+	tellLimit  = 2 * time.Second // for one node
+	tellMost   = 64              // nodes that are told at the same time
+	askEvery   = 15 * time.Second
+	retryDelay = 5 * time.Second // after a failed exchange
+	maxHolds   = 1024            // in a message
+	maxName    = 255             // bytes of a host's name
 )
 
 // Nodes is the way to the other nodes; *conns.Set is one.
@@ -51,70 +52,48 @@ type KeeperConfig struct {
 // Keeper keeps what the nodes of a cluster know of hosts the same: it sends changes at once,
 // exchanges all with a node that comes up, and with a random one every 15 s, as messages get lost.
 type Keeper struct {
-	cfg  KeeperConfig
-	log  *slog.Logger
-	met  map[string]string // the boot of each node that was asked; of Run alone
-	open func()            // lets hosts be asked
-	free chan struct{}     // one for each node that is being told or asked
+	cfg   KeeperConfig
+	log   *slog.Logger
+	peers peersync.Cluster
+	ready *work.Latch // open when requests to hosts may start
 }
 
 // NewKeeper returns a Keeper, before Hosts are used. It does no I/O.
 func NewKeeper(cfg KeeperConfig) *Keeper {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	k := &Keeper{cfg: cfg, log: cfg.Logger, met: make(map[string]string), open: func() {}, free: make(chan struct{}, tellMost)}
+	k := &Keeper{
+		cfg: cfg, log: cfg.Logger, ready: work.NewLatch(),
+		peers: peersync.Cluster{Self: cfg.Self, Region: cfg.Region, View: cfg.View, Changed: cfg.Changed, Nodes: cfg.Nodes, Seeded: cfg.Seeded},
+	}
 	if cfg.Seeded {
-		shut := make(chan struct{})
-		cfg.Hosts.shut, k.open = shut, sync.OnceFunc(func() { close(shut) })
+		cfg.Hosts.shut = k.ready.Opened()
 	}
 	return k
 }
 
-// Run tells and asks until ctx is done.
+// Run shares host states with the other nodes until ctx is done.
 func (k *Keeper) Run(ctx context.Context) error {
-	var running sync.WaitGroup
-	defer running.Wait()
-	defer time.AfterFunc(firstWait, k.open).Stop()
-	tick := time.NewTicker(askEvery)
-	defer tick.Stop()
+	var running errgroup.Group
+	running.SetLimit(1 + tellMost)
+	running.Go(func() error {
+		k.peers.Run(ctx, peersync.Loop{
+			Exchange: func(ctx context.Context, m ring.Member) error { return k.exchange(ctx, m, nil) },
+			Retry:    retryDelay, Sample: askEvery, Parallel: tellMost, Ready: k.ready,
+		})
+		return nil
+	})
 	for {
-		changed := k.cfg.Changed()
-		for _, m := range k.others() {
-			if k.met[m.ID] != m.Boot { // it, or this node, has just started
-				k.met[m.ID] = m.Boot
-				k.start(ctx, &running, m, nil)
-			}
-		}
 		select {
 		case <-ctx.Done():
-			return nil
-		case <-changed:
+			return running.Wait()
 		case <-k.cfg.Hosts.wake:
 			k.tell(ctx, &running)
-		case <-tick.C:
-			if others := k.others(); len(others) > 0 {
-				k.start(ctx, &running, others[rand.N(len(others))], nil)
-			}
 		}
 	}
-}
-
-// others are the nodes that can be asked.
-func (k *Keeper) others() []ring.Member {
-	view := k.cfg.View()
-	if view == nil {
-		return nil
-	}
-	var others []ring.Member
-	for _, m := range view.Members() {
-		if m.ID != k.cfg.Self && k.cfg.Nodes.Usable(m.ID) {
-			others = append(others, m)
-		}
-	}
-	return others
 }
 
 // tell sends what is new to the nodes that it concerns.
-func (k *Keeper) tell(ctx context.Context, running *sync.WaitGroup) {
+func (k *Keeper) tell(ctx context.Context, running *errgroup.Group) {
 	news := k.cfg.Hosts.takeNews()
 	if len(news) == 0 {
 		return
@@ -127,30 +106,18 @@ func (k *Keeper) tell(ctx context.Context, running *sync.WaitGroup) {
 			ofAll = append(ofAll, p)
 		}
 	}
-	for _, m := range k.others() {
+	for _, m := range k.peers.Usable() {
 		say := ofAll
 		if m.Region == k.cfg.Region {
 			say = ofRegion
 		}
 		if len(say) > 0 {
-			k.start(ctx, running, m, say[:min(len(say), maxHolds)])
+			running.Go(func() error {
+				_ = k.exchange(ctx, m, say[:min(len(say), maxHolds)]) // a later exchange makes up for a failure
+				return nil
+			})
 		}
 	}
-}
-
-// start tells a node and learns what it knows, in the background.
-func (k *Keeper) start(ctx context.Context, running *sync.WaitGroup, m ring.Member, say []*ringmodv1.HostHold) {
-	select {
-	case k.free <- struct{}{}:
-	case <-ctx.Done():
-		return
-	}
-	running.Go(func() {
-		defer func() { <-k.free }()
-		if err := k.exchange(ctx, m, say); err != nil {
-			k.log.DebugContext(ctx, "failed to exchange upstream host states with peer", "peer", m.ID, "err", err)
-		}
-	})
 }
 
 func (k *Keeper) exchange(ctx context.Context, m ring.Member, say []*ringmodv1.HostHold) error {
@@ -163,10 +130,11 @@ func (k *Keeper) exchange(ctx context.Context, m ring.Member, say []*ringmodv1.H
 	before := time.Now() // counted from here a hold never grows by being passed on
 	resp, err := ringmodv1.NewPeerServiceClient(conn).Hosts(ctx, &ringmodv1.HostsRequest{Holds: say})
 	if err != nil {
+		k.log.DebugContext(ctx, "failed to exchange upstream host states with peer", "peer", m.ID, "err", err)
 		return err
 	}
 	k.cfg.Hosts.Learn(before, decode(resp.GetHolds(), m.Region == k.cfg.Region))
-	k.open()
+	k.ready.Open()
 	return nil
 }
 

@@ -96,7 +96,7 @@ type Hosts struct {
 	log    *slog.Logger
 	wake   work.Signal // there is news
 	robots GetRobots
-	shut   chan struct{} // closed when hosts may be asked
+	shut   <-chan struct{} // closed when hosts may be asked
 
 	labels atomic.Int32 // how many Hosts of repositories wanted one
 
@@ -119,11 +119,12 @@ func New(cfg Config) *Hosts {
 		cfg.Share = func() float64 { return 1 }
 	}
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	ready := make(chan struct{})
+	close(ready)
 	s := &Hosts{
-		cfg: cfg, log: cfg.Logger, wake: work.NewSignal(), shut: make(chan struct{}),
+		cfg: cfg, log: cfg.Logger, wake: work.NewSignal(), shut: ready,
 		hosts: make(map[string]*Host), news: make(map[string]bool),
 	}
-	close(s.shut)
 	return s
 }
 

@@ -10,12 +10,13 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/fanout"
-	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/internal/peersync"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
 )
 
 const (
-	patience      = 5 * time.Second // with others at start, and with one that is told of a purge
+	applyTimeout  = 5 * time.Second // for a node to apply a purge that it receives
 	exchangeLimit = 10 * time.Second
 	exchangeEvery = time.Minute // ± a quarter
 	exchangeAgain = 5 * time.Second
@@ -23,40 +24,16 @@ const (
 	tidyEvery     = time.Minute
 )
 
-// Run exchanges purges with the other nodes, and lets the node serve once it has with one,
-// until ctx is done.
+// Run synchronizes purges with the other nodes until ctx is done. The node may serve after the first exchange.
 func (k *Keeper) Run(ctx context.Context) error {
-	if k.heard.IsZero() && !k.cfg.Seeded {
-		k.ready.Open()
-	}
-	late := time.AfterFunc(patience, func() {
-		select {
-		case <-k.ready.Opened():
-		default:
-			k.log.WarnContext(ctx, "failed to sync purges with any node, serving anyway", "duration_ms", patience.Milliseconds())
-			k.ready.Open()
-		}
-	})
-	defer late.Stop()
 	var running errgroup.Group
-	running.SetLimit(1 + atOnce)
 	running.Go(func() error { return k.tidy(ctx) })
-	for ctx.Err() == nil {
-		changed := k.cfg.Changed()
-		for _, l := range k.due() {
-			running.Go(func() error {
-				if k.exchange(ctx, l.id) != nil {
-					k.retry(l)
-				}
-				return nil
-			})
-		}
-		select {
-		case <-ctx.Done():
-		case <-changed:
-		case <-time.After(exchangeAgain):
-		}
-	}
+	k.peers.Run(ctx, peersync.Loop{
+		Exchange: k.exchange, Retry: exchangeAgain, Interval: exchangeEvery, Parallel: atOnce, Ready: k.ready,
+		OnTimeout: func() {
+			k.log.WarnContext(ctx, "failed to sync purges with any node, serving anyway", "duration_ms", peersync.StartupTimeout.Milliseconds())
+		},
+	})
 	return running.Wait()
 }
 
@@ -75,43 +52,15 @@ func (k *Keeper) tidy(ctx context.Context) error {
 	return nil
 }
 
-// life is one start of a node.
-type life struct{ id, boot string }
-
-// due returns the nodes to ask now. One that cannot be asked is due when it is back.
-func (k *Keeper) due() (due []life) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	now, before := time.Now(), k.next
-	k.next = make(map[life]time.Time)
-	for _, m := range k.others() {
-		if l := (life{m.ID, m.Boot}); k.cfg.Nodes.Usable(m.ID) {
-			k.next[l] = before[l]
-			if !before[l].After(now) {
-				k.next[l] = now.Add(work.Jitter(exchangeEvery, 0.25))
-				due = append(due, l)
-			}
-		}
-	}
-	return due
-}
-
-// retry has a node asked again soon.
-func (k *Keeper) retry(l life) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.next[l] = time.Now().Add(exchangeAgain)
-}
-
-func (k *Keeper) exchange(ctx context.Context, id string) error {
-	theirs, err := fanout.Any(ctx, []string{id}, fanout.Call[answer]{
+func (k *Keeper) exchange(ctx context.Context, peer ring.Member) error {
+	theirs, err := fanout.Any(ctx, []string{peer.ID}, fanout.Call[answer]{
 		Conns: k.cfg.Nodes, Timeout: exchangeLimit, Logger: k.log,
 		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, id string) (answer, error) {
 			return k.ask(ctx, conn, id, nil)
 		},
 	})
 	if err != nil {
-		k.log.DebugContext(ctx, "failed to sync purges", "peer", id, "err", err)
+		k.log.DebugContext(ctx, "failed to sync purges", "peer", peer.ID, "err", err)
 		return err
 	}
 	news, err := k.learn(ctx, theirs.known)

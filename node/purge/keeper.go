@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -15,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
+	"github.com/ringmod/ringmod/internal/peersync"
 	"github.com/ringmod/ringmod/internal/rpc/identity"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
@@ -77,6 +77,7 @@ type Counter func(ctx context.Context, name string, prefix bool) (versions []str
 // nodes. Its methods may be called concurrently.
 type Keeper struct {
 	cfg     Config
+	peers   peersync.Cluster
 	log     *slog.Logger
 	metrics *metrics
 	ready   *work.Latch   // open when the node may serve
@@ -87,7 +88,6 @@ type Keeper struct {
 	heard   time.Time          // when another node was first heard of
 	unsaved bool               // the file is not what the Set is
 	todo    map[Name]Tombstone // to be carried out
-	next    map[life]time.Time // when to ask the other nodes
 }
 
 // New returns a Keeper. It does no I/O. It panics when the metrics are registered
@@ -100,6 +100,8 @@ func New(cfg Config) *Keeper {
 	k := &Keeper{
 		cfg: cfg, log: cfg.Logger, metrics: newMetrics(cfg.Metrics, cfg.Set), heard: cfg.State.Heard, todo: make(map[Name]Tombstone),
 		ready: work.NewLatch(), working: make(chan struct{}, 1), wake: work.NewSignal(),
+		// A node that has synchronized before expects peers even without seeds.
+		peers: peersync.Cluster{Self: cfg.Self, View: cfg.View, Changed: cfg.Changed, Nodes: cfg.Nodes, Seeded: cfg.Seeded || !cfg.State.Heard.IsZero()},
 	}
 	// What a crash has left is removed; until then it is kept away all the same.
 	all, _ := cfg.Set.Since(0)
@@ -180,7 +182,7 @@ func tellPurged(told func(purged func(name string) bool), news []Tombstone) {
 // that was done within patience; it goes on, or is tried again.
 func (k *Keeper) carryOut(ctx context.Context, news []Tombstone) error {
 	k.queue(news)
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, applyTimeout)
 	defer cancel()
 	err := k.settle(ctx)
 	if ctx.Err() != nil {
@@ -322,10 +324,6 @@ func (k *Keeper) shorten(name string) error {
 		return nil
 	}
 	return err
-}
-
-func (k *Keeper) others() []ring.Member {
-	return slices.DeleteFunc(slices.Clone(k.cfg.View().Members()), func(m ring.Member) bool { return m.ID == k.cfg.Self })
 }
 
 // decodeAll returns what of a page can be read.

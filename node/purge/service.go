@@ -263,12 +263,12 @@ func (k *Keeper) check(names []Name, lift bool) error {
 // an earlier write of the same purge, whose versions are already deleted.
 func (k *Keeper) broadcast(ctx context.Context, all []Tombstone, before map[string]outcome) map[string]outcome {
 	ids := []string{k.cfg.Self}
-	for _, m := range k.others() {
+	for _, m := range k.peers.Others() {
 		ids = append(ids, m.ID)
 	}
 	outcomes := make(map[string]outcome, len(ids))
 	for _, r := range fanout.All(ctx, ids, fanout.Call[*ringmodv1.HeldVersions]{
-		Conns: k.cfg.Nodes, Self: k.cfg.Self, Timeout: patience + answerTime, Logger: k.log,
+		Conns: k.cfg.Nodes, Self: k.cfg.Self, Timeout: applyTimeout + answerTime, Logger: k.log,
 		Local: func(ctx context.Context) (*ringmodv1.HeldVersions, error) {
 			return k.count(ctx, k.cfg.Held, inForce(all)), k.carryOut(ctx, all)
 		},

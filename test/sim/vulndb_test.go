@@ -218,8 +218,8 @@ func playVulnDB(t *testing.T, seed uint64) {
 		World: newWorld(t, seed, ring.DefaultSpec()), epoch: time.Now().AddDate(-1, 0, 0), newest: 1, highest: map[string]int{}, blocked: map[string]bool{},
 	}
 	w.delays(500*time.Microsecond, 40*time.Millisecond)
-	w.configure = func(p *process, o *daemon.Options, _ *daemon.Machine) {
-		o.VulnDB, o.VulnDBTransport, o.VulnDBInterval = vulndbtest.SourceName, vulnTransport{w, p}, vulnInterval
+	w.configure = func(p *process, o *daemon.Options, m *daemon.Machine) {
+		o.VulnDB, m.VulnDBTransport, m.VulnDBInterval = vulndbtest.SourceName, vulnTransport{w, p}, vulnInterval
 	}
 	w.serve(w.newest)
 	for i, region := range []string{"r1", "r1", "r2"} {

@@ -39,11 +39,8 @@ const (
 // ClientConfig configures a [Client].
 type ClientConfig struct {
 	// Nodes returns the IDs of the usable nodes, starting with those that store t.
-	Nodes func(t target.Target) []string
-	Conns fanout.Conns
-	// Local, if set, serves the calls to the node Self.
-	Local   ringmodv1.AgeServiceServer
-	Self    string
+	Nodes   func(t target.Target) []string
+	Conns   fanout.Conns
 	Private string       // GOPRIVATE patterns
 	Logger  *slog.Logger // may be nil
 }
@@ -248,13 +245,10 @@ func (c *Client) call(ctx context.Context, req *ringmodv1.AgesRequest) ([]*ringm
 // poll repeats req until the node has a result.
 func (c *Client) poll(ctx context.Context, id string, req *ringmodv1.AgesRequest) ([]*ringmodv1.VersionAge, error) {
 	call := fanout.Call[*ringmodv1.AgesResponse]{
-		Conns: c.cfg.Conns, Self: c.cfg.Self, Timeout: nodeTimeout, Logger: c.cfg.Logger,
+		Conns: c.cfg.Conns, Timeout: nodeTimeout, Logger: c.cfg.Logger,
 		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.AgesResponse, error) {
 			return ringmodv1.NewAgeServiceClient(conn).Ages(ctx, req)
 		},
-	}
-	if c.cfg.Local != nil {
-		call.Local = func(ctx context.Context) (*ringmodv1.AgesResponse, error) { return c.cfg.Local.Ages(ctx, req) }
 	}
 	for {
 		switch resp, err := fanout.Any(ctx, []string{id}, call); {

@@ -7,7 +7,6 @@ import (
 	"encoding/base64"
 	"fmt"
 	"io"
-	"maps"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -23,11 +22,14 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/catalog/age/observed"
+	"github.com/ringmod/ringmod/internal/peersync"
 	"github.com/ringmod/ringmod/internal/policy"
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
 )
 
 const (
@@ -50,6 +52,7 @@ type cluster struct {
 	shipped []observed.Pair
 
 	mu              sync.Mutex
+	view            *ring.View
 	nodes           map[string]*testNode
 	log             []string          // logged versions
 	zips            map[string]string // version to content
@@ -108,22 +111,25 @@ func (c *cluster) pass(d time.Duration) {
 
 func (c *cluster) publish(versions ...string) { c.with(func() { c.log = append(c.log, versions...) }) }
 
-func (c *cluster) up(except string) (ids []string) {
-	c.with(func() {
-		ids = slices.DeleteFunc(slices.Sorted(maps.Keys(c.nodes)), func(id string) bool { return id == except || c.nodes[id].down })
-	})
-	return ids
+func (c *cluster) Usable(id string) (up bool) {
+	c.with(func() { up = !c.nodes[id].down })
+	return up
+}
+
+func (c *cluster) currentView() (view *ring.View) {
+	c.with(func() { view = c.view })
+	return view
 }
 
 // start starts or restarts a node with an empty store.
 func (c *cluster) start(id string, skew time.Duration) *testNode {
 	n := &testNode{disk: &datedDisk{store.NewMem(), skew}}
 	n.Keeper = NewKeeper(Config{
-		File: filepath.Join(c.dir, id), Database: c, Shipped: c.shipped, Private: "private.example.com", Disk: n.disk, Get: c.get, Conns: c,
+		File: filepath.Join(c.dir, id), Database: c, Shipped: c.shipped, Private: "private.example.com", Disk: n.disk, Get: c.get,
 		Peek: func(context.Context, target.Target) (*cache.Object, error) {
 			return nil, &cache.Error{Reason: cache.NotCached}
 		},
-		Nodes: func() []string { return c.up(id) }, Now: func() time.Time { return time.Now().Add(skew) },
+		Peers: peersync.Cluster{Self: id, View: c.currentView, Nodes: c}, Now: func() time.Time { return time.Now().Add(skew) },
 	})
 	ctx, cancel := context.WithCancel(c.t.Context())
 	var running sync.WaitGroup
@@ -134,7 +140,14 @@ func (c *cluster) start(id string, skew time.Duration) *testNode {
 		running.Wait()
 	}
 	c.t.Cleanup(n.stop)
-	c.with(func() { c.nodes[id] = n })
+	c.with(func() {
+		c.nodes[id] = n
+		var members []ring.Member
+		for id := range c.nodes {
+			members = append(members, ringtest.Node(id, "eu"))
+		}
+		c.view = ringtest.View(c.t, members...)
+	})
 	return n
 }
 

@@ -2,7 +2,6 @@ package age
 
 import (
 	"context"
-	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -12,8 +11,9 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/ringmod/ringmod/internal/fanout"
-	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/internal/peersync"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
 )
 
 const (
@@ -76,7 +76,7 @@ func (k *Keeper) SyncAges(ctx context.Context, req *ringmodv1.SyncAgesRequest) (
 func (k *Keeper) exchange(ctx context.Context, ids []string, timeout time.Duration, req *ringmodv1.SyncAgesRequest) []syncResult {
 	req.Used = k.inUse()
 	results := fanout.All(ctx, ids, fanout.Call[*ringmodv1.SyncAgesResponse]{
-		Conns: k.cfg.Conns, Timeout: timeout, Logger: k.cfg.Logger,
+		Conns: k.cfg.Peers.Nodes, Timeout: timeout, Logger: k.cfg.Logger,
 		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, id string) (*ringmodv1.SyncAgesResponse, error) {
 			resp, err := ringmodv1.NewAgeServiceClient(conn).SyncAges(ctx, req)
 			if resp.GetNow().IsValid() {
@@ -102,7 +102,7 @@ func idsOf(results []syncResult) []string {
 
 // push sends e to all nodes. A node that misses it finds it in a later comparison.
 func (k *Keeper) push(ctx context.Context, e evidence) {
-	ids := k.cfg.Nodes()
+	ids := k.cfg.Peers.UsableIDs()
 	send := func(part evidence) {
 		ids = idsOf(k.exchange(ctx, ids, callTimeout, &ringmodv1.SyncAgesRequest{Evidence: part.proto()}))
 	}
@@ -130,12 +130,8 @@ func (k *Keeper) pull(ctx context.Context, id string) {
 
 // replicate pulls from each node that has come up, and regularly from a random one.
 func (k *Keeper) replicate(ctx context.Context) {
-	// greet starts the collection of evidence on nodes and reads their clocks.
-	greet := func(ids []string) []string {
-		return idsOf(k.exchange(ctx, ids, callTimeout, &ringmodv1.SyncAgesRequest{}))
-	}
-	known := k.cfg.Nodes()
-	sources := greet(known)
+	// An empty request starts the collection of evidence on the nodes and reads their clocks.
+	sources := idsOf(k.exchange(ctx, k.cfg.Peers.UsableIDs(), callTimeout, &ringmodv1.SyncAgesRequest{}))
 	k.greeted.Open()
 	if !k.restored {
 		k.scanLookups(ctx)
@@ -144,23 +140,13 @@ func (k *Keeper) replicate(ctx context.Context) {
 		return
 	}
 	k.scanned.Open()
-	for compared := time.Now(); ; {
-		for _, id := range sources {
-			k.pull(ctx, id)
-		}
-		k.ready.Open()
-		if work.Sleep(ctx, memberInterval) != nil {
-			return
-		}
-		up := k.cfg.Nodes()
-		sources = greet(slices.DeleteFunc(slices.Clone(up), func(id string) bool { return slices.Contains(known, id) }))
-		known = up
-		if time.Since(compared) >= compareInterval {
-			compared = time.Now()
-			k.dirty.Notify() // repeats a failed write
-			if len(up) > 0 {
-				sources = append(sources, up[rand.IntN(len(up))])
-			}
-		}
+	for _, id := range sources {
+		k.pull(ctx, id)
 	}
+	k.ready.Open()
+	// Pulls run one at a time, so that each transfers only what the previous ones did not.
+	k.cfg.Peers.Run(ctx, peersync.Loop{Retry: memberInterval, Sample: compareInterval, Parallel: 1, Exchange: func(ctx context.Context, peer ring.Member) error {
+		k.pull(ctx, peer.ID)
+		return nil // a later sample makes up for a failure
+	}})
 }

@@ -16,7 +16,7 @@ import (
 
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/catalog/age/observed"
-	"github.com/ringmod/ringmod/internal/fanout"
+	"github.com/ringmod/ringmod/internal/peersync"
 	"github.com/ringmod/ringmod/internal/target"
 	"github.com/ringmod/ringmod/internal/work"
 	"github.com/ringmod/ringmod/node/store"
@@ -56,11 +56,9 @@ type Config struct {
 	Offline  bool
 	Disk     Disk
 	// Get returns an object as the node does for a gateway, and Peek another node's copy.
-	Get  func(ctx context.Context, req cache.Request) (*cache.Object, error)
-	Peek func(ctx context.Context, t target.Target) (*cache.Object, error)
-	// Nodes returns the IDs of the other nodes that are up.
-	Nodes  func() []string
-	Conns  fanout.Conns
+	Get    func(ctx context.Context, req cache.Request) (*cache.Object, error)
+	Peek   func(ctx context.Context, t target.Target) (*cache.Object, error)
+	Peers  peersync.Cluster
 	Now    func() time.Time // nil means time.Now
 	Logger *slog.Logger     // may be nil
 }
@@ -136,6 +134,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 		k.flush(ctx)
 		select {
 		case <-k.dirty:
+		case <-time.After(compareInterval): // repeats a failed write
 		case <-ctx.Done():
 			return nil
 		}
@@ -154,12 +153,11 @@ func wait(ctx context.Context, l *work.Latch) error {
 // Observe records that the database with a verifier key has a verified tree of the given size now.
 // It does not block.
 func (k *Keeper) Observe(key string, size int64) {
-	select {
-	case <-k.greeted.Opened():
-		if p := (point{size, instantOf(k.clock.now())}); key == k.key && k.plausible(p) {
-			k.add(evidence{trees: []observation{{p, key}}})
-		}
-	default:
+	if !k.greeted.IsOpen() {
+		return
+	}
+	if p := (point{size, instantOf(k.clock.now())}); key == k.key && k.plausible(p) {
+		k.add(evidence{trees: []observation{{p, key}}})
 	}
 }
 

@@ -88,7 +88,7 @@ func (k *Keeper) storedZips(versions []module.Version) (e evidence) {
 // clusterZips is storedZips for all reachable nodes. It also merges their sightings of the versions.
 func (k *Keeper) clusterZips(ctx context.Context, path string, versions []string) []sighting {
 	e := k.storedZips(versionsOf(path, versions))
-	for _, r := range k.exchange(ctx, k.cfg.Nodes(), callTimeout, &ringmodv1.SyncAgesRequest{Module: path, Versions: versions}) {
+	for _, r := range k.exchange(ctx, k.cfg.Peers.UsableIDs(), callTimeout, &ringmodv1.SyncAgesRequest{Module: path, Versions: versions}) {
 		theirs, _ := evidenceOf(&ringmodv1.AgeEvidence{Sightings: r.Value.GetStored()}, k.clock.now())
 		e.add(theirs)
 	}

@@ -37,10 +37,6 @@ const (
 // viewer sees nothing. Errors are gRPC status errors that the viewer may see: only an admin's
 // contain node IDs or addresses.
 type Client struct {
-	// Inventory and Impact are the services of the node in this process. If they are nil, the
-	// client calls Nodes.
-	Inventory ringmodv1.InventoryServiceServer
-	Impact    ringmodv1.ImpactServiceServer
 	// Nodes returns the IDs of the usable nodes in order of preference.
 	Nodes func() []string
 	Conns fanout.Conns
@@ -58,9 +54,6 @@ func (c *Client) ListVersions(ctx context.Context, req *ringmodv1.ListVersionsRe
 	req = proto.CloneOf(req)
 	req.Viewer = viewer.FromContext(ctx).Proto()
 	return query(ctx, c, noNodes, func(ctx context.Context, conn grpc.ClientConnInterface) (*ringmodv1.ListVersionsResponse, error) {
-		if conn == nil {
-			return c.Inventory.ListVersions(ctx, req)
-		}
 		return ringmodv1.NewInventoryServiceClient(conn).ListVersions(ctx, req)
 	})
 }
@@ -70,9 +63,6 @@ func (c *Client) ListModules(ctx context.Context, req *ringmodv1.ListModulesRequ
 	req = proto.CloneOf(req)
 	req.Viewer = viewer.FromContext(ctx).Proto()
 	return query(ctx, c, noNodes, func(ctx context.Context, conn grpc.ClientConnInterface) (*ringmodv1.ListModulesResponse, error) {
-		if conn == nil {
-			return c.Inventory.ListModules(ctx, req)
-		}
 		return ringmodv1.NewInventoryServiceClient(conn).ListModules(ctx, req)
 	})
 }
@@ -82,9 +72,6 @@ func (c *Client) Vulns(ctx context.Context, req *ringmodv1.VulnsRequest) (*ringm
 	req = proto.CloneOf(req)
 	req.Viewer = viewer.FromContext(ctx).Proto()
 	return query(ctx, c, noDatabase, func(ctx context.Context, conn grpc.ClientConnInterface) (*ringmodv1.VulnsResponse, error) {
-		if conn == nil {
-			return c.Impact.Vulns(ctx, req)
-		}
 		return ringmodv1.NewImpactServiceClient(conn).Vulns(ctx, req)
 	})
 }
@@ -94,19 +81,16 @@ func (c *Client) Uses(ctx context.Context, req *ringmodv1.UsesRequest) (*ringmod
 	req = proto.CloneOf(req)
 	req.Viewer = viewer.FromContext(ctx).Proto()
 	return query(ctx, c, noNodes, func(ctx context.Context, conn grpc.ClientConnInterface) (*ringmodv1.UsesResponse, error) {
-		if conn == nil {
-			return c.Impact.Uses(ctx, req)
-		}
 		return ringmodv1.NewImpactServiceClient(conn).Uses(ctx, req)
 	})
 }
 
-// query calls send for one node after another until one answers. The connection is nil for the
-// local node. unavailable is the message if none answers.
+// query calls send for one node after another until one answers. unavailable
+// is the message if none answers.
 func query[T any](ctx context.Context, c *Client, unavailable string, send func(context.Context, grpc.ClientConnInterface) (T, error)) (T, error) {
 	var failures []error
 	call := fanout.Call[T]{
-		Timeout: nodeTimeout, Logger: c.Logger,
+		Conns: c.Conns, Timeout: nodeTimeout, Logger: c.Logger,
 		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (T, error) { return send(ctx, conn) },
 		Final: func(err error) bool {
 			if status.Code(err) != codes.Unimplemented {
@@ -115,10 +99,7 @@ func query[T any](ctx context.Context, c *Client, unavailable string, send func(
 			return isRejection(err) || len(failures) == maxFailures
 		},
 	}
-	nodes := []string{"local"}
-	if c.Inventory == nil {
-		nodes, call.Conns = c.Nodes(), c.Conns
-	}
+	nodes := c.Nodes()
 	resp, err := fanout.Any(ctx, nodes, call)
 	switch {
 	case err == nil || isRejection(err):

@@ -37,10 +37,8 @@ type RecorderConfig struct {
 	Self, Region string
 	Cluster      Cluster
 	Conns        fanout.Conns
-	// Local is the node in this process, or nil.
-	Local   ringmodv1.UsageServiceServer
-	Metrics prometheus.Registerer // may be nil
-	Logger  *slog.Logger          // may be nil
+	Metrics      prometheus.Registerer // may be nil
+	Logger       *slog.Logger          // may be nil
 }
 
 // download is a record that a gateway has yet to send.
@@ -146,7 +144,7 @@ func (r *Recorder) flush(ctx context.Context) bool {
 	if view == nil {
 		return len(pending) == 0
 	}
-	s := sender{cluster: r.cfg.Cluster, conns: r.cfg.Conns, self: r.cfg.Self, local: r.cfg.Local, dated: true}
+	s := sender{cluster: r.cfg.Cluster, conns: r.cfg.Conns, self: r.cfg.Self, dated: true}
 	for batch := range slices.Chunk(pending, flushRecords) {
 		deliveries := make([]*delivery, len(batch))
 		for i, d := range batch {

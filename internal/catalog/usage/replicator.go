@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ringmod/ringmod/internal/fanout"
+	"github.com/ringmod/ringmod/internal/peersync"
 	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -79,7 +80,7 @@ func (r *Replicator) HandedOver() bool {
 func (r *Replicator) Run(ctx context.Context) error {
 	var (
 		digest            uint64
-		boots             map[string]string
+		peers             peersync.Tracker
 		resendAt, pruneAt time.Time
 		failures          int
 	)
@@ -95,9 +96,8 @@ func (r *Replicator) Run(ctx context.Context) error {
 		if view == nil {
 			continue
 		}
-		var returned bool
-		boots, returned = r.bootsOf(view, boots)
-		if returned || view.Digest() != digest {
+		// A node that has returned may have missed records or lost its table.
+		if len(peers.Returned(peersync.Nearest(view, "", r.cfg.Cluster.Up))) > 0 || view.Digest() != digest {
 			digest, resendAt, failures = view.Digest(), time.Time{}, 0
 		}
 		all := !time.Now().Before(resendAt)
@@ -111,19 +111,6 @@ func (r *Replicator) Run(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-// bootsOf returns the boot IDs of the nodes that are up, and whether any is missing from previous.
-// Such a node may have missed records or lost its table.
-func (r *Replicator) bootsOf(view *ring.View, previous map[string]string) (boots map[string]string, returned bool) {
-	boots = make(map[string]string, len(previous))
-	for _, m := range view.Members() {
-		if entry, ok := r.cfg.Cluster.Member(m.ID); ok && r.cfg.Cluster.Up(m.ID) {
-			boot, known := previous[m.ID]
-			boots[m.ID], returned = entry.Boot, returned || !known || boot != entry.Boot
-		}
-	}
-	return boots, returned
 }
 
 // replicate sends the changed rows, or all rows, and reports whether no retry is needed.

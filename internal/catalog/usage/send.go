@@ -26,7 +26,6 @@ const (
 type Cluster interface {
 	View() *ring.View
 	Up(id string) bool
-	Member(id string) (ring.Member, bool)
 }
 
 // delivery is a group of downloads that must be stored on a number of nodes.
@@ -42,8 +41,7 @@ type sender struct {
 	cluster Cluster
 	conns   fanout.Conns
 	self    string
-	local   ringmodv1.UsageServiceServer // if set, receives the requests for self
-	dated   bool                         // requests carry the sender's clock
+	dated   bool // requests carry the sender's clock
 
 	failed map[string]bool
 	err    error // the last failure of a node that implements the service
@@ -115,15 +113,10 @@ func (s *sender) call(ctx context.Context, id string, batch []*ringmodv1.Downloa
 		req.SentUnix = time.Now().Unix()
 	}
 	call := fanout.Call[*ringmodv1.RecordUsageResponse]{
-		Conns: s.conns, Self: s.self, Timeout: sendTimeout,
+		Conns: s.conns, Timeout: sendTimeout,
 		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.RecordUsageResponse, error) {
 			return ringmodv1.NewUsageServiceClient(conn).RecordUsage(ctx, req)
 		},
-	}
-	if s.local != nil {
-		call.Local = func(ctx context.Context) (*ringmodv1.RecordUsageResponse, error) {
-			return s.local.RecordUsage(ctx, req)
-		}
 	}
 	_, err := fanout.Any(ctx, []string{id}, call)
 	if status.Code(err) == codes.InvalidArgument {

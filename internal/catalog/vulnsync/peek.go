@@ -3,10 +3,9 @@ package vulnsync
 import (
 	"context"
 	"slices"
-	"sync"
-	"time"
 
 	"github.com/ringmod/ringmod/internal/vulndb"
+	"github.com/ringmod/ringmod/internal/work"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
@@ -17,7 +16,7 @@ func (f *Follower) Peek(ctx context.Context) (*vulndb.Snapshot, error) {
 	if s := f.Current(); s != nil {
 		return s, nil
 	}
-	peers := f.peeked.poll(ctx, f.cluster)
+	peers := f.cluster.peek(ctx, &f.peeked)
 	switch {
 	case slices.ContainsFunc(peers, hasSnapshot):
 		return f.Snapshot(ctx)
@@ -34,7 +33,7 @@ func (k *Keeper) Peek(ctx context.Context) (*vulndb.Snapshot, error) {
 	if k.cfg.Disabled || k.Current() != nil {
 		return k.Snapshot(ctx)
 	}
-	peers := k.peeked.poll(ctx, k.cfg.Cluster)
+	peers := k.cfg.peek(ctx, &k.peeked)
 	if slices.ContainsFunc(peers, hasSnapshot) {
 		return k.Snapshot(ctx)
 	}
@@ -60,20 +59,8 @@ func absenceOf(nodes []peer) error {
 	return vulndb.ErrNotLoaded
 }
 
-// lastPoll shares a poll that does not count as use among the calls of one second.
-type lastPoll struct {
-	mu    sync.Mutex
-	at    time.Time
-	peers []peer
-}
-
-// poll returns the status of all other nodes. Callers must not modify the result.
-func (l *lastPoll) poll(ctx context.Context, c Cluster) []peer {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if time.Since(l.at) > failureTTL {
-		l.peers = c.poll(context.WithoutCancel(ctx), true, &ringmodv1.GetVulnDBRequest{})
-		l.at = time.Now()
-	}
-	return l.peers
+// peek returns the status of all other nodes, without counting as a use of the database. The calls
+// of one second share the result in memo, so callers must not modify it.
+func (c Cluster) peek(ctx context.Context, memo *work.Memo[[]peer]) []peer {
+	return memo.Get(failureTTL, func() []peer { return c.poll(context.WithoutCancel(ctx), true, &ringmodv1.GetVulnDBRequest{}) })
 }

@@ -44,7 +44,7 @@ type replica struct {
 	used    atomic.Bool
 	absent  atomic.Bool // no node had a snapshot at the last poll
 	wake    work.Signal // of the member's loop
-	peeked  lastPoll
+	peeked  work.Memo[[]peer]
 
 	changed   work.Broadcast // of current or failure
 	mu        sync.Mutex

@@ -1,4 +1,4 @@
-package daemon
+package pagestatus
 
 import (
 	"context"
@@ -17,7 +17,7 @@ import (
 func TestPageViewsShareOneStatusRequest(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var c cachedHealth
+		var c recentStatus
 		var calls atomic.Int32
 		fetch := func(context.Context) cluster.Status {
 			calls.Add(1)
@@ -46,7 +46,9 @@ func TestPageViewsShareOneStatusRequest(t *testing.T) {
 func TestHungStatusRequestDelaysPageViewsBriefly(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := cachedHealth{latest: cluster.Status{Time: time.Now().Add(-statusTTL)}}
+		var c recentStatus
+		c.Set(cluster.Status{Time: time.Now()})
+		time.Sleep(statusTTL)
 		hung := func(context.Context) cluster.Status {
 			<-t.Context().Done()
 			return cluster.Status{}

@@ -2,64 +2,43 @@ package daemon
 
 import (
 	"context"
-	"net/http"
+	"log/slog"
 	"time"
 
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/cache"
-	"github.com/ringmod/ringmod/internal/catalog/api"
 	"github.com/ringmod/ringmod/internal/fanout"
-	"github.com/ringmod/ringmod/internal/rpc/wire"
 	"github.com/ringmod/ringmod/internal/target"
-	"github.com/ringmod/ringmod/internal/webui/module"
-	"github.com/ringmod/ringmod/internal/webui/page"
-	"github.com/ringmod/ringmod/internal/webui/render"
-	"github.com/ringmod/ringmod/node/store"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
 // peekTimeout is how long a page waits for a node's first response before it tries the next node.
 const peekTimeout = time.Second
 
-func (g *gatewayRole) modulePage(site *page.Site, inventory *api.Client) http.Handler {
-	renderer := render.New(render.Config{Logger: g.log})
-	h := module.New(module.Config{
-		Site: site, Inventory: inventory, Store: storedFiles{g}, Renderer: renderer, Decide: g.policy.engine.Decide,
-		Purged: g.Purges.CheckVersion, VulnDB: g.vulns.source.Peek, Private: g.isPrivate, Logger: g.log,
-	})
-	g.closers = append(g.closers, h.Close, renderer.Close)
-	return h
-}
-
 // storedFiles implements module.Store. It calls nodes directly with cache.Peek, because the route
 // of downloads counts every request as a use.
-type storedFiles struct{ g *gatewayRole }
+type storedFiles struct {
+	nodes *nodeClient
+	log   *slog.Logger
+}
 
 // Open implements module.Store.
 func (s storedFiles) Open(ctx context.Context, t target.Target) (*cache.Object, error) {
-	return s.first(ctx, t, func(id string) (*cache.Object, error) { return s.peek(ctx, id, t) })
+	return s.first(ctx, t, func(id string) (*cache.Object, error) {
+		return s.nodes.peek(ctx, id, cache.Request{Target: t, Mode: cache.Peek, Whole: true})
+	})
 }
 
 // Stat implements module.Store.
 func (s storedFiles) Stat(ctx context.Context, t target.Target) (*cache.Object, error) {
-	return s.first(ctx, t, func(id string) (*cache.Object, error) {
-		if id != s.g.ID {
-			return s.stat(ctx, id, t)
-		}
-		obj, err := s.peek(ctx, id, t)
-		if err == nil {
-			obj.Body.Close()
-			obj.Body = nil
-		}
-		return obj, err
-	})
+	return s.first(ctx, t, func(id string) (*cache.Object, error) { return s.stat(ctx, id, t) })
 }
 
 // first tries the nodes in rank order. It reports absence only if no node failed.
 func (s storedFiles) first(ctx context.Context, t target.Target, get func(id string) (*cache.Object, error)) (*cache.Object, error) {
 	var failure error = &cache.Error{Reason: cache.NotCached}
-	for _, id := range s.g.nodesFor(t) {
+	for _, id := range s.nodes.ranked(t) {
 		obj, err := get(id)
 		switch reason := cache.ReasonOf(err); {
 		case err == nil || reason == cache.Purged || ctx.Err() != nil:
@@ -71,21 +50,8 @@ func (s storedFiles) first(ctx context.Context, t target.Target, get func(id str
 	return nil, failure
 }
 
-func (s storedFiles) peek(ctx context.Context, id string, t target.Target) (*cache.Object, error) {
-	req := cache.Request{Target: t, Mode: cache.Peek, Whole: true}
-	if id == s.g.ID {
-		return s.g.local.node.Get(store.Unused(ctx), req)
-	}
-	// Conn keeps these calls out of the circuit breakers that route downloads.
-	conn, err := s.g.conns.Conn(id)
-	if err != nil {
-		return nil, err
-	}
-	return wire.Get(ctx, conn, req, wire.Options{Node: id, First: peekTimeout})
-}
-
 func (s storedFiles) stat(ctx context.Context, id string, t target.Target) (*cache.Object, error) {
-	conn, err := s.g.conns.Conn(id)
+	conn, err := s.nodes.conns.Conn(id)
 	if err != nil {
 		return nil, err
 	}
@@ -108,12 +74,9 @@ func (s storedFiles) stat(ctx context.Context, id string, t target.Target) (*cac
 // Changes implements module.Store. It uses Explain, because gateways may not call Audit.
 func (s storedFiles) Changes(ctx context.Context, path string) ([]*ringmodv1.AuditFinding, error) {
 	req := &ringmodv1.ExplainRequest{Subject: &ringmodv1.ExplainRequest_Module{Module: &ringmodv1.ModuleVersion{Path: path}}}
-	if s.g.local != nil {
-		resp, err := s.g.local.operator.Explain(ctx, req)
-		return resp.GetFindings(), err
-	}
-	resp, err := fanout.Any(ctx, s.g.otherNodes(true), fanout.Call[*ringmodv1.ExplainResponse]{
-		Conns: s.g.conns, Logger: s.g.log,
+	resp, err := fanout.Any(ctx, s.nodes.preferred(), fanout.Call[*ringmodv1.ExplainResponse]{
+		Conns:  s.nodes.conns,
+		Logger: s.log,
 		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.ExplainResponse, error) {
 			return ringmodv1.NewAdminServiceClient(conn).Explain(ctx, req)
 		},

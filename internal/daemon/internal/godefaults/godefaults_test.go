@@ -1,21 +1,25 @@
-package daemon
+package godefaults
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/ringmod/ringmod/internal/goenv"
+)
 
 func TestPrivateModulesReachOnlyAListThatTheGoCommandSentThemTo(t *testing.T) {
 	t.Parallel()
 	const corp = "corp.test"
 	for name, test := range map[string]struct {
-		now    goSettings
+		now    goenv.Settings
 		origin mirror
 		want   bool
 	}{
-		"GONOSUMDB alone":                {goSettings{GONOSUMDB: corp}, mirror{}, false},
-		"GOPRIVATE":                      {goSettings{GOPRIVATE: corp, GONOPROXY: corp}, mirror{GOPRIVATE: corp, GONOPROXY: corp}, true},
-		"GONOPROXY alone":                {goSettings{GONOPROXY: corp}, mirror{}, true},
-		"GONOPROXY=none for the mirror":  {goSettings{GOPRIVATE: corp, GONOPROXY: "none"}, mirror{GOPRIVATE: corp, GONOPROXY: "none"}, false},
-		"GONOPROXY=none for the gateway": {goSettings{GOPRIVATE: corp, GONOPROXY: "none"}, mirror{GOPRIVATE: corp, GONOPROXY: corp}, true},
-		"GOPRIVATE set later":            {goSettings{GOPRIVATE: corp, GONOPROXY: "none"}, mirror{}, true},
+		"GONOSUMDB alone":                {goenv.Settings{"GONOSUMDB": corp}, mirror{}, false},
+		"GOPRIVATE":                      {goenv.Settings{"GOPRIVATE": corp, "GONOPROXY": corp}, mirror{GOPRIVATE: corp, GONOPROXY: corp}, true},
+		"GONOPROXY alone":                {goenv.Settings{"GONOPROXY": corp}, mirror{}, true},
+		"GONOPROXY=none for the mirror":  {goenv.Settings{"GOPRIVATE": corp, "GONOPROXY": "none"}, mirror{GOPRIVATE: corp, GONOPROXY: "none"}, false},
+		"GONOPROXY=none for the gateway": {goenv.Settings{"GOPRIVATE": corp, "GONOPROXY": "none"}, mirror{GOPRIVATE: corp, GONOPROXY: corp}, true},
+		"GOPRIVATE set later":            {goenv.Settings{"GOPRIVATE": corp, "GONOPROXY": "none"}, mirror{}, true},
 	} {
 		bypass := unproxied(test.now, test.origin)
 		if got := bypass(corp + "/m"); got != test.want || bypass("example.com/m") {

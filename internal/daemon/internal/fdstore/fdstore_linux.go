@@ -1,4 +1,4 @@
-package daemon
+package fdstore
 
 import (
 	"context"
@@ -15,13 +15,14 @@ import (
 // firstFD is the number of the first file that a service manager hands over (sd_listen_fds(3)).
 const firstFD = 3
 
-// listenKept is listenOn with a listener that the service manager keeps open while the service restarts, if it
-// does such things (FileDescriptorStoreMax=). Clients that connect meanwhile wait instead of being refused.
-func listenKept(ctx context.Context, flag, addr string) (net.Listener, error) {
+// Listen returns the listener for addr that systemd kept from the previous process. If there is none,
+// it calls open and stores the result (FileDescriptorStoreMax=). Clients that connect during a restart
+// then wait instead of being refused.
+func Listen(addr string, open func() (net.Listener, error)) (net.Listener, error) {
 	l := keptListener(addr)
 	if l == nil {
 		var err error
-		if l, err = listenOn(ctx, flag, addr); err != nil {
+		if l, err = open(); err != nil {
 			return nil, err
 		}
 		keepListener(addr, l)
@@ -45,7 +46,7 @@ const arrival = 250 * time.Millisecond
 
 // leave leaves new connections to the next process, and waits until those that are here have begun a
 // request: http.Server.Shutdown drops what it reads after its call.
-func (l *shared) leave(ctx context.Context) {
+func (l *shared) Leave(ctx context.Context) {
 	_ = l.SetDeadline(time.Unix(1, 0))
 	select {
 	case <-time.After(arrival):

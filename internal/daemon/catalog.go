@@ -1,0 +1,157 @@
+package daemon
+
+import (
+	"context"
+	"path/filepath"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/catalog"
+	"github.com/ringmod/ringmod/internal/catalog/age"
+	"github.com/ringmod/ringmod/internal/catalog/age/observed"
+	"github.com/ringmod/ringmod/internal/catalog/api"
+	"github.com/ringmod/ringmod/internal/catalog/impact"
+	"github.com/ringmod/ringmod/internal/catalog/listing"
+	"github.com/ringmod/ringmod/internal/catalog/usage"
+	"github.com/ringmod/ringmod/internal/viewer"
+	"github.com/ringmod/ringmod/node/life"
+	"github.com/ringmod/ringmod/node/peer"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// agesFile stores the evidence of ages in the data directory.
+const agesFile = "ages"
+
+// serveUsage sets up the storage and replication of download records.
+func (b *base) serveUsage(services grpc.ServiceRegistrar, disk Disk) *usage.Replicator {
+	records := usage.NewStore(disk.Tables(), b.Purges.CheckVersion)
+	replicator := usage.NewReplicator(usage.ReplicatorConfig{
+		Self:    b.ID,
+		Store:   records,
+		Cluster: b.members,
+		Conns:   b.conns,
+		Logger:  b.log,
+	})
+	ringmodv1.RegisterUsageServiceServer(services, replicator)
+	b.run(replicator.Run)
+	return replicator
+}
+
+// usageHandover makes a drain wait for the download records as well as the objects.
+type usageHandover struct {
+	life.Copies
+
+	usage *usage.Replicator
+}
+
+// Left implements life.Copies.
+func (h usageHandover) Left() (objects, bytes int64, known bool) {
+	objects, bytes, known = h.Copies.Left()
+	return objects, bytes, known && (objects > 0 || h.usage.HandedOver())
+}
+
+// serveInventory sets up the listing of the cluster's versions.
+func (b *base) serveInventory(services grpc.ServiceRegistrar, disk Disk, pending listing.Pending, a nodeArchive) *listing.Service {
+	cfg := listing.Config{
+		Cluster: &catalog.Cluster{Self: b.ID, View: b.members.View, Conns: usableConns{b.conns}, Logger: b.log},
+		Disk:    disk,
+		Pending: pending,
+		Private: b.Private,
+		Purged:  b.Purges.CheckVersion,
+		OldGateways: func() (ids []string) {
+			for _, g := range b.gateways() {
+				if !g.GetRecordsUsage() {
+					ids = append(ids, g.GetId())
+				}
+			}
+			return ids
+		},
+	}
+	if a.keeper != nil {
+		cfg.Archive, cfg.ArchiveURL = a.keeper.Contents(), b.Archive
+	}
+	service := listing.New(cfg)
+	ringmodv1.RegisterInventoryServiceServer(services, service)
+	return service
+}
+
+// serveImpact sets up the queries for vulnerable versions and their users.
+func (b *base) serveImpact(services grpc.ServiceRegistrar, disk Disk, vulns impact.Database, versions impact.Inventory) {
+	service := impact.New(impact.Config{
+		Self:      b.ID,
+		View:      b.members.View,
+		Nodes:     usableConns{b.conns},
+		Database:  vulns,
+		Inventory: versions,
+		Objects:   disk,
+		Tables:    disk.Tables(),
+		Private:   b.Private,
+		Purged:    b.Purges.CheckVersion,
+		Metrics:   b.Metrics,
+		Logger:    b.log,
+	})
+	ringmodv1.RegisterImpactServiceServer(services, service)
+	b.run(service.Run)
+}
+
+// serveAges sets up the dating of versions.
+func (b *base) serveAges(services grpc.ServiceRegistrar, disk Disk, c nodeCache, others *peer.Peers) *age.Keeper {
+	cfg := age.Config{
+		File:    filepath.Join(b.DataDir, agesFile),
+		Peers:   b.peers,
+		Disk:    disk,
+		Get:     c.node.Get,
+		Peek:    others.Peek,
+		Private: b.Private,
+		Offline: b.Offline || b.upstream.Offline(),
+		Logger:  b.log,
+	}
+	if len(c.dbs) > 0 {
+		cfg.Database, cfg.Shipped = c.dbs[0], observed.Pairs(c.dbs[0].Key())
+	}
+	keeper := age.NewKeeper(cfg)
+	ringmodv1.RegisterAgeServiceServer(services, keeper)
+	b.run(keeper.Run)
+	return keeper
+}
+
+func (b *base) newAgeClient(nodes *nodeClient) *age.Client {
+	client := age.NewClient(age.ClientConfig{Nodes: nodes.ranked, Conns: nodes.conns, Private: b.Private, Logger: b.log})
+	b.run(client.Run)
+	b.drops = append(b.drops, func(func(string) bool) { client.DropUnrecorded() })
+	return client
+}
+
+func (b *base) newUsageRecorder(nodes *nodeClient) *usage.Recorder {
+	recorder := usage.NewRecorder(usage.RecorderConfig{
+		Self:    b.ID,
+		Region:  b.Region,
+		Cluster: b.members,
+		Conns:   nodes.conns,
+		Metrics: b.Metrics,
+		Logger:  b.log,
+	})
+	b.run(recorder.Run)
+	b.drops = append(b.drops, func(func(string) bool) { recorder.Reset() })
+	return recorder
+}
+
+// knownVersions implements gateway.Config.KnownVersions with the cluster's inventory.
+func knownVersions(ctx context.Context, client *api.Client, path string) (versions []string, _ error) {
+	ctx = viewer.NewContext(ctx, viewer.Unrestricted()) // the request for path is already authorized
+	req := &ringmodv1.ListVersionsRequest{Modules: []string{path}, PageSize: 1000}
+	for {
+		page, err := client.ListVersions(ctx, req)
+		if err != nil {
+			return nil, &cache.Error{Reason: cache.Busy, RetryAfter: 5 * time.Second, Text: "cannot list the cached versions", Err: err}
+		}
+		for _, v := range page.GetVersions() {
+			versions = append(versions, v.GetVersion())
+		}
+		if req.PageToken = page.GetNextPageToken(); req.GetPageToken() == "" {
+			return versions, nil
+		}
+	}
+}

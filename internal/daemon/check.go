@@ -1,0 +1,205 @@
+package daemon
+
+import (
+	"cmp"
+	"log/slog"
+	"net"
+	"net/netip"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ringmod/ringmod/internal/catalog/vulnfeed"
+	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/rpc/identity"
+	"github.com/ringmod/ringmod/node/archive"
+	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/sumdb"
+	"github.com/ringmod/ringmod/node/upstream"
+)
+
+// Check finds mistakes in what is said, wherever that comes from.
+func (o *Options) Check() error {
+	checks := []func() error{
+		o.checkSecurity, o.checkAdvertise, o.checkSeeds, o.checkSources, o.checkArchive, o.checkVulnDB, o.checkPlacement,
+	}
+	for _, check := range checks {
+		if err := check(); err != nil {
+			return err
+		}
+	}
+	var err error
+	if o.limit, err = store.ParseLimit(cmp.Or(o.DiskLimit, DefaultDiskLimit)); err != nil {
+		return settings.Usagef("--disk-limit %q: %w", o.DiskLimit, err)
+	}
+	return nil
+}
+
+// checkArchive validates the archive's settings. checkSources has validated its URL.
+func (o *Options) checkArchive() error {
+	if o.ArchiveReadOnly && o.Archive == "" {
+		return settings.Usagef("--archive-read-only requires --archive")
+	}
+	if o.ArchiveEncryption == "" && o.ArchiveKMSKeyID == "" {
+		return nil
+	}
+	if _, err := archive.Open(archive.Config{URL: o.Archive, Encryption: o.ArchiveEncryption, KMSKeyID: o.ArchiveKMSKeyID}); err != nil {
+		return settings.Usagef("%w", err)
+	}
+	return nil
+}
+
+// checkSecurity refuses to talk to other machines without authenticating them.
+func (o *Options) checkSecurity() error {
+	given, err := identity.CheckFiles(o.PeerCert, o.PeerKey, o.PeerCA)
+	if err != nil {
+		return settings.Usagef("%w", err)
+	}
+	if o.Insecure {
+		return nil
+	}
+	if o.Node && !given && !IsLoopback(o.GRPCAddr) {
+		return settings.Usagef("--grpc-addr %s is reachable from other machines: enable mTLS with --peer-cert, --peer-key and --peer-ca "+
+			"(see 'ringmod certs'), use a loopback address, or set --insecure", o.GRPCAddr)
+	}
+	if o.Gossips() && o.GossipKeyFile == "" && !IsLoopback(o.GossipAddr) {
+		return settings.Usagef("--gossip-addr %s is reachable from other machines: encrypt gossip with --gossip-key-file "+
+			"(see 'ringmod certs'), use a loopback address, or set --insecure", o.GossipAddr)
+	}
+	return nil
+}
+
+// Gossips reports whether the process takes part in gossip.
+func (o *Options) Gossips() bool { return len(o.ViewFrom) == 0 }
+
+// IsLoopback reports whether only this machine can reach addr. What is no
+// address at all is for the listener to refuse.
+func IsLoopback(addr string) bool {
+	host, _, err := net.SplitHostPort(addr)
+	ip := net.ParseIP(host)
+	return err != nil || host == "localhost" || ip != nil && ip.IsLoopback()
+}
+
+func (o *Options) checkAdvertise() error {
+	if o.AdvertiseAddr != "" {
+		ip, err := netip.ParseAddr(o.AdvertiseAddr)
+		if err != nil || ip.IsUnspecified() || ip.IsMulticast() {
+			return settings.Usagef("--advertise-addr %q must be an IP address at which other members can reach this machine", o.AdvertiseAddr)
+		}
+		return nil
+	}
+	for _, each := range []struct {
+		used       bool
+		flag, addr string
+	}{{o.Node, "grpc-addr", o.GRPCAddr}, {o.Gossips(), "gossip-addr", o.GossipAddr}} {
+		host, _, err := net.SplitHostPort(each.addr)
+		ip := net.ParseIP(host)
+		if each.used && err == nil && (host == "" || ip != nil && ip.IsUnspecified()) {
+			return settings.Usagef("--%s %s listens on all addresses: set --advertise-addr to the IP address that other members should use", each.flag, each.addr)
+		}
+	}
+	return nil
+}
+
+// advertise returns --advertise-addr, invalid where there is none.
+func (o *Options) advertise() netip.Addr {
+	ip, _ := netip.ParseAddr(o.AdvertiseAddr) // checkAdvertise has seen it
+	return ip
+}
+
+func (o *Options) checkSeeds() error {
+	for flag, seeds := range map[string][]string{"join": o.Join, "view-from": o.ViewFrom} {
+		for _, seed := range seeds {
+			host, port, err := net.SplitHostPort(seed)
+			if number, bad := strconv.ParseUint(port, 10, 16); err != nil || host == "" || bad != nil || number == 0 {
+				return settings.Usagef("--%s %q must be host:port, such as %s", flag, seed, map[string]string{
+					"join":      "n1.example.com:8083",
+					"view-from": "n1.example.com:8082",
+				}[flag])
+			}
+		}
+	}
+	if len(o.ViewFrom) > 0 {
+		o.Join = nil // which is for the nodes, where one file serves both
+	}
+	return nil
+}
+
+// checkPlacement holds the settings that a cluster places objects by against
+// the rules of ring.
+func (o *Options) checkPlacement() error {
+	if err := o.spec().Validate(); err != nil {
+		return settings.Usagef("--replicas: %w", err)
+	}
+	if o.Durability > 2 || o.Durability < 1 && o.Node {
+		return settings.Usagef("--durability must be 1 or 2, not %d", o.Durability)
+	}
+	if o.Durability > o.Replicas {
+		return settings.Usagef("--durability %d requires --replicas %d or more, not %d", o.Durability, o.Durability, o.Replicas)
+	}
+	if err := o.member("this", "127.0.0.1:1").Check(); err != nil {
+		return settings.Usagef("--region, --zone, --weight: %w", err)
+	}
+	return nil
+}
+
+// checkSources finds mistakes in --upstream and --sumdb before anything is
+// opened.
+func (o *Options) checkSources() error {
+	for _, file := range []*string{&o.Credentials, &o.GitConfig} {
+		if whole, err := filepath.Abs(*file); *file != "" && err == nil {
+			*file = whole
+		}
+	}
+	if _, err := o.openCredentials(slog.New(slog.DiscardHandler)); err != nil {
+		return err
+	}
+	if _, err := upstream.New(upstream.Config{List: o.Upstream}); err != nil {
+		return settings.Usagef("--upstream: %w", err)
+	}
+	if _, err := upstream.New(upstream.Config{PrivateList: o.PrivateUpstream}); err != nil {
+		return settings.Usagef("--private-upstream: %w", err)
+	}
+	if o.PrivateUpstream != "" && !o.hasPrivate() {
+		return settings.Usagef("--private-upstream requires --private, which lists the private modules")
+	}
+	if _, err := archive.Open(archive.Config{URL: o.Archive}); o.Archive != "" && err != nil {
+		return settings.Usagef("--archive: %w", err)
+	}
+	if err := o.checkPoliteness(); err != nil {
+		return err
+	}
+	if slices.ContainsFunc(o.Sumdbs, func(s string) bool { return strings.EqualFold(s, "off") }) {
+		if len(o.Sumdbs) > 1 {
+			return settings.Usagef("--sumdb off cannot be combined with other databases")
+		}
+		o.Sumdbs = nil
+	}
+	for _, s := range o.Sumdbs {
+		if _, err := sumdb.ParseSpec(s); err != nil {
+			return settings.Usagef("--sumdb: %w", err) // which does not repeat an address: it may hold a password
+		}
+	}
+	return nil
+}
+
+// checkPoliteness finds mistakes in what upstream hosts are told and given.
+func (o *Options) checkPoliteness() error {
+	switch {
+	case !(o.HostRate > 0) || o.HostRate > 1e6:
+		return settings.Usagef("--host-rate must be above 0, not %g: use --offline to disable upstream requests", o.HostRate)
+	case o.HostRequests < 1 || o.HostRequests > 10_000:
+		return settings.Usagef("--host-requests must be from 1 to 10000, not %d", o.HostRequests)
+	case len(o.Contact) > 256 || strings.ContainsFunc(o.Contact, func(r rune) bool { return r <= ' ' || r > '~' || strings.ContainsRune("()<>\\\"", r) }):
+		return settings.Usagef("--contact must be a URL or email address in printable ASCII without spaces, brackets or quotes, not %q", o.Contact)
+	}
+	return nil
+}
+
+func (o *Options) checkVulnDB() (err error) {
+	if o.vulnSources, err = vulnfeed.Parse(o.VulnDB); err != nil {
+		return settings.Usagef("--vulndb: %w", err)
+	}
+	return nil
+}

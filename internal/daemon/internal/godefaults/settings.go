@@ -1,0 +1,78 @@
+// Package godefaults derives the defaults of --upstream, --private and --sumdb from the go command's settings.
+package godefaults
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/internal/config/patterns"
+	"github.com/ringmod/ringmod/internal/config/settings"
+	"github.com/ringmod/ringmod/internal/goenv"
+)
+
+// current returns the go command's settings. Without a go command, only the environment variables
+// for privacy and verification apply.
+func current(ctx context.Context) goenv.Settings {
+	s, err := goenv.Current(ctx)
+	if err != nil {
+		delete(s, "GOPROXY")
+	}
+	return s
+}
+
+// verifiesNothing reports whether GONOSUMDB matches all modules, which turns verification off
+// and does not say which modules are private.
+func verifiesNothing(s goenv.Settings) bool {
+	return module.MatchPrefixPatterns(s["GONOSUMDB"], "example.com") && module.MatchPrefixPatterns(s["GONOSUMDB"], "golang.org")
+}
+
+// Sumdb returns GOSUMDB, which may be empty, or "off" if the go command verifies nothing.
+func Sumdb(ctx context.Context) string {
+	s := current(ctx)
+	if strings.EqualFold(s["GOSUMDB"], "off") || verifiesNothing(s) {
+		return "off"
+	}
+	return s["GOSUMDB"]
+}
+
+// Private returns the patterns of GOPRIVATE and GONOSUMDB.
+func Private(ctx context.Context) (list string, err error) {
+	s := current(ctx)
+	if verifiesNothing(s) {
+		delete(s, "GONOSUMDB")
+	}
+	for _, name := range []string{"GOPRIVATE", "GONOSUMDB"} {
+		if list, err = patterns.Parse(list + "," + withHost(s[name])); err != nil {
+			return "", settings.Usagef("%s, a default of --private: %w", name, err)
+		}
+	}
+	return list, nil
+}
+
+// withHost removes the patterns whose first element cannot be a host name. The go command accepts
+// them for local modules, which no proxy can serve.
+func withHost(list string) string {
+	return strings.Join(slices.DeleteFunc(strings.Split(list, ","), func(pattern string) bool {
+		host, _, _ := strings.Cut(strings.TrimSpace(pattern), "/")
+		return !strings.ContainsAny(host, ".*?[")
+	}), ",")
+}
+
+// Matcher returns a function that reports whether a pattern list matches a module, either as the
+// go command reads the list or as --private does.
+func Matcher(list string) func(path string) bool {
+	parsed, _ := patterns.Parse(withHost(list))
+	return func(path string) bool { return module.MatchPrefixPatterns(list+","+parsed, path) }
+}
+
+// unproxied returns which modules must not be requested from the upstream list. now are the go
+// command's settings, and origin those under which the go command used that list itself.
+// GONOPROXY=none lets the list see GOPRIVATE modules only if it was set for that list: once
+// GOPROXY names this gateway, it refers to the gateway.
+func unproxied(now goenv.Settings, origin mirror) func(path string) bool {
+	direct, private, wasPrivate := Matcher(now["GONOPROXY"]+","+origin.GONOPROXY), Matcher(now["GOPRIVATE"]), Matcher(origin.GOPRIVATE)
+	return func(path string) bool { return direct(path) || private(path) && !wasPrivate(path) }
+}

@@ -1,0 +1,112 @@
+// Package pagestatus provides the cluster status that a gateway shows on its pages.
+package pagestatus
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/ringmod/ringmod/internal/fanout"
+	"github.com/ringmod/ringmod/internal/health"
+	"github.com/ringmod/ringmod/internal/webui/cluster"
+	"github.com/ringmod/ringmod/internal/work"
+	"github.com/ringmod/ringmod/node/admin"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
+)
+
+const (
+	statusTTL      = 2 * time.Second         // limits the load that page views put on nodes
+	statusMaxAge   = 10 * time.Second        // until then, an expired status is used if its refresh is slow
+	refreshWait    = 300 * time.Millisecond  // for a refresh, if the expired status can be used
+	firstWait      = 2500 * time.Millisecond // for a refresh otherwise
+	homeWait       = time.Second             // for the home page, which load balancers probe
+	statusTimeout  = 3 * time.Second         // per node, which itself waits 2 seconds for the others
+	statusDeadline = 7 * time.Second         // for all attempts
+)
+
+// Source provides the cluster's status. All page views share one request to a node.
+type Source struct {
+	Nodes func() []string // the nodes to try, in order
+	Conns fanout.Conns
+	// Local returns the status that the gateway knows without a response from a node.
+	Local   func() *ringmodv1.StatusResponse
+	View    func() *ring.View
+	HasNode bool // this process has a node
+	Logger  *slog.Logger
+
+	recent recentStatus
+}
+
+// Status returns a recent status from a node, or else the local one.
+func (s *Source) Status(ctx context.Context) cluster.Status {
+	if status, ok := s.recent.get(ctx, s.fetch); ok {
+		return status
+	}
+	return s.local()
+}
+
+// Health returns the cluster's health without details that only operators may see.
+func (s *Source) Health(ctx context.Context) *ringmodv1.Health {
+	ctx, cancel := context.WithTimeout(ctx, homeWait)
+	defer cancel()
+	status := s.Status(ctx)
+	return health.JudgeForAll(status.Response, status.Time)
+}
+
+func (s *Source) local() cluster.Status {
+	return cluster.Status{Response: s.Local(), Time: time.Now(), Local: true}
+}
+
+// fetch requests the status from the first node that responds.
+func (s *Source) fetch(ctx context.Context) cluster.Status {
+	ctx, cancel := context.WithTimeout(ctx, statusDeadline)
+	defer cancel()
+	response, err := fanout.Any(ctx, s.Nodes(), fanout.Call[*ringmodv1.StatusResponse]{
+		Conns:   s.Conns,
+		Timeout: statusTimeout,
+		Logger:  s.Logger,
+		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.StatusResponse, error) {
+			return ringmodv1.NewAdminServiceClient(conn).Status(ctx, &ringmodv1.StatusRequest{})
+		},
+	})
+	if err == nil {
+		return cluster.Status{Response: response, Time: time.Now()}
+	}
+	status := s.local()
+	if !s.HasNode && ctx.Err() == nil {
+		// Every node failed. Gossip can take much longer to detect that.
+		markNodesDown(status.Response, s.View())
+	}
+	return status
+}
+
+// markNodesDown changes r to say that no node is up.
+func markNodesDown(r *ringmodv1.StatusResponse, view *ring.View) {
+	r.Regions = admin.Regions(view, func(string) bool { return false })
+	for _, m := range r.GetMembers() {
+		if m.GetUp() && m.GetMember().GetRole() == ringmodv1.Role_ROLE_NODE {
+			m.Up, m.Since = false, nil
+		}
+	}
+}
+
+type recentStatus struct{ work.Memo[cluster.Status] }
+
+// get returns a recent status, and calls fetch if it has expired. It reports false if fetch is
+// slow and there is no recent status. The request then continues for later callers.
+func (r *recentStatus) get(ctx context.Context, fetch func(context.Context) cluster.Status) (cluster.Status, bool) {
+	wait := firstWait
+	if _, at := r.Last(); time.Since(at) < statusMaxAge-refreshWait {
+		wait = refreshWait
+	}
+	select {
+	case <-r.Refresh(statusTTL, func() cluster.Status { return fetch(context.WithoutCancel(ctx)) }):
+	case <-time.After(wait):
+	case <-ctx.Done():
+	}
+	status, at := r.Last()
+	return status, time.Since(at) <= statusMaxAge
+}

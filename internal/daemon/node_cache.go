@@ -1,0 +1,103 @@
+package daemon
+
+import (
+	"context"
+
+	"github.com/ringmod/ringmod/node"
+	"github.com/ringmod/ringmod/node/archiver"
+	"github.com/ringmod/ringmod/node/copies"
+	"github.com/ringmod/ringmod/node/hot"
+	"github.com/ringmod/ringmod/node/modindex"
+	"github.com/ringmod/ringmod/node/purge"
+	"github.com/ringmod/ringmod/node/sumdb"
+)
+
+// nodeCache serves objects from the disk and fills misses.
+type nodeCache struct {
+	node *node.Node
+	dbs  []*sumdb.DB // the first one verifies modules
+}
+
+// openCache builds the request path of a node, and sets later.writes.
+func (b *base) openCache(
+	s storage, copier *copies.Keeper, r routes, a nodeArchive, purger *purge.Keeper, modules *modindex.Keeper, later *lateComponents,
+) (nodeCache, error) {
+	cfg := node.Config{
+		Store:       copier.Store(),
+		Documents:   copier.Documents(),
+		Upstream:    r.upstream,
+		Peers:       r.peers,
+		Verifier:    s.verifier,
+		Verified:    modules.Add,
+		Fills:       b.fills,
+		Hot:         s.disk.Hot(),
+		Used:        s.disk.Used,
+		Purges:      purges{b.Purges, purger},
+		Refreshes:   b.refreshes,
+		Private:     b.Private,
+		Readahead:   b.Readahead,
+		Usage:       s.disk.Usage,
+		Inventories: b.inventories,
+		Metrics:     b.nodeMetrics,
+		Logger:      b.log,
+	}
+	if a.keeper != nil {
+		cfg.Store, cfg.Archive = a.keeper.Store(cfg.Store), a.keeper
+	}
+	if b.Durability > 1 {
+		cfg.Copier = copier
+	}
+	later.writes = node.NewWriteBehind(cfg.Store, b.log)
+	s.inventory.Use(later.writes.Names)
+	dbs, err := b.openDatabases(r, a, &node.ChecksumFiles{Store: s.disk, Documents: s.disk, Writes: later.writes}, later)
+	if err != nil {
+		return nodeCache{}, err
+	}
+	s.inspector.Use(dbs, b.Private)
+	cfg.Databases, cfg.Writes = dbs, later.writes
+
+	n := node.New(cfg)
+	n.UseRegions(regions{b, modules})
+	copier.Use(n)
+	later.writes.UseJournal(s.disk)
+	if a.keeper != nil {
+		a.keeper.Use(n, func(path string) archiver.Database { return b.databaseOf(dbs, path) })
+	}
+	b.drops = append(b.drops, n.Drop)
+	return nodeCache{n, dbs}, nil
+}
+
+// purges adds to the set of purges a way to wait until it is up to date.
+type purges struct {
+	*purge.Set
+
+	keeper *purge.Keeper
+}
+
+func (p purges) Wait(ctx context.Context) error { return p.keeper.Wait(ctx) }
+
+func (b *base) newModuleIndex(disk Disk, ending <-chan struct{}) *modindex.Keeper {
+	index := modindex.New(modindex.Config{
+		Self:    b.ID,
+		Disk:    disk,
+		View:    b.members.View,
+		Changed: b.members.Changed,
+		Nodes:   b.conns,
+		Seeded:  b.peers.Seeded,
+		Private: b.Private,
+		Purged:  b.Purges.CheckVersion,
+		Ordered: b.Purges.Ordered,
+		Ending:  ending,
+		Metrics: b.Metrics,
+		Logger:  b.log,
+	})
+	b.run(index.Run)
+	return index
+}
+
+func (b *base) newHotKeys(n *node.Node) *hot.Keys {
+	keys := hot.New(hot.Config{Self: b.ID, Region: b.Region, View: b.members.View, Nodes: b.conns, Metrics: b.Metrics, Logger: b.log})
+	keys.Use(n)
+	b.run(keys.Run)
+	return keys
+}

@@ -1,0 +1,205 @@
+package daemon
+
+import (
+	"context"
+	"io"
+	"slices"
+	"time"
+
+	"golang.org/x/mod/module"
+	"google.golang.org/grpc"
+	grpchealth "google.golang.org/grpc/health"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/reflection"
+
+	"github.com/ringmod/ringmod/internal/catalog/usage"
+	"github.com/ringmod/ringmod/internal/rpc/inproc"
+	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/telemetry/spans"
+	"github.com/ringmod/ringmod/node"
+	"github.com/ringmod/ringmod/node/admin"
+	"github.com/ringmod/ringmod/node/antientropy"
+	"github.com/ringmod/ringmod/node/audit"
+	"github.com/ringmod/ringmod/node/direct"
+	"github.com/ringmod/ringmod/node/life"
+	"github.com/ringmod/ringmod/node/member"
+	"github.com/ringmod/ringmod/node/modindex"
+	"github.com/ringmod/ringmod/node/polite"
+	"github.com/ringmod/ringmod/node/publisher"
+	"github.com/ringmod/ringmod/node/sumdb"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// rpcServer is a node's gRPC server.
+type rpcServer struct {
+	grpc     *grpc.Server
+	services *inproc.Conn // registers with grpc, and serves the gateway in this process
+	health   *grpchealth.Server
+	streams  *admin.Streams
+	ending   chan struct{} // closed to end long-lived streams
+}
+
+func (b *base) newRPCServer() *rpcServer {
+	s := &rpcServer{health: grpchealth.NewServer(), streams: &admin.Streams{}, ending: make(chan struct{})}
+	intercept := []grpc.StreamServerInterceptor{s.streams.Intercept}
+	if b.machine.Intercept != nil {
+		intercept = append(intercept, b.machine.Intercept)
+	}
+	s.grpc = grpc.NewServer(slices.Concat(
+		wire.ServerOptions(b.pool),
+		spans.ServerOptions(b.tracers),
+		b.creds.ServerOptions(),
+		[]grpc.ServerOption{grpc.ChainStreamInterceptor(intercept...)},
+	)...)
+	s.services = inproc.New(s.grpc, b.log)
+	s.setReady(false)
+	healthpb.RegisterHealthServer(s.grpc, s.health)
+	reflection.Register(s.grpc)
+	return s
+}
+
+// readyService is the gRPC health service that mirrors /readyz. The service "" reports liveness,
+// because members must call a running node even before it is ready.
+const readyService = "ready"
+
+func (s *rpcServer) setReady(now bool) { s.health.SetServingStatus(readyService, serving(now)) }
+
+func serving(now bool) healthpb.HealthCheckResponse_ServingStatus {
+	if now {
+		return healthpb.HealthCheckResponse_SERVING
+	}
+	return healthpb.HealthCheckResponse_NOT_SERVING
+}
+
+// stamp identifies this member's view in its responses.
+func (n *NodeRole) stamp() (digest, seq uint64) {
+	v := n.members.View()
+	return v.Digest(), v.Seq()
+}
+
+func (b *base) newLifecycle(server *rpcServer, comparer *antientropy.Comparer, downloads *usage.Replicator) *life.Life {
+	return life.New(life.Config{
+		Membership: b.Membership,
+		Conns:      b.conns,
+		Copies:     usageHandover{comparer, downloads},
+		Obstacles:  comparer.Obstacles,
+		Lost:       comparer.Lost,
+		Streams:    server.streams.Running,
+		OnReady:    server.setReady,
+		Metrics:    b.Metrics,
+		Logger:     b.log,
+	})
+}
+
+// servePeers registers the services that other members call. vcs may be nil. It returns the
+// distributor of refreshes, which the admin service shares.
+func (n *NodeRole) servePeers(r replication, vcs *direct.Direct) *admin.Refreshes {
+	hosts := polite.NewKeeper(polite.KeeperConfig{
+		Self:    n.ID,
+		Region:  n.Region,
+		Hosts:   n.hosts,
+		View:    n.members.View,
+		Changed: n.members.Changed,
+		Nodes:   n.conns,
+		Seeded:  n.peers.Seeded,
+		Logger:  n.log,
+	})
+	n.run(hosts.Run)
+	node.Register(n.server.services, node.ServiceConfig{
+		Cache:     n.node,
+		Holder:    n.node,
+		Heat:      n.hot,
+		Index:     n.modules,
+		Metrics:   n.nodeMetrics,
+		Pool:      n.pool,
+		View:      n.stamp,
+		OnView:    n.sync.Observe,
+		Caller:    n.caller,
+		OnDamaged: n.Scrubber.Suspect,
+		Ending:    n.server.ending,
+		Logger:    n.log,
+	})
+	refreshes := &admin.Refreshes{Orders: n.refreshes, Renewer: n.node, Followers: n.Membership.Watchers}
+	parts := node.PeerParts{
+		Announcer: r.copies,
+		Comparer:  r.comparer,
+		Purger:    n.Purger,
+		Outdater:  refreshes,
+		Visitor:   hosts,
+		Index:     n.modules,
+	}
+	if vcs != nil {
+		parts.Finder = vcs
+	}
+	node.RegisterPeer(n.server.services, parts)
+	member.Register(n.server.services, n.Membership)
+	return refreshes
+}
+
+// newReporter returns the source of this node's part of 'ringmod status'.
+func (n *NodeRole) newReporter(replicas replication, r routes, a nodeArchive, dbs []*sumdb.DB) *admin.Local {
+	return &admin.Local{
+		Version:      Version(),
+		Started:      time.Now(),
+		View:         n.members.View,
+		Usage:        n.disk.Usage,
+		Fills:        n.node.Fills,
+		Streams:      n.server.streams,
+		Copies:       replicas.copies,
+		Compared:     replicas.comparer,
+		Moved:        n.Life.Moved,
+		Hosts:        n.hosts,
+		Databases:    dbs,
+		Replicas:     n.Replicas,
+		Certificates: n.certificates,
+		Gateways:     n.gateways,
+		ClosedPorts:  n.closedPorts,
+		Upstreams:    n.upstream.Hosts(),
+		Routes:       r.monitor.Routes,
+		Archive:      n.archiveReport(a, n.disk),
+		JoinError:    n.Life.JoinError,
+		ReplicaSetting: func() (count, ignored int) {
+			return n.Membership.Entry().Replicas.Count, n.Membership.IgnoredReplicas()
+		},
+	}
+}
+
+func (n *NodeRole) serveAdmin(s storage, a nodeArchive, auditor *audit.Auditor, refreshes *admin.Refreshes) ringmodv1.AdminServiceServer {
+	cfg := admin.Config{
+		Self:        n.ID,
+		Membership:  n.Membership,
+		Conns:       n.conns,
+		Holder:      n.node,
+		Leaver:      n.Life,
+		Scrubber:    n.Scrubber,
+		Auditor:     auditor,
+		Inventory:   s.inventory,
+		Purger:      n.Purger,
+		Filler:      n.node,
+		Refreshes:   refreshes,
+		Publisher:   indexing{n.newPublisher(a, n.node, s.verifier), n.modules},
+		Ending:      n.server.ending,
+		Logger:      n.log,
+		Reporter:    n.reporter,
+		Room:        n.disk.Room,
+		SetReplicas: n.Membership.SetReplicas,
+	}
+	a.addTo(&cfg, n.ArchiveReadOnly)
+	return admin.Register(n.server.services, cfg)
+}
+
+// indexing adds published versions to the module index.
+type indexing struct {
+	*publisher.Publisher
+
+	modules *modindex.Keeper
+}
+
+// Publish implements admin.Publisher.
+func (i indexing) Publish(ctx context.Context, m module.Version, zip io.ReaderAt, size int64) (*ringmodv1.PublishResponse, error) {
+	resp, err := i.Publisher.Publish(ctx, m, zip, size)
+	if err == nil {
+		i.modules.Add(m)
+	}
+	return resp, err
+}

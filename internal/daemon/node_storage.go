@@ -1,0 +1,183 @@
+package daemon
+
+import (
+	"context"
+	"log/slog"
+	"path/filepath"
+	"time"
+
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node"
+	"github.com/ringmod/ringmod/node/antientropy"
+	"github.com/ringmod/ringmod/node/audit"
+	"github.com/ringmod/ringmod/node/copies"
+	"github.com/ringmod/ringmod/node/inventory"
+	"github.com/ringmod/ringmod/node/peer"
+	"github.com/ringmod/ringmod/node/purge"
+	"github.com/ringmod/ringmod/node/scrub"
+	"github.com/ringmod/ringmod/node/store"
+	"github.com/ringmod/ringmod/node/verify"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+)
+
+// storage is a node's open data directory.
+type storage struct {
+	disk      Disk
+	inventory *inventory.Inventory
+	orphans   *antientropy.Orphans
+	verifier  *verify.Verifier // fills and inspections share its workers
+	inspector *node.Inspector
+	purgeFile purge.File
+	purges    purge.State // as loaded from purgeFile
+}
+
+// openStorage opens the data directory and sets b.Purges.
+func (b *base) openStorage(log *slog.Logger, later *lateComponents) (s storage, err error) {
+	if err := b.checkFolder(); err != nil {
+		return s, err
+	}
+	s = storage{orphans: &antientropy.Orphans{}, verifier: verify.New(0), purgeFile: purge.File(filepath.Join(b.DataDir, tombstonesFile))}
+	s.inspector = node.NewInspector(s.verifier)
+	if s.purges, err = s.purgeFile.Load(log); err != nil {
+		return s, err
+	}
+	b.Purges = purge.Restore(s.purges)
+	open := b.machine.OpenDisk
+	if open == nil {
+		open = func(cfg store.DiskConfig) (Disk, error) { return store.OpenDisk(cfg) }
+	}
+	s.disk, err = open(store.DiskConfig{
+		Dir:     b.DataDir,
+		Limit:   b.limit,
+		Purged:  b.Purges.Purged,
+		Class:   s.orphans.ClassOf(node.ClassOf(b.Private)),
+		Place:   antientropy.Place,
+		Inspect: s.inspector.Inspect,
+		Logger:  log,
+		Archive: b.writableArchive(),
+		Archiving: func() bool {
+			keeper := later.archiver.Load()
+			return keeper == nil || keeper.Hurry()
+		},
+	})
+	if err != nil {
+		return s, folderError(err)
+	}
+	b.closers = append(b.closers, func() { _ = s.disk.Close() })
+	node.RegisterDisk(b.Metrics, s.disk.Usage)
+	s.inventory = inventory.New(s.disk)
+	return s, nil
+}
+
+func (b *base) newPurger(s storage, later *lateComponents) *purge.Keeper {
+	cfg := purge.Config{
+		Self:    b.ID,
+		Set:     b.Purges,
+		State:   s.purges,
+		File:    s.purgeFile,
+		View:    b.members.View,
+		Changed: b.members.Changed,
+		Nodes:   b.conns,
+		Disk:    s.disk,
+		Seeded:  b.peers.Seeded,
+		Told:    b.drop,
+		Held:    s.inventory.Matching,
+		Stat:    s.disk.Stat,
+		Metrics: b.Metrics,
+		Logger:  b.log,
+	}
+	if b.Archive != "" {
+		cfg.Archived = func(ctx context.Context, name string, prefix bool) ([]string, bool, error) {
+			return later.archiver.Load().Matching(ctx, name, prefix)
+		}
+		cfg.DeleteArchived = func(ctx context.Context, all []purge.Tombstone) error { return later.archiver.Load().Purge(ctx, all) }
+		cfg.LiftArchived = func(ctx context.Context, all []purge.Tombstone) error { return later.archiver.Load().Lift(ctx, all) }
+	}
+	purger := purge.New(cfg)
+	b.run(purger.Run)
+	return purger
+}
+
+// replication copies new objects to their replicas, and finds missing ones by anti-entropy.
+type replication struct {
+	copies   *copies.Keeper
+	comparer *antientropy.Comparer
+}
+
+func (b *base) newReplication(s storage, later *lateComponents) replication {
+	var pulls copies.Nodes = b.conns
+	if b.machine.Pulls != nil {
+		pulls = b.machine.Pulls(pulls)
+	}
+	declines := func(t target.Target, theirs *ringmodv1.Copy) bool { return b.declines(s.disk, t, theirs) }
+	conflict := func(t target.Target, holder string, theirs *ringmodv1.Copy) {
+		later.scrubber.Conflict(t, holder, theirs)
+	}
+	copier := copies.New(copies.Config{
+		Self:       b.ID,
+		Region:     b.Region,
+		View:       b.members.View,
+		Nodes:      pulls,
+		Store:      s.disk,
+		Documents:  s.disk,
+		Dir:        filepath.Join(b.DataDir, hintsDir),
+		Rate:       b.machine.PullRate,
+		Declines:   declines,
+		OnConflict: conflict,
+		OnView:     b.sync.Observe,
+		Caller:     b.caller,
+		Metrics:    b.Metrics,
+		Logger:     b.log,
+	})
+	comparer := antientropy.New(antientropy.Config{
+		Self:       b.ID,
+		Region:     b.Region,
+		View:       b.members.View,
+		Changed:    b.members.Changed,
+		Nodes:      b.conns,
+		Store:      s.disk,
+		Pulls:      copier,
+		Hints:      copier,
+		Orphans:    s.orphans,
+		Unflushed:  func() bool { return len(later.writes.Names("")) > 0 },
+		Declines:   declines,
+		OnConflict: conflict,
+		OnView:     b.sync.Observe,
+		Caller:     b.caller,
+		Metrics:    b.Metrics,
+		Logger:     b.log,
+	})
+	b.run(copier.Run, comparer.Run, func(ctx context.Context) error { return b.Purges.WatchLifted(ctx, comparer.Wake) })
+	return replication{copier, comparer}
+}
+
+// declines reports whether an announced object should not be replicated here: the disk is
+// read-only, the object is purged, or it was evicted after the other node had stored it.
+func (b *base) declines(disk Disk, t target.Target, theirs *ringmodv1.Copy) bool {
+	if disk.ReadOnly() != nil || b.Purges.Purged(t.String()) {
+		return true
+	}
+	gone := disk.Evicted(t.String())
+	return !gone.IsZero() && theirs.GetStoredAge().AsDuration() > time.Since(gone)
+}
+
+func (b *base) newScrubber(disk Disk, n *node.Node, others *peer.Peers, copier *copies.Keeper) *scrub.Scrubber {
+	scrubber := scrub.New(scrub.Config{
+		Disk:     disk,
+		Node:     n,
+		Copies:   others,
+		Nodes:    b.conns,
+		Announce: copier.Tell,
+		Metrics:  b.Metrics,
+		Logger:   b.log,
+	})
+	b.run(scrubber.Run)
+	return scrubber
+}
+
+// newAuditor sets up the detection of versions that have changed upstream.
+func (b *base) newAuditor(disk Disk, others *peer.Peers) *audit.Auditor {
+	auditor := audit.New(audit.Config{Disk: disk, Upstream: b.upstream, Mine: coordinates(others), Metrics: b.Metrics, Logger: b.log})
+	b.run(auditor.Run)
+	return auditor
+}

@@ -1,0 +1,163 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"io"
+	"slices"
+
+	"golang.org/x/mod/module"
+
+	"github.com/ringmod/ringmod/gateway"
+	"github.com/ringmod/ringmod/gateway/cluster"
+	"github.com/ringmod/ringmod/gateway/report"
+	"github.com/ringmod/ringmod/internal/cache"
+	"github.com/ringmod/ringmod/internal/catalog/vulnsync"
+	"github.com/ringmod/ringmod/internal/fanout"
+	"github.com/ringmod/ringmod/internal/peersync"
+	"github.com/ringmod/ringmod/internal/refresh"
+	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/node/admin"
+	"github.com/ringmod/ringmod/node/polite"
+	"github.com/ringmod/ringmod/node/store"
+	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
+	"github.com/ringmod/ringmod/ring"
+)
+
+// nodeClient is a gateway's access to nodes. Its constructors are the only code that depends on
+// whether the process has a node of its own.
+type nodeClient struct {
+	cluster  *cluster.Cluster // routes module requests
+	cache    gateway.Cache
+	fallback *lastResort // nil if the gateway does not use upstream itself
+	vulnDB   vulnDBSource
+	reportTo report.Nodes // nil if the local node collects the gateway's report
+
+	local []string // the ID of the node in this process, if any
+	peers peersync.Cluster
+	conns fanout.Conns
+	// preferred returns the nodes to try, in order, for a query that any node can serve.
+	preferred func() []string
+
+	index   gateway.Index
+	refresh func(context.Context, refresh.Subject) error
+	publish func(ctx context.Context, m module.Version, zip io.ReaderAt, size int64) (*ringmodv1.PublishResponse, error)
+	// peek reads an object from one node, without counting that as a use.
+	peek func(ctx context.Context, id string, req cache.Request) (*cache.Object, error)
+}
+
+// remoteNodeClient returns the client of a gateway without a node.
+func (b *base) remoteNodeClient() *nodeClient {
+	fallback := b.newLastResort()
+	routing := b.newRouting(b.conns, fallback)
+	vulnDB := vulnsync.NewFollower(b.vulnDBCluster())
+	b.run(vulnDB.Run)
+	return &nodeClient{
+		cluster:   routing,
+		cache:     throttledCache{routing, b.hosts},
+		fallback:  fallback,
+		vulnDB:    vulnDB,
+		reportTo:  b.conns,
+		peers:     b.peers,
+		conns:     b.conns,
+		preferred: b.peers.UsableIDs,
+		index:     routing.ModuleIndex,
+		refresh:   routing.Refresh,
+		publish:   routing.Publish,
+		peek:      b.peekRemote,
+	}
+}
+
+// localNodeClient returns the client of a gateway that shares its process with n.
+func (b *base) localNodeClient(n *NodeRole) *nodeClient {
+	nodes := localConns{b.conns, b.ID, n.node, n.hot, n.server.services}
+	routing := b.newRouting(nodes, nil)
+	return &nodeClient{
+		cluster:   routing,
+		cache:     localFirst{n.node, b.Membership, routing},
+		vulnDB:    n.vulnDB,
+		peers:     b.peers,
+		conns:     nodes,
+		preferred: func() []string { return []string{b.ID} },
+		local:     []string{b.ID},
+		index:     n.modules.ModuleIndex,
+		refresh: func(ctx context.Context, s refresh.Subject) error {
+			_, err := n.admin.Refresh(ctx, &ringmodv1.RefreshRequest{Subject: &ringmodv1.RefreshRequest_Prefix{Prefix: s.Path}})
+			return err
+		},
+		publish: func(ctx context.Context, m module.Version, zip io.ReaderAt, size int64) (*ringmodv1.PublishResponse, error) {
+			return admin.PublishHere(ctx, n.admin, m, zip, size)
+		},
+		peek: func(ctx context.Context, id string, req cache.Request) (*cache.Object, error) {
+			if id == b.ID {
+				return n.node.Get(store.Unused(ctx), req)
+			}
+			return b.peekRemote(ctx, id, req)
+		},
+	}
+}
+
+// newRouting sets up the choice of nodes for module requests. fallback may be nil.
+func (b *base) newRouting(nodes cluster.Peers, fallback *lastResort) *cluster.Cluster {
+	cfg := cluster.Config{
+		Cluster: b.Cluster,
+		Region:  b.Region,
+		Zone:    b.Zone,
+		Peers:   nodes,
+		Conns:   b.conns,
+		View:    b.members,
+		Private: b.Private,
+		Pool:    b.pool,
+		Metrics: b.Metrics,
+		Logger:  b.log,
+	}
+	if fallback != nil {
+		cfg.Upstream, cfg.Restored = fallback, b.state.Known() == nil
+	}
+	routing := cluster.New(cfg)
+	b.run(routing.Run)
+	return routing
+}
+
+func (b *base) peekRemote(ctx context.Context, id string, req cache.Request) (*cache.Object, error) {
+	// Conn keeps these calls out of the circuit breakers that route downloads.
+	conn, err := b.conns.Conn(id)
+	if err != nil {
+		return nil, err
+	}
+	return wire.Get(ctx, conn, req, wire.Options{Node: id, First: peekTimeout})
+}
+
+// ranked returns the usable nodes, starting with those that rank for t in this region.
+func (c *nodeClient) ranked(t target.Target) []string {
+	rest, view := slices.Concat(c.local, c.peers.UsableIDs()), c.peers.View()
+	if view == nil {
+		return rest
+	}
+	var first []string
+	table := view.Current()
+	for _, rank := range table.Ranks(c.peers.Region, ring.OfTarget(t)) {
+		if i := slices.Index(rest, table.Member(rank).ID); i >= 0 {
+			first = append(first, rest[i])
+			rest = slices.Delete(rest, i, i+1)
+		}
+	}
+	return append(first, rest...)
+}
+
+// throttledCache records the throttled hosts that nodes report, so that the gateway's own upstream
+// requests respect them when no node is reachable.
+type throttledCache struct {
+	nodes gateway.Cache
+	hosts *polite.Hosts
+}
+
+// Get implements gateway.Cache.
+func (c throttledCache) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
+	obj, err := c.nodes.Get(ctx, req)
+	if e, ok := errors.AsType[*cache.Error](err); ok {
+		c.hosts.Heed(e)
+	}
+	return obj, err
+}

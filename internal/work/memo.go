@@ -1,0 +1,63 @@
+package work
+
+import (
+	"sync"
+	"time"
+)
+
+// Memo keeps the latest result of a slow operation, and shares a running one among its callers.
+// The zero value is ready for use.
+type Memo[T any] struct {
+	mu      sync.Mutex
+	value   T
+	at      time.Time
+	running bool
+	done    chan struct{} // of the latest run
+}
+
+// Last returns the latest result and its time, which is zero if there is none.
+func (m *Memo[T]) Last() (T, time.Time) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.value, m.at
+}
+
+// Set stores a result that was obtained in another way. It supersedes that of a running operation.
+func (m *Memo[T]) Set(value T) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.value, m.at = value, time.Now()
+}
+
+// Refresh starts do in a goroutine, unless it is running or the latest result is younger than ttl.
+// It returns a channel that is closed when [Memo.Last] is up to date.
+func (m *Memo[T]) Refresh(ttl time.Duration, do func() T) <-chan struct{} {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	done, before := make(chan struct{}), m.at
+	switch {
+	case time.Since(before) < ttl:
+		close(done)
+		return done
+	case m.running:
+		return m.done
+	}
+	m.running, m.done = true, done
+	go func() {
+		defer close(done)
+		value := do()
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		if m.running = false; m.at.Equal(before) {
+			m.value, m.at = value, time.Now()
+		}
+	}()
+	return done
+}
+
+// Get is like [Memo.Refresh], but waits and returns the result.
+func (m *Memo[T]) Get(ttl time.Duration, do func() T) T {
+	<-m.Refresh(ttl, do)
+	value, _ := m.Last()
+	return value
+}
