@@ -78,3 +78,15 @@ func TestRestoredGatewayRetriesUpstreamAfterWaitingForNodes(t *testing.T) {
 		checkGet(t, c, request(t, "example.com/m/@v/list"), []byte("x"))
 	})
 }
+
+func TestGatewayRetriesUpstreamAfterWaitingForUnresponsiveNodes(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		u := &recoveringUpstream{slowUpstream: slowUpstream{gate: make(chan struct{})}, until: time.Now().Add(10 * time.Second)}
+		close(u.gate)
+		f := newNodes(t, "eu/a/n1")
+		f.nodes["n1"].fails = unavailable
+		c := newCluster(t, f, func(cfg *cluster.Config) { cfg.Upstream = u })
+		checkGet(t, c, request(t, "example.com/m/@v/list"), []byte("x"))
+	})
+}

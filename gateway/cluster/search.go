@@ -120,7 +120,8 @@ func (c *Cluster) find(ctx context.Context, q question) (reply, error) {
 			}
 			now := time.Now()
 			c.outage.Store(&now)
-			if failed == nil {
+			waited := failed != nil
+			if !waited {
 				w.done()
 				if r, failed = c.lastResort(ctx, q, s.last); failed == nil {
 					return r, nil
@@ -128,6 +129,10 @@ func (c *Cluster) find(ctx context.Context, q question) (reply, error) {
 			}
 			// A node may have what upstream lacks, so no error of the last resort ends the wait.
 			if !expected || !w.sleep(ctx) {
+				if waited && cache.ReasonOf(failed) == cache.Broken && ctx.Err() == nil { // upstream may have recovered meanwhile
+					w.done()
+					return c.lastResort(ctx, q, s.last)
+				}
 				return reply{}, cmp.Or(ctx.Err(), failed)
 			}
 		}
