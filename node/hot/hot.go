@@ -1,5 +1,5 @@
 // Package hot spreads requests for popular module versions over additional nodes of a region.
-// See docs/design/hot-versions.md.
+// See docs/design/reads.md.
 //
 // A node marks a version (its .info, .mod and .zip together) as hot based on the traffic that it
 // serves. Its responses then state over how many ranks callers may spread requests for a minute.

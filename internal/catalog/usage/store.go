@@ -2,7 +2,7 @@
 //
 // A gateway's Recorder collects downloads and sends them to the replicas of each version. A node's
 // Store keeps the last day per version and reader, and its Replicator sends those records to the
-// other replicas. See docs/design/usage.md.
+// other replicas. See docs/design/inventory.md.
 package usage
 
 import (

@@ -1,5 +1,5 @@
 // Package render turns the zip of a module version into README, documentation and source views.
-// All parsing happens in a child process with time and memory limits; see docs/design/rendering.md.
+// All parsing happens in a child process with time and memory limits; see docs/design/web-ui.md.
 package render
 
 import (
