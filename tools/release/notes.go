@@ -1,61 +1,66 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"io"
-	"os/exec"
+	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 )
 
-// product is what a change must touch to be told of in the notes.
-var product = []string{"cmd", "deploy", "gateway", "internal", "node", "proto", "ring", "go.mod", "tools/release", ":!*_test.go"}
+const (
+	// upgradesPage has the table of upgrade steps, newest release first.
+	upgradesPage = "docs/operate/upgrades.md"
+	stepsHeader  = "|From|Change|Action|\n|-|-|-|\n"
+)
 
-// notes writes what is new since the last release, from the subjects of commits. What an operator must do
-// is said by commits, in a line "Upgrade: …" at the end of their text.
+// notes writes NOTES.md.
 func (r *release) notes() error {
-	since := r.since
-	if tag, err := git("describe", "--tags", "--abbrev=0", "--match=v*", "HEAD^"); err == nil && since == "" {
-		since = tag
-	}
-	span := "HEAD"
-	if since != "" {
-		span = since + "..HEAD"
-	}
-	orders, err := git("log", "--reverse", "--format=%(trailers:key=Upgrade,valueonly,unfold)", span)
+	page, err := os.ReadFile(upgradesPage)
 	if err != nil {
 		return err
 	}
-	changes, err := git(append([]string{"log", "--no-merges", "--format=%s", span, "--"}, product...)...)
+	text, err := formatNotes(string(page), r.version, r.since)
 	if err != nil {
-		return err
+		return fmt.Errorf("%s: %w", upgradesPage, err)
 	}
 	return create(filepath.Join(r.out, "NOTES.md"), func(w io.Writer) error {
-		fmt.Fprintf(w, "# ringmod %s\n\n## Upgrade notes\n\n%s\n## Changes\n\n%s",
-			r.version, list(orders, "No action is required."), list(changes, "None."))
-		return nil
+		_, err := io.WriteString(w, text)
+		return err
 	})
 }
 
-func git(args ...string) (string, error) {
-	cmd := exec.Command("git", args...)
-	out, err := cmd.Output()
-	if err != nil {
-		return "", fmt.Errorf("%v: %w", cmd, err)
+// formatNotes lists the upgrade steps in page under the releases that need them. It includes the
+// steps of all releases, because operators can skip some. previous may be empty.
+func formatNotes(page, version, previous string) (string, error) {
+	_, table, ok := strings.Cut(page, stepsHeader)
+	if !ok {
+		return "", errors.New("no table of upgrade steps")
 	}
-	return strings.TrimSpace(string(out)), nil
-}
+	table, _, _ = strings.Cut(table, "\n\n")
+	// Relative links do not resolve outside the manual.
+	table = regexp.MustCompile(`\[([^\]]+)\]\([^):]+\)`).ReplaceAllString(table, "$1")
 
-// list makes a list of lines that are not empty.
-func list(lines, none string) string {
 	var text strings.Builder
-	for line := range strings.Lines(lines) {
-		if line = strings.TrimSpace(line); line != "" {
-			text.WriteString("- " + line + "\n")
+	fmt.Fprintf(&text, "# ringmod %s\n\nFor the upgrade procedure and links to details, see `%s`.\n", version, upgradesPage)
+	rowPattern := regexp.MustCompile(`^\|([^| ]+)\|([^|]+)\|([^|]+)\|\n?$`)
+	var section string
+	for row := range strings.Lines(table) {
+		cells := rowPattern.FindStringSubmatch(row)
+		if cells == nil {
+			return "", fmt.Errorf("invalid upgrade step %q: want |From|Change|Action|", row)
 		}
+		from, change, action := cells[1], cells[2], cells[3]
+		if section == "" && previous != "" && !strings.HasPrefix(previous, from) {
+			fmt.Fprintf(&text, "\n## Upgrading from %.7s\n\nNo action is required.\n", previous)
+		}
+		if from != section {
+			section = from
+			fmt.Fprintf(&text, "\n## Upgrading from %s or earlier\n\n", from)
+		}
+		fmt.Fprintf(&text, "- %s %s\n", change, action)
 	}
-	if text.Len() == 0 {
-		return none + "\n"
-	}
-	return text.String()
+	return text.String(), nil
 }
