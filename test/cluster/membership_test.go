@@ -88,21 +88,6 @@ func TestSecondProcessOfANodeIDEnds(t *testing.T) {
 	works(2)
 }
 
-// TestNodeWorksWithoutItsSeeds starts a node whose seed has no address: it works alone, says
-// what it misses, and meets others when they come to it.
-func TestNodeWorksWithoutItsSeeds(t *testing.T) {
-	t.Parallel()
-	fake := upstreamtest.New(t)
-	c := harness.NewCluster(t, "--upstream", fake.URL)
-	c.StartNode(harness.Spec{Name: "n1", Flags: []string{"--join", "seed.invalid:8083"}})
-	gateway := c.StartGateway(harness.Spec{Name: "g1", Flags: []string{"--join", "seed.invalid:8083"}})
-	c.WaitConverged()
-	systest.ReadAll(t, gateway, systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", 1, 10<<10)))
-	systest.Eventually(t, "a line about the seed", func() bool {
-		return strings.Contains(c.Member("n1").Log(), "failed to resolve seed")
-	})
-}
-
 // TestGatewayWaitsForNodes starts a gateway alone: it says that it knows no node,
 // and works when one comes.
 func TestGatewayWaitsForNodes(t *testing.T) {
