@@ -16,10 +16,19 @@ import (
 // Three members over real sockets, encrypted: join, change, goodbye, restart.
 func TestLoopback(t *testing.T) {
 	t.Parallel()
-	limit, stopLimit := 10*time.Second, 5*time.Second
-	if testing.Short() { // a loaded machine can stall a member or delay its gossip
-		limit, stopLimit = repaired, time.Minute
+	runOverLoopback(t, repaired, time.Minute) // these limits only detect hangs
+}
+
+func TestMembersJoinAndStopWithinSecondsOverLoopback(t *testing.T) { //nolint:paralleltest // limits latencies
+	if testing.Short() {
+		t.Skip("needs an idle machine; run by make test-long")
 	}
+	runOverLoopback(t, 10*time.Second, 5*time.Second)
+}
+
+// runOverLoopback fails if a member takes longer than limit to see another start or stop, or longer than stopLimit to stop.
+func runOverLoopback(t *testing.T, limit, stopLimit time.Duration) {
+	t.Helper()
 	first := listen(t)
 	start := func(id string, tr *NetTransport) (*Membership, func()) {
 		m, err := New(Config{

@@ -199,9 +199,18 @@ func TestTrickleKeepsItsPace(t *testing.T) {
 	if most := float64(clients * (limit + 2<<20)); err != nil || rate > most {
 		t.Errorf("got %v bytes a second, %v; want at most %v", rate, err, most)
 	}
-	if testing.Short() { // on a shared machine, connecting can take the whole 500 ms
-		rate, err = trickle(t.Context(), serveBodies(t, 1<<10).Listener.Addr().String(), newLap("/plain"), clients, limit, time.Minute)
+	// On a shared machine, connecting can take the whole 500 ms, so the rate above may be 0.
+	rate, err = trickle(t.Context(), serveBodies(t, 1<<10).Listener.Addr().String(), newLap("/plain"), clients, limit, time.Minute)
+	if err != nil || rate <= 0 {
+		t.Errorf("got %v bytes a second, %v; want more than 0", rate, err)
 	}
+}
+
+func TestTrickleCountsUnfinishedDownloads(t *testing.T) { //nolint:paralleltest // limits a latency
+	if testing.Short() {
+		t.Skip("needs an idle machine; run by make test-long")
+	}
+	rate, err := trickle(t.Context(), serveBodies(t, 64<<20).Listener.Addr().String(), newTour("/plain"), 3, 1<<20, 500*time.Millisecond)
 	if err != nil || rate <= 0 {
 		t.Errorf("got %v bytes a second, %v; want more than 0", rate, err)
 	}

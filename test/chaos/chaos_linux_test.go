@@ -68,6 +68,7 @@ func TestChaos(t *testing.T) { //nolint:paralleltest // takes the whole machine
 	if testing.Short() {
 		t.Skip("see make chaos")
 	}
+	systest.UseRealFailureDetector(t)
 	length, seed := 30*time.Second, uint64(time.Now().UnixNano())
 	if text := os.Getenv("CHAOSTIME"); text != "" {
 		var err error

@@ -50,7 +50,7 @@ func TestNodesDieUnderLoad(t *testing.T) { //nolint:paralleltest // a long one r
 	l.More(t, 300)
 	l.Finish(t)
 	refetched := slices.DeleteFunc(slices.Clone(fake.Requests()), func(request string) bool { return orphan(strings.TrimPrefix(request, "GET /")) })
-	systest.WantNoRefetch(t, c, refetched, "n2", "n4")
+	systest.WantNoRefetch(t, refetched)
 	if c.Member("n4").Metric("ringmod_node_answers_total") == 0 {
 		t.Error("the node that was frozen has answered nothing; the test shows nothing")
 	}

@@ -13,19 +13,6 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-// allowedSingleCopies returns how many objects may have only one copy despite --durability 2. On an overloaded
-// machine, a node gives up on a healthy peer and counts the object as not secured. Only short runs accept that,
-// for at most a third of the objects.
-func allowedSingleCopies(c *harness.Cluster, objects systest.Objects) (n int) {
-	if !testing.Short() {
-		return 0
-	}
-	for _, p := range c.Running() {
-		n += int(p.Metric(`ringmod_replication_secured_total{result="alone"}`) + p.Metric(`ringmod_replication_secured_total{result="failed"}`))
-	}
-	return min(n, len(objects)/3)
-}
-
 // TestDurabilityTwoStoresTwiceBeforeTheAnswerEnds kills the node that has fetched a module the moment that its client
 // has it: another node has it by then, and upstream is not asked again.
 func TestDurabilityTwoStoresTwiceBeforeTheAnswerEnds(t *testing.T) {
@@ -46,7 +33,6 @@ func TestDurabilityTwoStoresTwiceBeforeTheAnswerEnds(t *testing.T) {
 	systest.ReadAll(t, front, objects)
 	systest.WantFetchedOnce(t, c, fake, objects)
 	before := len(fake.Requests())
-	allowed := allowedSingleCopies(c, objects)
 	c.Member("n1").Kill()
 	var lost []string
 	for name := range objects {
@@ -54,12 +40,11 @@ func TestDurabilityTwoStoresTwiceBeforeTheAnswerEnds(t *testing.T) {
 			lost = append(lost, "GET /"+name)
 		}
 	}
-	if len(lost) > allowed {
-		t.Errorf("no surviving copy for %q, want at most %d such objects", lost, allowed)
+	if len(lost) > 0 {
+		t.Errorf("no surviving copy for %q", lost)
 	}
 	systest.ReadAll(t, other, objects)
-	refetched := slices.DeleteFunc(slices.Clone(fake.Requests()[before:]), func(request string) bool { return slices.Contains(lost, request) })
-	systest.WantNoRefetch(t, c, refetched, "n1")
+	systest.WantNoRefetch(t, fake.Requests()[before:])
 }
 
 // TestDurabilityTwoWorksWithOneNode fetches while no second node is there: the client gets
@@ -104,10 +89,24 @@ func TestDurabilityTwoWorksWithOneNode(t *testing.T) {
 	}
 }
 
-// TestReplicationLagEndsAtZero fetches many modules at once: the lag, as metrics have it, stays
-// below 5 s in long runs and is 0 when all copies are there; status shows it meanwhile.
 func TestReplicationLagEndsAtZero(t *testing.T) {
 	t.Parallel()
+	replicateBurst(t)
+}
+
+func TestReplicationLagStaysBelowFiveSeconds(t *testing.T) { //nolint:paralleltest // measures latency
+	if testing.Short() {
+		t.Skip("needs an idle machine; run by make test-long")
+	}
+	if lag := replicateBurst(t); lag > 5 {
+		t.Errorf("a lag of %.1f s, want 5 s at most", lag)
+	}
+}
+
+// replicateBurst fetches many modules concurrently and returns the longest replication lag in seconds.
+// It checks that status shows the lag, and that the metric is 0 once all copies exist.
+func replicateBurst(t *testing.T) float64 {
+	t.Helper()
 	fake := upstreamtest.New(t)
 	c, gateways := systest.StartCluster(t, fake, 3, 1)
 	lag := func() (longest float64) {
@@ -142,12 +141,10 @@ func TestReplicationLagEndsAtZero(t *testing.T) {
 		return now == 0
 	})
 	t.Logf("all copies %v after the last answer, longest lag %.1f s, status has shown it: %t", time.Since(start), most, shown)
-	if most > 5 && !testing.Short() {
-		t.Errorf("a lag of %.1f s, want 5 s at most", most)
-	}
 	if due && !shown {
 		t.Error("status has never shown a lag")
 	}
+	return most
 }
 
 // TestDurabilityTwoAtASpareRank fetches while one of three nodes is away: the two others
@@ -170,8 +167,8 @@ func TestDurabilityTwoAtASpareRank(t *testing.T) {
 			single = append(single, name)
 		}
 	}
-	if allowed := allowedSingleCopies(c, objects); len(single) > allowed {
-		t.Errorf("%q are not at two nodes when their client has them, want at most %d such objects", single, allowed)
+	if len(single) > 0 {
+		t.Errorf("%q are not at two nodes when their client has them", single)
 	}
 	c.Restart("n3")
 	for name := range objects {

@@ -83,7 +83,7 @@ func TestLostForGood(t *testing.T) { //nolint:paralleltest // a long one reports
 	})
 	t.Logf("%d of %d objects had lost a copy: all have two again %v after the node was forgotten", lost, len(objects), took.Round(100*time.Millisecond))
 	l.Finish(t)
-	systest.WantNoRefetch(t, c, fake.Requests()[fetched:], "n4")
+	systest.WantNoRefetch(t, fake.Requests()[fetched:])
 	for i := range 3 {
 		n := c.Member(fmt.Sprintf("n%d", i+1))
 		systest.Eventually(t, n.Name+" to lack nothing", func() bool { return n.Metric("ringmod_antientropy_missing_bytes") == 0 })

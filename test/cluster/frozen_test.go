@@ -26,6 +26,7 @@ import (
 // and new ones. All are answered, and upstream is asked once for each file, see checkUpstream. A long run reports how long clients waited, and what that cost.
 func TestFrozenNodes(t *testing.T) { //nolint:paralleltest // under load, nodes that run would look frozen too
 	systest.Alone(t)
+	systest.UseRealFailureDetector(t)
 	sizes, freezes, lasts := []int{3, 6}, 10, 4*time.Second
 	if testing.Short() {
 		sizes, freezes, lasts = []int{3}, 2, time.Second
@@ -213,10 +214,7 @@ func (f *frozen) checkUpstream(t *testing.T) {
 
 // interrupted reports whether a node was stopped or went on while clients waited for an object.
 func (f *frozen) interrupted(name string) bool {
-	settling := 100 * time.Millisecond
-	if testing.Short() { // tests of other packages compete for the CPU
-		settling = time.Second
-	}
+	const settling = 100 * time.Millisecond
 	return slices.ContainsFunc(f.load.Requests, func(r systest.Request) bool {
 		return r.Name == name && slices.ContainsFunc(f.phases, func(p phase) bool {
 			return r.Start.Before(p.from.Add(settling)) && r.Start.Add(r.Took).After(p.from)

@@ -47,10 +47,8 @@ func TestGrowAndShrinkKeepsEveryObject(t *testing.T) { //nolint:paralleltest // 
 	step("a fourth node joins", func() { join(t, c, "n4", objects) })
 	step("after", func() {})
 	step("a node is drained", func() { drain(t, c, "n2", objects) })
-	if !testing.Short() { // it takes a while until others are sure
-		step("a node dies for good", func() { lose(t, c, "n3", objects) })
-		step("at last", func() {})
-	}
+	step("a node dies for good", func() { lose(t, c, "n3", objects) })
+	step("at last", func() {})
 }
 
 // join starts a node and waits until it and all copies are where they belong.
@@ -69,11 +67,11 @@ func join(t *testing.T, c *harness.Cluster, name string, objects systest.Objects
 	t.Logf("%s was ready after %v, all copies were there after %v; %.2f of a fair share was moved", name, ready.Round(10*time.Millisecond), all.Round(10*time.Millisecond), moved/fair)
 	for node, size := range sizes {
 		t.Logf("%s holds %.2f of the mean", node, size/fair)
-		if size > 1.25*fair && !testing.Short() {
+		if size > 1.25*fair {
 			t.Errorf("%s holds %.0f bytes, %.2f of the mean, want 1.25 at most", node, size, size/fair)
 		}
 	}
-	if moved > 1.25*fair && !testing.Short() {
+	if moved > 1.25*fair {
 		t.Errorf("%.0f bytes were moved, %.2f of a fair share, want 1.25 at most", moved, moved/fair)
 	}
 }
@@ -124,15 +122,15 @@ func drain(t *testing.T, c *harness.Cluster, name string, objects systest.Object
 // lose kills a node and says that it will not come back.
 func lose(t *testing.T, c *harness.Cluster, name string, objects systest.Objects) {
 	t.Helper()
-	c.Member(name).Kill()
-	start := time.Now()
 	forget := func() (int, string) {
 		code, out, errOut := harness.Run(t, nil, "forget", name, "--addr", c.Running()[0].GRPC)
 		return code, out + errOut
 	}
 	if code, text := forget(); code != 1 || !strings.Contains(text, name+" is up") {
-		t.Errorf("forgetting a node that seems up: %d %s, want to be told that it is up", code, text)
+		t.Errorf("forgetting a node that is up: %d %s, want to be told that it is up", code, text)
 	}
+	c.Member(name).Kill()
+	start := time.Now()
 	systest.Eventually(t, name+" to be seen as down", func() bool {
 		code, _ := forget()
 		return code == 0

@@ -78,7 +78,7 @@ func (h *herd) finish(t *testing.T, most int) {
 	for _, failure := range h.failures[:min(len(h.failures), systest.MaxFailures)] {
 		t.Error(failure)
 	}
-	most = max(most, min(1+h.cluster.Failovers(), herdNodes))
+	most = max(most, min(1+systest.Stalls(h.cluster), herdNodes))
 	for _, name := range h.names {
 		if got := h.fake.Count("/" + name); got < 1 || got > most {
 			t.Errorf("upstream was asked %d times for %s, want at most %d", got, name, most)

@@ -37,10 +37,8 @@ func (w world) crossed() int64 {
 
 // TestRegionsDoNotWaitForEachOther reads warm, cold, during a cut and after it in a world of
 // three regions.
-func TestRegionsDoNotWaitForEachOther(t *testing.T) { //nolint:paralleltest // a long one compares latencies
-	if testing.Short() {
-		t.Parallel()
-	}
+func TestRegionsDoNotWaitForEachOther(t *testing.T) {
+	t.Parallel()
 	w := world{systest.StartRegions(t, 3, wan.Path{Delay: far})}
 	warm := systest.Place(t, w.Cluster, w.Fake, systest.AddModules(t, w.Fake, "warm", 20, 300<<10))
 	w.warm(t, warm)
@@ -59,21 +57,22 @@ func (w world) warm(t *testing.T, objects systest.Objects) {
 			t.Errorf("%d bytes between nodes and gateways crossed borders during warm reads in %s, want none of the objects", got, systest.RegionName(i))
 		}
 	}
-	if !testing.Short() {
-		w.compareLatencies(t, objects)
-	}
 	if got := w.Fake.Requests(); len(got) > 0 {
 		t.Errorf("warm reads made upstream requests: %q", got)
 	}
 }
 
-// compareLatencies checks that the distance to other regions does not slow down warm reads.
-func (w world) compareLatencies(t *testing.T, objects systest.Objects) {
-	t.Helper()
+func TestDistantRegionsDoNotSlowDownWarmReads(t *testing.T) { //nolint:paralleltest // compares latencies
+	if testing.Short() {
+		t.Skip("needs an idle machine; run by make test-long")
+	}
+	w := world{systest.StartRegions(t, 3, wan.Path{Delay: far})}
+	objects := systest.Place(t, w.Cluster, w.Fake, systest.AddModules(t, w.Fake, "warm", 20, 300<<10))
+	w.warm(t, objects)
 	apart := w.measure(t, "apart", objects)
 	w.SetBoth(w.Sites, w.Sites, wan.Path{})
 	near := w.measure(t, "near", objects)
-	w.SetBoth(w.Sites, w.Sites, wan.Path{Delay: far})
+	systest.WantNoRefetch(t, w.Fake.Requests())
 	t.Logf("median of warm reads: %v with %v to other regions, %v without", apart, far, near)
 	if apart > near+far {
 		t.Errorf("warm reads take %v with %v to other regions and %v without, want no difference", apart, far, near)
@@ -125,36 +124,27 @@ func (w world) cut(t *testing.T, warm systest.Objects) {
 		}
 		return p.Knows(4, 6)
 	})
-	most := 2 // under load, both nodes of a region may fetch a file
-	if !testing.Short() {
-		most = 1
-		time.Sleep(time.Until(start.Add(40 * time.Second))) // the partition outlasts the connections that cross it
-	}
+	// The partition must outlast the connections that cross it. Otherwise, a pending call reaches its
+	// coordinator when the link is restored, and that one fetches too.
+	time.Sleep(time.Until(start.Add(40 * time.Second)))
 	w.everywhere(t, warm, fresh)
-	w.fetched(t, "during the partition", both, warm, most)
+	w.fetched(t, "during the partition", both, warm)
 
 	w.SetBoth(w.Sites[:1], w.Sites[1:], wan.Path{Delay: far})
 	healed := time.Now()
 	w.Cluster.Eventually(2*time.Minute, "one view after healing", func(p *harness.Process) error { return p.Knows(6, 6) })
 	w.Cluster.WaitConverged()
 	t.Logf("one view %v after the cut had healed", time.Since(healed))
-	if testing.Short() {
-		// A call whose connection survived reaches its coordinator when the link is restored, and that
-		// one fetches too: one more request for each of the two coordinators of a region.
-		most += 2
-	} else {
-		fresh = []systest.Objects{both, both, both}
-	}
-	w.everywhere(t, warm, fresh)
-	w.fetched(t, "after the partition", both, warm, most)
+	w.everywhere(t, warm, []systest.Objects{both, both, both})
+	w.fetched(t, "after the partition", both, warm)
 }
 
-// fetched checks that upstream received 1 to most requests for each fresh object, and none for the warm ones.
-func (w world) fetched(t *testing.T, when string, fresh, warm systest.Objects, most int) {
+// fetched checks that upstream received one request for each fresh object, and none for the warm ones.
+func (w world) fetched(t *testing.T, when string, fresh, warm systest.Objects) {
 	t.Helper()
 	for name := range fresh {
-		if got := w.Fake.Count("/" + name); got < 1 || got > most {
-			t.Errorf("%s: upstream received %d requests for %s, want 1 to %d", when, got, name, most)
+		if got := w.Fake.Count("/" + name); got != 1 {
+			t.Errorf("%s: upstream received %d requests for %s, want 1", when, got, name)
 		}
 	}
 	for name := range warm {

@@ -48,12 +48,9 @@ func upgrade(t *testing.T, nodes int) {
 	l.More(t, 200)
 	l.Finish(t)
 	l.Report(t, "rolling upgrade", start, time.Now(), nil)
-	if got, excused := fake.Requests(), systest.Stalls(gateways); len(got) > excused {
-		t.Errorf("upstream requests %q, want at most %d, one for each failover from a stalled node", got, excused)
-	}
+	systest.WantNoRefetch(t, fake.Requests())
 	for name, after := range holders(c, objects) {
-		// A node that fetched an object in place of a stalled replica has an extra copy.
-		if fake.Count("/"+name) == 0 && !slices.Equal(after, before[name]) {
+		if !slices.Equal(after, before[name]) {
 			t.Errorf("%s is on %v, want it where it was, on %v", name, after, before[name])
 		}
 	}

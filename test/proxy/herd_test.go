@@ -124,16 +124,28 @@ func TestFirstOfHerdLeaves(t *testing.T) {
 
 // TestHitsWhileFetchesHang asks for what is held, from memory and from disk,
 // while 200 fetches wait for an upstream that does not answer.
-func TestHitsWhileFetchesHang(t *testing.T) { //nolint:paralleltest // measures latencies
-	const limit = 2.0
-	attempts, rounds := 3, 9
-	if testing.Short() {
-		attempts, rounds = 1, 1
-	}
+func TestHitsWhileFetchesHang(t *testing.T) {
+	t.Parallel()
+	p, fake := serveWithHangingUpstream(t)
+	measureHits(t, p) // fills the cache
+	whileHanging(t, p, fake, "once")
+}
+
+// serveWithHangingUpstream starts ringmod in front of an upstream that has one module and never responds for example.com/hanging.
+func serveWithHangingUpstream(t *testing.T) (*harness.Process, *upstreamtest.Server) {
+	t.Helper()
 	m := upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0", Pad: 512 << 10}
 	fake := upstreamtest.New(t, m)
 	fake.Fault("example.com/hanging", upstreamtest.Fault{Block: make(chan struct{})})
-	p := systest.ServeUnverified(t, fake)
+	return systest.ServeUnverified(t, fake), fake
+}
+
+func TestHangingFetchesDoNotSlowDownHits(t *testing.T) { //nolint:paralleltest // compares latencies
+	if testing.Short() {
+		t.Skip("needs an idle machine; run by make test-long")
+	}
+	const limit, attempts, rounds = 2.0, 3, 9
+	p, fake := serveWithHangingUpstream(t)
 	var ratio float64
 	for attempt := range attempts {
 		var idle, hanging []time.Duration
@@ -148,9 +160,7 @@ func TestHitsWhileFetchesHang(t *testing.T) { //nolint:paralleltest // measures 
 			return
 		}
 	}
-	if !testing.Short() {
-		t.Errorf("p99 while fetches hang is %.2f times that of idle, want at most %v", ratio, limit)
-	}
+	t.Errorf("p99 while fetches hang is %.2f times that of idle, want at most %v", ratio, limit)
 }
 
 // whileHanging measures while 200 requests for modules that are not here hang,

@@ -90,11 +90,37 @@ func (u *touchy) since() []time.Duration {
 // the cluster may. Requests that were there already are finished.
 func TestClusterKeepsToWhatAHostAllows(t *testing.T) {
 	t.Parallel()
-	const nodes, modules, rate, atOnce = 5, 100, 20, 10
-	after := 30 * time.Second
+	// Clients wait for a hold of this length instead of receiving 503.
+	throttleCluster(t, 4*time.Second, func(c *harness.Cluster, host *touchy) {
+		systest.Eventually(t, "the other nodes to learn of the hold", func() bool { return host.holdSpread(c, throttledNodes) })
+		close(host.free)
+	})
+}
+
+func TestLongHoldSpreadsWithinASecondAndSurvivesARestart(t *testing.T) { //nolint:paralleltest // limits a latency
 	if testing.Short() {
-		after = 4 * time.Second // within the budget of clients, which wait for it
+		t.Skip("needs an idle machine; run by make test-long")
 	}
+	refused := throttleCluster(t, 30*time.Second, func(c *harness.Cluster, host *touchy) {
+		<-time.After(time.Second) // the limit for the notification
+		close(host.free)
+		<-time.After(5 * time.Second)
+		c.Member("n3").Stop()
+		c.Restart("n3") // it must learn of the hold again
+		c.WaitConverged()
+	})
+	if refused == 0 {
+		t.Error("no client was told to come later")
+	}
+}
+
+const throttledNodes = 5
+
+// throttleCluster has upstream respond to one request with 429 and this Retry-After, checks that the cluster complies,
+// and returns the number of 503 responses to clients. during runs after the 429 and must close host.free.
+func throttleCluster(t *testing.T, after time.Duration, during func(c *harness.Cluster, host *touchy)) int {
+	t.Helper()
+	const modules, rate, atOnce = 100, 20, 10
 	host := &touchy{Server: upstreamtest.NewUnstarted(t), after: after, once: make(chan struct{}), free: make(chan struct{})}
 	srv := httptest.NewServer(host)
 	t.Cleanup(srv.Close)
@@ -102,7 +128,7 @@ func TestClusterKeepsToWhatAHostAllows(t *testing.T) {
 		host.Add(upstreamtest.Module{Path: fmt.Sprintf("example.com/m%d", i), Version: "v1.0.0"})
 	}
 	c := harness.NewCluster(t, "--upstream", srv.URL, "--host-rate", strconv.Itoa(rate), "--host-requests", strconv.Itoa(atOnce))
-	for i := range nodes {
+	for i := range throttledNodes {
 		c.StartNode(harness.Spec{Name: fmt.Sprintf("n%d", i)})
 	}
 	gateway := c.StartGateway(harness.Spec{Name: "g"})
@@ -138,18 +164,7 @@ func TestClusterKeepsToWhatAHostAllows(t *testing.T) {
 	})
 	close(host.once)
 	// The pending requests occupy the slots of the other nodes until those know of the hold.
-	if testing.Short() {
-		systest.Eventually(t, "the other nodes to learn of the hold", func() bool { return host.holdSpread(c, nodes) })
-	} else {
-		<-time.After(time.Second) // the limit for the notification
-	}
-	close(host.free)
-	if !testing.Short() {
-		<-time.After(5 * time.Second)
-		c.Member("n3").Stop()
-		c.Restart("n3") // what it knew is gone with it
-		c.WaitConverged()
-	}
+	during(c, host)
 	clients.Wait()
 	close(refusals)
 
@@ -161,10 +176,8 @@ func TestClusterKeepsToWhatAHostAllows(t *testing.T) {
 			t.Errorf("a client was told %q with Retry-After %q", got.Body, got.Header.Get("Retry-After"))
 		}
 	}
-	if !testing.Short() && n == 0 {
-		t.Error("no client was told to come later")
-	}
 	t.Logf("%d answers were 503", n)
+	return n
 }
 
 // check looks at which clients came since the host had enough.

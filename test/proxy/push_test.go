@@ -130,7 +130,7 @@ func TestPushMakesANewVersionKnown(t *testing.T) {
 		}
 		lacksTag(t, g, "example.com/owner/other")
 	}
-	if n, spare := asked(fake, pushed+"/@v/list")-lists, c.Failovers(); n < 1 || n > 1+spare {
+	if n, spare := asked(fake, pushed+"/@v/list")-lists, systest.Stalls(c); n < 1 || n > 1+spare {
 		t.Errorf("upstream received %d requests for the list after the hook, want 1 and at most %d more after failovers", n, spare)
 	}
 
@@ -153,14 +153,17 @@ func TestPushMakesANewVersionKnown(t *testing.T) {
 	for _, g := range gateways {
 		systest.Within(t, systest.Timeout, g.Name+" to know", func() error { return hasTag(g, pushed, "v1.2.0") })
 	}
-	if !testing.Short() {
-		unannounced(t, fake, gateways)
-	}
 }
 
-// unannounced publishes a tag without telling anybody.
-func unannounced(t *testing.T, fake *upstreamtest.Server, gateways []*harness.Process) {
-	t.Helper()
+func TestTagWithoutAWebhookIsListedWithinAMinute(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("waits for about a minute")
+	}
+	fake := upstreamtest.New(t)
+	c, gateways := systest.StartCluster(t, fake, 3, 2)
+	gateways = append(gateways, c.StartGateway(harness.Spec{Name: "g3", ViewFrom: []string{c.Member("n1").GRPC}}))
+	c.WaitConverged()
 	const path = "example.com/quiet"
 	for i, g := range gateways { // at different times, so that ages would add up
 		if i == 0 {

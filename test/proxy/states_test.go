@@ -143,7 +143,9 @@ func (s state) compare(t *testing.T, seen string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if seen != string(want) && !testing.Short() || !strings.Contains(string(want), seen) {
+	// A run may omit the first commands. It must match the file from its own first command to the end.
+	command, _, _ := strings.Cut(seen, "\n")
+	if _, rest, _ := strings.Cut(string(want), command+"\n"); seen != command+"\n"+rest {
 		t.Errorf("developers see:\n%s\nwant (go test -run UpstreamStates -update-states ./test/proxy writes it):\n%s", seen, want)
 	}
 }

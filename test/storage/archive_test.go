@@ -28,7 +28,7 @@ type archivePlace struct {
 	plain string // GOPROXY that has its files, without ringmod
 }
 
-// archivePlaces are a folder, and a bucket: of a real server in long runs.
+// archivePlaces are the kinds of archive to test.
 var archivePlaces = map[string]func(t *testing.T) archivePlace{ //nolint:gochecknoglobals // a table
 	"folder": func(t *testing.T) archivePlace {
 		t.Helper()
@@ -37,9 +37,13 @@ var archivePlaces = map[string]func(t *testing.T) archivePlace{ //nolint:gocheck
 	},
 	"bucket": func(t *testing.T) archivePlace {
 		t.Helper()
+		s := archivetest.NewServer(t)
+		return archivePlace{url: "s3://modules/go", env: s.Environ(), plain: s.URL + "/modules/go"}
+	},
+	"real bucket": func(t *testing.T) archivePlace {
+		t.Helper()
 		if testing.Short() {
-			s := archivetest.NewServer(t)
-			return archivePlace{url: "s3://modules/go", env: s.Environ(), plain: s.URL + "/modules/go"}
+			t.Skip("needs versitygw; run by make test-long")
 		}
 		s := archivetest.NewReal(t)
 		files := httptest.NewServer(http.FileServer(http.Dir(s.Folder)))
@@ -174,15 +178,23 @@ func TestClusterStartsAnewFromItsArchive(t *testing.T) {
 // written once.
 func TestArchiveInTroubleCostsNoDownload(t *testing.T) {
 	t.Parallel()
-	count, phase := 30, 2*time.Second
-	if !testing.Short() {
-		count, phase = 300, 20*time.Second
+	troubleArchive(t, nil, 30, 2*time.Second)
+}
+
+func TestFailuresOfARealBucketCostNoDownload(t *testing.T) {
+	t.Parallel()
+	if testing.Short() {
+		t.Skip("needs versitygw and takes three minutes; run by make test-long")
 	}
+	troubleArchive(t, archivetest.NewReal(t), 300, 20*time.Second)
+}
+
+// troubleArchive fetches count modules while the bucket fails in each way for one phase. If process is nil, the bucket is a fake.
+func troubleArchive(t *testing.T, process *archivetest.Real, count int, phase time.Duration) {
+	t.Helper()
 	s := archivetest.NewServer(t)
 	place := archivePlace{url: "s3://modules", env: s.Environ()}
-	var process *archivetest.Real
-	if !testing.Short() {
-		process = archivetest.NewReal(t)
+	if process != nil {
 		s = archivetest.NewFront(t, process.URL)
 		place.env = process.Environ(s.URL)
 	}

@@ -97,7 +97,7 @@ func TestDiskDies(t *testing.T) {
 			if answered := clients.Answered(began, began.Add(found)); name == "hangs" && answered < 100 {
 				t.Errorf("%d requests were answered before the disk was found to be ill: they waited for it although other nodes have copies", answered)
 			}
-			systest.WantNoRefetch(t, c, fake.Requests(), "n1")
+			systest.WantNoRefetch(t, fake.Requests())
 			if got := n1.Metric("ringmod_scrub_repairs_total"); got != 0 {
 				t.Errorf("%v copies were taken for bad", got)
 			}

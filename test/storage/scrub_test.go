@@ -67,9 +67,7 @@ func TestScrubRepairsEverything(t *testing.T) {
 			t.Errorf("%s is not repaired: %d bytes, %v", name, len(got), err)
 		}
 	}
-	if got := fake.Requests(); len(got) > systest.Stalls(gateways) {
-		t.Errorf("%d requests to upstream, such as %q", len(got), got[0])
-	}
+	systest.WantNoRefetch(t, fake.Requests())
 	n1 := c.Member("n1")
 	found := n1.Metric("ringmod_scrub_repairs_total")
 	t.Logf("%v reads were right; %d objects of n1 were bad, %v were repaired (%v from peers, %v by requests)", reads, len(good), found,

@@ -115,6 +115,7 @@ type Set struct {
 	requests *prometheus.CounterVec // by result
 	probes   *prometheus.CounterVec // by result
 	wake     work.Signal            // a breaker has opened, or a peer is in doubt
+	scale    int                    // see graceScale
 
 	mu      sync.RWMutex
 	closed  bool
@@ -133,7 +134,7 @@ func New(cfg Config) *Set {
 			return new(net.Dialer).DialContext(ctx, "tcp", addr)
 		}
 	}
-	s := &Set{cfg: cfg, log: cfg.Logger, wake: work.NewSignal(), peers: make(map[string]*peer)}
+	s := &Set{cfg: cfg, log: cfg.Logger, wake: work.NewSignal(), scale: graceScale(), peers: make(map[string]*peer)}
 	s.requests, s.probes = newMetrics(cfg.Metrics, s)
 	return s
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"net"
+	"os"
+	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -120,7 +122,14 @@ func (p *peer) patience() int {
 	if rtt == 0 && p.life.region != p.set.cfg.Region {
 		return farAway
 	}
-	return grace + int(4*rtt/lookEvery)
+	return p.set.scale*grace + int(4*rtt/lookEvery)
+}
+
+// graceScale returns the factor for grace, which is 1 except in system tests. Those run many processes
+// on few CPUs, where a healthy peer can take longer than grace to respond.
+func graceScale() int {
+	scale, _ := strconv.Atoi(os.Getenv("RINGMODTEST_GRACE_SCALE"))
+	return max(scale, 1)
 }
 
 // probe makes the peer give a sign of life. When it does so after it was found stopped, it is

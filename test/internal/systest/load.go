@@ -191,14 +191,14 @@ func ReadTogether(t *testing.T, gateway *harness.Process, objects Objects) {
 	readers.Wait()
 }
 
-// WantFetchedOnce checks that upstream received one request for each object, plus at most one for each failover.
+// WantFetchedOnce checks that upstream received one request for each object, plus at most one for each of the [Stalls].
 func WantFetchedOnce(t *testing.T, c *harness.Cluster, fake *upstreamtest.Server, objects Objects) {
 	t.Helper()
-	spare := c.Failovers()
+	spare := Stalls(c)
 	for name := range objects {
 		got := fake.Count("/" + name)
 		if got < 1 || got > 1+spare {
-			t.Errorf("upstream received %d requests for %s, want 1 and at most %d more after failovers", got, name, spare)
+			t.Errorf("upstream received %d requests for %s, want 1 and at most %d more after stalls", got, name, spare)
 			continue
 		}
 		spare -= got - 1

@@ -3,7 +3,6 @@ package systest
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -52,34 +51,12 @@ func StartCluster(t *testing.T, fake *upstreamtest.Server, nodes, gateways int, 
 	return c, front
 }
 
-// WantNoRefetch fails for each of these upstream requests, unless every replica of its object that the test has
-// not disabled was logged as unresponsive. That happens to healthy nodes on an overloaded machine, so only
-// short runs accept it.
-func WantNoRefetch(t *testing.T, c *harness.Cluster, requests []string, disabled ...string) {
+// WantNoRefetch fails if there are any of these upstream requests.
+func WantNoRefetch(t *testing.T, requests []string) {
 	t.Helper()
-	for _, request := range requests {
-		replicas := c.Replicas("default", strings.TrimPrefix(request, "GET /"))
-		healthy := slices.DeleteFunc(replicas, func(node string) bool { return slices.Contains(disabled, node) })
-		if !testing.Short() || len(healthy) == 0 {
-			t.Errorf("unexpected upstream request %s, healthy replicas: %v", request, healthy)
-			continue
-		}
-		for _, node := range healthy {
-			Eventually(t, fmt.Sprintf("a log line that %s was unresponsive, to explain the upstream request %s", node, request), func() bool {
-				return slices.ContainsFunc(c.Running(), func(p *harness.Process) bool { return loggedUnresponsive(p, node) })
-			})
-		}
+	if len(requests) > 0 {
+		t.Errorf("%d unexpected upstream requests: %q", len(requests), requests[:min(len(requests), MaxFailures)])
 	}
-}
-
-// loggedUnresponsive reports whether p has logged that it stopped sending requests to node.
-func loggedUnresponsive(p *harness.Process, node string) bool {
-	for line := range strings.Lines(p.Log()) {
-		if strings.Contains(line, "peer is unresponsive") && strings.Contains(line, `"peer":"`+node+`"`) {
-			return true
-		}
-	}
-	return false
 }
 
 // WaitForCopies waits until each object is stored on all its replicas.
@@ -104,14 +81,11 @@ func ServeUnverified(t *testing.T, fake *upstreamtest.Server) *harness.Process {
 	return harness.Serve(t, "--data-dir", t.TempDir(), "--upstream", fake.URL, "--sumdb", "off", "--log-level", "error")
 }
 
-// Stalls counts failovers from nodes that stopped responding with their connections open. Each may cost
-// an upstream request if the other replica is unavailable. Only short runs, which share the machine, allow any.
-func Stalls(gateways []*harness.Process) (n int) {
-	if !testing.Short() {
-		return 0
-	}
-	for _, gateway := range gateways {
-		n += int(gateway.Metric(`ringmod_cluster_failovers_total{reason="silent"}`))
+// Stalls counts takeovers, and failovers from nodes that stopped responding with their connections open.
+// In both cases the first node may have sent its upstream request already, so each may cost another.
+func Stalls(c *harness.Cluster) (n int) {
+	for _, p := range c.Running() {
+		n += int(p.Metric("ringmod_fill_takeovers_total") + p.Metric(`ringmod_cluster_failovers_total{reason="silent"}`))
 	}
 	return n
 }

@@ -16,6 +16,17 @@ import (
 // other processes. go test runs one package per CPU, so this is also the number of tests per CPU.
 const shortParallel = "4"
 
+// graceScaleVariable multiplies the 0.3 s that a peer has to answer a health check (see package conns).
+// Tests share a few CPUs among dozens of processes, so with the real value, members fail over from healthy nodes.
+// The scaled value stays below wire.Silence, so the detector still is the first to notice a frozen node.
+const graceScaleVariable, graceScale = "RINGMODTEST_GRACE_SCALE", "8"
+
+// UseRealFailureDetector undoes the scaling of the failure detector for the processes that a sequential test starts.
+func UseRealFailureDetector(t *testing.T) {
+	t.Helper()
+	t.Setenv(graceScaleVariable, "")
+}
+
 // Main is the TestMain of a package that starts ringmod processes.
 func Main(m *testing.M) {
 	flag.Parse()
@@ -28,6 +39,7 @@ func Main(m *testing.M) {
 		_ = flag.Set("test.parallel", shortParallel)
 	}
 	_ = os.Setenv("RINGMOD_DISK_LIMIT", "2GiB") // keeps status independent of this machine's free space
+	_ = os.Setenv(graceScaleVariable, graceScale)
 	var err error
 	if machine, err = os.Open(".."); err == nil {
 		err = lockMachine(syscall.LOCK_SH)
