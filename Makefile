@@ -57,10 +57,12 @@ ALONE = $(call tests-in,$(ALONE_FILES))
 # -shuffle disables the test cache, so only CI uses it.
 CI ?=
 SHORT = go test -pgo=off -vet=off -short -timeout 20m $(if $(filter true,$(CI)),-shuffle=on)
+# Unit tests have small heaps and allocate quickly. With the default, they spend up to a quarter of their time in the collector.
+LESS_GC := GOGC=400
 
 .PHONY: test
 test: ## run the unit and smoke tests; needs only Go and git
-	$(SHORT) -skip '$(GUIDES)' $(QUICK)
+	$(LESS_GC) $(SHORT) -skip '$(GUIDES)' $(QUICK)
 	$(SHORT) -run '$(QUICK_SEEDS)' ./test/sim
 
 # The test cache cannot tell when a program is installed, and would repeat a result with skipped tests.
@@ -80,13 +82,21 @@ test-system: $(BIN)/govulncheck ## run the remaining short tests; installs the p
 # Packages that use testing/synctest run with -cpu 1: the Go 1.26 race detector crashes if two timers in one bubble
 # fire concurrently (both run in the bubble's context; see unlockAndRun in runtime/time.go). test/bench is exempt:
 # it has no such timers, and it load-tests real servers.
-RACE = CGO_ENABLED=1 go test -race -pgo=off -vet=off -shuffle=on -short -timeout 20m
-PACKAGES = $$(go list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' $(OTHERS) | awk '$(1)(/testing\/synctest/ && !/test\/bench /) {print $$1}')
+# By default, each instrumented binary sleeps for a second before it exits.
+RACE = CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(LESS_GC) $(SHORT) -race
+# The simulator is ten times slower with the race detector, so make race runs only these scenarios. make test-long runs the others.
+RACE_SIM = $(call tests-in,$(wildcard test/sim/*story_test.go))
+PACKAGES = $$(go list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' $(OTHERS) | awk '$$1 !~ /test\/sim$$/ && $(1)(/testing\/synctest/ && !/test\/bench /) {print $$1}')
 .PHONY: race
 race: ## run the short tests with the race detector, except the system tests
 	@.ci/need gcc gcc libc6-dev
 	@.ci/need git git ca-certificates
-	status=0; $(RACE) -cpu 1 $(call PACKAGES,) || status=$$?; $(RACE) $(call PACKAGES,!) || status=$$?; exit $$status
+	status=0; \
+	$(RACE) -cpu 1 -run '$(RACE_SIM)' ./test/sim & \
+	$(RACE) -cpu 1 $(call PACKAGES,) || status=$$?; \
+	wait $$! || status=$$?; \
+	$(RACE) $(call PACKAGES,!) || status=$$?; \
+	exit $$status
 
 # Only some simulator seeds use the race detector. It would make the long suites several times slower and distort
 # their measurements, especially of memory. The SYSTEM packages measure latency, so they run one at a time.
@@ -97,6 +107,7 @@ test-long: $(BIN)/govulncheck $(BIN)/versitygw $(BIN)/pkgsite ## run all tests, 
 	@$(need-prometheus)
 	status=0; $(LONG) $(OTHERS) || status=$$?; $(LONG) -p 1 $(addprefix ./,$(SYSTEM)) || status=$$?; exit $$status
 	CGO_ENABLED=1 go test -race -count=1 -pgo=off -timeout 60m -run '^TestSeeds' ./test/sim -seeds 25
+	$(RACE) -count=1 -timeout 60m -cpu 1 -skip '^TestSeeds' ./test/sim
 
 # The browser is CHROMIUM, or else chromium on PATH.
 CHROMIUM ?= chromium

@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/node/member/membertest"
 	"github.com/ringmod/ringmod/ring"
 )
@@ -115,6 +116,9 @@ func (w *world) start(cfg Config, addr netip.AddrPort) *proc {
 	p := &proc{t: w.t, id: cfg.Entry.ID, addr: addr, logs: &logBuffer{}, done: make(chan struct{})}
 	p.transport = w.open(addr)
 	cfg.Transport = p.transport
+	if cfg.NewView == nil {
+		cfg.NewView = ringtest.SharedView
+	}
 	cfg.Logger = slog.New(slog.NewTextHandler(p.logs, nil))
 	var err error
 	if p.Membership, err = New(cfg); err != nil {

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ringmod/ringmod/internal/target"
+	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/node/member/membertest"
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 	"github.com/ringmod/ringmod/ring"
@@ -211,7 +212,7 @@ func (w *World) placement() *ring.View {
 			w.t.Fatal(err)
 		}
 	}
-	view, err := w.views.build(w.spec, table)
+	view, err := ringtest.SharedView(w.spec, table)
 	if err != nil {
 		w.t.Fatal(err)
 	}

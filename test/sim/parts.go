@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
-
-	"github.com/ringmod/ringmod/ring"
 )
 
 // logBuffer keeps what the processes of a machine log.
@@ -38,32 +36,4 @@ func (w *World) logger(m *machine) *slog.Logger {
 			return a
 		},
 	})).With("boot", m.boots.Load())
-}
-
-// views builds each view once for all processes of all worlds: they are pure
-// functions of the members, and building them would take most of the time.
-type views struct {
-	mu    sync.Mutex
-	known map[string]func() (*ring.View, error)
-}
-
-var sharedViews = &views{known: make(map[string]func() (*ring.View, error))} //nolint:gochecknoglobals // a memo of a pure function
-
-// maxViews bounds the memo.
-const maxViews = 512
-
-// build is ring.NewView.
-func (v *views) build(spec ring.Spec, table *ring.Members) (*ring.View, error) {
-	key := fmt.Sprintf("%+v %d %+v", spec, table.Seq(), table.All())
-	v.mu.Lock()
-	if len(v.known) >= maxViews {
-		clear(v.known)
-	}
-	once := v.known[key]
-	if once == nil {
-		once = sync.OnceValues(func() (*ring.View, error) { return ring.NewView(spec, table) })
-		v.known[key] = once
-	}
-	v.mu.Unlock()
-	return once()
 }

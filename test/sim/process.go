@@ -14,6 +14,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 	"github.com/ringmod/ringmod/internal/daemon"
 	"github.com/ringmod/ringmod/internal/rpc/wire"
+	"github.com/ringmod/ringmod/internal/testing/ringtest"
 	"github.com/ringmod/ringmod/node/copies"
 	"github.com/ringmod/ringmod/node/member/membertest"
 	"github.com/ringmod/ringmod/node/polite"
@@ -56,7 +57,7 @@ func (w *World) boot(m *machine) (*process, error) {
 		HostRate: polite.DefaultRate, HostRequests: polite.DefaultAtOnce, Fetch: w.modes[m.region],
 	}
 	parts := daemon.Machine{
-		Listeners: listeners, Dial: p.data.Dial, OpenDisk: p.openDisk, Upstream: p.source, NewView: w.views.build, Caller: w.caller,
+		Listeners: listeners, Dial: p.data.Dial, OpenDisk: p.openDisk, Upstream: p.source, NewView: ringtest.SharedView, Caller: w.caller,
 		Intercept: p.listenIn, Pulls: func(nodes copies.Nodes) copies.Nodes { return metered{nodes, p} }, PullRate: w.rate, Memory: w.memory,
 	}
 	if w.configure != nil {

@@ -59,7 +59,6 @@ type World struct {
 	out     *outside
 	sums    *sums
 	spec    ring.Spec
-	views   *views
 	book    *book
 	start   time.Time
 	clients *clients
@@ -95,7 +94,7 @@ func newWorld(t *testing.T, seed uint64, spec ring.Spec) *World {
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	w := &World{
 		t: t, net: net, out: newOutside(net, netip.AddrFrom4([4]byte{10, 9, 9, 9})), sums: sums,
-		spec: spec, views: sharedViews, start: time.Now(), dir: dir, machines: make(map[string]*machine),
+		spec: spec, start: time.Now(), dir: dir, machines: make(map[string]*machine),
 	}
 	w.book = newBook(w)
 	w.out.holders = w.book.holders

@@ -1,0 +1,33 @@
+package ringtest
+
+import (
+	"fmt"
+	"sync"
+
+	"github.com/ringmod/ringmod/ring"
+)
+
+// maxViews limits the size of views.
+const maxViews = 512
+
+var (
+	viewsMu sync.Mutex                                //nolint:gochecknoglobals // guards views
+	views   = map[string]func() (*ring.View, error){} //nolint:gochecknoglobals // a memo of a pure function
+)
+
+// SharedView is ring.NewView with a cache for the whole test binary. The members of a simulated cluster
+// all build the same views, which is expensive.
+func SharedView(spec ring.Spec, table *ring.Members) (*ring.View, error) {
+	key := fmt.Sprintf("%+v %d %+v", spec, table.Seq(), table.All())
+	viewsMu.Lock()
+	if len(views) >= maxViews {
+		clear(views)
+	}
+	once := views[key]
+	if once == nil {
+		once = sync.OnceValues(func() (*ring.View, error) { return ring.NewView(spec, table) })
+		views[key] = once
+	}
+	viewsMu.Unlock()
+	return once()
+}
