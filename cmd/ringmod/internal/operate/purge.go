@@ -66,6 +66,8 @@ func (c *Client) preview(ctx context.Context, n modname.Name, o PurgeOptions) er
 			}
 			fmt.Fprintln(c.Out, "Dry run: nothing was purged.")
 		})
+	case err != nil && !errors.Is(err, errUnknown):
+		return fmt.Errorf("nothing was purged: cannot check for published versions (--yes skips the check): %w", err)
 	case len(held.GetPublished()) == 0:
 		return nil
 	}

@@ -1,11 +1,18 @@
 package operate
 
 import (
+	"context"
 	"fmt"
+	"io"
+	"net"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/ringmod/ringmod/internal/modules/modname"
@@ -154,6 +161,57 @@ func TestPurgeSaysWhatItCovers(t *testing.T) {
 		printPurge(&out, n, false, &ringmodv1.PurgeResponse{Held: row.held})
 		if first, _, _ := strings.Cut(out.String(), "\n"); first != row.want {
 			t.Errorf("got  %q\nwant %q", first, row.want)
+		}
+	}
+}
+
+// clientOf returns a client of a loopback server that runs admin.
+func clientOf(t *testing.T, admin ringmodv1.AdminServiceServer) *Client {
+	t.Helper()
+	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := grpc.NewServer()
+	ringmodv1.RegisterAdminServiceServer(server, admin)
+	go func() { _ = server.Serve(listener) }()
+	t.Cleanup(server.Stop)
+	return &Client{Addr: listener.Addr().String(), Timeout: time.Minute, Out: io.Discard, ErrOut: io.Discard}
+}
+
+// failingPreview fails Held with code and accepts purges.
+type failingPreview struct {
+	ringmodv1.UnimplementedAdminServiceServer
+
+	code   codes.Code
+	purged atomic.Bool
+}
+
+func (f *failingPreview) Held(context.Context, *ringmodv1.HeldRequest) (*ringmodv1.HeldResponse, error) {
+	return nil, status.Error(f.code, "failed")
+}
+
+func (f *failingPreview) Purge(context.Context, *ringmodv1.PurgeRequest) (*ringmodv1.PurgeResponse, error) {
+	f.purged.Store(true)
+	return &ringmodv1.PurgeResponse{}, nil
+}
+
+func TestFailedPreviewDoesNotSkipTheConfirmation(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		name    string
+		code    codes.Code
+		confirm io.Reader
+		purged  bool
+	}{
+		{"timeout", codes.DeadlineExceeded, strings.NewReader("n\n"), false},
+		{"timeout with --yes", codes.DeadlineExceeded, nil, true},
+		{"older node", codes.Unimplemented, strings.NewReader("n\n"), true},
+	} {
+		admin := &failingPreview{code: test.code}
+		err := clientOf(t, admin).Purge(t.Context(), modname.Name{Path: "example.com/m"}, PurgeOptions{Confirm: test.confirm})
+		if purged := admin.purged.Load(); purged != test.purged || (err == nil) != test.purged {
+			t.Errorf("%s: purged = %t, error %v; want purged = %t", test.name, purged, err, test.purged)
 		}
 	}
 }
