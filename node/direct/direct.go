@@ -111,6 +111,8 @@ type Direct struct {
 	log    *slog.Logger
 	places chan struct{} // taken by each command
 
+	sweeping sync.Mutex // two sweeps that each took some of the slots would deadlock
+
 	mu    sync.Mutex
 	made  bool      // the sandbox
 	swept time.Time // when the size of the clones was looked at last

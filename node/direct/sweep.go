@@ -39,9 +39,10 @@ type kept struct {
 // than seven eighths of the limit.
 func (d *Direct) sweep(ctx context.Context) {
 	all, total := d.keeps()
-	if total <= d.cfg.Keep {
+	if total <= d.cfg.Keep || !d.sweeping.TryLock() {
 		return
 	}
+	defer d.sweeping.Unlock()
 	for range cap(d.places) {
 		d.places <- struct{}{}
 	}

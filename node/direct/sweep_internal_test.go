@@ -1,0 +1,36 @@
+package direct
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+)
+
+func TestOverlappingSweepsReleaseAllCommandSlots(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		d := New(Config{Dir: t.TempDir(), Keep: 1, AtOnce: 2})
+		clone := filepath.Join(d.open(), "cache", "vcs", "clone")
+		if err := os.MkdirAll(clone, 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(filepath.Join(clone, "pack"), []byte("over the limit"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		for range 2 { // long commands
+			d.places <- struct{}{}
+		}
+		for range 2 {
+			go d.sweep(t.Context())
+			synctest.Wait()
+		}
+		for range 2 {
+			<-d.places
+			synctest.Wait()
+		}
+		if taken := len(d.places); taken != 0 {
+			t.Errorf("%d slots are still taken", taken)
+		}
+	})
+}
