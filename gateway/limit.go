@@ -136,7 +136,7 @@ func (l *limited) endIdle() {
 		if longest == nil {
 			return
 		}
-		if l.turn(longest).CompareAndSwap(first, turnEnded) {
+		if turn, open := l.conns.Load(longest); open && turn.(*atomic.Int64).CompareAndSwap(first, turnEnded) { //nolint:errcheck // as observe stores them
 			_ = longest.SetReadDeadline(time.Unix(1, 0))
 			return
 		}

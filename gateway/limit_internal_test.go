@@ -1,0 +1,42 @@
+package gateway
+
+import (
+	"bytes"
+	"crypto/tls"
+	"net"
+	"net/http"
+	"runtime"
+	"testing"
+	"time"
+)
+
+func TestEndIdleToleratesAConnectionThatClosesConcurrently(t *testing.T) { //nolint:paralleltest // inspects all goroutines
+	// A pending handshake blocks endIdle in isHTTP2, after it has seen the connection.
+	near, far := net.Pipe()
+	conn := tls.Client(near, &tls.Config{ServerName: "example.com"})
+	go func() { _ = conn.HandshakeContext(t.Context()) }()
+	if _, err := far.Read(make([]byte, 1)); err != nil {
+		t.Fatal(err)
+	}
+	l := &limited{places: make(chan struct{}, 1)}
+	l.places <- struct{}{}
+	l.observe(conn, http.StateNew)
+	l.observe(conn, http.StateIdle)
+	panicked := make(chan any, 1)
+	go func() {
+		defer func() { panicked <- recover() }()
+		l.endIdle()
+	}()
+	stacks, deadline := make([]byte, 1<<20), time.Now().Add(time.Minute)
+	for !bytes.Contains(stacks[:runtime.Stack(stacks, true)], []byte("gateway.isHTTP2")) {
+		if time.Now().After(deadline) {
+			t.Fatal("endIdle did not inspect the connection")
+		}
+		runtime.Gosched()
+	}
+	l.observe(conn, http.StateClosed)
+	far.Close()
+	if p := <-panicked; p != nil {
+		t.Errorf("endIdle panicked: %v", p)
+	}
+}
