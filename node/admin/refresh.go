@@ -122,10 +122,11 @@ func (s *service) renew(ctx context.Context, t target.Target, number uint64, wan
 	defer cancel()
 	var err error
 	defer func() {
-		if s.end(ctx, "Refresh", &err); err != nil {
+		if err != nil {
 			told = &ringmodv1.Refreshed{Target: t.String(), Error: detailOf(wire.FromStatus(err, ""))}
 		}
 	}()
+	defer s.end(ctx, "Refresh", &err)
 	body, changed, err := s.cfg.Refreshes.Renewer.Renew(ctx, t, number)
 	if body == nil && err == nil && wanted && t.Kind == target.Latest {
 		body, err = s.fetch(ctx, t, number)

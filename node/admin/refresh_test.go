@@ -21,6 +21,8 @@ func (u upstreamOf) Renew(_ context.Context, t target.Target, number uint64) (bo
 	switch {
 	case number == 0:
 		panic("no order")
+	case t.Path == "example.com/panics":
+		panic("a bug")
 	case !ok && t.Kind == target.Latest:
 		return nil, false, nil
 	case !ok:
@@ -90,5 +92,15 @@ func TestRefreshOfLatest(t *testing.T) {
 		if err != nil || len(resp.GetObjects()) != want || resp.GetObjects()[want-1].GetError() != nil {
 			t.Errorf("%q: got %v, %v, want %d objects", version, resp, err, want)
 		}
+	}
+}
+
+func TestPanicDuringRefreshIsReportedAsInternalError(t *testing.T) {
+	t.Parallel()
+	resp, err := newCluster(t, entry("n1", "r", "")).operator("n1").Refresh(t.Context(), &ringmodv1.RefreshRequest{
+		Subject: &ringmodv1.RefreshRequest_Target{Target: "example.com/panics/@v/list"},
+	})
+	if objects := resp.GetObjects(); err != nil || len(objects) != 1 || objects[0].GetError().GetReason() != ringmodv1.Reason_REASON_INTERNAL {
+		t.Errorf("got %v, %v, want an internal error for the list", resp, err)
 	}
 }
