@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -308,5 +309,28 @@ func TestBodyThatStopsEndsWithAnError(t *testing.T) {
 		if string(got) != "begin" || cache.ReasonOf(err) != cache.Slow || time.Since(start) != stalled {
 			t.Errorf("got %q, %v after %v, want what came and an error after %v", got, err, time.Since(start), stalled)
 		}
+	})
+}
+
+// The checksum database client reads tiles concurrently. This test needs the race detector.
+func TestConcurrentTileWritesCanFail(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		defer w.close()
+		w.archive.Is(func(string, string) error {
+			time.Sleep(time.Second) // so that the writes overlap
+			return errors.New("503 Slow Down")
+		})
+		r := &reading{ctx: t.Context(), keeper: w.keeper, db: Database{Name: "sum.example.com"}}
+		var tiles sync.WaitGroup
+		for i := range 8 {
+			tiles.Go(func() {
+				if r.keep(fmt.Sprintf("/tile/8/0/%03d", i), nil) == nil {
+					t.Errorf("tile %d: the write succeeded", i)
+				}
+			})
+		}
+		tiles.Wait()
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"strings"
+	"sync/atomic"
 
 	"golang.org/x/mod/sumdb"
 
@@ -35,8 +36,8 @@ func (k *Keeper) prove(ctx context.Context, t target.Target) error {
 	}
 	for _, r.chained = range []bool{false, true} {
 		_, err := sumdb.NewClient(r).Lookup(m.Path, m.Version)
-		if r.failed != nil {
-			return r.failed
+		if failed := r.failed.Load(); failed != nil {
+			return *failed
 		}
 		if err != nil { // the node has verified m: the version counts, and whoever reads it asks the database
 			k.log.DebugContext(ctx, "version archived without its proof", "key", m.String(), "err", err)
@@ -51,8 +52,8 @@ type reading struct {
 	ctx     context.Context //nolint:containedctx // of one lookup
 	keeper  *Keeper
 	db      Database
-	chained bool  // it goes on from the tree head in the archive
-	failed  error // what the archive has failed with
+	chained bool                  // it goes on from the tree head in the archive
+	failed  atomic.Pointer[error] // what the archive has failed with
 }
 
 func (r *reading) name(file string) string {
@@ -68,7 +69,7 @@ func (r *reading) keep(file string, data []byte) error {
 	ctx, cancel := timed(r.ctx, int64(len(data)))
 	defer cancel()
 	if _, err := r.keeper.store.Create(ctx, name, archive.Bytes(data)); err != nil {
-		r.failed = err
+		r.failed.Store(&err)
 		return err
 	}
 	r.keeper.proofs.Add(name, struct{}{})
@@ -106,7 +107,7 @@ func (r *reading) ReadConfig(file string) ([]byte, error) {
 		return nil, nil
 	}
 	if err != nil {
-		r.failed = err
+		r.failed.Store(&err)
 	}
 	return head, err
 }
@@ -125,7 +126,7 @@ func (r *reading) WriteConfig(_ string, old, head []byte) error {
 		return head
 	})
 	if err != nil {
-		r.failed = err
+		r.failed.Store(&err)
 		return err
 	}
 	if conflict {
