@@ -356,3 +356,24 @@ func TestNewNamesDoNotWaitForTheDisk(t *testing.T) {
 		}
 	})
 }
+
+func TestDiskThatCorruptsWritesBecomesReadOnly(t *testing.T) {
+	t.Parallel()
+	d := openTest(t, t.TempDir())
+	mustCommit(t, d, "a/b", "x")
+	d.setStep(func(step string) error {
+		if step == "read back" {
+			flip(t, filepath.Join(d.dir, "tmp", "probe"), 0, 1)
+		}
+		return nil
+	})
+	d.recover(t.Context())
+	if err := d.ReadOnly(); !errors.Is(err, ErrReadOnly) {
+		t.Errorf("after a corrupt probe: got %v, want %v", err, ErrReadOnly)
+	}
+	d.setStep(func(string) error { return nil })
+	d.recover(t.Context())
+	if err := d.ReadOnly(); err != nil {
+		t.Errorf("after an intact probe: %v", err)
+	}
+}

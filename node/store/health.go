@@ -33,6 +33,8 @@ var errLate = fmt.Errorf("%w: %w", ErrDead, work.ErrLate)
 
 var errSilent = fmt.Errorf("no response within %v", probeLimit)
 
+var errReadBack = errors.New("data read back differs from the data written")
+
 type health struct {
 	mu      sync.Mutex
 	cause   error          // why it takes nothing new; nil: it does
@@ -136,7 +138,7 @@ func inShort(err error) error {
 
 // isTrouble reports whether err is the disk's and not that of one object.
 func isTrouble(err error) bool {
-	return isFull(err) || isOneOf(err, append(failing(), errSilent, fs.ErrPermission))
+	return isFull(err) || isOneOf(err, append(failing(), errSilent, errReadBack, fs.ErrPermission))
 }
 
 func isFull(err error) bool { return isOneOf(err, full()) }
@@ -259,7 +261,7 @@ func (d *Disk) probe() error {
 	rand.Read(data)
 	path := filepath.Join(d.dir, "tmp", "probe")
 	defer sysfile.Remove(path) //nolint:errcheck // else the next start does it
-	err := sysfile.WriteAtomic(path, data, 0o600)
+	err := cmp.Or(sysfile.WriteAtomic(path, data, 0o600), d.step("read back"))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // the data directory was emptied by hand; createTemp makes it anew
 	}
@@ -267,7 +269,7 @@ func (d *Disk) probe() error {
 		got, err = sysfile.ReadFile(path)
 	}
 	if err == nil && !bytes.Equal(got, data) {
-		err = errSum
+		err = errReadBack
 	}
 	if err != nil || cause == nil {
 		return err
