@@ -54,3 +54,19 @@ func put(t *testing.T, d *Disk, name string) {
 		t.Fatal(err)
 	}
 }
+
+func TestDeletedQuarantineIsRecreated(t *testing.T) {
+	t.Parallel()
+	const name = "example.com/m/@v/v1.0.0.zip"
+	d := openTest(t, t.TempDir())
+	mustCommit(t, d, name, content(name, 100))
+	eventually(t, "the directory to be removed", func() bool { return os.RemoveAll(d.quarantine.dir) == nil })
+	if err := d.quarantine.remove(func(string) bool { return true }); err != nil {
+		t.Errorf("purging the quarantine: %v", err)
+	}
+	flip(t, file(d, name), 0, 1)
+	wantCorrupt(t, d, name)
+	if _, err := d.Lost(name); err != nil {
+		t.Errorf("the object is not scheduled for repair: %v", err)
+	}
+}

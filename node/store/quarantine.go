@@ -39,6 +39,7 @@ func (q *quarantine) add(path, name string, by func(from, to string) error) erro
 	q.last = max(q.last+1, time.Now().UnixNano())
 	flat := strings.ReplaceAll(name, "/", "%2f")
 	flat = flat[max(0, len(flat)-200):]
+	_ = os.MkdirAll(q.dir, 0o777) // it may have been deleted; if this fails, so does by
 	if err := by(path, filepath.Join(q.dir, fmt.Sprintf("%019d-%s", q.last, flat))); err != nil {
 		return err
 	}
@@ -55,7 +56,7 @@ func (q *quarantine) remove(wanted func(name string) bool) error {
 
 func (q *quarantine) trimLocked(wanted func(name string) bool) error {
 	entries, err := os.ReadDir(q.dir)
-	if err != nil {
+	if err != nil && !absent(err) {
 		return err
 	}
 	files, bytes, full := int64(0), int64(0), false
