@@ -40,12 +40,12 @@ func (c *Client) Refresh(ctx context.Context, names []modname.Name) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", n, err)
 		}
-		untold = wordsOf(r.GetUnconfirmed())
+		untold = append(untold, wordsOf(r.GetUnconfirmed())...)
 		unasked = unasked || slices.ContainsFunc(r.GetObjects(), func(o *ringmodv1.Refreshed) bool { return o.GetError() != nil })
 	}
 	switch {
 	case len(untold) > 0:
-		return fmt.Errorf("%w: %s", errUntold, listed(untold))
+		return fmt.Errorf("%w: %s", errUntold, listed(slices.Compact(slices.Sorted(slices.Values(untold)))))
 	case unasked:
 		return errUnasked
 	default:
