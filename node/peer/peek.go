@@ -99,7 +99,8 @@ func (p *Peers) peekAt(ctx context.Context, t target.Target, near, far []string,
 		}
 	}
 	if best == nil && time.Since(began) > longest+asleep && ctx.Err() == nil {
-		return p.peek(ctx, t, wanted) // others have gone on meanwhile, and may have it by now
+		far = slices.Compact(slices.Sorted(slices.Values(slices.Concat(far, p.elsewhere(t)))))
+		return p.peekAt(ctx, t, p.holders(ctx, t), far, wanted) // others have gone on meanwhile, and may have it by now
 	}
 	if best == nil {
 		return nil, &cache.Error{Reason: cache.NotCached, Text: "no other node in the region has " + t.Describe()}
