@@ -192,19 +192,24 @@ func (g *Gateway) read(ctx context.Context, t target.Target, mode cache.Mode) (*
 	if e, o, err := g.flights.do(ctx, req, g.fly); e != nil || err != nil {
 		return e, o, err
 	}
+	return g.readLarge(ctx, req)
+}
+
+// readLarge reads an object that is too large for the memory cache and removes purged versions from it.
+func (g *Gateway) readLarge(ctx context.Context, req cache.Request) (*entry, origin, error) {
 	obj, err := g.get(ctx, req)
 	if err != nil {
 		return nil, origin{}, err
 	}
 	defer obj.Body.Close()
-	e, err := readEntry(t, obj, g.isPrivate(t), maxFiltered)
+	e, err := readEntry(req.Target, obj, g.isPrivate(req.Target), maxFiltered)
 	if errors.Is(err, cache.ErrLong) {
 		err = &cache.Error{Reason: cache.Broken, Text: "cannot apply the rules to a response larger than 16 MiB"}
 	}
 	if err != nil {
 		return nil, origin{}, err
 	}
-	body, err := resolve.Filter(g.cfg.Purges, t, e.body)
+	body, err := resolve.Filter(g.cfg.Purges, req.Target, e.body)
 	return e.withBody(body), originOf(obj), err
 }
 

@@ -153,3 +153,14 @@ func TestPurgeWhileAsking(t *testing.T) {
 		}
 	}
 }
+
+func TestPurgedVersionLeavesAListTooLargeForMemory(t *testing.T) {
+	t.Parallel()
+	f := newFakeCache(t)
+	g := newGateway(t, gateway.Config{Cache: f, Purges: &graves{versions: []string{"v1.0.0"}}})
+	rest := strings.Repeat("v1.1.0\n", cache.MaxText/7+1)
+	f.serve(listPath, []byte("v1.0.0\n"+rest), cache.Object{})
+	if got := body(t, do(g, http.MethodGet, "/"+listPath)); got != rest {
+		t.Errorf("got %d bytes starting with %.14q, want %d without v1.0.0", len(got), got, len(rest))
+	}
+}

@@ -29,6 +29,9 @@ func (g *Gateway) fetch(x *exchange, mode cache.Mode) {
 	q := g.follow(x, mode, nil)
 	if x.target.Kind != target.Zip {
 		e, how, err := g.flights.do(x.r.Context(), req, g.fly)
+		if e == nil && err == nil && x.target.Kind == target.List {
+			e, how, err = g.readLarge(x.r.Context(), req)
+		}
 		if err != nil {
 			q.Answer(nil, how.fetchedBytes, how.fetchedBytes > 0) // the flight may have outlived its client
 			x.fail(err)
