@@ -150,12 +150,16 @@ func (o *Object) ReadAll(limit int64) ([]byte, error) {
 		return body, err
 	}
 	body := make([]byte, o.Size+1) // one more, so that a Body that is too long shows
-	n, err := io.ReadFull(o.Body, body)
-	switch {
-	case err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF):
-		return nil, err
-	case int64(n) != o.Size:
-		return nil, ErrLength
+	for n := 0; n < len(body); {
+		read, err := o.Body.Read(body[n:])
+		switch n += read; {
+		case err == io.EOF && int64(n) == o.Size: // an error that wraps io.EOF is a failure
+			return body[:n:n], nil
+		case err == io.EOF:
+			return nil, ErrLength
+		case err != nil:
+			return nil, err
+		}
 	}
-	return body[:n:n], nil
+	return nil, ErrLength
 }

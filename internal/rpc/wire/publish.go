@@ -2,7 +2,6 @@ package wire
 
 import (
 	"context"
-	"errors"
 	"io"
 	"strings"
 
@@ -41,7 +40,7 @@ func Publish(ctx context.Context, cc grpc.ClientConnInterface, m module.Version,
 		}
 		return stream.Send(req)
 	}
-	if err := SendZip(m, zip, send); err != nil && !errors.Is(err, io.EOF) { // the answer says why there is no more
+	if err := SendZip(m, zip, send); err != nil && err != io.EOF { //nolint:errorlint // only Send returns a plain EOF, and the response says why
 		return nil, err
 	}
 	return stream.CloseAndRecv()
@@ -51,14 +50,12 @@ func Publish(ctx context.Context, cc grpc.ClientConnInterface, m module.Version,
 func SendZip(m module.Version, zip io.Reader, send func(*ringmodv1.PublishRequest) error) error {
 	req := &ringmodv1.PublishRequest{Module: &ringmodv1.ModuleVersion{Path: m.Path, Version: m.Version}}
 	for {
-		data := make([]byte, publishedAtOnce)
-		n, err := io.ReadFull(zip, data)
-		ended := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
-		if err != nil && !ended {
+		data, err := io.ReadAll(io.LimitReader(zip, publishedAtOnce))
+		if err != nil {
 			return err
 		}
-		req.Data = data[:n]
-		if err := send(req); err != nil || ended {
+		req.Data = data
+		if err := send(req); err != nil || len(data) < publishedAtOnce {
 			return err
 		}
 		req = &ringmodv1.PublishRequest{}
