@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -428,5 +429,15 @@ func TestShare(t *testing.T) {
 	}
 	if got := ShareOfGateway(view); got != 0.25 {
 		t.Errorf("share of a gateway beside three nodes: %v", got)
+	}
+}
+
+func TestScrapesDoNotOverflowTheLabelCounter(t *testing.T) {
+	t.Parallel()
+	s := New(Config{})
+	s.labels.Store(math.MaxInt32)
+	h := &Host{set: s, name: "code.test", kind: Repository, answered: time.Now()}
+	if got := h.label(); got != otherHost {
+		t.Errorf("got label %q beyond the limit, want %q", got, otherHost)
 	}
 }

@@ -55,7 +55,7 @@ const (
 func (h *Host) label() string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if !h.labelled && (h.kind == Proxy || !h.answered.IsZero() && h.set.labels.Add(1) <= maxLabels) {
+	if !h.labelled && (h.kind == Proxy || !h.answered.IsZero() && h.set.labels.Load() < maxLabels && h.set.labels.Add(1) <= maxLabels) {
 		h.labelled = true
 	}
 	if h.labelled {
