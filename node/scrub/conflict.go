@@ -64,9 +64,9 @@ func (s *Scrubber) Conflict(t target.Target, holder string, theirs *ringmodv1.Co
 
 // resolve ends a conflict and logs how.
 func (s *Scrubber) resolve(ctx context.Context, c conflict) {
-	ctx, cancel := context.WithTimeout(ctx, conflictLimit)
+	limited, cancel := context.WithTimeout(ctx, conflictLimit)
 	defer cancel()
-	end, err := s.decide(ctx, c)
+	end, err := s.decide(limited, c)
 	if end == "" || ctx.Err() != nil {
 		return
 	}

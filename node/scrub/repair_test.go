@@ -191,3 +191,16 @@ func TestConflictsAreBounded(t *testing.T) {
 		soon()
 	})
 }
+
+func TestConflictThatTimesOutCountsAsUndecided(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w, reg := newWorld(t), prometheus.NewRegistry()
+		_ = w.disk.put(name(1), []byte("ours"), store.Proof{})
+		w.run(reg).Conflict(target.MustParse(name(1)), "hung", &ringmodv1.Copy{Sha256: make([]byte, sha256.Size), StoredAge: durationpb.New(time.Hour)})
+		time.Sleep(time.Hour)
+		if got := counted(t, reg, "ringmod_scrub_conflicts_total", "undecided"); got != 1 {
+			t.Errorf("%v undecided conflicts, want 1", got)
+		}
+	})
+}

@@ -119,7 +119,11 @@ func (w *world) Vet(_ context.Context, _ target.Target, h1 string) (bool, error)
 // nodes are the others by their ids.
 type nodes struct{ *world }
 
-func (n nodes) Get(_ context.Context, id string, req cache.Request, _ wire.Options) (*cache.Object, error) {
+func (n nodes) Get(ctx context.Context, id string, req cache.Request, _ wire.Options) (*cache.Object, error) {
+	if id == "hung" {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
 	if req.Mode != cache.Peek {
 		n.t.Errorf("%s is asked to do more than to look", id)
 	}
