@@ -86,6 +86,9 @@ func states() []state {
 		{name: "a public proxy first", env: proxy("https://goproxy.io,http://open.test"), want: []string{
 			"note  GOPROXY: https://goproxy.io is listed before http://open.test, which is used only as a fallback\n          go env -w GOPROXY=http://open.test,https://goproxy.io",
 		}},
+		{name: "reordering keeps all entries", env: proxy("https://goproxy.io,https://goproxy.cn,http://open.test,direct"), want: []string{
+			"          go env -w GOPROXY=http://open.test,https://goproxy.io,https://goproxy.cn,direct",
+		}},
 		{name: "direct first", env: proxy("direct,http://open.test"), want: []string{"          go env -w GOPROXY=URL    # use the URL shown on your gateway's web page"}},
 		{name: "| behind it", env: proxy("http://open.test|direct"), want: []string{"          go env -w GOPROXY=http://open.test,direct"}},
 		{name: "another web server", env: proxy("http://web.test"), want: []string{"note  GOPROXY: http://web.test is reachable, but is not a ringmod gateway"}},

@@ -74,7 +74,8 @@ func (x *exam) proxies(ctx context.Context) {
 		x.gateways = append(x.gateways, g)
 		x.examine(ctx, g)
 		if g.ringmod && i > 0 {
-			x.say(Note, "GOPROXY", x.set("GOPROXY", e.Text+","+all[0].Text), "%s is listed before %s, which is used only as a fallback", all[0].Text, g)
+			others := slices.Delete(goenv.Split(x.Go["GOPROXY"]), e.index, e.index+1)
+			x.say(Note, "GOPROXY", x.set("GOPROXY", e.Text+","+goenv.Join(others)), "%s is listed before %s, which is used only as a fallback", all[0].Text, g)
 		}
 		if g.ringmod && e.Sep == "|" && g.next {
 			x.say(Note, "GOPROXY", x.set("GOPROXY", strings.ReplaceAll(x.Go["GOPROXY"], "|", ",")),
