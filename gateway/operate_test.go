@@ -298,6 +298,7 @@ func FuzzServeHTTP(f *testing.F) {
 	f.Add("GET", "/sumdb/sum.golang.org/tile/8/0/x001/234", "If-Range", `W/"x"`)
 	f.Add("GET", "/sumdb/sum.golang.org/lookup/golang.org/x/mod@v1.0.0", "Via", "1.1 x,, 2")
 	f.Add("GET", "/golang.org/%21x/@v/v1.0.0%2f..%00.mod?a=b", "Traceparent", "00-")
+	f.Add("GET", "/golang.org/x/mod/@v/list", "Via", "1.1 ringmod-x y")
 	f.Add("OPTIONS", "/", "Disable-Module-Fetch", "true")
 	f.Fuzz(func(t *testing.T, method, uri, key, value string) {
 		r, err := http.ReadRequest(bufio.NewReader(strings.NewReader(fmt.Sprintf("%s %s HTTP/1.1\r\nHost: x\r\n%s: %s\r\n\r\n", method, uri, key, value))))
@@ -309,7 +310,7 @@ func FuzzServeHTTP(f *testing.F) {
 		for range 2 {
 			w := httptest.NewRecorder()
 			g.ServeHTTP(w, r)
-			if w.Code >= 500 && !strings.Contains(w.Body.String(), "upstream list") {
+			if w.Code >= 500 && !strings.Contains(w.Body.String(), "proxy loop") {
 				t.Errorf("%s %q, %q: %q: got %d %q", method, uri, key, value, w.Code, w.Body)
 			}
 			if got, _, _ := strings.Cut(w.Header().Get("Content-Type"), ";"); w.Code >= 400 && w.Body.Len() > 0 && got != "text/plain" {

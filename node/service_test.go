@@ -156,7 +156,8 @@ func TestServiceModes(t *testing.T) {
 func TestServiceRefuses(t *testing.T) {
 	t.Parallel()
 	zip := fileOf(t, modPath, modVers, target.Zip).String()
-	cc := serveCache(t, node.ServiceConfig{Cache: cacheFunc(func(context.Context, cache.Request) (*cache.Object, error) {
+	n, _ := newNode(t, node.Config{})
+	cc := serveCache(t, node.ServiceConfig{Holder: n, Cache: cacheFunc(func(context.Context, cache.Request) (*cache.Object, error) {
 		t.Error("the cache was asked")
 		return nil, errors.New("no")
 	})})
@@ -189,8 +190,8 @@ func TestServiceRefuses(t *testing.T) {
 		}
 	}
 	for _, targets := range [][]string{nil, make([]string, 257), {"../x"}} {
-		if _, err := client.Stat(t.Context(), &ringmodv1.StatRequest{Targets: targets}); err == nil {
-			t.Errorf("Stat of %d targets succeeds", len(targets))
+		if _, err := client.Stat(t.Context(), &ringmodv1.StatRequest{Targets: targets}); status.Code(err) != codes.InvalidArgument {
+			t.Errorf("Stat of %d targets: %v, want InvalidArgument", len(targets), err)
 		}
 	}
 }

@@ -224,6 +224,9 @@ func TestBodyFailsAsSaid(t *testing.T) {
 			}
 			got, _, err := get(t, newCluster(t, f, t.change), request(t, zipName))
 			calls := len(slices.DeleteFunc(f.asked(), func(call string) bool { return strings.HasSuffix(call, " cached") }))
+			if refilled := f.fetched > 1; refilled != test.wantFill || test.held && f.fetched > 0 {
+				t.Errorf("%v, held %t: %d upstream fetches, want a second fill: %t", test.reason, test.held, f.fetched, test.wantFill)
+			}
 			if test.goesOn && (err != nil || !bytes.Equal(got, data) || calls != 2) {
 				t.Errorf("%v, held %t: got %d bytes, %v, asked %d times", test.reason, test.held, len(got), err, calls)
 			}

@@ -55,7 +55,7 @@ func TestBadCommandLinesAreExplained(t *testing.T) {
 		{name: "bad port", args: []string{"serve", "--offline", "--http-addr", "127.0.0.1:99999"}, status: 2, want: "65535"},
 		{name: "bad level", args: serve("--log-level", "loud"), status: 2, want: "debug, info, warn"},
 		{name: "bad format", args: serve("--log-format", "xml"), status: 2, want: "text or json"},
-		{name: "bad sumdb", args: append(serve("--offline", "--data-dir", dir)[:9], "--sumdb", "unknown.example.com"), status: 2, want: "unknown.example.com"},
+		{name: "bad sumdb", args: append(serve()[:9], "--offline", "--data-dir", dir, "--sumdb", "unknown.example.com"), status: 2, want: "unknown.example.com"},
 		{name: "bad upstream", args: serve("--upstream", "ftp://mirror.example.com"), status: 2, want: "ftp"},
 		{name: "bad environment", env: []string{"RINGMOD_OFFLINE=perhaps"}, args: serve(), status: 2, want: "RINGMOD_OFFLINE"},
 		{name: "bad configuration", args: serve("--config", config), status: 2, want: `unknown key "htp-addr"`},
