@@ -135,7 +135,7 @@ screenshot: ## regenerate docs/images/cluster.png, the screenshot in the README
 WINDOWS ?= ./ring ./internal/sysfile ./cmd/ringmod/internal/bundle ./internal/config/reload ./cmd/ringmod/internal/winsvc \
 	./node/store ./node/upstream ./gateway ./gateway/publish ./cmd/ringmod/internal/download ./cmd/ringmod/internal/modcache ./cmd/ringmod/internal/proxyclient
 # These tests are platform-independent, and their I/O takes minutes under Wine.
-WINDOWSSKIP = ^(TestUnusedTimeOfWhatGoes|TestFlippedIndex)$$
+WINDOWSSKIP = ^(TestUsageReportsIdleTimeOfTheLastEvictedVersion|TestStoreSurvivesBitFlipsInTheIndex)$$
 .PHONY: test-windows
 test-windows: ## run the Windows builds of platform-dependent tests under Wine
 	@.ci/need wine wine wine64

@@ -56,29 +56,29 @@ func trimSlashes(p string) string {
 }
 
 // malformed answers for a name that is no target.
-func (g *Gateway) malformed(x *exchange, name string, err error) {
-	if prefix := g.foreignPrefix(name); prefix != "" {
-		x.misplaced(prefix)
+func (g *Gateway) rejectMalformed(x *exchange, name string, err error) {
+	if prefix := g.unknownPrefix(name); prefix != "" {
+		x.rejectUnknownPrefix(prefix)
 		return
 	}
 	x.fail(err)
 }
 
 // misplaced answers a request that a proxy has left its own prefix before.
-func (x *exchange) misplaced(prefix string) {
-	x.refuse(http.StatusBadRequest, "unknown path prefix /"+prefix+": if clients reach this proxy at https://"+hostOf(x.r)+"/"+prefix+
+func (x *exchange) rejectUnknownPrefix(prefix string) {
+	x.reject(http.StatusBadRequest, "unknown path prefix /"+prefix+": if clients reach this proxy at https://"+hostOf(x.r)+"/"+prefix+
 		", set --public-url to that URL, or configure the reverse proxy to strip /"+prefix)
 }
 
 // maxPrefix is how many elements of a path are looked at for a prefix.
-const maxPrefix = 8
+const maxPrefixElements = 8
 
 // foreignPrefix returns the path below which a proxy seems to offer the gateway, from a name
 // that is no target: what stands before something that is served here, or all of a name
 // that could not be part of one. Hosts of modules have a dot, elements of a prefix have none.
-func (g *Gateway) foreignPrefix(name string) string {
+func (g *Gateway) unknownPrefix(name string) string {
 	rest := name
-	for range maxPrefix {
+	for range maxPrefixElements {
 		element, after, more := strings.Cut(rest, "/")
 		if element == "" || strings.Trim(element, prefixCharacters) != "" || element == "cached-only" || element == "sumdb" {
 			return ""
@@ -126,20 +126,20 @@ func displayAddress(public *url.URL, r *http.Request) setup.Address {
 	if public != nil {
 		return a
 	}
-	if scheme := firstOf(h, "X-Forwarded-Proto"); scheme == "http" || scheme == "https" {
+	if scheme := firstValue(h, "X-Forwarded-Proto"); scheme == "http" || scheme == "https" {
 		a.Scheme = scheme
 	}
-	if host := firstOf(h, "X-Forwarded-Host"); host != "" && strings.Trim(host, hostCharacters) == "" {
+	if host := firstValue(h, "X-Forwarded-Host"); host != "" && strings.Trim(host, hostCharacters) == "" {
 		a.Host = host
 	}
-	if prefix := strings.Trim(firstOf(h, "X-Forwarded-Prefix"), "/"); prefix != "" && strings.Trim(prefix, prefixCharacters+"/.") == "" {
+	if prefix := strings.Trim(firstValue(h, "X-Forwarded-Prefix"), "/"); prefix != "" && strings.Trim(prefix, prefixCharacters+"/.") == "" {
 		a.Path = "/" + prefix
 	}
 	return a
 }
 
 // firstOf returns the first element of a header that each proxy on the way adds to.
-func firstOf(h http.Header, name string) string {
+func firstValue(h http.Header, name string) string {
 	first, _, _ := strings.Cut(h.Get(name), ",")
 	return strings.TrimSpace(first)
 }

@@ -21,7 +21,7 @@ func publicURL(t *testing.T, text string) *url.URL {
 	return u
 }
 
-func TestPublicURLIsReadAsPeopleWriteIt(t *testing.T) {
+func TestParsePublicURLNormalizesOrRejectsInput(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
 		"https://tools.example.com/go":      "https://tools.example.com/go",
@@ -45,7 +45,7 @@ func TestPublicURLIsReadAsPeopleWriteIt(t *testing.T) {
 }
 
 // A proxy before the gateway may leave its prefix on or cut it, and probes come without.
-func TestThePathOfThePublicURLIsNoPartOfANames(t *testing.T) {
+func TestRoutesWorkWithAndWithoutThePublicURLPrefix(t *testing.T) {
 	t.Parallel()
 	c := newFakeCache(t)
 	c.serve(listName, []byte("v1.0.0\n"), cache.Object{})
@@ -83,7 +83,7 @@ func TestThePathOfThePublicURLIsNoPartOfANames(t *testing.T) {
 
 // By a 404 the go command would go around the cache, and what is cacheable would outlive
 // the cure.
-func TestAForeignPrefixIsAnsweredWithItsCure(t *testing.T) {
+func TestUnknownPrefixReturns400AndSuggestsPublicURL(t *testing.T) {
 	t.Parallel()
 	c := newFakeCache(t)
 	g := newGateway(t, gateway.Config{Cache: c, Sumdbs: []string{"sum.golang.org"}})
@@ -117,12 +117,12 @@ func TestAForeignPrefixIsAnsweredWithItsCure(t *testing.T) {
 	if r := do(g, http.MethodPost, "http://gw.example.com/go/-/hooks/push"); r.StatusCode != http.StatusBadRequest {
 		t.Errorf("a hook below a prefix: got %d, want 400", r.StatusCode)
 	}
-	if asked := c.asked(); len(asked) > 0 {
-		t.Errorf("the cache was asked for %v", asked)
+	if reqs := c.requests(); len(reqs) > 0 {
+		t.Errorf("the cache was asked for %v", reqs)
 	}
 }
 
-func TestThePageTellsWhatAProxySays(t *testing.T) {
+func TestSetupPageUsesValidForwardedHeaders(t *testing.T) {
 	t.Parallel()
 	g := newGateway(t, gateway.Config{})
 	for _, tt := range []struct {
@@ -141,7 +141,7 @@ func TestThePageTellsWhatAProxySays(t *testing.T) {
 	}
 }
 
-func TestThePageTellsWhatContainersUse(t *testing.T) {
+func TestSetupPageShowsDockerHostOnlyForLoopback(t *testing.T) {
 	t.Parallel()
 	g := newGateway(t, gateway.Config{})
 	for host, want := range map[string]string{
@@ -157,9 +157,9 @@ func TestThePageTellsWhatContainersUse(t *testing.T) {
 	}
 }
 
-func TestTokensWithoutHTTPSAreExplained(t *testing.T) {
+func TestUnauthorizedOverHTTPExplainsThatTokensNeedHTTPS(t *testing.T) {
 	t.Parallel()
-	g := guardedGateway(t, newFakeCache(t), nil)
+	g := gatewayWithTokens(t, newFakeCache(t), nil)
 	for _, scheme := range []string{"http", "https"} {
 		got := body(t, do(g, http.MethodGet, scheme+"://gw.example.com/git.example.com/other/@v/v1.0.0.mod"))
 		if strings.Contains(got, "needs --tls-cert") != (scheme == "http") || len(got) > 648 {

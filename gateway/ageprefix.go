@@ -26,7 +26,7 @@ func cutAge(name string) (duration, rest string, found bool) {
 func (g *Gateway) parseAge(x *exchange, duration string) (time.Duration, bool) {
 	age, err := policy.ParseAge(duration)
 	if err != nil {
-		x.refuse(http.StatusBadRequest, fmt.Sprintf("invalid minimum age in the proxy URL: %v; for example, set GOPROXY=%s%s7d",
+		x.reject(http.StatusBadRequest, fmt.Sprintf("invalid minimum age in the proxy URL: %v; for example, set GOPROXY=%s%s7d",
 			err, addressOf(g.cfg.PublicURL, x.r).URL(), agePrefix))
 	}
 	return age, err == nil
@@ -46,7 +46,7 @@ func (g *Gateway) serveAgeRoot(x *exchange, _ resource) {
 		return
 	}
 	at := displayAddress(g.cfg.PublicURL, x.r)
-	x.text(http.StatusOK, fmt.Sprintf(`This is a Go module proxy that hides versions younger than %[1]s from version lists and @latest.
+	x.writeText(http.StatusOK, fmt.Sprintf(`This is a Go module proxy that hides versions younger than %[1]s from version lists and @latest.
 Versions that a go.mod file or a command names exactly are still served. To use it, run:
 
 	go env -w GOPROXY=%[2]s%[3]s%[1]s

@@ -22,13 +22,13 @@ const downloadAgent = "ringmod-download/"
 
 // follow reports a request to package readahead, unless it is for a private module. hit is the
 // entry that serves it from memory, or nil.
-func (g *Gateway) follow(x *exchange, mode cache.Mode, hit *entry) *readahead.Question {
+func (g *Gateway) trackRequest(x *exchange, mode cache.Mode, hit *entry) *readahead.Question {
 	// The first hit on a prefetched entry must be reported even if no run is active.
 	repeat := hit != nil && !hit.claim()
-	if !g.ahead.Follows(x.target.Kind, repeat) {
+	if !g.prefetcher.Follows(x.target.Kind, repeat) {
 		return nil
 	}
-	predicts := mode == cache.AllowFill && !knowsItsFiles(x.r)
+	predicts := mode == cache.AllowFill && !isBulkDownload(x.r)
 	if repeat && !predicts || x.private || g.isPrivate(x.target) {
 		return nil
 	}
@@ -36,14 +36,14 @@ func (g *Gateway) follow(x *exchange, mode cache.Mode, hit *entry) *readahead.Qu
 	if predicts {
 		client = clientOf(x)
 	}
-	q := g.ahead.Ask(client, x.target, hit != nil)
-	x.ahead = q != nil && q.Ahead
+	q := g.prefetcher.Ask(client, x.target, hit != nil)
+	x.prefetched = q != nil && q.Ahead
 	return q
 }
 
 // knowsItsFiles reports whether r is from a client that requests all of its files concurrently,
 // and so gains nothing from readahead.
-func knowsItsFiles(r *http.Request) bool {
+func isBulkDownload(r *http.Request) bool {
 	agent := r.Header["User-Agent"]
 	return len(agent) > 0 && strings.HasPrefix(agent[0], downloadAgent)
 }
@@ -81,7 +81,7 @@ func clientOf(x *exchange) readahead.Client {
 }
 
 // neverAhead reports whether t must not be prefetched because it is private, denied or in memory.
-func (g *Gateway) neverAhead(t target.Target) bool {
+func (g *Gateway) skipPrefetch(t target.Target) bool {
 	return g.isPrivate(t) ||
 		g.authz.Authorize(context.Background(), &authz.Request{Action: authz.Prefetch, Object: t.String()}).Err != nil ||
 		g.immutable.get(t.String()) != nil
@@ -89,10 +89,10 @@ func (g *Gateway) neverAhead(t target.Target) bool {
 
 // fetchAhead has the Cache fetch t after all that clients wait for. What is small is kept in
 // memory; of a zip no byte comes here.
-func (g *Gateway) fetchAhead(ctx context.Context, t target.Target) (_ readahead.Object, err error) {
+func (g *Gateway) prefetch(ctx context.Context, t target.Target) (_ readahead.Object, err error) {
 	defer work.Recover(ctx, g.log, "prefetching", &err)
 	req := cache.Request{Target: t, Mode: cache.AllowFill, Ahead: true, Whole: t.Kind == target.Zip, Refresh: g.cfg.Refreshes.Latest(t.Path).Number}
-	obj, err := g.cfg.Cache.Get(spans.Off(ctx), req)
+	obj, err := g.cfg.Cache.Get(spans.Untraced(ctx), req)
 	if err != nil {
 		return readahead.Object{}, err
 	}

@@ -28,7 +28,7 @@ const (
 
 // coldCache fetches every object on each request, except for those that answer provides.
 type coldCache struct {
-	answer func(cache.Request) *cache.Object
+	override func(cache.Request) *cache.Object
 
 	mu         sync.Mutex
 	prefetches []target.Target
@@ -40,12 +40,12 @@ func (c *coldCache) Get(_ context.Context, req cache.Request) (*cache.Object, er
 		c.prefetches = append(c.prefetches, req.Target)
 		c.mu.Unlock()
 	}
-	if c.answer != nil {
-		if obj := c.answer(req); obj != nil {
+	if c.override != nil {
+		if obj := c.override(req); obj != nil {
 			return obj, nil
 		}
 	}
-	return whole([]byte("module "+req.Target.Path+"\n"), cache.Object{Source: cache.Upstream}), nil
+	return storedObject([]byte("module "+req.Target.Path+"\n"), cache.Object{Source: cache.Upstream}), nil
 }
 
 // prefetched waits for all prefetches, and counts those of the given kinds.
@@ -103,7 +103,7 @@ func TestSharedFetchEarnsWasteBudgetOnce(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				first := make(chan cache.Source, 1)
 				first <- cache.Upstream
-				c := &coldCache{answer: func(req cache.Request) *cache.Object {
+				c := &coldCache{override: func(req cache.Request) *cache.Object {
 					if req.Target.String() != row.object {
 						return nil
 					}
@@ -146,7 +146,7 @@ func TestOnlyCompletedFetchesEarnWasteBudget(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c := &coldCache{answer: func(req cache.Request) *cache.Object {
+				c := &coldCache{override: func(req cache.Request) *cache.Object {
 					if req.Target.String() != sharedZip {
 						return nil
 					}
@@ -175,11 +175,11 @@ func TestRepeatedGoModPredictsNoZips(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c := &coldCache{answer: func(req cache.Request) *cache.Object {
+				c := &coldCache{override: func(req cache.Request) *cache.Object {
 					if req.Target.Kind != target.Mod || req.Target.Path < "example.com/c" {
 						return nil
 					}
-					return whole([]byte("module "+req.Target.Path+"\nrequire example.com/dep v1.0.0\n"), cache.Object{Source: cache.Upstream})
+					return storedObject([]byte("module "+req.Target.Path+"\nrequire example.com/dep v1.0.0\n"), cache.Object{Source: cache.Upstream})
 				}}
 				g := newPrefetchingGateway(t, c)
 				for _, m := range slices.Concat([]string{"a", "b"}, row.modules) {
@@ -234,7 +234,7 @@ func TestAnyClientUsesPrefetchedObjects(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c := &coldCache{answer: func(req cache.Request) *cache.Object {
+				c := &coldCache{override: func(req cache.Request) *cache.Object {
 					if req.Target.String() != sharedZip {
 						return nil
 					}

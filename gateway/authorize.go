@@ -16,14 +16,14 @@ func (g *Gateway) authorize(x *exchange, c check, res resource) bool {
 		return true
 	case checkOptional:
 		x.reader = g.authz.Viewer(x.r.Context(), x.r.Header).Name
-		x.guarded = x.reader != ""
+		x.restricted = x.reader != ""
 		return true
 	case checkEnumerate:
 		req.Action = authz.Enumerate
 	case checkRead:
 	}
 	d := g.authz.Authorize(x.r.Context(), &req)
-	x.reader, x.guarded = d.Reader, d.Restricted
+	x.reader, x.restricted = d.Reader, d.Restricted
 	x.verdict, x.hasRules = d.Verdict, g.cfg.Policy.HasRules()
 	if d.Err != nil {
 		g.deny(x, res, d.Err)
@@ -34,7 +34,7 @@ func (g *Gateway) authorize(x *exchange, c check, res resource) bool {
 // deny responds to a request that Authorize rejected. The response to a rejected token does not
 // reveal whether the module exists.
 func (g *Gateway) deny(x *exchange, res resource, reason error) {
-	refuseBody(x)
+	limitUnreadBody(x)
 	if res.object != "" && !g.identify(x, res.object) {
 		return
 	}
@@ -52,9 +52,9 @@ func (g *Gateway) deny(x *exchange, res resource, reason error) {
 }
 
 // privately rewrites a Cache-Control value so that shared caches do not store the response.
-func privately(values []string) []string {
+func makePrivate(values []string) []string {
 	if len(values) != 1 {
-		return passing
+		return noStoreValue
 	}
 	rest, public := strings.CutPrefix(values[0], "public")
 	if !public {

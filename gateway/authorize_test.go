@@ -18,7 +18,7 @@ const teamToken = "payments-8vR3nLk0"
 
 // guardedGateway lets a token read what is below git.example.com/team, and anyone what is
 // elsewhere.
-func guardedGateway(t *testing.T, f *fakeCache, log *slog.Logger) http.Handler {
+func gatewayWithTokens(t *testing.T, f *fakeCache, log *slog.Logger) http.Handler {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "tokens")
 	if err := os.WriteFile(file, []byte("payments "+teamToken+" git.example.com/team\nanyone - *,!git.example.com\n"), 0o600); err != nil {
@@ -32,7 +32,7 @@ func guardedGateway(t *testing.T, f *fakeCache, log *slog.Logger) http.Handler {
 }
 
 // with asks with a token, none for "".
-func with(g http.Handler, token, path string) *answer {
+func getWithToken(g http.Handler, token, path string) *response {
 	const url = "https://gw.example.com:8443"
 	if token == "" {
 		return do(g, http.MethodGet, url+path)
@@ -42,12 +42,12 @@ func with(g http.Handler, token, path string) *answer {
 
 // Whatever tells of a module is for those that may read it, in memory or not, and others hear
 // the same whether it exists or not: the cache is not asked.
-func TestTokensReadWhatTheyMay(t *testing.T) {
+func TestTokenPatternsApplyToEveryKindOfModuleRequest(t *testing.T) {
 	t.Parallel()
 	files := []string{"/@v/list", "/@latest", "/@v/main.info", "/@v/v1.0.0.info", "/@v/v1.0.0.mod", "/@v/v1.0.0.zip"}
 	var log bytes.Buffer
 	f := newFakeCache(t)
-	g := guardedGateway(t, f, slog.New(slog.NewTextHandler(&log, nil)))
+	g := gatewayWithTokens(t, f, slog.New(slog.NewTextHandler(&log, nil)))
 	names := func(module string) (all []string) {
 		for _, file := range files {
 			all = append(all, "/"+module+file)
@@ -56,7 +56,7 @@ func TestTokensReadWhatTheyMay(t *testing.T) {
 	}
 	for _, name := range names("git.example.com/other") {
 		for token, status := range map[string]int{"": 401, "wrong": 401, teamToken: 403} {
-			if r := with(g, token, name); r.StatusCode != status || r.Header.Get("Cache-Control") != "no-store" {
+			if r := getWithToken(g, token, name); r.StatusCode != status || r.Header.Get("Cache-Control") != "no-store" {
 				t.Errorf("%s with %q: %d, %v, want %d", name, token, r.StatusCode, r.Header, status)
 			}
 		}
@@ -64,18 +64,18 @@ func TestTokensReadWhatTheyMay(t *testing.T) {
 	for _, name := range names("git.example.com/team/m") {
 		f.serve(name[1:], []byte("body"), cache.Object{})
 		for _, token := range []string{teamToken, teamToken, "", "wrong"} { // the second comes from memory
-			r := with(g, token, name)
+			r := getWithToken(g, token, name)
 			if allowed := token == teamToken; (r.StatusCode == http.StatusOK) != allowed || !allowed && r.StatusCode != http.StatusUnauthorized {
 				t.Errorf("%s with %q: %d", name, token, r.StatusCode)
 			} else if caching := r.Header.Get("Cache-Control"); allowed && !strings.HasPrefix(caching, "private, ") {
-				t.Errorf("%s: others may keep it: %q", name, caching)
+				t.Errorf("%s: shared caches may store the response: %q", name, caching)
 			}
 		}
 	}
 	for _, name := range names("example.com/m") {
 		f.serve(name[1:], []byte("body"), cache.Object{})
 		for _, token := range []string{"", "wrong", teamToken} {
-			if r := with(g, token, name); r.StatusCode != http.StatusOK || !strings.HasPrefix(r.Header.Get("Cache-Control"), "public, ") {
+			if r := getWithToken(g, token, name); r.StatusCode != http.StatusOK || !strings.HasPrefix(r.Header.Get("Cache-Control"), "public, ") {
 				t.Errorf("%s with %q: %d, %v", name, token, r.StatusCode, r.Header)
 			}
 		}
@@ -86,33 +86,33 @@ func TestTokensReadWhatTheyMay(t *testing.T) {
 }
 
 // What names no module is for all clients, or for those that may read anything.
-func TestOpenWithoutToken(t *testing.T) {
+func TestRoutesThatNameNoModuleAllowAnonymousClients(t *testing.T) {
 	t.Parallel()
-	g := guardedGateway(t, newFakeCache(t), nil)
+	g := gatewayWithTokens(t, newFakeCache(t), nil)
 	for _, name := range []string{"/", "/healthz", "/readyz", "/robots.txt", "/sumdb/sum.golang.org/supported"} {
-		if r := with(g, "", name); r.StatusCode != http.StatusOK {
+		if r := getWithToken(g, "", name); r.StatusCode != http.StatusOK {
 			t.Errorf("%s: %d", name, r.StatusCode)
 		}
 	}
-	if got := body(t, with(g, "", "/")); !strings.Contains(got, "machine gw.example.com:8443 login token password TOKEN") {
+	if got := body(t, getWithToken(g, "", "/")); !strings.Contains(got, "machine gw.example.com:8443 login token password TOKEN") {
 		t.Errorf("the page does not say how to send a token:\n%s", got)
 	}
-	if r := with(g, "", "/git.example.com/@v/v1"); r.StatusCode != http.StatusBadRequest && r.StatusCode != http.StatusNotFound {
-		t.Errorf("what cannot exist: %d", r.StatusCode)
+	if r := getWithToken(g, "", "/git.example.com/@v/v1"); r.StatusCode != http.StatusBadRequest && r.StatusCode != http.StatusNotFound {
+		t.Errorf("invalid target: got %d, want 400 or 404", r.StatusCode)
 	}
 }
 
 // The go command shows these lines.
-func TestRefusalsSayWhatToDo(t *testing.T) {
+func TestAccessErrorsExplainTheCause(t *testing.T) {
 	t.Parallel()
-	g := guardedGateway(t, newFakeCache(t), nil)
+	g := gatewayWithTokens(t, newFakeCache(t), nil)
 	for token, want := range map[string]string{
 		"": "git.example.com/other@v1.0.0: authentication required: add 'machine gw.example.com:8443 login token password TOKEN' to ~/.netrc" +
 			", or set GOPROXY=https://token:TOKEN@gw.example.com:8443\n",
 		"wrong":   "git.example.com/other@v1.0.0: unknown token: ",
 		teamToken: "git.example.com/other@v1.0.0: denied: token payments ",
 	} {
-		r := with(g, token, "/git.example.com/other/@v/v1.0.0.mod")
+		r := getWithToken(g, token, "/git.example.com/other/@v/v1.0.0.mod")
 		if got := body(t, r); !strings.HasPrefix(got, want) {
 			t.Errorf("with %q: got %q, want %q", token, got, want)
 		}

@@ -34,22 +34,22 @@ func (s *sink) WriteHeader(int)             {}
 func (s *sink) SetWriteDeadline(time.Time) error { return nil }
 
 // nowhere is where lines go; slog would not even build them for io.Discard.
-type nowhere struct{}
+type discardWriter struct{}
 
-func (nowhere) Write(p []byte) (int, error) { return len(p), nil }
+func (discardWriter) Write(p []byte) (int, error) { return len(p), nil }
 
 // BenchmarkMemoryHit is what the gateway adds to net/http for a small object.
 func BenchmarkMemoryHit(b *testing.B) {
 	for name, logger := range map[string]*slog.Logger{
 		"quiet":  nil,
-		"logged": slog.New(slog.NewJSONHandler(nowhere{}, nil)),
+		"logged": slog.New(slog.NewJSONHandler(discardWriter{}, nil)),
 	} {
 		for _, object := range []string{infoName, listName} {
 			b.Run(name+"/"+object, func(b *testing.B) {
 				g, err := gateway.New(gateway.Config{
 					Logger: logger, Region: "eu", Node: "n1",
 					Cache: cacheFunc(func(context.Context, cache.Request) (*cache.Object, error) {
-						return whole(make([]byte, 200), cache.Object{ModTime: modTime, TTL: 1 << 60}), nil
+						return storedObject(make([]byte, 200), cache.Object{ModTime: modTime, TTL: 1 << 60}), nil
 					}),
 				})
 				if err != nil {
@@ -70,9 +70,9 @@ func BenchmarkMemoryHit(b *testing.B) {
 }
 
 //nolint:paralleltest // counts what the process allocates
-func TestAMemoryHitAllocatesOnce(t *testing.T) {
+func TestMemoryHitAllocatesAtMostOnce(t *testing.T) {
 	g := newGateway(t, gateway.Config{Cache: cacheFunc(func(context.Context, cache.Request) (*cache.Object, error) {
-		return whole(make([]byte, 200), cache.Object{ModTime: modTime}), nil
+		return storedObject(make([]byte, 200), cache.Object{ModTime: modTime}), nil
 	})})
 	r := httptest.NewRequest(http.MethodGet, "/"+infoName, nil)
 	w := &sink{http.Header{}}

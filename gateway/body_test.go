@@ -38,7 +38,7 @@ func startOn(t *testing.T, l net.Listener, s *http.Server) string {
 }
 
 // raw sends text over a connection of its own and reads one answer.
-func raw(t *testing.T, addr, text string) *answer {
+func rawRequest(t *testing.T, addr, text string) *response {
 	t.Helper()
 	conn, err := net.Dial("tcp", addr)
 	if err != nil {
@@ -56,22 +56,22 @@ func raw(t *testing.T, addr, text string) *answer {
 	}
 	t.Cleanup(func() { _ = r.Body.Close() })
 	t.Cleanup(func() { _ = r.Body.Close() })
-	return newAnswer(r)
+	return newResponse(r)
 }
 
 // holders are the ways in which an object can be held.
-func holders(t *testing.T, content []byte) map[string]*fakeCache {
+func zipCaches(t *testing.T, content []byte) map[string]*fakeCache {
 	t.Helper()
 	obj := cache.Object{ModTime: modTime}
 	files, seekers := newFakeCache(t), newFakeCache(t)
-	files.on(zipName, func(context.Context, cache.Request) (*cache.Object, error) { return file(t, content, obj), nil })
+	files.on(zipName, func(context.Context, cache.Request) (*cache.Object, error) { return fileObject(t, content, obj), nil })
 	seekers.serve(zipName, content, obj)
 	return map[string]*fakeCache{"file": files, "seeker": seekers}
 }
 
 // TestPartial is the matrix of HEAD, ranges and conditions, for a zip in
 // memory, one that is too large for it, and one held elsewhere.
-func TestPartial(t *testing.T) {
+func TestZipsSupportHeadRangeAndConditionalRequests(t *testing.T) {
 	t.Parallel()
 	const size = 300 << 10 // more than is kept in memory
 	large := bytes.Repeat([]byte("0123456789"), size/10)
@@ -87,13 +87,13 @@ func TestPartial(t *testing.T) {
 		{"HEAD", "HEAD", nil, 200, 0, 0, ""},
 		{"first bytes", "GET", []string{"Range", "bytes=0-3"}, 206, 0, 4, "bytes 0-3/%d"},
 		{"middle", "GET", []string{"Range", "bytes=2-5"}, 206, 2, 6, "bytes 2-5/%d"},
-		{"behind the end", "GET", []string{"Range", "bytes=99999999-"}, 416, 0, 0, "bytes */%d"},
+		{"past the end", "GET", []string{"Range", "bytes=99999999-"}, 416, 0, 0, "bytes */%d"},
 		{"other unit", "GET", []string{"Range", "lines=1-2"}, 416, 0, 0, ""},
 		{"HEAD of a range", "HEAD", []string{"Range", "bytes=0-3"}, 206, 0, 0, "bytes 0-3/%d"},
-		{"If-Range fits", "GET", []string{"Range", "bytes=0-3", "If-Range", "ETAG"}, 206, 0, 4, "bytes 0-3/%d"},
+		{"If-Range matches", "GET", []string{"Range", "bytes=0-3", "If-Range", "ETAG"}, 206, 0, 4, "bytes 0-3/%d"},
 		{"If-Range differs", "GET", []string{"Range", "bytes=0-3", "If-Range", `"other"`}, 200, 0, -1, ""},
 		{"If-Range by date", "GET", []string{"Range", "bytes=0-3", "If-Range", lastModified}, 206, 0, 4, "bytes 0-3/%d"},
-		{"If-None-Match fits", "GET", []string{"If-None-Match", "ETAG"}, 304, 0, 0, ""},
+		{"If-None-Match matches", "GET", []string{"If-None-Match", "ETAG"}, 304, 0, 0, ""},
 		{"If-None-Match in a list", "GET", []string{"If-None-Match", `"a", W/ETAG, "b"`}, 304, 0, 0, ""},
 		{"If-None-Match *", "GET", []string{"If-None-Match", "*"}, 304, 0, 0, ""},
 		{"If-None-Match differs", "GET", []string{"If-None-Match", `"other"`}, 200, 0, -1, ""},
@@ -104,17 +104,17 @@ func TestPartial(t *testing.T) {
 		{"If-Match differs", "GET", []string{"If-Match", `"other"`}, 412, 0, 0, ""},
 	}
 	for size, content := range map[string][]byte{"small": small, "large": large} {
-		for holder, c := range holders(t, content) {
+		for bodyType, c := range zipCaches(t, content) {
 			addr := start(t, newGateway(t, gateway.Config{Cache: c}))
 			for _, test := range tests {
-				t.Run(size+"/"+holder+"/"+test.name, func(t *testing.T) {
+				t.Run(size+"/"+bodyType+"/"+test.name, func(t *testing.T) {
 					t.Parallel()
 					request := test.method + " /" + zipName + " HTTP/1.1\r\nHost: x\r\n"
 					etag := digest(string(content))
 					for i := 0; i < len(test.header); i += 2 {
 						request += test.header[i] + ": " + strings.ReplaceAll(test.header[i+1], "ETAG", etag) + "\r\n"
 					}
-					r := raw(t, addr, request+"\r\n")
+					r := rawRequest(t, addr, request+"\r\n")
 					to := test.to
 					if to < 0 {
 						to = len(content)
@@ -147,19 +147,19 @@ func TestPartial(t *testing.T) {
 }
 
 // TestFill streams a zip that is being filled, with and without a known size.
-func TestFill(t *testing.T) {
+func TestZipStreamsDuringAFillWithOrWithoutASize(t *testing.T) {
 	t.Parallel()
 	parts := func() [][]byte {
 		return [][]byte{[]byte("first "), bytes.Repeat([]byte("x"), 600<<10), []byte(" last")}
 	}
 	want := string(bytes.Join(parts(), nil))
 	for _, size := range []int64{-1, int64(len(want))} {
-		for how, b := range map[string]io.ReadCloser{"read": &fill{parts: parts()}, "pushed": &pushed{fill{parts: parts()}}} {
+		for how, b := range map[string]io.ReadCloser{"read": &fill{parts: parts()}, "pushed": &writerToFill{fill{parts: parts()}}} {
 			c := newFakeCache(t)
 			c.on(zipName, func(context.Context, cache.Request) (*cache.Object, error) {
 				return &cache.Object{Size: size, Source: cache.Upstream, Body: b}, nil
 			})
-			r := raw(t, start(t, newGateway(t, gateway.Config{Cache: c})), "GET /"+zipName+" HTTP/1.1\r\nHost: x\r\n\r\n")
+			r := rawRequest(t, start(t, newGateway(t, gateway.Config{Cache: c})), "GET /"+zipName+" HTTP/1.1\r\nHost: x\r\n\r\n")
 			if got := body(t, r); got != want {
 				t.Errorf("%s of size %d: got %d bytes, want %d", how, size, len(got), len(want))
 			}
@@ -180,22 +180,22 @@ func brokenBodies(t *testing.T) map[string]func() *cache.Object {
 		return &cache.Object{Size: size, Source: cache.Upstream, Body: b}
 	}
 	return map[string]func() *cache.Object{
-		"read fails":              func() *cache.Object { return object(-1, &fill{[][]byte{first}, err}) },
-		"read fails, sized":       func() *cache.Object { return object(200<<10, &fill{[][]byte{first}, err}) },
-		"read fails at the end":   func() *cache.Object { return object(100<<10, &fill{[][]byte{first}, err}) },
-		"push fails":              func() *cache.Object { return object(-1, &pushed{fill{[][]byte{first}, err}}) },
-		"plain error":             func() *cache.Object { return object(-1, &pushed{fill{[][]byte{first}, errUnexpected}}) },
-		"shorter than its size":   func() *cache.Object { return object(200<<10, &fill{[][]byte{first}, nil}) },
-		"longer than its size":    func() *cache.Object { return object(50<<10, &fill{[][]byte{first}, nil}) },
-		"file that was cut":       func() *cache.Object { o := file(t, first, cache.Object{}); o.Size *= 3; return o },
-		"panic in the middle":     func() *cache.Object { return object(-1, &panicking{fill{[][]byte{first}, nil}}) },
-		"only the first is there": func() *cache.Object { return object(2, &fill{[][]byte{[]byte("x")}, nil}) },
+		"read fails":            func() *cache.Object { return object(-1, &fill{[][]byte{first}, err}) },
+		"read fails, sized":     func() *cache.Object { return object(200<<10, &fill{[][]byte{first}, err}) },
+		"read fails at the end": func() *cache.Object { return object(100<<10, &fill{[][]byte{first}, err}) },
+		"push fails":            func() *cache.Object { return object(-1, &writerToFill{fill{[][]byte{first}, err}}) },
+		"plain error":           func() *cache.Object { return object(-1, &writerToFill{fill{[][]byte{first}, errUnexpected}}) },
+		"shorter than its size": func() *cache.Object { return object(200<<10, &fill{[][]byte{first}, nil}) },
+		"longer than its size":  func() *cache.Object { return object(50<<10, &fill{[][]byte{first}, nil}) },
+		"truncated file":        func() *cache.Object { o := fileObject(t, first, cache.Object{}); o.Size *= 3; return o },
+		"panic in the middle":   func() *cache.Object { return object(-1, &panickingFill{fill{[][]byte{first}, nil}}) },
+		"one of two bytes":      func() *cache.Object { return object(2, &fill{[][]byte{[]byte("x")}, nil}) },
 	}
 }
 
-type panicking struct{ fill }
+type panickingFill struct{ fill }
 
-func (f *panicking) Read(p []byte) (int, error) {
+func (f *panickingFill) Read(p []byte) (int, error) {
 	if len(f.parts) == 0 {
 		panic("in the middle of a body")
 	}
@@ -203,7 +203,7 @@ func (f *panicking) Read(p []byte) (int, error) {
 }
 
 // TestAbort checks that no broken answer looks whole, on HTTP/1 and HTTP/2.
-func TestAbort(t *testing.T) {
+func TestBrokenBodyAbortsTheResponseOverHTTP1AndHTTP2(t *testing.T) {
 	t.Parallel()
 	for _, protocol := range []int{1, 2} {
 		for name, object := range brokenBodies(t) {
@@ -227,7 +227,7 @@ func TestAbort(t *testing.T) {
 				}
 				got, err := io.ReadAll(r.Body)
 				if err == nil {
-					t.Errorf("an answer of %d bytes ended cleanly", len(got))
+					t.Errorf("a response of %d bytes ended cleanly", len(got))
 				}
 				if protocol == 1 && !errors.Is(err, io.ErrUnexpectedEOF) {
 					t.Errorf("got %v, want an unexpected EOF", err)
@@ -272,16 +272,16 @@ func (l *countingListener) Accept() (net.Conn, error) {
 }
 
 // spooled is a fill that hands its bytes on out of a file, as the spool does.
-type spooled struct {
+type spoolBody struct {
 	*os.File
 
 	size int64
 	err  error
 }
 
-func (s *spooled) Read([]byte) (int, error) { panic("a fill that can hand its bytes on was read") }
+func (s *spoolBody) Read([]byte) (int, error) { panic("Read was called instead of WriteTo") }
 
-func (s *spooled) WriteTo(w io.Writer) (n int64, err error) {
+func (s *spoolBody) WriteTo(w io.Writer) (n int64, err error) {
 	for n < s.size {
 		m, err := io.Copy(w, io.LimitReader(s.File, min(1<<20, s.size-n)))
 		n += m
@@ -293,16 +293,16 @@ func (s *spooled) WriteTo(w io.Writer) (n int64, err error) {
 }
 
 // TestSendfileOfFills checks that a spool file reaches the connection as a file, except for its last byte.
-func TestSendfileOfFills(t *testing.T) {
+func TestSpoolOfKnownSizeIsSentWithSendfile(t *testing.T) {
 	t.Parallel()
 	content := bytes.Repeat([]byte("0123456789abcdef"), 3<<20/16)
 	for _, sized := range []bool{true, false} {
 		for _, broken := range []error{nil, errUnexpected} {
 			c := newFakeCache(t)
 			c.on(zipName, func(context.Context, cache.Request) (*cache.Object, error) {
-				o := file(t, content, cache.Object{Source: cache.Upstream})
+				o := fileObject(t, content, cache.Object{Source: cache.Upstream})
 				f, _ := o.Body.(*os.File)
-				o.Body = &spooled{f, o.Size, broken}
+				o.Body = &spoolBody{f, o.Size, broken}
 				if !sized {
 					o.Size = -1
 				}
@@ -314,7 +314,7 @@ func TestSendfileOfFills(t *testing.T) {
 			}
 			l := &countingListener{Listener: tcp}
 			addr := startOn(t, l, gateway.Server(newGateway(t, gateway.Config{Cache: c}), nil))
-			r := raw(t, addr, "GET /"+zipName+" HTTP/1.1\r\nHost: x\r\n\r\n")
+			r := rawRequest(t, addr, "GET /"+zipName+" HTTP/1.1\r\nHost: x\r\n\r\n")
 			got, err := io.ReadAll(r.Body)
 			if broken == nil && (err != nil || !bytes.Equal(got, content)) || broken != nil && err == nil {
 				t.Errorf("sized %v, broken by %v: got %d of %d bytes and %v", sized, broken, len(got), len(content), err)
@@ -328,7 +328,7 @@ func TestSendfileOfFills(t *testing.T) {
 }
 
 // TestUnwantedBody checks that a request's body cannot hold its connection.
-func TestUnwantedBody(t *testing.T) {
+func TestIncompleteRequestBodyDoesNotKeepTheConnectionOpen(t *testing.T) {
 	t.Parallel()
 	addr := start(t, newGateway(t, gateway.Config{}))
 	conn, err := net.Dial("tcp", addr)
@@ -345,24 +345,24 @@ func TestUnwantedBody(t *testing.T) {
 }
 
 // TestDeadline checks that writing has a deadline that moves with the bytes.
-func TestDeadline(t *testing.T) {
+func TestResponseSetsAWriteDeadlineOfOneMinute(t *testing.T) {
 	t.Parallel()
 	c := newFakeCache(t)
 	c.serve(modName, []byte("module golang.org/x/mod\n"), cache.Object{})
-	w := &deadlines{ResponseRecorder: httptest.NewRecorder()}
+	w := &deadlineRecorder{ResponseRecorder: httptest.NewRecorder()}
 	newGateway(t, gateway.Config{Cache: c}).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/"+modName, nil))
 	if len(w.set) == 0 || time.Until(w.set[0]) > time.Minute || time.Until(w.set[0]) < 50*time.Second {
 		t.Errorf("got deadlines %v, want one a minute ahead", w.set)
 	}
 }
 
-type deadlines struct {
+type deadlineRecorder struct {
 	*httptest.ResponseRecorder
 
 	set []time.Time
 }
 
-func (d *deadlines) SetWriteDeadline(at time.Time) error {
+func (d *deadlineRecorder) SetWriteDeadline(at time.Time) error {
 	d.set = append(d.set, at)
 	return nil
 }

@@ -21,10 +21,10 @@ func (g *Gateway) challenge(x *exchange, reason error) {
 	}
 	x.Header()["Www-Authenticate"] = []string{`Basic realm="ringmod"`}
 	if _, ok := errors.AsType[*authz.InvalidTokenError](reason); ok {
-		x.refuse(http.StatusUnauthorized, what+": "+reason.Error())
+		x.reject(http.StatusUnauthorized, what+": "+reason.Error())
 		return
 	}
 	// The go command matches netrc entries by host and port (cmd/go/internal/auth).
-	x.refuse(http.StatusUnauthorized, what+": "+reason.Error()+": add 'machine "+at.Host+" login token password TOKEN' to ~/.netrc"+
+	x.reject(http.StatusUnauthorized, what+": "+reason.Error()+": add 'machine "+at.Host+" login token password TOKEN' to ~/.netrc"+
 		", or set GOPROXY=https://token:TOKEN@"+at.Host+at.Path+hint)
 }

@@ -16,7 +16,7 @@ import (
 )
 
 // staleFor is how long a stale copy is served before the Cache is asked again.
-const staleFor = time.Second
+const staleTTL = time.Second
 
 // entry is an object in memory with its headers, ready to be sent many times.
 // Except for unclaimed and filtered, it never changes once another goroutine can see it.
@@ -33,7 +33,7 @@ type entry struct {
 	freshUntil time.Time
 	stale      bool
 	undated    bool
-	order      uint64 // number of the latest order to refresh the module when it was asked for
+	refreshSeq uint64 // number of the latest order to refresh the module when it was asked for
 
 	private    bool
 	unverified bool // it is for the requests of its flight, and not to be kept
@@ -62,13 +62,13 @@ func readEntry(t target.Target, obj *cache.Object, private bool, limit int64) (*
 	if obj.SHA256 != ([32]byte{}) && obj.SHA256 != digest {
 		return nil, errDigest
 	}
-	known := *obj
-	known.Size, known.SHA256 = int64(len(body)), digest
-	if known.ModTime.IsZero() {
-		known.ModTime = now
+	complete := *obj
+	complete.Size, complete.SHA256 = int64(len(body)), digest
+	if complete.ModTime.IsZero() {
+		complete.ModTime = now
 	}
 	private = private || obj.Private
-	e := &entry{target: t, header: newHeader(t.Kind, &known, private), sha256: digest, body: body, private: private, unverified: obj.Unverified}
+	e := &entry{target: t, header: newHeader(t.Kind, &complete, private), sha256: digest, body: body, private: private, unverified: obj.Unverified}
 	e.header.ranges = true
 	if !t.Kind.Immutable() {
 		e.fetched, e.freshUntil, e.stale = now.Add(-obj.Age), now.Add(freshFor(obj)), obj.Stale
@@ -83,7 +83,7 @@ func readEntry(t target.Target, obj *cache.Object, private bool, limit int64) (*
 // Cache. Its age is off its TTL already.
 func freshFor(obj *cache.Object) time.Duration {
 	if obj.Stale {
-		return staleFor
+		return staleTTL
 	}
 	return max(0, obj.TTL)
 }
@@ -93,7 +93,7 @@ func (e *entry) origin() origin {
 	if e.stale {
 		return originOf(&cache.Object{Source: cache.Memory, Stale: true})
 	}
-	return sources[cache.Memory]
+	return origins[cache.Memory]
 }
 
 // newerThan reports whether upstream said e after it said other. Whatever has a
@@ -121,25 +121,25 @@ func (e *entry) extends(other *entry) bool {
 }
 
 // again returns e as it is served beyond its time.
-func (e *entry) again(now time.Time) *entry {
-	late := *e
-	late.stale, late.freshUntil = true, now.Add(staleFor)
-	return &late
+func (e *entry) asStale(now time.Time) *entry {
+	copied := *e
+	copied.stale, copied.freshUntil = true, now.Add(staleTTL)
+	return &copied
 }
 
 // serve answers with e, which came from o.
 func (e *entry) serve(x *exchange, o origin) {
 	x.setOrigin(o)
-	to := x.Header()
-	e.header.set(to)
+	h := x.Header()
+	e.header.set(h)
 	if !e.fetched.IsZero() {
-		setAge(to, time.Since(e.fetched))
+		setAge(h, time.Since(e.fetched))
 	}
-	if partial(x.r.Header) {
+	if hasRangeOrCondition(x.r.Header) {
 		x.serveContent(&e.header, bytes.NewReader(e.body))
 		return
 	}
-	e.header.setWhole(to)
+	e.header.setWhole(h)
 	if x.r.Method == http.MethodHead || len(e.body) == 0 {
 		x.WriteHeader(http.StatusOK)
 		return
@@ -150,12 +150,12 @@ func (e *entry) serve(x *exchange, o origin) {
 }
 
 // remembered returns what memory holds of name and may still say now.
-func (g *Gateway) remembered(name string, now time.Time) *entry {
+func (g *Gateway) freshEntry(name string, now time.Time) *entry {
 	if e := g.immutable.get(name); e != nil {
 		return e
 	}
 	e := g.mutable.get(name)
-	if e == nil || !now.Before(e.freshUntil) || e.order < g.cfg.Refreshes.Latest(e.target.Path).Number {
+	if e == nil || !now.Before(e.freshUntil) || e.refreshSeq < g.cfg.Refreshes.Latest(e.target.Path).Number {
 		return nil
 	}
 	return e
@@ -163,18 +163,18 @@ func (g *Gateway) remembered(name string, now time.Time) *entry {
 
 // fly asks the Cache for all requests of a flight and keeps what it answers. A nil entry
 // says that the object is too large to be shared.
-func (g *Gateway) fly(ctx context.Context, req cache.Request) (e *entry, o origin, err error) {
+func (g *Gateway) loadShared(ctx context.Context, req cache.Request) (e *entry, o origin, err error) {
 	defer work.Recover(ctx, g.log, "reading from the cache", &err)
 	if req.Scope != cache.AllVersions { // memory has only the unrestricted answers
 		return g.load(ctx, req)
 	}
 	// The flight before this one may have ended since memory was looked at.
-	if e := g.remembered(req.Target.String(), time.Now()); e != nil {
+	if e := g.freshEntry(req.Target.String(), time.Now()); e != nil {
 		return e, e.origin(), nil
 	}
 	e, o, err = g.load(ctx, req)
 	if !req.Target.Kind.Immutable() {
-		return g.newest(req, e, o, err)
+		return g.keepNewest(req, e, o, err)
 	}
 	if err == nil && e != nil && !e.unverified {
 		g.immutable.put(e)
@@ -204,7 +204,7 @@ func (g *Gateway) load(ctx context.Context, req cache.Request) (*entry, origin, 
 // readSmall reads an object other than a zip. A nil entry without an error means that the object
 // is too large for memory.
 func (g *Gateway) readSmall(t target.Target, obj *cache.Object) (e *entry, err error) {
-	if err = g.unpurged(t, obj); err == nil {
+	if err = g.removePurged(t, obj); err == nil {
 		e, err = readEntry(t, obj, g.isPrivate(t), cache.MaxText)
 	}
 	if errors.Is(err, cache.ErrLong) {
@@ -215,30 +215,30 @@ func (g *Gateway) readSmall(t target.Target, obj *cache.Object) (e *entry, err e
 
 // newest keeps and returns the newer of what memory and the Cache say of a
 // mutable target, and what memory says while the Cache is in trouble.
-func (g *Gateway) newest(req cache.Request, e *entry, o origin, err error) (*entry, origin, error) {
+func (g *Gateway) keepNewest(req cache.Request, e *entry, o origin, err error) (*entry, origin, error) {
 	g.newestMu.Lock()
 	defer g.newestMu.Unlock()
 	now := time.Now()
-	known := g.mutable.get(req.Target.String())
+	cached := g.mutable.get(req.Target.String())
 	switch {
 	case err != nil:
-		if known == nil || !excusable(err) || now.Sub(known.fetched) > cache.MaxStale {
+		if cached == nil || !allowsStale(err) || now.Sub(cached.fetched) > cache.MaxStale {
 			return nil, o, err
 		}
-		e = known.again(now)
+		e = cached.asStale(now)
 		o = e.origin()
 	case e == nil:
 		return nil, o, nil
-	case known == nil || !known.newerThan(e):
-	case known.sha256 == e.sha256, e.extends(known):
-		e.fetched, e.undated = known.fetched, known.undated
+	case cached == nil || !cached.newerThan(e):
+	case cached.sha256 == e.sha256, e.extends(cached):
+		e.fetched, e.undated = cached.fetched, cached.undated
 	default:
-		e = known.again(now)
+		e = cached.asStale(now)
 		o = e.origin()
 	}
-	e.order = req.Refresh
-	if known != nil {
-		e.filtered = known.filtered
+	e.refreshSeq = req.Refresh
+	if cached != nil {
+		e.filtered = cached.filtered
 	}
 	if !g.namesPurged(e) { // else it was asked for before the purge
 		g.mutable.put(e)
@@ -248,7 +248,7 @@ func (g *Gateway) newest(req cache.Request, e *entry, o origin, err error) (*ent
 
 // excusable reports whether err is about the Cache's state and not about the
 // object, so that an older answer is better than none.
-func excusable(err error) bool {
+func allowsStale(err error) bool {
 	switch cache.ReasonOf(err) {
 	case cache.Busy, cache.Broken, cache.Slow, cache.NotCached:
 		return true

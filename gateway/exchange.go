@@ -21,11 +21,11 @@ const writeTimeout = 60 * time.Second
 
 // slice is how many bytes must go out within writeTimeout: small enough for a client
 // on the slowest of lines.
-const slice = 64 << 10
+const writeChunk = 64 << 10
 
 // section is how much of a file the kernel is told to send at once: a slice takes it
 // less time than being told.
-const section = 4 << 20
+const sendfileChunk = 4 << 20
 
 // exchange is one request and its answer. It is the ResponseWriter that all of
 // the gateway writes to: it counts, moves the write deadline ahead of the bytes,
@@ -36,15 +36,15 @@ type exchange struct {
 	r     *http.Request
 	start time.Time
 
-	target  target.Target
-	kind    uint8 // of target, or kindPage and the like
-	private bool
-	ahead   bool   // the object was fetched ahead, and no client has asked for it before
-	guarded bool   // it needs a token
-	reader  string // the token's name, "" without one that is known
-	routine bool   // an asset or a poll of the web UI
-	outcome outcome
-	err     error // why the answer is an error or was cut
+	target     target.Target
+	kind       uint8 // of target, or kindPage and the like
+	private    bool
+	prefetched bool   // the object was fetched ahead, and no client has asked for it before
+	restricted bool   // it needs a token
+	reader     string // the token's name, "" without one that is known
+	routine    bool   // an asset or a poll of the web UI
+	outcome    outcome
+	err        error // why the answer is an error or was cut
 
 	hasRules bool            // the gateway has a rules file
 	verdict  *engine.Verdict // the decision of a rule that restricts the zip, or nil
@@ -52,11 +52,11 @@ type exchange struct {
 	status   int
 	bytes    int64
 	deadline time.Time // for writing; zero before the first byte
-	cut      bool      // the answer cannot be completed: the connection must not look as if it were
+	aborted  bool      // the answer cannot be completed: the connection must not look as if it were
 }
 
 // about records the target of the request, and its kind unless the route has one.
-func (x *exchange) about(t target.Target) {
+func (x *exchange) setTarget(t target.Target) {
 	x.target = t
 	if x.kind == 0 {
 		x.kind = uint8(t.Kind)
@@ -86,10 +86,10 @@ func (x *exchange) WriteHeader(status int) {
 	if x.hasRules && x.target.Kind == target.Zip {
 		x.Header()["Cache-Control"] = shortLived(x.Header()["Cache-Control"])
 	}
-	if x.guarded {
-		x.Header()["Cache-Control"] = privately(x.Header()["Cache-Control"])
+	if x.restricted {
+		x.Header()["Cache-Control"] = makePrivate(x.Header()["Cache-Control"])
 	}
-	x.extend(time.Now())
+	x.extendDeadline(time.Now())
 	x.ResponseWriter.WriteHeader(status)
 }
 
@@ -98,17 +98,17 @@ func (x *exchange) Write(p []byte) (n int, err error) {
 		return 0, nil
 	}
 	if x.status != 0 { // else WriteHeader does
-		x.extend(time.Now())
+		x.extendDeadline(time.Now())
 	}
 	x.WriteHeader(http.StatusOK)
 	for {
-		m, err := x.ResponseWriter.Write(p[n:min(n+slice, len(p))])
+		m, err := x.ResponseWriter.Write(p[n:min(n+writeChunk, len(p))])
 		n += m
 		x.bytes += int64(m)
 		if err != nil || n == len(p) {
 			return n, err
 		}
-		x.extend(time.Now())
+		x.extendDeadline(time.Now())
 	}
 }
 
@@ -122,7 +122,7 @@ func (x *exchange) ReadFrom(src io.Reader) (n int64, err error) {
 			return n, err
 		}
 	}
-	to, ok := x.ResponseWriter.(io.ReaderFrom)
+	dst, ok := x.ResponseWriter.(io.ReaderFrom)
 	if !ok {
 		m, err := io.Copy(struct{ io.Writer }{x}, src)
 		return n + m, err
@@ -131,19 +131,19 @@ func (x *exchange) ReadFrom(src io.Reader) (n int64, err error) {
 	if !limited {
 		outer = &io.LimitedReader{R: src, N: math.MaxInt64}
 	}
-	most, resumable := int64(slice), x.usesSendfile(outer.R)
+	chunk, resumable := int64(writeChunk), x.usesSendfile(outer.R)
 	if resumable {
-		most = section
+		chunk = sendfileChunk
 	}
 	for {
-		part := &io.LimitedReader{R: outer.R, N: min(most, outer.N)}
+		part := &io.LimitedReader{R: outer.R, N: min(chunk, outer.N)}
 		want := part.N
-		x.extend(time.Now())
-		m, err := to.ReadFrom(part)
+		x.extendDeadline(time.Now())
+		m, err := dst.ReadFrom(part)
 		n += m
 		x.bytes += m
 		outer.N -= m
-		isSlow := resumable && m >= slice && errors.Is(err, os.ErrDeadlineExceeded)
+		isSlow := resumable && m >= writeChunk && errors.Is(err, os.ErrDeadlineExceeded)
 		if !isSlow && (err != nil || m < want) || outer.N == 0 {
 			return n, err
 		}
@@ -178,7 +178,7 @@ func (x *exchange) writeFirst(src io.Reader) (int64, error) {
 
 // extend moves the write deadline ahead of now. Moving it once a second is
 // enough and keeps it out of the cost of a slice.
-func (x *exchange) extend(now time.Time) {
+func (x *exchange) extendDeadline(now time.Time) {
 	if !x.deadline.IsZero() && now.Sub(x.deadline) < time.Second-writeTimeout {
 		return
 	}
@@ -188,7 +188,7 @@ func (x *exchange) extend(now time.Time) {
 }
 
 // text answers with a short text.
-func (x *exchange) text(status int, text, cacheControl string) {
+func (x *exchange) writeText(status int, text, cacheControl string) {
 	h := x.Header()
 	h["Content-Type"] = plainText
 	h["X-Content-Type-Options"] = nosniff
@@ -201,27 +201,27 @@ func (x *exchange) text(status int, text, cacheControl string) {
 }
 
 // readiness answers with what ready says; nil: always ready.
-func (x *exchange) readiness(ready func() error) {
+func (x *exchange) writeReadiness(ready func() error) {
 	if ready != nil {
 		x.err = ready()
 	}
 	if x.err != nil {
-		x.text(http.StatusServiceUnavailable, oneLine("not ready: "+x.err.Error()), noStore)
+		x.writeText(http.StatusServiceUnavailable, oneLine("not ready: "+x.err.Error()), noStore)
 		return
 	}
-	x.text(http.StatusOK, "ok\n", noStore)
+	x.writeText(http.StatusOK, "ok\n", noStore)
 }
 
 // gone reports whether the client has left.
-func (x *exchange) gone() bool { return x.r.Context().Err() != nil }
+func (x *exchange) clientGone() bool { return x.r.Context().Err() != nil }
 
 // abort gives up an answer: nothing more is written, and what was written does
 // not end cleanly.
 func (x *exchange) abort(err error) {
-	x.err, x.cut = err, true
+	x.err, x.aborted = err, true
 	switch {
 	case x.status != 0:
-	case x.gone():
+	case x.clientGone():
 		x.status = statusClientGone
 	default:
 		x.status = http.StatusInternalServerError
@@ -231,7 +231,7 @@ func (x *exchange) abort(err error) {
 // finish is deferred around each request.
 func (g *Gateway) finish(x *exchange) {
 	if p := recover(); p != nil {
-		g.recovered(x, p)
+		g.handlePanic(x, p)
 	}
 	g.metrics.inFlight.Dec()
 	took := time.Since(x.start)
@@ -243,19 +243,19 @@ func (g *Gateway) finish(x *exchange) {
 	g.recordVerdict(x)
 	g.logRequest(x, took)
 	x.trace()
-	if x.cut {
+	if x.aborted {
 		panic(http.ErrAbortHandler)
 	}
 }
 
 // downloadedZip reports whether the client received a zip or a range of it, or revalidated its copy.
 func (x *exchange) downloadedZip() bool {
-	return x.kind == uint8(target.Zip) && x.r.Method == http.MethodGet && !x.cut &&
+	return x.kind == uint8(target.Zip) && x.r.Method == http.MethodGet && !x.aborted &&
 		(x.status == http.StatusOK || x.status == http.StatusPartialContent || x.status == http.StatusNotModified)
 }
 
 // recovered turns a panic into an answer, or into a cut where one has begun.
-func (g *Gateway) recovered(x *exchange, p any) {
+func (g *Gateway) handlePanic(x *exchange, p any) {
 	err, _ := p.(error)
 	if errors.Is(err, http.ErrAbortHandler) {
 		x.abort(err)
@@ -275,7 +275,7 @@ const bodyTimeout = 5 * time.Second
 
 // refuseBody keeps a request's body from holding its connection: net/http reads
 // what is left of it after the answer, and the listener has no deadline for that.
-func refuseBody(x *exchange) {
+func limitUnreadBody(x *exchange) {
 	if x.r.ContentLength == 0 || x.r.ProtoMajor != 1 {
 		return
 	}

@@ -38,10 +38,10 @@ func (g *Gateway) filters(t target.Target, res resource) bool {
 // memory cache has the unfiltered response, so a change of rules or ages applies immediately.
 func (g *Gateway) serveFiltered(x *exchange, res resource) {
 	if g.cfg.Policy == nil {
-		x.refuse(http.StatusNotImplemented, "this gateway cannot determine the age of versions; remove "+agePrefix+"DURATION from GOPROXY")
+		x.reject(http.StatusNotImplemented, "this gateway cannot determine the age of versions; remove "+agePrefix+"DURATION from GOPROXY")
 		return
 	}
-	q := g.follow(x, res.mode, nil)
+	q := g.trackRequest(x, res.mode, nil)
 	e, o, err := g.read(x.r.Context(), x.target, res.mode)
 	if err == nil {
 		x.private = x.private || e.private
@@ -68,9 +68,9 @@ func (g *Gateway) filterOrStale(x *exchange, res resource, source *entry, o orig
 		if at := s.Expires(); !at.IsZero() && at.Before(last.expires) {
 			last.expires = at
 		}
-	case excusable(err):
+	case allowsStale(err):
 		if e := source.filtered.get(last.minAge, last.generation, x.start); e != nil && !g.namesPurged(e) {
-			e = e.again(x.start)
+			e = e.asStale(x.start)
 			return e, e.origin(), nil
 		}
 		return nil, o, unavailable(err)
@@ -186,10 +186,10 @@ func (g *Gateway) readFile(ctx context.Context, m module.Version, kind target.Ki
 // read returns an object other than a zip, even if it is too large for the memory cache.
 func (g *Gateway) read(ctx context.Context, t target.Target, mode cache.Mode) (*entry, origin, error) {
 	req := cache.Request{Target: t, Mode: mode, Scope: scopeOf(t, mode), Refresh: g.cfg.Refreshes.Latest(t.Path).Number}
-	if e := g.remembered(t.String(), time.Now()); e != nil && req.Scope == cache.AllVersions {
+	if e := g.freshEntry(t.String(), time.Now()); e != nil && req.Scope == cache.AllVersions {
 		return e, e.origin(), nil
 	}
-	if e, o, err := g.flights.do(ctx, req, g.fly); e != nil || err != nil {
+	if e, o, err := g.flights.do(ctx, req, g.loadShared); e != nil || err != nil {
 		return e, o, err
 	}
 	return g.readLarge(ctx, req)
@@ -254,7 +254,7 @@ func (l *lastFiltered) put(f filtered) {
 }
 
 // costBeside returns the memory that the results use in addition to source. It is 0 if l is nil.
-func (l *lastFiltered) costBeside(source *entry) (bytes int64) {
+func (l *lastFiltered) extraCost(source *entry) (bytes int64) {
 	if l == nil {
 		return 0
 	}

@@ -61,7 +61,7 @@ func (m *agedModule) Get(_ context.Context, req cache.Request) (*cache.Object, e
 	default:
 		text = "module " + aged + "\ngo 1.21\n"
 	}
-	return whole([]byte(text), cache.Object{TTL: time.Minute}), nil
+	return storedObject([]byte(text), cache.Object{TTL: time.Minute}), nil
 }
 
 func (m *agedModule) Ages(_ context.Context, q policy.AgeQuery) ([]policy.Age, error) {

@@ -19,10 +19,10 @@ type flights struct {
 }
 
 type flightKey struct {
-	name  string
-	mode  cache.Mode
-	scope cache.Scope
-	order uint64 // to refresh, that it heeds
+	name       string
+	mode       cache.Mode
+	scope      cache.Scope
+	refreshSeq uint64 // to refresh, that it heeds
 }
 
 type flight struct {
@@ -38,27 +38,27 @@ type flight struct {
 	span    trace.SpanContext // of the first request
 }
 
-type flyFunc func(context.Context, cache.Request) (*entry, origin, error)
+type loadFunc func(context.Context, cache.Request) (*entry, origin, error)
 
 // do returns what fly returns for req, shared with concurrent requests for the same. One
 // that may not fill joins the flight of one that may, but never the other way round. Only the
 // request that starts a flight gets its fetchedBytes, even if it is canceled.
-func (fs *flights) do(ctx context.Context, req cache.Request, fly flyFunc) (*entry, origin, error) {
-	key, f, own := fs.join(ctx, req)
-	if own != nil {
-		stay := context.AfterFunc(ctx, func() { fs.leave(key, f) })
-		f.entry, f.origin, f.err = fly(own, req)
+func (fs *flights) do(ctx context.Context, req cache.Request, load loadFunc) (*entry, origin, error) {
+	key, f, flightCtx := fs.join(ctx, req)
+	if flightCtx != nil {
+		stop := context.AfterFunc(ctx, func() { fs.leave(key, f) })
+		f.entry, f.origin, f.err = load(flightCtx, req)
 		f.cancel()
 		fs.mu.Lock()
 		fs.remove(key, f)
 		fs.mu.Unlock()
 		close(f.done)
-		if !stay() {
+		if !stop() {
 			return nil, f.origin, ctx.Err()
 		}
 		return f.entry, f.origin, f.err
 	}
-	spans.Join(ctx, f.span)
+	spans.Link(ctx, f.span)
 	select {
 	case <-f.done:
 	case <-ctx.Done():
@@ -66,10 +66,10 @@ func (fs *flights) do(ctx context.Context, req cache.Request, fly flyFunc) (*ent
 		return nil, origin{}, ctx.Err()
 	}
 	switch {
-	case f.err != nil && req.Mode == cache.AllowFill && excusable(f.err):
-		return fs.afterTrouble(ctx, req, f, fly)
+	case f.err != nil && req.Mode == cache.AllowFill && allowsStale(f.err):
+		return fs.retryCached(ctx, req, f, load)
 	case f.origin.outcome == miss:
-		return f.entry, sources[cache.Inflight], f.err
+		return f.entry, origins[cache.Inflight], f.err
 	default:
 		return f.entry, f.origin, f.err
 	}
@@ -77,9 +77,9 @@ func (fs *flights) do(ctx context.Context, req cache.Request, fly flyFunc) (*ent
 
 // afterTrouble looks once more for a copy, for a request that joined f: one may have come
 // after f had looked, and before the request.
-func (fs *flights) afterTrouble(ctx context.Context, req cache.Request, f *flight, fly flyFunc) (*entry, origin, error) {
+func (fs *flights) retryCached(ctx context.Context, req cache.Request, f *flight, load loadFunc) (*entry, origin, error) {
 	req.Mode = cache.OnlyIfCached
-	if e, o, err := fs.do(ctx, req, fly); err == nil {
+	if e, o, err := fs.do(ctx, req, load); err == nil {
 		return e, o, nil
 	}
 	return nil, f.origin, f.err
@@ -87,7 +87,7 @@ func (fs *flights) afterTrouble(ctx context.Context, req cache.Request, f *fligh
 
 // join returns the flight for req, and if it is a new one, which the caller has to
 // make, the context to do so.
-func (fs *flights) join(ctx context.Context, req cache.Request) (key flightKey, f *flight, own context.Context) {
+func (fs *flights) join(ctx context.Context, req cache.Request) (key flightKey, f *flight, flightCtx context.Context) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	key = flightKey{req.Target.String(), cache.AllowFill, req.Scope, req.Refresh}
@@ -98,7 +98,7 @@ func (fs *flights) join(ctx context.Context, req cache.Request) (key flightKey, 
 	}
 	if !joined {
 		var cancel context.CancelFunc
-		own, cancel = context.WithCancel(context.WithoutCancel(ctx))
+		flightCtx, cancel = context.WithCancel(context.WithoutCancel(ctx))
 		f = &flight{cancel: cancel, done: make(chan struct{}), span: spans.Of(ctx)}
 		if fs.running == nil {
 			fs.running = make(map[flightKey]*flight)
@@ -106,7 +106,7 @@ func (fs *flights) join(ctx context.Context, req cache.Request) (key flightKey, 
 		fs.running[key] = f
 	}
 	f.waiting++
-	return key, f, own
+	return key, f, flightCtx
 }
 
 // leave gives up waiting. A flight that has lost its last request ends, and the next

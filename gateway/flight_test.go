@@ -19,7 +19,7 @@ import (
 
 // TestHerd sends 200 requests at once for each of the small kinds: the Cache is
 // asked once, for memory or for none.
-func TestHerd(t *testing.T) {
+func TestConcurrentMissesShareOneCacheRequest(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{modName, listName} {
 		for _, memory := range []int64{0, -1} {
@@ -27,7 +27,7 @@ func TestHerd(t *testing.T) {
 				c := newFakeCache(t)
 				c.on(name, func(context.Context, cache.Request) (*cache.Object, error) {
 					<-time.After(time.Second)
-					return whole([]byte("content"), cache.Object{Source: cache.Upstream, TTL: time.Minute}), nil
+					return storedObject([]byte("content"), cache.Object{Source: cache.Upstream, TTL: time.Minute}), nil
 				})
 				g := newGateway(t, gateway.Config{Cache: c, Memory: memory})
 				var mu sync.Mutex
@@ -45,7 +45,7 @@ func TestHerd(t *testing.T) {
 					})
 				}
 				wg.Wait()
-				if got := len(c.asked()); got != 1 {
+				if got := len(c.requests()); got != 1 {
 					t.Errorf("%s: got %d Gets, want 1", name, got)
 				}
 				if seen["ringmod; fwd=miss; stored; detail=upstream"] != 1 || seen["ringmod; fwd=miss; collapsed; detail=inflight"] != 199 {
@@ -58,7 +58,7 @@ func TestHerd(t *testing.T) {
 
 // TestWaitersLeave checks that a flight outlives its first client, and not its
 // last.
-func TestWaitersLeave(t *testing.T) {
+func TestFlightIsCanceledOnlyWhenItsLastClientLeaves(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCache(t)
@@ -66,31 +66,31 @@ func TestWaitersLeave(t *testing.T) {
 		c.on(modName, func(ctx context.Context, _ cache.Request) (*cache.Object, error) {
 			select {
 			case <-time.After(10 * time.Second):
-				return whole([]byte("content"), cache.Object{}), nil
+				return storedObject([]byte("content"), cache.Object{}), nil
 			case <-ctx.Done():
 				cancelled++
 				return nil, ctx.Err()
 			}
 		})
-		logger, lines := logged(-10)
+		logger, lines := captureLog(-10)
 		g := newGateway(t, gateway.Config{Cache: c, Logger: logger})
 		var wg sync.WaitGroup
-		ask := func(patience time.Duration, want string) {
+		get := func(timeout time.Duration, want string) {
 			wg.Go(func() {
-				ctx, cancel := context.WithTimeout(t.Context(), patience)
+				ctx, cancel := context.WithTimeout(t.Context(), timeout)
 				defer cancel()
-				got := askUntil(ctx, g, "/"+modName)
+				got := getWithContext(ctx, g, "/"+modName)
 				if got != want {
-					t.Errorf("patience of %v: got %q, want %q", patience, got, want)
+					t.Errorf("timeout %v: got %q, want %q", timeout, got, want)
 				}
 			})
 		}
-		ask(time.Second, "aborted")
+		get(time.Second, "aborted")
 		synctest.Wait()
-		ask(time.Minute, "200 content")
-		ask(2*time.Second, "aborted")
+		get(time.Minute, "200 content")
+		get(2*time.Second, "aborted")
 		wg.Wait()
-		if got := len(c.asked()); got != 1 || cancelled != 0 {
+		if got := len(c.requests()); got != 1 || cancelled != 0 {
 			t.Errorf("got %d Gets, %d cancelled, want 1 and none", got, cancelled)
 		}
 		if got := strings.Count(lines(), `"level":"DEBUG","msg":"request","method":"GET","path":"/`+modName+`","status":499`); got != 2 {
@@ -99,20 +99,20 @@ func TestWaitersLeave(t *testing.T) {
 
 		// Now all of them leave: the flight ends, and the next one is a new one.
 		g = newGateway(t, gateway.Config{Cache: c})
-		ask(time.Second, "aborted")
-		ask(2*time.Second, "aborted")
+		get(time.Second, "aborted")
+		get(2*time.Second, "aborted")
 		wg.Wait()
 		synctest.Wait()
 		if cancelled != 1 {
 			t.Errorf("got %d flights cancelled, want 1", cancelled)
 		}
-		ask(time.Minute, "200 content")
+		get(time.Minute, "200 content")
 		wg.Wait()
 	})
 }
 
 // askUntil returns status and body of a request whose client stays until ctx ends.
-func askUntil(ctx context.Context, h http.Handler, path string) (got string) {
+func getWithContext(ctx context.Context, h http.Handler, path string) (got string) {
 	w := httptest.NewRecorder()
 	defer func() {
 		if err, _ := recover().(error); errors.Is(err, http.ErrAbortHandler) {
@@ -124,7 +124,7 @@ func askUntil(ctx context.Context, h http.Handler, path string) (got string) {
 }
 
 // TestModesInFlight checks which requests may join which flights.
-func TestModesInFlight(t *testing.T) {
+func TestCachedOnlyRequestJoinsAFillButNotTheReverse(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		first, second string
@@ -141,7 +141,7 @@ func TestModesInFlight(t *testing.T) {
 				if req.Mode == cache.OnlyIfCached {
 					return nil, &cache.Error{Reason: cache.NotCached}
 				}
-				return whole([]byte("content"), cache.Object{}), nil
+				return storedObject([]byte("content"), cache.Object{}), nil
 			})
 			g := newGateway(t, gateway.Config{Cache: c})
 			var wg sync.WaitGroup
@@ -151,12 +151,12 @@ func TestModesInFlight(t *testing.T) {
 				synctest.Wait()
 			}
 			wg.Wait()
-			if got := len(c.asked()); got != test.gets {
+			if got := len(c.requests()); got != test.gets {
 				t.Errorf("%q then %q: got %d Gets, want %d", test.first, test.second, got, test.gets)
 			}
 			for i, header := range []string{test.first, test.second} {
 				if header == "" && statuses[i] != 200 {
-					t.Errorf("%q then %q: one that may fill got %d", test.first, test.second, statuses[i])
+					t.Errorf("%q then %q: the request that allows a fill got %d", test.first, test.second, statuses[i])
 				}
 			}
 		})
@@ -164,11 +164,11 @@ func TestModesInFlight(t *testing.T) {
 }
 
 // TestErrorsAreNotKept checks that the next request asks again.
-func TestErrorsAreNotKept(t *testing.T) {
+func TestErrorsAreNotCached(t *testing.T) {
 	t.Parallel()
 	c := newFakeCache(t)
 	g := newGateway(t, gateway.Config{Cache: c})
-	for _, test := range failures {
+	for _, test := range errorCases {
 		c.fail(modName, test.err)
 		if r := do(g, "GET", "/"+modName); r.StatusCode != test.status {
 			t.Errorf("%s: got %d, want %d", test.name, r.StatusCode, test.status)
@@ -181,7 +181,7 @@ func TestErrorsAreNotKept(t *testing.T) {
 }
 
 // TestFreshness follows a list through time.
-func TestFreshness(t *testing.T) {
+func TestListExpiresButNeverRevertsToAnOlderResponse(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCache(t)
@@ -196,7 +196,7 @@ func TestFreshness(t *testing.T) {
 			}
 			checkHeaders(t, r, "Age", age, "Cache-Status", "ringmod; "+status, "ETag", digest(text))
 			gets += wantGets
-			if got := len(c.asked()); got != gets {
+			if got := len(c.requests()); got != gets {
 				t.Errorf("%q: got %d Gets, want %d", text, got, gets)
 			}
 		}
@@ -234,14 +234,14 @@ func TestFreshness(t *testing.T) {
 		}
 		<-time.After(7 * 24 * time.Hour)
 		if r := do(g, "GET", "/"+listName); r.StatusCode != http.StatusNotFound {
-			t.Errorf("got %d after a week of trouble, want the error", r.StatusCode)
+			t.Errorf("got %d after a week of failures, want the error", r.StatusCode)
 		}
 	})
 }
 
 // TestAbsenceOutdoesMemory checks that a source's own no is passed on though an
 // older yes is in memory.
-func TestAbsenceOutdoesMemory(t *testing.T) {
+func TestNonTransientErrorsOverrideAnExpiredListInMemory(t *testing.T) {
 	t.Parallel()
 	c := newFakeCache(t)
 	c.serve(listName, []byte("v1.0.0\n"), cache.Object{})
@@ -256,7 +256,7 @@ func TestAbsenceOutdoesMemory(t *testing.T) {
 }
 
 // TestImmutableIsForEver checks that what does not change is asked for once.
-func TestImmutableIsForEver(t *testing.T) {
+func TestImmutableObjectsNeverExpireFromMemory(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCache(t)
@@ -270,7 +270,7 @@ func TestImmutableIsForEver(t *testing.T) {
 		for _, name := range names {
 			checkHeaders(t, do(g, "GET", "/"+name), "Cache-Status", "ringmod; hit; detail=memory", "Age", "")
 		}
-		if got := len(c.asked()); got != len(names) {
+		if got := len(c.requests()); got != len(names) {
 			t.Errorf("got %d Gets, want %d", got, len(names))
 		}
 	})
@@ -278,14 +278,14 @@ func TestImmutableIsForEver(t *testing.T) {
 
 // TestTooLargeForMemory checks that what is too large is passed on whole and
 // not kept.
-func TestTooLargeForMemory(t *testing.T) {
+func TestOversizedObjectsAreServedButNotCachedInMemory(t *testing.T) {
 	t.Parallel()
 	for name, size := range map[string]int{zipName: 256<<10 + 1, modName: 3 << 20} {
 		for _, known := range []bool{true, false} {
 			text := strings.Repeat("x", size)
 			c := newFakeCache(t)
 			c.on(name, func(context.Context, cache.Request) (*cache.Object, error) {
-				o := whole([]byte(text), cache.Object{ModTime: modTime})
+				o := storedObject([]byte(text), cache.Object{ModTime: modTime})
 				if !known {
 					o.Size = -1
 				}
@@ -305,9 +305,9 @@ func TestTooLargeForMemory(t *testing.T) {
 
 // TestWrongBytesAreNotKept checks that what the Cache says of small objects is
 // held against them.
-func TestWrongBytesAreNotKept(t *testing.T) {
+func TestWrongDigestOrSizeReturns500AndIsNotCached(t *testing.T) {
 	t.Parallel()
-	for name, spoil := range map[string]func(*cache.Object){
+	for name, corrupt := range map[string]func(*cache.Object){
 		"digest": func(o *cache.Object) { o.SHA256[0]++ },
 		"short":  func(o *cache.Object) { o.Size++ },
 		"long":   func(o *cache.Object) { o.Size-- },
@@ -315,8 +315,8 @@ func TestWrongBytesAreNotKept(t *testing.T) {
 		for _, object := range []string{modName, zipName} {
 			c := newFakeCache(t)
 			c.on(object, func(context.Context, cache.Request) (*cache.Object, error) {
-				o := whole([]byte("content"), cache.Object{})
-				spoil(o)
+				o := storedObject([]byte("content"), cache.Object{})
+				corrupt(o)
 				return o, nil
 			})
 			g := newGateway(t, gateway.Config{Cache: c})
@@ -325,7 +325,7 @@ func TestWrongBytesAreNotKept(t *testing.T) {
 					t.Errorf("%s of %s: got %d, want 500", name, object, r.StatusCode)
 				}
 			}
-			if got := len(c.asked()); got != 2 {
+			if got := len(c.requests()); got != 2 {
 				t.Errorf("%s of %s: got %d Gets, want 2", name, object, got)
 			}
 		}
@@ -334,9 +334,9 @@ func TestWrongBytesAreNotKept(t *testing.T) {
 
 // Who joins a flight that ends in trouble gets a copy that came after the flight had
 // looked, and the trouble where none came.
-func TestJoinsTrouble(t *testing.T) {
+func TestRequestThatJoinedAFailedFlightChecksTheCacheAgain(t *testing.T) {
 	t.Parallel()
-	for _, comes := range []bool{true, false} {
+	for _, stored := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newFakeCache(t)
 			c.on(modName, func(_ context.Context, req cache.Request) (*cache.Object, error) {
@@ -344,8 +344,8 @@ func TestJoinsTrouble(t *testing.T) {
 				case req.Mode == cache.AllowFill:
 					<-time.After(10 * time.Second)
 					return nil, &cache.Error{Reason: cache.Slow, Source: "upstream", Text: "does not answer"}
-				case comes:
-					return whole([]byte("content"), cache.Object{}), nil
+				case stored:
+					return storedObject([]byte("content"), cache.Object{}), nil
 				default:
 					return nil, &cache.Error{Reason: cache.NotCached}
 				}
@@ -365,11 +365,11 @@ func TestJoinsTrouble(t *testing.T) {
 			}
 			wg.Wait()
 			want := map[string]int{"first": http.StatusGatewayTimeout, "joins": http.StatusGatewayTimeout}
-			if comes {
+			if stored {
 				want["joins"] = http.StatusOK
 			}
-			if !maps.Equal(status, want) || len(c.asked()) != 2 {
-				t.Errorf("a copy comes: %v: got %v after %d Gets, want %v after 2", comes, status, len(c.asked()), want)
+			if !maps.Equal(status, want) || len(c.requests()) != 2 {
+				t.Errorf("copy stored: %v: got %v after %d Gets, want %v after 2", stored, status, len(c.requests()), want)
 			}
 		})
 	}

@@ -133,17 +133,17 @@ type Region struct {
 
 // Gateway serves HTTP requests. It is safe for concurrent use.
 type Gateway struct {
-	cfg     Config
-	router  router
-	authz   authz.Authorizer
-	via     string // the pseudonym in Config.Via
-	log     *slog.Logger
-	tiles   tiles
-	metrics *metrics
-	tally   tally
-	page    *page
-	pages   chan struct{}     // semaphore for web UI requests
-	ahead   *readahead.Reader // nil if readahead is disabled
+	cfg        Config
+	router     router
+	authz      authz.Authorizer
+	via        string // the pseudonym in Config.Via
+	log        *slog.Logger
+	tiles      tileLog
+	metrics    *metrics
+	tally      tally
+	page       *page
+	pageSlots  chan struct{}     // semaphore for web UI requests
+	prefetcher *readahead.Reader // nil if readahead is disabled
 
 	flights flights
 	// Mutable responses have their own cache, so that other objects cannot evict a list and with
@@ -172,11 +172,11 @@ func New(cfg Config) (*Gateway, error) {
 		via:       viaName(cfg.Via),
 		log:       accessLogger(cfg),
 		page:      newPage(cfg),
-		pages:     make(chan struct{}, maxPages),
+		pageSlots: make(chan struct{}, maxPages),
 		immutable: newMemory(cfg.Memory - cfg.Memory/4),
 		mutable:   newMemory(cfg.Memory / 4),
 	}
-	g.tiles = tiles{log: g.log, sums: make(map[tileReader]*tileSum)}
+	g.tiles = tileLog{log: g.log, sums: make(map[tileKey]*tileSum)}
 	var err error
 	if g.router, err = newRouter(routeTable(), &cfg); err != nil {
 		return nil, err
@@ -185,15 +185,15 @@ func New(cfg Config) (*Gateway, error) {
 		return nil, fmt.Errorf("failed to register gateway metrics: %w", err)
 	}
 	if cfg.Readahead {
-		g.ahead = readahead.New(readahead.Config{Fetch: g.fetchAhead, Skip: g.neverAhead, Metrics: cfg.Metrics})
+		g.prefetcher = readahead.New(readahead.Config{Fetch: g.prefetch, Skip: g.skipPrefetch, Metrics: cfg.Metrics})
 	}
 	return g, nil
 }
 
 // Close stops readahead and flushes the access log. Call it after the last request.
 func (g *Gateway) Close() {
-	g.ahead.Close()
-	g.tiles.writeAll()
+	g.prefetcher.Close()
+	g.tiles.flushAll()
 }
 
 // ServeHTTP serves, logs and counts one request. It panics only with http.ErrAbortHandler, to

@@ -27,14 +27,14 @@ import (
 type fakeCache struct {
 	t *testing.T
 
-	mu      sync.Mutex
-	answers map[string]func(context.Context, cache.Request) (*cache.Object, error)
-	calls   []cache.Request
+	mu       sync.Mutex
+	handlers map[string]func(context.Context, cache.Request) (*cache.Object, error)
+	calls    []cache.Request
 }
 
 func newFakeCache(t *testing.T) *fakeCache {
 	t.Helper()
-	return &fakeCache{t: t, answers: map[string]func(context.Context, cache.Request) (*cache.Object, error){}}
+	return &fakeCache{t: t, handlers: map[string]func(context.Context, cache.Request) (*cache.Object, error){}}
 }
 
 func (f *fakeCache) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
@@ -44,25 +44,25 @@ func (f *fakeCache) Get(ctx context.Context, req cache.Request) (*cache.Object, 
 	}
 	f.mu.Lock()
 	f.calls = append(f.calls, req)
-	answer := f.answers[name]
+	handler := f.handlers[name]
 	f.mu.Unlock()
-	if answer == nil {
+	if handler == nil {
 		f.t.Errorf("unexpected Get of %q", name)
 		return nil, &cache.Error{Reason: cache.Internal}
 	}
-	return answer(ctx, req)
+	return handler(ctx, req)
 }
 
-func (f *fakeCache) on(name string, answer func(context.Context, cache.Request) (*cache.Object, error)) {
+func (f *fakeCache) on(name string, handler func(context.Context, cache.Request) (*cache.Object, error)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.answers[name] = answer
+	f.handlers[name] = handler
 }
 
 // serve makes f answer name with obj; the body is a fresh one for each call.
 func (f *fakeCache) serve(name string, body []byte, obj cache.Object) {
 	f.on(name, func(context.Context, cache.Request) (*cache.Object, error) {
-		o := whole(body, obj)
+		o := storedObject(body, obj)
 		return o, nil
 	})
 }
@@ -72,7 +72,7 @@ func (f *fakeCache) fail(name string, err error) {
 }
 
 // What no node has verified is for the request that fetched it, and for none later.
-func TestUnverifiedIsNotKept(t *testing.T) {
+func TestUnverifiedObjectsAreNotCached(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"example.com/m/@v/v1.0.0.info", "example.com/m/@v/v1.0.0.mod", "example.com/m/@v/v1.0.0.zip"} {
 		f := newFakeCache(t)
@@ -88,7 +88,7 @@ func TestUnverifiedIsNotKept(t *testing.T) {
 }
 
 // asked returns the requests so far.
-func (f *fakeCache) asked() []cache.Request {
+func (f *fakeCache) requests() []cache.Request {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return append([]cache.Request(nil), f.calls...)
@@ -99,7 +99,7 @@ type seeker struct{ *bytes.Reader }
 func (seeker) Close() error { return nil }
 
 // whole completes obj as an object that is stored and verified.
-func whole(body []byte, obj cache.Object) *cache.Object {
+func storedObject(body []byte, obj cache.Object) *cache.Object {
 	obj.Size, obj.SHA256 = int64(len(body)), sha256.Sum256(body)
 	if obj.Source == 0 {
 		obj.Source = cache.Disk
@@ -109,7 +109,7 @@ func whole(body []byte, obj cache.Object) *cache.Object {
 }
 
 // file is whole with an *os.File for a Body.
-func file(t *testing.T, body []byte, obj cache.Object) *cache.Object {
+func fileObject(t *testing.T, body []byte, obj cache.Object) *cache.Object {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), "object")
 	if err := os.WriteFile(name, body, 0o600); err != nil {
@@ -119,7 +119,7 @@ func file(t *testing.T, body []byte, obj cache.Object) *cache.Object {
 	if err != nil {
 		t.Fatal(err)
 	}
-	o := whole(body, obj)
+	o := storedObject(body, obj)
 	o.Body = f
 	return o
 }
@@ -147,9 +147,9 @@ func (f *fill) Read(p []byte) (int, error) {
 }
 
 // pushed is a fill with the ability to hand its bytes on.
-type pushed struct{ fill }
+type writerToFill struct{ fill }
 
-func (f *pushed) WriteTo(w io.Writer) (n int64, err error) {
+func (f *writerToFill) WriteTo(w io.Writer) (n int64, err error) {
 	for _, part := range f.parts {
 		m, err := w.Write(part)
 		n += int64(m)
@@ -173,20 +173,20 @@ func newGateway(t *testing.T, cfg gateway.Config) *gateway.Gateway {
 }
 
 // answer is what a test reads of a response; closing is up to its caller.
-type answer struct {
+type response struct {
 	StatusCode    int
 	Header        http.Header
 	ContentLength int64
 	Body          io.Reader
 }
 
-func newAnswer(r *http.Response) *answer {
-	return &answer{r.StatusCode, r.Header, r.ContentLength, r.Body}
+func newResponse(r *http.Response) *response {
+	return &response{r.StatusCode, r.Header, r.ContentLength, r.Body}
 }
 
 // do sends one request to h without a network and returns the answer, nil when
 // it was aborted.
-func do(h http.Handler, method, url string, header ...string) (got *answer) {
+func do(h http.Handler, method, url string, header ...string) (got *response) {
 	r := httptest.NewRequest(method, url, nil)
 	for i := 0; i < len(header); i += 2 {
 		r.Header.Add(header[i], header[i+1])
@@ -201,13 +201,13 @@ func do(h http.Handler, method, url string, header ...string) (got *answer) {
 		}
 	}()
 	h.ServeHTTP(w, r)
-	return newAnswer(w.Result())
+	return newResponse(w.Result())
 }
 
-func body(t *testing.T, r *answer) string {
+func body(t *testing.T, r *response) string {
 	t.Helper()
 	if r == nil {
-		t.Fatal("the answer was aborted")
+		t.Fatal("the response was aborted")
 	}
 	b, err := io.ReadAll(r.Body)
 	if err != nil {
@@ -220,7 +220,7 @@ func digest(text string) string { return fmt.Sprintf(`"%x"`, sha256.Sum256([]byt
 
 // checkHeaders compares the headers of r with want, name and value in turn; ""
 // wants a header to be absent.
-func checkHeaders(t *testing.T, r *answer, want ...string) {
+func checkHeaders(t *testing.T, r *response, want ...string) {
 	t.Helper()
 	for i := 0; i < len(want); i += 2 {
 		if got := strings.Join(r.Header.Values(want[i]), " | "); got != want[i+1] {
@@ -242,19 +242,19 @@ const (
 
 // TestObjects holds each row of the header table against answers from the
 // Cache and, where the object is small, from memory.
-func TestObjects(t *testing.T) {
+func TestEachObjectKindHasTheExpectedHeaders(t *testing.T) {
 	t.Parallel()
 	const (
-		forEver = "public, max-age=604800, immutable"
-		minute  = "public, max-age=60, must-revalidate"
-		plain   = "text/plain; charset=utf-8"
-		sumdb   = "text/plain; charset=UTF-8"
+		immutable = "public, max-age=604800, immutable"
+		minute    = "public, max-age=60, must-revalidate"
+		plain     = "text/plain; charset=utf-8"
+		sumdb     = "text/plain; charset=UTF-8"
 	)
 	tests := []struct {
 		name, contentType, caching, modified, age string
 	}{
-		{modName, plain, forEver, lastModified, ""},
-		{zipName, "application/zip", forEver, lastModified, ""},
+		{modName, plain, immutable, lastModified, ""},
+		{zipName, "application/zip", immutable, lastModified, ""},
 		{infoName, "application/json", "public, max-age=604800", "", ""},
 		{listName, plain, minute, "", "7"},
 		{"golang.org/x/mod/@latest", "application/json", minute, "", "7"},
@@ -296,7 +296,7 @@ func TestObjects(t *testing.T) {
 	}
 }
 
-func TestCacheStatus(t *testing.T) {
+func TestCacheStatusReportsTheObjectSource(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		source cache.Source
@@ -326,7 +326,7 @@ func TestCacheStatus(t *testing.T) {
 
 // TestPreconditionFailed keeps the answer to one client's condition out of the
 // caches in front of us, where it would stand in for the object for a week.
-func TestPreconditionFailed(t *testing.T) {
+func TestPreconditionFailedIsNotCacheable(t *testing.T) {
 	t.Parallel()
 	c := newFakeCache(t)
 	c.serve(modName, []byte("module golang.org/x/mod\n"), cache.Object{ModTime: modTime})
@@ -337,7 +337,7 @@ func TestPreconditionFailed(t *testing.T) {
 	checkHeaders(t, got, "Cache-Control", "no-store")
 }
 
-func TestNew(t *testing.T) {
+func TestNewRequiresACache(t *testing.T) {
 	t.Parallel()
 	if _, err := gateway.New(gateway.Config{}); err == nil {
 		t.Error("New without a cache: no error")
@@ -345,7 +345,7 @@ func TestNew(t *testing.T) {
 }
 
 // logged returns a logger and a function that returns what it wrote.
-func logged(level slog.Level) (*slog.Logger, func() string) {
+func captureLog(level slog.Level) (*slog.Logger, func() string) {
 	var mu sync.Mutex
 	var b bytes.Buffer
 	w := writerFunc(func(p []byte) (int, error) {

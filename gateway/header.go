@@ -19,20 +19,20 @@ const (
 	miss
 	coalesced
 	stale
-	outcomes
+	numOutcomes
 )
 
-var outcomeNames = [outcomes]string{bypass: "bypass", hit: "hit", miss: "miss", coalesced: "coalesced", stale: "stale"}
+var outcomeNames = [numOutcomes]string{bypass: "bypass", hit: "hit", miss: "miss", coalesced: "coalesced", stale: "stale"}
 
 func (o outcome) String() string { return outcomeNames[o] }
 
 // Header values that never change, as net/http keeps them: a request on the hot
 // path makes none.
 var (
-	nosniff     = []string{"nosniff"}
-	plainText   = []string{"text/plain; charset=utf-8"}
-	acceptBytes = []string{"bytes"}
-	passing     = []string{noStore}
+	nosniff      = []string{"nosniff"}
+	plainText    = []string{"text/plain; charset=utf-8"}
+	acceptBytes  = []string{"bytes"}
+	noStoreValue = []string{noStore}
 )
 
 const noStore = "no-store"
@@ -65,7 +65,7 @@ var kindHeaders = [...]kindHeader{
 type header struct {
 	contentType, cacheControl, etag, lastModified, length []string
 
-	own     *[3]string // the last three
+	storage *[3]string // the last three
 	modTime time.Time  // zero where Last-Modified is not sent
 	ranges  bool       // whole and seekable
 }
@@ -76,7 +76,7 @@ func newHeader(kind target.Kind, obj *cache.Object, private bool) header {
 	h := header{contentType: common.contentType, cacheControl: common.public}
 	switch {
 	case obj.Unverified:
-		h.cacheControl = passing
+		h.cacheControl = noStoreValue
 	case private:
 		h.cacheControl = common.private
 	}
@@ -96,44 +96,44 @@ func newHeader(kind target.Kind, obj *cache.Object, private bool) header {
 // value keeps the value of a header that only this answer has. All of them share one
 // allocation, as many answers are kept in memory.
 func (h *header) value(i int, text string) []string {
-	if h.own == nil {
-		h.own = new([3]string)
+	if h.storage == nil {
+		h.storage = new([3]string)
 	}
-	h.own[i] = text
-	return h.own[i : i+1 : i+1]
+	h.storage[i] = text
+	return h.storage[i : i+1 : i+1]
 }
 
 // set writes h into to, apart from what ServeContent sets.
-func (h *header) set(to http.Header) {
-	to["Content-Type"] = h.contentType
-	to["Cache-Control"] = h.cacheControl
-	to["X-Content-Type-Options"] = nosniff
+func (h *header) set(dst http.Header) {
+	dst["Content-Type"] = h.contentType
+	dst["Cache-Control"] = h.cacheControl
+	dst["X-Content-Type-Options"] = nosniff
 	if h.etag != nil {
-		to["Etag"] = h.etag
+		dst["Etag"] = h.etag
 	}
 }
 
 // setWhole writes what belongs to an answer with all of the bytes.
-func (h *header) setWhole(to http.Header) {
+func (h *header) setWhole(dst http.Header) {
 	if h.lastModified != nil {
-		to["Last-Modified"] = h.lastModified
+		dst["Last-Modified"] = h.lastModified
 	}
 	if h.length != nil {
-		to["Content-Length"] = h.length
+		dst["Content-Length"] = h.length
 	}
 	if h.ranges {
-		to["Accept-Ranges"] = acceptBytes
+		dst["Accept-Ranges"] = acceptBytes
 	}
 }
 
 // setAge sets Age (RFC 9111, 5.1).
-func setAge(to http.Header, age time.Duration) {
-	to["Age"] = []string{strconv.FormatInt(max(0, int64(age/time.Second)), 10)}
+func setAge(dst http.Header, age time.Duration) {
+	dst["Age"] = []string{strconv.FormatInt(max(0, int64(age/time.Second)), 10)}
 }
 
 // readAhead is what Cache-Status tells of an object that was fetched ahead, to the first client
 // that asks for it.
-var readAhead = [outcomes][]string{
+var prefetchedStatus = [numOutcomes][]string{
 	hit: {"ringmod; hit; detail=readahead"}, stale: {"ringmod; hit; detail=readahead"},
 	miss: {"ringmod; fwd=miss; collapsed; detail=readahead"}, coalesced: {"ringmod; fwd=miss; collapsed; detail=readahead"},
 }
@@ -150,7 +150,7 @@ type origin struct {
 // fetched reports whether the request has had to wait for a fetch.
 func (o origin) fetched() bool { return o.outcome == miss || o.outcome == coalesced }
 
-var sources = [...]origin{
+var origins = [...]origin{
 	cache.Memory:   {status: []string{"ringmod; hit; detail=memory"}, outcome: hit},
 	cache.Disk:     {status: []string{"ringmod; hit; detail=disk"}, outcome: hit},
 	cache.Inflight: {status: []string{"ringmod; fwd=miss; collapsed; detail=inflight"}, outcome: coalesced},
@@ -167,17 +167,17 @@ func originOf(obj *cache.Object) origin {
 		return origin{status: []string{"ringmod; fwd=stale; detail=" + source.String()}, outcome: stale}
 	case obj.Single:
 		return origin{status: []string{`ringmod; fwd=miss; detail="` + source.String() + `, one copy"`}, outcome: miss}
-	case source == 0 || int(source) >= len(sources) || obj.Unverified:
+	case source == 0 || int(source) >= len(origins) || obj.Unverified:
 		return origin{status: []string{"ringmod; fwd=miss; detail=" + source.String()}, outcome: miss}
 	default:
-		return sources[source]
+		return origins[source]
 	}
 }
 
 func (x *exchange) setOrigin(o origin) {
 	x.Header()["Cache-Status"] = o.status
-	if x.ahead {
-		x.Header()["Cache-Status"] = readAhead[o.outcome]
+	if x.prefetched {
+		x.Header()["Cache-Status"] = prefetchedStatus[o.outcome]
 	}
 	x.outcome = o.outcome
 }

@@ -26,7 +26,7 @@ type Index func(ctx context.Context, req *ringmodv1.ModuleIndexRequest) (*ringmo
 func (g *Gateway) parseIndex(x *exchange, path string) (resource, bool) {
 	req, err := indexRequest(x.r.URL.Query())
 	if err != nil {
-		x.refuse(http.StatusBadRequest, err.Error())
+		x.reject(http.StatusBadRequest, err.Error())
 		return resource{}, false
 	}
 	req.IncludePrivate = req.GetIncludePrivate() || path == privateIndexPath
@@ -38,16 +38,16 @@ func (g *Gateway) serveIndex(x *exchange, res resource) {
 	mayRead := func(path string) bool {
 		return g.authz.Authorize(x.r.Context(), &authz.Request{Action: authz.Read, Header: x.r.Header, Module: path}).Err == nil
 	}
-	lines, err := g.indexed(x.r.Context(), res.index, mayRead)
+	lines, err := g.indexPage(x.r.Context(), res.index, mayRead)
 	if err != nil {
 		x.fail(err)
 		return
 	}
-	x.text(http.StatusOK, lines, noStore)
+	x.writeText(http.StatusOK, lines, noStore)
 }
 
 // indexed returns the lines of a page. What was read before a failure is a page, too.
-func (g *Gateway) indexed(ctx context.Context, req *ringmodv1.ModuleIndexRequest, mayRead func(path string) bool) (string, error) {
+func (g *Gateway) indexPage(ctx context.Context, req *ringmodv1.ModuleIndexRequest, mayRead func(path string) bool) (string, error) {
 	var lines strings.Builder
 	for more := true; more; more = req.GetSince() != 0 && req.GetLimit() > 0 && ctx.Err() == nil {
 		page, err := g.cfg.Index(ctx, req)

@@ -11,11 +11,11 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-func TestIndexReadsTimesAsProgramsWriteThem(t *testing.T) {
+func TestIndexAcceptsCommonTimeFormatsAndRejectsBadQueries(t *testing.T) {
 	t.Parallel()
-	var asked int64
+	var gotSince int64
 	g := newGateway(t, gateway.Config{Cache: newFakeCache(t), Index: func(_ context.Context, req *ringmodv1.ModuleIndexRequest) (*ringmodv1.ModuleIndexResponse, error) {
-		asked = req.GetSince()
+		gotSince = req.GetSince()
 		return &ringmodv1.ModuleIndexResponse{}, nil
 	}})
 	at := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC).UnixMicro()
@@ -26,30 +26,30 @@ func TestIndexReadsTimesAsProgramsWriteThem(t *testing.T) {
 		"since=" + url.QueryEscape("2026-01-02 05:04:05+02:00"): at, "since=2026-01-02+05:04:05+02:00": at, // date --rfc-3339=seconds
 		"since=2026-01-02": -1, "since=1767323045": -1, "limit=0": -1, "limit=-1": -1, "limit=9999": 0,
 	} {
-		asked = -1
+		gotSince = -1
 		r := do(g, http.MethodGet, "/-/index?"+query)
-		if _ = body(t, r); asked != want || (r.StatusCode == http.StatusOK) != (want >= 0) {
-			t.Errorf("%s: got %d, asked since %d, want %d", query, r.StatusCode, asked, want)
+		if _ = body(t, r); gotSince != want || (r.StatusCode == http.StatusOK) != (want >= 0) {
+			t.Errorf("%s: got %d, asked since %d, want %d", query, r.StatusCode, gotSince, want)
 		}
 	}
 }
 
-func TestIndexRoutesKeepTheQueryOfPollers(t *testing.T) {
+func TestIndexRoutesForwardTheLimitAndPrivateSetting(t *testing.T) {
 	t.Parallel()
-	var asked *ringmodv1.ModuleIndexRequest
+	var got *ringmodv1.ModuleIndexRequest
 	g := newGateway(t, gateway.Config{
 		Cache: newFakeCache(t), PublicURL: &url.URL{Scheme: "https", Host: "example.com", Path: "/go"},
 		Index: func(_ context.Context, req *ringmodv1.ModuleIndexRequest) (*ringmodv1.ModuleIndexResponse, error) {
-			asked = req
+			got = req
 			return &ringmodv1.ModuleIndexResponse{}, nil
 		},
 	})
 	for path, private := range map[string]bool{"/-/index": false, "/-/index/private": true, "/index": false} {
 		for _, prefix := range []string{"", "/go"} {
-			asked = nil
+			got = nil
 			r := do(g, http.MethodGet, prefix+path+"?limit=10&since=0001-01-01T00%3A00%3A00Z")
-			if _ = body(t, r); r.StatusCode != http.StatusOK || asked.GetLimit() != 10 || asked.GetIncludePrivate() != private {
-				t.Errorf("%s: got %d for %v, want include_private=%v", prefix+path, r.StatusCode, asked, private)
+			if _ = body(t, r); r.StatusCode != http.StatusOK || got.GetLimit() != 10 || got.GetIncludePrivate() != private {
+				t.Errorf("%s: got %d for %v, want include_private=%v", prefix+path, r.StatusCode, got, private)
 			}
 		}
 	}

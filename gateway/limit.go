@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	fewClients = 1024
-	shortIdle  = 5 * time.Second
+	shortIdleThreshold = 1024
+	shortIdleTimeout   = 5 * time.Second
 )
 
 // Limit prepares s for a process that may open few files, and returns the listener to serve.
@@ -21,59 +21,59 @@ const (
 // first. Those of HTTP/2 end after 5 s where n is small, since the protocol wants to say so
 // and only the server can.
 func Limit(s *http.Server, l net.Listener, n int) net.Listener {
-	limited := &limited{Listener: l, places: make(chan struct{}, n), idled: make(chan struct{}, 1), closed: make(chan struct{})}
-	if n < fewClients {
-		s.IdleTimeout = shortIdle
+	limited := &limitListener{Listener: l, slots: make(chan struct{}, n), idled: make(chan struct{}, 1), closed: make(chan struct{})}
+	if n < shortIdleThreshold {
+		s.IdleTimeout = shortIdleTimeout
 	}
 	s.ConnState = limited.observe
-	s.Handler = inTurn(s.Handler, n)
+	s.Handler = limitHTTP2(s.Handler, n)
 	return limited
 }
 
 // limited is a listener with a place for each connection.
-type limited struct {
+type limitListener struct {
 	net.Listener
 
-	places  chan struct{}
+	slots   chan struct{}
 	waiting atomic.Bool   // Accept wants a place
 	idled   chan struct{} // holds one after a connection became idle for it
 	closed  chan struct{}
 	once    sync.Once
 
-	conns  sync.Map     // from net.Conn to *atomic.Int64: its turn to be ended, or one of the two below
-	last   atomic.Int64 // turn that was given
-	ending sync.Mutex   // held while a connection is ended
+	conns       sync.Map     // from net.Conn to *atomic.Int64: its turn to be ended, or one of the two below
+	lastIdleSeq atomic.Int64 // turn that was given
+	closeMu     sync.Mutex   // held while a connection is ended
 }
 
 const (
-	turnActive = 0
-	turnEnded  = -1 // by endIdle
+	connActive  = 0
+	connClosing = -1 // by endIdle
 )
 
 // Accept waits for a place and then for a client.
-func (l *limited) Accept() (net.Conn, error) {
-	if err := l.enter(); err != nil {
+func (l *limitListener) Accept() (net.Conn, error) {
+	if err := l.acquire(); err != nil {
 		return nil, err
 	}
 	conn, err := l.Listener.Accept()
 	if err != nil {
-		<-l.places
+		<-l.slots
 	}
 	return conn, err
 }
 
 // enter takes a place, for which it ends idle connections.
-func (l *limited) enter() error {
+func (l *limitListener) acquire() error {
 	for {
 		select {
-		case l.places <- struct{}{}:
+		case l.slots <- struct{}{}:
 			return nil
 		default:
 		}
 		l.waiting.Store(true)
-		l.endIdle()
+		l.closeIdle()
 		select {
-		case l.places <- struct{}{}:
+		case l.slots <- struct{}{}:
 			l.waiting.Store(false)
 			return nil
 		case <-l.idled:
@@ -84,18 +84,18 @@ func (l *limited) enter() error {
 }
 
 // Close implements net.Listener.
-func (l *limited) Close() error {
+func (l *limitListener) Close() error {
 	l.once.Do(func() { close(l.closed) })
 	return l.Listener.Close()
 }
 
 // observe is the server's ConnState. Each request comes by twice, so that it takes no lock.
-func (l *limited) observe(conn net.Conn, state http.ConnState) {
+func (l *limitListener) observe(conn net.Conn, state http.ConnState) {
 	switch state {
 	case http.StateNew:
 		l.conns.Store(conn, new(atomic.Int64))
 	case http.StateIdle:
-		l.turn(conn).Store(l.last.Add(1))
+		l.idleSeq(conn).Store(l.lastIdleSeq.Add(1))
 		if l.waiting.Load() {
 			select {
 			case l.idled <- struct{}{}:
@@ -103,40 +103,40 @@ func (l *limited) observe(conn net.Conn, state http.ConnState) {
 			}
 		}
 	case http.StateActive:
-		if l.turn(conn).Swap(turnActive) == turnEnded { // its next request came just then
-			l.ending.Lock()
-			defer l.ending.Unlock()
+		if l.idleSeq(conn).Swap(connActive) == connClosing { // its next request came just then
+			l.closeMu.Lock()
+			defer l.closeMu.Unlock()
 			_ = conn.SetReadDeadline(time.Time{})
 		}
 	case http.StateClosed, http.StateHijacked:
 		l.conns.Delete(conn)
-		<-l.places
+		<-l.slots
 	}
 }
 
-func (l *limited) turn(conn net.Conn) *atomic.Int64 {
-	turn, _ := l.conns.Load(conn)
-	return turn.(*atomic.Int64) //nolint:errcheck // each connection begins as StateNew
+func (l *limitListener) idleSeq(conn net.Conn) *atomic.Int64 {
+	seq, _ := l.conns.Load(conn)
+	return seq.(*atomic.Int64) //nolint:errcheck // each connection begins as StateNew
 }
 
 // endIdle ends the connection that has been idle for longest, if there is one: its time to
 // send the next request is over.
-func (l *limited) endIdle() {
-	l.ending.Lock()
-	defer l.ending.Unlock()
+func (l *limitListener) closeIdle() {
+	l.closeMu.Lock()
+	defer l.closeMu.Unlock()
 	for {
 		var longest net.Conn
-		first := int64(math.MaxInt64)
-		for conn, turn := range l.conns.Range {
-			conn, turn := conn.(net.Conn), turn.(*atomic.Int64).Load() //nolint:errcheck // as observe stores them
-			if turn > turnActive && turn < first && !isHTTP2(conn) {
-				longest, first = conn, turn
+		oldestSeq := int64(math.MaxInt64)
+		for conn, value := range l.conns.Range {
+			conn, seq := conn.(net.Conn), value.(*atomic.Int64).Load() //nolint:errcheck // as observe stores them
+			if seq > connActive && seq < oldestSeq && !isHTTP2(conn) {
+				longest, oldestSeq = conn, seq
 			}
 		}
 		if longest == nil {
 			return
 		}
-		if turn, open := l.conns.Load(longest); open && turn.(*atomic.Int64).CompareAndSwap(first, turnEnded) { //nolint:errcheck // as observe stores them
+		if turn, open := l.conns.Load(longest); open && turn.(*atomic.Int64).CompareAndSwap(oldestSeq, connClosing) { //nolint:errcheck // as observe stores them
 			_ = longest.SetReadDeadline(time.Unix(1, 0))
 			return
 		}
@@ -150,16 +150,16 @@ func isHTTP2(conn net.Conn) bool {
 
 // inTurn lets n requests at a time reach h. With HTTP/1 there are as many as connections;
 // HTTP/2 has many in one.
-func inTurn(h http.Handler, n int) http.Handler {
-	turns := make(chan struct{}, n)
+func limitHTTP2(h http.Handler, n int) http.Handler {
+	slots := make(chan struct{}, n)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.ProtoMajor < 2 {
 			h.ServeHTTP(w, r)
 			return
 		}
 		select {
-		case turns <- struct{}{}:
-			defer func() { <-turns }()
+		case slots <- struct{}{}:
+			defer func() { <-slots }()
 			h.ServeHTTP(w, r)
 		case <-r.Context().Done():
 		}

@@ -18,14 +18,14 @@ func TestEndIdleToleratesAConnectionThatClosesConcurrently(t *testing.T) { //nol
 	if _, err := far.Read(make([]byte, 1)); err != nil {
 		t.Fatal(err)
 	}
-	l := &limited{places: make(chan struct{}, 1)}
-	l.places <- struct{}{}
+	l := &limitListener{slots: make(chan struct{}, 1)}
+	l.slots <- struct{}{}
 	l.observe(conn, http.StateNew)
 	l.observe(conn, http.StateIdle)
 	panicked := make(chan any, 1)
 	go func() {
 		defer func() { panicked <- recover() }()
-		l.endIdle()
+		l.closeIdle()
 	}()
 	stacks, deadline := make([]byte, 1<<20), time.Now().Add(time.Minute)
 	for !bytes.Contains(stacks[:runtime.Stack(stacks, true)], []byte("gateway.isHTTP2")) {

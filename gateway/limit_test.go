@@ -32,20 +32,20 @@ func limitedServer(t *testing.T, h http.HandlerFunc, n int) string {
 }
 
 // Each client keeps its connection open, and asks twice.
-func TestFurtherClientsWaitAndIdleConnectionsEndForThem(t *testing.T) {
+func TestLimitClosesIdleConnectionsForWaitingClients(t *testing.T) {
 	t.Parallel()
-	const most, clients = 4, 50
-	var now, peak atomic.Int32
+	const limit, clients = 4, 50
+	var active, peak atomic.Int32
 	url := limitedServer(t, func(w http.ResponseWriter, _ *http.Request) {
-		if n := now.Add(1); n > peak.Load() {
+		if n := active.Add(1); n > peak.Load() {
 			peak.Store(n)
 		}
-		defer now.Add(-1)
+		defer active.Add(-1)
 		_, _ = io.WriteString(w, "ok")
-	}, most)
-	var all sync.WaitGroup
+	}, limit)
+	var wg sync.WaitGroup
 	for range clients {
-		all.Go(func() {
+		wg.Go(func() {
 			client := &http.Client{Transport: &http.Transport{}, Timeout: time.Minute}
 			t.Cleanup(client.CloseIdleConnections)
 			for range 20 {
@@ -61,65 +61,65 @@ func TestFurtherClientsWaitAndIdleConnectionsEndForThem(t *testing.T) {
 			}
 		})
 	}
-	all.Wait()
-	if got := peak.Load(); got > most {
-		t.Errorf("%d requests at a time, want %d", got, most)
+	wg.Wait()
+	if got := peak.Load(); got > limit {
+		t.Errorf("%d requests at a time, want %d", got, limit)
 	}
 }
 
-func TestAConnectionThatWorksDoesNotEndForAnother(t *testing.T) {
+func TestLimitDoesNotCloseActiveConnections(t *testing.T) {
 	t.Parallel()
-	begun, end := make(chan struct{}), make(chan struct{})
+	started, release := make(chan struct{}), make(chan struct{})
 	url := limitedServer(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/slow" {
-			close(begun)
-			<-end
+			close(started)
+			<-release
 		}
 		_, _ = io.WriteString(w, "ok")
 	}, 1)
-	answers := make(chan error, 2)
+	results := make(chan error, 2)
 	get := func(path string) {
 		resp, err := (&http.Client{Transport: &http.Transport{}}).Get(url + path)
 		if err == nil {
 			_, err = io.ReadAll(resp.Body)
 			resp.Body.Close()
 		}
-		answers <- err
+		results <- err
 	}
 	go get("/slow")
-	<-begun
+	<-started
 	go get("/next") // waits in the queue of the system
 	select {
-	case err := <-answers:
-		t.Fatalf("an answer before the first one ended: %v", err)
+	case err := <-results:
+		t.Fatalf("a request finished while the first was blocked: %v", err)
 	case <-time.After(100 * time.Millisecond):
 	}
-	close(end)
+	close(release)
 	for range 2 {
-		if err := <-answers; err != nil {
+		if err := <-results; err != nil {
 			t.Error(err)
 		}
 	}
 }
 
-func TestRequestsOfOneConnectionTakeTurns(t *testing.T) {
+func TestLimitBoundsConcurrentHTTP2Requests(t *testing.T) {
 	t.Parallel()
-	const most, requests = 3, 30
-	var now, peak atomic.Int32
+	const limit, requests = 3, 30
+	var active, peak atomic.Int32
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
-		if n := now.Add(1); n > peak.Load() {
+		if n := active.Add(1); n > peak.Load() {
 			peak.Store(n)
 		}
-		defer now.Add(-1)
+		defer active.Add(-1)
 		time.Sleep(time.Millisecond)
 	}))
 	s.EnableHTTP2 = true
-	s.Listener = gateway.Limit(s.Config, s.Listener, most)
+	s.Listener = gateway.Limit(s.Config, s.Listener, limit)
 	s.StartTLS()
 	t.Cleanup(s.Close)
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for range requests {
-		all.Go(func() {
+		wg.Go(func() {
 			resp, err := s.Client().Get(s.URL)
 			if err != nil {
 				t.Error(err)
@@ -131,8 +131,8 @@ func TestRequestsOfOneConnectionTakeTurns(t *testing.T) {
 			}
 		})
 	}
-	all.Wait()
-	if got := peak.Load(); got > most {
-		t.Errorf("%d requests at a time, want %d", got, most)
+	wg.Wait()
+	if got := peak.Load(); got > limit {
+		t.Errorf("%d requests at a time, want %d", got, limit)
 	}
 }

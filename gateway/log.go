@@ -36,7 +36,7 @@ const maxLoggedPath = 1 << 10
 func (g *Gateway) logRequest(x *exchange, took time.Duration) {
 	level := levelOf(x)
 	ctx := x.r.Context()
-	if !g.log.Enabled(ctx, level) || g.tiles.take(x) {
+	if !g.log.Enabled(ctx, level) || g.tiles.add(x) {
 		return
 	}
 	path := x.r.URL.Path
@@ -65,7 +65,7 @@ func (g *Gateway) logRequest(x *exchange, took time.Duration) {
 		attrs = append(attrs, slog.String("trace_id", span.TraceID().String()))
 	}
 	if x.err != nil {
-		attrs = append(attrs, slog.String("err", inFull(x.err)))
+		attrs = append(attrs, slog.String("err", errorWithCause(x.err)))
 	}
 	g.log.LogAttrs(ctx, level, "request", attrs...)
 }
@@ -78,12 +78,12 @@ func (x *exchange) trace() {
 	}
 	span.SetAttributes(attribute.String("ringmod.cache", x.outcome.String()), spans.Key.String(x.target.String()))
 	if x.err != nil {
-		span.SetAttributes(attribute.String("ringmod.err", inFull(x.err)))
+		span.SetAttributes(attribute.String("ringmod.err", errorWithCause(x.err)))
 	}
 }
 
 // inFull returns the text of err with its cause, which a developer is not shown.
-func inFull(err error) string {
+func errorWithCause(err error) string {
 	e, ok := errors.AsType[*cache.Error](err)
 	if !ok || e.Err == nil || e.Text == "" {
 		return err.Error()
@@ -97,7 +97,7 @@ func levelOf(x *exchange) slog.Level {
 		return slog.LevelDebug
 	case x.status >= http.StatusInternalServerError && x.status != http.StatusServiceUnavailable:
 		return slog.LevelError
-	case x.status == http.StatusServiceUnavailable, x.cut && !x.gone():
+	case x.status == http.StatusServiceUnavailable, x.aborted && !x.clientGone():
 		return slog.LevelWarn
 	default:
 		return slog.LevelInfo

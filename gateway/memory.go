@@ -12,8 +12,8 @@ import (
 // https://www.usenix.org/conference/nsdi24/presentation/zhang-yazhuo), so one pass over many
 // objects does not push out the ones in use.
 type memory struct {
-	limit  int64
-	places sync.Map // from names to elements of queue
+	limit int64
+	index sync.Map // from names to elements of queue
 
 	mu    sync.Mutex // of changes
 	queue list.List  // of *place, the oldest in front
@@ -22,13 +22,13 @@ type memory struct {
 }
 
 // place is where the entry of a name is kept.
-type place struct {
+type slot struct {
 	entry atomic.Pointer[entry]
 	read  atomic.Bool
 	cost  int64 // its share of memory.bytes, guarded by memory.mu
 }
 
-func placeOf(at *list.Element) *place { return at.Value.(*place) } //nolint:errcheck // nothing else is queued
+func slotOf(elem *list.Element) *slot { return elem.Value.(*slot) } //nolint:errcheck // nothing else is queued
 
 // overhead is what an entry costs beside its body and name: headers, map, queue. 39,000
 // .info of 193 bytes took 53.6 MB of heap (heap_inuse).
@@ -40,11 +40,11 @@ func newMemory(limit int64) *memory { return &memory{limit: max(0, limit)} }
 
 // get returns the entry of name or nil.
 func (m *memory) get(name string) *entry {
-	at := m.find(name)
-	if at == nil {
+	elem := m.find(name)
+	if elem == nil {
 		return nil
 	}
-	p := placeOf(at)
+	p := slotOf(elem)
 	// The load spares readers on other cores a write to the shared line.
 	if !p.read.Load() {
 		p.read.Store(true)
@@ -53,34 +53,34 @@ func (m *memory) get(name string) *entry {
 }
 
 func (m *memory) find(name string) *list.Element {
-	found, _ := m.places.Load(name)
-	at, _ := found.(*list.Element)
-	return at
+	found, _ := m.index.Load(name)
+	elem, _ := found.(*list.Element)
+	return elem
 }
 
 // takes reports whether an object of size bytes may be kept: one that would
 // take more than an eighth of everything may not.
-func (m *memory) takes(size int64) bool { return size >= 0 && size+overhead <= m.limit/8 }
+func (m *memory) admits(size int64) bool { return size >= 0 && size+overhead <= m.limit/8 }
 
 func cost(e *entry) int64 {
-	return int64(len(e.body)+len(e.target.String())) + overhead + e.filtered.costBeside(e)
+	return int64(len(e.body)+len(e.target.String())) + overhead + e.filtered.extraCost(e)
 }
 
 // put keeps e, if it is small enough, in place of what had its name.
 func (m *memory) put(e *entry) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	at := m.find(e.target.String())
+	elem := m.find(e.target.String())
 	switch {
-	case at != nil && m.takes(int64(len(e.body))):
-		placeOf(at).entry.Store(e)
-		m.charge(placeOf(at))
-	case at != nil:
-		m.remove(at)
-	case m.takes(int64(len(e.body))):
-		p := new(place)
+	case elem != nil && m.admits(int64(len(e.body))):
+		slotOf(elem).entry.Store(e)
+		m.charge(slotOf(elem))
+	case elem != nil:
+		m.remove(elem)
+	case m.admits(int64(len(e.body))):
+		p := new(slot)
 		p.entry.Store(e)
-		m.places.Store(e.target.String(), m.queue.PushBack(p))
+		m.index.Store(e.target.String(), m.queue.PushBack(p))
 		m.charge(p)
 	}
 }
@@ -89,13 +89,13 @@ func (m *memory) put(e *entry) {
 func (m *memory) recount(name string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if at := m.find(name); at != nil {
-		m.charge(placeOf(at))
+	if elem := m.find(name); elem != nil {
+		m.charge(slotOf(elem))
 	}
 }
 
 // charge counts the current cost of p, and evicts entries until the limit holds.
-func (m *memory) charge(p *place) {
+func (m *memory) charge(p *slot) {
 	m.bytes -= p.cost
 	p.cost = cost(p.entry.Load())
 	m.bytes += p.cost
@@ -108,13 +108,13 @@ func (m *memory) charge(p *place) {
 // again, that has not been read since the hand last came by.
 func (m *memory) evict() {
 	for {
-		at := cmp.Or(m.hand, m.queue.Front())
-		if !placeOf(at).read.Swap(false) {
-			m.hand = at
-			m.remove(at)
+		elem := cmp.Or(m.hand, m.queue.Front())
+		if !slotOf(elem).read.Swap(false) {
+			m.hand = elem
+			m.remove(elem)
 			return
 		}
-		m.hand = at.Next()
+		m.hand = elem.Next()
 	}
 }
 
@@ -122,23 +122,23 @@ func (m *memory) evict() {
 func (m *memory) drop(match func(*entry) bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for at := m.queue.Front(); at != nil; {
-		next := at.Next()
-		if match(placeOf(at).entry.Load()) {
-			m.remove(at)
+	for elem := m.queue.Front(); elem != nil; {
+		next := elem.Next()
+		if match(slotOf(elem).entry.Load()) {
+			m.remove(elem)
 		}
-		at = next
+		elem = next
 	}
 }
 
-func (m *memory) remove(at *list.Element) {
-	if m.hand == at {
-		m.hand = at.Next()
+func (m *memory) remove(elem *list.Element) {
+	if m.hand == elem {
+		m.hand = elem.Next()
 	}
-	m.queue.Remove(at)
-	e := placeOf(at).entry.Load()
-	m.bytes -= placeOf(at).cost
-	m.places.Delete(e.target.String())
+	m.queue.Remove(elem)
+	e := slotOf(elem).entry.Load()
+	m.bytes -= slotOf(elem).cost
+	m.index.Delete(e.target.String())
 }
 
 // used returns how many bytes are kept.

@@ -24,21 +24,21 @@ func checkMemory(t *testing.T, m *memory) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var bytes int64
-	for at := m.queue.Front(); at != nil; at = at.Next() {
-		e := placeOf(at).entry.Load()
+	for elem := m.queue.Front(); elem != nil; elem = elem.Next() {
+		e := slotOf(elem).entry.Load()
 		bytes += cost(e)
-		if m.find(e.target.String()) != at {
+		if m.find(e.target.String()) != elem {
 			t.Errorf("%s is queued but cannot be found", e.target)
 		}
 	}
 	found := 0
-	m.places.Range(func(any, any) bool { found++; return true })
+	m.index.Range(func(any, any) bool { found++; return true })
 	if bytes != m.bytes || bytes > m.limit || found != m.queue.Len() {
-		t.Errorf("got %d bytes counted, %d there, limit %d; %d places queued, %d found", m.bytes, bytes, m.limit, m.queue.Len(), found)
+		t.Errorf("got %d bytes counted, %d stored, limit %d; %d slots queued, %d indexed", m.bytes, bytes, m.limit, m.queue.Len(), found)
 	}
 }
 
-func TestMemoryBounds(t *testing.T) {
+func TestMemoryStaysWithinItsLimit(t *testing.T) {
 	t.Parallel()
 	const limit = 1 << 20
 	m := newMemory(limit)
@@ -60,21 +60,21 @@ func TestMemoryBounds(t *testing.T) {
 	}
 }
 
-func TestMemoryKeepsWhatIsRead(t *testing.T) {
+func TestMemoryKeepsAHotEntryDuringAScan(t *testing.T) {
 	t.Parallel()
 	m := newMemory(64 * (1<<10 + overhead))
 	hot := testEntry(t, 0, 1<<10)
 	m.put(hot)
 	for i := range 10_000 {
 		if m.get(hot.target.String()) == nil {
-			t.Fatalf("what is read all the time was pushed out by pass %d", i)
+			t.Fatalf("the hot entry was evicted in iteration %d", i)
 		}
 		m.put(testEntry(t, i+1, 1<<10))
 	}
 	checkMemory(t, m)
 }
 
-func TestMemoryReplaces(t *testing.T) {
+func TestMemoryPutReplacesTheEntryWithTheSameName(t *testing.T) {
 	t.Parallel()
 	m := newMemory(1 << 20)
 	for _, size := range []int{10, 50_000, 0} {
@@ -87,22 +87,22 @@ func TestMemoryReplaces(t *testing.T) {
 	}
 	m.put(testEntry(t, 1, 1<<20))
 	if got := m.get(testEntry(t, 1, 0).target.String()); got != nil {
-		t.Error("an entry too large to be kept left the one before it in place")
+		t.Error("an oversized entry did not remove the previous one")
 	}
 	checkMemory(t, m)
 }
 
-func TestMemoryOfNothing(t *testing.T) {
+func TestDisabledMemoryStoresNothing(t *testing.T) {
 	t.Parallel()
 	m := newMemory(-1)
 	e := testEntry(t, 1, 0)
 	m.put(e)
 	if m.get(e.target.String()) != nil || m.used() != 0 {
-		t.Error("a memory of nothing keeps something")
+		t.Error("a disabled cache stored an entry")
 	}
 }
 
-func TestMemoryConcurrently(t *testing.T) {
+func TestMemoryStaysConsistentUnderConcurrentUse(t *testing.T) {
 	t.Parallel()
 	m := newMemory(100 << 10)
 	var wg sync.WaitGroup
@@ -124,21 +124,21 @@ func TestMemoryConcurrently(t *testing.T) {
 	checkMemory(t, m)
 }
 
-func TestMemoryDrops(t *testing.T) {
+func TestMemoryDropRemovesOnlyMatchingEntries(t *testing.T) {
 	t.Parallel()
 	m := newMemory(1 << 20)
 	for i := range 20 {
 		m.put(testEntry(t, i, 100))
 	}
-	gone := map[string]bool{}
+	dropped := map[string]bool{}
 	for _, i := range []int{0, 7, 8, 19} {
-		gone[testEntry(t, i, 0).target.String()] = true
+		dropped[testEntry(t, i, 0).target.String()] = true
 	}
-	m.drop(func(e *entry) bool { return gone[e.target.String()] })
+	m.drop(func(e *entry) bool { return dropped[e.target.String()] })
 	checkMemory(t, m)
 	for i := range 20 {
 		name := testEntry(t, i, 0).target.String()
-		if kept := m.get(name) != nil; kept == gone[name] {
+		if kept := m.get(name) != nil; kept == dropped[name] {
 			t.Errorf("%s is kept: %v", name, kept)
 		}
 	}

@@ -23,11 +23,11 @@ const (
 	kindAPI     = kindIndex + 1
 	kindVulnDB  = kindAPI + 1
 	kindUI      = kindVulnDB + 1
-	kinds       = kindUI + 1
+	numKinds    = kindUI + 1
 )
 
 func kindName(kind uint8) string {
-	if name := [kinds]string{0: "none", kindPage: "page", kindHealth: "health", kindHook: "hook", kindPublish: "publish", kindIndex: "index", kindAPI: "api", kindVulnDB: "vulndb", kindUI: "ui"}[kind]; name != "" {
+	if name := [numKinds]string{0: "none", kindPage: "page", kindHealth: "health", kindHook: "hook", kindPublish: "publish", kindIndex: "index", kindAPI: "api", kindVulnDB: "vulndb", kindUI: "ui"}[kind]; name != "" {
 		return name
 	}
 	return target.Kind(kind).String()
@@ -42,12 +42,12 @@ type metrics struct {
 	requests *prometheus.CounterVec
 	inFlight prometheus.Gauge
 	bytes    prometheus.Counter
-	duration [kinds]prometheus.Observer
+	duration [numKinds]prometheus.Observer
 
-	counters [kinds][len(statuses)][outcomes]atomic.Pointer[prometheus.Counter]
+	counters [numKinds][len(statuses)][numOutcomes]atomic.Pointer[prometheus.Counter]
 }
 
-func newMetrics(to prometheus.Registerer, g *Gateway) (*metrics, error) {
+func newMetrics(reg prometheus.Registerer, g *Gateway) (*metrics, error) {
 	m := &metrics{
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "ringmod_http_requests_total",
@@ -68,23 +68,23 @@ func newMetrics(to prometheus.Registerer, g *Gateway) (*metrics, error) {
 	for kind := range m.duration {
 		m.duration[kind] = duration.WithLabelValues(kindName(uint8(kind)))
 	}
-	m.expectErrors()
+	m.initErrorCounters()
 	memory := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "ringmod_http_memory_bytes", Help: "Size of the gateway's memory cache in bytes.",
 	}, func() float64 { return float64(g.immutable.used() + g.mutable.used()) })
-	if to == nil {
+	if reg == nil {
 		return m, nil
 	}
 	var errs []error
 	for _, c := range []prometheus.Collector{m.requests, m.inFlight, m.bytes, duration, memory} {
-		errs = append(errs, to.Register(c))
+		errs = append(errs, reg.Register(c))
 	}
 	return m, errors.Join(errs...)
 }
 
 // expectErrors begins to count the errors that clients may get, at 0: what watches a counter
 // misses its first event otherwise.
-func (m *metrics) expectErrors() {
+func (m *metrics) initErrorCounters() {
 	for kind := uint8(target.List); kind <= uint8(target.SumdbTile); kind++ {
 		for _, status := range statuses {
 			if status >= http.StatusInternalServerError {

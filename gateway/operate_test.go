@@ -47,7 +47,7 @@ func golden(t *testing.T, name, got string) {
 	}
 }
 
-func TestPage(t *testing.T) {
+func TestSetupPageMatchesGoldenFileAndHidesSecrets(t *testing.T) {
 	t.Parallel()
 	g := newGateway(t, gateway.Config{
 		Version: "v0.1.0",
@@ -86,23 +86,23 @@ func TestPage(t *testing.T) {
 	}
 }
 
-func TestPageOfAClusterIsOfNow(t *testing.T) {
+func TestSetupPageShowsTheCurrentRegions(t *testing.T) {
 	t.Parallel()
 	var regions []gateway.Region
 	g := newGateway(t, gateway.Config{Regions: func() []gateway.Region { return regions }})
 	if got := body(t, do(g, "GET", "/")); !strings.Contains(got, "No nodes") {
-		t.Errorf("got %s, want that no node has been met", got)
+		t.Errorf("got %s, want a notice that there are no nodes", got)
 	}
 	regions = []gateway.Region{{Name: "eu", Nodes: 1, Up: 1}}
 	if got := body(t, do(g, "GET", "/")); !strings.Contains(got, "<td>eu</td><td>1 of 1</td><td>all reachable</td>") {
 		t.Errorf("got %s, want region eu", got)
 	}
 	if got := body(t, do(newGateway(t, gateway.Config{}), "GET", "/")); strings.Contains(got, "Cluster</h2>") {
-		t.Errorf("got %s, want nothing of a cluster", got)
+		t.Errorf("got %s, want no cluster section", got)
 	}
 }
 
-func TestPageNamesTheHostAsked(t *testing.T) {
+func TestSetupPageShowsTheRequestHostOnlyIfItIsSafe(t *testing.T) {
 	t.Parallel()
 	g := newGateway(t, gateway.Config{})
 	for host, want := range map[string]string{
@@ -123,7 +123,7 @@ func TestPageNamesTheHostAsked(t *testing.T) {
 	}
 }
 
-func TestHealth(t *testing.T) {
+func TestReadyzFailsWhileNotReadyButHealthzDoesNot(t *testing.T) {
 	t.Parallel()
 	var reason error
 	ready := func() error { return reason }
@@ -143,7 +143,7 @@ func TestHealth(t *testing.T) {
 		}
 		checkHeaders(t, r, "Cache-Control", "no-store")
 		if r := do(h, "GET", "/healthz"); r.StatusCode != http.StatusOK {
-			t.Errorf("got %d, want health to be another thing than readiness", r.StatusCode)
+			t.Errorf("got %d, want /healthz to succeed while not ready", r.StatusCode)
 		}
 	}
 	if r := do(g, "GET", "/robots.txt"); body(t, r) != "User-agent: *\nDisallow: /\n" {
@@ -152,7 +152,7 @@ func TestHealth(t *testing.T) {
 }
 
 // TestAccessLines freezes the access lines: keys, order, levels.
-func TestAccessLines(t *testing.T) {
+func TestAccessLogMatchesGoldenFile(t *testing.T) {
 	t.Parallel()
 	const trace = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 	c := newFakeCache(t)
@@ -164,7 +164,7 @@ func TestAccessLines(t *testing.T) {
 	c.on("golang.org/x/cut/@v/v1.0.0.zip", func(context.Context, cache.Request) (*cache.Object, error) {
 		return &cache.Object{Size: -1, Body: &fill{[][]byte{[]byte("PK")}, &cache.Error{Reason: cache.Slow, Text: "silent"}}}, nil
 	})
-	logger, lines := logged(slog.LevelDebug)
+	logger, lines := captureLog(slog.LevelDebug)
 	g := newGateway(t, gateway.Config{Cache: c, Logger: logger, Region: "eu", Node: "n1"})
 	do(g, "GET", "/"+zipName+"?token=hunter2", "Traceparent", trace, "Authorization", "Bearer hunter2")
 	do(g, "HEAD", "/"+zipName, "Traceparent", "00-zz")
@@ -181,7 +181,7 @@ func TestAccessLines(t *testing.T) {
 	}
 }
 
-func TestTraceID(t *testing.T) {
+func TestAccessLogHasTraceIDOnlyForAValidTraceparent(t *testing.T) {
 	t.Parallel()
 	const id, parent = "0af7651916cd43dd8448eb211c80319c", "b7ad6b7169203331"
 	for header, want := range map[string]string{
@@ -196,7 +196,7 @@ func TestTraceID(t *testing.T) {
 		"00-" + id:                                             "",
 		"":                                                     "",
 	} {
-		logger, lines := logged(slog.LevelDebug)
+		logger, lines := captureLog(slog.LevelDebug)
 		do(newGateway(t, gateway.Config{Logger: logger}), "GET", "/healthz", "Traceparent", header)
 		var line struct {
 			TraceID string `json:"trace_id"`
@@ -208,12 +208,12 @@ func TestTraceID(t *testing.T) {
 }
 
 // TestPanics checks that a panic is one request's misfortune, wherever it happens.
-func TestPanics(t *testing.T) {
+func TestPanicReturns500UnlessItIsErrAbortHandler(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{modName, zipName} {
 		c := newFakeCache(t)
 		c.on(name, func(context.Context, cache.Request) (*cache.Object, error) { panic("boom") })
-		logger, lines := logged(slog.LevelInfo)
+		logger, lines := captureLog(slog.LevelInfo)
 		r := do(newGateway(t, gateway.Config{Cache: c, Logger: logger}), "GET", "/"+name)
 		if got := body(t, r); r.StatusCode != http.StatusInternalServerError || strings.Contains(got, "boom") {
 			t.Errorf("%s: got %d %q, want 500 without details", name, r.StatusCode, got)
@@ -225,7 +225,7 @@ func TestPanics(t *testing.T) {
 	}
 	c := newFakeCache(t)
 	c.on(zipName, func(context.Context, cache.Request) (*cache.Object, error) { panic(http.ErrAbortHandler) })
-	logger, lines := logged(slog.LevelInfo)
+	logger, lines := captureLog(slog.LevelInfo)
 	if r := do(newGateway(t, gateway.Config{Cache: c, Logger: logger}), "GET", "/"+zipName); r != nil {
 		t.Errorf("got %d, want ErrAbortHandler to be passed on", r.StatusCode)
 	}
@@ -235,7 +235,7 @@ func TestPanics(t *testing.T) {
 }
 
 // TestMetrics reads what a registry gathers after a few requests.
-func TestMetrics(t *testing.T) {
+func TestMetricsCountRequestsByKindStatusAndOutcome(t *testing.T) {
 	t.Parallel()
 	c := newFakeCache(t)
 	c.serve(modName, []byte("content"), cache.Object{})
@@ -266,7 +266,7 @@ func TestMetrics(t *testing.T) {
 	}
 }
 
-func TestAdminProfiles(t *testing.T) {
+func TestAdminHandlerServesProfiles(t *testing.T) {
 	t.Parallel()
 	if r := do(gateway.Admin(prometheus.NewRegistry(), nil), "GET", "/debug/pprof/goroutine?debug=1"); r.StatusCode != http.StatusOK {
 		t.Errorf("got %d, want a profile", r.StatusCode)
@@ -274,7 +274,7 @@ func TestAdminProfiles(t *testing.T) {
 }
 
 // TestImports holds the direction of dependencies.
-func TestImports(t *testing.T) {
+func TestGatewayDoesNotImportNodeOrMemberlist(t *testing.T) {
 	t.Parallel()
 	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", ".").Output()
 	if errors.Is(err, exec.ErrNotFound) {
@@ -305,7 +305,7 @@ func FuzzServeHTTP(f *testing.F) {
 		if err != nil {
 			return
 		}
-		c := &anything{newFakeCache(t)}
+		c := &universalCache{newFakeCache(t)}
 		g := newGateway(t, gateway.Config{Cache: c, Via: "1.1 ringmod-x y", Sumdbs: []string{"sum.golang.org"}})
 		for range 2 {
 			w := httptest.NewRecorder()
@@ -321,9 +321,9 @@ func FuzzServeHTTP(f *testing.F) {
 }
 
 // anything is a Cache that has everything and asks that names be proper.
-type anything struct{ *fakeCache }
+type universalCache struct{ *fakeCache }
 
-func (a *anything) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
+func (a *universalCache) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	a.serve(req.Target.String(), []byte("content"), cache.Object{ModTime: modTime, TTL: time.Minute})
 	return a.fakeCache.Get(ctx, req)
 }

@@ -30,30 +30,30 @@ func (l *httpsOnly) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &firstRead{Conn: conn, of: l}, nil
+	return &sniffConn{Conn: conn, listener: l}, nil
 }
 
 // firstRead is a connection whose first bytes tell what the client speaks.
-type firstRead struct {
+type sniffConn struct {
 	net.Conn
 
-	of   *httpsOnly
-	done bool
+	listener *httpsOnly
+	sniffed  bool
 }
 
 // Read implements net.Conn. After an answer to HTTP the connection is at its end.
-func (c *firstRead) Read(b []byte) (int, error) {
+func (c *sniffConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	if c.done || n == 0 {
+	if c.sniffed || n == 0 {
 		return n, err
 	}
-	c.done = true
+	c.sniffed = true
 	if b[0] < 'A' || b[0] > 'Z' { // as methods begin; TLS begins with 22
 		return n, err
 	}
 	rest := io.LimitReader(c.Conn, 32<<10)
 	if r, err := http.ReadRequest(bufio.NewReader(io.MultiReader(bytes.NewReader(b[:n]), rest))); err == nil {
-		text := oneLine("this address requires HTTPS; run: go env -w GOPROXY=" + c.of.url(r))
+		text := oneLine("this address requires HTTPS; run: go env -w GOPROXY=" + c.listener.url(r))
 		fmt.Fprintf(c.Conn, "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Length: %d\r\nConnection: close\r\n\r\n%s", len(text), text)
 	}
 	return 0, io.EOF

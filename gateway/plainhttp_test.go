@@ -13,7 +13,7 @@ import (
 )
 
 // A server of HTTPS answers HTTP with the URL to write, and goes on with HTTPS.
-func TestHTTPToAServerOfHTTPSIsToldTheURL(t *testing.T) {
+func TestPlainHTTPRequestToHTTPSPortGetsTheCorrectURL(t *testing.T) {
 	t.Parallel()
 	public, err := url.Parse("https://tools.example.com/go")
 	if err != nil {

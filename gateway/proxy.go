@@ -16,12 +16,12 @@ import (
 func (g *Gateway) parseObject(x *exchange, path string) (resource, bool) {
 	r := x.r
 	name, rooted := strings.CutPrefix(path, "/")
-	if !rooted || hidesSeparator(r.URL.RawPath) {
-		x.fail(&target.Error{Target: path, Foreign: true, Err: errEncoded})
+	if !rooted || hasEncodedSeparator(r.URL.RawPath) {
+		x.fail(&target.Error{Target: path, Unrecognized: true, Err: errEncoded})
 		return resource{}, false
 	}
-	if g.via != "" && loops(r.Header["Via"], g.via) {
-		x.refuse(http.StatusBadGateway, "proxy loop detected: an --upstream entry of this ringmod, or of a proxy behind it, leads back to this gateway; remove that entry")
+	if g.via != "" && viaContains(r.Header["Via"], g.via) {
+		x.reject(http.StatusBadGateway, "proxy loop detected: an --upstream entry of this ringmod, or of a proxy behind it, leads back to this gateway; remove that entry")
 		return resource{}, false
 	}
 	res := resource{object: name, mode: cache.AllowFill}
@@ -49,9 +49,9 @@ func (g *Gateway) parseObject(x *exchange, path string) (resource, bool) {
 // serveProxy serves an object from memory or else from the Cache.
 func (g *Gateway) serveProxy(x *exchange, res resource) {
 	// Only names that target.Parse accepted are in memory.
-	if e := g.remembered(res.object, x.start); e != nil && scopeOf(e.target, res.mode) == cache.AllVersions && !g.filters(e.target, res) {
-		x.about(e.target)
-		g.follow(x, res.mode, e).Answer(e.body, 0, false)
+	if e := g.freshEntry(res.object, x.start); e != nil && scopeOf(e.target, res.mode) == cache.AllVersions && !g.filters(e.target, res) {
+		x.setTarget(e.target)
+		g.trackRequest(x, res.mode, e).Answer(e.body, 0, false)
 		e.serve(x, e.origin())
 		return
 	}
@@ -60,7 +60,7 @@ func (g *Gateway) serveProxy(x *exchange, res resource) {
 	case g.filters(x.target, res):
 		g.serveFiltered(x, res)
 	default:
-		g.fetch(x, res.mode)
+		g.serveMiss(x, res.mode)
 	}
 }
 
@@ -69,10 +69,10 @@ func (g *Gateway) serveProxy(x *exchange, res resource) {
 func (g *Gateway) identify(x *exchange, name string) bool {
 	t, err := target.Parse(name)
 	if err != nil {
-		g.malformed(x, name, err)
+		g.rejectMalformed(x, name, err)
 		return false
 	}
-	x.about(t)
+	x.setTarget(t)
 	x.private = g.isPrivate(t)
 	return true
 }
@@ -85,7 +85,7 @@ var errEncoded = errors.New("path contains a percent-encoded separator")
 
 // hidesSeparator reports whether an encoded path holds an encoded slash,
 // backslash or NUL, which no client writes that means a module.
-func hidesSeparator(rawPath string) bool {
+func hasEncodedSeparator(rawPath string) bool {
 	for {
 		_, rest, ok := strings.Cut(rawPath, "%")
 		if !ok || len(rest) < 2 {
@@ -113,7 +113,7 @@ func viaName(element string) string {
 	return fields[1]
 }
 
-func loops(values []string, name string) bool {
+func viaContains(values []string, name string) bool {
 	for _, value := range values {
 		for element := range strings.SplitSeq(value, ",") {
 			if viaName(element) == name {

@@ -15,22 +15,22 @@ type Purges interface{ resolve.Rules }
 // Drop forgets what has just been purged, and lists, @latest and queries that name it.
 // Others stay, so that no client is told anything older than before.
 func (g *Gateway) Drop(purged func(name string) bool) {
-	is := func(e *entry) bool { return purged(e.target.String()) }
-	g.immutable.drop(is)
+	isPurged := func(e *entry) bool { return purged(e.target.String()) }
+	g.immutable.drop(isPurged)
 	g.newestMu.Lock()
 	defer g.newestMu.Unlock()
-	g.mutable.drop(func(e *entry) bool { return is(e) || g.namesPurged(e) })
+	g.mutable.drop(func(e *entry) bool { return isPurged(e) || g.namesPurged(e) })
 }
 
 // namesPurged reports whether a mutable answer is purged or names a version that is.
 func (g *Gateway) namesPurged(e *entry) bool {
-	left, err := resolve.Filter(g.cfg.Purges, e.target, e.body)
-	return err != nil || len(left) < len(e.body) || g.cfg.Purges.Check(e.target.String()) != nil
+	kept, err := resolve.Filter(g.cfg.Purges, e.target, e.body)
+	return err != nil || len(kept) < len(e.body) || g.cfg.Purges.Check(e.target.String()) != nil
 }
 
 // unpurged takes purged versions out of obj, of a node that has not heard of the purge
 // yet.
-func (g *Gateway) unpurged(t target.Target, obj *cache.Object) error {
+func (g *Gateway) removePurged(t target.Target, obj *cache.Object) error {
 	if t.Kind.Immutable() || t.Kind.Sumdb() {
 		return nil
 	}
@@ -38,10 +38,10 @@ func (g *Gateway) unpurged(t target.Target, obj *cache.Object) error {
 	if err != nil {
 		return err
 	}
-	left, err := resolve.Filter(g.cfg.Purges, t, body)
-	if len(left) < len(body) {
-		obj.Size, obj.SHA256 = int64(len(left)), [32]byte{}
+	kept, err := resolve.Filter(g.cfg.Purges, t, body)
+	if len(kept) < len(body) {
+		obj.Size, obj.SHA256 = int64(len(kept)), [32]byte{}
 	}
-	obj.Body = io.NopCloser(bytes.NewReader(left))
+	obj.Body = io.NopCloser(bytes.NewReader(kept))
 	return err
 }

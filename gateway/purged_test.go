@@ -16,18 +16,18 @@ import (
 )
 
 // graves are versions of example.com/m that were purged.
-type graves struct {
+type fakePurges struct {
 	mu       sync.Mutex
 	versions []string
 }
 
-func (g *graves) bury(version string) {
+func (g *fakePurges) add(version string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.versions = append(g.versions, version)
 }
 
-func (g *graves) find(version string) error {
+func (g *fakePurges) find(version string) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if slices.Contains(g.versions, version) {
@@ -36,7 +36,7 @@ func (g *graves) find(version string) error {
 	return nil
 }
 
-func (g *graves) Check(name string) error {
+func (g *fakePurges) Check(name string) error {
 	version, ok := strings.CutPrefix(name, "example.com/m/@v/")
 	if !ok {
 		return nil
@@ -44,18 +44,18 @@ func (g *graves) Check(name string) error {
 	return g.find(strings.TrimSuffix(strings.TrimSuffix(version, ".info"), ".zip"))
 }
 
-func (g *graves) purged(name string) bool { return g.Check(name) != nil }
+func (g *fakePurges) purged(name string) bool { return g.Check(name) != nil }
 
-func (g *graves) CheckVersion(m module.Version) error { return g.find(m.Version) }
+func (g *fakePurges) CheckVersion(m module.Version) error { return g.find(m.Version) }
 
-func (g *graves) List(_ string, list []byte) []byte {
-	var left []byte
+func (g *fakePurges) List(_ string, list []byte) []byte {
+	var kept []byte
 	for line := range bytes.Lines(list) {
 		if g.find(strings.TrimSpace(string(line))) == nil {
-			left = append(left, line...)
+			kept = append(kept, line...)
 		}
 	}
-	return left
+	return kept
 }
 
 const (
@@ -66,19 +66,19 @@ const (
 )
 
 // What was purged is answered from no memory, and the cache is not asked for it.
-func TestPurged(t *testing.T) {
+func TestPurgedVersionReturns410WithoutACacheRequest(t *testing.T) {
 	t.Parallel()
-	f, buried := newFakeCache(t), &graves{}
-	g := newGateway(t, gateway.Config{Cache: f, Purges: buried})
+	f, purges := newFakeCache(t), &fakePurges{}
+	g := newGateway(t, gateway.Config{Cache: f, Purges: purges})
 	for _, name := range []string{infoPath, zipPath} {
 		f.serve(name, []byte("bytes"), cache.Object{})
 		if r := do(g, http.MethodGet, "/"+name); r.StatusCode != http.StatusOK {
 			t.Fatalf("%s: %d", name, r.StatusCode)
 		}
 	}
-	buried.bury("v1.0.0")
-	g.Drop(buried.purged)
-	asked := len(f.asked())
+	purges.add("v1.0.0")
+	g.Drop(purges.purged)
+	before := len(f.requests())
 	for _, name := range []string{infoPath, zipPath, "cached-only/" + infoPath} {
 		r := do(g, http.MethodGet, "/"+name)
 		if r.StatusCode != http.StatusGone || body(t, r) != "not found: example.com/m@v1.0.0: purged: it leaks\n" {
@@ -86,17 +86,17 @@ func TestPurged(t *testing.T) {
 		}
 		checkHeaders(t, r, "Cache-Control", "public, max-age=60", "Cache-Status", "ringmod; fwd=miss; detail=purged")
 	}
-	if more := len(f.asked()) - asked; more != 0 {
+	if more := len(f.requests()) - before; more != 0 {
 		t.Errorf("the cache was asked %d times", more)
 	}
 }
 
 // Lists, latest and queries are asked for anew, and a node that has not heard of the purge
 // yet does not tell of the version.
-func TestPurgedLeavesLists(t *testing.T) {
+func TestPurgedVersionIsRemovedFromListsAndLatest(t *testing.T) {
 	t.Parallel()
-	f, buried := newFakeCache(t), &graves{}
-	g := newGateway(t, gateway.Config{Cache: f, Purges: buried})
+	f, purges := newFakeCache(t), &fakePurges{}
+	g := newGateway(t, gateway.Config{Cache: f, Purges: purges})
 	f.serve(listPath, []byte("v1.0.0\nv1.1.0\n"), cache.Object{TTL: 1 << 40})
 	f.serve(latestPath, []byte(`{"Version":"v1.0.0"}`), cache.Object{TTL: 1 << 40})
 	f.serve("example.com/m/@v/main.info", []byte(`{"Version":"v1.1.0"}`), cache.Object{TTL: 1 << 40})
@@ -104,8 +104,8 @@ func TestPurgedLeavesLists(t *testing.T) {
 	if got := get(listPath) + get(latestPath); got != "v1.0.0\nv1.1.0\n"+`{"Version":"v1.0.0"}` {
 		t.Fatalf("before: %q", got)
 	}
-	buried.bury("v1.0.0")
-	g.Drop(buried.purged)
+	purges.add("v1.0.0")
+	g.Drop(purges.purged)
 	for range 2 {
 		if got := get(listPath); got != "v1.1.0\n" {
 			t.Errorf("list: %q", got)
@@ -120,32 +120,32 @@ func TestPurgedLeavesLists(t *testing.T) {
 }
 
 // A purge is no reason to tell anybody something older about other modules.
-func TestPurgeLeavesOtherLists(t *testing.T) {
+func TestPurgeKeepsOtherModulesListsInMemory(t *testing.T) {
 	t.Parallel()
-	f, buried := newFakeCache(t), &graves{}
-	g := newGateway(t, gateway.Config{Cache: f, Purges: buried})
+	f, purges := newFakeCache(t), &fakePurges{}
+	g := newGateway(t, gateway.Config{Cache: f, Purges: purges})
 	const other = "example.com/other/@v/list"
 	f.serve(other, []byte("v1.2.0\n"), cache.Object{TTL: 1 << 40})
 	if got := body(t, do(g, http.MethodGet, "/"+other)); got != "v1.2.0\n" {
 		t.Fatalf("before: %q", got)
 	}
 	f.serve(other, []byte("v1.1.0\n"), cache.Object{TTL: 1 << 40, Age: 1 << 35})
-	buried.bury("v1.0.0")
-	g.Drop(buried.purged)
+	purges.add("v1.0.0")
+	g.Drop(purges.purged)
 	if got := body(t, do(g, http.MethodGet, "/"+other)); got != "v1.2.0\n" {
 		t.Errorf("after: %q", got)
 	}
 }
 
 // What was asked for before a purge is not kept when it comes after it.
-func TestPurgeWhileAsking(t *testing.T) {
+func TestPurgeDuringARequestIsAppliedToItsList(t *testing.T) {
 	t.Parallel()
-	f, buried := newFakeCache(t), &graves{}
-	g := newGateway(t, gateway.Config{Cache: f, Purges: buried})
+	f, purges := newFakeCache(t), &fakePurges{}
+	g := newGateway(t, gateway.Config{Cache: f, Purges: purges})
 	f.on(listPath, func(context.Context, cache.Request) (*cache.Object, error) {
-		buried.bury("v1.1.0")
-		g.Drop(buried.purged)
-		return whole([]byte("v1.0.0\nv1.1.0\n"), cache.Object{TTL: 1 << 40}), nil
+		purges.add("v1.1.0")
+		g.Drop(purges.purged)
+		return storedObject([]byte("v1.0.0\nv1.1.0\n"), cache.Object{TTL: 1 << 40}), nil
 	})
 	for range 2 {
 		if got := body(t, do(g, http.MethodGet, "/"+listPath)); got != "v1.0.0\n" {
@@ -157,7 +157,7 @@ func TestPurgeWhileAsking(t *testing.T) {
 func TestPurgedVersionLeavesAListTooLargeForMemory(t *testing.T) {
 	t.Parallel()
 	f := newFakeCache(t)
-	g := newGateway(t, gateway.Config{Cache: f, Purges: &graves{versions: []string{"v1.0.0"}}})
+	g := newGateway(t, gateway.Config{Cache: f, Purges: &fakePurges{versions: []string{"v1.0.0"}}})
 	rest := strings.Repeat("v1.1.0\n", cache.MaxText/7+1)
 	f.serve(listPath, []byte("v1.0.0\n"+rest), cache.Object{})
 	if got := body(t, do(g, http.MethodGet, "/"+listPath)); got != rest {

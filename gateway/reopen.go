@@ -15,9 +15,9 @@ func (g *Gateway) get(ctx context.Context, req cache.Request) (*cache.Object, er
 	if err != nil {
 		return nil, err
 	}
-	body, whole := obj.Body.(io.ReadSeekCloser)
+	body, seekable := obj.Body.(io.ReadSeekCloser)
 	_, buffered := obj.Body.(io.WriterTo) // in memory or in the spool, not in the store
-	if !whole || buffered || !req.Target.Kind.Immutable() || obj.SHA256 == [32]byte{} {
+	if !seekable || buffered || !req.Target.Kind.Immutable() || obj.SHA256 == [32]byte{} {
 		return obj, nil
 	}
 	wrapped := *obj
@@ -42,8 +42,8 @@ func (b *reopeningBody) Read(p []byte) (int, error) {
 	if b.reopen == nil || !errors.Is(err, cache.ErrCorrupt) {
 		return n, err
 	}
-	if failed := b.replace(); failed != nil {
-		return n, &cache.Error{Reason: cache.Internal, Text: "the cached copy is corrupt and could not be replaced", Err: errors.Join(err, failed)}
+	if replaceErr := b.replace(); replaceErr != nil {
+		return n, &cache.Error{Reason: cache.Internal, Text: "the cached copy is corrupt and could not be replaced", Err: errors.Join(err, replaceErr)}
 	}
 	if n > 0 {
 		return n, nil
@@ -62,8 +62,8 @@ func (b *reopeningBody) replace() error {
 	if err != nil {
 		return err
 	}
-	body, whole := obj.Body.(io.ReadSeekCloser)
-	if !whole || obj.SHA256 != b.digest {
+	body, seekable := obj.Body.(io.ReadSeekCloser)
+	if !seekable || obj.SHA256 != b.digest {
 		return errors.Join(errDigest, obj.Body.Close())
 	}
 	if _, err := body.Seek(offset, io.SeekStart); err != nil {

@@ -250,15 +250,15 @@ const maxURL = 8 << 10
 // acceptGet reports whether x is an acceptable GET or HEAD request. If not, it writes the response.
 func (g *Gateway) acceptGet(x *exchange, path string) bool {
 	r := x.r
-	refuseBody(x)
+	limitUnreadBody(x)
 	switch {
-	case r.Method == http.MethodPost && strings.HasSuffix(path, hookPath) && g.foreignPrefix(path[1:]) != "":
-		x.misplaced(g.foreignPrefix(path[1:]))
+	case r.Method == http.MethodPost && strings.HasSuffix(path, hookPath) && g.unknownPrefix(path[1:]) != "":
+		x.rejectUnknownPrefix(g.unknownPrefix(path[1:]))
 	case r.Method != http.MethodGet && r.Method != http.MethodHead:
 		x.Header().Set("Allow", "GET, HEAD")
-		x.refuse(http.StatusMethodNotAllowed, "method not allowed: use GET or HEAD, or PUT "+publish.Prefix+"MODULE/@v/VERSION.zip to publish a version")
+		x.reject(http.StatusMethodNotAllowed, "method not allowed: use GET or HEAD, or PUT "+publish.Prefix+"MODULE/@v/VERSION.zip to publish a version")
 	case len(r.RequestURI) > maxURL || len(path) > maxURL:
-		x.refuse(http.StatusRequestURITooLong, "URL is longer than 8 KiB")
+		x.reject(http.StatusRequestURITooLong, "URL is longer than 8 KiB")
 	default:
 		return true
 	}
@@ -269,17 +269,17 @@ func hooksDisabled(w http.ResponseWriter, r *http.Request) {
 	reply.Write(w, r, http.StatusNotFound, "webhooks are disabled: start the gateway with --hook-secret-file")
 }
 
-func (g *Gateway) serveHealth(x *exchange, _ resource) { x.readiness(nil) }
-func (g *Gateway) serveReady(x *exchange, _ resource)  { x.readiness(g.cfg.Ready) }
+func (g *Gateway) serveHealth(x *exchange, _ resource) { x.writeReadiness(nil) }
+func (g *Gateway) serveReady(x *exchange, _ resource)  { x.writeReadiness(g.cfg.Ready) }
 
 func (g *Gateway) serveAvailable(x *exchange, _ resource) {
 	check := g.cfg.Available
 	if check == nil {
 		check = g.cfg.Ready
 	}
-	x.readiness(check)
+	x.writeReadiness(check)
 }
 
 func (g *Gateway) serveRobots(x *exchange, _ resource) {
-	x.text(http.StatusOK, "User-agent: *\nDisallow: /\n", "public, max-age=86400")
+	x.writeText(http.StatusOK, "User-agent: *\nDisallow: /\n", "public, max-age=86400")
 }

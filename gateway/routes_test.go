@@ -55,7 +55,7 @@ func fullGateway(t *testing.T) http.Handler {
 			if req.Target.Path != secretModule {
 				return nil, &cache.Error{Reason: cache.NotFound}
 			}
-			return whole([]byte("v1.0.0\n"), cache.Object{TTL: 1 << 60}), nil
+			return storedObject([]byte("v1.0.0\n"), cache.Object{TTL: 1 << 60}), nil
 		}),
 		Index: func(context.Context, *ringmodv1.ModuleIndexRequest) (*ringmodv1.ModuleIndexResponse, error) {
 			return &ringmodv1.ModuleIndexResponse{Versions: []*ringmodv1.IndexedVersion{{Version: secretModule + "@v1.0.0"}}}, nil
@@ -85,7 +85,7 @@ func listVisible(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func TestMountedHandlerGetsAnAdminWithoutATokenFileAndThePathWithoutThePrefix(t *testing.T) {
+func TestMountedHandlerGetsStrippedPathAndDefaultAdminViewer(t *testing.T) {
 	t.Parallel()
 	public, err := gateway.ParsePublicURL("https://example.com/go")
 	if err != nil {

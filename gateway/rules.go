@@ -21,7 +21,7 @@ func (g *Gateway) denyByRule(x *exchange, mode cache.Mode) {
 	}
 	x.err = authz.ErrDeniedByRule
 	x.Header()["Cache-Status"] = []string{"ringmod; fwd=bypass; detail=rule"}
-	x.text(http.StatusForbidden, v.Message(v.Module)+"\n", noStore)
+	x.writeText(http.StatusForbidden, v.Message(v.Module)+"\n", noStore)
 }
 
 // findVersion returns nil if a version exists, which it tests by loading the go.mod file.
@@ -30,7 +30,7 @@ func (g *Gateway) findVersion(x *exchange, v *engine.Verdict, mode cache.Mode) e
 	if err != nil || g.immutable.get(mod.String()) != nil {
 		return err
 	}
-	_, _, err = g.flights.do(x.r.Context(), cache.Request{Target: mod, Mode: mode, Refresh: g.cfg.Refreshes.Latest(mod.Path).Number}, g.fly)
+	_, _, err = g.flights.do(x.r.Context(), cache.Request{Target: mod, Mode: mode, Refresh: g.cfg.Refreshes.Latest(mod.Path).Number}, g.loadShared)
 	return err
 }
 

@@ -129,15 +129,15 @@ func TestTokensAreCheckedBeforeRules(t *testing.T) {
 	}
 	rules, _ := openZipRules(t, denyZipRules, nil)
 	g := newGateway(t, gateway.Config{Access: tokens, Policy: rules})
-	if r := with(g, "", "/"+zipName); r.StatusCode != http.StatusUnauthorized || len(rules.Recent()) > 0 {
+	if r := getWithToken(g, "", "/"+zipName); r.StatusCode != http.StatusUnauthorized || len(rules.Recent()) > 0 {
 		t.Errorf("without a token: got %d and %v", r.StatusCode, rules.Recent())
 	}
-	if r := with(g, teamToken, "/"+zipName); r.StatusCode != http.StatusForbidden || rules.Recent()[0].GetReader() != "ci" {
+	if r := getWithToken(g, teamToken, "/"+zipName); r.StatusCode != http.StatusForbidden || rules.Recent()[0].GetReader() != "ci" {
 		t.Errorf("with a token: got %d and %v", r.StatusCode, rules.Recent())
 	}
 }
 
-func TestStatusOfAZipUnderAMinimumAge(t *testing.T) {
+func TestMinimumAgeRuleServesOnlyZipsKnownToBeOldEnough(t *testing.T) {
 	t.Parallel()
 	notFound, busy := &cache.Error{Reason: cache.NotFound}, &cache.Error{Reason: cache.Busy}
 	for name, row := range map[string]struct {
@@ -170,7 +170,7 @@ func TestDeniedZipsAreNotPrefetched(t *testing.T) {
 	for text, want := range map[string]bool{denyElseRules: true, strings.Replace(denyElseRules, "example.org/unrelated", "example.com", 1): false} {
 		synctest.Test(t, func(t *testing.T) {
 			rules, _ := openZipRules(t, text, nil)
-			c := &coldCache{answer: func(req cache.Request) *cache.Object {
+			c := &coldCache{override: func(req cache.Request) *cache.Object {
 				if req.Target.String() != zipName {
 					return nil
 				}

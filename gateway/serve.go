@@ -15,48 +15,50 @@ import (
 
 // fetch answers what memory does not hold: through a flight for what is small by
 // its kind, straight from the Cache for zips.
-func (g *Gateway) fetch(x *exchange, mode cache.Mode) {
+func (g *Gateway) serveMiss(x *exchange, mode cache.Mode) {
 	if x.target.Kind.Sumdb() && !slices.Contains(g.cfg.Sumdbs, x.target.DB) {
 		x.fail(&cache.Error{Reason: cache.NotFound, Text: "this proxy does not serve that checksum database (see --sumdb)"})
 		x.outcome = bypass
 		return
 	}
 	if x.target.Kind == target.SumdbSupported {
-		g.supported(x)
+		g.serveSumdbSupported(x)
 		return
 	}
 	req := cache.Request{Target: x.target, Mode: mode, Scope: scopeOf(x.target, mode), Whole: needsWhole(x.r), Refresh: g.cfg.Refreshes.Latest(x.target.Path).Number}
-	q := g.follow(x, mode, nil)
+	q := g.trackRequest(x, mode, nil)
 	if x.target.Kind != target.Zip {
-		e, how, err := g.flights.do(x.r.Context(), req, g.fly)
+		e, o, err := g.flights.do(x.r.Context(), req, g.loadShared)
 		if e == nil && err == nil && x.target.Kind == target.List {
-			e, how, err = g.readLarge(x.r.Context(), req)
+			e, o, err = g.readLarge(x.r.Context(), req)
 		}
 		if err != nil {
-			q.Answer(nil, how.fetchedBytes, how.fetchedBytes > 0) // the flight may have outlived its client
+			q.Answer(nil, o.fetchedBytes, o.fetchedBytes > 0) // the flight may have outlived its client
 			x.fail(err)
 			return
 		}
 		if e != nil {
-			q.Answer(e.body, how.fetchedBytes, how.fetched())
-			e.serve(x, how)
+			q.Answer(e.body, o.fetchedBytes, o.fetched())
+			e.serve(x, o)
 			return
 		}
 	}
-	g.pass(x, req, q)
+	g.serveDirect(x, req, q)
 }
 
 // supported says that a checksum database is served.
-func (g *Gateway) supported(x *exchange) {
-	x.setOrigin(sources[cache.Memory])
-	x.text(http.StatusOK, "", "public, max-age=60")
+func (g *Gateway) serveSumdbSupported(x *exchange) {
+	x.setOrigin(origins[cache.Memory])
+	x.writeText(http.StatusOK, "", "public, max-age=60")
 }
 
 // needsWhole reports whether a request can only be answered from all of the bytes.
-func needsWhole(r *http.Request) bool { return r.Method == http.MethodHead || partial(r.Header) }
+func needsWhole(r *http.Request) bool {
+	return r.Method == http.MethodHead || hasRangeOrCondition(r.Header)
+}
 
 // partial reports whether h asks for a range or sets a condition.
-func partial(h http.Header) bool {
+func hasRangeOrCondition(h http.Header) bool {
 	for _, name := range [...]string{"Range", "If-None-Match", "If-Modified-Since", "If-Match", "If-Unmodified-Since"} {
 		if len(h[name]) > 0 {
 			return true
@@ -67,7 +69,7 @@ func partial(h http.Header) bool {
 
 // pass answers from the Cache without holding the object in memory, unless it
 // is a small one that the Cache has whole.
-func (g *Gateway) pass(x *exchange, req cache.Request, q *readahead.Question) {
+func (g *Gateway) serveDirect(x *exchange, req cache.Request, q *readahead.Question) {
 	obj, err := g.get(x.r.Context(), req)
 	if err != nil {
 		q.Failed()
@@ -78,8 +80,8 @@ func (g *Gateway) pass(x *exchange, req cache.Request, q *readahead.Question) {
 	o := originOf(obj)
 	q.Answer(nil, 0, o.fetched())
 	defer countFetch(x, q, obj)
-	_, whole := obj.Body.(io.ReadSeeker)
-	if !whole || obj.Unverified || req.Target.Kind != target.Zip || obj.Size > cache.MaxSmallZip || !g.immutable.takes(obj.Size) {
+	_, seekable := obj.Body.(io.ReadSeeker)
+	if !seekable || obj.Unverified || req.Target.Kind != target.Zip || obj.Size > cache.MaxSmallZip || !g.immutable.admits(obj.Size) {
 		x.setOrigin(o)
 		x.serveObject(obj)
 		return
@@ -96,14 +98,14 @@ func (g *Gateway) pass(x *exchange, req cache.Request, q *readahead.Question) {
 // serveObject sends obj from its Body.
 func (x *exchange) serveObject(obj *cache.Object) {
 	h := newHeader(x.target.Kind, obj, obj.Private || x.private)
-	to := x.Header()
-	h.set(to)
+	dst := x.Header()
+	h.set(dst)
 	if !x.target.Kind.Immutable() {
-		setAge(to, obj.Age)
+		setAge(dst, obj.Age)
 	}
-	content, whole := obj.Body.(io.ReadSeeker)
-	h.ranges = whole
-	if whole && partial(x.r.Header) {
+	content, seekable := obj.Body.(io.ReadSeeker)
+	h.ranges = seekable
+	if seekable && hasRangeOrCondition(x.r.Header) {
 		// A file may have been cut behind our back.
 		if size, err := content.Seek(0, io.SeekEnd); err != nil || size != obj.Size {
 			x.fail(cmp.Or(err, cache.ErrLength))
@@ -112,7 +114,7 @@ func (x *exchange) serveObject(obj *cache.Object) {
 		x.serveContent(&h, content)
 		return
 	}
-	h.setWhole(to)
+	h.setWhole(dst)
 	if x.r.Method == http.MethodHead {
 		x.WriteHeader(http.StatusOK)
 		return
@@ -138,9 +140,9 @@ func (x *exchange) copyBody(obj *cache.Object) {
 	if obj.Size <= 0 {
 		err = copyAll(x, obj.Body)
 	} else { // it may turn out to be broken at its end
-		t := &tail{x: x, left: obj.Size}
+		t := &holdbackWriter{x: x, remaining: obj.Size}
 		if err = copyAll(t, obj.Body); err == nil {
-			err = t.end()
+			err = t.flush()
 		}
 	}
 	if err == nil && obj.Size >= 0 && x.bytes != obj.Size {
@@ -158,50 +160,50 @@ func (x *exchange) copyBody(obj *cache.Object) {
 
 // copyAll is io.Copy without the abilities of to: what src does not hand on
 // itself goes through a buffer.
-func copyAll(to io.Writer, src io.Reader) error {
+func copyAll(dst io.Writer, src io.Reader) error {
 	if from, ok := src.(io.WriterTo); ok {
-		_, err := from.WriteTo(to)
+		_, err := from.WriteTo(dst)
 		return err
 	}
-	_, err := io.Copy(struct{ io.Writer }{to}, src)
+	_, err := io.Copy(struct{ io.Writer }{dst}, src)
 	return err
 }
 
 // tail holds back the last byte of an answer whose length is known until its
 // source has ended well: once all of the bytes announced are out, HTTP/1 has no
 // way left to tell a failure.
-type tail struct {
-	x    *exchange
-	left int64
-	last []byte
+type holdbackWriter struct {
+	x         *exchange
+	remaining int64
+	last      []byte
 }
 
-func (t *tail) Write(p []byte) (int, error) {
+func (t *holdbackWriter) Write(p []byte) (int, error) {
 	n := int64(len(p))
-	if n > t.left {
+	if n > t.remaining {
 		return 0, cache.ErrLength
 	}
-	if n < t.left || n == 0 {
+	if n < t.remaining || n == 0 {
 		n, err := t.x.Write(p)
-		t.left -= int64(n)
+		t.remaining -= int64(n)
 		return n, err
 	}
 	if n, err := t.x.Write(p[:n-1]); err != nil {
-		t.left -= int64(n)
+		t.remaining -= int64(n)
 		return n, err
 	}
-	t.left, t.last = 0, []byte{p[n-1]}
+	t.remaining, t.last = 0, []byte{p[n-1]}
 	return len(p), nil
 }
 
 // ReadFrom hands all but the last byte on as they come, files as files.
-func (t *tail) ReadFrom(src io.Reader) (int64, error) {
+func (t *holdbackWriter) ReadFrom(src io.Reader) (int64, error) {
 	outer, limited := src.(*io.LimitedReader)
 	if !limited {
 		outer = &io.LimitedReader{R: src, N: math.MaxInt64}
 	}
-	n, err := t.x.ReadFrom(&io.LimitedReader{R: outer.R, N: min(max(0, t.left-1), outer.N)})
-	t.left -= n
+	n, err := t.x.ReadFrom(&io.LimitedReader{R: outer.R, N: min(max(0, t.remaining-1), outer.N)})
+	t.remaining -= n
 	outer.N -= n
 	if err != nil {
 		return n, err
@@ -211,8 +213,8 @@ func (t *tail) ReadFrom(src io.Reader) (int64, error) {
 }
 
 // end sends the last byte.
-func (t *tail) end() error {
-	if t.left > 0 {
+func (t *holdbackWriter) flush() error {
+	if t.remaining > 0 {
 		return cache.ErrLength
 	}
 	_, err := t.x.Write(t.last)

@@ -39,9 +39,9 @@ func Admin(metrics prometheus.Gatherer, ready func() error) http.Handler {
 	mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
 	mux.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
 	mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
-	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) { adminExchange(w, r).notServed() })
-	mux.HandleFunc("/healthz", func(w http.ResponseWriter, r *http.Request) { adminExchange(w, r).readiness(nil) })
-	mux.HandleFunc("/readyz", func(w http.ResponseWriter, r *http.Request) { adminExchange(w, r).readiness(ready) })
+	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) { adminExchange(w, r).adminNotFound() })
+	mux.HandleFunc("/healthz", func(w http.ResponseWriter, r *http.Request) { adminExchange(w, r).writeReadiness(nil) })
+	mux.HandleFunc("/readyz", func(w http.ResponseWriter, r *http.Request) { adminExchange(w, r).writeReadiness(ready) })
 	return mux
 }
 
@@ -53,9 +53,9 @@ func adminExchange(w http.ResponseWriter, r *http.Request) *exchange {
 }
 
 // notServed answers what is not there. A 404 would send the go command on to other sources.
-func (x *exchange) notServed() {
+func (x *exchange) adminNotFound() {
 	if name := strings.TrimPrefix(x.r.URL.Path, "/"); isServed(routeTable(), name) {
-		x.refuse(http.StatusBadRequest, "this is the admin port (--admin-addr); set GOPROXY to the gateway port (--http-addr)")
+		x.reject(http.StatusBadRequest, "this is the admin port (--admin-addr); set GOPROXY to the gateway port (--http-addr)")
 		return
 	}
 	http.NotFound(x.ResponseWriter, x.r)

@@ -21,12 +21,12 @@ import (
 )
 
 // pipes is a listener of connections without buffers, in which time is virtual.
-type pipes struct {
+type pipeListener struct {
 	conns chan net.Conn
 	once  sync.Once
 }
 
-func (p *pipes) Accept() (net.Conn, error) {
+func (p *pipeListener) Accept() (net.Conn, error) {
 	c, ok := <-p.conns
 	if !ok {
 		return nil, net.ErrClosed
@@ -34,34 +34,34 @@ func (p *pipes) Accept() (net.Conn, error) {
 	return c, nil
 }
 
-func (p *pipes) Close() error {
+func (p *pipeListener) Close() error {
 	p.once.Do(func() { close(p.conns) })
 	return nil
 }
 
-func (p *pipes) Addr() net.Addr { return &net.UnixAddr{Name: "pipe", Net: "pipe"} }
+func (p *pipeListener) Addr() net.Addr { return &net.UnixAddr{Name: "pipe", Net: "pipe"} }
 
 // TestSlowClients checks that a client that takes nothing is cut after a
 // minute, and one that is merely slow gets everything.
-func TestSlowClients(t *testing.T) {
+func TestStalledClientIsDisconnectedButSlowClientIsNot(t *testing.T) {
 	t.Parallel()
 	const size = 1 << 20
 	for name, test := range map[string]struct {
-		pause time.Duration // after each 16 KiB
-		whole bool
+		pause    time.Duration // after each 16 KiB
+		complete bool
 	}{
 		"silent": {2 * time.Minute, false},
 		"slow":   {10 * time.Second, true},
 	} {
 		for how, object := range map[string]func() *cache.Object{
-			"memory": func() *cache.Object { return whole(make([]byte, size), cache.Object{}) },
+			"memory": func() *cache.Object { return storedObject(make([]byte, size), cache.Object{}) },
 			"fill":   func() *cache.Object { return &cache.Object{Size: -1, Body: &fill{parts: [][]byte{make([]byte, size)}}} },
 		} {
 			for _, path := range []string{modName, zipName} {
 				synctest.Test(t, func(t *testing.T) {
 					c := newFakeCache(t)
 					c.on(path, func(context.Context, cache.Request) (*cache.Object, error) { return object(), nil })
-					l := &pipes{conns: make(chan net.Conn, 1)}
+					l := &pipeListener{conns: make(chan net.Conn, 1)}
 					s := gateway.Server(newGateway(t, gateway.Config{Cache: c}), nil)
 					done := make(chan struct{})
 					go func() { defer close(done); _ = s.Serve(l) }()
@@ -79,7 +79,7 @@ func TestSlowClients(t *testing.T) {
 						m, err = io.ReadFull(r.Body, buf)
 						n += m
 					}
-					if got := n == size && errors.Is(err, io.EOF); got != test.whole {
+					if got := n == size && errors.Is(err, io.EOF); got != test.complete {
 						t.Errorf("%s, %s, %s: got %d of %d bytes and %v", name, how, path, n, size, err)
 					}
 					_ = r.Body.Close()
@@ -94,10 +94,10 @@ func TestSlowClients(t *testing.T) {
 
 // TestFileGoesOnToASlowClientOfTCP takes longer over a few MB, which the system sends by itself, than a client may
 // take nothing.
-func TestFileGoesOnToASlowClientOfTCP(t *testing.T) {
+func TestSendfileContinuesPastTheDeadlineForASlowClient(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
-		t.Skip("takes more than a minute, as no time is virtual where the system sends")
+		t.Skip("takes more than a minute, because sendfile cannot use a fake clock")
 	}
 	want := make([]byte, 8<<20)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(want)
@@ -136,15 +136,15 @@ func TestFileGoesOnToASlowClientOfTCP(t *testing.T) {
 		_, err = io.CopyN(&got, r.Body, 100<<10)
 	}
 	if !bytes.Equal(got.Bytes(), want) {
-		t.Errorf("got %d of %d bytes, or others, and %v", got.Len(), len(want), err)
+		t.Errorf("content differs: got %d of %d bytes and %v", got.Len(), len(want), err)
 	}
 }
 
 // TestSlowHeader checks that no client holds a connection without a request.
-func TestSlowHeader(t *testing.T) {
+func TestIncompleteHeadersAndIdleConnectionsTimeOut(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l := &pipes{conns: make(chan net.Conn, 1)}
+		l := &pipeListener{conns: make(chan net.Conn, 1)}
 		s := gateway.Server(newGateway(t, gateway.Config{}), nil)
 		done := make(chan struct{})
 		go func() { defer close(done); _ = s.Serve(l) }()

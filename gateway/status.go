@@ -22,7 +22,7 @@ const (
 )
 
 // verdict is how an answer tells a failure.
-type verdict struct {
+type errorResponse struct {
 	status  int
 	caching string // "" is no-store
 	text    string
@@ -30,57 +30,57 @@ type verdict struct {
 }
 
 // judge is the one table from failures to answers.
-func judge(t target.Target, err error) verdict {
+func responseFor(t target.Target, err error) errorResponse {
 	if e, ok := errors.AsType[*target.Error](err); ok {
-		return judgeMalformed(e)
+		return malformedResponse(e)
 	}
 	e, ok := errors.AsType[*cache.Error](err)
 	if !ok {
 		e = &cache.Error{}
 	}
-	name, what := t.Describe(), e.Error()
-	absent := "not found: " + name + ": " + what
+	name, msg := t.Describe(), e.Error()
+	absent := "not found: " + name + ": " + msg
 	retry := max(e.RetryAfter, time.Second)
 	source := cmp.Or(e.Source, "the cache")
-	said := strings.TrimPrefix(what, e.Source+": ")
+	detail := strings.TrimPrefix(msg, e.Source+": ")
 	switch e.Reason {
 	case cache.Purged, cache.Gone:
 		if t.Kind == target.List || t.Kind == target.Latest {
 			// Renovate takes 404 alone as "no such major version", and gives up on all of them at 410.
-			return verdict{http.StatusNotFound, absentFor(e), absent, 0}
+			return errorResponse{http.StatusNotFound, absentMaxAge(e), absent, 0}
 		}
-		return verdict{http.StatusGone, absentFor(e), absent, 0}
+		return errorResponse{http.StatusGone, absentMaxAge(e), absent, 0}
 	case cache.NotFound:
-		return verdict{http.StatusNotFound, absentFor(e), absent, 0}
+		return errorResponse{http.StatusNotFound, absentMaxAge(e), absent, 0}
 	case cache.NotCached:
-		return verdict{http.StatusNotFound, "", absent, 0}
+		return errorResponse{http.StatusNotFound, "", absent, 0}
 	case cache.Malformed:
-		return verdict{http.StatusNotFound, malformedCaching, absent, 0}
+		return errorResponse{http.StatusNotFound, malformedCaching, absent, 0}
 	case cache.Denied:
-		return verdict{http.StatusForbidden, "", name + ": denied: " + what, 0}
+		return errorResponse{http.StatusForbidden, "", name + ": denied: " + msg, 0}
 	case cache.Busy:
-		again := "; try again in " + inSeconds(retry) + " s"
+		retryHint := "; try again in " + inSeconds(retry) + " s"
 		if e.Source == "" { // the text says what there is too much of, or too little
-			return verdict{http.StatusServiceUnavailable, "", name + ": " + what + again, retry}
+			return errorResponse{http.StatusServiceUnavailable, "", name + ": " + msg + retryHint, retry}
 		}
-		return verdict{http.StatusServiceUnavailable, "", name + ": " + source + " is overloaded" + again + ": " + said, retry}
+		return errorResponse{http.StatusServiceUnavailable, "", name + ": " + source + " is overloaded" + retryHint + ": " + detail, retry}
 	case cache.Broken:
 		if e.Source == "" { // no upstream is down: the text says what stands in the way
-			return verdict{http.StatusBadGateway, "", name + ": " + what, retry}
+			return errorResponse{http.StatusBadGateway, "", name + ": " + msg, retry}
 		}
-		return verdict{http.StatusBadGateway, "", name + ": " + source + " failed (upstream error); try again later: " + said, retry}
+		return errorResponse{http.StatusBadGateway, "", name + ": " + source + " failed (upstream error); try again later: " + detail, retry}
 	case cache.Slow:
-		return verdict{http.StatusGatewayTimeout, "", name + ": " + source + " timed out; try again later: " + said, retry}
+		return errorResponse{http.StatusGatewayTimeout, "", name + ": " + source + " timed out; try again later: " + detail, retry}
 	case cache.Mismatch:
-		return verdict{http.StatusBadGateway, "", name + ": checksum mismatch, download discarded; do not disable verification, report this to the operator of the source: " + what, 0}
+		return errorResponse{http.StatusBadGateway, "", name + ": checksum mismatch, download discarded; do not disable verification, report this to the operator of the source: " + msg, 0}
 	default:
-		return verdict{http.StatusInternalServerError, "", name + ": internal server error; see the proxy's log", 0}
+		return errorResponse{http.StatusInternalServerError, "", name + ": internal server error; see the proxy's log", 0}
 	}
 }
 
 // absentFor returns how long an absence may be repeated: no longer than the cache does
 // before it asks again, or the times would add up.
-func absentFor(e *cache.Error) string {
+func absentMaxAge(e *cache.Error) string {
 	if e.RetryAfter > 0 && e.RetryAfter < time.Minute {
 		return "max-age=" + strconv.Itoa(int(e.RetryAfter/time.Second))
 	}
@@ -89,21 +89,21 @@ func absentFor(e *cache.Error) string {
 
 // judgeMalformed tells a name that cannot exist. 404 lets the go command go on
 // with its list; 400 says that no module was meant at all.
-func judgeMalformed(e *target.Error) verdict {
-	if e.Foreign {
-		return verdict{http.StatusBadRequest, malformedCaching, e.Error(), 0}
+func malformedResponse(e *target.Error) errorResponse {
+	if e.Unrecognized {
+		return errorResponse{http.StatusBadRequest, malformedCaching, e.Error(), 0}
 	}
-	return verdict{http.StatusNotFound, malformedCaching, "not found: " + e.Error(), 0}
+	return errorResponse{http.StatusNotFound, malformedCaching, "not found: " + e.Error(), 0}
 }
 
 // fail answers with err, or aborts where the client has left.
 func (x *exchange) fail(err error) {
-	if x.gone() {
+	if x.clientGone() {
 		x.abort(err)
 		return
 	}
 	x.err = err
-	v := judge(x.target, err)
+	v := responseFor(x.target, err)
 	reason := cache.Malformed
 	if _, ok := errors.AsType[*target.Error](err); !ok {
 		reason = cache.ReasonOf(err)
@@ -124,14 +124,14 @@ func (x *exchange) fail(err error) {
 	if v.retry > 0 {
 		h["Retry-After"] = []string{inSeconds(v.retry)}
 	}
-	x.text(v.status, oneLine(strings.TrimPrefix(v.text, ": ")), caching) // some routes have no target to name
+	x.writeText(v.status, oneLine(strings.TrimPrefix(v.text, ": ")), caching) // some routes have no target to name
 }
 
 // refuse answers a request that names nothing, or must not be looked at.
-func (x *exchange) refuse(status int, text string) {
+func (x *exchange) reject(status int, text string) {
 	x.err = errors.New(text)
 	x.Header()["Cache-Status"] = []string{"ringmod; fwd=bypass"}
-	x.text(status, oneLine(text), noStore)
+	x.writeText(status, oneLine(text), noStore)
 }
 
 // inSeconds rounds d up to whole seconds.

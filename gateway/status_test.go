@@ -18,7 +18,7 @@ import (
 )
 
 // failure is one row of the table of errors.
-type failure struct {
+type errorCase struct {
 	name    string
 	err     error
 	status  int
@@ -28,7 +28,7 @@ type failure struct {
 	text    string
 }
 
-var failures = []failure{
+var errorCases = []errorCase{
 	{
 		"not found", &cache.Error{Reason: cache.NotFound, Source: "proxy.example.com", Text: "no such version"},
 		404, "public, max-age=60", "", "not_found", "not found: golang.org/x/mod@v0.20.0: proxy.example.com: no such version\n",
@@ -85,9 +85,9 @@ var failures = []failure{
 
 // TestErrors holds each failure against its answer, before and in the middle of
 // the first read, for what goes through memory and what does not, GET and HEAD.
-func TestErrors(t *testing.T) {
+func TestCacheErrorsMapToStatusHeadersAndText(t *testing.T) {
 	t.Parallel()
-	for _, test := range failures {
+	for _, test := range errorCases {
 		for _, name := range []string{modName, zipName} {
 			t.Run(test.name+"/"+name, func(t *testing.T) {
 				t.Parallel()
@@ -111,7 +111,7 @@ func TestErrors(t *testing.T) {
 				check("Get fails", "HEAD")
 				for how, object := range map[string]*cache.Object{
 					"first Read fails":    {Size: 9, ModTime: modTime, Body: &fill{err: test.err}},
-					"first WriteTo fails": {Size: -1, Body: &pushed{fill{err: test.err}}},
+					"first WriteTo fails": {Size: -1, Body: &writerToFill{fill{err: test.err}}},
 				} {
 					c.on(name, func(context.Context, cache.Request) (*cache.Object, error) { return object, nil })
 					check(how, "GET")
@@ -121,7 +121,7 @@ func TestErrors(t *testing.T) {
 	}
 }
 
-func TestErrorsOfPrivateModules(t *testing.T) {
+func TestNotFoundForAPrivateModuleHasPrivateCacheControl(t *testing.T) {
 	t.Parallel()
 	c := newFakeCache(t)
 	c.fail("corp.example.com/secret/@v/list", &cache.Error{Reason: cache.NotFound})
@@ -133,7 +133,7 @@ func TestErrorsOfPrivateModules(t *testing.T) {
 
 // TestErrorTextFitsTheGoCommand applies the go command's own rules
 // (cmd/go/internal/web/api.go) to texts that upstreams might send.
-func TestErrorTextFitsTheGoCommand(t *testing.T) {
+func TestErrorTextIsOneShortPrintableLine(t *testing.T) {
 	t.Parallel()
 	for _, text := range []string{
 		"two\nlines", "\n\nblank first", "tab\tand \x1b[31mcolour\x1b[0m", "bad \xff\xfe utf8", "\u202eright to left\u200b",
@@ -157,7 +157,7 @@ func TestErrorTextFitsTheGoCommand(t *testing.T) {
 
 // TestPaths sends each path as it stands over a real connection. The cache
 // fails the test when anything but a proper target reaches it.
-func TestPaths(t *testing.T) {
+func TestMalformedPathsAreRejectedBeforeTheCache(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		path   string
@@ -213,7 +213,7 @@ func TestPaths(t *testing.T) {
 	c.serve(listName, []byte("v1.0.0\n"), cache.Object{})
 	url := start(t, newGateway(t, gateway.Config{Cache: c, Sumdbs: []string{"sum.golang.org", "localhost/a/b"}}))
 	for _, test := range tests {
-		r := raw(t, url, "GET "+test.path+" HTTP/1.1\r\nHost: x\r\n\r\n")
+		r := rawRequest(t, url, "GET "+test.path+" HTTP/1.1\r\nHost: x\r\n\r\n")
 		got := body(t, r)
 		if r.StatusCode != test.status || !strings.Contains(got, test.text) {
 			t.Errorf("%s: got %d %q, want %d with %q", test.path, r.StatusCode, got, test.status, test.text)
@@ -229,7 +229,7 @@ func TestPaths(t *testing.T) {
 }
 
 // TestEscapes asks for one object in every spelling that the go command uses.
-func TestEscapes(t *testing.T) {
+func TestPercentEncodedPathsShareOneCacheEntry(t *testing.T) {
 	t.Parallel()
 	const name = "github.com/!azure/sdk/@v/v1.0.0-!r!c1+incompatible.zip"
 	c := newFakeCache(t)
@@ -242,17 +242,17 @@ func TestEscapes(t *testing.T) {
 		"/github.com/%21azure/sdk/%40v/v1.0.0-!r%21c1.info",
 		"/cached-only/github.com/%21azure/sdk/@v/v1.0.0-%21r%21c1.info",
 	} {
-		r := raw(t, url, "GET "+path+" HTTP/1.1\r\nHost: x\r\n\r\n")
+		r := rawRequest(t, url, "GET "+path+" HTTP/1.1\r\nHost: x\r\n\r\n")
 		if got := body(t, r); r.StatusCode != http.StatusOK || got != "{}" {
 			t.Errorf("%s: got %d %q, want 200 {}", path, r.StatusCode, got)
 		}
 	}
-	if got := len(c.asked()); got != 1 {
+	if got := len(c.requests()); got != 1 {
 		t.Errorf("got %d Gets for spellings of one object, want 1", got)
 	}
 }
 
-func TestSupported(t *testing.T) {
+func TestSumdbSupportedReturnsAnEmpty200(t *testing.T) {
 	t.Parallel()
 	g := newGateway(t, gateway.Config{Sumdbs: []string{"sum.golang.org"}})
 	for _, method := range []string{"GET", "HEAD"} {
@@ -264,7 +264,7 @@ func TestSupported(t *testing.T) {
 	}
 }
 
-func TestMethods(t *testing.T) {
+func TestMethodsOtherThanGetAndHeadReturn405(t *testing.T) {
 	t.Parallel()
 	url := start(t, newGateway(t, gateway.Config{}))
 	for _, method := range []string{"POST", "PUT", "DELETE", "PATCH", "OPTIONS", "TRACE", "CONNECT", "BREW"} {
@@ -274,7 +274,7 @@ func TestMethods(t *testing.T) {
 			} else if path == "*" && method != "OPTIONS" {
 				continue
 			}
-			r := raw(t, url, method+" "+path+" HTTP/1.1\r\nHost: x:80\r\n\r\n")
+			r := rawRequest(t, url, method+" "+path+" HTTP/1.1\r\nHost: x:80\r\n\r\n")
 			if r.StatusCode != http.StatusMethodNotAllowed {
 				t.Errorf("%s %s: got %d, want 405", method, path, r.StatusCode)
 			}
@@ -283,18 +283,18 @@ func TestMethods(t *testing.T) {
 	}
 }
 
-func TestLongURL(t *testing.T) {
+func TestLongURLReturns414(t *testing.T) {
 	t.Parallel()
 	url := start(t, newGateway(t, gateway.Config{}))
 	for _, path := range []string{"/golang.org/" + strings.Repeat("a/", 5000) + "@v/list", "/golang.org/x/@v/list?" + strings.Repeat("q", 9000)} {
-		r := raw(t, url, "GET "+path+" HTTP/1.1\r\nHost: x\r\n\r\n")
+		r := rawRequest(t, url, "GET "+path+" HTTP/1.1\r\nHost: x\r\n\r\n")
 		if got := body(t, r); r.StatusCode != http.StatusRequestURITooLong || !strings.Contains(got, "longer") {
 			t.Errorf("got %d %q, want 414", r.StatusCode, got)
 		}
 	}
 }
 
-func TestLoop(t *testing.T) {
+func TestOwnViaEntryIsRejectedAsAProxyLoop(t *testing.T) {
 	t.Parallel()
 	c := newFakeCache(t)
 	c.serve(modName, []byte("module golang.org/x/mod\n"), cache.Object{})
@@ -320,7 +320,7 @@ func TestLoop(t *testing.T) {
 }
 
 // TestNoFetch checks that a request for the cache alone causes no fill.
-func TestNoFetch(t *testing.T) {
+func TestCachedOnlyPrefixAndHeaderForbidFills(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		path, header string
@@ -340,14 +340,14 @@ func TestNoFetch(t *testing.T) {
 		}
 		r := do(newGateway(t, gateway.Config{Cache: c}), "GET", test.path, "Disable-Module-Fetch", test.header)
 		checkHeaders(t, r, "Cache-Control", "no-store")
-		if got := c.asked(); r.StatusCode != http.StatusNotFound || len(got) != 1 || got[0].Mode != test.want {
+		if got := c.requests(); r.StatusCode != http.StatusNotFound || len(got) != 1 || got[0].Mode != test.want {
 			t.Errorf("%s with %q: got %d after %v, want 404 after mode %d", test.path, test.header, r.StatusCode, got, test.want)
 		}
 	}
 }
 
 // TestWhole checks which requests need complete objects.
-func TestWhole(t *testing.T) {
+func TestHeadRangeAndConditionalRequestsNeedTheWholeObject(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{modName, zipName} {
 		for _, test := range []struct {
@@ -364,14 +364,14 @@ func TestWhole(t *testing.T) {
 			c := newFakeCache(t)
 			c.serve(name, []byte("0123456789"), cache.Object{})
 			do(newGateway(t, gateway.Config{Cache: c}), test.method, "/"+name, test.header...)
-			if !slices.ContainsFunc(c.asked(), func(r cache.Request) bool { return r.Whole == test.want }) {
-				t.Errorf("%s %s %q: got %v, want Whole = %v", test.method, name, test.header, c.asked(), test.want)
+			if !slices.ContainsFunc(c.requests(), func(r cache.Request) bool { return r.Whole == test.want }) {
+				t.Errorf("%s %s %q: got %v, want Whole = %v", test.method, name, test.header, c.requests(), test.want)
 			}
 		}
 	}
 }
 
-func TestCacheAnswersNothing(t *testing.T) {
+func TestNilObjectFromTheCacheReturns500(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{modName, zipName} {
 		c := newFakeCache(t)

@@ -44,11 +44,11 @@ func (g *Gateway) Tally() Tally {
 
 // count notes a finished request.
 func (t *tally) count(x *exchange) {
-	if x.kind == kindHealth || x.kind == kindAPI || x.kind == kindVulnDB || x.kind == kindUI || x.brokenOff() {
+	if x.kind == kindHealth || x.kind == kindAPI || x.kind == kindVulnDB || x.kind == kindUI || x.abandoned() {
 		return
 	}
-	if (x.status >= http.StatusInternalServerError || x.cut) && !isGuess(x.target) {
-		t.last.Store(&failure{x.failure(), time.Now()})
+	if (x.status >= http.StatusInternalServerError || x.aborted) && !isHostProbe(x.target) {
+		t.last.Store(&failure{x.failureText(), time.Now()})
 		t.failures.Add(1)
 	}
 	t.requests.Add(1)
@@ -56,7 +56,7 @@ func (t *tally) count(x *exchange) {
 
 // isGuess reports whether t asks for versions of a bare host. Go commands do that for each package that they look for,
 // beside the longer names, and build without an answer.
-func isGuess(t target.Target) bool {
+func isHostProbe(t target.Target) bool {
 	switch t.Kind {
 	case target.List, target.Latest, target.Info, target.Query:
 		return !strings.Contains(t.Path, "/")
@@ -66,10 +66,10 @@ func isGuess(t target.Target) bool {
 }
 
 // failure tells what was asked for and why that failed.
-func (x *exchange) failure() string {
+func (x *exchange) failureText() string {
 	text := http.StatusText(x.status)
 	if x.err != nil {
-		text = inFull(x.err)
+		text = errorWithCause(x.err)
 	}
 	if x.target.Path != "" {
 		text = x.target.Describe() + ": " + text
@@ -79,11 +79,11 @@ func (x *exchange) failure() string {
 
 // brokenOff reports whether the client has left before the end, or has taken nothing for too
 // long. A write can fail before the request's context has ended.
-func (x *exchange) brokenOff() bool {
-	if x.status == statusClientGone || x.cut && x.gone() {
+func (x *exchange) abandoned() bool {
+	if x.status == statusClientGone || x.aborted && x.clientGone() {
 		return true
 	}
 	op, ok := errors.AsType[*net.OpError](x.err)
-	return ok && x.cut && op.Op != "read" &&
+	return ok && x.aborted && op.Op != "read" &&
 		(errors.Is(op, errBroken) || errors.Is(op, errReset) || errors.Is(op, os.ErrDeadlineExceeded))
 }

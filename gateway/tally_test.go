@@ -13,35 +13,35 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-func TestTallyCountsWhatDevelopersGet(t *testing.T) {
+func TestTallyCountsOnlyFailuresThatAffectClients(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/m/@v/v1.0.0.zip"
 	busy := &cache.Error{Reason: cache.Busy, Text: "no node can be reached"}
-	gone, leave := context.WithCancel(t.Context())
-	leave()
+	canceled, cancel := context.WithCancel(t.Context())
+	cancel()
 	for _, tt := range []struct {
-		what               string
+		name               string
 		path               string
 		ctx                context.Context //nolint:containedctx // of the request
-		answer             func(*fakeCache)
+		setup              func(*fakeCache)
 		requests, failures uint64
 		last               string
 	}{
 		{"an object", "/" + name, t.Context(), func(f *fakeCache) { f.serve(name, []byte("zip"), cache.Object{}) }, 1, 0, ""},
-		{"an absence", "/" + name, t.Context(), func(f *fakeCache) { f.fail(name, &cache.Error{Reason: cache.NotFound}) }, 1, 0, ""},
+		{"a missing object", "/" + name, t.Context(), func(f *fakeCache) { f.fail(name, &cache.Error{Reason: cache.NotFound}) }, 1, 0, ""},
 		{"a failure", "/" + name, t.Context(), func(f *fakeCache) { f.fail(name, busy) }, 1, 1, "example.com/m@v1.0.0: no node can be reached"},
 		{"a broken body", "/" + name, t.Context(), func(f *fakeCache) {
 			f.on(name, func(context.Context, cache.Request) (*cache.Object, error) {
 				return &cache.Object{Size: 10, Body: &fill{parts: [][]byte{[]byte("some")}, err: errors.New("upstream broke")}}, nil
 			})
 		}, 1, 1, "example.com/m@v1.0.0: upstream broke"},
-		{"a bare host, of which go commands can do without", "/example.com/@v/list", t.Context(), func(f *fakeCache) { f.fail("example.com/@v/list", busy) }, 1, 0, ""},
-		{"the module of that name", "/example.com/@v/v1.0.0.zip", t.Context(), func(f *fakeCache) { f.fail("example.com/@v/v1.0.0.zip", busy) }, 1, 1, "example.com@v1.0.0: no node can be reached"},
-		{"a client that left", "/" + name, gone, func(f *fakeCache) { f.fail(name, busy) }, 0, 0, ""},
-		{"a supervisor", "/readyz", t.Context(), func(*fakeCache) {}, 0, 0, ""},
+		{"the list of a bare host", "/example.com/@v/list", t.Context(), func(f *fakeCache) { f.fail("example.com/@v/list", busy) }, 1, 0, ""},
+		{"the zip of a bare host", "/example.com/@v/v1.0.0.zip", t.Context(), func(f *fakeCache) { f.fail("example.com/@v/v1.0.0.zip", busy) }, 1, 1, "example.com@v1.0.0: no node can be reached"},
+		{"a client that left", "/" + name, canceled, func(f *fakeCache) { f.fail(name, busy) }, 0, 0, ""},
+		{"a readiness probe", "/readyz", t.Context(), func(*fakeCache) {}, 0, 0, ""},
 	} {
 		f := newFakeCache(t)
-		tt.answer(f)
+		tt.setup(f)
 		g := newGateway(t, gateway.Config{Cache: f, Ready: func() error { return errors.New("no node") }})
 		func() {
 			defer func() { _ = recover() }() // http.ErrAbortHandler
@@ -49,14 +49,14 @@ func TestTallyCountsWhatDevelopersGet(t *testing.T) {
 		}()
 		got := g.Tally()
 		if got.Requests != tt.requests || got.Failures != tt.failures || !strings.HasPrefix(got.LastError, tt.last) || (tt.last == "") != (got.LastError == "") {
-			t.Errorf("%s: got %+v, want %d requests, %d failures, the last %q", tt.what, got, tt.requests, tt.failures, tt.last)
+			t.Errorf("%s: got %+v, want %d requests, %d failures, the last %q", tt.name, got, tt.requests, tt.failures, tt.last)
 		}
 	}
 }
 
 // TestTallyLeavesOutClientsThatHangUp has a client break off a download, which shows as a
 // failed write before the request's context has ended.
-func TestTallyLeavesOutClientsThatHangUp(t *testing.T) {
+func TestTallyExcludesClientsThatDisconnect(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/m/@v/v1.0.0.zip"
 	f := newFakeCache(t)

@@ -11,37 +11,37 @@ import (
 )
 
 // tilesTogether is how long the requests of a client for tiles go on one access line.
-const tilesTogether = time.Minute
+const tileLogInterval = time.Minute
 
 // tiles sums up access lines: a go command reads dozens of tiles of a checksum database for
 // each module, which say nothing one by one.
-type tiles struct {
+type tileLog struct {
 	log *slog.Logger
 
 	mu   sync.Mutex
-	sums map[tileReader]*tileSum
+	sums map[tileKey]*tileSum
 }
 
 // tileReader is what requests on one line have in common.
-type tileReader struct{ db, remote, reader string }
+type tileKey struct{ db, remote, reader string }
 
 type tileSum struct {
 	requests, bytes int64
-	due             *time.Timer
+	timer           *time.Timer
 }
 
 // take counts a request that has gone well, and tells whether it needs no line of its own.
-func (s *tiles) take(x *exchange) bool {
-	if x.kind != uint8(target.SumdbTile) || x.status >= http.StatusBadRequest || x.cut {
+func (s *tileLog) add(x *exchange) bool {
+	if x.kind != uint8(target.SumdbTile) || x.status >= http.StatusBadRequest || x.aborted {
 		return false
 	}
-	from := tileReader{x.target.DB, x.remote(), x.reader}
+	key := tileKey{x.target.DB, x.remote(), x.reader}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	sum := s.sums[from]
+	sum := s.sums[key]
 	if sum == nil {
-		sum = &tileSum{due: time.AfterFunc(tilesTogether, func() { s.write(from) })}
-		s.sums[from] = sum
+		sum = &tileSum{timer: time.AfterFunc(tileLogInterval, func() { s.flush(key) })}
+		s.sums[key] = sum
 	}
 	sum.requests++
 	sum.bytes += x.bytes
@@ -49,33 +49,33 @@ func (s *tiles) take(x *exchange) bool {
 }
 
 // write writes the line of a client, unless that has happened.
-func (s *tiles) write(from tileReader) {
+func (s *tileLog) flush(key tileKey) {
 	s.mu.Lock()
-	sum := s.sums[from]
-	delete(s.sums, from)
+	sum := s.sums[key]
+	delete(s.sums, key)
 	s.mu.Unlock()
 	if sum == nil {
 		return
 	}
-	sum.due.Stop()
+	sum.timer.Stop()
 	attrs := []slog.Attr{
-		slog.String("path", "/sumdb/"+from.db+"/tile"), slog.Int64("requests", sum.requests), slog.Int64("bytes", sum.bytes), slog.String("remote", from.remote),
+		slog.String("path", "/sumdb/"+key.db+"/tile"), slog.Int64("requests", sum.requests), slog.Int64("bytes", sum.bytes), slog.String("remote", key.remote),
 	}
-	if from.reader != "" {
-		attrs = append(attrs, slog.String("reader", from.reader))
+	if key.reader != "" {
+		attrs = append(attrs, slog.String("reader", key.reader))
 	}
 	s.log.LogAttrs(context.Background(), slog.LevelInfo, "tiles served", attrs...)
 }
 
 // writeAll writes the lines that are not due yet.
-func (s *tiles) writeAll() {
+func (s *tileLog) flushAll() {
 	s.mu.Lock()
-	var all []tileReader
-	for from := range s.sums {
-		all = append(all, from)
+	var all []tileKey
+	for key := range s.sums {
+		all = append(all, key)
 	}
 	s.mu.Unlock()
-	for _, from := range all {
-		s.write(from)
+	for _, key := range all {
+		s.flush(key)
 	}
 }

@@ -15,14 +15,14 @@ import (
 
 // TestTilesShareALine reads tiles from two clients: each gets one line a minute with their
 // number, errors get one each, and the end of the gateway writes what is left.
-func TestTilesShareALine(t *testing.T) {
+func TestTileRequestsAreLoggedOncePerClientAndMinute(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const tile = "sumdb/sum.golang.org/tile/8/0/001"
 		c := newFakeCache(t)
 		c.serve(tile, []byte("tile"), cache.Object{})
 		c.fail("sumdb/sum.golang.org/tile/8/0/002", &cache.Error{Reason: cache.Broken})
-		logger, lines := logged(slog.LevelInfo)
+		logger, lines := captureLog(slog.LevelInfo)
 		g := newGateway(t, gateway.Config{Cache: c, Logger: logger, Sumdbs: []string{"sum.golang.org"}})
 		get := func(name, from string) {
 			r := httptest.NewRequest(http.MethodGet, "/"+name, nil)

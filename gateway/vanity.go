@@ -68,11 +68,11 @@ func (g *Gateway) parseVanity(x *exchange, _ string) (resource, bool) {
 	list, err := target.ForModule(path, target.List)
 	switch {
 	case err != nil:
-		x.refuse(http.StatusNotFound, "not found: invalid module path: "+err.Error())
+		x.reject(http.StatusNotFound, "not found: invalid module path: "+err.Error())
 	case g.cfg.Ours != nil && slices.ContainsFunc(x.r.Header["Via"], func(via string) bool { return g.cfg.Ours(viaName(via)) }):
-		x.refuse(http.StatusBadGateway, "cannot look up the repository of "+path+": "+host+" now points to this cluster")
+		x.reject(http.StatusBadGateway, "cannot look up the repository of "+path+": "+host+" now points to this cluster")
 	default:
-		x.about(list)
+		x.setTarget(list)
 		x.private = g.isPrivate(list)
 		return resource{module: list.Path}, true
 	}
@@ -90,7 +90,7 @@ func (g *Gateway) serveVanity(x *exchange, _ resource) {
 // vanityHost returns the vanity host that r was sent to, or "". A proxy may have replaced the Host
 // header.
 func (g *Gateway) vanityHost(r *http.Request) string {
-	for _, host := range []string{r.Host, firstOf(r.Header, "X-Forwarded-Host")} {
+	for _, host := range []string{r.Host, firstValue(r.Header, "X-Forwarded-Host")} {
 		name := strings.ToLower(strings.TrimSuffix((&url.URL{Host: host}).Hostname(), "."))
 		if slices.Contains(g.cfg.VanityHosts, name) {
 			return name
@@ -172,7 +172,7 @@ func (g *Gateway) lookup(ctx context.Context, client http.Header, list target.Ta
 		}
 		req.Scope = cache.AnyFile
 	}
-	_, _, err := g.flights.do(ctx, req, g.fly)
+	_, _, err := g.flights.do(ctx, req, g.loadShared)
 	return err
 }
 

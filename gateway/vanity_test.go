@@ -13,7 +13,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-func TestVanityHostIsReadAsPeopleWriteIt(t *testing.T) {
+func TestParseVanityHostNormalizesOrRejectsInput(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
 		"go.example.com": "go.example.com", "Go.Example.com/": "go.example.com", "https://go.example.com": "go.example.com",
@@ -37,7 +37,7 @@ func vanityCache(t *testing.T) *fakeCache {
 		if req.Mode == cache.OnlyIfCached {
 			return nil, &cache.Error{Reason: cache.NotCached}
 		}
-		return whole([]byte("v0.1.0\n"), cache.Object{Source: cache.Upstream}), nil
+		return storedObject([]byte("v0.1.0\n"), cache.Object{Source: cache.Upstream}), nil
 	})
 	for _, name := range []string{"go.example.com", "go.example.com/typo", "go.example.com/healthz", "go.example.com/favicon.ico"} {
 		c.fail(name+"/@v/list", &cache.Error{Reason: cache.NotFound, Text: "there is none"})
@@ -48,50 +48,50 @@ func vanityCache(t *testing.T) *fakeCache {
 	return c
 }
 
-func TestVanityHostLeadsGoCommandsToTheGateway(t *testing.T) {
+func TestVanityHostServesGoImportTagsOnlyForModules(t *testing.T) {
 	t.Parallel()
 	ours := func(pseudonym string) bool { return pseudonym == "ringmod-n1-x" }
 	g := newGateway(t, gateway.Config{Cache: vanityCache(t), VanityHosts: []string{"go.example.com"}, Ours: ours})
-	behind := newGateway(t, gateway.Config{
+	proxied := newGateway(t, gateway.Config{
 		Cache: vanityCache(t), VanityHosts: []string{"go.example.com"}, PublicURL: publicURL(t, "https://tools.example.com/go"),
 	})
 	const tag = `<meta name="go-import" content="`
 	for _, tt := range []struct {
-		name   string
-		to     http.Handler
-		url    string
-		header []string
-		status int
-		text   string
+		name    string
+		handler http.Handler
+		url     string
+		header  []string
+		status  int
+		text    string
 	}{
 		{"a module", g, "http://go.example.com/lib?go-get=1", nil, 200, tag + `go.example.com/lib mod https://go.example.com">`},
 		{"capitals", g, "http://GO.example.com/Up?go-get=1", nil, 200, tag + `go.example.com/Up mod https://go.example.com">`},
 		{"another port", g, "http://go.example.com:8443/lib/?go-get=1", nil, 200, tag + `go.example.com/lib mod https://go.example.com:8443">`},
-		{"a proxy that names itself", g, "http://10.0.0.1/lib?go-get=1", []string{"X-Forwarded-Host", "go.example.com"}, 200, tag + `go.example.com/lib mod https://go.example.com">`},
-		{"--public-url", behind, "http://go.example.com/lib?go-get=1", nil, 200, tag + `go.example.com/lib mod https://tools.example.com/go">`},
-		{"a module that is not held", g, "http://go.example.com/new?go-get=1", nil, 200, tag + `go.example.com/new mod`},
+		{"a proxy that rewrites Host", g, "http://10.0.0.1/lib?go-get=1", []string{"X-Forwarded-Host", "go.example.com"}, 200, tag + `go.example.com/lib mod https://go.example.com">`},
+		{"--public-url", proxied, "http://go.example.com/lib?go-get=1", nil, 200, tag + `go.example.com/lib mod https://tools.example.com/go">`},
+		{"a module that is not cached", g, "http://go.example.com/new?go-get=1", nil, 200, tag + `go.example.com/new mod`},
 		{"a package while its repository is down", g, "http://go.example.com/lib/pkg?go-get=1", nil, 404, "in module go.example.com/lib"},
 		{"no module", g, "http://go.example.com/typo?go-get=1", nil, 404, "there is none"},
 		{"no module path", g, "http://go.example.com/lib/v1?go-get=1", nil, 404, "invalid module path"},
-		{"a module in trouble", g, "http://go.example.com/away?go-get=1", nil, 502, "host is down"},
+		{"a module whose upstream is down", g, "http://go.example.com/away?go-get=1", nil, 502, "host is down"},
 		{"the host alone", g, "http://go.example.com/?go-get=1", nil, 404, "there is none"},
-		{"a name of the gateway's own", g, "http://go.example.com/healthz?go-get=1", nil, 404, "there is none"},
+		{"a gateway route with go-get=1", g, "http://go.example.com/healthz?go-get=1", nil, 404, "there is none"},
 		{"a node that looks for the repository", g, "http://go.example.com/lib?go-get=1", []string{"Via", "1.1 ringmod-n1-x"}, 502, "points to this cluster"},
 		{"another host", g, "http://other.example.com/lib?go-get=1", nil, 400, "--public-url"},
-		{"a person", g, "http://go.example.com/lib/pkg", nil, 200, "go get go.example.com/lib/pkg"},
-		{"a person at no module", g, "http://go.example.com/typo", nil, 404, "no cached module"},
-		{"the protocol", g, "http://go.example.com/go.example.com/lib/@v/list", nil, 200, "v1.0.0"},
+		{"a browser", g, "http://go.example.com/lib/pkg", nil, 200, "go get go.example.com/lib/pkg"},
+		{"a browser at an unknown path", g, "http://go.example.com/typo", nil, 404, "no cached module"},
+		{"a GOPROXY request", g, "http://go.example.com/go.example.com/lib/@v/list", nil, 200, "v1.0.0"},
 		{"a probe", g, "http://go.example.com/healthz", nil, 200, "ok"},
 		{"the gateway's page", g, "http://go.example.com/", nil, 200, "go env -w GOPROXY"},
 	} {
-		r := do(tt.to, http.MethodGet, tt.url, tt.header...)
+		r := do(tt.handler, http.MethodGet, tt.url, tt.header...)
 		if got := body(t, r); r.StatusCode != tt.status || !strings.Contains(got, tt.text) || r.StatusCode >= 400 && strings.Contains(got, tag) {
 			t.Errorf("%s: got %d %q, want %d with %q", tt.name, r.StatusCode, got, tt.status, tt.text)
 		}
 	}
 }
 
-func TestVanityHostTellsNothingWithoutAToken(t *testing.T) {
+func TestVanityHostReturns401WithoutAToken(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "tokens")
 	if err := os.WriteFile(file, []byte("team "+teamToken+" go.example.com\n"), 0o600); err != nil {

@@ -35,10 +35,10 @@ func mountUI(h http.Handler, rt route) func(*Gateway, *exchange, resource) {
 				return
 			}
 			x.Header().Set("Retry-After", "5")
-			x.refuse(http.StatusServiceUnavailable, "too many concurrent web UI requests: retry in a few seconds")
+			x.reject(http.StatusServiceUnavailable, "too many concurrent web UI requests: retry in a few seconds")
 			return
 		}
-		defer func() { <-g.pages }()
+		defer func() { <-g.pageSlots }()
 		r := g.withViewer(x.r)
 		info := setup.Info{Address: displayAddress(g.cfg.PublicURL, r)}
 		if home {
@@ -51,7 +51,7 @@ func mountUI(h http.Handler, rt route) func(*Gateway, *exchange, resource) {
 // acquirePage takes a slot in g.pages, and reports whether it succeeded.
 func (g *Gateway) acquirePage(x *exchange, wait bool) bool {
 	select {
-	case g.pages <- struct{}{}:
+	case g.pageSlots <- struct{}{}:
 		return true
 	default:
 		if !wait {
@@ -59,7 +59,7 @@ func (g *Gateway) acquirePage(x *exchange, wait bool) bool {
 		}
 	}
 	select {
-	case g.pages <- struct{}{}:
+	case g.pageSlots <- struct{}{}:
 		return true
 	case <-x.r.Context().Done():
 	case <-time.After(pageQueueTimeout):
@@ -79,9 +79,9 @@ func (g *Gateway) isUnknownRoute(r *http.Request) bool {
 }
 
 func (g *Gateway) serveUIDisabled(x *exchange, _ resource) {
-	x.refuse(http.StatusNotFound, "not found: the web UI is disabled on this gateway; the operator can enable it with --web-ui on")
+	x.reject(http.StatusNotFound, "not found: the web UI is disabled on this gateway; the operator can enable it with --web-ui on")
 }
 
 func (g *Gateway) serveUnknownRoute(x *exchange, _ resource) {
-	x.refuse(http.StatusNotFound, "not found: this gateway has no such route; for setup instructions, see "+displayAddress(g.cfg.PublicURL, x.r).URL()+"/")
+	x.reject(http.StatusNotFound, "not found: this gateway has no such route; for setup instructions, see "+displayAddress(g.cfg.PublicURL, x.r).URL()+"/")
 }

@@ -39,7 +39,7 @@ func TestMistypedPrefixDoesNotSelectTheNextProxy(t *testing.T) {
 	}
 }
 
-func TestUIHandlersGetThePrefixSeparately(t *testing.T) {
+func TestUIHandlersGetTheURLPrefixSeparatelyFromThePath(t *testing.T) {
 	t.Parallel()
 	handlers := withUI(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, setup.FromContext(r.Context()).Address.Path, " ", r.URL.Path)
@@ -50,7 +50,7 @@ func TestUIHandlersGetThePrefixSeparately(t *testing.T) {
 	}
 	configured, forwarded := newGateway(t, gateway.Config{Handlers: handlers, PublicURL: public}), newGateway(t, gateway.Config{Handlers: handlers})
 	for _, path := range []string{"/", "/-/cluster", "/-/unknown"} {
-		for _, r := range []*answer{do(configured, http.MethodGet, "/go"+path, "X-Forwarded-Prefix", "/other"), do(forwarded, http.MethodGet, path, "X-Forwarded-Prefix", "//go/")} {
+		for _, r := range []*response{do(configured, http.MethodGet, "/go"+path, "X-Forwarded-Prefix", "/other"), do(forwarded, http.MethodGet, path, "X-Forwarded-Prefix", "//go/")} {
 			if got, want := body(t, r), "/go "+path; got != want {
 				t.Errorf("got %q, want %q", got, want)
 			}
@@ -68,7 +68,7 @@ func TestUIErrorsDoNotAffectHealth(t *testing.T) {
 
 func TestPollsAreNotLoggedButModuleViewsAlwaysAre(t *testing.T) {
 	t.Parallel()
-	logger, lines := logged(slog.LevelInfo)
+	logger, lines := captureLog(slog.LevelInfo)
 	g := newGateway(t, gateway.Config{Logger: logger, Handlers: withUI(listVisible)})
 	for _, path := range []string{"/", "/-/cluster", "/-/static/site.css", "/-/m/example.com/m"} {
 		do(g, http.MethodGet, path, "Ringmod-Live", "1")

@@ -11,39 +11,39 @@ import (
 
 // largeZip is the room that a zip must find before upstream is asked for it: what turns out not to
 // fit would have to be asked for again.
-const largeZip = 64 << 20
+const prefetchZipSize = 64 << 20
 
 // ahead answers a request that no client waits for: what is held without a use of it, and what is
 // not by a fill that comes after all that clients wait for (package gate). It never asks for
 // what is private.
-func (n *Node) ahead(ctx context.Context, req cache.Request) (*cache.Object, error) {
+func (n *Node) prefetch(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	if !n.cfg.Readahead {
 		return nil, &cache.Error{Reason: cache.Busy, Text: "readahead is disabled on this node (--readahead off)"}
 	}
 	req.Whole = true
-	why := n.spares(req.Target)
-	if why != nil {
+	rejected := n.checkPrefetch(req.Target)
+	if rejected != nil {
 		req.Mode = cache.Peek
 	}
-	obj, err := n.object(store.Unused(ctx), req)
-	if err != nil && why != nil {
-		n.cfg.Metrics.Ahead(ctx, req.Target.Kind, why)
-		return nil, why
+	obj, err := n.getImmutable(store.Unused(ctx), req)
+	if err != nil && rejected != nil {
+		n.cfg.Metrics.Ahead(ctx, req.Target.Kind, rejected)
+		return nil, rejected
 	}
 	return obj, err
 }
 
 // spares tells why t is not fetched before a client wants it; nil: it may be.
-func (n *Node) spares(t target.Target) error {
+func (n *Node) checkPrefetch(t target.Target) error {
 	if n.files.IsPrivate(t) {
-		return fault.NotAhead(t)
+		return fault.NotPrefetchable(t)
 	}
 	size := int64(0)
 	if t.Kind == target.Zip {
-		size = largeZip
+		size = prefetchZipSize
 	}
 	if err := n.cfg.Usage().Spare(size); err != nil {
-		return fault.NoSpare(err)
+		return fault.NoPrefetchSpace(err)
 	}
 	return nil
 }

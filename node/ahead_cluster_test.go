@@ -16,7 +16,7 @@ import (
 )
 
 // TestAheadSendsNoZip looks at what goes over the wire.
-func TestAheadSendsNoZip(t *testing.T) {
+func TestPrefetchOfAZipSendsOnlyItsHeader(t *testing.T) {
 	t.Parallel()
 	for name, pad := range map[string]int64{"small": 0, "large": 1 << 20} {
 		t.Run(name, func(t *testing.T) {
@@ -43,7 +43,7 @@ func TestAheadSendsNoZip(t *testing.T) {
 					t.Errorf("got %v, want a header with %d bytes from upstream alone", m, size)
 				}
 			}
-			got, obj, err := fetchWire(t.Context(), cc, cache.Request{Target: zip, Ahead: true}, patient)
+			got, obj, err := fetchWire(t.Context(), cc, cache.Request{Target: zip, Ahead: true}, longTimeout)
 			if headers != 1 || err != nil || len(got) != 0 || int(obj.Size) != size || obj.Source != cache.Disk {
 				t.Errorf("%d headers, then %d bytes of %+v, %v, want none of %d", headers, len(got), obj, err, size)
 			}
@@ -52,25 +52,25 @@ func TestAheadSendsNoZip(t *testing.T) {
 }
 
 // homeNode lets peers reach a coordinator in another region, over the wire.
-func homeNode(t *testing.T, cfg node.Config) *fakePeers {
+func remoteCoordinator(t *testing.T, cfg node.Config) *fakePeers {
 	t.Helper()
 	home, _ := newNode(t, cfg)
 	cc := serveCache(t, node.ServiceConfig{Cache: home})
 	peers := newPeers(t, "far")
-	peers.home = func(ctx context.Context, _ string, req cache.Request) (*cache.Object, error) {
-		return wire.Get(ctx, cc, req, patient)
+	peers.coordinate = func(ctx context.Context, _ string, req cache.Request) (*cache.Object, error) {
+		return wire.Get(ctx, cc, req, longTimeout)
 	}
 	return peers
 }
 
-func TestAheadGoesByWayOfTheCoordinator(t *testing.T) {
+func TestPrefetchIsFetchedThroughTheCoordinator(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, oneModule(1<<20))
-	peers := homeNode(t, node.Config{Upstream: loopbackClient(t, fake.URL), Readahead: true})
+	peers := remoteCoordinator(t, node.Config{Upstream: loopbackClient(t, fake.URL), Readahead: true})
 	n, mem := newNode(t, node.Config{Upstream: newScripted(nil), Peers: peers, Readahead: true})
 	for _, kind := range []target.Kind{target.Info, target.Mod, target.Zip} {
 		file := fileOf(t, modPath, modVers, kind)
-		if err := <-askAhead(t.Context(), n, file); err != nil {
+		if err := <-startPrefetch(t.Context(), n, file); err != nil {
 			t.Fatal(err)
 		}
 		if _, obj, err := read(t.Context(), n, cache.Request{Target: file}); err != nil || obj.Source != cache.Disk {
@@ -84,18 +84,18 @@ func TestAheadGoesByWayOfTheCoordinator(t *testing.T) {
 }
 
 // TestClientOvertakesReadaheadElsewhere has a client want what waits at the coordinator behind others.
-func TestClientOvertakesReadaheadElsewhere(t *testing.T) {
+func TestClientSkipsThePrefetchQueueOfARemoteCoordinator(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newScripted(manyMods(40))
 		s.delay = time.Second
-		peers := homeNode(t, node.Config{Upstream: s, Fills: 8, Readahead: true})
+		peers := remoteCoordinator(t, node.Config{Upstream: s, Fills: 8, Readahead: true})
 		n, _ := newNode(t, node.Config{Upstream: newScripted(nil), Peers: peers, Readahead: true})
-		var asked []<-chan error
+		var results []<-chan error
 		var last target.Target
 		for name := range s.bodies {
 			last = target.MustParse(name)
-			asked = append(asked, askAhead(t.Context(), n, last))
+			results = append(results, startPrefetch(t.Context(), n, last))
 			synctest.Wait()
 		}
 		start := time.Now()
@@ -103,7 +103,7 @@ func TestClientOvertakesReadaheadElsewhere(t *testing.T) {
 		if err != nil || !bytes.Equal(got, s.bodies[last.String()]) || time.Since(start) != s.delay {
 			t.Errorf("a client got %q, %v after %v, want it after %v", got, err, time.Since(start), s.delay)
 		}
-		for _, done := range asked {
+		for _, done := range results {
 			if err := <-done; err != nil {
 				t.Error(err)
 			}
@@ -115,15 +115,15 @@ func TestClientOvertakesReadaheadElsewhere(t *testing.T) {
 }
 
 // TestClientIsNotToldWhatEndedReadahead has a client join a fetch that then fails.
-func TestClientIsNotToldWhatEndedReadahead(t *testing.T) {
+func TestClientRetriesAFailedPrefetchUnlessItWasNotFound(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
-		fail error
-		want cache.Reason // of the client's error, Internal for none
-		asks int
+		fail     error
+		want     cache.Reason // of the client's error, Internal for none
+		requests int
 	}{
-		"trouble": {fail: &cache.Error{Reason: cache.Broken, Text: "no"}, asks: 2},
-		"absence": {fail: &cache.Error{Reason: cache.NotFound, Text: "404"}, want: cache.NotFound, asks: 1},
+		"upstream failure": {fail: &cache.Error{Reason: cache.Broken, Text: "no"}, requests: 2},
+		"not found":        {fail: &cache.Error{Reason: cache.NotFound, Text: "404"}, want: cache.NotFound, requests: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -131,19 +131,19 @@ func TestClientIsNotToldWhatEndedReadahead(t *testing.T) {
 				s.delay, s.fail = time.Second, test.fail
 				n, _ := newNode(t, node.Config{Upstream: s, Readahead: true})
 				mod := target.MustParse("example.com/m0000/@v/v1.0.0.mod")
-				ahead := askAhead(t.Context(), n, mod)
+				prefetch := startPrefetch(t.Context(), n, mod)
 				time.Sleep(s.delay / 2)
 				client := make(chan error, 1)
 				go func() {
 					_, _, err := read(t.Context(), n, cache.Request{Target: mod})
 					client <- err
 				}()
-				if err := <-ahead; cache.ReasonOf(err) != cache.ReasonOf(test.fail) {
-					t.Errorf("got %v ahead, want %v", err, test.fail)
+				if err := <-prefetch; cache.ReasonOf(err) != cache.ReasonOf(test.fail) {
+					t.Errorf("the prefetch got %v, want %v", err, test.fail)
 				}
 				s.set(func() { s.fail = nil })
-				if err := <-client; cache.ReasonOf(err) != test.want || (err == nil) != (test.want == 0) || s.count(mod.String()) != test.asks {
-					t.Errorf("the client got %v after %d requests, want %v after %d", err, s.count(mod.String()), test.want, test.asks)
+				if err := <-client; cache.ReasonOf(err) != test.want || (err == nil) != (test.want == 0) || s.count(mod.String()) != test.requests {
+					t.Errorf("the client got %v after %d requests, want %v after %d", err, s.count(mod.String()), test.want, test.requests)
 				}
 			})
 		})

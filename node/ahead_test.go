@@ -29,7 +29,7 @@ func manyMods(n int) map[string]string {
 }
 
 // askAhead has n ask for a file that no client waits for. The channel yields what came of it.
-func askAhead(ctx context.Context, n *node.Node, t target.Target) <-chan error {
+func startPrefetch(ctx context.Context, n *node.Node, t target.Target) <-chan error {
 	done := make(chan error, 1)
 	go func() {
 		obj, err := n.Get(ctx, cache.Request{Target: t, Ahead: true})
@@ -41,13 +41,13 @@ func askAhead(ctx context.Context, n *node.Node, t target.Target) <-chan error {
 	return done
 }
 
-func TestAheadIsFetchedForTheClientThatComes(t *testing.T) {
+func TestPrefetchedZipIsServedFromDisk(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, oneModule(1<<20))
 	n, _ := newNode(t, node.Config{Upstream: loopbackClient(t, fake.URL), Readahead: true})
 	zip := fileOf(t, modPath, modVers, target.Zip)
 	for range 2 {
-		if err := <-askAhead(t.Context(), n, zip); err != nil {
+		if err := <-startPrefetch(t.Context(), n, zip); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -61,7 +61,7 @@ func TestAheadIsFetchedForTheClientThatComes(t *testing.T) {
 }
 
 // TestClientOvertakesReadahead has a client want something new, and what comes last of that.
-func TestClientOvertakesReadahead(t *testing.T) {
+func TestClientDoesNotWaitForQueuedPrefetches(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const many = 1000
@@ -69,9 +69,9 @@ func TestClientOvertakesReadahead(t *testing.T) {
 		s.delay = time.Second
 		n, _ := newNode(t, node.Config{Upstream: s, Fills: 8, Readahead: true})
 		name := func(i int) target.Target { return target.MustParse(fmt.Sprintf("example.com/m%04d/@v/v1.0.0.mod", i)) }
-		var asked []<-chan error
+		var results []<-chan error
 		for i := range many {
-			asked = append(asked, askAhead(t.Context(), n, name(i)))
+			results = append(results, startPrefetch(t.Context(), n, name(i)))
 			synctest.Wait() // they wait in this order
 		}
 		for _, i := range []int{many, many - 1} {
@@ -80,7 +80,7 @@ func TestClientOvertakesReadahead(t *testing.T) {
 				t.Errorf("a client has waited %v for number %d, %v, want %v", time.Since(start), i, err, s.delay)
 			}
 		}
-		for i, done := range asked {
+		for i, done := range results {
 			if err := <-done; err != nil || s.count(name(i).String()) != 1 {
 				t.Errorf("number %d: %v, %d requests, want 1", i, err, s.count(name(i).String()))
 			}
@@ -88,7 +88,7 @@ func TestClientOvertakesReadahead(t *testing.T) {
 	})
 }
 
-func TestAheadEndsWithItsCaller(t *testing.T) {
+func TestQueuedPrefetchesAreCanceledWithTheirCaller(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := newScripted(manyMods(20))
@@ -96,26 +96,26 @@ func TestAheadEndsWithItsCaller(t *testing.T) {
 		n, _ := newNode(t, node.Config{Upstream: s, Fills: 8, Readahead: true})
 		ctx, cancel := context.WithCancel(t.Context())
 		for name := range s.bodies {
-			askAhead(ctx, n, target.MustParse(name))
+			startPrefetch(ctx, n, target.MustParse(name))
 		}
 		synctest.Wait()
 		cancel()
 		time.Sleep(time.Minute)
 		if got, want := len(s.fetched), 6; got != want || n.Fills() != 0 {
-			t.Errorf("%d were fetched of which no caller was left, %d fills are left, want the %d that had begun", got, n.Fills(), want)
+			t.Errorf("%d files fetched, %d fills left, want only the %d fetches that had started", got, n.Fills(), want)
 		}
 	})
 }
 
 // vcsOf is a version control system that has every go.mod, and counts its visits.
-type vcsOf struct{ visits int }
+type countingVCS struct{ fetches int }
 
-func (v *vcsOf) Fetch(_ context.Context, t target.Target) (*upstream.Response, error) {
-	v.visits++
+func (v *countingVCS) Fetch(_ context.Context, t target.Target) (*upstream.Response, error) {
+	v.fetches++
 	return &upstream.Response{Size: -1, Body: io.NopCloser(strings.NewReader("module " + t.Path + "\n"))}, nil
 }
 
-func TestAheadAsksModuleProxiesAlone(t *testing.T) {
+func TestPrefetchNeverUsesVersionControl(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, oneModule(0))
 	const other = "example.com/elsewhere"
@@ -123,33 +123,33 @@ func TestAheadAsksModuleProxiesAlone(t *testing.T) {
 		list, private, path string
 		want                cache.Reason
 	}{
-		"there":         {fake.URL, "", other, cache.NotFound},
-		"direct behind": {fake.URL + ",direct", "", other, cache.NotCached},
-		"direct":        {"direct", "", modPath, cache.NotCached},
-		"private":       {fake.URL + ",direct", "example.com", modPath, cache.NotCached},
+		"proxy only":        {fake.URL, "", other, cache.NotFound},
+		"proxy then direct": {fake.URL + ",direct", "", other, cache.NotCached},
+		"direct":            {"direct", "", modPath, cache.NotCached},
+		"private":           {fake.URL + ",direct", "example.com", modPath, cache.NotCached},
 	} {
 		t.Run(name, func(t *testing.T) {
-			vcs := &vcsOf{}
+			vcs := &countingVCS{}
 			client, err := upstream.New(upstream.Config{List: test.list, Private: test.private, Direct: vcs, Dial: upstreamtest.Dial})
 			if err != nil {
 				t.Fatal(err)
 			}
 			n, _ := newNode(t, node.Config{Upstream: client, Private: test.private, Readahead: true})
 			mod := fileOf(t, test.path, modVers, target.Mod)
-			if err := <-askAhead(t.Context(), n, mod); cache.ReasonOf(err) != test.want || vcs.visits != 0 {
-				t.Errorf("got %v, %d visits, want %v and none", err, vcs.visits, test.want)
+			if err := <-startPrefetch(t.Context(), n, mod); cache.ReasonOf(err) != test.want || vcs.fetches != 0 {
+				t.Errorf("got %v after %d VCS fetches, want %v and no fetch", err, vcs.fetches, test.want)
 			}
 			if test.want != cache.NotCached {
 				return
 			}
-			if _, _, err := read(t.Context(), n, cache.Request{Target: mod}); err != nil || vcs.visits != 1 {
-				t.Errorf("a client gets %v after %d visits, want the file from version control", err, vcs.visits)
+			if _, _, err := read(t.Context(), n, cache.Request{Target: mod}); err != nil || vcs.fetches != 1 {
+				t.Errorf("a client got %v after %d VCS fetches, want the file from version control", err, vcs.fetches)
 			}
 		})
 	}
 }
 
-func TestAheadIsRefused(t *testing.T) {
+func TestPrefetchRequiresReadaheadAndSpareDiskSpace(t *testing.T) {
 	t.Parallel()
 	const day = 24 * time.Hour
 	full := store.Usage{Limit: 100 << 20, Taken: 95 << 20}
@@ -158,20 +158,20 @@ func TestAheadIsRefused(t *testing.T) {
 		usage store.Usage
 		want  bool
 	}{
-		"off":               {off: true},
-		"full":              {usage: full},
-		"evicts the used":   {usage: store.Usage{Limit: full.Limit, Taken: full.Taken, LastEvicted: time.Now(), Unused: day / 2}},
-		"evicts the old":    {usage: store.Usage{Limit: full.Limit, Taken: full.Taken, LastEvicted: time.Now(), Unused: 2 * day}, want: true},
-		"read-only":         {usage: store.Usage{ReadOnly: true}},
-		"dead":              {usage: store.Usage{Dead: true}},
-		"room":              {usage: store.Usage{Limit: full.Limit, Taken: 1 << 20}, want: true},
-		"without any bound": {want: true},
+		"off":                            {off: true},
+		"full":                           {usage: full},
+		"evicting recently used objects": {usage: store.Usage{Limit: full.Limit, Taken: full.Taken, LastEvicted: time.Now(), Unused: day / 2}},
+		"evicting idle objects":          {usage: store.Usage{Limit: full.Limit, Taken: full.Taken, LastEvicted: time.Now(), Unused: 2 * day}, want: true},
+		"read-only":                      {usage: store.Usage{ReadOnly: true}},
+		"dead":                           {usage: store.Usage{Dead: true}},
+		"room":                           {usage: store.Usage{Limit: full.Limit, Taken: 1 << 20}, want: true},
+		"no limit":                       {want: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newScripted(manyMods(1))
 			n, _ := newNode(t, node.Config{Upstream: s, Readahead: !test.off, Usage: func() store.Usage { return test.usage }})
 			mod := target.MustParse("example.com/m0000/@v/v1.0.0.mod")
-			err := <-askAhead(t.Context(), n, mod)
+			err := <-startPrefetch(t.Context(), n, mod)
 			if test.want && err != nil || !test.want && cache.ReasonOf(err) != cache.Busy || (s.count(mod.String()) > 0) != test.want {
 				t.Errorf("got %v after %d requests, want it fetched: %v", err, s.count(mod.String()), test.want)
 			}

@@ -34,13 +34,13 @@ type (
 	Cache         = serve.Cache
 	Comparer      = serve.Comparer
 	Finder        = serve.Finder
-	Heat          = serve.Heat
+	Heat          = serve.HotTracker
 	Holder        = serve.Holder
-	Outdater      = serve.Outdater
+	Outdater      = serve.Invalidator
 	PeerParts     = serve.PeerParts
 	Purger        = serve.Purger
 	ServiceConfig = serve.Config
-	Visitor       = serve.Visitor
+	Visitor       = serve.HostExchanger
 )
 
 // Functions of the packages below this one.

@@ -23,7 +23,7 @@ import (
 const headTTL = time.Minute
 
 // checksum answers what clients ask of a checksum database through us.
-func (n *Node) checksum(ctx context.Context, req cache.Request) (*cache.Object, error) {
+func (n *Node) getSumdb(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	t := req.Target
 	db := n.database(t.DB)
 	if db == nil {
@@ -34,11 +34,11 @@ func (n *Node) checksum(ctx context.Context, req cache.Request) (*cache.Object, 
 		return nil, &cache.Error{Reason: cache.Denied, Text: t.Path + " matches --private on this proxy, so it is not looked up in a checksum database; run: go env -w GONOSUMDB=" + host}
 	}
 	if t.Kind.Immutable() {
-		held, err := n.files.Open(ctx, t)
+		obj, err := n.files.Open(ctx, t)
 		if err == nil || !errors.Is(err, fs.ErrNotExist) {
-			return held, err
+			return obj, err
 		}
-		if err := n.jobs.Absence(t); err != nil && !upstream.HasBundle(ctx) {
+		if err := n.jobs.CachedNotFound(t); err != nil && !upstream.HasBundle(ctx) {
 			return nil, err
 		}
 	}
@@ -46,14 +46,14 @@ func (n *Node) checksum(ctx context.Context, req cache.Request) (*cache.Object, 
 		return nil, fault.NotCached(t)
 	}
 	if req.Ahead { // a request without Ahead raises the priority by joining the lookup
-		ctx = gate.Ahead(ctx, context.WithoutCancel(ctx))
+		ctx = gate.WithPrefetch(ctx, context.WithoutCancel(ctx))
 	}
-	asked := time.Now()
-	data, err := askDatabase(ctx, db, t, req.Mode)
+	requested := time.Now()
+	data, err := fetchSumdb(ctx, db, t, req.Mode)
 	if err != nil {
 		// A tile that is absent now may be complete in a moment, and a failed prefetch affects no client.
 		if t.Kind == target.SumdbLookup && (!req.Ahead || cache.ReasonOf(err).Missing()) {
-			n.jobs.Remember(t, err, asked)
+			n.jobs.RecordFailure(t, err, requested)
 		}
 		return nil, err
 	}
@@ -64,7 +64,7 @@ func (n *Node) checksum(ctx context.Context, req cache.Request) (*cache.Object, 
 	return obj, nil
 }
 
-func askDatabase(ctx context.Context, db *sumdb.DB, t target.Target, mode cache.Mode) ([]byte, error) {
+func fetchSumdb(ctx context.Context, db *sumdb.DB, t target.Target, mode cache.Mode) ([]byte, error) {
 	switch {
 	case t.Kind == target.SumdbLookup && mode == cache.Coordinate:
 		return db.LookupDirect(ctx, t.Module())

@@ -24,27 +24,27 @@ import (
 
 // TestServiceTellsOfDamage reads a copy that breaks off: the caller hears of it, and so
 // does what looks after the copies.
-func TestServiceTellsOfDamage(t *testing.T) {
+func TestServiceReportsAReadErrorToTheCallerAndOnDamaged(t *testing.T) {
 	t.Parallel()
 	const size = 1 << 20
 	damaged := make(chan string, 10)
-	breaks := cacheFunc(func(context.Context, cache.Request) (*cache.Object, error) {
+	failing := cacheFunc(func(context.Context, cache.Request) (*cache.Object, error) {
 		body := io.MultiReader(bytes.NewReader(make([]byte, size/2)), iotest.ErrReader(errors.New("input/output error")))
 		return &cache.Object{Size: size, SHA256: [32]byte{1}, Source: cache.Disk, Body: io.NopCloser(body)}, nil
 	})
-	cc := serveCache(t, node.ServiceConfig{Cache: breaks, OnDamaged: func(name string) { damaged <- name }})
+	cc := serveCache(t, node.ServiceConfig{Cache: failing, OnDamaged: func(name string) { damaged <- name }})
 	zip := fileOf(t, modPath, modVers, target.Zip)
-	_, _, err := fetchWire(t.Context(), cc, cache.Request{Target: zip}, patient)
-	if trouble, ok := errors.AsType[*wire.PeerError](err); !ok || trouble.Code != codes.DataLoss {
+	_, _, err := fetchWire(t.Context(), cc, cache.Request{Target: zip}, longTimeout)
+	if peerErr, ok := errors.AsType[*wire.PeerError](err); !ok || peerErr.Code != codes.DataLoss {
 		t.Errorf("the caller gets %v, want %v", err, codes.DataLoss)
 	}
 	if got := <-damaged; got != zip.String() {
-		t.Errorf("told of %s, want %s", got, zip)
+		t.Errorf("OnDamaged got %s, want %s", got, zip)
 	}
 }
 
 // TestServiceOnADeadDisk sends the caller elsewhere, without a word on the object.
-func TestServiceOnADeadDisk(t *testing.T) {
+func TestServiceReturnsUnavailableForADeadDisk(t *testing.T) {
 	t.Parallel()
 	dead := cacheFunc(func(context.Context, cache.Request) (*cache.Object, error) {
 		return nil, &cache.Error{Reason: cache.Internal, Err: fmt.Errorf("%w: no answer", store.ErrDead)}
@@ -61,14 +61,14 @@ func TestServiceOnADeadDisk(t *testing.T) {
 
 // TestReplace takes another copy in place of the one that is here, if it is right; what the
 // other node says of it counts for nothing.
-func TestReplace(t *testing.T) {
+func TestReplaceOverwritesOnlyWithValidContent(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, oneModule(1<<20))
 	n, mem := newNode(t, node.Config{Upstream: loopbackClient(t, fake.URL), Peers: newPeers(t, "self")})
 	object := func(data []byte) *cache.Object {
 		return &cache.Object{Size: int64(len(data)), SHA256: sha256.Sum256(data), H1: "h1:claimed", Verified: true, Body: io.NopCloser(bytes.NewReader(data))}
 	}
-	f, right := fileOf(t, modPath, modVers, target.Mod), fake.Mod(modPath, modVers)
+	f, valid := fileOf(t, modPath, modVers, target.Mod), fake.Mod(modPath, modVers)
 	const older = "module example.com/older\n"
 	p, err := mem.Create(f.String())
 	if err == nil {
@@ -85,9 +85,9 @@ func TestReplace(t *testing.T) {
 		fail bool
 		want string
 	}{
-		{"Take leaves what is here", n.Take, right, false, older},
-		{"Replace refuses what is no go.mod", n.Replace, []byte("<html>"), true, older},
-		{"Replace takes what is right", n.Replace, right, false, string(right)},
+		{"Take keeps the existing copy", n.Take, valid, false, older},
+		{"Replace rejects an invalid go.mod", n.Replace, []byte("<html>"), true, older},
+		{"Replace stores a valid go.mod", n.Replace, valid, false, string(valid)},
 	} {
 		err := step.take(t.Context(), f, object(step.data))
 		obj, openErr := mem.Open(t.Context(), f.String())
@@ -97,7 +97,7 @@ func TestReplace(t *testing.T) {
 		got, _ := io.ReadAll(obj.File)
 		obj.File.Close()
 		if (err != nil) != step.fail || string(got) != step.want {
-			t.Errorf("%s: %v, %q is here, want %q", step.name, err, got, step.want)
+			t.Errorf("%s: %v, stored %q, want %q", step.name, err, got, step.want)
 		}
 	}
 }

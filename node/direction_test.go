@@ -17,7 +17,7 @@ var levels = []string{
 
 // TestNoImportRunsBackUp reads the imports of all packages of the node. What is not among the
 // levels may only use those below fill.
-func TestNoImportRunsBackUp(t *testing.T) {
+func TestNodePackagesImportOnlyLowerLevels(t *testing.T) {
 	t.Parallel()
 	packages := 0
 	err := filepath.WalkDir(".", func(dir string, entry fs.DirEntry, err error) error {
@@ -36,7 +36,7 @@ func TestNoImportRunsBackUp(t *testing.T) {
 		}
 		for _, imported := range pkg.Imports {
 			if i := slices.Index(levels, strings.TrimPrefix(imported, "github.com/ringmod/ringmod/")); i >= 0 && i <= level {
-				t.Errorf("%s imports %s, which stands above it", name, imported)
+				t.Errorf("%s imports %s, which is not at a lower level", name, imported)
 			}
 		}
 		return nil

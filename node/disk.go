@@ -26,34 +26,34 @@ func ClassOf(private string) func(name string) store.Class {
 
 // RegisterDisk registers metrics of a disk.
 func RegisterDisk(reg prometheus.Registerer, usage func() store.Usage) {
-	reg.MustRegister(counts.Live(func(tell counts.Tell) { tellDisk(usage(), tell) }))
+	reg.MustRegister(counts.Live(func(report counts.Emit) { reportDisk(usage(), report) }))
 }
 
-func tellDisk(u store.Usage, tell counts.Tell) {
-	tell("ringmod_disk_objects", "Number of objects stored on disk.", float64(u.Objects))
-	tell("ringmod_disk_bytes", "Bytes counted against the disk limit, including objects, the index and reservations.", float64(u.Taken))
-	tell("ringmod_disk_reserved_bytes", "Bytes reserved for writes in progress.", float64(u.Reserved))
-	tell("ringmod_disk_limit_bytes", "Effective disk limit in bytes, which shrinks as other files fill the file system (0 means unlimited).", float64(u.Limit))
-	tell("ringmod_disk_hot_bytes", "Bytes used by hot copies of popular objects that other nodes own, included in ringmod_disk_bytes.", float64(u.Hot))
-	tell("ringmod_disk_read_only", "Whether the disk is full or failing and accepts no new objects (1 or 0).", one(u.ReadOnly))
-	tell("ringmod_disk_dead", "Whether the disk is unreadable and serves no objects (1 or 0).", one(u.Dead))
+func reportDisk(u store.Usage, report counts.Emit) {
+	report("ringmod_disk_objects", "Number of objects stored on disk.", float64(u.Objects))
+	report("ringmod_disk_bytes", "Bytes counted against the disk limit, including objects, the index and reservations.", float64(u.Taken))
+	report("ringmod_disk_reserved_bytes", "Bytes reserved for writes in progress.", float64(u.Reserved))
+	report("ringmod_disk_limit_bytes", "Effective disk limit in bytes, which shrinks as other files fill the file system (0 means unlimited).", float64(u.Limit))
+	report("ringmod_disk_hot_bytes", "Bytes used by hot copies of popular objects that other nodes own, included in ringmod_disk_bytes.", float64(u.Hot))
+	report("ringmod_disk_read_only", "Whether the disk is full or failing and accepts no new objects (1 or 0).", boolToFloat(u.ReadOnly))
+	report("ringmod_disk_dead", "Whether the disk is unreadable and serves no objects (1 or 0).", boolToFloat(u.Dead))
 	unused := math.Inf(1)
 	if u.EvictedLately() {
 		unused = u.Unused.Seconds()
 	}
-	tell("ringmod_disk_evicted_unused_seconds",
+	report("ringmod_disk_evicted_unused_seconds",
 		"Idle time in seconds of the version most recently evicted to free space, or +Inf if none was evicted in the last hour. Less than a day indicates that the cache is too small.", unused)
-	tell("ringmod_disk_evicted_unarchived_objects_total", "Objects evicted before they were archived.", float64(u.EvictedUnarchived))
+	report("ringmod_disk_evicted_unarchived_objects_total", "Objects evicted before they were archived.", float64(u.EvictedUnarchived))
 	for class, e := range u.Evicted {
 		name := store.Class(class).String()
-		tell("ringmod_disk_evicted_objects_total", "Objects evicted to free space, by class (orphaned, public, private, lasting).", float64(e.Objects), "class", name)
-		tell("ringmod_disk_evicted_bytes_total", "Bytes evicted to free space, by class.", float64(e.Bytes), "class", name)
+		report("ringmod_disk_evicted_objects_total", "Objects evicted to free space, by class (orphaned, public, private, lasting).", float64(e.Objects), "class", name)
+		report("ringmod_disk_evicted_bytes_total", "Bytes evicted to free space, by class.", float64(e.Bytes), "class", name)
 	}
 }
 
 // one is 1 for what is so.
-func one(so bool) float64 {
-	if so {
+func boolToFloat(b bool) float64 {
+	if b {
 		return 1
 	}
 	return 0

@@ -1,7 +1,7 @@
 package node
 
 // Following returns how many wait for the fill of name.
-func (n *Node) Following(name string) int {
+func (n *Node) Followers(name string) int {
 	followers, _ := n.fills.Followers(name)
 	return followers
 }

@@ -13,39 +13,39 @@ import (
 )
 
 // holding asks n about t and checks that it has no copy of it.
-func holding(t *testing.T, n *node.Node, of target.Target) *ringmodv1.Holding {
+func holdingWithoutCopy(t *testing.T, n *node.Node, tgt target.Target) *ringmodv1.Holding {
 	t.Helper()
-	h, err := n.Holding(t.Context(), of)
+	h, err := n.Holding(t.Context(), tgt)
 	if err != nil || h.GetCopy() != nil {
-		t.Fatalf("Holding(%s) = %v, %v, want no copy", of, h, err)
+		t.Fatalf("Holding(%s) = %v, %v, want no copy", tgt, h, err)
 	}
 	return h
 }
 
-func TestHoldingTellsWhyABuildFailed(t *testing.T) {
+func TestHoldingReportsTheCachedNotFoundAndLastError(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		up := newScripted(nil)
 		n, _ := newNode(t, node.Config{Upstream: up})
 		info, list := fileOf(t, "example.com/m", "v1.0.0", target.Info), target.MustParse("example.com/m/@v/list")
-		if h := holding(t, n, info); h.GetNegative() != nil || h.GetLastError() != nil || h.GetLastErrorAge() != nil {
+		if h := holdingWithoutCopy(t, n, info); h.GetNegative() != nil || h.GetLastError() != nil || h.GetLastErrorAge() != nil {
 			t.Errorf("before anything was asked: got %v", h)
 		}
 
-		for _, of := range []target.Target{info, list} {
-			if _, _, err := read(t.Context(), n, cache.Request{Target: of}); cache.ReasonOf(err) != cache.NotFound {
+		for _, tgt := range []target.Target{info, list} {
+			if _, _, err := read(t.Context(), n, cache.Request{Target: tgt}); cache.ReasonOf(err) != cache.NotFound {
 				t.Fatalf("got %v, want not found", err)
 			}
 			time.Sleep(20 * time.Second)
-			no := holding(t, n, of).GetNegative()
-			if no.GetAge().AsDuration() != 20*time.Second || no.GetTtl().AsDuration() != 40*time.Second ||
-				no.GetError().GetReason() != ringmodv1.Reason_REASON_NOT_FOUND || no.GetError().GetSource() != "scripted" {
-				t.Errorf("%s: got %v, want scripted's no of 20 s ago for 40 s more", of, no)
+			negative := holdingWithoutCopy(t, n, tgt).GetNegative()
+			if negative.GetAge().AsDuration() != 20*time.Second || negative.GetTtl().AsDuration() != 40*time.Second ||
+				negative.GetError().GetReason() != ringmodv1.Reason_REASON_NOT_FOUND || negative.GetError().GetSource() != "scripted" {
+				t.Errorf("%s: got %v, want a 404 from scripted with age 20 s and TTL 40 s", tgt, negative)
 			}
 			time.Sleep(40 * time.Second)
-			h := holding(t, n, of)
+			h := holdingWithoutCopy(t, n, tgt)
 			if h.GetNegative() != nil || h.GetLastError().GetReason() != ringmodv1.Reason_REASON_NOT_FOUND || h.GetLastErrorAge().AsDuration() != time.Minute {
-				t.Errorf("%s: got %v, want the no of a minute ago, believed no more", of, h)
+				t.Errorf("%s: got %v, want an expired 404 that is a minute old", tgt, h)
 			}
 		}
 
@@ -57,11 +57,11 @@ func TestHoldingTellsWhyABuildFailed(t *testing.T) {
 		}
 		for _, test := range []struct{ wait, age, retry time.Duration }{{20 * time.Second, 20 * time.Second, 10 * time.Second}, {time.Hour, time.Hour + 20*time.Second, 0}} {
 			time.Sleep(test.wait)
-			h := holding(t, n, info)
+			h := holdingWithoutCopy(t, n, info)
 			got := h.GetLastError()
 			if got.GetReason() != ringmodv1.Reason_REASON_UPSTREAM_SLOW || got.GetSource() != "mirror.example.com" || got.GetText() != "sent nothing for 30s" ||
 				got.GetRetryAfter().AsDuration() != test.retry || h.GetLastErrorAge().AsDuration() != test.age {
-				t.Errorf("got %v, want what mirror.example.com did %v ago, retry after %v", h, test.age, test.retry)
+				t.Errorf("got %v, want the error from mirror.example.com with age %v, retry after %v", h, test.age, test.retry)
 			}
 		}
 	})
@@ -69,30 +69,30 @@ func TestHoldingTellsWhyABuildFailed(t *testing.T) {
 
 // TestFailuresAreBounded asks for more names than are kept: trouble stays known
 // while absences come and go.
-func TestFailuresAreBounded(t *testing.T) {
+func TestFloodOfNotFoundEvictsOnlyOtherNotFoundErrors(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		up := newScripted(nil)
 		n, _ := newNode(t, node.Config{Upstream: up})
-		ask := func(name string) target.Target {
-			of := fileOf(t, name, "v1.0.0", target.Mod)
-			if _, _, err := read(t.Context(), n, cache.Request{Target: of}); err == nil {
+		request := func(name string) target.Target {
+			tgt := fileOf(t, name, "v1.0.0", target.Mod)
+			if _, _, err := read(t.Context(), n, cache.Request{Target: tgt}); err == nil {
 				t.Fatal("got an object")
 			}
-			return of
+			return tgt
 		}
 		up.set(func() { up.fail = &cache.Error{Reason: cache.Broken, Source: "scripted", Text: "500"} })
-		broken := ask("example.com/broken")
+		broken := request("example.com/broken")
 		up.set(func() { up.fail = nil })
-		first := ask("example.com/first")
+		first := request("example.com/first")
 		for i := range 5000 {
-			ask(fmt.Sprintf("example.com/m%d", i))
+			request(fmt.Sprintf("example.com/m%d", i))
 		}
-		last := ask("example.com/last")
+		last := request("example.com/last")
 		time.Sleep(time.Hour)
-		for of, want := range map[target.Target]bool{broken: true, first: false, last: true} {
-			if got := holding(t, n, of).GetLastError() != nil; got != want {
-				t.Errorf("%s: failure known is %v, want %v", of.Describe(), got, want)
+		for tgt, want := range map[target.Target]bool{broken: true, first: false, last: true} {
+			if got := holdingWithoutCopy(t, n, tgt).GetLastError() != nil; got != want {
+				t.Errorf("%s: failure known is %v, want %v", tgt.Describe(), got, want)
 			}
 		}
 	})

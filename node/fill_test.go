@@ -38,7 +38,7 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	}
 }
 
-func TestOneFetchForManyCallers(t *testing.T) {
+func TestConcurrentRequestsShareOneUpstreamFetch(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, oneModule(1<<20))
 	n, mem := newNode(t, node.Config{Upstream: loopbackClient(t, fake.URL)})
@@ -63,7 +63,7 @@ func TestOneFetchForManyCallers(t *testing.T) {
 	}
 }
 
-func TestModNeverFetchesZip(t *testing.T) {
+func TestModAndInfoRequestsNeverFetchZips(t *testing.T) {
 	t.Parallel()
 	var mods []upstreamtest.Module
 	for i := range 300 {
@@ -86,7 +86,7 @@ func TestModNeverFetchesZip(t *testing.T) {
 	}
 }
 
-func TestFirstCallerLeaves(t *testing.T) {
+func TestFillContinuesWhenItsFirstCallerCancels(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, oneModule(0))
 	release := make(chan struct{})
@@ -94,11 +94,11 @@ func TestFirstCallerLeaves(t *testing.T) {
 	n, _ := newNode(t, node.Config{Upstream: loopbackClient(t, fake.URL)})
 	req := cache.Request{Target: fileOf(t, modPath, modVers, target.Zip)}
 
-	first, leave := context.WithCancel(t.Context())
-	left := make(chan error, 1)
+	first, cancel := context.WithCancel(t.Context())
+	firstErr := make(chan error, 1)
 	go func() {
 		_, _, err := read(first, n, req)
-		left <- err
+		firstErr <- err
 	}()
 	eventually(t, "the upstream is asked", func() bool { return fake.Count(".zip") == 1 })
 	second := make(chan []byte, 1)
@@ -106,8 +106,8 @@ func TestFirstCallerLeaves(t *testing.T) {
 		body, _, _ := read(t.Context(), n, req)
 		second <- body
 	}()
-	leave()
-	if err := <-left; err == nil {
+	cancel()
+	if err := <-firstErr; err == nil {
 		t.Error("the caller that left got an answer")
 	}
 	close(release)
@@ -122,7 +122,7 @@ func TestFirstCallerLeaves(t *testing.T) {
 // TestWaitersFollowTheFile checks that bytes reach a caller while upstream is
 // still sending, that the last 64 KiB do not, and that a fill that fails then is
 // an error to the reader and leaves nothing behind.
-func TestWaitersFollowTheFile(t *testing.T) {
+func TestZipStreamsDuringItsFillAndFailsIfTheFillIsCanceled(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, oneModule(1<<20))
 	full := fake.Zip(modPath, modVers)
@@ -152,7 +152,7 @@ func TestWaitersFollowTheFile(t *testing.T) {
 	}
 }
 
-func TestBadContentIsNeverFinished(t *testing.T) {
+func TestInvalidContentFailsTheReadAndIsNotStored(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		name string
@@ -169,8 +169,8 @@ func TestBadContentIsNeverFinished(t *testing.T) {
 		{"zip of another module", 0, target.Zip, func(b []byte) []byte {
 			return bytes.ReplaceAll(b, []byte(modPath), []byte("example.org/m"))
 		}},
-		{"mod is a page", 0, target.Mod, func([]byte) []byte { return []byte("<html>sign in</html>") }},
-		{"info is a page", 0, target.Info, func([]byte) []byte { return []byte("<html>sign in</html>") }},
+		{"mod is HTML", 0, target.Mod, func([]byte) []byte { return []byte("<html>sign in</html>") }},
+		{"info is HTML", 0, target.Info, func([]byte) []byte { return []byte("<html>sign in</html>") }},
 		{"info of another version", 0, target.Info, func([]byte) []byte { return []byte(`{"Version":"v1.0.1"}`) }},
 	}
 	for _, test := range tests {
@@ -206,7 +206,7 @@ func TestHitsDoNotWaitForFills(t *testing.T) {
 	}
 	release := make(chan struct{})
 	fake.Fault("example.com/hang", upstreamtest.Fault{Block: release})
-	ctx, leave := context.WithCancel(t.Context())
+	ctx, cancel := context.WithCancel(t.Context())
 	var hanging sync.WaitGroup
 	for _, m := range mods {
 		hanging.Go(func() { _, _, _ = read(ctx, n, cache.Request{Target: fileOf(t, m.Path, m.Version, target.Zip)}) })
@@ -217,12 +217,12 @@ func TestHitsDoNotWaitForFills(t *testing.T) {
 			t.Fatalf("a hit while fetches hang: %v", err)
 		}
 	}
-	leave()
+	cancel()
 	close(release)
 	hanging.Wait()
 }
 
-func TestModesThatMustNotFill(t *testing.T) {
+func TestOnlyIfCachedAndPeekNeverContactUpstream(t *testing.T) {
 	t.Parallel()
 	script := newScripted(map[string]string{"example.com/m/@v/v1.0.0.info": `{"Version":"v1.0.0"}`, "example.com/m/@v/list": "v1.0.0\n"})
 	n, _ := newNode(t, node.Config{Upstream: script})
@@ -250,18 +250,18 @@ func TestSmallFillsDoNotWaitForZips(t *testing.T) {
 	release := make(chan struct{})
 	fake.Fault(".zip", upstreamtest.Fault{Block: release})
 	n, _ := newNode(t, node.Config{Upstream: loopbackClient(t, fake.URL), Fills: 4})
-	ctx, leave := context.WithCancel(t.Context())
+	ctx, cancel := context.WithCancel(t.Context())
 	var hanging sync.WaitGroup
 	for _, m := range mods {
 		hanging.Go(func() { _, _, _ = read(ctx, n, cache.Request{Target: fileOf(t, m.Path, m.Version, target.Zip)}) })
 	}
-	eventually(t, "zips take their places", func() bool { return fake.Count(".zip") == 3 })
+	eventually(t, "zips occupy their slots", func() bool { return fake.Count(".zip") == 3 })
 	for _, name := range []string{fileOf(t, modPath, modVers, target.Mod).String(), modPath + "/@v/list"} {
 		if _, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(name)}); err != nil {
 			t.Errorf("%s beside hanging zips: %v", name, err)
 		}
 	}
-	leave()
+	cancel()
 	close(release)
 	hanging.Wait()
 }

@@ -24,12 +24,12 @@ func (f upstreamFunc) Fetch(ctx context.Context, _ target.Target, _ upstream.Val
 	return nil, f(ctx)
 }
 
-func nodeOver(f upstreamFunc) *Node {
+func nodeWithUpstream(f upstreamFunc) *Node {
 	mem := store.NewMem()
 	return New(Config{Store: mem, Documents: mem, Upstream: f})
 }
 
-func end(n *Node) {
+func shutDown(n *Node) {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	_ = n.Run(ctx, 0)
@@ -44,18 +44,18 @@ func listOfModule(t *testing.T, i int) cache.Request {
 	return cache.Request{Target: name}
 }
 
-func TestRefreshesOfManyNamesAreBounded(t *testing.T) {
+func TestRefreshIsRejectedImmediatelyWhenTheQueueIsFull(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		n := nodeOver(func(ctx context.Context) error {
+		n := nodeWithUpstream(func(ctx context.Context) error {
 			<-ctx.Done()
 			return &cache.Error{Reason: cache.Slow, Err: ctx.Err()}
 		})
-		defer end(n)
-		left, leave := context.WithCancel(t.Context())
-		leave()
+		defer shutDown(n)
+		canceled, cancel := context.WithCancel(t.Context())
+		cancel()
 		for i := range jobs.MaxQueued {
-			_, _ = n.Get(left, listOfModule(t, i))
+			_, _ = n.Get(canceled, listOfModule(t, i))
 		}
 		start := time.Now()
 		_, err := n.Get(t.Context(), listOfModule(t, jobs.MaxQueued))
@@ -65,10 +65,10 @@ func TestRefreshesOfManyNamesAreBounded(t *testing.T) {
 	})
 }
 
-func TestPanicOfARefreshIsAnError(t *testing.T) {
+func TestPanicInARefreshBecomesAnInternalError(t *testing.T) {
 	t.Parallel()
-	n := nodeOver(func(context.Context) error { panic("a parser's") })
-	defer end(n)
+	n := nodeWithUpstream(func(context.Context) error { panic("a parser's") })
+	defer shutDown(n)
 	if _, err := n.Get(t.Context(), listOfModule(t, 0)); cache.ReasonOf(err) != cache.Internal {
 		t.Errorf("got %v, want an internal error", err)
 	}
@@ -76,10 +76,10 @@ func TestPanicOfARefreshIsAnError(t *testing.T) {
 
 // TestRequestsWhileStopping has handlers that come too late start work while Run
 // waits for the work that is under way.
-func TestRequestsWhileStopping(t *testing.T) {
+func TestShutdownRejectsNewJobsFromConcurrentRequests(t *testing.T) {
 	t.Parallel()
 	for range 200 {
-		n := nodeOver(func(context.Context) error { return &cache.Error{Reason: cache.NotFound} })
+		n := nodeWithUpstream(func(context.Context) error { return &cache.Error{Reason: cache.NotFound} })
 		stopped := make(chan struct{})
 		var callers sync.WaitGroup
 		for c := range 4 {
@@ -96,7 +96,7 @@ func TestRequestsWhileStopping(t *testing.T) {
 				}
 			})
 		}
-		end(n)
+		shutDown(n)
 		close(stopped)
 		callers.Wait()
 		if _, err := n.Get(t.Context(), listOfModule(t, 1<<30)); cache.ReasonOf(err) != cache.Busy {
@@ -105,7 +105,7 @@ func TestRequestsWhileStopping(t *testing.T) {
 	}
 }
 
-func TestPutAfterWait(t *testing.T) {
+func TestWriteBehindRejectsPutAfterWait(t *testing.T) {
 	t.Parallel()
 	mem := store.NewMem()
 	w := NewWriteBehind(mem, nil)

@@ -12,7 +12,7 @@ import (
 )
 
 // heldStore stops a fill between the removal of its file and its end.
-type heldStore struct {
+type pausingStore struct {
 	*store.Mem
 
 	aborted chan struct{} // closed when the file is gone
@@ -20,31 +20,31 @@ type heldStore struct {
 	resume  chan struct{}
 }
 
-type heldPending struct {
+type pausingPending struct {
 	store.Pending
 
-	s    *heldStore
-	gone sync.Once
-	open sync.Once
+	s         *pausingStore
+	abortOnce sync.Once
+	openOnce  sync.Once
 }
 
-func (s *heldStore) Create(name string) (store.Pending, error) {
+func (s *pausingStore) Create(name string) (store.Pending, error) {
 	p, err := s.Mem.Create(name)
-	return &heldPending{Pending: p, s: s}, err
+	return &pausingPending{Pending: p, s: s}, err
 }
 
-func (p *heldPending) Abort() {
+func (p *pausingPending) Abort() {
 	p.Pending.Abort()
-	p.gone.Do(func() {
+	p.abortOnce.Do(func() {
 		close(p.s.aborted)
 		<-p.s.resume
 	})
 }
 
-func (p *heldPending) Open() (store.File, error) {
+func (p *pausingPending) Open() (store.File, error) {
 	select {
 	case <-p.s.aborted:
-		p.open.Do(func() { close(p.s.tried) })
+		p.openOnce.Do(func() { close(p.s.tried) })
 	default:
 	}
 	return p.Pending.Open()
@@ -52,21 +52,21 @@ func (p *heldPending) Open() (store.File, error) {
 
 // TestJoiningAFailingFill has a caller join in the moment in which the file of
 // a failed fill is gone already: it is told why the fill failed.
-func TestJoiningAFailingFill(t *testing.T) {
+func TestCallerJoiningAFailingFillGetsItsError(t *testing.T) {
 	t.Parallel()
-	mem := &heldStore{store.NewMem(), make(chan struct{}), make(chan struct{}), make(chan struct{})}
+	mem := &pausingStore{store.NewMem(), make(chan struct{}), make(chan struct{}), make(chan struct{})}
 	zip := fileOf(t, modPath, modVers, target.Zip)
 	n := node.New(node.Config{Store: mem, Documents: mem, Upstream: newScripted(map[string]string{zip.String(): strings.Repeat("no zip", 20_000)})})
 	t.Cleanup(func() { stopNode(n) })
 	var callers sync.WaitGroup
-	ask := func(whole bool) {
+	request := func(whole bool) {
 		if _, _, err := read(t.Context(), n, cache.Request{Target: zip, Whole: whole}); cache.ReasonOf(err) != cache.Broken {
-			t.Errorf("got %v, want that upstream's zip is bad", err)
+			t.Errorf("got %v, want Broken for the invalid zip", err)
 		}
 	}
-	callers.Go(func() { ask(true) }) // never opens the file
+	callers.Go(func() { request(true) }) // never opens the file
 	<-mem.aborted
-	callers.Go(func() { ask(false) })
+	callers.Go(func() { request(false) })
 	<-mem.tried
 	close(mem.resume)
 	callers.Wait()

@@ -22,7 +22,7 @@ import (
 func (n *Node) Holding(ctx context.Context, t target.Target) (*ringmodv1.Holding, error) {
 	h := &ringmodv1.Holding{Target: t.String()}
 	_, h.Filling = n.fills.Followers(t.String())
-	n.jobs.Recall(h)
+	n.jobs.Annotate(h)
 	var err error
 	switch {
 	case n.cfg.Purges.Check(t.String()) != nil:

@@ -15,19 +15,19 @@ import (
 
 // A hot copy is verified as any other, answers callers, other nodes too, and is no
 // object of the store.
-func TestTakeHot(t *testing.T) {
+func TestHotCopyIsVerifiedAndServedButNotAddedToTheStore(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 0)
 	records := store.NewMem()
-	_, db := newRecords(t, records, node.NewWriteBehind(records, nil), zip)
+	_, db := newFakeSumdb(t, records, node.NewWriteBehind(records, nil), zip)
 	for _, test := range []struct {
 		what, name, data string
 		ok               bool
 	}{
 		{"a zip", zipName, string(zip), true},
-		{"no zip", zipName, "x", false},
+		{"invalid zip", zipName, "x", false},
 		{"a go.mod", modName, modBody, true},
-		{"no go.mod", modName, "<html>", false},
+		{"invalid go.mod", modName, "<html>", false},
 		{"a tile", tileName, "x", false},
 		{"a list", someList, "v1.0.0\n", false},
 	} {
@@ -35,7 +35,7 @@ func TestTakeHot(t *testing.T) {
 			t.Parallel()
 			area := store.NewMem()
 			n, mem := newNode(t, node.Config{Peers: newPeers(t), Databases: []*sumdb.DB{db}, Hot: area})
-			name, body := target.MustParse(test.name), &closed{Reader: bytes.NewReader([]byte(test.data))}
+			name, body := target.MustParse(test.name), &closeCounter{Reader: bytes.NewReader([]byte(test.data))}
 			obj := &cache.Object{Size: int64(len(test.data)), SHA256: sha256.Sum256([]byte(test.data)), Body: body}
 			if test.name == zipName {
 				obj.H1 = h1
@@ -43,11 +43,11 @@ func TestTakeHot(t *testing.T) {
 			if err := n.TakeHot(t.Context(), name, obj); err == nil != test.ok {
 				t.Errorf("got %v, want %v", err, test.ok)
 			}
-			if body.times == 0 {
+			if body.closes == 0 {
 				t.Error("the body was not closed")
 			}
 			if _, err := mem.Stat(test.name); err == nil {
-				t.Error("it is an object of the store")
+				t.Error("the hot copy is in the main store")
 			}
 			got, err := n.Get(t.Context(), cache.Request{Target: name, Mode: cache.Peek})
 			if !test.ok {

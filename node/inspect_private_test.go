@@ -20,16 +20,16 @@ type membersFunc func(ctx context.Context, t target.Target) ([]byte, error)
 func (f membersFunc) Fetch(ctx context.Context, t target.Target) ([]byte, error) { return f(ctx, t) }
 
 // Nobody hears of a private module, not even other members.
-func TestInspectionKeepsPrivateNamesHere(t *testing.T) {
+func TestInspectDoesNotLookUpPrivateModules(t *testing.T) {
 	t.Parallel()
 	mem := store.NewMem()
 	zip, _ := zipOf(t, 0)
-	records, _ := newRecords(t, mem, node.NewWriteBehind(mem, nil), zip)
-	asked := 0
+	records, _ := newFakeSumdb(t, mem, node.NewWriteBehind(mem, nil), zip)
+	lookups := 0
 	files := &node.ChecksumFiles{Store: mem, Documents: mem, Writes: node.NewWriteBehind(mem, nil)}
 	db, err := sumdb.New(sumdb.Config{Spec: records.spec, Remote: records, Storage: files, Heads: files, Members: membersFunc(
 		func(context.Context, target.Target) ([]byte, error) {
-			asked++
+			lookups++
 			return nil, &cache.Error{Reason: cache.NotCached}
 		},
 	)})
@@ -42,7 +42,7 @@ func TestInspectionKeepsPrivateNamesHere(t *testing.T) {
 	}
 	for _, test := range []struct {
 		private  string
-		asked    int
+		lookups  int
 		verified bool
 	}{{"example.com/*", 0, false}, {"corp.example", 1, true}} {
 		i := node.NewInspector(verify.New(1))
@@ -53,8 +53,8 @@ func TestInspectionKeepsPrivateNamesHere(t *testing.T) {
 		}
 		p, err := i.Inspect(modName, f)
 		f.Close()
-		if err != nil || p.H1 == "" || p.Verified != test.verified || asked != test.asked {
-			t.Errorf("private %s: %+v, %v, asked %d times, want %d", test.private, p, err, asked, test.asked)
+		if err != nil || p.H1 == "" || p.Verified != test.verified || lookups != test.lookups {
+			t.Errorf("private %s: %+v, %v, asked %d times, want %d", test.private, p, err, lookups, test.lookups)
 		}
 	}
 }

@@ -21,7 +21,7 @@ import (
 )
 
 // heldCache holds by name, and panics or hangs for some.
-func heldCache(t *testing.T, held map[string][]byte) cacheFunc {
+func fakeCache(t *testing.T, objects map[string][]byte) cacheFunc {
 	t.Helper()
 	return func(ctx context.Context, req cache.Request) (*cache.Object, error) {
 		if req.Mode != cache.Peek {
@@ -33,17 +33,17 @@ func heldCache(t *testing.T, held map[string][]byte) cacheFunc {
 		case strings.HasPrefix(name, "example.com/hang/"):
 			<-ctx.Done()
 			return nil, &cache.Error{Reason: cache.Internal}
-		case held[name] == nil:
+		case objects[name] == nil:
 			return nil, &cache.Error{Reason: cache.NotCached}
 		default:
-			data := held[name]
+			data := objects[name]
 			body := io.NopCloser(bytes.NewReader(data[:max(0, len(data)-strings.Count(name, "short"))]))
 			return &cache.Object{Size: int64(len(data)), SHA256: sha256.Sum256(data), Source: cache.Disk, Body: body}, nil
 		}
 	}
 }
 
-func smallOf(t *testing.T, cc grpc.ClientConnInterface) grpc.BidiStreamingClient[ringmodv1.GetSmallRequest, ringmodv1.GetSmallResponse] {
+func openGetSmall(t *testing.T, cc grpc.ClientConnInterface) grpc.BidiStreamingClient[ringmodv1.GetSmallRequest, ringmodv1.GetSmallResponse] {
 	t.Helper()
 	stream, err := ringmodv1.NewCacheServiceClient(cc).GetSmall(t.Context())
 	if err != nil {
@@ -54,10 +54,10 @@ func smallOf(t *testing.T, cc grpc.ClientConnInterface) grpc.BidiStreamingClient
 
 // What is small, immutable and held is answered; nothing else is, and nothing that a
 // caller sends ends the lane.
-func TestLaneAnswers(t *testing.T) {
+func TestGetSmallServesOnlySmallImmutableCachedObjects(t *testing.T) {
 	t.Parallel()
 	mod := []byte("module example.com/m\n")
-	held := map[string][]byte{
+	objects := map[string][]byte{
 		"example.com/m/@v/v1.0.0.mod":        mod,
 		"example.com/m/@v/v1.0.0.zip":        mod,
 		"example.com/m/@v/list":              mod,
@@ -65,11 +65,11 @@ func TestLaneAnswers(t *testing.T) {
 		"example.com/large/@v/v1.0.0.mod":    make([]byte, wire.MaxInline+1),
 		"sumdb/sum.example.com/tile/8/0/000": mod,
 	}
-	cc := serveCache(t, node.ServiceConfig{Cache: heldCache(t, held), View: func() (digest, seq uint64) { return 7, 8 }})
-	stream := smallOf(t, cc)
+	cc := serveCache(t, node.ServiceConfig{Cache: fakeCache(t, objects), View: func() (digest, seq uint64) { return 7, 8 }})
+	stream := openGetSmall(t, cc)
 	requests := []struct {
-		get  *ringmodv1.GetRequest
-		held bool
+		get    *ringmodv1.GetRequest
+		served bool
 	}{
 		{&ringmodv1.GetRequest{Target: "example.com/panic/@v/v1.0.0.mod", MaxInline: wire.MaxInline}, false},
 		{&ringmodv1.GetRequest{Target: "example.com/hang/@v/v1.0.0.mod", MaxInline: wire.MaxInline}, false}, // never answered
@@ -104,29 +104,29 @@ func TestLaneAnswers(t *testing.T) {
 		}
 		req := requests[resp.GetId()-1]
 		h := resp.GetHeader()
-		if (h != nil) != req.held || h != nil && (!bytes.Equal(h.GetInline(), mod) || h.GetViewDigest() != 7 || h.GetViewSeq() != 8) {
-			t.Errorf("%v: got %v, want it held: %v", req.get, h, req.held)
+		if (h != nil) != req.served || h != nil && (!bytes.Equal(h.GetInline(), mod) || h.GetViewDigest() != 7 || h.GetViewSeq() != 8) {
+			t.Errorf("%v: got %v, want served: %v", req.get, h, req.served)
 		}
 	}
 }
 
 // A member that stops says so, and waits for the answers that it owes.
-func TestLaneEnds(t *testing.T) {
+func TestGetSmallSignalsShutdownAndFinishesPendingRequests(t *testing.T) {
 	t.Parallel()
 	ending := make(chan struct{})
 	mod := []byte("module example.com/m\n")
-	cc := serveCache(t, node.ServiceConfig{Cache: heldCache(t, map[string][]byte{"example.com/m/@v/v1.0.0.mod": mod}), Ending: ending})
-	stream := smallOf(t, cc)
+	cc := serveCache(t, node.ServiceConfig{Cache: fakeCache(t, map[string][]byte{"example.com/m/@v/v1.0.0.mod": mod}), Ending: ending})
+	stream := openGetSmall(t, cc)
 	close(ending)
 	if resp, err := stream.Recv(); err != nil || resp.GetId() != 0 {
-		t.Fatalf("got %v, %v, want the word that it stops", resp, err)
+		t.Fatalf("got %v, %v, want the shutdown notice", resp, err)
 	}
 	last := &ringmodv1.GetSmallRequest{Id: 1, Get: &ringmodv1.GetRequest{Target: "example.com/m/@v/v1.0.0.mod", MaxInline: wire.MaxInline}}
 	if err := errors.Join(stream.Send(last), stream.CloseSend()); err != nil {
 		t.Fatal(err)
 	}
 	if resp, err := stream.Recv(); err != nil || !bytes.Equal(resp.GetHeader().GetInline(), mod) {
-		t.Errorf("got %v, %v, want the answer that was owed", resp, err)
+		t.Errorf("got %v, %v, want the response to the last request", resp, err)
 	}
 	if _, err := stream.Recv(); !errors.Is(err, io.EOF) {
 		t.Errorf("got %v, want the end", err)
@@ -134,7 +134,7 @@ func TestLaneEnds(t *testing.T) {
 }
 
 // What a client reads over a lane was used, and what another node looks for was not.
-func TestLaneIsAUse(t *testing.T) {
+func TestGetSmallCountsAsAUseButPeekDoesNot(t *testing.T) {
 	t.Parallel()
 	disk, err := store.OpenDisk(store.DiskConfig{Dir: t.TempDir(), Place: func(string) (int, bool) { return 1, true }})
 	if err != nil {
@@ -167,13 +167,13 @@ func TestLaneIsAUse(t *testing.T) {
 		return keys[0].Used
 	}
 
-	if _, _, err := fetchWire(t.Context(), cc, cache.Request{Target: mod, Mode: cache.Peek}, patient); err != nil {
+	if _, _, err := fetchWire(t.Context(), cc, cache.Request{Target: mod, Mode: cache.Peek}, longTimeout); err != nil {
 		t.Fatal(err)
 	}
 	if got := used(); !got.Equal(before) {
 		t.Errorf("used at %v after a peek, want %v", got, before)
 	}
-	stream := smallOf(t, cc)
+	stream := openGetSmall(t, cc)
 	get := &ringmodv1.GetRequest{Target: mod.String(), MaxInline: wire.MaxInline}
 	if err := stream.Send(&ringmodv1.GetSmallRequest{Id: 1, Get: get}); err != nil {
 		t.Fatal(err)
@@ -182,6 +182,6 @@ func TestLaneIsAUse(t *testing.T) {
 		t.Fatalf("%v, %v", resp, err)
 	}
 	if got := used(); time.Since(got) > time.Minute {
-		t.Errorf("used at %v after a read over a lane, want now", got)
+		t.Errorf("used at %v after GetSmall, want now", got)
 	}
 }

@@ -26,12 +26,12 @@ type step struct {
 	took    time.Duration // until what is stale is answered
 }
 
-func TestAgesOfAList(t *testing.T) {
+func TestListIsRefreshedOrServedStaleDependingOnItsAge(t *testing.T) {
 	t.Parallel()
 	down := func(s *scriptedUpstream) { s.fail = &cache.Error{Reason: cache.Broken, Text: "connection refused"} }
 	up := func(s *scriptedUpstream) { s.fail, s.delay = nil, 0 }
 	grow := func(s *scriptedUpstream) { s.bodies[listName] = []byte("v1.0.0\nv1.1.0\n") }
-	silent := func(s *scriptedUpstream) {
+	unresponsive := func(s *scriptedUpstream) {
 		down(s)
 		s.delay = 30 * time.Second
 	}
@@ -41,25 +41,25 @@ func TestAgesOfAList(t *testing.T) {
 		name  string
 		steps []step
 	}{
-		{"asked for anew before it is a minute old", []step{
+		{"refreshed in the background before it is a minute old", []step{
 			{body: "v1.0.0\n", fetched: 1},
 			{after: 44 * time.Second, change: grow, body: "v1.0.0\n", fetched: 1},
 			{after: 2 * time.Second, body: "v1.0.0\n", fetched: 2},
 			{after: time.Second, body: "v1.0.0\nv1.1.0\n", fetched: 2},
 		}},
-		{"waits for upstream rather than be more than a minute old", []step{
+		{"refreshed first when more than a minute old", []step{
 			{body: "v1.0.0\n", fetched: 1},
 			{after: 61 * time.Second, change: grow, body: "v1.0.0\nv1.1.0\n", fetched: 2},
 		}},
-		{"stale when upstream takes longer than a moment", []step{
+		{"served stale when upstream takes more than 3 s", []step{
 			{body: "v1.0.0\n", fetched: 1},
 			{after: 2 * time.Minute, change: slow, body: "v1.0.0\n", stale: true, fetched: 2, took: 3 * time.Second},
 			{body: "v1.0.0\n", stale: true, fetched: 2},
 			{after: 2 * time.Second, body: "v1.0.0\nv1.1.0\n", fetched: 2},
 		}},
-		{"a host that is down costs the first client a moment and the next ones nothing", []step{
+		{"an unresponsive upstream delays only the first client", []step{
 			{body: "v1.0.0\n", fetched: 1},
-			{after: time.Hour, change: silent, body: "v1.0.0\n", stale: true, fetched: 2, took: 10 * time.Second},
+			{after: time.Hour, change: unresponsive, body: "v1.0.0\n", stale: true, fetched: 2, took: 10 * time.Second},
 			{after: time.Second, body: "v1.0.0\n", stale: true, fetched: 2},
 			{after: 10 * time.Second, body: "v1.0.0\n", stale: true, fetched: 2},
 			{after: 20 * time.Second, body: "v1.0.0\n", stale: true, fetched: 3},
@@ -79,18 +79,18 @@ func TestAgesOfAList(t *testing.T) {
 			{after: time.Second, reason: cache.Broken, fetched: 5},
 			{after: time.Second, change: up, body: "v1.0.0\n", fetched: 6},
 		}},
-		{"absence is repeated for a minute", []step{
+		{"404 is cached for a minute", []step{
 			{change: gone, reason: cache.NotFound, fetched: 1},
 			{after: 59 * time.Second, change: grow, reason: cache.NotFound, fetched: 1},
 			{after: 2 * time.Second, body: "v1.0.0\nv1.1.0\n", fetched: 2},
 		}},
-		{"absence is asked for once a minute where there is something stale, too", []step{
+		{"404 is cached even if a stale list exists", []step{
 			{body: "v1.0.0\n", fetched: 1},
 			{after: 2 * time.Minute, change: gone, reason: cache.NotFound, fetched: 2},
 			{after: time.Second, reason: cache.NotFound, fetched: 2},
 			{after: 50 * time.Second, reason: cache.NotFound, fetched: 2},
 		}},
-		{"trouble is never repeated", []step{
+		{"upstream failure is not cached", []step{
 			{change: down, reason: cache.Broken, fetched: 1},
 			{change: up, body: "v1.0.0\n", fetched: 2},
 		}},
@@ -128,7 +128,7 @@ func TestAgesOfAList(t *testing.T) {
 	}
 }
 
-func TestOneRefreshForManyCallers(t *testing.T) {
+func TestConcurrentListRequestsShareOneRefresh(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		script := newScripted(map[string]string{listName: "v1.0.0\n"})
@@ -179,7 +179,7 @@ func (b slowBody) Read(p []byte) (int, error) {
 }
 
 // What upstream sends slowly is as old as its beginning.
-func TestAgeOfASlowAnswer(t *testing.T) {
+func TestListAgeCountsFromTheStartOfTheUpstreamRequest(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const pause = 8 * time.Second
@@ -190,7 +190,7 @@ func TestAgeOfASlowAnswer(t *testing.T) {
 	})
 }
 
-func TestUnchangedListIsNotSentAgain(t *testing.T) {
+func TestNotModifiedResponseKeepsTheListAndResetsItsAge(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		script := newScripted(map[string]string{listName: "v1.0.0\n"})
@@ -208,7 +208,7 @@ func TestUnchangedListIsNotSentAgain(t *testing.T) {
 
 // TestListOutdoesAbsence lists a version whose .info was absent a moment ago:
 // what we list must be had (protocol.md F4).
-func TestListOutdoesAbsence(t *testing.T) {
+func TestListingAVersionClearsItsCachedNotFound(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		info := "example.com/m/@v/v1.0.0.info"
@@ -231,7 +231,7 @@ func TestListOutdoesAbsence(t *testing.T) {
 
 // TestAnswersFromWhatIsHeld takes the upstream away from a node that holds
 // versions, stored or about to be, but has never been asked for their list.
-func TestAnswersFromWhatIsHeld(t *testing.T) {
+func TestListAndLatestFallBackToCachedVersionsInAnOutage(t *testing.T) {
 	t.Parallel()
 	versions := []string{"v1.0.0", "v1.2.0", "v1.10.0", "v2.0.0-rc.1", "v1.10.1-0.20260101000000-abcdefabcdef"}
 	bodies := map[string]string{}
@@ -265,12 +265,12 @@ func TestAnswersFromWhatIsHeld(t *testing.T) {
 		}
 	}
 	if _, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse("example.com/m/@v/main.info")}); cache.ReasonOf(err) != cache.Slow {
-		t.Errorf("a query while upstream is away: %v, want upstream's trouble", err)
+		t.Errorf("a query during the outage: %v, want upstream's error", err)
 	}
 }
 
 // TestOldListNamesWhatHasComeSince gets a version after its list, and takes the upstream away.
-func TestOldListNamesWhatHasComeSince(t *testing.T) {
+func TestStaleListAndLatestIncludeUnlistedCachedVersions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const latest, versions = "example.com/m/@latest", "example.com/m/@v/"
@@ -295,7 +295,7 @@ func TestOldListNamesWhatHasComeSince(t *testing.T) {
 	})
 }
 
-func TestOffline(t *testing.T) {
+func TestOfflineMissReturnsNotCachedWithoutContactingUpstream(t *testing.T) {
 	t.Parallel()
 	script := newScripted(map[string]string{listName: "v1.0.0\n"})
 	script.offline = true

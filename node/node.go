@@ -107,28 +107,28 @@ type Node struct {
 
 // New returns a node. It does no I/O.
 func New(cfg Config) *Node {
-	cfg.complete()
+	cfg.setDefaults()
 	n := &Node{cfg: cfg, files: &local.Files{Store: cfg.Store, Hot: cfg.Hot, Writes: cfg.Writes, Private: cfg.Private, Log: cfg.Logger}}
 	n.jobs = jobs.New(cfg.Fills, cfg.Refreshes, cfg.Metrics, cfg.Logger)
 	n.routes = &route.Routes{Upstream: cfg.Upstream, Peers: cfg.Peers, Archive: cfg.Archive, Jobs: n.jobs, Log: cfg.Logger}
-	filling := fill.Config{
+	fillCfg := fill.Config{
 		Files: n.files, Jobs: n.jobs, Routes: n.routes, Verifier: cfg.Verifier, Copier: cfg.Copier,
 		Purged: cfg.Purges.Check, Verified: cfg.Verified, Spool: cfg.Spool, Log: cfg.Logger,
-		Spare: func(size int64) error { return cfg.Usage().Spare(size) }, Full: func() bool { return cfg.Usage().ReadOnly },
+		CheckPrefetchSpace: func(size int64) error { return cfg.Usage().Spare(size) }, ReadOnly: func() bool { return cfg.Usage().ReadOnly },
 	}
 	if len(cfg.Databases) > 0 {
-		filling.Database = cfg.Databases[0]
+		fillCfg.Database = cfg.Databases[0]
 	}
-	n.fills = fill.New(filling)
+	n.fills = fill.New(fillCfg)
 	n.documents = document.New(document.Config{
-		Store: cfg.Documents, Files: n.files, Jobs: n.jobs, Routes: n.routes, Purges: cfg.Purges, Object: n.object, Log: cfg.Logger,
+		Store: cfg.Documents, Files: n.files, Jobs: n.jobs, Routes: n.routes, Purges: cfg.Purges, Object: n.getImmutable, Log: cfg.Logger,
 		Inventories: cfg.Inventories,
 	})
 	return n
 }
 
 // complete fills in what was left out.
-func (cfg *Config) complete() {
+func (cfg *Config) setDefaults() {
 	cfg.Fills = cmp.Or(cfg.Fills, DefaultFills)
 	cfg.Spool = cmp.Or(cfg.Spool, DefaultSpool)
 	if cfg.Purges == nil {
@@ -188,10 +188,10 @@ func (n *Node) Get(ctx context.Context, req cache.Request) (*cache.Object, error
 	n.cfg.Refreshes.Learn(t.Path, req.Refresh)
 	forwardedLookup := t.Kind == target.SumdbLookup && req.Mode == cache.Coordinate
 	if req.Ahead && !forwardedLookup && (t.Kind.Sumdb() || !t.Kind.Immutable()) {
-		return nil, fault.NotAhead(t)
+		return nil, fault.NotPrefetchable(t)
 	}
 	if t.Kind.Sumdb() { // which is never purged
-		return n.checksum(ctx, req)
+		return n.getSumdb(ctx, req)
 	}
 	if err := n.cfg.Purges.Wait(ctx); err != nil {
 		return nil, err
@@ -200,17 +200,17 @@ func (n *Node) Get(ctx context.Context, req cache.Request) (*cache.Object, error
 		return nil, err
 	}
 	if req.Ahead {
-		return n.ahead(ctx, req)
+		return n.prefetch(ctx, req)
 	}
 	if t.Kind.Immutable() {
-		return n.object(ctx, req)
+		return n.getImmutable(ctx, req)
 	}
 	return n.documents.UnlessPackage(ctx, req, n.documents.Get)
 }
 
 // object answers an immutable object of a module version.
-func (n *Node) object(ctx context.Context, req cache.Request) (*cache.Object, error) {
-	if obj, err := n.fills.Unsecured(ctx, req); obj != nil || err != nil {
+func (n *Node) getImmutable(ctx context.Context, req cache.Request) (*cache.Object, error) {
+	if obj, err := n.fills.JoinUnreplicated(ctx, req); obj != nil || err != nil {
 		return obj, err
 	}
 	obj, err := n.files.Open(ctx, req.Target)
@@ -221,23 +221,23 @@ func (n *Node) object(ctx context.Context, req cache.Request) (*cache.Object, er
 		n.cfg.Metrics.Answered(req.Target.Kind, cache.Disk)
 		return obj, nil
 	}
-	if kept := n.fills.Kept(ctx, req); kept != nil {
-		return kept, nil
+	if unstored := n.fills.OpenUnstored(ctx, req); unstored != nil {
+		return unstored, nil
 	}
 	// A copy that cannot be read is no absence, but upstream may have another. What a dead disk
 	// would not keep is for another node to fetch.
 	unreadable := !errors.Is(err, fs.ErrNotExist)
-	if unreadable && (ctx.Err() != nil || !route.MayFill(req.Mode) || n.routes.Sealed() || errors.Is(err, store.ErrDead) && n.routes.HasBetter(req.Target)) {
+	if unreadable && (ctx.Err() != nil || !route.MayFill(req.Mode) || n.routes.Isolated() || errors.Is(err, store.ErrDead) && n.routes.HasWritablePeer(req.Target)) {
 		return nil, err
 	}
 	if req.Mode == cache.Peek {
 		return nil, fault.NotCached(req.Target)
 	}
-	obj, missing := n.documents.UnlessPackage(ctx, req, n.fills.Get)
-	if unreadable && cache.ReasonOf(missing) == cache.NotCached {
+	obj, fillErr := n.documents.UnlessPackage(ctx, req, n.fills.Get)
+	if unreadable && cache.ReasonOf(fillErr) == cache.NotCached {
 		return nil, err
 	}
-	return obj, missing
+	return obj, fillErr
 }
 
 // Renew has the coordinators ask upstream for t at once, under that order, and returns
@@ -267,7 +267,7 @@ func (n *Node) Replace(ctx context.Context, t target.Target, obj *cache.Object) 
 	return n.take(ctx, t, obj, true)
 }
 
-func (n *Node) take(ctx context.Context, t target.Target, obj *cache.Object, replaces bool) (err error) {
+func (n *Node) take(ctx context.Context, t target.Target, obj *cache.Object, replace bool) (err error) {
 	defer work.Recover(ctx, n.cfg.Logger, "taking "+t.Describe(), &err, "key", t.String())
 	defer obj.Body.Close()
 	if err := n.cfg.Purges.Check(t.String()); err != nil {
@@ -279,7 +279,7 @@ func (n *Node) take(ctx context.Context, t target.Target, obj *cache.Object, rep
 	case t.Kind.Sumdb() && n.database(t.DB) == nil:
 		return fmt.Errorf("checksum database %s is not served by this proxy", t.DB)
 	case t.Kind.Immutable():
-		return n.fills.Take(ctx, t, obj, replaces)
+		return n.fills.Take(ctx, t, obj, replace)
 	default:
 		return n.documents.Take(ctx, t, obj)
 	}

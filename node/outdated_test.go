@@ -12,25 +12,25 @@ import (
 )
 
 // ordered is a node with the orders that it knows.
-type ordered struct {
+type refreshFixture struct {
 	t      *testing.T
 	node   *node.Node
 	script *scriptedUpstream
 	orders *refresh.Orders
 }
 
-func newOrdered(t *testing.T) *ordered {
+func newRefreshFixture(t *testing.T) *refreshFixture {
 	t.Helper()
-	o := &ordered{t: t, script: newScripted(map[string]string{listName: "v1.0.0\n"}), orders: refresh.New()}
+	o := &refreshFixture{t: t, script: newScripted(map[string]string{listName: "v1.0.0\n"}), orders: refresh.New()}
 	o.node, _ = newNode(t, node.Config{Upstream: o.script, Refreshes: o.orders})
 	return o
 }
 
-func (o *ordered) grow() {
+func (o *refreshFixture) addVersion() {
 	o.script.set(func() { o.script.bodies[listName] = []byte("v1.0.0\nv1.1.0\n") })
 }
 
-func (o *ordered) give() uint64 {
+func (o *refreshFixture) orderRefresh() uint64 {
 	o.t.Helper()
 	given, err := o.orders.Give(refresh.Subject{Path: "example.com/m"})
 	if err != nil {
@@ -40,7 +40,7 @@ func (o *ordered) give() uint64 {
 }
 
 // check reads the list, and counts how often upstream was asked for it in all.
-func (o *ordered) check(what string, req cache.Request, want string, fetched int) {
+func (o *refreshFixture) check(what string, req cache.Request, want string, fetched int) {
 	o.t.Helper()
 	req.Target = target.MustParse(listName)
 	body, obj, err := read(o.t.Context(), o.node, req)
@@ -50,60 +50,60 @@ func (o *ordered) check(what string, req cache.Request, want string, fetched int
 	}
 }
 
-const grown = "v1.0.0\nv1.1.0\n"
+const extendedList = "v1.0.0\nv1.1.0\n"
 
-func TestOrderOutdatesAList(t *testing.T) {
+func TestEachRefreshOrderCausesOneFetchOfTheList(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		o := newOrdered(t)
+		o := newRefreshFixture(t)
 		o.check("before", cache.Request{}, "v1.0.0\n", 1)
-		o.grow()
+		o.addVersion()
 		o.check("without an order", cache.Request{}, "v1.0.0\n", 1)
-		o.give()
-		o.check("under an order", cache.Request{}, grown, 2)
-		o.check("once more", cache.Request{}, grown, 2)
-		o.check("once more for a node", cache.Request{Mode: cache.Coordinate}, grown, 2)
+		o.orderRefresh()
+		o.check("under an order", cache.Request{}, extendedList, 2)
+		o.check("once more", cache.Request{}, extendedList, 2)
+		o.check("once more for a node", cache.Request{Mode: cache.Coordinate}, extendedList, 2)
 		time.Sleep(time.Second)
-		o.give()
-		o.check("under the next order", cache.Request{}, grown, 3)
+		o.orderRefresh()
+		o.check("under the next order", cache.Request{}, extendedList, 3)
 	})
 }
 
 // A caller tells of the order that it knows.
-func TestOrderComesWithARequest(t *testing.T) {
+func TestRefreshOrderInARequestInvalidatesTheList(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		o, elsewhere := newOrdered(t), newOrdered(t)
+		o, elsewhere := newRefreshFixture(t), newRefreshFixture(t)
 		o.check("before", cache.Request{}, "v1.0.0\n", 1)
-		o.grow()
-		number := elsewhere.give()
-		o.check("by one that knows of an order", cache.Request{Mode: cache.Coordinate, Refresh: number}, grown, 2)
-		o.check("by one that does so, too", cache.Request{Mode: cache.Coordinate, Refresh: number}, grown, 2)
-		o.check("by one that does not", cache.Request{}, grown, 2)
-		o.check("by one that makes numbers up", cache.Request{Refresh: 1<<64 - 1}, grown, 2)
+		o.addVersion()
+		number := elsewhere.orderRefresh()
+		o.check("request with an order", cache.Request{Mode: cache.Coordinate, Refresh: number}, extendedList, 2)
+		o.check("second request with the same order", cache.Request{Mode: cache.Coordinate, Refresh: number}, extendedList, 2)
+		o.check("request without an order", cache.Request{}, extendedList, 2)
+		o.check("request with an out-of-range order", cache.Request{Refresh: 1<<64 - 1}, extendedList, 2)
 	})
 }
 
 // What was asked for before an order does not count as an answer to it, though it comes
 // later.
-func TestOrderWhileUpstreamIsAsked(t *testing.T) {
+func TestFetchStartedBeforeARefreshOrderDoesNotSatisfyIt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		o := newOrdered(t)
+		o := newRefreshFixture(t)
 		o.script.delay = 2 * time.Second
 		go func() { _, _, _ = read(t.Context(), o.node, cache.Request{Target: target.MustParse(listName)}) }()
 		time.Sleep(time.Second)
-		o.give()
+		o.orderRefresh()
 		time.Sleep(500 * time.Millisecond)
-		o.check("while the other one is on its way", cache.Request{}, "v1.0.0\n", 2)
+		o.check("while the earlier fetch is in flight", cache.Request{}, "v1.0.0\n", 2)
 		o.check("then", cache.Request{}, "v1.0.0\n", 2)
 	})
 }
 
-func TestOrderOutdatesAbsence(t *testing.T) {
+func TestRefreshOrderInvalidatesACachedNotFound(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		o := newOrdered(t)
+		o := newRefreshFixture(t)
 		info := fileOf(t, "example.com/m", "v1.1.0", target.Info)
 		for range 2 {
 			if _, _, err := read(t.Context(), o.node, cache.Request{Target: info}); cache.ReasonOf(err) != cache.NotFound {
@@ -112,7 +112,7 @@ func TestOrderOutdatesAbsence(t *testing.T) {
 		}
 		o.script.set(func() { o.script.bodies[info.String()] = []byte(`{"Version":"v1.1.0"}`) })
 		time.Sleep(time.Second)
-		number := newOrdered(t).give()
+		number := newRefreshFixture(t).orderRefresh()
 		if _, _, err := read(t.Context(), o.node, cache.Request{Target: info, Refresh: number}); err != nil {
 			t.Error(err)
 		}
@@ -123,16 +123,16 @@ func TestOrderOutdatesAbsence(t *testing.T) {
 }
 
 // A version is published while upstream hangs, which was asked whether there is one.
-func TestOrderOutdatesAFillThatHasNothingYet(t *testing.T) {
+func TestRequestAfterARefreshOrderDoesNotJoinAStalledFill(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		o := newOrdered(t)
+		o := newRefreshFixture(t)
 		info := fileOf(t, "example.com/m", "v1.1.0", target.Info)
 		o.script.delay = time.Minute
 		go func() { _, _, _ = read(t.Context(), o.node, cache.Request{Target: info}) }()
 		time.Sleep(time.Second)
 		o.script.set(func() { o.script.delay, o.script.bodies[info.String()] = 0, []byte(`{"Version":"v1.1.0"}`) })
-		o.give()
+		o.orderRefresh()
 		began := time.Now()
 		if _, _, err := read(t.Context(), o.node, cache.Request{Target: info}); err != nil || time.Since(began) > time.Second {
 			t.Errorf("%v after %v", err, time.Since(began))
@@ -141,13 +141,13 @@ func TestOrderOutdatesAFillThatHasNothingYet(t *testing.T) {
 }
 
 // Orders do not wear out an upstream that is in trouble.
-func TestOrderWhileUpstreamFails(t *testing.T) {
+func TestRefreshOrderBacksOffFromAFailingUpstream(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		o := newOrdered(t)
+		o := newRefreshFixture(t)
 		o.check("before", cache.Request{}, "v1.0.0\n", 1)
 		o.script.set(func() { o.script.fail = &cache.Error{Reason: cache.Broken, Text: "refused"} })
-		o.give()
+		o.orderRefresh()
 		for range 40 {
 			body, obj, err := read(t.Context(), o.node, cache.Request{Target: target.MustParse(listName)})
 			if err != nil || string(body) != "v1.0.0\n" || !obj.Stale {
@@ -161,38 +161,38 @@ func TestOrderWhileUpstreamFails(t *testing.T) {
 	})
 }
 
-func TestRenew(t *testing.T) {
+func TestRenewRefetchesADocumentAndReportsChanges(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		o := newOrdered(t)
+		o := newRefreshFixture(t)
 		list, latest := target.MustParse(listName), target.MustParse("example.com/m/@latest")
 		for i, want := range []struct {
 			changed bool
 			body    string
-		}{{true, "v1.0.0\n"}, {false, "v1.0.0\n"}, {true, grown}} {
+		}{{true, "v1.0.0\n"}, {false, "v1.0.0\n"}, {true, extendedList}} {
 			if i == 2 {
-				o.grow()
+				o.addVersion()
 			}
 			time.Sleep(time.Second)
-			body, changed, err := o.node.Renew(t.Context(), list, o.give())
+			body, changed, err := o.node.Renew(t.Context(), list, o.orderRefresh())
 			if err != nil || string(body) != want.body || changed != want.changed {
 				t.Errorf("%d: %q, new: %v, %v, want %+v", i, body, changed, err, want)
 			}
 		}
-		if body, changed, err := o.node.Renew(t.Context(), latest, o.give()); body != nil || changed || err != nil || o.script.count(latest.String()) != 0 {
-			t.Errorf("what was never asked for: %q, %v, %v", body, changed, err)
+		if body, changed, err := o.node.Renew(t.Context(), latest, o.orderRefresh()); body != nil || changed || err != nil || o.script.count(latest.String()) != 0 {
+			t.Errorf("uncached @latest: %q, %v, %v", body, changed, err)
 		}
 		branch, gone := target.MustParse("example.com/m/@v/main.info"), target.MustParse("example.com/m/@v/gone.info")
 		o.script.set(func() { o.script.bodies[branch.String()] = []byte(`{"Version":"v1.1.0"}`) })
-		if body, changed, err := o.node.Renew(t.Context(), branch, o.give()); len(body) == 0 || !changed || err != nil {
-			t.Errorf("a branch: %q, %v, %v, want what upstream says", body, changed, err)
+		if body, changed, err := o.node.Renew(t.Context(), branch, o.orderRefresh()); len(body) == 0 || !changed || err != nil {
+			t.Errorf("a branch: %q, %v, %v, want upstream's response", body, changed, err)
 		}
-		if _, _, err := o.node.Renew(t.Context(), gone, o.give()); cache.ReasonOf(err) != cache.NotFound {
+		if _, _, err := o.node.Renew(t.Context(), gone, o.orderRefresh()); cache.ReasonOf(err) != cache.NotFound {
 			t.Errorf("a branch that upstream does not have: %v", err)
 		}
 		o.script.set(func() { o.script.fail = &cache.Error{Reason: cache.Broken, Text: "refused"} })
 		time.Sleep(time.Second)
-		if _, _, err := o.node.Renew(t.Context(), list, o.give()); cache.ReasonOf(err) != cache.Broken {
+		if _, _, err := o.node.Renew(t.Context(), list, o.orderRefresh()); cache.ReasonOf(err) != cache.Broken {
 			t.Errorf("without upstream: %v", err)
 		}
 	})

@@ -23,17 +23,17 @@ import (
 // fakePeers are nodes that do what a test says. They hold their caller to the
 // rules: which node is asked, as what, and that each body is closed.
 type fakePeers struct {
-	t     *testing.T
-	route []node.Coordinator
-	peek  func(t target.Target) (*cache.Object, error)
-	home  func(ctx context.Context, id string, req cache.Request) (*cache.Object, error)
+	t          *testing.T
+	route      []node.Coordinator
+	peek       func(t target.Target) (*cache.Object, error)
+	coordinate func(ctx context.Context, id string, req cache.Request) (*cache.Object, error)
 
-	silent []string // which do not answer health checks
+	unresponsive []string // which do not answer health checks
 
-	mu    sync.Mutex
-	asked []string // ids, in their order
-	peeks int
-	open  int // bodies
+	mu     sync.Mutex
+	called []string // ids, in their order
+	peeks  int
+	open   int // bodies
 }
 
 func newPeers(t *testing.T, ids ...string) *fakePeers {
@@ -70,14 +70,14 @@ func (p *fakePeers) Coordinate(ctx context.Context, id string, req cache.Request
 		p.t.Errorf("%s was asked with mode %d and %d hops, %v", id, req.Mode, req.Hops, ctx.Err())
 	}
 	p.mu.Lock()
-	p.asked = append(p.asked, id)
+	p.called = append(p.called, id)
 	p.mu.Unlock()
-	obj, err := p.home(ctx, id, req)
+	obj, err := p.coordinate(ctx, id, req)
 	return p.watched(obj), err
 }
 
 func (p *fakePeers) Answers(_ context.Context, id string) bool {
-	if !slices.Contains(p.silent, id) {
+	if !slices.Contains(p.unresponsive, id) {
 		return true
 	}
 	time.Sleep(wire.Silence / 2)
@@ -88,8 +88,8 @@ func (p *fakePeers) Answers(_ context.Context, id string) bool {
 func (p *fakePeers) requests() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	defer func() { p.asked = nil }()
-	return p.asked
+	defer func() { p.called = nil }()
+	return p.called
 }
 
 func (p *fakePeers) watched(obj *cache.Object) *cache.Object {
@@ -137,7 +137,7 @@ func (b *watchedBody) Proof() (string, bool) {
 }
 
 // partly is a body that yields data and then err.
-type partly struct {
+type fakeBody struct {
 	io.Reader
 
 	err      error
@@ -145,7 +145,7 @@ type partly struct {
 	verified bool
 }
 
-func (b *partly) Read(p []byte) (int, error) {
+func (b *fakeBody) Read(p []byte) (int, error) {
 	n, err := b.Reader.Read(p)
 	if err == io.EOF {
 		err = b.err
@@ -153,24 +153,24 @@ func (b *partly) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func (*partly) Close() error            { return nil }
-func (b *partly) Proof() (string, bool) { return b.h1, b.verified }
+func (*fakeBody) Close() error            { return nil }
+func (b *fakeBody) Proof() (string, bool) { return b.h1, b.verified }
 
 // filling is a fill that yields data and then err, io.EOF for a good end with a
 // proof.
-func filling(data []byte, size int64, err error, h1 string) *cache.Object {
-	return &cache.Object{Size: size, Source: cache.Upstream, Body: &partly{bytes.NewReader(data), err, h1, true}}
+func streamingObject(data []byte, size int64, err error, h1 string) *cache.Object {
+	return &cache.Object{Size: size, Source: cache.Upstream, Body: &fakeBody{bytes.NewReader(data), err, h1, true}}
 }
 
 // heldBy is a copy on a node's disk.
-func heldBy(data []byte, h1 string) *cache.Object {
+func storedObject(data []byte, h1 string) *cache.Object {
 	return &cache.Object{
 		Size: int64(len(data)), SHA256: sha256.Sum256(data), H1: h1, Verified: true, Source: cache.Disk,
-		Body: &partly{bytes.NewReader(data), io.EOF, h1, true},
+		Body: &fakeBody{bytes.NewReader(data), io.EOF, h1, true},
 	}
 }
 
-func trouble(id string) error {
+func unresponsiveErr(id string) error {
 	return &wire.PeerError{Node: id, Code: codes.Unavailable, Err: wire.ErrSilent}
 }
 
@@ -188,7 +188,7 @@ func zipOf(t testing.TB, pad int64) (data []byte, h1 string) {
 	return data, h1
 }
 
-func sameStrings(t *testing.T, what string, got []string, want ...string) {
+func checkStrings(t *testing.T, what string, got []string, want ...string) {
 	t.Helper()
 	if !slices.Equal(got, want) {
 		t.Errorf("%s: %q, want %q", what, got, want)

@@ -15,57 +15,57 @@ import (
 )
 
 // listed is a list with an age, as another node gives it.
-func listed(body string, age time.Duration, stale bool) *cache.Object {
+func listObject(body string, age time.Duration, stale bool) *cache.Object {
 	return &cache.Object{
 		Size: int64(len(body)), SHA256: [32]byte{1}, Age: age, TTL: max(0, time.Minute-age), Stale: stale,
-		Body: &partly{bytes.NewReader([]byte(body)), io.EOF, "", false},
+		Body: &fakeBody{bytes.NewReader([]byte(body)), io.EOF, "", false},
 	}
 }
 
 // What a node answers with a list of its own (of that age, 0 for none), what the
 // coordinator gives or not, and what there is in the region; and what it keeps.
-func TestListFromOthers(t *testing.T) {
+func TestNodeServesAndStoresTheNewestListFromItsPeers(t *testing.T) {
 	t.Parallel()
 	const own, home, region = "v1.0.0\n", "v1.0.0\nv1.1.0\n", "v1.0.0\nv1.2.0\n"
-	silent := func() (*cache.Object, error) { return nil, &cache.Error{Reason: cache.Slow, Source: "proxy.example"} }
-	gives := func(body string, age time.Duration, stale bool) func() (*cache.Object, error) {
-		return func() (*cache.Object, error) { return listed(body, age, stale), nil }
+	timesOut := func() (*cache.Object, error) { return nil, &cache.Error{Reason: cache.Slow, Source: "proxy.example"} }
+	returns := func(body string, age time.Duration, stale bool) func() (*cache.Object, error) {
+		return func() (*cache.Object, error) { return listObject(body, age, stale), nil }
 	}
 	const hour = time.Hour
 	for _, test := range []struct {
-		name     string
-		own      time.Duration
-		home     func() (*cache.Object, error)
-		region   func() (*cache.Object, error)
-		want     string // "": no answer
-		age      time.Duration
-		stale    bool
-		kept     string
-		keptAged time.Duration
+		name      string
+		own       time.Duration
+		home      func() (*cache.Object, error)
+		region    func() (*cache.Object, error)
+		want      string // "": no answer
+		age       time.Duration
+		stale     bool
+		stored    string
+		storedAge time.Duration
 	}{
-		{"new", 0, gives(home, 20*time.Second, false), silent, home, 20 * time.Second, false, home, 20 * time.Second},
-		{"younger", hour, gives(home, 20*time.Second, false), silent, home, 20 * time.Second, false, home, 20 * time.Second},
-		{"stale and younger", hour, gives(home, 10*time.Minute, true), silent, home, 10 * time.Minute, true, home, 10 * time.Minute},
-		{"stale and older", hour, gives(home, 2*hour, true), silent, own, hour, true, own, hour},
-		{"stale, none here", 0, gives(home, 2*hour, true), silent, home, 2 * hour, true, home, 2 * hour},
-		{"made from what is held", 0, gives(home, 0, true), silent, home, 0, true, "", 0},
-		{"made from what is held, a document here", hour, gives(home, 0, true), silent, own, hour, true, own, hour},
-		{"garbage", hour, gives("<html>", 0, false), silent, "v1.9.0\n", 0, false, "v1.9.0\n", 0},
-		{"trouble, younger in the region", hour, silent, gives(region, 10*time.Minute, true), region, 10 * time.Minute, true, region, 10 * time.Minute},
-		{"trouble, older in the region", hour, silent, gives(region, 2*hour, true), own, hour, true, own, hour},
-		{"trouble, something in the region", 0, silent, gives(region, 2*hour, true), region, 2 * hour, true, region, 2 * hour},
-		{"trouble, too old in the region", 0, silent, gives(region, 8*24*hour, true), "", 0, false, region, 8 * 24 * hour},
-		{"trouble", hour, silent, silent, own, hour, true, own, hour},
-		{"trouble, nothing anywhere", 0, silent, silent, "", 0, false, "", 0},
+		{"new", 0, returns(home, 20*time.Second, false), timesOut, home, 20 * time.Second, false, home, 20 * time.Second},
+		{"newer", hour, returns(home, 20*time.Second, false), timesOut, home, 20 * time.Second, false, home, 20 * time.Second},
+		{"stale and newer", hour, returns(home, 10*time.Minute, true), timesOut, home, 10 * time.Minute, true, home, 10 * time.Minute},
+		{"stale and older", hour, returns(home, 2*hour, true), timesOut, own, hour, true, own, hour},
+		{"stale, no local list", 0, returns(home, 2*hour, true), timesOut, home, 2 * hour, true, home, 2 * hour},
+		{"resolved from cached versions", 0, returns(home, 0, true), timesOut, home, 0, true, "", 0},
+		{"resolved from cached versions, with a local list", hour, returns(home, 0, true), timesOut, own, hour, true, own, hour},
+		{"garbage", hour, returns("<html>", 0, false), timesOut, "v1.9.0\n", 0, false, "v1.9.0\n", 0},
+		{"timeout, newer list in the region", hour, timesOut, returns(region, 10*time.Minute, true), region, 10 * time.Minute, true, region, 10 * time.Minute},
+		{"timeout, older list in the region", hour, timesOut, returns(region, 2*hour, true), own, hour, true, own, hour},
+		{"timeout, only list in the region", 0, timesOut, returns(region, 2*hour, true), region, 2 * hour, true, region, 2 * hour},
+		{"timeout, expired list in the region", 0, timesOut, returns(region, 8*24*hour, true), "", 0, false, region, 8 * 24 * hour},
+		{"timeout, only a local list", hour, timesOut, timesOut, own, hour, true, own, hour},
+		{"timeout, no list anywhere", 0, timesOut, timesOut, "", 0, false, "", 0},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				up := newScripted(map[string]string{listName: "v1.9.0\n"})
 				peers := newPeers(t, "near1")
-				peers.home = func(context.Context, string, cache.Request) (*cache.Object, error) { return test.home() }
-				peers.peek = func(asked target.Target) (*cache.Object, error) {
-					if asked.Kind != target.List { // no node holds a version
+				peers.coordinate = func(context.Context, string, cache.Request) (*cache.Object, error) { return test.home() }
+				peers.peek = func(requested target.Target) (*cache.Object, error) {
+					if requested.Kind != target.List { // no node holds a version
 						return nil, &cache.Error{Reason: cache.NotCached}
 					}
 					return test.region()
@@ -79,14 +79,14 @@ func TestListFromOthers(t *testing.T) {
 				body, obj, err := read(t.Context(), n, cache.Request{Target: target.MustParse(listName)})
 				if test.want == "" {
 					if cache.ReasonOf(err) != cache.Slow {
-						t.Errorf("got %q, %v, want upstream's trouble", body, err)
+						t.Errorf("got %q, %v, want upstream's error", body, err)
 					}
 				} else if err != nil || string(body) != test.want || obj.Age != test.age || obj.Stale != test.stale {
 					t.Errorf("got %q, %v, %+v, want %q, age %v, stale %v", body, err, obj, test.want, test.age, test.stale)
 				}
 				doc, err := mem.Document(listName)
-				if string(doc.Body) != test.kept || (err == nil && time.Since(doc.Fetched) != test.keptAged) {
-					t.Errorf("kept %q of %v, want %q of %v", doc.Body, doc.Fetched, test.kept, test.keptAged)
+				if string(doc.Body) != test.stored || (err == nil && time.Since(doc.Fetched) != test.storedAge) {
+					t.Errorf("kept %q of %v, want %q of %v", doc.Body, doc.Fetched, test.stored, test.storedAge)
 				}
 			})
 		})
@@ -94,25 +94,25 @@ func TestListFromOthers(t *testing.T) {
 }
 
 // A coordinator in trouble is not asked at each request.
-func TestStaleListIsNotAskedForAgainAtOnce(t *testing.T) {
+func TestStaleListFromTheCoordinatorStartsABackoff(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		peers := newPeers(t, "near1")
-		peers.home = func(context.Context, string, cache.Request) (*cache.Object, error) {
-			return listed("v1.0.0\n", time.Hour, true), nil
+		peers.coordinate = func(context.Context, string, cache.Request) (*cache.Object, error) {
+			return listObject("v1.0.0\n", time.Hour, true), nil
 		}
 		n, _ := newNode(t, node.Config{Upstream: newScripted(nil), Peers: peers})
 		for _, step := range []struct {
-			after time.Duration
-			asked int
+			after    time.Duration
+			requests int
 		}{{0, 1}, {time.Second, 0}, {3 * time.Second, 0}, {2 * time.Second, 1}} {
 			time.Sleep(step.after)
 			if _, obj, err := read(t.Context(), n, cache.Request{Target: target.MustParse(listName)}); err != nil || !obj.Stale {
 				t.Errorf("after %v: %+v, %v", step.after, obj, err)
 			}
 			synctest.Wait() // whoever has heard of trouble does not wait
-			if got := len(peers.requests()); got != step.asked {
-				t.Errorf("after %v: asked %d times, want %d", step.after, got, step.asked)
+			if got := len(peers.requests()); got != step.requests {
+				t.Errorf("after %v: asked %d times, want %d", step.after, got, step.requests)
 			}
 		}
 	})
@@ -120,7 +120,7 @@ func TestStaleListIsNotAskedForAgainAtOnce(t *testing.T) {
 
 // Who peeks gets a document or nothing: a list made from what a node happens to
 // hold has no age.
-func TestPeekAtAList(t *testing.T) {
+func TestPeekReturnsOnlyAStoredListUpToAWeekOld(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		up := newScripted(map[string]string{infoName: infoBody, listName: "v1.0.0\n"})
@@ -153,13 +153,13 @@ func TestPeekAtAList(t *testing.T) {
 
 // A document from the future, which a clock that was set back leaves behind, does not
 // stay.
-func TestListFromTheFuture(t *testing.T) {
+func TestListWithAFutureTimestampIsReplaced(t *testing.T) {
 	t.Parallel()
 	for _, ids := range [][]string{{"near1"}, {"self"}} {
 		synctest.Test(t, func(t *testing.T) {
 			peers := newPeers(t, ids...)
-			peers.home = func(context.Context, string, cache.Request) (*cache.Object, error) {
-				return listed("v1.1.0\n", 0, false), nil
+			peers.coordinate = func(context.Context, string, cache.Request) (*cache.Object, error) {
+				return listObject("v1.1.0\n", 0, false), nil
 			}
 			n, mem := newNode(t, node.Config{Upstream: newScripted(map[string]string{listName: "v1.1.0\n"}), Peers: peers})
 			if err := mem.PutDocument(listName, store.Document{Body: []byte("v1.0.0\n"), Fetched: time.Now().Add(time.Hour)}); err != nil {

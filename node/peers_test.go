@@ -32,7 +32,7 @@ const (
 
 // What a coordinator gives is stored with the hash that it tells, and is not
 // fetched from upstream.
-func TestFillByWayOfTheCoordinator(t *testing.T) {
+func TestFillFromTheCoordinatorIsStoredWithoutUsingUpstream(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 1<<20)
 	for _, test := range []struct {
@@ -47,12 +47,12 @@ func TestFillByWayOfTheCoordinator(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				up := newScripted(nil)
 				peers := newPeers(t, "far1", "far2", "self")
-				peers.home = func(_ context.Context, _ string, req cache.Request) (*cache.Object, error) {
+				peers.coordinate = func(_ context.Context, _ string, req cache.Request) (*cache.Object, error) {
 					time.Sleep(time.Second)
 					if req.Target.String() != test.target {
 						t.Errorf("asked for %v", req.Target)
 					}
-					return filling(test.data, -1, io.EOF, test.h1), nil
+					return streamingObject(test.data, -1, io.EOF, test.h1), nil
 				}
 				n, mem := newNode(t, node.Config{Upstream: up, Peers: peers})
 				var callers sync.WaitGroup
@@ -65,7 +65,7 @@ func TestFillByWayOfTheCoordinator(t *testing.T) {
 					})
 				}
 				callers.Wait()
-				sameStrings(t, "asked", peers.requests(), "far1")
+				checkStrings(t, "asked", peers.requests(), "far1")
 				if got := up.count(test.target); got != 0 {
 					t.Errorf("%d upstream requests, want 0", got)
 				}
@@ -80,40 +80,40 @@ func TestFillByWayOfTheCoordinator(t *testing.T) {
 }
 
 // Who is asked next, and what is the answer, after a coordinator has failed.
-func TestAfterACoordinator(t *testing.T) {
+func TestFailoverDependsOnTheCoordinatorsError(t *testing.T) {
 	t.Parallel()
-	said := func(reason cache.Reason, source string) error {
+	cacheErr := func(reason cache.Reason, source string) error {
 		return &cache.Error{Reason: reason, Source: source, Text: "x"}
 	}
 	unreachable := &cache.Error{Reason: cache.Slow, Source: "proxy.example", Unreachable: true}
 	for _, test := range []struct {
-		name   string
-		route  []string
-		err    error // of the first
-		asked  []string
-		up     int
-		reason cache.Reason // of the answer; Internal: there is one
+		name             string
+		route            []string
+		err              error // of the first
+		called           []string
+		upstreamRequests int
+		reason           cache.Reason // of the answer; Internal: there is one
 	}{
 		{"ok", []string{"far1", "far2", "self"}, nil, []string{"far1"}, 0, 0},
-		{"silent", []string{"far1", "far2", "self"}, trouble("far1"), []string{"far1", "far2"}, 0, 0},
-		{"silent, the last", []string{"far1", "self", "far2"}, trouble("far1"), []string{"far1"}, 1, 0},
-		{"silent, no other", []string{"far1"}, trouble("far1"), []string{"far1"}, 1, 0},
+		{"unresponsive", []string{"far1", "far2", "self"}, unresponsiveErr("far1"), []string{"far1", "far2"}, 0, 0},
+		{"unresponsive, this node is next", []string{"far1", "self", "far2"}, unresponsiveErr("far1"), []string{"far1"}, 1, 0},
+		{"unresponsive, no other coordinator", []string{"far1"}, unresponsiveErr("far1"), []string{"far1"}, 1, 0},
 		{"overloaded", []string{"near1", "near2"}, &wire.PeerError{Code: codes.ResourceExhausted, Err: errors.New("x")}, []string{"near1", "near2"}, 0, 0},
-		{"busy", []string{"far1", "far2"}, said(cache.Busy, "far1"), []string{"far1", "far2"}, 0, 0},
-		{"upstream is busy", []string{"far1", "far2"}, said(cache.Busy, "proxy.example"), []string{"far1"}, 0, cache.Busy},
-		{"offline", []string{"far1", "far2"}, said(cache.NotCached, "far1"), []string{"far1", "far2"}, 0, 0},
-		{"its own fault", []string{"far1", "far2"}, said(cache.Internal, "far1"), []string{"far1", "far2"}, 0, 0},
-		{"absent", []string{"far1", "far2"}, said(cache.NotFound, "proxy.example"), []string{"far1"}, 0, cache.NotFound},
-		{"gone", []string{"far1", "far2"}, said(cache.Gone, "proxy.example"), []string{"far1"}, 0, cache.Gone},
-		{"denied far away", []string{"far1", "far2"}, said(cache.Denied, "proxy.example"), []string{"far1"}, 1, 0},
-		{"denied here", []string{"near1", "near2"}, said(cache.Denied, "proxy.example"), []string{"near1"}, 0, cache.Denied},
-		{"contradicted", []string{"far1", "far2"}, said(cache.Mismatch, "sum.example"), []string{"far1"}, 0, cache.Mismatch},
-		{"slow, seen from far away", []string{"far1", "far2"}, said(cache.Slow, "proxy.example"), []string{"far1"}, 1, 0},
-		{"slow, seen from here", []string{"near1", "near2"}, said(cache.Slow, "proxy.example"), []string{"near1"}, 0, cache.Slow},
-		{"no route from far away", []string{"far1", "far2"}, unreachable, []string{"far1", "far2"}, 0, 0},
-		{"no route from here", []string{"near1", "near2"}, unreachable, []string{"near1", "near2"}, 0, 0},
-		{"broken, seen from far away", []string{"far1", "far2"}, said(cache.Broken, "proxy.example"), []string{"far1"}, 1, 0},
-		{"broken, seen from here", []string{"near1", "near2"}, said(cache.Broken, "proxy.example"), []string{"near1"}, 0, cache.Broken},
+		{"busy", []string{"far1", "far2"}, cacheErr(cache.Busy, "far1"), []string{"far1", "far2"}, 0, 0},
+		{"upstream is busy", []string{"far1", "far2"}, cacheErr(cache.Busy, "proxy.example"), []string{"far1"}, 0, cache.Busy},
+		{"offline", []string{"far1", "far2"}, cacheErr(cache.NotCached, "far1"), []string{"far1", "far2"}, 0, 0},
+		{"internal error", []string{"far1", "far2"}, cacheErr(cache.Internal, "far1"), []string{"far1", "far2"}, 0, 0},
+		{"absent", []string{"far1", "far2"}, cacheErr(cache.NotFound, "proxy.example"), []string{"far1"}, 0, cache.NotFound},
+		{"gone", []string{"far1", "far2"}, cacheErr(cache.Gone, "proxy.example"), []string{"far1"}, 0, cache.Gone},
+		{"denied in another region", []string{"far1", "far2"}, cacheErr(cache.Denied, "proxy.example"), []string{"far1"}, 1, 0},
+		{"denied in this region", []string{"near1", "near2"}, cacheErr(cache.Denied, "proxy.example"), []string{"near1"}, 0, cache.Denied},
+		{"checksum mismatch", []string{"far1", "far2"}, cacheErr(cache.Mismatch, "sum.example"), []string{"far1"}, 0, cache.Mismatch},
+		{"timeout in another region", []string{"far1", "far2"}, cacheErr(cache.Slow, "proxy.example"), []string{"far1"}, 1, 0},
+		{"timeout in this region", []string{"near1", "near2"}, cacheErr(cache.Slow, "proxy.example"), []string{"near1"}, 0, cache.Slow},
+		{"no route from another region", []string{"far1", "far2"}, unreachable, []string{"far1", "far2"}, 0, 0},
+		{"no route from this region", []string{"near1", "near2"}, unreachable, []string{"near1", "near2"}, 0, 0},
+		{"broken in another region", []string{"far1", "far2"}, cacheErr(cache.Broken, "proxy.example"), []string{"far1"}, 1, 0},
+		{"broken in this region", []string{"near1", "near2"}, cacheErr(cache.Broken, "proxy.example"), []string{"near1"}, 0, cache.Broken},
 		{"this node", []string{"self", "far1"}, nil, nil, 1, 0},
 		{"no node", nil, nil, nil, 1, 0},
 	} {
@@ -125,20 +125,20 @@ func TestAfterACoordinator(t *testing.T) {
 					bodies := map[string]string{modName: modBody, zipName: string(zip), listName: "v1.0.0\n"}
 					up := newScripted(bodies)
 					peers := newPeers(t, test.route...)
-					peers.home = func(_ context.Context, id string, _ cache.Request) (*cache.Object, error) {
+					peers.coordinate = func(_ context.Context, id string, _ cache.Request) (*cache.Object, error) {
 						if id == test.route[0] && test.err != nil {
 							return nil, test.err
 						}
-						return heldBy([]byte(bodies[name]), map[string]string{zipName: h1}[name]), nil
+						return storedObject([]byte(bodies[name]), map[string]string{zipName: h1}[name]), nil
 					}
 					n, _ := newNode(t, node.Config{Upstream: up, Peers: peers})
 					got, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(name)})
 					if test.reason == 0 && (err != nil || string(got) != bodies[name]) || test.reason != 0 && cache.ReasonOf(err) != test.reason {
 						t.Errorf("%d bytes, %v, want reason %v", len(got), err, test.reason)
 					}
-					sameStrings(t, "asked", peers.requests(), test.asked...)
-					if got := up.count(name); got != test.up {
-						t.Errorf("%d upstream requests, want %d", got, test.up)
+					checkStrings(t, "asked", peers.requests(), test.called...)
+					if got := up.count(name); got != test.upstreamRequests {
+						t.Errorf("%d upstream requests, want %d", got, test.upstreamRequests)
 					}
 				})
 			})
@@ -147,56 +147,56 @@ func TestAfterACoordinator(t *testing.T) {
 }
 
 // A "no" is believed here as long as there.
-func TestAbsenceKeepsItsTime(t *testing.T) {
+func TestNotFoundFromACoordinatorKeepsItsRemainingTTL(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		peers := newPeers(t, "far1")
-		peers.home = func(context.Context, string, cache.Request) (*cache.Object, error) {
+		peers.coordinate = func(context.Context, string, cache.Request) (*cache.Object, error) {
 			return nil, &cache.Error{Reason: cache.NotFound, Source: "proxy.example", RetryAfter: 20 * time.Second}
 		}
 		n, _ := newNode(t, node.Config{Upstream: newScripted(nil), Peers: peers})
 		for _, step := range []struct {
-			wait  time.Duration
-			asked int
-			left  time.Duration
+			wait     time.Duration
+			requests int
+			left     time.Duration
 		}{{0, 1, 20 * time.Second}, {15 * time.Second, 0, 5 * time.Second}, {6 * time.Second, 1, 20 * time.Second}} {
 			time.Sleep(step.wait)
 			_, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(modName)})
 			e, ok := errors.AsType[*cache.Error](err)
-			if !ok || e.Reason != cache.NotFound || e.RetryAfter != step.left || len(peers.requests()) != step.asked {
-				t.Errorf("after %v: %v, believed for %v, want %v", step.wait, err, e.RetryAfter, step.left)
+			if !ok || e.Reason != cache.NotFound || e.RetryAfter != step.left || len(peers.requests()) != step.requests {
+				t.Errorf("after %v: %v, cached for %v, want %v", step.wait, err, e.RetryAfter, step.left)
 			}
 		}
 	})
 }
 
 // The copies of the region come first, also when one of them breaks off.
-func TestPeekComesFirst(t *testing.T) {
+func TestRegionalCopiesAreTriedBeforeTheCoordinator(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 1<<20)
-	for _, breaks := range []int{0, 1, 2, 3} {
+	for _, failures := range []int{0, 1, 2, 3} {
 		synctest.Test(t, func(t *testing.T) {
 			peers := newPeers(t, "far1", "self")
 			calls := 0
 			peers.peek = func(target.Target) (*cache.Object, error) {
-				obj := heldBy(zip, h1)
-				if calls++; calls <= breaks {
-					obj.Body = &partly{bytes.NewReader(zip[:rand.IntN(len(zip))]), trouble("n2"), "", false}
+				obj := storedObject(zip, h1)
+				if calls++; calls <= failures {
+					obj.Body = &fakeBody{bytes.NewReader(zip[:rand.IntN(len(zip))]), unresponsiveErr("n2"), "", false}
 				}
 				return obj, nil
 			}
-			peers.home = func(context.Context, string, cache.Request) (*cache.Object, error) { return heldBy(zip, h1), nil }
+			peers.coordinate = func(context.Context, string, cache.Request) (*cache.Object, error) { return storedObject(zip, h1), nil }
 			up := newScripted(nil)
 			n, mem := newNode(t, node.Config{Upstream: up, Peers: peers})
 			got, obj, err := read(t.Context(), n, cache.Request{Target: target.MustParse(zipName)})
 			if err != nil || !bytes.Equal(got, zip) {
-				t.Errorf("%d breaks: %d bytes, %v, want %d", breaks, len(got), err, len(zip))
+				t.Errorf("%d breaks: %d bytes, %v, want %d", failures, len(got), err, len(zip))
 			}
-			if breaks == 0 && obj.Source != cache.Peer {
+			if failures == 0 && obj.Source != cache.Peer {
 				t.Errorf("source %v, want %v", obj.Source, cache.Peer)
 			}
-			if asked := len(peers.requests()); asked != breaks/3 || up.count(zipName) != 0 {
-				t.Errorf("%d breaks: %d coordinators, %d upstream requests", breaks, asked, up.count(zipName))
+			if requests := len(peers.requests()); requests != failures/3 || up.count(zipName) != 0 {
+				t.Errorf("%d breaks: %d coordinators, %d upstream requests", failures, requests, up.count(zipName))
 			}
 			if entry, err := mem.Stat(zipName); err != nil || entry.H1 != h1 {
 				t.Errorf("stored %+v, %v", entry, err)
@@ -207,7 +207,7 @@ func TestPeekComesFirst(t *testing.T) {
 
 // A coordinator that dies in the middle of a zip is replaced, at whatever byte, and
 // no reader notices.
-func TestHandOver(t *testing.T) {
+func TestReadersSurviveCoordinatorsFailingPartwayThroughAZip(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 1<<20)
 	for range 8 {
@@ -215,10 +215,10 @@ func TestHandOver(t *testing.T) {
 		sizes := []int64{-1, int64(len(zip))}
 		synctest.Test(t, func(t *testing.T) {
 			peers := newPeers(t, "far1", "far2", "far3", "self")
-			peers.home = func(_ context.Context, id string, _ cache.Request) (*cache.Object, error) {
+			peers.coordinate = func(_ context.Context, id string, _ cache.Request) (*cache.Object, error) {
 				i := int(id[3] - '1')
-				obj := filling(zip[:cut[i]], sizes[rand.IntN(2)], trouble(id), h1)
-				obj.Body.(*partly).Reader = &slowly{obj.Body.(*partly).Reader}
+				obj := streamingObject(zip[:cut[i]], sizes[rand.IntN(2)], unresponsiveErr(id), h1)
+				obj.Body.(*fakeBody).Reader = &slowReader{obj.Body.(*fakeBody).Reader}
 				return obj, nil
 			}
 			up := newScripted(map[string]string{zipName: string(zip)})
@@ -234,7 +234,7 @@ func TestHandOver(t *testing.T) {
 				})
 			}
 			callers.Wait()
-			sameStrings(t, "asked", peers.requests(), "far1", "far2", "far3")
+			checkStrings(t, "asked", peers.requests(), "far1", "far2", "far3")
 			if got := up.count(zipName); got != 1 {
 				t.Errorf("%d upstream requests, want 1", got)
 			}
@@ -246,16 +246,16 @@ func TestHandOver(t *testing.T) {
 }
 
 // slowly yields 64 KiB a second.
-type slowly struct{ io.Reader }
+type slowReader struct{ io.Reader }
 
-func (s *slowly) Read(p []byte) (int, error) {
+func (s *slowReader) Read(p []byte) (int, error) {
 	time.Sleep(time.Second)
 	return s.Reader.Read(p[:min(len(p), 64<<10)])
 }
 
 // When the source that goes on has other bytes, readers that have some of the first are cut off,
 // and the others get the second zip. No file mixes the two.
-func TestHandOverToOtherBytes(t *testing.T) {
+func TestFailoverToDifferentContentAbortsStreamingReaders(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 1<<20)
 	for name, other := range map[string][]byte{
@@ -268,12 +268,12 @@ func TestHandOverToOtherBytes(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				peers := newPeers(t, "far1", "far2")
-				peers.home = func(_ context.Context, id string, _ cache.Request) (*cache.Object, error) {
-					obj := filling(zip[:400<<10], int64(len(zip)), trouble(id), "")
+				peers.coordinate = func(_ context.Context, id string, _ cache.Request) (*cache.Object, error) {
+					obj := streamingObject(zip[:400<<10], int64(len(zip)), unresponsiveErr(id), "")
 					if id == "far2" {
-						obj = filling(other, []int64{-1, int64(len(other))}[rand.IntN(2)], io.EOF, h1)
+						obj = streamingObject(other, []int64{-1, int64(len(other))}[rand.IntN(2)], io.EOF, h1)
 					}
-					obj.Body.(*partly).Reader = &slowly{obj.Body.(*partly).Reader}
+					obj.Body.(*fakeBody).Reader = &slowReader{obj.Body.(*fakeBody).Reader}
 					return obj, nil
 				}
 				n, mem := newNode(t, node.Config{Upstream: newScripted(nil), Peers: peers})
@@ -301,7 +301,7 @@ func TestHandOverToOtherBytes(t *testing.T) {
 
 // A request to coordinate never waits for a fill that waits for another node,
 // and both fills end well.
-func TestCoordinateDoesNotWaitForOthers(t *testing.T) {
+func TestCoordinateRequestDoesNotJoinAForwardedFill(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 1<<20)
 	for _, test := range []struct {
@@ -312,12 +312,12 @@ func TestCoordinateDoesNotWaitForOthers(t *testing.T) {
 			up := newScripted(map[string]string{test.name: string(test.data)})
 			up.delay = time.Second
 			peers := newPeers(t, "near1", "self")
-			peers.home = func(context.Context, string, cache.Request) (*cache.Object, error) {
+			peers.coordinate = func(context.Context, string, cache.Request) (*cache.Object, error) {
 				time.Sleep(20 * time.Second)
-				return filling(test.data, -1, io.EOF, h1), nil
+				return streamingObject(test.data, -1, io.EOF, h1), nil
 			}
 			n, mem := newNode(t, node.Config{Upstream: up, Peers: peers})
-			ask := func(mode cache.Mode, took time.Duration) func() {
+			request := func(mode cache.Mode, took time.Duration) func() {
 				return func() {
 					start := time.Now()
 					got, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(test.name), Mode: mode})
@@ -327,10 +327,10 @@ func TestCoordinateDoesNotWaitForOthers(t *testing.T) {
 				}
 			}
 			var callers sync.WaitGroup
-			callers.Go(ask(cache.AllowFill, 20*time.Second))
+			callers.Go(request(cache.AllowFill, 20*time.Second))
 			synctest.Wait()
 			for range 10 {
-				callers.Go(ask(cache.Coordinate, time.Second))
+				callers.Go(request(cache.Coordinate, time.Second))
 			}
 			callers.Wait()
 			time.Sleep(10 * time.Second)
@@ -345,7 +345,7 @@ func TestCoordinateDoesNotWaitForOthers(t *testing.T) {
 }
 
 // Who takes over joins the fill that others have started here meanwhile.
-func TestTakeOverJoinsTheDirectFill(t *testing.T) {
+func TestFailoverToThisNodeJoinsItsRunningDirectFill(t *testing.T) {
 	t.Parallel()
 	zip, _ := zipOf(t, 1<<20)
 	for _, test := range []struct {
@@ -356,9 +356,9 @@ func TestTakeOverJoinsTheDirectFill(t *testing.T) {
 			up := newScripted(map[string]string{test.name: string(test.data)})
 			up.delay = 10 * time.Second
 			peers := newPeers(t, "near1", "self")
-			peers.home = func(context.Context, string, cache.Request) (*cache.Object, error) {
+			peers.coordinate = func(context.Context, string, cache.Request) (*cache.Object, error) {
 				time.Sleep(3 * time.Second)
-				return nil, trouble("near1")
+				return nil, unresponsiveErr("near1")
 			}
 			n, _ := newNode(t, node.Config{Upstream: up, Peers: peers})
 			var callers sync.WaitGroup
@@ -381,7 +381,7 @@ func TestTakeOverJoinsTheDirectFill(t *testing.T) {
 
 // A coordinator may die in the middle of a zip while another node has this one ask upstream:
 // those that have bytes of the first fill go on with those of the second.
-func TestReadersGoOnWithTheDirectFill(t *testing.T) {
+func TestStreamingReadersContinueWithTheDirectFill(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 1<<20)
 	for _, cut := range []int{0, 1, 100 << 10, 400 << 10, len(zip)} {
@@ -390,9 +390,9 @@ func TestReadersGoOnWithTheDirectFill(t *testing.T) {
 				up := newScripted(map[string]string{zipName: string(zip)})
 				up.delay = delay
 				peers := newPeers(t, "near1", "self")
-				peers.home = func(context.Context, string, cache.Request) (*cache.Object, error) {
-					obj := filling(zip[:cut], int64(len(zip)), trouble("near1"), h1)
-					obj.Body.(*partly).Reader = &slowly{obj.Body.(*partly).Reader}
+				peers.coordinate = func(context.Context, string, cache.Request) (*cache.Object, error) {
+					obj := streamingObject(zip[:cut], int64(len(zip)), unresponsiveErr("near1"), h1)
+					obj.Body.(*fakeBody).Reader = &slowReader{obj.Body.(*fakeBody).Reader}
 					return obj, nil
 				}
 				n, mem := newNode(t, node.Config{Upstream: up, Peers: peers})
@@ -417,7 +417,7 @@ func TestReadersGoOnWithTheDirectFill(t *testing.T) {
 }
 
 // What was passed on is not passed on again.
-func TestPassedOnRequestsAreNotPassedOnAgain(t *testing.T) {
+func TestForwardedRequestsAreNotForwardedAgain(t *testing.T) {
 	t.Parallel()
 	for _, req := range []cache.Request{{Hops: 1}, {Hops: 2}, {Mode: cache.Coordinate}, {Mode: cache.Coordinate, Hops: 1}} {
 		for _, name := range []string{modName, listName} {
@@ -433,7 +433,7 @@ func TestPassedOnRequestsAreNotPassedOnAgain(t *testing.T) {
 
 // A node without an upstream gets what it can from the others, and only then says
 // that it has not.
-func TestOfflineWithPeers(t *testing.T) {
+func TestOfflineNodeTriesItsPeersBeforeReturningNotCached(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{modName, listName} {
 		body := map[string]string{modName: modBody, listName: "v1.0.0\n"}[name]
@@ -447,17 +447,17 @@ func TestOfflineWithPeers(t *testing.T) {
 					up := newScripted(nil)
 					up.offline = true
 					peers := newPeers(t, "self", "near2", "far1")
-					peers.home = func(_ context.Context, id string, _ cache.Request) (*cache.Object, error) {
+					peers.coordinate = func(_ context.Context, id string, _ cache.Request) (*cache.Object, error) {
 						if !test.home || id != "far1" {
 							return nil, &cache.Error{Reason: cache.NotCached, Source: id}
 						}
-						return heldBy([]byte(body), ""), nil
+						return storedObject([]byte(body), ""), nil
 					}
 					peers.peek = func(target.Target) (*cache.Object, error) {
 						if !test.peek {
 							return nil, &cache.Error{Reason: cache.NotCached}
 						}
-						obj := heldBy([]byte(body), "")
+						obj := storedObject([]byte(body), "")
 						obj.Age = time.Hour
 						return obj, nil
 					}
@@ -485,20 +485,22 @@ func TestOfflineWithPeers(t *testing.T) {
 }
 
 // The fill that whoever takes over has joined may itself begin anew.
-func TestTakeOverOfAFillThatBeginsAnew(t *testing.T) {
+func TestFailoverToThisNodeFetchesTheZipFromUpstreamOnce(t *testing.T) {
 	t.Parallel()
 	zip, _ := zipOf(t, 1<<20)
 	other := bytes.Repeat([]byte{'x'}, 400<<10)
 	synctest.Test(t, func(t *testing.T) {
 		peers := newPeers(t, "near1", "self")
-		peers.home = func(context.Context, string, cache.Request) (*cache.Object, error) { return nil, trouble("near1") }
+		peers.coordinate = func(context.Context, string, cache.Request) (*cache.Object, error) {
+			return nil, unresponsiveErr("near1")
+		}
 		calls := 0
 		peers.peek = func(target.Target) (*cache.Object, error) {
 			if calls++; calls != 2 { // the second is of the fill that was joined
 				return nil, &cache.Error{Reason: cache.NotCached}
 			}
-			obj := filling(other, int64(len(other))+1, trouble("near2"), "")
-			obj.Body.(*partly).Reader = &slowly{obj.Body.(*partly).Reader}
+			obj := streamingObject(other, int64(len(other))+1, unresponsiveErr("near2"), "")
+			obj.Body.(*fakeBody).Reader = &slowReader{obj.Body.(*fakeBody).Reader}
 			return obj, nil
 		}
 		up := newScripted(map[string]string{zipName: string(zip)})
@@ -512,25 +514,25 @@ func TestTakeOverOfAFillThatBeginsAnew(t *testing.T) {
 
 // The silence of several coordinators does not add up: a node that has met it looks which are
 // there, and never asks two for one object at a time.
-func TestSilentCoordinatorsDoNotAddUp(t *testing.T) {
+func TestTimeoutsOfUnresponsiveCoordinatorsDoNotAddUp(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{modName, zipName} {
 		synctest.Test(t, func(t *testing.T) {
 			zip, h1 := zipOf(t, 0)
 			data := map[string][]byte{modName: []byte(modBody), zipName: zip}[name]
 			peers := newPeers(t, "far1", "far2", "far3", "far4")
-			peers.silent = []string{"far1", "far2", "far3"}
+			peers.unresponsive = []string{"far1", "far2", "far3"}
 			running := 0
-			peers.home = func(_ context.Context, id string, _ cache.Request) (*cache.Object, error) {
+			peers.coordinate = func(_ context.Context, id string, _ cache.Request) (*cache.Object, error) {
 				if running++; running > 1 {
 					t.Error("two coordinators are asked at a time")
 				}
 				defer func() { running-- }()
 				if id != "far4" {
 					time.Sleep(wire.Silence)
-					return nil, trouble(id)
+					return nil, unresponsiveErr(id)
 				}
-				return heldBy(data, map[string]string{zipName: h1}[name]), nil
+				return storedObject(data, map[string]string{zipName: h1}[name]), nil
 			}
 			up := newScripted(nil)
 			n, _ := newNode(t, node.Config{Upstream: up, Peers: peers})
@@ -540,9 +542,9 @@ func TestSilentCoordinatorsDoNotAddUp(t *testing.T) {
 				t.Errorf("%d bytes, %v, want %d", len(got), err, len(data))
 			}
 			if took := time.Since(start); took > 5*time.Second {
-				t.Errorf("took %v, want one silence and half of one at most", took)
+				t.Errorf("took %v, want at most one timeout and one health check", took)
 			}
-			sameStrings(t, "asked one after the other", peers.requests(), "far1", "far4")
+			checkStrings(t, "asked one after the other", peers.requests(), "far1", "far4")
 		})
 	}
 }

@@ -27,13 +27,13 @@ import (
 )
 
 // records is a checksum database in memory that counts what it is asked.
-type records struct {
+type fakeSumdb struct {
 	server  *xsumdb.Server
 	spec    sumdb.Spec
 	lookups atomic.Int64
 }
 
-func (r *records) Fetch(_ context.Context, t target.Target) ([]byte, error) {
+func (r *fakeSumdb) Fetch(_ context.Context, t target.Target) ([]byte, error) {
 	if t.Kind == target.SumdbLookup {
 		r.lookups.Add(1)
 	}
@@ -46,7 +46,7 @@ func (r *records) Fetch(_ context.Context, t target.Target) ([]byte, error) {
 }
 
 // newRecords returns a database that knows zip as that of oneModule, and a client.
-func newRecords(t *testing.T, mem *store.Mem, writes *node.WriteBehind, zip []byte) (*records, *sumdb.DB) {
+func newFakeSumdb(t *testing.T, mem *store.Mem, writes *node.WriteBehind, zip []byte) (*fakeSumdb, *sumdb.DB) {
 	t.Helper()
 	zipH1, err := upstreamtest.HashZip(zip)
 	if err != nil {
@@ -60,7 +60,7 @@ func newRecords(t *testing.T, mem *store.Mem, writes *node.WriteBehind, zip []by
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &records{server: xsumdb.NewServer(xsumdb.NewTestServer(skey, func(path, version string) ([]byte, error) {
+	r := &fakeSumdb{server: xsumdb.NewServer(xsumdb.NewTestServer(skey, func(path, version string) ([]byte, error) {
 		if path != modPath || version != modVers {
 			return nil, fs.ErrNotExist
 		}
@@ -81,7 +81,7 @@ func newRecords(t *testing.T, mem *store.Mem, writes *node.WriteBehind, zip []by
 
 // What another node has verified is taken as it is; what it has not is verified
 // here, and what does not pass comes from the next one.
-func TestWhoseWordIsTaken(t *testing.T) {
+func TestPeerContentIsVerifiedUnlessThePeerVerifiedIt(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 1<<20)
 	evil := upstreamtest.Module{Path: modPath, Version: modVers, Files: map[string]string{"go.mod": modBody, "evil.go": "package evil\n"}}
@@ -90,49 +90,49 @@ func TestWhoseWordIsTaken(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, test := range []struct {
-		name     string
-		target   string
-		gives    []byte
-		h1       string
-		verified bool
-		lookups  int64
-		up       int
+		name             string
+		target           string
+		content          []byte
+		h1               string
+		verified         bool
+		lookups          int64
+		upstreamRequests int
 	}{
 		{"verified zip", zipName, zip, h1, true, 0, 0},
 		{"good zip", zipName, zip, h1, false, 1, 0},
 		{"good zip without a hash", zipName, zip, "", false, 1, 0},
 		{"bad zip", zipName, bad, h1, false, 1, 1},
-		{"no zip", zipName, []byte("garbage"), h1, false, 1, 1},
+		{"invalid zip", zipName, []byte("garbage"), h1, false, 1, 1},
 		{"verified mod", modName, []byte(modBody), mustHash(t, modBody), true, 0, 0},
-		{"mod with another's hash", modName, []byte(modBody), h1, true, 1, 0},
+		{"mod with a wrong hash", modName, []byte(modBody), h1, true, 1, 0},
 		{"good mod", modName, []byte(modBody), "", false, 1, 0},
 		{"bad mod", modName, []byte(modBody + "\n"), mustHash(t, modBody), true, 1, 1},
-		{"no mod", modName, []byte("<html>"), "", false, 1, 1},
+		{"invalid mod", modName, []byte("<html>"), "", false, 1, 1},
 		{"large mod", modName, []byte(modBody + strings.Repeat("\n", 16<<20)), "", false, 1, 1},
 		{"info", infoName, []byte(infoBody), "", false, 0, 0},
-		{"no info", infoName, []byte("{}"), "", false, 0, 1},
+		{"invalid info", infoName, []byte("{}"), "", false, 0, 1},
 	} {
-		for _, how := range []string{"home", "region"} {
-			t.Run(test.name+" "+how, func(t *testing.T) {
+		for _, source := range []string{"home", "region"} {
+			t.Run(test.name+" "+source, func(t *testing.T) {
 				t.Parallel()
 				bodies := map[string]string{zipName: string(zip), modName: modBody, infoName: infoBody}
 				up := newScripted(bodies)
 				peers := newPeers(t, "near1")
 				obj := func() *cache.Object {
-					return &cache.Object{Size: -1, H1: test.h1, Verified: test.verified, Body: &partly{bytes.NewReader(test.gives), io.EOF, test.h1, test.verified}}
+					return &cache.Object{Size: -1, H1: test.h1, Verified: test.verified, Body: &fakeBody{bytes.NewReader(test.content), io.EOF, test.h1, test.verified}}
 				}
-				peers.home = func(context.Context, string, cache.Request) (*cache.Object, error) {
-					if how != "home" {
-						return nil, trouble("near1")
+				peers.coordinate = func(context.Context, string, cache.Request) (*cache.Object, error) {
+					if source != "home" {
+						return nil, unresponsiveErr("near1")
 					}
 					return obj(), nil
 				}
-				if how == "region" {
+				if source == "region" {
 					peers.peek = func(target.Target) (*cache.Object, error) { return obj(), nil }
 				}
 				mem := store.NewMem()
 				writes := node.NewWriteBehind(mem, nil)
-				records, db := newRecords(t, mem, writes, zip)
+				records, db := newFakeSumdb(t, mem, writes, zip)
 				n := node.New(node.Config{Store: mem, Documents: mem, Upstream: up, Peers: peers, Writes: writes, Databases: []*sumdb.DB{db}})
 				got, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(test.target), Whole: true})
 				stopNode(n)
@@ -142,8 +142,8 @@ func TestWhoseWordIsTaken(t *testing.T) {
 				if got := records.lookups.Load(); got != test.lookups {
 					t.Errorf("%d lookups, want %d", got, test.lookups)
 				}
-				if got := up.count(test.target); got != test.up {
-					t.Errorf("%d upstream requests, want %d", got, test.up)
+				if got := up.count(test.target); got != test.upstreamRequests {
+					t.Errorf("%d upstream requests, want %d", got, test.upstreamRequests)
 				}
 				entry, err := mem.Stat(test.target)
 				if err != nil || entry.Size != int64(len(bodies[test.target])) || entry.Verified != (test.target != infoName) {
@@ -165,7 +165,7 @@ func mustHash(t *testing.T, mod string) string {
 
 // Of two fills that end one after the other the first one stays, and both have
 // answered.
-func TestDuplicateFill(t *testing.T) {
+func TestDuplicateFillsBothSucceedAndTheFirstCopyIsKept(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 1<<20)
 	other, err := upstreamtest.Module{Path: modPath, Version: modVers, Files: map[string]string{"go.mod": modBody, "x.go": "package x\n"}}.File(".zip")
@@ -180,9 +180,9 @@ func TestDuplicateFill(t *testing.T) {
 			reg := prometheus.NewRegistry()
 			up := newScripted(map[string]string{test.name: string(test.first)})
 			peers := newPeers(t, "near1")
-			peers.home = func(context.Context, string, cache.Request) (*cache.Object, error) {
+			peers.coordinate = func(context.Context, string, cache.Request) (*cache.Object, error) {
 				time.Sleep(20 * time.Second)
-				return filling(test.second, -1, io.EOF, h1), nil
+				return streamingObject(test.second, -1, io.EOF, h1), nil
 			}
 			n, mem := newNode(t, node.Config{Upstream: up, Peers: peers, Metrics: node.NewMetrics(reg)})
 			late := make(chan []byte)

@@ -20,29 +20,29 @@ import (
 )
 
 // graves are purges that are known from the beginning, unless wait is to be closed first.
-type graves struct {
+type fakePurges struct {
 	*purge.Set
 
-	wait chan struct{}
+	ready chan struct{}
 }
 
-func (g graves) Wait(ctx context.Context) error {
-	if g.wait == nil {
+func (p fakePurges) Wait(ctx context.Context) error {
+	if p.ready == nil {
 		return nil
 	}
 	select {
-	case <-g.wait:
+	case <-p.ready:
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-func (g graves) bury(t *testing.T, version string, lift bool) {
+func (p fakePurges) writeTombstone(t *testing.T, version string, lift bool) {
 	t.Helper()
 	names, err := purge.Names(module.Version{Path: "example.com/m", Version: version})
 	if err == nil {
-		_, err = g.Write(names, lift, "it leaks")
+		_, err = p.Write(names, lift, "it leaks")
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -50,7 +50,7 @@ func (g graves) bury(t *testing.T, version string, lift bool) {
 }
 
 // answerOf returns a whole answer.
-func answerOf(t *testing.T, n *node.Node, name string, mode cache.Mode) (string, error) {
+func getBody(t *testing.T, n *node.Node, name string, mode cache.Mode) (string, error) {
 	t.Helper()
 	obj, err := n.Get(t.Context(), cache.Request{Target: target.MustParse(name), Mode: mode})
 	if err != nil {
@@ -68,19 +68,19 @@ const (
 
 func infoOf(version string) string { return strings.Replace(info, "v1.0.0", version, 1) }
 
-func TestPurgedIsAbsentForAll(t *testing.T) {
+func TestPurgedVersionIsRejectedInEveryModeUntilLifted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		up := newScripted(map[string]string{dir + "v1.0.0.info": info, dir + "v1.1.0.info": infoOf("v1.1.0")})
-		g := graves{Set: purge.NewSet()}
+		p := fakePurges{Set: purge.NewSet()}
 		peers := newPeers(t, "self")
-		n, mem := newNode(t, node.Config{Upstream: up, Purges: g, Peers: peers})
+		n, mem := newNode(t, node.Config{Upstream: up, Purges: p, Peers: peers})
 		storetest.Put(t, mem, dir+"v1.0.0.info", info, "")
-		g.bury(t, "v1.0.0", false)
+		p.writeTombstone(t, "v1.0.0", false)
 		for _, mode := range []cache.Mode{cache.AllowFill, cache.Coordinate, cache.OnlyIfCached, cache.Peek} {
-			got, err := answerOf(t, n, dir+"v1.0.0.info", mode)
+			got, err := getBody(t, n, dir+"v1.0.0.info", mode)
 			if cache.ReasonOf(err) != cache.Purged || !strings.Contains(err.Error(), "it leaks") {
-				t.Errorf("mode %d: got %q, %v, want that it was purged", mode, got, err)
+				t.Errorf("mode %d: got %q, %v, want Purged", mode, got, err)
 			}
 		}
 		if h, err := n.Holding(t.Context(), target.MustParse(dir+"v1.0.0.info")); err != nil || h.GetCopy() != nil || h.GetNegative() != nil {
@@ -88,16 +88,16 @@ func TestPurgedIsAbsentForAll(t *testing.T) {
 		}
 		obj := &cache.Object{Size: int64(len(info)), Body: io.NopCloser(strings.NewReader(info))}
 		if err := n.Take(t.Context(), target.MustParse(dir+"v1.0.0.info"), obj); cache.ReasonOf(err) != cache.Purged {
-			t.Errorf("Take() = %v, want that it was purged", err)
+			t.Errorf("Take() = %v, want Purged", err)
 		}
 		if got := up.count(dir + "v1.0.0.info"); got != 0 || peers.peeks != 0 {
 			t.Errorf("upstream was asked %d times, peers %d times", got, peers.peeks)
 		}
-		if got, err := answerOf(t, n, dir+"v1.1.0.info", cache.AllowFill); err != nil || got != infoOf("v1.1.0") {
+		if got, err := getBody(t, n, dir+"v1.1.0.info", cache.AllowFill); err != nil || got != infoOf("v1.1.0") {
 			t.Errorf("another version: %q, %v", got, err)
 		}
-		g.bury(t, "v1.0.0", true)
-		if got, err := answerOf(t, n, dir+"v1.0.0.info", cache.AllowFill); err != nil || got != info {
+		p.writeTombstone(t, "v1.0.0", true)
+		if got, err := getBody(t, n, dir+"v1.0.0.info", cache.AllowFill); err != nil || got != info {
 			t.Errorf("lifted: %q, %v", got, err)
 		}
 	})
@@ -105,38 +105,38 @@ func TestPurgedIsAbsentForAll(t *testing.T) {
 
 // A version leaves the list, whoever has made it, and comes back when it is lifted, though
 // upstream says then that nothing has changed.
-func TestPurgedLeavesTheList(t *testing.T) {
+func TestPurgedVersionIsUnlistedUntilThePurgeIsLifted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		up := newScripted(map[string]string{listName: "v1.0.0\nv1.1.0\n"})
 		up.etags[listName] = "same"
-		g := graves{Set: purge.NewSet()}
-		n, mem := newNode(t, node.Config{Upstream: up, Purges: g})
+		p := fakePurges{Set: purge.NewSet()}
+		n, mem := newNode(t, node.Config{Upstream: up, Purges: p})
 		want := func(want string) {
 			t.Helper()
-			if got, err := answerOf(t, n, listName, cache.AllowFill); err != nil || got != want {
+			if got, err := getBody(t, n, listName, cache.AllowFill); err != nil || got != want {
 				t.Errorf("list is %q, %v, want %q", got, err, want)
 			}
 		}
 		want("v1.0.0\nv1.1.0\n")
-		g.bury(t, "v1.0.0", false)
+		p.writeTombstone(t, "v1.0.0", false)
 		want("v1.1.0\n")
 		time.Sleep(time.Hour)
 		want("v1.1.0\n")
 		if doc, err := mem.Document(listName); err != nil || string(doc.Body) != "v1.1.0\n" || doc.ETag != "" {
 			t.Errorf("stored is %q with ETag %q, %v", doc.Body, doc.ETag, err)
 		}
-		g.bury(t, "v1.0.0", true)
+		p.writeTombstone(t, "v1.0.0", true)
 		time.Sleep(time.Hour)
 		want("v1.0.0\nv1.1.0\n")
-		g.bury(t, "", false)
-		if got, err := answerOf(t, n, listName, cache.AllowFill); cache.ReasonOf(err) != cache.Purged {
+		p.writeTombstone(t, "", false)
+		if got, err := getBody(t, n, listName, cache.AllowFill); cache.ReasonOf(err) != cache.Purged {
 			t.Errorf("list of a purged module: %q, %v", got, err)
 		}
 	})
 }
 
-func TestLatestIsTheNewestThatIsLeft(t *testing.T) {
+func TestLatestSkipsPurgedVersions(t *testing.T) {
 	t.Parallel()
 	const latest = "example.com/m/@latest"
 	tests := []struct {
@@ -146,10 +146,10 @@ func TestLatestIsTheNewestThatIsLeft(t *testing.T) {
 		want   string // version; "" wants that it was purged
 	}{
 		{"none is purged", "v1.0.0\nv1.1.0\nv1.2.0-rc\n", nil, "v1.1.0"},
-		{"an older one is", "v1.0.0\nv1.1.0\nv1.2.0-rc\n", []string{"v1.0.0"}, "v1.1.0"},
-		{"the latest is", "v1.0.0\nv1.1.0\nv1.2.0-rc\n", []string{"v1.1.0"}, "v1.0.0"},
-		{"all releases are", "v1.0.0\nv1.1.0\nv1.2.0-rc\n", []string{"v1.1.0", "v1.0.0"}, "v1.2.0-rc"},
-		{"all are", "v1.0.0\nv1.1.0\nv1.2.0-rc\n", []string{"v1.1.0", "v1.0.0", "v1.2.0-rc"}, ""},
+		{"an older version is purged", "v1.0.0\nv1.1.0\nv1.2.0-rc\n", []string{"v1.0.0"}, "v1.1.0"},
+		{"the latest is purged", "v1.0.0\nv1.1.0\nv1.2.0-rc\n", []string{"v1.1.0"}, "v1.0.0"},
+		{"all releases are purged", "v1.0.0\nv1.1.0\nv1.2.0-rc\n", []string{"v1.1.0", "v1.0.0"}, "v1.2.0-rc"},
+		{"all versions are purged", "v1.0.0\nv1.1.0\nv1.2.0-rc\n", []string{"v1.1.0", "v1.0.0", "v1.2.0-rc"}, ""},
 		{"there is no list", "", []string{"v1.1.0"}, ""},
 	}
 	for _, test := range tests {
@@ -163,20 +163,20 @@ func TestLatestIsTheNewestThatIsLeft(t *testing.T) {
 				for version := range strings.FieldsSeq(test.list) {
 					up.bodies[dir+version+".info"] = []byte(infoOf(version))
 				}
-				g := graves{Set: purge.NewSet()}
-				n, _ := newNode(t, node.Config{Upstream: up, Purges: g})
+				p := fakePurges{Set: purge.NewSet()}
+				n, _ := newNode(t, node.Config{Upstream: up, Purges: p})
 				for _, version := range test.purged {
-					g.bury(t, version, false)
+					p.writeTombstone(t, version, false)
 				}
-				got, err := answerOf(t, n, latest, cache.AllowFill)
+				got, err := getBody(t, n, latest, cache.AllowFill)
 				switch {
 				case test.want == "" && cache.ReasonOf(err) != cache.Purged:
-					t.Errorf("got %q, %v, want that it was purged", got, err)
+					t.Errorf("got %q, %v, want Purged", got, err)
 				case test.want != "" && (err != nil || got != infoOf(test.want)):
 					t.Errorf("got %q, %v, want %s", got, err, test.want)
 				}
-				purged := g.CheckVersion(module.Version{Path: "example.com/m", Version: "v1.1.0"}) != nil
-				if got, err := answerOf(t, n, dir+"master.info", cache.AllowFill); (cache.ReasonOf(err) == cache.Purged) != purged {
+				purged := p.CheckVersion(module.Version{Path: "example.com/m", Version: "v1.1.0"}) != nil
+				if got, err := getBody(t, n, dir+"master.info", cache.AllowFill); (cache.ReasonOf(err) == cache.Purged) != purged {
 					t.Errorf("a query for it: %q, %v", got, err)
 				}
 			})
@@ -186,28 +186,28 @@ func TestLatestIsTheNewestThatIsLeft(t *testing.T) {
 
 // The version below a purged one may lie in the region that asks, which a coordinator
 // elsewhere does not look into: it is for the caller to get it.
-func TestNextLatestIsForWhoAsks(t *testing.T) {
+func TestRequestingNodeResolvesLatestWhenUpstreamsIsPurged(t *testing.T) {
 	t.Parallel()
 	const latest = "example.com/m/@latest"
 	files := map[string]string{latest: infoOf("v1.1.0"), listName: "v1.0.0\nv1.1.0\n", dir + "v1.0.0.info": info}
 	synctest.Test(t, func(t *testing.T) {
 		up, far := newScripted(files), newScripted(files)
-		g := graves{Set: purge.NewSet()}
-		g.bury(t, "v1.1.0", false)
-		home, mem := newNode(t, node.Config{Upstream: up, Purges: g})
+		p := fakePurges{Set: purge.NewSet()}
+		p.writeTombstone(t, "v1.1.0", false)
+		home, mem := newNode(t, node.Config{Upstream: up, Purges: p})
 		peers := newPeers(t, "far1")
-		peers.home = func(ctx context.Context, _ string, req cache.Request) (*cache.Object, error) {
+		peers.coordinate = func(ctx context.Context, _ string, req cache.Request) (*cache.Object, error) {
 			return home.Get(ctx, req)
 		}
 		peers.peek = func(t target.Target) (*cache.Object, error) {
 			if t.Kind != target.Info {
 				return nil, &cache.Error{Reason: cache.NotCached}
 			}
-			return heldBy([]byte(info), ""), nil
+			return storedObject([]byte(info), ""), nil
 		}
-		for _, purges := range []node.Purges{g, nil} { // it may not have heard of the purge
+		for _, purges := range []node.Purges{p, nil} { // it may not have heard of the purge
 			n, _ := newNode(t, node.Config{Upstream: far, Peers: peers, Purges: purges})
-			if got, err := answerOf(t, n, latest, cache.AllowFill); err != nil || got != info {
+			if got, err := getBody(t, n, latest, cache.AllowFill); err != nil || got != info {
 				t.Errorf("got %q, %v, want v1.0.0", got, err)
 			}
 		}
@@ -222,26 +222,26 @@ func TestNextLatestIsForWhoAsks(t *testing.T) {
 }
 
 // A fill that runs when the purge comes ends, for all its followers, and stores nothing.
-func TestPurgeEndsFills(t *testing.T) {
+func TestPurgeFailsAllFollowersOfAFillAndStoresNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		up := newScripted(map[string]string{dir + "v1.0.0.info": info})
 		up.delay = time.Minute
-		g := graves{Set: purge.NewSet()}
-		n, mem := newNode(t, node.Config{Upstream: up, Purges: g})
-		answers := make(chan error, 2)
+		p := fakePurges{Set: purge.NewSet()}
+		n, mem := newNode(t, node.Config{Upstream: up, Purges: p})
+		results := make(chan error, 2)
 		for range 2 {
 			go func() {
 				_, err := n.Get(t.Context(), cache.Request{Target: target.MustParse(dir + "v1.0.0.info")})
-				answers <- err
+				results <- err
 			}()
 		}
 		time.Sleep(time.Second)
 		start := time.Now()
-		g.bury(t, "v1.0.0", false)
-		n.Drop(g.Purged)
+		p.writeTombstone(t, "v1.0.0", false)
+		n.Drop(p.Purged)
 		for range 2 {
-			if err := <-answers; cache.ReasonOf(err) != cache.Purged {
+			if err := <-results; cache.ReasonOf(err) != cache.Purged {
 				t.Errorf("a follower got %v", err)
 			}
 		}
@@ -256,19 +256,19 @@ func TestPurgeEndsFills(t *testing.T) {
 }
 
 // A fill that has ended when the purge comes, but for the writing, is refused by the store.
-func TestPurgedIsNotWrittenBehind(t *testing.T) {
+func TestPurgedPendingWriteIsNeitherServedNorStored(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		up := newScripted(map[string]string{dir + "v1.0.0.info": info})
-		g := graves{Set: purge.NewSet()}
-		n, mem := newNode(t, node.Config{Upstream: up, Purges: g})
-		mem.Refuse(g.Purged)
-		if _, err := answerOf(t, n, dir+"v1.0.0.info", cache.AllowFill); err != nil {
+		p := fakePurges{Set: purge.NewSet()}
+		n, mem := newNode(t, node.Config{Upstream: up, Purges: p})
+		mem.Refuse(p.Purged)
+		if _, err := getBody(t, n, dir+"v1.0.0.info", cache.AllowFill); err != nil {
 			t.Fatal(err)
 		}
-		g.bury(t, "v1.0.0", false)
-		if _, err := answerOf(t, n, dir+"v1.0.0.info", cache.AllowFill); cache.ReasonOf(err) != cache.Purged {
-			t.Errorf("what waits to be written is answered: %v", err)
+		p.writeTombstone(t, "v1.0.0", false)
+		if _, err := getBody(t, n, dir+"v1.0.0.info", cache.AllowFill); cache.ReasonOf(err) != cache.Purged {
+			t.Errorf("request for the pending write: %v, want Purged", err)
 		}
 		time.Sleep(time.Minute)
 		stopNode(n)
@@ -279,31 +279,31 @@ func TestPurgedIsNotWrittenBehind(t *testing.T) {
 }
 
 // Nothing is served before it is known what must not be.
-func TestServesWhenPurgesAreKnown(t *testing.T) {
+func TestRequestsWaitUntilPurgesAreLoaded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		g := graves{Set: purge.NewSet(), wait: make(chan struct{})}
-		n, mem := newNode(t, node.Config{Upstream: newScripted(nil), Purges: g})
+		p := fakePurges{Set: purge.NewSet(), ready: make(chan struct{})}
+		n, mem := newNode(t, node.Config{Upstream: newScripted(nil), Purges: p})
 		storetest.Put(t, mem, dir+"v1.0.0.info", info, "")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := n.Get(ctx, cache.Request{Target: target.MustParse(dir + "v1.0.0.info")}); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("served before: %v", err)
 		}
-		g.bury(t, "v1.0.0", false)
-		close(g.wait)
-		if _, err := answerOf(t, n, dir+"v1.0.0.info", cache.AllowFill); cache.ReasonOf(err) != cache.Purged {
+		p.writeTombstone(t, "v1.0.0", false)
+		close(p.ready)
+		if _, err := getBody(t, n, dir+"v1.0.0.info", cache.AllowFill); cache.ReasonOf(err) != cache.Purged {
 			t.Errorf("then: %v", err)
 		}
 	})
 }
 
 // What a coordinator says of a purge is final, and no reason to answer with an old list.
-func TestCoordinatorKnowsOfPurge(t *testing.T) {
+func TestPurgeErrorFromACoordinatorIsFinal(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		peers := newPeers(t, "n1", "n2")
-		peers.home = func(context.Context, string, cache.Request) (*cache.Object, error) {
+		peers.coordinate = func(context.Context, string, cache.Request) (*cache.Object, error) {
 			return nil, &cache.Error{Reason: cache.Purged, Text: "purged"}
 		}
 		up := newScripted(map[string]string{dir + "v1.0.0.info": info, listName: "v1.0.0\n"})
@@ -313,7 +313,7 @@ func TestCoordinatorKnowsOfPurge(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, name := range []string{dir + "v1.0.0.info", listName} {
-			if got, err := answerOf(t, n, name, cache.AllowFill); cache.ReasonOf(err) != cache.Purged {
+			if got, err := getBody(t, n, name, cache.AllowFill); cache.ReasonOf(err) != cache.Purged {
 				t.Errorf("%s: got %q, %v", name, got, err)
 			}
 			if up.count(name) != 0 {

@@ -15,25 +15,25 @@ import (
 )
 
 // copier is a node.Copier that a test lets go.
-type copier struct {
-	t    *testing.T
-	mem  *store.Mem // where the object must be by then
-	gate chan struct{}
-	err  error
-	n    int
+type blockingCopier struct {
+	t       *testing.T
+	mem     *store.Mem // where the object must be by then
+	release chan struct{}
+	err     error
+	calls   int
 }
 
-func (c *copier) Secure(_ context.Context, t target.Target) error {
+func (c *blockingCopier) Secure(_ context.Context, t target.Target) error {
 	if _, err := c.mem.Stat(t.String()); err != nil {
-		c.t.Errorf("%s is to be secured before it is stored: %v", t, err)
+		c.t.Errorf("Secure was called before %s was stored: %v", t, err)
 	}
-	c.n++
-	<-c.gate
+	c.calls++
+	<-c.release
 	return c.err
 }
 
 // Nobody has all of an object before a second node has it, unless that cannot be.
-func TestDurableAtASecondNode(t *testing.T) {
+func TestResponseCompletesOnlyAfterReplicationSucceedsOrFails(t *testing.T) {
 	t.Parallel()
 	zip, _ := zipOf(t, 300<<10)
 	for _, test := range []struct {
@@ -49,33 +49,33 @@ func TestDurableAtASecondNode(t *testing.T) {
 		t.Run(test.what, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c := &copier{t: t, gate: make(chan struct{}), err: test.err}
+				c := &blockingCopier{t: t, release: make(chan struct{}), err: test.err}
 				up := newScripted(map[string]string{test.name: string(test.data)})
 				n, mem := newNode(t, node.Config{Upstream: up, Copier: c})
 				c.mem = mem
-				type answer struct {
+				type result struct {
 					data []byte
 					err  error
 				}
-				answers := make(chan answer, 2)
-				ask := func() {
+				results := make(chan result, 2)
+				request := func() {
 					obj, err := n.Get(t.Context(), cache.Request{Target: target.MustParse(test.name)})
 					if err != nil {
-						answers <- answer{nil, err}
+						results <- result{nil, err}
 						return
 					}
 					defer obj.Body.Close()
 					if small := test.name == modName; obj.Single != (small && test.err != nil) {
-						t.Errorf("said to be at one node only: %t", obj.Single)
+						t.Errorf("Single = %t", obj.Single)
 					}
 					data, err := io.ReadAll(obj.Body)
-					answers <- answer{data, err}
+					results <- result{data, err}
 				}
-				go ask()
+				go request()
 				synctest.Wait()
-				go ask() // it is on the disk by now
+				go request() // it is on the disk by now
 				synctest.Wait()
-				if len(answers) > 0 {
+				if len(results) > 0 {
 					t.Error("an answer ended before a second node has the object")
 				}
 				if obj, err := n.Get(t.Context(), cache.Request{Target: target.MustParse(test.name), Mode: cache.Peek, Hops: 1}); err != nil {
@@ -83,14 +83,14 @@ func TestDurableAtASecondNode(t *testing.T) {
 				} else {
 					obj.Body.Close()
 				}
-				close(c.gate)
+				close(c.release)
 				for range 2 {
-					if a := <-answers; a.err != nil || !bytes.Equal(a.data, test.data) {
+					if a := <-results; a.err != nil || !bytes.Equal(a.data, test.data) {
 						t.Errorf("got %d bytes, %v, want %d", len(a.data), a.err, len(test.data))
 					}
 				}
-				if c.n != 1 {
-					t.Errorf("secured %d times, want once", c.n)
+				if c.calls != 1 {
+					t.Errorf("secured %d times, want once", c.calls)
 				}
 			})
 		})

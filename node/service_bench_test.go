@@ -35,13 +35,13 @@ const (
 
 // naive is a node as one writes it first: messages of 64 KiB through grpc-go's
 // own codec and settings.
-type naive struct {
+type baselineServer struct {
 	ringmodv1.UnimplementedCacheServiceServer
 
 	path string
 }
 
-func (n naive) Get(_ *ringmodv1.GetRequest, stream grpc.ServerStreamingServer[ringmodv1.GetResponse]) error {
+func (n baselineServer) Get(_ *ringmodv1.GetRequest, stream grpc.ServerStreamingServer[ringmodv1.GetResponse]) error {
 	f, err := os.Open(n.path)
 	if err != nil {
 		return err
@@ -81,7 +81,7 @@ func TestBenchNode(t *testing.T) {
 		return &cache.Object{Size: benchSize, SHA256: [32]byte(sum), Source: cache.Disk, Body: f}, err
 	})})
 	theirs := grpc.NewServer()
-	ringmodv1.RegisterCacheServiceServer(theirs, naive{path: path})
+	ringmodv1.RegisterCacheServiceServer(theirs, baselineServer{path: path})
 	for _, s := range []*grpc.Server{ours, theirs} {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
@@ -145,7 +145,7 @@ func benchDial(b *testing.B, addr string, options ...grpc.DialOption) *grpc.Clie
 	return cc
 }
 
-func receiveNaive(ctx context.Context, cc *grpc.ClientConn, name string) error {
+func receiveBaseline(ctx context.Context, cc *grpc.ClientConn, name string) error {
 	stream, err := ringmodv1.NewCacheServiceClient(cc).Get(ctx, &ringmodv1.GetRequest{Target: name})
 	if err != nil {
 		return err
@@ -189,28 +189,28 @@ func BenchmarkGetBesideDefaultCodec(b *testing.B) {
 			pool := new(wire.Pool)
 			plain := benchDial(b, theirs)
 			fast := benchDial(b, ours, wire.DialOptions(pool, wire.Near)...)
-			ways := []struct {
+			variants := []struct {
 				name    string
 				receive func() error
 				rates   []float64
 			}{
-				{name: "default", receive: func() error { return receiveNaive(b.Context(), plain, zip.String()) }},
+				{name: "default", receive: func() error { return receiveBaseline(b.Context(), plain, zip.String()) }},
 				{name: "crc", receive: func() error {
 					return receiveWire(b.Context(), fast, zip, wire.Options{Pool: pool, CRCOnly: true})
 				}},
 				{name: "sha256", receive: func() error { return receiveWire(b.Context(), fast, zip, wire.Options{Pool: pool}) }},
 			}
 			for b.Loop() {
-				for i := range ways {
-					ways[i].rates = append(ways[i].rates, rateOf(b, streams, ways[i].receive))
+				for i := range variants {
+					variants[i].rates = append(variants[i].rates, rateOf(b, streams, variants[i].receive))
 				}
 			}
-			for i := range ways {
-				slices.Sort(ways[i].rates)
-				median := func(i int) float64 { return ways[i].rates[len(ways[i].rates)/2] }
-				b.ReportMetric(median(i), ways[i].name+"_GB/s")
+			for i := range variants {
+				slices.Sort(variants[i].rates)
+				median := func(i int) float64 { return variants[i].rates[len(variants[i].rates)/2] }
+				b.ReportMetric(median(i), variants[i].name+"_GB/s")
 				if i > 0 {
-					b.ReportMetric(median(i)/median(0), ways[i].name+"_ratio")
+					b.ReportMetric(median(i)/median(0), variants[i].name+"_ratio")
 				}
 			}
 		})

@@ -24,13 +24,13 @@ import (
 )
 
 // stutter is a fill that yields a piece at each tick, and then ends with err.
-type stutter struct {
+type pacedBody struct {
 	pieces [][]byte
 	pause  time.Duration
 	err    error
 }
 
-func (s *stutter) Read(p []byte) (int, error) {
+func (s *pacedBody) Read(p []byte) (int, error) {
 	time.Sleep(s.pause)
 	if len(s.pieces) == 0 {
 		return 0, s.err
@@ -40,28 +40,28 @@ func (s *stutter) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-func (*stutter) Close() error { return nil }
+func (*pacedBody) Close() error { return nil }
 
 // dripping is an upstream that yields a zip piece by piece, and then err.
-type dripping struct {
+type pacedUpstream struct {
 	size   int64
 	pieces int
 	err    error
 }
 
-func (dripping) Offline() bool { return false }
+func (pacedUpstream) Offline() bool { return false }
 
-func (d dripping) Fetch(context.Context, target.Target, upstream.Validators) (*upstream.Response, error) {
+func (d pacedUpstream) Fetch(context.Context, target.Target, upstream.Validators) (*upstream.Response, error) {
 	pieces := slices.Repeat([][]byte{bytes.Repeat([]byte{'x'}, 100<<10)}, d.pieces)
-	return &upstream.Response{Source: "up", Size: d.size, Body: &stutter{pieces, 10 * time.Second, d.err}}, nil
+	return &upstream.Response{Source: "up", Size: d.size, Body: &pacedBody{pieces, 10 * time.Second, d.err}}, nil
 }
 
 // A zip whose upstream breaks in the middle ends as upstream's trouble, however
 // much of it was sent, and never as a shorter zip.
-func TestServiceBrokenUpstream(t *testing.T) {
+func TestServiceReportsATruncatedOrInvalidZipAsAnUpstreamError(t *testing.T) {
 	t.Parallel()
 	reset := &cache.Error{Reason: cache.Broken, Source: "up", Text: "reset"}
-	for name, up := range map[string]dripping{
+	for name, up := range map[string]pacedUpstream{
 		"cut": {1 << 20, 5, reset}, "cut, size unknown": {-1, 5, reset}, "short": {1 << 20, 5, io.EOF}, "not a zip": {500 << 10, 5, io.EOF},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -73,7 +73,7 @@ func TestServiceBrokenUpstream(t *testing.T) {
 				got, _, err := fetchWire(t.Context(), cc, cache.Request{Target: zip}, wire.Options{Node: "n1"})
 				e, ok := errors.AsType[*cache.Error](err)
 				if !ok || e.Reason.Absent() || e.Reason == cache.Internal || e.Source == "" {
-					t.Errorf("got %d bytes, %v, want upstream's trouble", len(got), err)
+					t.Errorf("got %d bytes, %v, want an upstream error", len(got), err)
 				}
 				if len(got) == 0 || len(got) > 500<<10-64<<10 {
 					t.Errorf("got %d bytes of 500 KiB, want those before the last 64 KiB", len(got))
@@ -86,13 +86,13 @@ func TestServiceBrokenUpstream(t *testing.T) {
 	}
 }
 
-func TestServiceUnknownSize(t *testing.T) {
+func TestServiceStreamsAZipOfUnknownSize(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, oneModule(1<<20))
 	fake.Fault(".zip", upstreamtest.Fault{Chunked: true})
 	n, _ := newNode(t, node.Config{Upstream: loopbackClient(t, fake.URL)})
 	cc := serveCache(t, node.ServiceConfig{Cache: n})
-	got, _, err := fetchWire(t.Context(), cc, cache.Request{Target: fileOf(t, modPath, modVers, target.Zip)}, wire.Options{CRCOnly: true, Silence: patient.Silence})
+	got, _, err := fetchWire(t.Context(), cc, cache.Request{Target: fileOf(t, modPath, modVers, target.Zip)}, wire.Options{CRCOnly: true, Silence: longTimeout.Silence})
 	if want := fake.Zip(modPath, modVers); err != nil || !bytes.Equal(got, want) {
 		t.Errorf("got %d bytes, %v, want %d", len(got), err, len(want))
 	}
@@ -100,7 +100,7 @@ func TestServiceUnknownSize(t *testing.T) {
 
 // However slow the upstream is, before the header and behind it, the node does
 // not look dead; and a fill that breaks never looks whole.
-func TestServiceSlowFill(t *testing.T) {
+func TestServiceKeepsASlowFillAliveAndReportsItsResult(t *testing.T) {
 	t.Parallel()
 	broken := &cache.Error{Reason: cache.Broken, Source: "up", Text: "reset"}
 	for _, test := range []struct {
@@ -122,7 +122,7 @@ func TestServiceSlowFill(t *testing.T) {
 				piece := bytes.Repeat([]byte{'x'}, 100)
 				cc := serveCache(t, node.ServiceConfig{Cache: cacheFunc(func(context.Context, cache.Request) (*cache.Object, error) {
 					time.Sleep(time.Minute)
-					return &cache.Object{Size: test.size, Source: cache.Upstream, Body: &stutter{[][]byte{piece, piece, piece}, time.Minute, test.err}}, nil
+					return &cache.Object{Size: test.size, Source: cache.Upstream, Body: &pacedBody{[][]byte{piece, piece, piece}, time.Minute, test.err}}, nil
 				})})
 				start := time.Now()
 				got, _, err := fetchWire(t.Context(), cc, cache.Request{Target: fileOf(t, modPath, modVers, target.Zip)}, wire.Options{})
@@ -137,12 +137,12 @@ func TestServiceSlowFill(t *testing.T) {
 	}
 }
 
-func TestServiceProgress(t *testing.T) {
+func TestServiceHeartbeatsReportFillProgress(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cc := serveCache(t, node.ServiceConfig{Cache: cacheFunc(func(context.Context, cache.Request) (*cache.Object, error) {
 			time.Sleep(2500 * time.Millisecond)
-			return &cache.Object{Size: 5, Source: cache.Inflight, Body: &stutter{[][]byte{[]byte("abc"), []byte("de")}, 1500 * time.Millisecond, io.EOF}}, nil
+			return &cache.Object{Size: 5, Source: cache.Inflight, Body: &pacedBody{[][]byte{[]byte("abc"), []byte("de")}, 1500 * time.Millisecond, io.EOF}}, nil
 		})})
 		stream, err := ringmodv1.NewCacheServiceClient(cc).Get(t.Context(), &ringmodv1.GetRequest{
 			Target: fileOf(t, modPath, modVers, target.Zip).String(), Mode: ringmodv1.Mode_MODE_ALLOW_FILL,
@@ -185,11 +185,11 @@ func TestServiceProgress(t *testing.T) {
 }
 
 // What is held and does not come is not covered up by signs of life.
-func TestServiceHungDiskIsSilent(t *testing.T) {
+func TestServiceSendsNoHeartbeatsWhileACachedReadHangs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cc := serveCache(t, node.ServiceConfig{Cache: cacheFunc(func(context.Context, cache.Request) (*cache.Object, error) {
-			return &cache.Object{Size: 1 << 20, SHA256: [32]byte{1}, Source: cache.Disk, Body: &stutter{pause: time.Minute, err: io.EOF}}, nil
+			return &cache.Object{Size: 1 << 20, SHA256: [32]byte{1}, Source: cache.Disk, Body: &pacedBody{pause: time.Minute, err: io.EOF}}, nil
 		})})
 		defer time.Sleep(time.Minute) // the handler hangs as long
 		_, _, err := fetchWire(t.Context(), cc, cache.Request{Target: fileOf(t, modPath, modVers, target.Zip)}, wire.Options{})
@@ -217,7 +217,7 @@ func (d slowDisk) Open(ctx context.Context, name string) (*store.Object, error) 
 
 // A disk that hangs before it has opened an object is not covered up either; one that reads a
 // large file is not taken for one.
-func TestServiceWaitsForTheDisk(t *testing.T) {
+func TestServiceSendsHeartbeatsOnlyWhileOpenMakesProgress(t *testing.T) {
 	t.Parallel()
 	for name, tc := range map[string]struct {
 		steps int
@@ -246,7 +246,7 @@ func TestServiceWaitsForTheDisk(t *testing.T) {
 	}
 }
 
-func TestServiceRealNodeSlowUpstream(t *testing.T) {
+func TestServiceRelaysResultsFromANodeWithASlowUpstream(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const body = "module example.com/m\n"
@@ -272,13 +272,13 @@ func TestServiceRealNodeSlowUpstream(t *testing.T) {
 
 // No sign of life comes behind the end of a fill, also when both are due at the
 // same time.
-func TestServiceEndsOnABeat(t *testing.T) {
+func TestServiceSendsNoHeartbeatAfterTheTrailer(t *testing.T) {
 	t.Parallel()
 	for range 50 {
 		synctest.Test(t, func(t *testing.T) {
 			piece := bytes.Repeat([]byte{'x'}, 100)
 			cc := serveCache(t, node.ServiceConfig{Cache: cacheFunc(func(context.Context, cache.Request) (*cache.Object, error) {
-				return &cache.Object{Size: -1, Source: cache.Upstream, Body: &stutter{[][]byte{piece}, wire.Heartbeat, io.EOF}}, nil
+				return &cache.Object{Size: -1, Source: cache.Upstream, Body: &pacedBody{[][]byte{piece}, wire.Heartbeat, io.EOF}}, nil
 			})})
 			got, _, err := fetchWire(t.Context(), cc, cache.Request{Target: fileOf(t, modPath, modVers, target.Zip)}, wire.Options{})
 			if err != nil || !bytes.Equal(got, piece) {

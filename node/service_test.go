@@ -65,7 +65,7 @@ func (f cacheFunc) Get(ctx context.Context, req cache.Request) (*cache.Object, e
 }
 
 // patient is for tests in real time: a process on a busy machine can be silent for seconds.
-var patient = wire.Options{Silence: time.Minute}
+var longTimeout = wire.Options{Silence: time.Minute}
 
 // fetchWire asks over the wire and reads all.
 func fetchWire(ctx context.Context, cc grpc.ClientConnInterface, req cache.Request, o wire.Options) ([]byte, *cache.Object, error) {
@@ -78,7 +78,7 @@ func fetchWire(ctx context.Context, cc grpc.ClientConnInterface, req cache.Reque
 	return body, obj, err
 }
 
-func TestServiceFillsThenServes(t *testing.T) {
+func TestServiceFillsAMissAndThenServesItFromDisk(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, oneModule(1<<20))
 	n, mem := newNode(t, node.Config{Upstream: loopbackClient(t, fake.URL)})
@@ -86,7 +86,7 @@ func TestServiceFillsThenServes(t *testing.T) {
 	zip := fileOf(t, modPath, modVers, target.Zip)
 	want := fake.Zip(modPath, modVers)
 
-	got, obj, err := fetchWire(t.Context(), cc, cache.Request{Target: zip}, patient)
+	got, obj, err := fetchWire(t.Context(), cc, cache.Request{Target: zip}, longTimeout)
 	if err != nil || !bytes.Equal(got, want) || obj.Source != cache.Upstream {
 		t.Fatalf("cold: %d bytes, %v, %+v, want %d", len(got), err, obj, len(want))
 	}
@@ -95,16 +95,16 @@ func TestServiceFillsThenServes(t *testing.T) {
 		t.Fatalf("the body of a fill is a %T", obj.Body)
 	}
 	eventually(t, "the zip is stored", func() bool { return isStored(t, mem, zip.String()) })
-	got, obj, err = fetchWire(t.Context(), cc, cache.Request{Target: zip, Mode: cache.Peek}, patient)
+	got, obj, err = fetchWire(t.Context(), cc, cache.Request{Target: zip, Mode: cache.Peek}, longTimeout)
 	if h1, _ := filled.Proof(); err != nil || obj.H1 == "" || h1 != obj.H1 {
-		t.Errorf("module hash %q as a fill, %q as held", h1, obj.H1)
+		t.Errorf("module hash %q from the fill, %q from disk", h1, obj.H1)
 	}
 	if err != nil || !bytes.Equal(got, want) || obj.Source != cache.Disk || obj.SHA256 != sha256.Sum256(want) || obj.ModTime.IsZero() {
-		t.Errorf("held: %d bytes, %v, %+v, want %d", len(got), err, obj, len(want))
+		t.Errorf("cached: %d bytes, %v, %+v, want %d", len(got), err, obj, len(want))
 	}
 	for _, kind := range []target.Kind{target.Info, target.Mod} {
 		for range 2 {
-			_, obj, err := fetchWire(t.Context(), cc, cache.Request{Target: fileOf(t, modPath, modVers, kind)}, patient)
+			_, obj, err := fetchWire(t.Context(), cc, cache.Request{Target: fileOf(t, modPath, modVers, kind)}, longTimeout)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -117,7 +117,7 @@ func TestServiceFillsThenServes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, obj, err := fetchWire(t.Context(), cc, cache.Request{Target: list}, patient); err != nil || obj.TTL <= 0 || obj.TTL > time.Minute {
+	if _, obj, err := fetchWire(t.Context(), cc, cache.Request{Target: list}, longTimeout); err != nil || obj.TTL <= 0 || obj.TTL > time.Minute {
 		t.Errorf("list: %+v, %v, want a TTL of about a minute", obj, err)
 	}
 	if got := fake.Count(".zip"); got != 1 {
@@ -125,7 +125,7 @@ func TestServiceFillsThenServes(t *testing.T) {
 	}
 }
 
-func TestServiceModes(t *testing.T) {
+func TestServiceMapsModesAndTreatsUnknownOnesAsOnlyIfCached(t *testing.T) {
 	t.Parallel()
 	zip := fileOf(t, modPath, modVers, target.Zip)
 	seen := make(chan cache.Request, 1)
@@ -153,7 +153,7 @@ func TestServiceModes(t *testing.T) {
 	}
 }
 
-func TestServiceRefuses(t *testing.T) {
+func TestServiceRejectsInvalidRequests(t *testing.T) {
 	t.Parallel()
 	zip := fileOf(t, modPath, modVers, target.Zip).String()
 	n, _ := newNode(t, node.Config{})
@@ -184,8 +184,8 @@ func TestServiceRefuses(t *testing.T) {
 		if got := status.Code(err); got != codes.InvalidArgument {
 			t.Errorf("%s: %v, want InvalidArgument", test.name, err)
 		}
-		_, developer := errors.AsType[*cache.Error](wire.FromStatus(err, ""))
-		if developer != test.malformed {
+		_, isCacheErr := errors.AsType[*cache.Error](wire.FromStatus(err, ""))
+		if isCacheErr != test.malformed {
 			t.Errorf("%s: %v, want a *cache.Error: %v", test.name, err, test.malformed)
 		}
 	}
@@ -196,7 +196,7 @@ func TestServiceRefuses(t *testing.T) {
 	}
 }
 
-func TestServiceResumes(t *testing.T) {
+func TestServiceResumesAtAnOffsetOnlyIfTheDigestMatches(t *testing.T) {
 	t.Parallel()
 	n, mem := newNode(t, node.Config{Upstream: newScripted(nil)})
 	cc := serveCache(t, node.ServiceConfig{Cache: n})
@@ -204,24 +204,24 @@ func TestServiceResumes(t *testing.T) {
 	data := bytes.Repeat([]byte("0123456789abcdef"), 40<<10)
 	entry := storetest.Put(t, mem, zip.String(), string(data), "")
 	size := int64(len(data))
-	for _, at := range []int64{0, 1, wire.ChunkSize, size - wire.MaxInline, size - 1, size} {
-		obj, err := wire.Get(t.Context(), cc, cache.Request{Target: zip}, patient)
+	for _, offset := range []int64{0, 1, wire.ChunkSize, size - wire.MaxInline, size - 1, size} {
+		obj, err := wire.Get(t.Context(), cc, cache.Request{Target: zip}, longTimeout)
 		if err != nil {
 			t.Fatal(err)
 		}
-		head := make([]byte, at)
+		head := make([]byte, offset)
 		if _, err := io.ReadFull(obj.Body, head); err != nil {
 			t.Fatal(err)
 		}
 		obj.Body.Close()
 		resume, _ := obj.Body.(*wire.Body).Resume()
-		rest, whole, err := fetchWire(t.Context(), cc, cache.Request{Target: zip, Mode: cache.Peek}, wire.Options{Resume: &resume, Silence: patient.Silence})
+		rest, whole, err := fetchWire(t.Context(), cc, cache.Request{Target: zip, Mode: cache.Peek}, wire.Options{Resume: &resume, Silence: longTimeout.Silence})
 		if err != nil || whole.Size != size || !bytes.Equal(slices.Concat(head, rest), data) {
-			t.Errorf("from %d: %d bytes, %v, want %d", at, len(rest), err, size-at)
+			t.Errorf("from %d: %d bytes, %v, want %d", offset, len(rest), err, size-offset)
 		}
 	}
 	other := wire.Resume{Offset: 1, SHA256: [32]byte{1}}
-	if _, _, err := fetchWire(t.Context(), cc, cache.Request{Target: zip}, wire.Options{Resume: &other, Silence: patient.Silence}); cache.ReasonOf(err) != cache.NotCached {
+	if _, _, err := fetchWire(t.Context(), cc, cache.Request{Target: zip}, wire.Options{Resume: &other, Silence: longTimeout.Silence}); cache.ReasonOf(err) != cache.NotCached {
 		t.Errorf("other bytes: %v, want NotCached", err)
 	}
 	client := ringmodv1.NewCacheServiceClient(cc)
@@ -242,17 +242,17 @@ func TestServicePanicEndsTheCallOnly(t *testing.T) {
 		Cache:  cacheFunc(func(context.Context, cache.Request) (*cache.Object, error) { panic("oops") }),
 	})
 	for range 2 {
-		_, _, err := fetchWire(t.Context(), cc, cache.Request{Target: fileOf(t, modPath, modVers, target.Zip)}, patient)
+		_, _, err := fetchWire(t.Context(), cc, cache.Request{Target: fileOf(t, modPath, modVers, target.Zip)}, longTimeout)
 		if e, ok := errors.AsType[*cache.Error](err); !ok || e.Reason != cache.Internal {
 			t.Errorf("got %v, want Internal", err)
 		}
 	}
 	if !strings.Contains(log.String(), "oops") {
-		t.Errorf("the log has no word of it: %s", log.String())
+		t.Errorf("the panic was not logged: %s", log.String())
 	}
 }
 
-func TestServiceStat(t *testing.T) {
+func TestStatDescribesCachedMissingAndPrivateObjects(t *testing.T) {
 	t.Parallel()
 	up := newScripted(map[string]string{modPath + "/@v/list": "v1.0.0\n"})
 	n, mem := newNode(t, node.Config{Upstream: up, Private: "corp.example"})
@@ -261,7 +261,7 @@ func TestServiceStat(t *testing.T) {
 	private := fileOf(t, "corp.example/x", modVers, target.Zip)
 	entry := storetest.Put(t, mem, zip.String(), "bytes", "h1:x")
 	storetest.Put(t, mem, private.String(), "bytes", "")
-	if _, _, err := fetchWire(t.Context(), cc, cache.Request{Target: target.MustParse(modPath + "/@v/list")}, patient); err != nil {
+	if _, _, err := fetchWire(t.Context(), cc, cache.Request{Target: target.MustParse(modPath + "/@v/list")}, longTimeout); err != nil {
 		t.Fatal(err)
 	}
 	resp, err := ringmodv1.NewCacheServiceClient(cc).Stat(t.Context(), &ringmodv1.StatRequest{Targets: []string{
@@ -276,10 +276,10 @@ func TestServiceStat(t *testing.T) {
 	}
 	c := h[0].GetCopy()
 	if c.GetSize() != 5 || !bytes.Equal(c.GetSha256(), entry.SHA256[:]) || c.GetH1() != "h1:x" || c.GetPrivate() || c.StoredAge == nil {
-		t.Errorf("held: %v", h[0])
+		t.Errorf("cached: %v", h[0])
 	}
 	if h[1].Copy != nil || h[1].GetTarget() != modPath+"/@v/v1.2.0-x.zip" {
-		t.Errorf("not held: %v", h[1])
+		t.Errorf("not cached: %v", h[1])
 	}
 	if !h[2].GetCopy().GetPrivate() {
 		t.Errorf("private: %v", h[2])

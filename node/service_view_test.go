@@ -19,7 +19,7 @@ import (
 
 // Every answer carries our view, and a caller with another one is reported, but
 // answered all the same.
-func TestServiceViews(t *testing.T) {
+func TestServiceSendsItsViewAndReportsCallersWithAnother(t *testing.T) {
 	t.Parallel()
 	var seen []string
 	n, mem := newNode(t, node.Config{Upstream: newScripted(nil)})
@@ -37,7 +37,7 @@ func TestServiceViews(t *testing.T) {
 	for _, view := range [][2]uint64{{0, 0}, {7, 2}, {8, 2}, {0, 1}} {
 		var h *ringmodv1.Header
 		o := wire.Options{
-			Silence:  patient.Silence,
+			Silence:  longTimeout.Silence,
 			Template: &ringmodv1.GetRequest{ViewDigest: view[0], ViewSeq: view[1]},
 			OnHeader: func(got *ringmodv1.Header) { h = got },
 		}
@@ -57,20 +57,20 @@ func TestServiceViews(t *testing.T) {
 
 // Who is stopping is as good as away: whoever asks takes the next rank, and does
 // not wait as for one that is busy.
-func TestServiceStopping(t *testing.T) {
+func TestStoppedNodeServesHitsAndReturnsUnavailableForMisses(t *testing.T) {
 	t.Parallel()
 	n, mem := newNode(t, node.Config{Upstream: newScripted(nil)})
 	cc := serveCache(t, node.ServiceConfig{Cache: n})
-	held := fileOf(t, modPath, modVers, target.Zip)
-	storetest.Put(t, mem, held.String(), "bytes", "")
+	cached := fileOf(t, modPath, modVers, target.Zip)
+	storetest.Put(t, mem, cached.String(), "bytes", "")
 	stopNode(n)
 	for _, name := range []string{modPath + "/@v/v1.9.0.mod", modPath + "/@v/list"} {
-		_, _, err := fetchWire(t.Context(), cc, cache.Request{Target: target.MustParse(name)}, patient)
+		_, _, err := fetchWire(t.Context(), cc, cache.Request{Target: target.MustParse(name)}, longTimeout)
 		if e, ok := errors.AsType[*wire.PeerError](err); !ok || e.Code != codes.Unavailable {
 			t.Errorf("%s: %v, want a *wire.PeerError with Unavailable", name, err)
 		}
 	}
-	if got, _, err := fetchWire(t.Context(), cc, cache.Request{Target: held}, patient); err != nil || string(got) != "bytes" {
-		t.Errorf("what is held: %q, %v", got, err)
+	if got, _, err := fetchWire(t.Context(), cc, cache.Request{Target: cached}, longTimeout); err != nil || string(got) != "bytes" {
+		t.Errorf("cached object: %q, %v", got, err)
 	}
 }

@@ -96,27 +96,27 @@ func (p *brokenPending) Abort() {
 }
 
 // gated serves one zip and waits in the middle of it for a word.
-type gated struct {
-	zip     []byte
-	unknown bool          // its length
-	half    chan struct{} // closed to go on; nil: it does not wait
-	fetched atomic.Int64
+type pausingUpstream struct {
+	zip         []byte
+	unknownSize bool          // its length
+	resume      chan struct{} // closed to go on; nil: it does not wait
+	fetched     atomic.Int64
 }
 
-func (g *gated) Offline() bool { return false }
+func (g *pausingUpstream) Offline() bool { return false }
 
-func (g *gated) Fetch(ctx context.Context, _ target.Target, _ upstream.Validators) (*upstream.Response, error) {
+func (g *pausingUpstream) Fetch(ctx context.Context, _ target.Target, _ upstream.Validators) (*upstream.Response, error) {
 	g.fetched.Add(1)
 	size := int64(len(g.zip))
-	if g.unknown {
+	if g.unknownSize {
 		size = -1
 	}
 	half := len(g.zip) / 2
 	return &upstream.Response{Source: "gated", Size: size, Body: io.NopCloser(io.MultiReader(
 		bytes.NewReader(g.zip[:half]), readerFunc(func([]byte) (int, error) {
-			if g.half != nil {
+			if g.resume != nil {
 				select {
-				case <-g.half:
+				case <-g.resume:
 				case <-ctx.Done():
 					return 0, ctx.Err()
 				}
@@ -130,7 +130,7 @@ type readerFunc func(p []byte) (int, error)
 
 func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
-func newBroken(t *testing.T, disk *brokenDisk, up node.Upstream, spool int64) *node.Node {
+func newNodeWithBrokenDisk(t *testing.T, disk *brokenDisk, up node.Upstream, spool int64) *node.Node {
 	t.Helper()
 	disk.Mem = store.NewMem()
 	n := node.New(node.Config{Store: disk, Documents: disk, Upstream: up, Spool: spool})
@@ -147,27 +147,27 @@ func newBroken(t *testing.T, disk *brokenDisk, up node.Upstream, spool int64) *n
 // a zip: followers that read along and those that wait for all of it get it. Memory has room
 // for one, so that none of it may be lost from one round to the next. Until then other nodes
 // find the zip there.
-func TestZipPassesBesideTheDisk(t *testing.T) {
+func TestZipIsServedFromMemoryWhenTheDiskFails(t *testing.T) {
 	t.Parallel()
 	zip, _ := zipOf(t, 700_000)
 	for _, test := range []struct {
-		step    string
-		after   int
-		err     error
-		unknown bool
+		step        string
+		after       int
+		err         error
+		unknownSize bool
 	}{
 		{step: "create", err: store.ErrReadOnly},
-		{step: "create", err: syscall.ENOSPC, unknown: true},
+		{step: "create", err: syscall.ENOSPC, unknownSize: true},
 		{step: "reserve", err: store.ErrFull},
 		{step: "write", err: syscall.EIO},
 		{step: "write", after: 1000, err: syscall.ENOSPC},
-		{step: "write", after: 300_000, err: syscall.ENOSPC, unknown: true},
+		{step: "write", after: 300_000, err: syscall.ENOSPC, unknownSize: true},
 		{step: "write", after: len(zip) - 1, err: syscall.EIO},
 	} {
 		t.Run(fmt.Sprintf("%s %d %v", test.step, test.after, test.err), func(t *testing.T) {
 			t.Parallel()
-			up := &gated{zip: zip, unknown: test.unknown}
-			n := newBroken(t, &brokenDisk{step: test.step, after: test.after, err: test.err}, up, int64(len(zip)))
+			up := &pausingUpstream{zip: zip, unknownSize: test.unknownSize}
+			n := newNodeWithBrokenDisk(t, &brokenDisk{step: test.step, after: test.after, err: test.err}, up, int64(len(zip)))
 			for round := range 4 {
 				m := oneModule(700_000)
 				m.Version = fmt.Sprintf("v1.%d.0", round)
@@ -175,9 +175,9 @@ func TestZipPassesBesideTheDisk(t *testing.T) {
 				if up.zip, err = m.File(".zip"); err != nil {
 					t.Fatal(err)
 				}
-				up.half = make(chan struct{})
+				up.resume = make(chan struct{})
 				name := fmt.Sprintf("%s/@v/%s.zip", m.Path, m.Version)
-				readAlong(t, n, name, up.zip, up.half)
+				readConcurrently(t, n, name, up.zip, up.resume)
 				if got, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(name), Mode: cache.Peek, Hops: 1}); err != nil || !bytes.Equal(got, up.zip) {
 					t.Errorf("another node is given %d bytes, %v, want %d", len(got), err, len(up.zip))
 				}
@@ -190,15 +190,15 @@ func TestZipPassesBesideTheDisk(t *testing.T) {
 }
 
 // readAlong reads zip in all ways at once; half is closed when the first have begun.
-func readAlong(t *testing.T, n *node.Node, name string, zip []byte, half chan struct{}) {
+func readConcurrently(t *testing.T, n *node.Node, name string, zip []byte, resume chan struct{}) {
 	t.Helper()
 	req := cache.Request{Target: target.MustParse(name)}
 	first, err := n.Get(t.Context(), req)
 	if err != nil {
 		t.Fatal(err)
 	}
-	begun := make([]byte, 1000)
-	if _, err := io.ReadFull(first.Body, begun); err != nil {
+	head := make([]byte, 1000)
+	if _, err := io.ReadFull(first.Body, head); err != nil {
 		t.Fatal(err)
 	}
 	var callers, opened sync.WaitGroup
@@ -207,7 +207,7 @@ func readAlong(t *testing.T, n *node.Node, name string, zip []byte, half chan st
 			t.Errorf("%s: %d bytes, %v, want %d", what, len(got), err, len(zip))
 		}
 	}
-	along := func(what string, copyAll func(to io.Writer, from io.Reader) error) {
+	stream := func(what string, copyAll func(to io.Writer, from io.Reader) error) {
 		opened.Add(1)
 		callers.Go(func() {
 			obj, err := n.Get(t.Context(), req)
@@ -223,69 +223,69 @@ func readAlong(t *testing.T, n *node.Node, name string, zip []byte, half chan st
 		})
 	}
 	for range 2 {
-		along("reading along", func(to io.Writer, from io.Reader) error {
+		stream("streaming with Read", func(to io.Writer, from io.Reader) error {
 			_, err := io.Copy(to, struct{ io.Reader }{from})
 			return err
 		})
-		along("copying along", func(to io.Writer, from io.Reader) error {
+		stream("streaming with WriteTo", func(to io.Writer, from io.Reader) error {
 			_, err := from.(io.WriterTo).WriteTo(to)
 			return err
 		})
 		callers.Go(func() {
 			got, obj, err := read(t.Context(), n, cache.Request{Target: req.Target, Whole: true})
-			check("waiting for all", got, err)
+			check("whole object", got, err)
 			if err == nil && (obj.Size != int64(len(zip)) || obj.SHA256 != sha256.Sum256(zip) || obj.H1 == "") {
-				t.Errorf("waiting for all: %d bytes with digest %x and %q", obj.Size, obj.SHA256, obj.H1)
+				t.Errorf("whole object: %d bytes with digest %x and %q", obj.Size, obj.SHA256, obj.H1)
 			}
 		})
 	}
 	opened.Wait()
-	eventually(t, "followers", func() bool { return n.Following(name) >= 7 })
-	close(half)
+	eventually(t, "followers", func() bool { return n.Followers(name) >= 7 })
+	close(resume)
 	rest, err := io.ReadAll(first.Body)
-	check("from the beginning", slices.Concat(begun, rest), err)
+	check("from the beginning", slices.Concat(head, rest), err)
 	callers.Wait()
 	if err := first.Body.Close(); err != nil {
 		t.Error(err)
 	}
-	eventually(t, "the fill over", func() bool { return n.Fills() == 0 })
+	eventually(t, "the fill ends", func() bool { return n.Fills() == 0 })
 }
 
 // A commit that fails costs no caller another fetch.
-func TestZipThatIsNotCommitted(t *testing.T) {
+func TestZipIsStillServedWhenItsCommitFails(t *testing.T) {
 	t.Parallel()
 	zip, _ := zipOf(t, 100_000)
 	disk := &brokenDisk{step: "commit", err: syscall.ENOSPC}
-	up := &gated{zip: zip}
-	n := newBroken(t, disk, up, 1<<20)
+	up := &pausingUpstream{zip: zip}
+	n := newNodeWithBrokenDisk(t, disk, up, 1<<20)
 	got, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(zipName)})
 	if err != nil || !bytes.Equal(got, zip) || up.fetched.Load() != 1 {
-		t.Errorf("reading along: %d bytes in %d fetches, %v", len(got), up.fetched.Load(), err)
+		t.Errorf("streaming: %d bytes in %d fetches, %v", len(got), up.fetched.Load(), err)
 	}
-	eventually(t, "the fill over", func() bool { return n.Fills() == 0 })
+	eventually(t, "the fill ends", func() bool { return n.Fills() == 0 })
 	disk.step, disk.err = "create", store.ErrReadOnly // as Disk does
 	got, _, err = read(t.Context(), n, cache.Request{Target: target.MustParse(zipName), Whole: true})
 	if err != nil || !bytes.Equal(got, zip) {
-		t.Errorf("waiting for all: %d bytes, %v", len(got), err)
+		t.Errorf("whole object: %d bytes, %v", len(got), err)
 	}
 }
 
 // crowded is a store that evicts whatever it stores at once.
-type crowded struct{ *store.Mem }
+type evictingStore struct{ *store.Mem }
 
-func (crowded) Open(_ context.Context, name string) (*store.Object, error) {
+func (evictingStore) Open(_ context.Context, name string) (*store.Object, error) {
 	return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrNotExist}
 }
 
 // TestZipThatIsEvictedAtOnce has callers wait for all of a zip, each of which gets it
 // though it is not there any more when the fill is over.
-func TestZipThatIsEvictedAtOnce(t *testing.T) {
+func TestImmediatelyEvictedZipIsStillServedToItsFollowers(t *testing.T) {
 	t.Parallel()
 	zip, _ := zipOf(t, 100_000)
-	disk := crowded{store.NewMem()}
-	from := newScripted(map[string]string{zipName: string(zip)})
-	from.delay = 50 * time.Millisecond
-	n := node.New(node.Config{Store: disk, Documents: disk, Upstream: from})
+	disk := evictingStore{store.NewMem()}
+	up := newScripted(map[string]string{zipName: string(zip)})
+	up.delay = 50 * time.Millisecond
+	n := node.New(node.Config{Store: disk, Documents: disk, Upstream: up})
 	t.Cleanup(func() { stopNode(n) })
 	var callers sync.WaitGroup
 	for range 3 {
@@ -297,17 +297,17 @@ func TestZipThatIsEvictedAtOnce(t *testing.T) {
 		})
 	}
 	callers.Wait()
-	if got := from.count(zipName); got > 3 {
+	if got := up.count(zipName); got > 3 {
 		t.Errorf("%d fetches", got)
 	}
-	eventually(t, "the fill over", func() bool { return n.Fills() == 0 })
+	eventually(t, "the fill ends", func() bool { return n.Fills() == 0 })
 }
 
-func TestZipTooLargeForMemory(t *testing.T) {
+func TestZipLargerThanTheSpoolFailsWithBusyOnAFullDisk(t *testing.T) {
 	t.Parallel()
 	zip, _ := zipOf(t, 300_000)
 	for _, unknown := range []bool{false, true} {
-		n := newBroken(t, &brokenDisk{step: "create", err: syscall.ENOSPC}, &gated{zip: zip, unknown: unknown}, 200_000)
+		n := newNodeWithBrokenDisk(t, &brokenDisk{step: "create", err: syscall.ENOSPC}, &pausingUpstream{zip: zip, unknownSize: unknown}, 200_000)
 		_, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(zipName)})
 		if cache.ReasonOf(err) != cache.Busy || !strings.Contains(err.Error(), "too large") {
 			t.Errorf("unknown length %v: %v, want %v that says why", unknown, err, cache.Busy)
@@ -316,24 +316,24 @@ func TestZipTooLargeForMemory(t *testing.T) {
 }
 
 // What other nodes bring is for the disk alone.
-func TestNothingIsTakenIntoMemory(t *testing.T) {
+func TestTakeFailsInsteadOfSpoolingWhenTheDiskIsFull(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 0)
-	n := newBroken(t, &brokenDisk{step: "create", err: syscall.ENOSPC}, &gated{zip: zip}, 1<<20)
+	n := newNodeWithBrokenDisk(t, &brokenDisk{step: "create", err: syscall.ENOSPC}, &pausingUpstream{zip: zip}, 1<<20)
 	obj := &cache.Object{Size: int64(len(zip)), SHA256: sha256.Sum256(zip), H1: h1, Body: io.NopCloser(bytes.NewReader(zip))}
 	if err := n.Take(t.Context(), target.MustParse(zipName), obj); err == nil {
-		t.Error("taken without a disk")
+		t.Error("Take succeeded although the disk is full")
 	}
 }
 
 // Everything but zips is answered from memory in any case.
-func TestSmallBesideTheDisk(t *testing.T) {
+func TestSmallObjectsAreServedWhenTheDiskFails(t *testing.T) {
 	t.Parallel()
 	const list = "v1.0.0\n"
 	bodies := map[string]string{infoName: `{"Version":"v1.0.0"}`, modName: modBody, someList: list}
 	for _, step := range []string{"create", "reserve", "write", "commit"} {
 		script := newScripted(bodies)
-		n := newBroken(t, &brokenDisk{step: step, err: syscall.EIO}, script, 0)
+		n := newNodeWithBrokenDisk(t, &brokenDisk{step: step, err: syscall.EIO}, script, 0)
 		for name, want := range bodies {
 			for range 3 {
 				got, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(name)})
@@ -347,33 +347,33 @@ func TestSmallBesideTheDisk(t *testing.T) {
 
 // TestRefusedByTheDiskIsThereForOthers has the node that fills in place of one with a bad disk find
 // there what that one has fetched, for a minute. Who only reads is sent on to that node.
-func TestRefusedByTheDiskIsThereForOthers(t *testing.T) {
+func TestUnstoredObjectIsAvailableToOtherNodesForAMinute(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		zip, _ := zipOf(t, 0)
 		bodies := map[string]string{infoName: `{"Version":"v1.0.0"}`, modName: modBody, zipName: string(zip)}
 		script := newScripted(bodies)
-		n := newBroken(t, &brokenDisk{step: "create", err: store.ErrReadOnly}, script, 1<<20)
+		n := newNodeWithBrokenDisk(t, &brokenDisk{step: "create", err: store.ErrReadOnly}, script, 1<<20)
 		for name, want := range bodies {
 			req := cache.Request{Target: target.MustParse(name)}
-			ask := func(what string, req cache.Request, there bool) {
+			check := func(what string, req cache.Request, found bool) {
 				t.Helper()
-				if got, _, err := read(t.Context(), n, req); err == nil != there || there && string(got) != want || !there && cache.ReasonOf(err) != cache.NotCached {
-					t.Errorf("%s, %s: %d bytes, %v, want it there: %v", name, what, len(got), err, there)
+				if got, _, err := read(t.Context(), n, req); err == nil != found || found && string(got) != want || !found && cache.ReasonOf(err) != cache.NotCached {
+					t.Errorf("%s, %s: %d bytes, %v, want it there: %v", name, what, len(got), err, found)
 				}
 			}
-			another, reader := req, req
-			another.Mode, another.Hops, reader.Mode = cache.Peek, 1, cache.OnlyIfCached
-			ask("a first client", req, true)
+			fromPeer, onlyIfCached := req, req
+			fromPeer.Mode, fromPeer.Hops, onlyIfCached.Mode = cache.Peek, 1, cache.OnlyIfCached
+			check("a first client", req, true)
 			time.Sleep(10 * time.Second)
-			ask("another node", another, true)
-			ask("a second client", req, true)
-			ask("a reader", reader, false)
+			check("another node", fromPeer, true)
+			check("a second client", req, true)
+			check("only if cached", onlyIfCached, false)
 			if got := script.count(name); got != 1 {
 				t.Errorf("%s: %d fetches, want 1", name, got)
 			}
 			time.Sleep(time.Minute)
-			ask("another node, later", another, false)
+			check("another node, later", fromPeer, false)
 		}
 	})
 }

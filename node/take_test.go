@@ -24,20 +24,20 @@ const (
 )
 
 // closed notes that a body was closed.
-type closed struct {
+type closeCounter struct {
 	io.Reader
 
-	times int
+	closes int
 }
 
-func (c *closed) Close() error {
-	c.times++
+func (c *closeCounter) Close() error {
+	c.closes++
 	return nil
 }
 
 // What another node gives is stored if it is what it should be, and never in place of
 // what is here.
-func TestTake(t *testing.T) {
+func TestTakeStoresValidCopiesAndKeepsExistingOnes(t *testing.T) {
 	t.Parallel()
 	zip, h1 := zipOf(t, 0)
 	evil, err := upstreamtest.Module{Path: modPath, Version: modVers, Files: map[string]string{"go.mod": modBody, "evil.go": "package evil\n"}}.File(".zip")
@@ -45,48 +45,48 @@ func TestTake(t *testing.T) {
 		t.Fatal(err)
 	}
 	mem := store.NewMem()
-	_, db := newRecords(t, mem, node.NewWriteBehind(mem, nil), zip)
+	_, db := newFakeSumdb(t, mem, node.NewWriteBehind(mem, nil), zip)
 	for _, test := range []struct {
 		what, name, data string
 		h1               string
 		verified         bool
-		size             int64 // to be added to what the other node says
-		here             string
+		sizeDelta        int64 // to be added to what the other node says
+		existing         string
 		want             string // what is here afterwards, "" for nothing
 		ok               bool
 	}{
 		{what: "a zip", name: zipName, data: string(zip), h1: h1, want: string(zip), ok: true},
 		{what: "a verified zip", name: zipName, data: string(zip), h1: h1, verified: true, want: string(zip), ok: true},
 		{what: "a zip that the database does not know", name: zipName, data: string(evil), h1: h1},
-		{what: "no zip", name: zipName, data: "x"},
-		{what: "a short zip", name: zipName, data: string(zip), h1: h1, size: 1},
-		{what: "another zip", name: zipName, data: string(zip), h1: h1, here: "this one", want: "this one", ok: true},
+		{what: "invalid zip", name: zipName, data: "x"},
+		{what: "a short zip", name: zipName, data: string(zip), h1: h1, sizeDelta: 1},
+		{what: "zip already stored", name: zipName, data: string(zip), h1: h1, existing: "this one", want: "this one", ok: true},
 		{what: "a go.mod", name: modName, data: modBody, want: modBody, ok: true},
-		{what: "no go.mod", name: modName, data: "<html>"},
-		{what: "another go.mod", name: modName, data: modBody, here: "this one", want: "this one", ok: true},
+		{what: "invalid go.mod", name: modName, data: "<html>"},
+		{what: "go.mod already stored", name: modName, data: modBody, existing: "this one", want: "this one", ok: true},
 		{what: "a long go.mod", name: modName, data: modBody + strings.Repeat("//\n", 6<<20)},
 		{what: "a lookup", name: lookupName, data: "1\nexample.com/m v1.0.0 h1:x\n\ngo.sum database tree\n", want: "1\nexample.com/m v1.0.0 h1:x\n\ngo.sum database tree\n", ok: true},
-		{what: "no lookup", name: lookupName, data: "<html>"},
+		{what: "invalid lookup", name: lookupName, data: "<html>"},
 		{what: "a tile", name: tileName, data: strings.Repeat("x", 32), want: strings.Repeat("x", 32), ok: true},
-		{what: "no tile", name: tileName, data: "x"},
-		{what: "of another database", name: strings.Replace(tileName, "sum.", "other.", 1), data: strings.Repeat("x", 32)},
+		{what: "invalid tile", name: tileName, data: "x"},
+		{what: "tile of an unknown database", name: strings.Replace(tileName, "sum.", "other.", 1), data: strings.Repeat("x", 32)},
 		{what: "a tree head", name: "sumdb/sum.example.com/latest", data: "x"},
-		{what: "no list", name: someList, data: "<html>"},
+		{what: "invalid list", name: someList, data: "<html>"},
 	} {
 		t.Run(test.what, func(t *testing.T) {
 			t.Parallel()
 			n, mem := newNode(t, node.Config{Peers: newPeers(t), Databases: []*sumdb.DB{db}})
-			if test.here != "" {
-				storetest.Put(t, mem, test.name, test.here, "")
+			if test.existing != "" {
+				storetest.Put(t, mem, test.name, test.existing, "")
 			}
-			body := &closed{Reader: bytes.NewReader([]byte(test.data))}
+			body := &closeCounter{Reader: bytes.NewReader([]byte(test.data))}
 			obj := &cache.Object{
-				Size: int64(len(test.data)) + test.size, SHA256: sha256.Sum256([]byte(test.data)), H1: test.h1, Verified: test.verified, Body: body,
+				Size: int64(len(test.data)) + test.sizeDelta, SHA256: sha256.Sum256([]byte(test.data)), H1: test.h1, Verified: test.verified, Body: body,
 			}
 			if err := n.Take(t.Context(), target.MustParse(test.name), obj); err == nil != test.ok {
 				t.Errorf("got %v, want %v", err, test.ok)
 			}
-			if body.times == 0 {
+			if body.closes == 0 {
 				t.Error("the body was not closed")
 			}
 			if test.want == "" {
@@ -101,7 +101,7 @@ func TestTake(t *testing.T) {
 }
 
 // A list is taken when it is younger than the one that is here.
-func TestTakeList(t *testing.T) {
+func TestTakeReplacesAListOnlyWithANewerOne(t *testing.T) {
 	t.Parallel()
 	n, mem := newNode(t, node.Config{Peers: newPeers(t)})
 	for _, test := range []struct {
@@ -111,7 +111,7 @@ func TestTakeList(t *testing.T) {
 	}{
 		{"v1.0.0\n", time.Hour, "v1.0.0\n"}, {"v1.0.0\nv1.1.0\n", time.Minute, "v1.0.0\nv1.1.0\n"}, {"v1.0.0\n", 30 * time.Minute, "v1.0.0\nv1.1.0\n"},
 	} {
-		obj := &cache.Object{Size: int64(len(test.data)), Age: test.age, Body: &closed{Reader: strings.NewReader(test.data)}}
+		obj := &cache.Object{Size: int64(len(test.data)), Age: test.age, Body: &closeCounter{Reader: strings.NewReader(test.data)}}
 		if err := n.Take(t.Context(), target.MustParse(someList), obj); err != nil {
 			t.Fatal(err)
 		}

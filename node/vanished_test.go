@@ -12,14 +12,14 @@ import (
 )
 
 // A tag that vanishes upstream stays in the list while a node holds its zip.
-func TestVanishedTagsStay(t *testing.T) {
+func TestDeletedTagStaysListedWhileANodeHasItsZip(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		held := "v1.1.0"
+		cached := "v1.1.0"
 		peers := newPeers(t, "self")
-		peers.peek = func(asked target.Target) (*cache.Object, error) {
-			if asked.Kind == target.Zip && asked.Version == held {
-				return heldBy([]byte("zip"), ""), nil
+		peers.peek = func(requested target.Target) (*cache.Object, error) {
+			if requested.Kind == target.Zip && requested.Version == cached {
+				return storedObject([]byte("zip"), ""), nil
 			}
 			return nil, &cache.Error{Reason: cache.NotCached}
 		}
@@ -40,7 +40,7 @@ func TestVanishedTagsStay(t *testing.T) {
 			}
 			time.Sleep(2 * time.Minute)
 		}
-		held = "none"
+		cached = "none"
 		script.set(func() { script.bodies[listName] = []byte("v1.2.0\nv1.4.0\n") })
 		if body, _, err := read(t.Context(), n, cache.Request{Target: target.MustParse(listName)}); err != nil || strings.Contains(string(body), "v1.1.0") {
 			t.Errorf("after the last copy is gone: %q, %v", body, err)

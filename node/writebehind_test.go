@@ -11,7 +11,7 @@ import (
 
 // TestWritesComeBehindTheBurst wants an object to wait while zips come, but not for
 // ever, and to be stored soon after the last of them.
-func TestWritesComeBehindTheBurst(t *testing.T) {
+func TestWriteBehindWaitsForABurstToEndUpToALimit(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/m/@v/v1.0.0.mod"
 	for _, test := range []struct {
@@ -21,7 +21,7 @@ func TestWritesComeBehindTheBurst(t *testing.T) {
 	}{
 		{"nothing else", 0, 500 * time.Millisecond, 1500 * time.Millisecond},
 		{"a burst", 7, 2000 * time.Millisecond, 3500 * time.Millisecond},
-		{"no end", 100, 4500 * time.Millisecond, 6000 * time.Millisecond},
+		{"endless burst", 100, 4500 * time.Millisecond, 6000 * time.Millisecond},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
@@ -32,13 +32,13 @@ func TestWritesComeBehindTheBurst(t *testing.T) {
 				if err := w.Put(t.Context(), name, []byte("module example.com/m\n"), store.Proof{}); err != nil {
 					t.Fatal(err)
 				}
-				waits := true
-				for i := 0; waits; i++ {
+				pending := true
+				for i := 0; pending; i++ {
 					if i < test.zips {
 						w.Stir()
 					}
 					time.Sleep(300 * time.Millisecond)
-					_, _, waits = w.Pending(name)
+					_, _, pending = w.Pending(name)
 				}
 				if got := time.Since(start); got < test.min || got > test.max {
 					t.Errorf("stored after %v, want %v to %v", got, test.min, test.max)

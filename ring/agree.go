@@ -14,9 +14,9 @@ func (s Spec) Agree(table *Members) Spec {
 			nodes[n]++
 		}
 	}
-	if most := slices.Max(nodes[:]); most > 0 {
-		for n, have := range nodes {
-			if have == most {
+	if maxCount := slices.Max(nodes[:]); maxCount > 0 {
+		for n, count := range nodes {
+			if count == maxCount {
 				s.Replicas = n
 			}
 		}

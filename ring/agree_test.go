@@ -9,7 +9,7 @@ import (
 )
 
 // mixed returns nodes of which each was started with one of these numbers of replicas.
-func mixed(numbers ...int) []ring.Member {
+func nodesWithReplicas(numbers ...int) []ring.Member {
 	members := nodes(ring.DefaultSpec(), len(numbers), 3)
 	for i, n := range numbers {
 		members[i].Spec = replicas(n).Hash()
@@ -17,10 +17,10 @@ func mixed(numbers ...int) []ring.Member {
 	return members
 }
 
-func TestMostNodesDecideHowManyReplicas(t *testing.T) {
+func TestAgreePicksTheMostCommonReplicaCount(t *testing.T) {
 	t.Parallel()
-	odd := replicas(5)
-	odd.VirtualNodes++
+	incompatible := replicas(5)
+	incompatible.VirtualNodes++
 	change := func(members []ring.Member, do func(*ring.Member)) []ring.Member {
 		for i := range members {
 			if members[i].Spec == replicas(4).Hash() {
@@ -35,17 +35,17 @@ func TestMostNodesDecideHowManyReplicas(t *testing.T) {
 		want    int
 	}{
 		{"no node", nil, 1},
-		{"one", mixed(3), 3},
-		{"most", mixed(2, 2, 3), 2},
-		{"most of three numbers", mixed(5, 1, 4, 1), 1},
-		{"as many have the higher one", mixed(2, 3, 3, 2), 3},
-		{"as many have the highest one", mixed(5, 4, 3, 2, 1), 5},
-		{"gateways do not count", change(mixed(2, 4, 4), func(m *ring.Member) { m.Role = ring.Gateway }), 2},
-		{"a node that has left does not count", change(mixed(2, 4, 4), func(m *ring.Member) { m.State = ring.Left }), 2},
-		{"a forgotten node does not count", change(mixed(2, 4, 4), func(m *ring.Member) { m.State = ring.Forgotten }), 2},
-		{"a node that joins counts", change(mixed(2, 4, 4), func(m *ring.Member) { m.State = ring.Joining }), 4},
-		{"a node that leaves counts", change(mixed(2, 4, 4), func(m *ring.Member) { m.State = ring.Leaving }), 4},
-		{"a node that differs in more does not count", change(mixed(2, 4, 4), func(m *ring.Member) { m.Spec = odd.Hash() }), 2},
+		{"one", nodesWithReplicas(3), 3},
+		{"majority", nodesWithReplicas(2, 2, 3), 2},
+		{"most common of three counts", nodesWithReplicas(5, 1, 4, 1), 1},
+		{"two-way tie picks the higher count", nodesWithReplicas(2, 3, 3, 2), 3},
+		{"five-way tie picks the highest count", nodesWithReplicas(5, 4, 3, 2, 1), 5},
+		{"gateways do not count", change(nodesWithReplicas(2, 4, 4), func(m *ring.Member) { m.Role = ring.Gateway }), 2},
+		{"a node that has left does not count", change(nodesWithReplicas(2, 4, 4), func(m *ring.Member) { m.State = ring.Left }), 2},
+		{"a forgotten node does not count", change(nodesWithReplicas(2, 4, 4), func(m *ring.Member) { m.State = ring.Forgotten }), 2},
+		{"a node that joins counts", change(nodesWithReplicas(2, 4, 4), func(m *ring.Member) { m.State = ring.Joining }), 4},
+		{"a node that leaves counts", change(nodesWithReplicas(2, 4, 4), func(m *ring.Member) { m.State = ring.Leaving }), 4},
+		{"a node with an incompatible spec does not count", change(nodesWithReplicas(2, 4, 4), func(m *ring.Member) { m.Spec = incompatible.Hash() }), 2},
 	} {
 		if got := replicas(1).Agree(table(t, test.members...)).Replicas; got != test.want {
 			t.Errorf("%s: got %d, want %d", test.name, got, test.want)
@@ -55,7 +55,7 @@ func TestMostNodesDecideHowManyReplicas(t *testing.T) {
 
 // Whatever a process was started with and in whatever order it has heard of the nodes, it
 // keeps as many copies as all others do, and places them alike.
-func TestSameTableSameNumberOfReplicas(t *testing.T) {
+func TestReplicaCountDependsOnlyOnTheMemberTable(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(300) {
 		random := rand.New(rand.NewPCG(seed, 2))
@@ -63,7 +63,7 @@ func TestSameTableSameNumberOfReplicas(t *testing.T) {
 		for i := range numbers {
 			numbers[i] = 1 + random.IntN(ring.MaxReplicas)
 		}
-		members := mixed(numbers...)
+		members := nodesWithReplicas(numbers...)
 		want := replicas(1).Agree(table(t, members...)).Replicas
 		if !slices.Contains(numbers, want) {
 			t.Fatalf("%v: agreed on %d, which no node has", numbers, want)
@@ -86,7 +86,7 @@ func TestSameTableSameNumberOfReplicas(t *testing.T) {
 }
 
 // While nodes are restarted with another number one by one, in any order, it changes once.
-func TestNumberOfReplicasChangesOnce(t *testing.T) {
+func TestRollingRestartChangesTheReplicaCountOnce(t *testing.T) {
 	t.Parallel()
 	for from := 1; from <= ring.MaxReplicas; from++ {
 		for to := 1; to <= ring.MaxReplicas; to++ {
@@ -95,7 +95,7 @@ func TestNumberOfReplicasChangesOnce(t *testing.T) {
 				changes, last := 0, from
 				for _, i := range rand.New(rand.NewPCG(uint64(n), 0)).Perm(n) {
 					numbers[i] = to
-					now := replicas(from).Agree(table(t, mixed(numbers...)...)).Replicas
+					now := replicas(from).Agree(table(t, nodesWithReplicas(numbers...)...)).Replicas
 					if now != last {
 						changes, last = changes+1, now
 					}
@@ -109,9 +109,9 @@ func TestNumberOfReplicasChangesOnce(t *testing.T) {
 }
 
 // A change of the number moves no copy: replicas become spare ranks, or the other way round.
-func TestReplicasComeAndGoAtTheEndOfTheRanks(t *testing.T) {
+func TestRaisingTheReplicaCountKeepsExistingReplicas(t *testing.T) {
 	t.Parallel()
-	few, many := view(t, replicas(2), mixed(2, 2, 2, 2, 2, 2)...).Current(), view(t, replicas(2), mixed(3, 3, 3, 3, 3, 3)...).Current()
+	few, many := view(t, replicas(2), nodesWithReplicas(2, 2, 2, 2, 2, 2)...).Current(), view(t, replicas(2), nodesWithReplicas(3, 3, 3, 3, 3, 3)...).Current()
 	for p := range ring.Partition(ring.Partitions) {
 		if two, three := few.Replicas("default", p), many.Replicas("default", p); len(two) != 2 || len(three) != 3 || !slices.Equal(two, three[:2]) {
 			t.Fatalf("partition %d: %v with 2 replicas, %v with 3", p, two, three)
@@ -119,16 +119,16 @@ func TestReplicasComeAndGoAtTheEndOfTheRanks(t *testing.T) {
 	}
 }
 
-func TestReplicasOfAHash(t *testing.T) {
+func TestReplicasOfAcceptsOnlyCompatibleSpecHashes(t *testing.T) {
 	t.Parallel()
-	odd := ring.DefaultSpec()
-	odd.LoadPermille++
+	incompatible := ring.DefaultSpec()
+	incompatible.LoadPermille++
 	for n := 1; n <= ring.MaxReplicas; n++ {
 		if got, ok := ring.DefaultSpec().ReplicasOf(replicas(n).Hash()); got != n || !ok {
 			t.Errorf("got %d, %t, want %d", got, ok, n)
 		}
-		if got, ok := odd.ReplicasOf(replicas(n).Hash()); ok {
-			t.Errorf("got %d of a spec that differs in more", got)
+		if got, ok := incompatible.ReplicasOf(replicas(n).Hash()); ok {
+			t.Errorf("got %d for an incompatible spec", got)
 		}
 	}
 }

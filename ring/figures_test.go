@@ -11,14 +11,14 @@ import (
 // TestFigures holds the placement to the figures that it was chosen for. A row
 // that fails means that nodes fill unevenly, that a join copies too much, or
 // that the death of a node overloads another.
-func TestFigures(t *testing.T) {
+func TestPlacementMeetsBalanceAndMovementLimits(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		replicas, zones, nodes int
 		owners                 float64 // partitions of the fullest owner / mean, at most
 		copies                 float64 // partitions of the fullest replica / mean, at most
 		join, leave            float64 // copies made / the least possible, at most
-		death                  float64 // fullest survivor / mean before, on average over victims, at most
+		failure                float64 // fullest survivor / mean before, on average over victims, at most
 	}{
 		{2, 1, 3, 1.16, 1.05, 1.10, 0, 1.75},
 		{2, 1, 6, 1.16, 1.08, 1.15, 1.15, 1.40},
@@ -37,25 +37,25 @@ func TestFigures(t *testing.T) {
 			}
 			f := measure(t, replicas(test.replicas), test.nodes, test.zones)
 			for _, figure := range []struct {
-				name      string
-				got, most float64
+				name       string
+				got, limit float64
 			}{
 				{"owners", f.owners, test.owners},
 				{"copies", f.copies, test.copies},
 				{"join", f.join, test.join},
 				{"leave", f.leave, test.leave},
-				{"death", f.death, test.death},
+				{"death", f.failure, test.failure},
 			} {
 				t.Logf("%s %.3f", figure.name, figure.got)
-				if figure.got > figure.most {
-					t.Errorf("%s: got %.3f, want at most %.2f", figure.name, figure.got, figure.most)
+				if figure.got > figure.limit {
+					t.Errorf("%s: got %.3f, want at most %.2f", figure.name, figure.got, figure.limit)
 				}
 			}
 		})
 	}
 }
 
-type figures struct{ owners, copies, join, leave, death float64 }
+type figures struct{ owners, copies, join, leave, failure float64 }
 
 func measure(t *testing.T, spec ring.Spec, n, zones int) figures {
 	t.Helper()
@@ -73,7 +73,7 @@ func measure(t *testing.T, spec ring.Spec, n, zones int) figures {
 		f.join += copied(before, joined) / (float64(spec.Replicas) / float64(n+1)) / rounds
 
 		victim := i * (n - 1) / (rounds - 1)
-		f.death += float64(largest(survivors(before, all[victim].ID))) / mean / rounds
+		f.failure += float64(largest(survivorLoad(before, all[victim].ID))) / mean / rounds
 		if n > spec.Replicas+1 {
 			left := view(t, spec, slices.Delete(slices.Clone(all), victim, victim+1)...).Current()
 			f.leave += copied(before, left) / (float64(spec.Replicas) / float64(n)) / rounds
@@ -89,7 +89,7 @@ func copied(before, after *ring.Table) float64 {
 
 // survivors counts the partitions that each member answers for when one is dead:
 // those it owns and those it is the second of.
-func survivors(t *ring.Table, dead string) map[string]int {
+func survivorLoad(t *ring.Table, dead string) map[string]int {
 	counts := make(map[string]int)
 	for p := range ring.Partition(ring.Partitions) {
 		ranks := t.Ranks("default", p)

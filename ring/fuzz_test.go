@@ -28,7 +28,7 @@ func FuzzPartition(f *testing.F) {
 }
 
 // drawMembers reads entries from bytes, eleven to an entry. Many are invalid.
-func drawMembers(data []byte) []ring.Member {
+func decodeFuzzMembers(data []byte) []ring.Member {
 	var members []ring.Member
 	spec := ring.DefaultSpec().Hash()
 	for c := range slices.Chunk(data[:min(len(data), 30*11)], 11) {
@@ -56,11 +56,11 @@ func drawMembers(data []byte) []ring.Member {
 func FuzzMerge(f *testing.F) {
 	f.Add([]byte("aab\x01\x00\x02\x01ab\x01\x00aab\x01\x00\x03\x01ab\x01\x00"), uint8(1))
 	f.Add([]byte("aab\x05\x00\x02\x01ab\x01\x00bbb\x01\x00\x03\x01ab\x01\x00"), uint8(0))
-	f.Fuzz(func(t *testing.T, data []byte, cut uint8) {
+	f.Fuzz(func(t *testing.T, data []byte, split uint8) {
 		var a, b, all ring.Members
-		for i, m := range drawMembers(data) {
+		for i, m := range decodeFuzzMembers(data) {
 			part := &a
-			if i > int(cut) {
+			if i > int(split) {
 				part = &b
 			}
 			before := part.Clone()
@@ -69,7 +69,7 @@ func FuzzMerge(f *testing.F) {
 				t.Fatalf("put %v: %v, check: %v", m, err, m.Check())
 			}
 			if same := slices.Equal(before.All(), part.All()); same == changed {
-				t.Fatalf("put %v: says changed %t, table the same %t", m, changed, same)
+				t.Fatalf("put %v: returned changed = %t, but table unchanged = %t", m, changed, same)
 			}
 			if err != nil && part.Seq() != before.Seq() {
 				t.Fatalf("put %v: refused, but seq is %d", m, part.Seq())
@@ -93,7 +93,7 @@ func FuzzNewView(f *testing.F) {
 		spec.HomeWeights = map[string]int{"a": int(home), "b": 2}
 		hash := spec.Hash()
 		var members ring.Members
-		for _, m := range drawMembers(data) {
+		for _, m := range decodeFuzzMembers(data) {
 			m.Spec += hash - ring.DefaultSpec().Hash()
 			_, _ = members.Put(m)
 		}

@@ -20,7 +20,7 @@ var update = flag.Bool("update", false, "rewrite testdata from what the code doe
 // followed by ---- and what it prints, up to an empty line. Lines that begin
 // with # are comments. The first line of a command is its name and options, the
 // others are its input. A file has one member table, which its commands fill.
-func TestGolden(t *testing.T) {
+func TestPlacementMatchesGoldenFiles(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
@@ -49,7 +49,7 @@ func TestGolden(t *testing.T) {
 func runScript(t *testing.T, script string) string {
 	t.Helper()
 	var out bytes.Buffer
-	s := &golden{spec: ring.DefaultSpec()}
+	s := &goldenScript{spec: ring.DefaultSpec()}
 	for i, block := range strings.Split(strings.TrimRight(script, "\n"), "\n\n") {
 		if i > 0 {
 			out.WriteString("\n")
@@ -70,7 +70,7 @@ func runScript(t *testing.T, script string) string {
 }
 
 // golden is the state of one file.
-type golden struct {
+type goldenScript struct {
 	spec    ring.Spec
 	members ring.Members
 }
@@ -90,10 +90,10 @@ func parseLine(line string) (name string, o options) {
 	return name, o
 }
 
-func (o options) number(t *testing.T, key string, missing int) int {
+func (o options) number(t *testing.T, key string, fallback int) int {
 	t.Helper()
 	if o[key] == "" {
-		return missing
+		return fallback
 	}
 	n, err := strconv.Atoi(o[key])
 	if err != nil {
@@ -102,14 +102,14 @@ func (o options) number(t *testing.T, key string, missing int) int {
 	return n
 }
 
-func (o options) or(key, missing string) string {
+func (o options) or(key, fallback string) string {
 	if value, ok := o[key]; ok {
 		return value
 	}
-	return missing
+	return fallback
 }
 
-func (s *golden) run(t *testing.T, line string, input []string) string {
+func (s *goldenScript) run(t *testing.T, line string, input []string) string {
 	t.Helper()
 	name, o := parseLine(line)
 	switch name {
@@ -145,7 +145,7 @@ func (s *golden) run(t *testing.T, line string, input []string) string {
 	return ""
 }
 
-func (s *golden) runSpec(t *testing.T, o options) string {
+func (s *goldenScript) runSpec(t *testing.T, o options) string {
 	t.Helper()
 	s.spec.Replicas = o.number(t, "replicas", s.spec.Replicas)
 	s.spec.VirtualNodes = o.number(t, "virtual", s.spec.VirtualNodes)
@@ -193,7 +193,7 @@ var (
 )
 
 // put merges the member that a line describes and says what came of it.
-func (s *golden) put(t *testing.T, line string) string {
+func (s *goldenScript) put(t *testing.T, line string) string {
 	t.Helper()
 	id, o := parseLine(line)
 	m := node(s.spec, id, o["zone"], o.number(t, "weight", 1))
@@ -217,7 +217,7 @@ func (s *golden) put(t *testing.T, line string) string {
 	return map[bool]string{true: "changed", false: "kept"}[changed]
 }
 
-func (s *golden) runMembers() string {
+func (s *goldenScript) runMembers() string {
 	var out strings.Builder
 	for _, m := range s.members.All() {
 		fmt.Fprintf(&out, "%s epoch=%d %s boot=%s\n", m.ID, m.Epoch, m.State, m.Boot)
@@ -228,7 +228,7 @@ func (s *golden) runMembers() string {
 
 // runPlace prints each table as one hash and its first partitions in clear,
 // replicas before the bar, spare ranks behind it.
-func (s *golden) runPlace(t *testing.T, o options) string {
+func (s *goldenScript) runPlace(t *testing.T, o options) string {
 	t.Helper()
 	v, err := ring.NewView(s.spec, &s.members)
 	if err != nil {
@@ -266,7 +266,7 @@ func describe(table *ring.Table, region string, n int) string {
 	return out.String()
 }
 
-func (s *golden) runHomes(t *testing.T, o options) string {
+func (s *goldenScript) runHomes(t *testing.T, o options) string {
 	t.Helper()
 	v, err := ring.NewView(s.spec, &s.members)
 	if err != nil {
@@ -283,7 +283,7 @@ func (s *golden) runHomes(t *testing.T, o options) string {
 }
 
 // runPlan prints what moves from the current table to the next one.
-func (s *golden) runPlan(t *testing.T, o options) string {
+func (s *goldenScript) runPlan(t *testing.T, o options) string {
 	t.Helper()
 	v, err := ring.NewView(s.spec, &s.members)
 	if err != nil {

@@ -63,9 +63,9 @@ func counts(t *ring.Table, region string, n int) map[string]int {
 }
 
 func largest(counts map[string]int) int {
-	most := 0
+	maxCount := 0
 	for _, n := range counts {
-		most = max(most, n)
+		maxCount = max(maxCount, n)
 	}
-	return most
+	return maxCount
 }

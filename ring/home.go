@@ -38,17 +38,17 @@ func (t *Table) RegionOrder(p Partition) []string {
 
 // newHomeTable orders regions, whose names are sorted.
 func newHomeTable(spec Spec, names []string) homeTable {
-	var may, never []Index
+	var eligible, ineligible []Index
 	for i, name := range names {
 		if spec.homeWeight(name) > 0 {
-			may = append(may, Index(i))
+			eligible = append(eligible, Index(i))
 		} else {
-			never = append(never, Index(i))
+			ineligible = append(ineligible, Index(i))
 		}
 	}
-	t := homeTable{eligible: len(may), width: len(names), order: make([]string, 0, Partitions*len(names))}
-	first, weighted := contenders(may, func(i Index) int { return spec.homeWeight(names[i]) })
-	last, _ := contenders(never, func(Index) int { return 1 })
+	t := homeTable{eligible: len(eligible), width: len(names), order: make([]string, 0, Partitions*len(names))}
+	first, weighted := contenders(eligible, func(i Index) int { return spec.homeWeight(names[i]) })
+	last, _ := contenders(ineligible, func(Index) int { return 1 })
 	for p := range Partition(Partitions) {
 		hash := func(i Index) uint64 { return hashScore(domainRegion, p, names[i]) }
 		rendezvous(first, weighted, hash)

@@ -127,14 +127,14 @@ func (m Member) checkStrings() error {
 		return err
 	}
 	for _, field := range []struct {
-		name, value string
-		least, most int
+		name, value    string
+		minLen, maxLen int
 	}{
 		{"boot id", m.Boot, 0, MaxBootLen},
 		{"region", m.Region, 1, MaxRegionLen},
 		{"zone", m.Zone, 0, MaxZoneLen},
 	} {
-		if err := CheckName(field.name, field.value, field.least, field.most); err != nil {
+		if err := CheckName(field.name, field.value, field.minLen, field.maxLen); err != nil {
 			return fmt.Errorf("member %s: %w", m.ID, err)
 		}
 	}
@@ -152,9 +152,9 @@ func (m Member) checkStrings() error {
 // CheckName returns what is wrong with a name of least to most bytes. It allows what
 // host names have, and nothing that separates names where they are joined: '|' in
 // pseudo-members, '~' in gossip names, '/' in certificates.
-func CheckName(what, s string, least, most int) error {
-	if len(s) < least || len(s) > most {
-		return fmt.Errorf("%s %q is %d bytes long, must be %d to %d", what, s, len(s), least, most)
+func CheckName(field, s string, minLen, maxLen int) error {
+	if len(s) < minLen || len(s) > maxLen {
+		return fmt.Errorf("%s %q is %d bytes long, must be %d to %d", field, s, len(s), minLen, maxLen)
 	}
 	for i := range len(s) {
 		c := s[i]
@@ -162,7 +162,7 @@ func CheckName(what, s string, least, most int) error {
 		case 'a' <= c && c <= 'z', 'A' <= c && c <= 'Z', '0' <= c && c <= '9':
 		case c == '.', c == '_', c == '-':
 		default:
-			return fmt.Errorf("%s %q may contain only letters, digits, '.', '_' and '-'", what, s)
+			return fmt.Errorf("%s %q may contain only letters, digits, '.', '_' and '-'", field, s)
 		}
 	}
 	return nil
@@ -182,13 +182,13 @@ func (m Member) compare(o Member) int {
 		cmp.Compare(m.Weight, o.Weight),
 		cmp.Compare(m.Addr, o.Addr),
 		cmp.Compare(m.Spec, o.Spec),
-		cmp.Compare(flag(m.ReadOnly), flag(o.ReadOnly)),
+		cmp.Compare(boolToInt(m.ReadOnly), boolToInt(o.ReadOnly)),
 		cmp.Compare(m.Features, o.Features),
 		m.Replicas.Compare(o.Replicas), // older members relay entries without it
 	)
 }
 
-func flag(b bool) int {
+func boolToInt(b bool) int {
 	if b {
 		return 1
 	}

@@ -51,7 +51,7 @@ func checkSameMembers(t testing.TB, law string, got, want *ring.Members) {
 	}
 }
 
-func TestMergeLaws(t *testing.T) {
+func TestMergeIsCommutativeAssociativeAndIdempotent(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(3000) {
 		random := rand.New(rand.NewPCG(seed, 0))
@@ -67,7 +67,7 @@ func TestMergeLaws(t *testing.T) {
 
 // TestExchange lets processes tell each other single entries in random order,
 // twice over: they must end up alike, and no sequence number may ever fall.
-func TestExchange(t *testing.T) {
+func TestTablesConvergeRegardlessOfDeliveryOrder(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(500) {
 		random := rand.New(rand.NewPCG(seed, 1))
@@ -92,7 +92,7 @@ func TestExchange(t *testing.T) {
 	}
 }
 
-func TestDrop(t *testing.T) {
+func TestDropRemovesOnlyTombstonesWithTheGivenEpoch(t *testing.T) {
 	t.Parallel()
 	m := node(ring.DefaultSpec(), "a", "", 1)
 	m.Epoch = 7
@@ -122,7 +122,7 @@ func TestDrop(t *testing.T) {
 	}
 }
 
-func TestObserve(t *testing.T) {
+func TestObserveIgnoresLowerAndInvalidEpochs(t *testing.T) {
 	t.Parallel()
 	var members ring.Members
 	for _, test := range []struct{ epoch, want uint64 }{
@@ -134,7 +134,7 @@ func TestObserve(t *testing.T) {
 	}
 }
 
-func TestCloneIsIndependent(t *testing.T) {
+func TestPutOnACloneDoesNotChangeTheOriginal(t *testing.T) {
 	t.Parallel()
 	original := table(t, nodes(ring.DefaultSpec(), 2, 1)...)
 	clone := original.Clone()
@@ -147,11 +147,11 @@ func TestCloneIsIndependent(t *testing.T) {
 		t.Errorf("got %d entries, seq %d; clone has %d, seq %d", original.Len(), original.Seq(), clone.Len(), clone.Seq())
 	}
 	if _, err := new(ring.Members).Clone().Put(late); err != nil {
-		t.Errorf("a clone of an empty table takes no entry: %v", err)
+		t.Errorf("Put on a clone of an empty table: %v", err)
 	}
 }
 
-func TestViewKeepsWhatItWasBuiltFrom(t *testing.T) {
+func TestViewIsUnaffectedByLaterChangesToItsInputs(t *testing.T) {
 	t.Parallel()
 	spec := ring.DefaultSpec()
 	spec.HomeWeights = map[string]int{"default": 2}
@@ -161,9 +161,9 @@ func TestViewKeepsWhatItWasBuiltFrom(t *testing.T) {
 		t.Fatal(err)
 	}
 	spec.HomeWeights["default"] = 3
-	gone := node(spec, "node-000", "z0", 1)
-	gone.Epoch, gone.State = 2, ring.Left
-	if _, err := members.Put(gone); err != nil {
+	departed := node(spec, "node-000", "z0", 1)
+	departed.Epoch, departed.State = 2, ring.Left
+	if _, err := members.Put(departed); err != nil {
 		t.Fatal(err)
 	}
 	if v.Spec().HomeWeights["default"] != 2 || v.Member(0).State != ring.Active || v.Seq() != 1 {
@@ -171,7 +171,7 @@ func TestViewKeepsWhatItWasBuiltFrom(t *testing.T) {
 	}
 }
 
-func TestStateNames(t *testing.T) {
+func TestStatesAndRolesPrintTheirNameOrUnknown(t *testing.T) {
 	t.Parallel()
 	for s, want := range map[ring.State]string{0: "unknown", ring.Joining: "joining", ring.Forgotten: "forgotten", 6: "unknown", 255: "unknown"} {
 		if got := s.String(); got != want {

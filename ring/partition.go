@@ -20,23 +20,23 @@ type Partition uint16
 // arguments are in escaped form (golang.org/x/mod/module.EscapePath and
 // EscapeVersion). It does not allocate.
 func OfVersion(escapedPath, escapedVersion string) Partition {
-	return of(domainVersion, escapedPath, "@", escapedVersion)
+	return partitionOf(domainVersion, escapedPath, "@", escapedVersion)
 }
 
 // OfModule returns the partition of what changes about a module: its list, its
 // latest version and its queries, so that one node refreshes them all. The path
 // is in escaped form. It does not allocate.
 func OfModule(escapedPath string) Partition {
-	return of(domainModule, escapedPath)
+	return partitionOf(domainModule, escapedPath)
 }
 
 // OfSumdb returns the partition of a part of a checksum database, for example
 // of "sum.golang.org" and "tile/8/0/x001/234". It does not allocate.
 func OfSumdb(database, rest string) Partition {
-	return of(domainSumdb, database, rest)
+	return partitionOf(domainSumdb, database, rest)
 }
 
-func of(parts ...string) Partition {
+func partitionOf(parts ...string) Partition {
 	return Partition(hashStrings(parts...) % Partitions)
 }
 

@@ -42,7 +42,7 @@ func Plan(prev, next *Table) (moves Moves) {
 			before, after := prev.ids(prev.Replicas(region, p)), next.ids(next.Replicas(region, p))
 			for _, id := range after {
 				if !slices.Contains(before, id) {
-					from := slices.DeleteFunc(prev.ids(prev.Ranks(region, p)), func(giver string) bool { return giver == id })
+					from := slices.DeleteFunc(prev.ids(prev.Ranks(region, p)), func(source string) bool { return source == id })
 					moves.Gains = append(moves.Gains, Gain{region, p, id, from})
 				}
 			}

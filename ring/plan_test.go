@@ -23,20 +23,20 @@ func TestPlanTurnsOneTableIntoTheOther(t *testing.T) {
 			moves := ring.Plan(prev, next)
 			got := copies(prev)
 			for _, gain := range moves.Gains {
-				c := place{gain.Region, gain.Partition, gain.Member}
+				c := replicaKey{gain.Region, gain.Partition, gain.Member}
 				if got[c] {
-					t.Fatalf("%s to %s: %v is there already", from, to, c)
+					t.Fatalf("%s to %s: gained copy %v already exists", from, to, c)
 				}
 				if slices.Contains(gain.From, gain.Member) {
-					t.Fatalf("%s to %s: %s gives to itself", from, to, gain.Member)
+					t.Fatalf("%s to %s: %s is its own source", from, to, gain.Member)
 				}
-				checkGivers(t, prev, gain)
+				checkSources(t, prev, gain)
 				got[c] = true
 			}
 			for _, drop := range moves.Drops {
-				c := place{drop.Region, drop.Partition, drop.Member}
+				c := replicaKey{drop.Region, drop.Partition, drop.Member}
 				if !got[c] {
-					t.Fatalf("%s to %s: %v is not there", from, to, c)
+					t.Fatalf("%s to %s: dropped copy %v does not exist", from, to, c)
 				}
 				delete(got, c)
 			}
@@ -44,34 +44,34 @@ func TestPlanTurnsOneTableIntoTheOther(t *testing.T) {
 				t.Errorf("%s to %s: got %d copies, want %d", from, to, len(got), len(want))
 			}
 			if from == to && len(moves.Gains)+len(moves.Drops) > 0 {
-				t.Errorf("%s to itself moves", from)
+				t.Errorf("the plan from %s to itself is not empty", from)
 			}
 		}
 	}
 }
 
-type place struct {
+type replicaKey struct {
 	region    string
 	partition ring.Partition
 	member    string
 }
 
-func copies(table *ring.Table) map[place]bool {
-	copies := make(map[place]bool)
+func copies(table *ring.Table) map[replicaKey]bool {
+	copies := make(map[replicaKey]bool)
 	if table == nil {
 		return copies
 	}
 	for _, region := range table.Regions() {
 		for p := range ring.Partition(ring.Partitions) {
 			for _, i := range table.Replicas(region, p) {
-				copies[place{region, p, table.Member(i).ID}] = true
+				copies[replicaKey{region, p, table.Member(i).ID}] = true
 			}
 		}
 	}
 	return copies
 }
 
-func sameSet(a, b map[place]bool) bool {
+func sameSet(a, b map[replicaKey]bool) bool {
 	for c := range a {
 		if !b[c] {
 			return false
@@ -81,7 +81,7 @@ func sameSet(a, b map[place]bool) bool {
 }
 
 // checkGivers wants the givers to be the previous ranks in their order.
-func checkGivers(t *testing.T, prev *ring.Table, gain ring.Gain) {
+func checkSources(t *testing.T, prev *ring.Table, gain ring.Gain) {
 	t.Helper()
 	var want []string
 	if prev != nil {
@@ -92,11 +92,11 @@ func checkGivers(t *testing.T, prev *ring.Table, gain ring.Gain) {
 		}
 	}
 	if !slices.Equal(gain.From, want) {
-		t.Fatalf("%s %d to %s: got givers %v, want %v", gain.Region, gain.Partition, gain.Member, gain.From, want)
+		t.Fatalf("%s %d to %s: got sources %v, want %v", gain.Region, gain.Partition, gain.Member, gain.From, want)
 	}
 }
 
-func TestPlanIsOrdered(t *testing.T) {
+func TestPlanIsSortedAndDeterministic(t *testing.T) {
 	t.Parallel()
 	spec := ring.DefaultSpec()
 	members := nodes(spec, 8, 1)

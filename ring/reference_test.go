@@ -85,13 +85,13 @@ func refOwners(spec ring.Spec, members []ring.Member) []string {
 		}
 	}
 	slices.SortFunc(points, func(a, b refPoint) int { return map[bool]int{true: -1, false: 1}[a.at < b.at] })
-	most := int(math.Ceil(ring.Partitions / float64(len(unitOf)) * float64(spec.LoadPermille) / 1000))
+	maxLoad := int(math.Ceil(ring.Partitions / float64(len(unitOf)) * float64(spec.LoadPermille) / 1000))
 	load := make([]int, len(unitOf))
 	var owners []string
 	for p := range ring.Partitions {
 		key := refHash(string(binary.LittleEndian.AppendUint64(nil, uint64(p))))
 		i := slices.IndexFunc(points, func(pt refPoint) bool { return pt.at >= key })
-		for i = max(i, 0); load[points[i].unit] >= most; i = (i + 1) % len(points) {
+		for i = max(i, 0); load[points[i].unit] >= maxLoad; i = (i + 1) % len(points) {
 		}
 		load[points[i].unit]++
 		owners = append(owners, unitOf[points[i].unit])
@@ -123,7 +123,7 @@ func refRanks(spec ring.Spec, members []ring.Member, p int, owner string) []stri
 	return ranks[:min(len(ranks), spec.Replicas+3)]
 }
 
-func TestReference(t *testing.T) {
+func TestPlacementMatchesTheReferenceImplementation(t *testing.T) {
 	t.Parallel()
 	spec := ring.DefaultSpec()
 	spec.HomeWeights = map[string]int{"ap": 0, "us": 5}
@@ -135,15 +135,15 @@ func TestReference(t *testing.T) {
 	}
 	table := view(t, spec, members...).Current()
 	for _, region := range table.Regions() {
-		in := slices.DeleteFunc(slices.Clone(members), func(m ring.Member) bool { return m.Region != region })
-		for p, owner := range refOwners(spec, in) {
+		regionMembers := slices.DeleteFunc(slices.Clone(members), func(m ring.Member) bool { return m.Region != region })
+		for p, owner := range refOwners(spec, regionMembers) {
 			var got []string
 			for _, i := range table.Ranks(region, ring.Partition(p)) {
 				got = append(got, table.Member(i).ID)
 			}
 			want := []string{owner}
 			if p%8 == 0 { // slow
-				want = refRanks(spec, in, p, owner)
+				want = refRanks(spec, regionMembers, p, owner)
 			}
 			if !slices.Equal(got[:len(want)], want) {
 				t.Fatalf("region %s, partition %d: got %v, want %v", region, p, got, want)
@@ -159,7 +159,7 @@ func TestReference(t *testing.T) {
 	}
 }
 
-func TestPartitionKeys(t *testing.T) {
+func TestPartitionsHashTheDocumentedKeys(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name string

@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-func TestCostIsALogarithm(t *testing.T) {
+func TestCostMatchesTheFloatingPointLogarithm(t *testing.T) {
 	t.Parallel()
 	random := rand.New(rand.NewPCG(1, 1))
 	for range 100_000 {
@@ -32,7 +32,7 @@ func TestCostIsALogarithm(t *testing.T) {
 
 // TestCostFalls checks what makes the order total and the short cut for equal
 // weights right: a higher hash never costs more.
-func TestCostFalls(t *testing.T) {
+func TestHigherHashNeverCostsMore(t *testing.T) {
 	t.Parallel()
 	random := rand.New(rand.NewPCG(2, 2))
 	for range 100_000 {
@@ -47,7 +47,7 @@ func TestCostFalls(t *testing.T) {
 	}
 }
 
-func TestEqualWeightsNeedNoCost(t *testing.T) {
+func TestEqualWeightsGiveTheSameOrderWithoutCosts(t *testing.T) {
 	t.Parallel()
 	random := rand.New(rand.NewPCG(3, 3))
 	indexes := []Index{0, 1, 2, 3, 4, 5, 6, 7}
@@ -69,7 +69,7 @@ func TestEqualWeightsNeedNoCost(t *testing.T) {
 	}
 }
 
-func TestRendezvousFollowsWeights(t *testing.T) {
+func TestRendezvousWinsAreProportionalToWeight(t *testing.T) {
 	t.Parallel()
 	weights := []int{1, 2, 5, 16}
 	random := rand.New(rand.NewPCG(4, 4))
@@ -99,7 +99,7 @@ func TestOwnersReturnsPanicsAsErrors(t *testing.T) {
 }
 
 // TestImports holds the package to what it says of itself.
-func TestImports(t *testing.T) {
+func TestPackageImportsOnlyAllowedPackages(t *testing.T) {
 	t.Parallel()
 	allowed := []string{
 		"cmp", "encoding/binary", "fmt", "maps", "math", "math/bits", "slices", "strconv", "strings",

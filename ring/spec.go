@@ -57,16 +57,16 @@ func (s Spec) Validate() error {
 		return fmt.Errorf("algorithm %d has %d partitions, not %d", algorithm, Partitions, s.Partitions)
 	}
 	for _, field := range []struct {
-		name               string
-		value, least, most int
+		name          string
+		value, lo, hi int
 	}{
 		{"virtual nodes", s.VirtualNodes, 1, maxVirtualNodes},
 		{"load in thousandths", s.LoadPermille, 1001, maxLoadPermille},
 		{"replicas", s.Replicas, 1, MaxReplicas},
 		{"number of home weights", len(s.HomeWeights), 0, maxRegions},
 	} {
-		if field.value < field.least || field.value > field.most {
-			return fmt.Errorf("%s must be between %d and %d, got %d", field.name, field.least, field.most, field.value)
+		if field.value < field.lo || field.value > field.hi {
+			return fmt.Errorf("%s must be between %d and %d, got %d", field.name, field.lo, field.hi, field.value)
 		}
 	}
 	return s.validateHomeWeights()

@@ -27,7 +27,7 @@ type Table struct {
 
 // regionTable is one ring.
 type regionTable struct {
-	in       []Index // members of the region, in id order
+	nodes    []Index // members of the region, in id order
 	replicas int     // Spec.Replicas, at most len(in)
 	width    int     // Spec.Replicas+3, at most len(in)
 	ranks    []Index // Partitions rows of width
@@ -64,13 +64,13 @@ func (t *Table) ReplicaCount(region string) int {
 // CountMissing counts the partitions of a region whose replicas are not all up:
 // short are all of those, lost are those without any that is. It asks up once for
 // each member.
-func (t *Table) CountMissing(region string, up func(Member) bool) (short, lost int) {
+func (t *Table) CountMissing(region string, up func(Member) bool) (degraded, lost int) {
 	r := t.regions[region]
 	if r == nil {
 		return 0, 0
 	}
 	down := make([]bool, len(t.members))
-	for _, i := range r.in {
+	for _, i := range r.nodes {
 		down[i] = !up(t.members[i])
 	}
 	for p := range Partition(Partitions) {
@@ -81,19 +81,19 @@ func (t *Table) CountMissing(region string, up func(Member) bool) (short, lost i
 			}
 		}
 		if missing > 0 {
-			short++
+			degraded++
 		}
 		if missing == r.replicas {
 			lost++
 		}
 	}
-	return short, lost
+	return degraded, lost
 }
 
 // Size returns the number of members that a region has in this table.
 func (t *Table) Size(region string) int {
 	if r := t.regions[region]; r != nil {
-		return len(r.in)
+		return len(r.nodes)
 	}
 	return 0
 }
@@ -106,19 +106,19 @@ func (t *Table) Member(i Index) Member { return t.members[i] }
 
 // newRegionTable places all partitions on the members of one region; in is in
 // id order and not empty.
-func newRegionTable(spec Spec, members []Member, in []Index) (*regionTable, error) {
-	owners, err := owners(spec, members, in)
+func newRegionTable(spec Spec, members []Member, nodes []Index) (*regionTable, error) {
+	owners, err := owners(spec, members, nodes)
 	if err != nil {
 		return nil, err
 	}
 	r := &regionTable{
-		in:       in,
-		replicas: min(spec.Replicas, len(in)),
-		width:    min(spec.ranks(), len(in)),
+		nodes:    nodes,
+		replicas: min(spec.Replicas, len(nodes)),
+		width:    min(spec.ranks(), len(nodes)),
 	}
 	r.ranks = make([]Index, 0, Partitions*r.width)
-	pick := newPicker(members, in)
-	cs, weighted := contenders(in, func(i Index) int { return members[i].Weight })
+	pick := newPicker(members, nodes)
+	cs, weighted := contenders(nodes, func(i Index) int { return members[i].Weight })
 	for p, owner := range owners {
 		rendezvous(cs, weighted, func(i Index) uint64 {
 			return hashScore(domainNode, Partition(p), members[i].ID)
@@ -138,15 +138,15 @@ func (u unit) String() string { return u.name }
 
 // owners asks consistent for the owner of each partition. The library panics
 // where it cannot place one; that must not end a process.
-func owners(spec Spec, members []Member, in []Index) (owners []Index, err error) {
-	units := units(members, in)
+func owners(spec Spec, members []Member, nodes []Index) (owners []Index, err error) {
+	units := units(members, nodes)
 	if len(units) > maxUnits {
 		return nil, fmt.Errorf("weights add up to %d, the limit is %d for %d partitions: lower the weights of all nodes in the region",
 			len(units), maxUnits, Partitions)
 	}
 	defer func() {
 		if r := recover(); r != nil {
-			owners, err = nil, fmt.Errorf("placing %d members: %v", len(in), r)
+			owners, err = nil, fmt.Errorf("placing %d members: %v", len(nodes), r)
 		}
 	}()
 	circle := consistent.New(units, consistent.Config{
@@ -162,9 +162,9 @@ func owners(spec Spec, members []Member, in []Index) (owners []Index, err error)
 	return owners, nil
 }
 
-func units(members []Member, in []Index) []consistent.Member {
+func units(members []Member, nodes []Index) []consistent.Member {
 	var units []consistent.Member
-	for _, i := range in {
+	for _, i := range nodes {
 		for n := range members[i].Weight {
 			units = append(units, unit{name: members[i].ID + "|" + strconv.Itoa(n), index: i})
 		}
@@ -179,10 +179,10 @@ type picker struct {
 	spare []Index // passed over because their zone was used
 }
 
-func newPicker(members []Member, in []Index) *picker {
+func newPicker(members []Member, nodes []Index) *picker {
 	numbers := make(map[string]int)
 	k := &picker{zone: make([]int, len(members))}
-	for _, i := range in {
+	for _, i := range nodes {
 		n, ok := numbers[members[i].Zone]
 		if !ok {
 			n = len(numbers)

@@ -11,7 +11,7 @@ import (
 )
 
 // shapes are member sets that the properties below must hold for.
-func shapes(spec ring.Spec) map[string][]ring.Member {
+func testClusters(spec ring.Spec) map[string][]ring.Member {
 	weighted := nodes(spec, 9, 3)
 	for i := range weighted {
 		weighted[i].Weight = 1 + i%4
@@ -35,7 +35,7 @@ func shapes(spec ring.Spec) map[string][]ring.Member {
 func TestInsertionOrderDoesNotMatter(t *testing.T) {
 	t.Parallel()
 	spec := ring.DefaultSpec()
-	for name, members := range shapes(spec) {
+	for name, members := range testClusters(spec) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			want := view(t, spec, members...)
@@ -74,11 +74,11 @@ func checkSameTable(t *testing.T, got, want *ring.Table) {
 // TestRanks checks what every row of every table promises: as many ranks as
 // there can be, all distinct and of the region, and no zone twice before every
 // zone was used.
-func TestRanks(t *testing.T) {
+func TestRanksAreDistinctAndSpreadAcrossZones(t *testing.T) {
 	t.Parallel()
 	for n := 1; n <= ring.MaxReplicas; n += 2 {
 		spec := replicas(n)
-		for name, members := range shapes(spec) {
+		for name, members := range testClusters(spec) {
 			t.Run(fmt.Sprintf("%s,replicas=%d", name, n), func(t *testing.T) {
 				t.Parallel()
 				v := view(t, spec, members...)
@@ -127,10 +127,10 @@ func checkRanks(t *testing.T, table *ring.Table, region string, spec ring.Spec) 
 	}
 }
 
-func TestLoadIsBounded(t *testing.T) {
+func TestNoOwnerExceedsTheLoadBound(t *testing.T) {
 	t.Parallel()
 	spec := ring.DefaultSpec()
-	for name, members := range shapes(spec) {
+	for name, members := range testClusters(spec) {
 		table := view(t, spec, members...).Current()
 		for _, region := range table.Regions() {
 			units := 0
@@ -141,16 +141,16 @@ func TestLoadIsBounded(t *testing.T) {
 			}
 			for id, got := range counts(table, region, 1) {
 				weight := members[slices.IndexFunc(members, func(m ring.Member) bool { return m.ID == id })].Weight
-				most := float64(weight) * (float64(ring.Partitions)/float64(units)*1.15 + 1)
-				if float64(got) > most {
-					t.Errorf("%s: %s owns %d partitions, more than %.0f", name, id, got, most)
+				limit := float64(weight) * (float64(ring.Partitions)/float64(units)*1.15 + 1)
+				if float64(got) > limit {
+					t.Errorf("%s: %s owns %d partitions, more than %.0f", name, id, got, limit)
 				}
 			}
 		}
 	}
 }
 
-func TestWeightsShareOwnersAndCopies(t *testing.T) {
+func TestOwnershipAndCopiesAreProportionalToWeight(t *testing.T) {
 	t.Parallel()
 	spec := ring.DefaultSpec()
 	weights := map[string]int{"a": 1, "b": 1, "c": 2, "d": 4, "e": 4, "f": 4}
@@ -163,17 +163,17 @@ func TestWeightsShareOwnersAndCopies(t *testing.T) {
 	for id, w := range weights {
 		share := float64(owned[id]) / ring.Partitions * 16 / float64(w)
 		if share < 0.8 || share > 1.16 {
-			t.Errorf("%s owns %.2f of what its weight says", id, share)
+			t.Errorf("%s owns %.2f times its weighted share", id, share)
 		}
 		// The second copy is never on the owner, which costs the heavy ones a part.
 		share = float64(copies[id]) / ring.Partitions / 2 * 16 / float64(w)
 		if share < 0.8 || share > 1.25 {
-			t.Errorf("%s holds %.2f of the copies that its weight says", id, share)
+			t.Errorf("%s stores %.2f times its weighted share of copies", id, share)
 		}
 	}
 }
 
-func TestJoinMovesToTheNewcomer(t *testing.T) {
+func TestJoinMovesDataAlmostOnlyToTheNewNode(t *testing.T) {
 	t.Parallel()
 	for _, n := range []int{1, 2, 5, 12} {
 		spec := ring.DefaultSpec()
@@ -181,12 +181,12 @@ func TestJoinMovesToTheNewcomer(t *testing.T) {
 		newcomer := node(spec, "new", "z0", 1)
 		newcomer.State = ring.Joining
 		v := view(t, spec, append(before, newcomer)...)
-		toNewcomer, slack := 0, 0
+		toNewcomer, toOthers := 0, 0
 		for _, gain := range ring.Plan(v.Current(), v.Next()).Gains {
 			if gain.Member == "new" {
 				toNewcomer++
 			} else {
-				slack++
+				toOthers++
 			}
 		}
 		copies := min(n+1, spec.Replicas) * ring.Partitions
@@ -194,13 +194,13 @@ func TestJoinMovesToTheNewcomer(t *testing.T) {
 			t.Errorf("%d nodes: newcomer gets %.2f of its share", n, share)
 		}
 		// The bounded load pushes a few owners on: measured, 0.1 % of the copies.
-		if moved := float64(slack) / float64(copies); moved > 0.005 {
+		if moved := float64(toOthers) / float64(copies); moved > 0.005 {
 			t.Errorf("%d nodes: %.3f of the copies move between old members", n, moved)
 		}
 	}
 }
 
-func TestJoinTouchesOneRegion(t *testing.T) {
+func TestJoinMovesDataOnlyWithinItsRegion(t *testing.T) {
 	t.Parallel()
 	spec := ring.DefaultSpec()
 	members := nodes(spec, 8, 2)
@@ -222,7 +222,7 @@ func TestJoinTouchesOneRegion(t *testing.T) {
 	}
 }
 
-func TestFirstMemberOpensItsRegion(t *testing.T) {
+func TestRegionWithOnlyAJoiningNodeAppearsOnlyInNext(t *testing.T) {
 	t.Parallel()
 	spec := ring.DefaultSpec()
 	first := node(spec, "first", "", 1)
@@ -238,7 +238,7 @@ func TestFirstMemberOpensItsRegion(t *testing.T) {
 	}
 }
 
-func TestOthersChangeNothing(t *testing.T) {
+func TestGatewaysTombstonesAndOtherSpecsDoNotAffectPlacement(t *testing.T) {
 	t.Parallel()
 	spec := ring.DefaultSpec()
 	members := nodes(spec, 5, 2)
@@ -266,7 +266,7 @@ func TestOthersChangeNothing(t *testing.T) {
 	}
 }
 
-func TestDigestCoversPlacement(t *testing.T) {
+func TestDigestChangesOnlyWithPlacementFields(t *testing.T) {
 	t.Parallel()
 	spec := ring.DefaultSpec()
 	members := nodes(spec, 3, 3)
@@ -296,7 +296,7 @@ func TestDigestCoversPlacement(t *testing.T) {
 	}
 }
 
-func TestOutsideOfTheTable(t *testing.T) {
+func TestUnknownPartitionsAndRegionsHaveNoRanks(t *testing.T) {
 	t.Parallel()
 	table := view(t, ring.DefaultSpec(), nodes(ring.DefaultSpec(), 3, 1)...).Current()
 	for _, p := range []ring.Partition{ring.Partitions, 1<<16 - 1} {
@@ -319,7 +319,7 @@ func TestOutsideOfTheTable(t *testing.T) {
 	}
 }
 
-func TestFind(t *testing.T) {
+func TestFindReturnsTheIndexOfEachMember(t *testing.T) {
 	t.Parallel()
 	v := view(t, ring.DefaultSpec(), nodes(ring.DefaultSpec(), 12, 1)...)
 	for want, m := range v.Members() {
@@ -388,7 +388,7 @@ func BenchmarkNewView(b *testing.B) {
 	}
 }
 
-func TestCountMissing(t *testing.T) {
+func TestCountMissingCountsDegradedAndLostPartitions(t *testing.T) {
 	t.Parallel()
 	spec := replicas(2)
 	members := nodes(spec, 4, 2)
@@ -406,22 +406,22 @@ func TestCountMissing(t *testing.T) {
 		}
 	}
 	tests := []struct {
-		name, region string
-		down         []string
-		short, lost  int
+		name, region   string
+		down           []string
+		degraded, lost int
 	}{
 		{"all up", "default", nil, 0, 0},
 		{"one down", "default", []string{members[0].ID}, all[members[0].ID], 0},
 		{"two down", "default", []string{members[0].ID, members[1].ID}, all[members[0].ID] + all[members[1].ID] - both, both},
 		{"all down", "default", []string{members[0].ID, members[1].ID, members[2].ID, members[3].ID}, ring.Partitions, ring.Partitions},
-		{"down elsewhere", "default", []string{"us"}, 0, 0},
-		{"the only one", "us", []string{"us"}, ring.Partitions, ring.Partitions},
+		{"down in another region", "default", []string{"us"}, 0, 0},
+		{"only node of the region down", "us", []string{"us"}, ring.Partitions, ring.Partitions},
 		{"no such region", "eu", nil, 0, 0},
 	}
 	for _, test := range tests {
-		short, lost := v.Current().CountMissing(test.region, func(m ring.Member) bool { return !slices.Contains(test.down, m.ID) })
-		if short != test.short || lost != test.lost {
-			t.Errorf("%s: got %d short and %d lost, want %d and %d", test.name, short, lost, test.short, test.lost)
+		degraded, lost := v.Current().CountMissing(test.region, func(m ring.Member) bool { return !slices.Contains(test.down, m.ID) })
+		if degraded != test.degraded || lost != test.lost {
+			t.Errorf("%s: got %d degraded and %d lost, want %d and %d", test.name, degraded, lost, test.degraded, test.lost)
 		}
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-func TestOfTarget(t *testing.T) {
+func TestOfTargetPicksThePartitionForEachKindOfObject(t *testing.T) {
 	t.Parallel()
 	const azure = "github.com/!azure/azure-sdk-for-go"
 	version := ring.OfVersion(azure, "v68.0.0+incompatible")
@@ -36,6 +36,6 @@ func TestOfTarget(t *testing.T) {
 		}
 	}
 	if got, want := ring.OfTarget(target.Target{}), ring.OfModule(""); got != want {
-		t.Errorf("OfTarget of nothing = %d, want %d", got, want)
+		t.Errorf("OfTarget of the zero Target = %d, want %d", got, want)
 	}
 }

@@ -58,10 +58,10 @@ func placeable(spec Spec, table *Members) []Member {
 
 // group returns the members in the states that in accepts, by region, each in
 // id order.
-func group(members []Member, in func(State) bool) map[string][]Index {
+func group(members []Member, include func(State) bool) map[string][]Index {
 	regions := make(map[string][]Index)
 	for i, m := range members {
-		if in(m.State) {
+		if include(m.State) {
 			regions[m.Region] = append(regions[m.Region], Index(i))
 		}
 	}
@@ -80,7 +80,7 @@ func newTable(spec Spec, members []Member, regions map[string][]Index, base *Tab
 	}
 	for _, region := range t.names {
 		r := base.regions[region]
-		if r == nil || !slices.Equal(r.in, regions[region]) {
+		if r == nil || !slices.Equal(r.nodes, regions[region]) {
 			var err error
 			if r, err = newRegionTable(spec, members, regions[region]); err != nil {
 				return nil, fmt.Errorf("placing region %s: %w", region, err)

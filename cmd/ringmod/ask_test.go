@@ -27,21 +27,21 @@ import (
 type fakeMember struct {
 	ringmodv1.UnimplementedAdminServiceServer
 
-	status  *ringmodv1.StatusResponse
-	err     error
-	asked   chan *ringmodv1.ExplainRequest // of room for all; nil: not noted
-	drained []*ringmodv1.DrainResponse     // what n3 says while it leaves
+	status          *ringmodv1.StatusResponse
+	err             error
+	explainRequests chan *ringmodv1.ExplainRequest // of room for all; nil: not noted
+	drainResponses  []*ringmodv1.DrainResponse     // what n3 says while it leaves
 }
 
 func (m *fakeMember) Status(_ context.Context, req *ringmodv1.StatusRequest) (*ringmodv1.StatusResponse, error) {
 	if req.GetLocal() {
-		return nil, status.Error(codes.InvalidArgument, "asked for itself alone")
+		return nil, status.Error(codes.InvalidArgument, "unexpected local status request")
 	}
 	return m.status, m.err
 }
 
 func (m *fakeMember) Explain(_ context.Context, req *ringmodv1.ExplainRequest) (*ringmodv1.ExplainResponse, error) {
-	m.asked <- req
+	m.explainRequests <- req
 	return &ringmodv1.ExplainResponse{ViewSeq: 7}, m.err
 }
 
@@ -68,14 +68,14 @@ func serveMember(t *testing.T, m *fakeMember, options ...grpc.ServerOption) stri
 }
 
 // command runs one command line.
-func command(t *testing.T, args ...string) (exit int, stdout, stderr string) {
+func runCLI(t *testing.T, args ...string) (exit int, stdout, stderr string) {
 	t.Helper()
 	var out, errs bytes.Buffer
 	exit = run(t.Context(), args, &out, &errs)
 	return exit, out.String(), errs.String()
 }
 
-func TestStatusAsJSON(t *testing.T) {
+func TestStatusJSONMatchesResponseAndIncludesZeroValues(t *testing.T) {
 	t.Parallel()
 	want := &ringmodv1.StatusResponse{
 		MemberId: "n1", View: &ringmodv1.View{Cluster: "ringmod", ViewDigest: 1<<64 - 1, ViewSeq: 42},
@@ -84,7 +84,7 @@ func TestStatusAsJSON(t *testing.T) {
 		Health:  &ringmodv1.Health{Verdict: ringmodv1.HealthVerdict_HEALTH_VERDICT_DEGRADED, Reasons: []*ringmodv1.HealthReason{{Code: "node-down", Text: "n2 is down"}}},
 	}
 	addr := serveMember(t, &fakeMember{status: want})
-	exit, stdout, stderr := command(t, "status", "--json", "--addr", addr)
+	exit, stdout, stderr := runCLI(t, "status", "--json", "--addr", addr)
 	if exit != 0 || stderr != "" {
 		t.Fatalf("exit status %d, %q", exit, stderr)
 	}
@@ -103,14 +103,14 @@ func TestStatusAsJSON(t *testing.T) {
 			t.Errorf("no %s in\n%s", field, stdout)
 		}
 	}
-	if exit, table, _ := command(t, "status", "--addr", addr); exit != 0 || !strings.HasPrefix(table, "cluster ringmod, reported by n1") {
+	if exit, table, _ := runCLI(t, "status", "--addr", addr); exit != 0 || !strings.HasPrefix(table, "cluster ringmod, reported by n1") {
 		t.Errorf("without --json: exit status %d, %q", exit, table)
 	}
 }
 
-func TestExplainAsks(t *testing.T) {
+func TestExplainSendsArgumentAsModuleOrTarget(t *testing.T) {
 	t.Parallel()
-	m := &fakeMember{asked: make(chan *ringmodv1.ExplainRequest, 1)}
+	m := &fakeMember{explainRequests: make(chan *ringmodv1.ExplainRequest, 1)}
 	addr := serveMember(t, m)
 	module := func(path, version string) *ringmodv1.ExplainRequest {
 		return &ringmodv1.ExplainRequest{Subject: &ringmodv1.ExplainRequest_Module{Module: &ringmodv1.ModuleVersion{Path: path, Version: version}}}
@@ -129,18 +129,18 @@ func TestExplainAsks(t *testing.T) {
 		"sumdb/sum.golang.org/lookup/golang.org/x/mod@v0.42.0":        target("sumdb/sum.golang.org/lookup/golang.org/x/mod@v0.42.0"),
 		"http://localhost:8080/sumdb/sum.golang.org/tile/8/0/001.p/7": target("sumdb/sum.golang.org/tile/8/0/001.p/7"),
 	} {
-		exit, stdout, stderr := command(t, "explain", arg, "--json", "--addr", addr)
+		exit, stdout, stderr := runCLI(t, "explain", arg, "--json", "--addr", addr)
 		if exit != 0 || stderr != "" || !strings.Contains(stdout, `"view_seq": "7"`) {
 			t.Fatalf("%s: exit status %d, %q, %q", arg, exit, stdout, stderr)
 		}
-		if got := <-m.asked; !proto.Equal(got, want) {
-			t.Errorf("%s: asked for %v, want %v", arg, got, want)
+		if got := <-m.explainRequests; !proto.Equal(got, want) {
+			t.Errorf("%s: got request %v, want %v", arg, got, want)
 		}
 	}
 }
 
 // TestAskingInVain: one line that says what to do, whatever listens there.
-func TestAskingInVain(t *testing.T) {
+func TestAdminCommandFailuresPrintOneLineError(t *testing.T) {
 	t.Parallel()
 	closed := reserve.Address(t)
 	silent := listen(t, func(l net.Listener) {
@@ -159,30 +159,30 @@ func TestAskingInVain(t *testing.T) {
 	}{
 		{"no listener", []string{"status", "--addr", closed}, 1, hint},
 		{"no listener for explain", []string{"explain", "example.com/m", "--addr", closed}, 1, hint},
-		{"silence", []string{"status", "--addr", silent, "--timeout", "100ms"}, 1, hint},
+		{"unresponsive server", []string{"status", "--addr", silent, "--timeout", "100ms"}, 1, hint},
 		{"a web server", []string{"status", "--addr", web}, 1, hint},
-		{"other gRPC", []string{"status", "--addr", serveMember(t, nil)}, 1, "is not a ringmod member"},
-		{"a refusal", []string{"status", "--addr", member(status.Error(codes.PermissionDenied, "gateway g1\nmay not"))}, 1, ": gateway g1 may not"},
+		{"unrelated gRPC server", []string{"status", "--addr", serveMember(t, nil)}, 1, "is not a ringmod member"},
+		{"permission denied", []string{"status", "--addr", member(status.Error(codes.PermissionDenied, "gateway g1\nmay not"))}, 1, ": gateway g1 may not"},
 		{
-			"a failure",
+			"internal error",
 			[]string{"status", "--addr", member(wire.Status(&cache.Error{Reason: cache.Internal, Text: "the member failed while answering"}))},
 			1, "ringmod: the member failed while answering",
 		},
-		{"no module", []string{"explain", "not a module", "--addr", closed}, 1, `"not a module": missing dot`},
-		{"no version", []string{"explain", "example.com/m@../..", "--addr", closed}, 1, "not a version"},
-		{"no target", []string{"explain", "example.com/m/@v/v1.0.0.exe", "--addr", closed}, 1, "not of the form"},
-		{"nothing to explain", []string{"explain"}, 2, "ringmod explain MODULE"},
-		{"too much to explain", []string{"explain", "example.com/a", "example.com/b"}, 2, "ringmod explain MODULE"},
-		{"no address", []string{"status", "--addr", "8082"}, 2, "host:port"},
-		{"no time", []string{"status", "--timeout", "0s"}, 2, "--timeout"},
-		{"part of the certificates", []string{"status", "--peer-ca", "ca.pem"}, 2, "must be set together"},
-		{"certificates that are not there", []string{"status", "--peer-ca", "x", "--peer-cert", "x", "--peer-key", "x"}, 2, "--peer-cert"},
-		{"an argument", []string{"status", "n1"}, 2, "n1"},
+		{"invalid module", []string{"explain", "not a module", "--addr", closed}, 1, `"not a module": missing dot`},
+		{"invalid version", []string{"explain", "example.com/m@../..", "--addr", closed}, 1, "not a version"},
+		{"invalid target", []string{"explain", "example.com/m/@v/v1.0.0.exe", "--addr", closed}, 1, "not of the form"},
+		{"explain without a module", []string{"explain"}, 2, "ringmod explain MODULE"},
+		{"explain with two modules", []string{"explain", "example.com/a", "example.com/b"}, 2, "ringmod explain MODULE"},
+		{"invalid address", []string{"status", "--addr", "8082"}, 2, "host:port"},
+		{"zero timeout", []string{"status", "--timeout", "0s"}, 2, "--timeout"},
+		{"incomplete mTLS flags", []string{"status", "--peer-ca", "ca.pem"}, 2, "must be set together"},
+		{"missing certificate files", []string{"status", "--peer-ca", "x", "--peer-cert", "x", "--peer-key", "x"}, 2, "--peer-cert"},
+		{"unexpected argument", []string{"status", "n1"}, 2, "n1"},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
-			exit, stdout, stderr := command(t, test.args...)
+			exit, stdout, stderr := runCLI(t, test.args...)
 			if exit != test.exit || stdout != "" {
 				t.Errorf("exit status %d and %q, want %d and nothing", exit, stdout, test.exit)
 			}
@@ -193,7 +193,7 @@ func TestAskingInVain(t *testing.T) {
 	}
 }
 
-func TestAskingWithCertificates(t *testing.T) {
+func TestStatusFailsUnlessBothSidesUseMTLS(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	ca, err := identity.NewCA("test")
@@ -211,13 +211,13 @@ func TestAskingWithCertificates(t *testing.T) {
 		t.Fatal(err)
 	}
 	write("ca.pem", caCert)
-	for _, bearer := range []identity.Identity{{Cluster: "test", Role: identity.Node, ID: "n1"}, {Cluster: "test", Role: identity.Operator, ID: "me"}} {
-		cert, key, err := ca.Issue(bearer)
+	for _, ident := range []identity.Identity{{Cluster: "test", Role: identity.Node, ID: "n1"}, {Cluster: "test", Role: identity.Operator, ID: "me"}} {
+		cert, key, err := ca.Issue(ident)
 		if err != nil {
 			t.Fatal(err)
 		}
-		write(bearer.ID+".pem", cert)
-		write(bearer.ID+"-key.pem", key)
+		write(ident.ID+".pem", cert)
+		write(ident.ID+"-key.pem", key)
 	}
 	creds, err := identity.Open(identity.Config{Cert: path("n1.pem"), Key: path("n1-key.pem"), CA: path("ca.pem")})
 	if err != nil {
@@ -227,23 +227,23 @@ func TestAskingWithCertificates(t *testing.T) {
 	addr := serveMember(t, m, creds.ServerOptions()...)
 	certs := []string{"--peer-cert", path("me.pem"), "--peer-key", path("me-key.pem"), "--peer-ca", path("ca.pem")}
 
-	if exit, stdout, stderr := command(t, append([]string{"status", "--json", "--addr", addr}, certs...)...); exit != 0 || !strings.Contains(stdout, `"member_id": "n1"`) {
+	if exit, stdout, stderr := runCLI(t, append([]string{"status", "--json", "--addr", addr}, certs...)...); exit != 0 || !strings.Contains(stdout, `"member_id": "n1"`) {
 		t.Errorf("with certificates: exit status %d, %q, %q", exit, stdout, stderr)
 	}
-	if exit, _, stderr := command(t, "status", "--addr", addr); exit != 1 || !strings.Contains(stderr, "--peer-cert") {
+	if exit, _, stderr := runCLI(t, "status", "--addr", addr); exit != 1 || !strings.Contains(stderr, "--peer-cert") {
 		t.Errorf("without certificates: exit status %d, %q", exit, stderr)
 	}
-	open := serveMember(t, m)
-	if exit, _, stderr := command(t, append([]string{"status", "--addr", open}, certs...)...); exit != 1 || strings.Count(stderr, "\n") != 1 {
-		t.Errorf("with certificates where none are: exit status %d, %q", exit, stderr)
+	plaintextAddr := serveMember(t, m)
+	if exit, _, stderr := runCLI(t, append([]string{"status", "--addr", plaintextAddr}, certs...)...); exit != 1 || strings.Count(stderr, "\n") != 1 {
+		t.Errorf("with certificates against a member without mTLS: exit status %d, %q", exit, stderr)
 	}
 }
 
-func TestAskingByEnvironment(t *testing.T) {
+func TestStatusReadsFlagsFromEnvironment(t *testing.T) {
 	addr := serveMember(t, &fakeMember{status: &ringmodv1.StatusResponse{MemberId: "n1"}})
 	t.Setenv("RINGMOD_ADDR", addr)
 	t.Setenv("RINGMOD_JSON", "true")
-	if exit, stdout, stderr := command(t, "status"); exit != 0 || !strings.Contains(stdout, `"member_id": "n1"`) {
+	if exit, stdout, stderr := runCLI(t, "status"); exit != 0 || !strings.Contains(stdout, `"member_id": "n1"`) {
 		t.Errorf("exit status %d, %q, %q", exit, stdout, stderr)
 	}
 }

@@ -12,19 +12,19 @@ import (
 )
 
 // holder answers an audit, and knows what is held of example.com/M.
-type holder struct {
+type fakeAuditMember struct {
 	ringmodv1.UnimplementedAdminServiceServer
 
-	older bool
+	oldRelease bool
 }
 
-func (holder) Audit(_ *ringmodv1.AuditRequest, stream grpc.ServerStreamingServer[ringmodv1.AuditResponse]) error {
+func (fakeAuditMember) Audit(_ *ringmodv1.AuditRequest, stream grpc.ServerStreamingServer[ringmodv1.AuditResponse]) error {
 	return stream.Send(&ringmodv1.AuditResponse{NodeId: "n1", Done: true})
 }
 
-func (h holder) Held(ctx context.Context, req *ringmodv1.HeldRequest) (*ringmodv1.HeldResponse, error) {
+func (h fakeAuditMember) Held(ctx context.Context, req *ringmodv1.HeldRequest) (*ringmodv1.HeldResponse, error) {
 	switch {
-	case h.older:
+	case h.oldRelease:
 		return h.UnimplementedAdminServiceServer.Held(ctx, req)
 	case req.GetName() == "example.com/M":
 		return &ringmodv1.HeldResponse{Versions: []string{"example.com/M@v1.0.0"}}, nil
@@ -33,26 +33,26 @@ func (h holder) Held(ctx context.Context, req *ringmodv1.HeldRequest) (*ringmodv
 	}
 }
 
-func TestAuditSaysWhatIsNotHeld(t *testing.T) {
+func TestAuditReportsModulesThatAreNotCached(t *testing.T) {
 	t.Parallel()
-	const changed = "No upstream changes found for cached versions.\n"
+	const noChanges = "No upstream changes found for cached versions.\n"
 	for _, row := range []struct {
-		args  string
-		older bool
-		want  string
+		args       string
+		oldRelease bool
+		want       string
 	}{
-		{"", false, changed},
-		{"example.com/M", false, changed},
+		{"", false, noChanges},
+		{"example.com/M", false, noChanges},
 		{"example.com/m", false, "No version of example.com/m is cached. Similar cached entries: example.com/M.\n"},
-		{"example.com/m example.com/M", false, "No version of example.com/m is cached. Similar cached entries: example.com/M.\n" + changed},
-		{"example.com/m", true, "Cannot check whether example.com/m is cached: the queried member runs an older ringmod version.\n" + changed},
+		{"example.com/m example.com/M", false, "No version of example.com/m is cached. Similar cached entries: example.com/M.\n" + noChanges},
+		{"example.com/m", true, "Cannot check whether example.com/m is cached: the queried member runs an older ringmod version.\n" + noChanges},
 	} {
 		addr := listen(t, func(l net.Listener) {
 			server := grpc.NewServer()
-			ringmodv1.RegisterAdminServiceServer(server, holder{older: row.older})
+			ringmodv1.RegisterAdminServiceServer(server, fakeAuditMember{oldRelease: row.oldRelease})
 			_ = server.Serve(l)
 		})
-		exit, stdout, stderr := command(t, append([]string{"audit", "--addr", addr}, strings.Fields(row.args)...)...)
+		exit, stdout, stderr := runCLI(t, append([]string{"audit", "--addr", addr}, strings.Fields(row.args)...)...)
 		if exit != 0 || stdout != row.want || stderr != "" {
 			t.Errorf("%q: exit status %d, %q, %q, want %q", row.args, exit, stdout, stderr, row.want)
 		}

@@ -23,9 +23,9 @@ The go command appends the URL of a failed request. The token is never issued fo
 only for --gateway. The go command hides this command's errors; run it directly to see them.`,
 		Example: "  export GOAUTH='ringmod auth --gateway https://go.example.com'\n" +
 			"  ringmod auth --gateway https://go.example.com --print-token",
-		Args: arguments(0, 1, settings.Usagef("specify the gateway with a flag: ringmod auth --gateway URL")),
+		Args: argCount(0, 1, settings.Usagef("specify the gateway with a flag: ringmod auth --gateway URL")),
 		PreRunE: func(cmd *cobra.Command, _ []string) error {
-			_, err := complete(cmd)
+			_, err := completeFlags(cmd)
 			return err
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -2,4 +2,4 @@
 
 package main
 
-func readInBackground() {}
+func ignoreSIGTTIN() {}

@@ -9,4 +9,4 @@ import (
 
 // readInBackground has reads of a terminal fail for a process in the background (ringmod dev &),
 // which the system would stop otherwise.
-func readInBackground() { signal.Ignore(syscall.SIGTTIN) }
+func ignoreSIGTTIN() { signal.Ignore(syscall.SIGTTIN) }

@@ -71,7 +71,7 @@ func interruptible(c *operate.Client, do func(ctx context.Context, args []string
 
 func bindWarm(cmd *cobra.Command, w *bundle.Warmer) {
 	bindClient(cmd, w.Client)
-	cmd.Args = arguments(1, math.MaxInt, settings.Usagef("specify a go.mod, a go.sum, a list or MODULE@VERSION"))
+	cmd.Args = argCount(1, math.MaxInt, settings.Usagef("specify a go.mod, a go.sum, a list or MODULE@VERSION"))
 	cmd.Flags().IntVar(&w.Parallel, "parallel", 16, "number of files to fetch concurrently")
 	cmd.Flags().StringVar(&w.Database, "sumdb", "", "checksum `database` to include proofs from, in GOSUMDB syntax, or 'off' (default: the cluster's)")
 	cmd.Flags().StringSliceVar(&w.Platforms, "platform", nil, "comma-separated `GOOS/GOARCH` pairs to include Go toolchains for, or 'none' (default: this machine's)")
@@ -103,12 +103,12 @@ and the exit status is 1.`,
 	cmd.Flags().StringArrayVar(&x.Since, "since", nil, "omit files that are in this earlier `bundle` (repeatable)")
 	cmd.Flags().BoolVar(&x.WithPrivate, "with-private", false, "include private modules; anyone who has the bundle can read them")
 	cmd.Flags().BoolVar(&x.WithVulnDB, "with-vulndb", false, "include the cluster's vulnerability database; modules are then optional")
-	modules := cmd.Args
+	checkArgs := cmd.Args
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if x.WithVulnDB && len(args) == 0 {
 			return nil
 		}
-		return modules(cmd, args)
+		return checkArgs(cmd, args)
 	}
 	return cmd
 }
@@ -141,7 +141,7 @@ with the reason, and the other files are stored.`,
 			"  ssh outside cat deps.tar | ringmod import -\n" +
 			"  ringmod import ~/go/pkg/mod\n" +
 			"  ringmod import /var/lib/athens",
-		Args: arguments(1, math.MaxInt, settings.Usagef("specify a bundle or a directory; see 'ringmod import --help'")),
+		Args: argCount(1, math.MaxInt, settings.Usagef("specify a bundle or a directory; see 'ringmod import --help'")),
 		RunE: interruptible(c, func(ctx context.Context, args []string, stdin io.Reader) error {
 			return bundle.ImportAll(ctx, c, args, stdin)
 		}),

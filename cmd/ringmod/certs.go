@@ -32,7 +32,7 @@ const (
 const defaultCluster = "ringmod"
 
 func certsCommand() *cobra.Command {
-	c := &certs{}
+	c := &certGenerator{}
 	cmd := &cobra.Command{
 		Use:   "certs DIR",
 		Short: "Generate a CA, mTLS certificates and a gossip key",
@@ -58,7 +58,7 @@ the systemd units expect. Copy its contents to /etc/ringmod on that member's mac
 				return settings.Usagef("specify one directory: ringmod certs DIR")
 			}
 			c.dir = args[0]
-			return c.make(cmd.OutOrStdout())
+			return c.generate(cmd.OutOrStdout())
 		},
 	}
 	flags := cmd.Flags()
@@ -68,85 +68,85 @@ the systemd units expect. Copy its contents to /etc/ringmod on that member's mac
 	flags.Var(settings.Words(&c.gateways), "gateway", "issue a certificate for the gateway with this `ID` (repeatable)")
 	flags.Var(settings.Words(&c.operators), "operator", "issue a certificate for the operator with this `name` (repeatable)")
 	flags.BoolVar(&c.renew, "renew", false, "reissue certificates that already exist")
-	flags.BoolVar(&c.folders, "folders", false, "also create a directory for each member with its files for /etc/ringmod")
+	flags.BoolVar(&c.memberDirs, "folders", false, "also create a directory for each member with its files for /etc/ringmod")
 	return cmd
 }
 
 // certs makes the files of a cluster. It looks at all there is before it writes
 // anything.
-type certs struct {
+type certGenerator struct {
 	dir, cluster               string
 	nodes, gateways, operators []string
-	renew, folders             bool
+	renew, memberDirs          bool
 
-	files  []file
-	report operate.Table
+	pending []pendingFile
+	report  operate.Table
 }
 
 // file is one to write.
-type file struct {
+type pendingFile struct {
 	name string
 	data []byte
 	mode fs.FileMode
 }
 
-func (c *certs) make(out io.Writer) error {
-	bearers, err := c.bearers()
+func (c *certGenerator) generate(out io.Writer) error {
+	idents, err := c.identities()
 	if err != nil {
 		return settings.Usagef("%w", err)
 	}
-	ca, err := c.authority()
+	ca, err := c.ensureCA()
 	if err != nil {
 		return err
 	}
-	for _, bearer := range bearers {
-		if err := c.certificate(ca, bearer); err != nil {
+	for _, ident := range idents {
+		if err := c.ensureCertificate(ca, ident); err != nil {
 			return err
 		}
 	}
-	if err := c.gossipKey(); err != nil {
+	if err := c.ensureGossipKey(); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(c.dir, 0o700); err != nil {
 		return err
 	}
-	for _, f := range c.files {
+	for _, f := range c.pending {
 		if err := sysfile.WriteAtomic(c.path(f.name), f.data, f.mode); err != nil {
 			return fmt.Errorf("writing %s: %w", c.path(f.name), err)
 		}
 	}
-	if c.folders {
-		for _, bearer := range bearers {
-			if err := c.folder(bearer); err != nil {
+	if c.memberDirs {
+		for _, ident := range idents {
+			if err := c.writeMemberDir(ident); err != nil {
 				return err
 			}
 		}
 	}
 	c.report.Print(out, "")
-	if len(bearers) == 0 {
+	if len(idents) == 0 {
 		fmt.Fprintf(out, "\nNo certificates were requested. Use --node, --gateway or --operator to issue them.\n")
 		return nil
 	}
 	fmt.Fprint(out, "\nUse the certificates with these flags:\n")
-	for _, bearer := range bearers {
-		fmt.Fprintf(out, "  ringmod %s\n", c.flags(bearer))
+	for _, ident := range idents {
+		fmt.Fprintf(out, "  ringmod %s\n", c.exampleCommand(ident))
 	}
 	return nil
 }
 
 // folder gives a member a folder with the names of files that its unit has. The group that gets it may
 // read all: /etc/ringmod hands its own one on.
-func (c *certs) folder(of identity.Identity) error {
-	if of.Role == identity.Operator {
+func (c *certGenerator) writeMemberDir(ident identity.Identity) error {
+	if ident.Role == identity.Operator {
 		return nil
 	}
-	dir := c.path(of.ID)
+	dir := c.path(ident.ID)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	role := string(of.Role)
-	files := [][2]string{{caFile, caFile}, {certFile(of), role + ".pem"}, {keyFile(of), role + "-key.pem"}}
-	if of.Role == identity.Node {
+	role := string(ident.Role)
+	files := [][2]string{{caFile, caFile}, {certFile(ident), role + ".pem"}, {keyFile(ident), role + "-key.pem"}}
+	if ident.Role == identity.Node {
 		files = append(files, [2]string{gossipFile, gossipFile})
 	}
 	for _, names := range files {
@@ -158,39 +158,39 @@ func (c *certs) folder(of identity.Identity) error {
 			return fmt.Errorf("writing %s: %w", filepath.Join(dir, names[1]), err)
 		}
 	}
-	c.tell("created", of.ID, "/etc/ringmod files for "+of.String())
+	c.addRow("created", ident.ID, "/etc/ringmod files for "+ident.String())
 	return nil
 }
 
-func (c *certs) bearers() ([]identity.Identity, error) {
-	var bearers []identity.Identity
+func (c *certGenerator) identities() ([]identity.Identity, error) {
+	var idents []identity.Identity
 	members := map[string]bool{}
-	for _, each := range []struct {
+	for _, group := range []struct {
 		role identity.Role
 		ids  []string
 	}{{identity.Node, c.nodes}, {identity.Gateway, c.gateways}, {identity.Operator, c.operators}} {
-		for _, id := range each.ids {
-			bearer := identity.Identity{Cluster: c.cluster, Role: each.role, ID: id}
-			if err := bearer.Check(); err != nil {
+		for _, id := range group.ids {
+			ident := identity.Identity{Cluster: c.cluster, Role: group.role, ID: id}
+			if err := ident.Check(); err != nil {
 				return nil, err
 			}
 			if strings.HasSuffix(id, "-key") {
-				return nil, fmt.Errorf("%s: an ID must not end in -key, because its certificate file could overwrite a key file", bearer)
+				return nil, fmt.Errorf("%s: an ID must not end in -key, because its certificate file could overwrite a key file", ident)
 			}
-			if slices.Contains(bearers, bearer) || each.role != identity.Operator && members[id] {
-				return nil, fmt.Errorf("%s: duplicate ID", bearer)
+			if slices.Contains(idents, ident) || group.role != identity.Operator && members[id] {
+				return nil, fmt.Errorf("%s: duplicate ID", ident)
 			}
-			members[id] = members[id] || each.role != identity.Operator
-			bearers = append(bearers, bearer)
+			members[id] = members[id] || group.role != identity.Operator
+			idents = append(idents, ident)
 		}
 	}
-	return bearers, nil
+	return idents, nil
 }
 
-func certFile(of identity.Identity) string { return string(of.Role) + "-" + of.ID + ".pem" }
-func keyFile(of identity.Identity) string  { return string(of.Role) + "-" + of.ID + "-key.pem" }
+func certFile(ident identity.Identity) string { return string(ident.Role) + "-" + ident.ID + ".pem" }
+func keyFile(ident identity.Identity) string  { return string(ident.Role) + "-" + ident.ID + "-key.pem" }
 
-func (c *certs) authority() (*identity.CA, error) {
+func (c *certGenerator) ensureCA() (*identity.CA, error) {
 	cert, key, err := c.readPair(caFile, caKeyFile)
 	if err != nil {
 		return nil, err
@@ -201,8 +201,8 @@ func (c *certs) authority() (*identity.CA, error) {
 		if ca, err = identity.ReadCA(c.path(caFile), cert, c.path(caKeyFile), key); err != nil {
 			return nil, err
 		}
-		if of := ca.Cluster(); of != "" && of != c.cluster {
-			return nil, settings.Usagef("%s is the CA of cluster %s, not %s: use --cluster %s or another directory", c.path(caFile), of, c.cluster, of)
+		if caCluster := ca.Cluster(); caCluster != "" && caCluster != c.cluster {
+			return nil, settings.Usagef("%s is the CA of cluster %s, not %s: use --cluster %s or another directory", c.path(caFile), caCluster, c.cluster, caCluster)
 		}
 	} else {
 		verb = "created"
@@ -212,59 +212,59 @@ func (c *certs) authority() (*identity.CA, error) {
 		if cert, key, err = ca.PEM(); err != nil {
 			return nil, err
 		}
-		c.add(file{caFile, cert, 0o644}, file{caKeyFile, key, 0o600})
+		c.add(pendingFile{caFile, cert, 0o644}, pendingFile{caKeyFile, key, 0o600})
 	}
-	c.tell(verb, caFile, "CA of cluster "+c.cluster+", expires "+day(ca.Expires()))
-	c.tell(verb, caKeyFile, "CA private key; do not copy it to members")
+	c.addRow(verb, caFile, "CA of cluster "+c.cluster+", expires "+formatDate(ca.Expires()))
+	c.addRow(verb, caKeyFile, "CA private key; do not copy it to members")
 	return ca, nil
 }
 
 // certificate keeps the one of a bearer if it is good, or makes one.
-func (c *certs) certificate(ca *identity.CA, bearer identity.Identity) error {
-	cert, _, err := c.readPair(certFile(bearer), keyFile(bearer))
+func (c *certGenerator) ensureCertificate(ca *identity.CA, ident identity.Identity) error {
+	cert, _, err := c.readPair(certFile(ident), keyFile(ident))
 	verb := "renewed"
 	switch {
 	case c.renew && cert != nil:
 	case err != nil && !c.renew:
 		return fmt.Errorf("%w, or use --renew to reissue both", err)
 	case cert != nil:
-		config := identity.Config{Cert: c.path(certFile(bearer)), Key: c.path(keyFile(bearer)), CA: c.path(caFile), Self: bearer}
+		config := identity.Config{Cert: c.path(certFile(ident)), Key: c.path(keyFile(ident)), CA: c.path(caFile), Self: ident}
 		kept, err := identity.Open(config)
 		if err != nil {
 			return fmt.Errorf("%w (use --renew to reissue it)", err)
 		}
-		c.tell("kept", certFile(bearer), bearer.String()+", expires "+day(kept.Expires()))
+		c.addRow("kept", certFile(ident), ident.String()+", expires "+formatDate(kept.Expires()))
 		return nil
 	default:
 		verb = "created"
 	}
-	cert, key, err := ca.Issue(bearer)
+	cert, key, err := ca.Issue(ident)
 	if err != nil {
 		return err
 	}
-	c.add(file{keyFile(bearer), key, 0o600}, file{certFile(bearer), cert, 0o644})
-	c.tell(verb, certFile(bearer), bearer.String()+", valid for one year, key in "+keyFile(bearer))
+	c.add(pendingFile{keyFile(ident), key, 0o600}, pendingFile{certFile(ident), cert, 0o644})
+	c.addRow(verb, certFile(ident), ident.String()+", valid for one year, key in "+keyFile(ident))
 	return nil
 }
 
-func (c *certs) gossipKey() error {
+func (c *certGenerator) ensureGossipKey() error {
 	_, err := os.Lstat(c.path(gossipFile))
 	switch {
 	case err == nil:
-		c.tell("kept", gossipFile, "gossip key, shared by all members")
+		c.addRow("kept", gossipFile, "gossip key, shared by all members")
 		return nil
 	case !errors.Is(err, fs.ErrNotExist):
 		return err
 	}
 	key := make([]byte, 32)
 	_, _ = rand.Read(key) // never fails, by its documentation
-	c.add(file{gossipFile, []byte(base64.StdEncoding.EncodeToString(key) + "\n"), 0o600})
-	c.tell("created", gossipFile, "gossip key, shared by all members")
+	c.add(pendingFile{gossipFile, []byte(base64.StdEncoding.EncodeToString(key) + "\n"), 0o600})
+	c.addRow("created", gossipFile, "gossip key, shared by all members")
 	return nil
 }
 
 // readPair returns two files that go together, nil if neither is there.
-func (c *certs) readPair(certName, keyName string) (cert, key []byte, err error) {
+func (c *certGenerator) readPair(certName, keyName string) (cert, key []byte, err error) {
 	cert, certErr := textfile.PEM.ReadFile(c.path(certName))
 	key, keyErr := textfile.PEM.ReadFile(c.path(keyName))
 	noCert, noKey := errors.Is(certErr, fs.ErrNotExist), errors.Is(keyErr, fs.ErrNotExist)
@@ -272,32 +272,34 @@ func (c *certs) readPair(certName, keyName string) (cert, key []byte, err error)
 	case noCert && noKey:
 		return nil, nil, nil
 	case noCert || noKey:
-		there, missing := keyName, certName
+		present, missing := keyName, certName
 		if noKey {
-			there, missing = certName, keyName
+			present, missing = certName, keyName
 		}
-		return nil, nil, fmt.Errorf("%s exists but %s is missing: restore it", c.path(there), missing)
+		return nil, nil, fmt.Errorf("%s exists but %s is missing: restore it", c.path(present), missing)
 	}
 	return cert, key, errors.Join(certErr, keyErr)
 }
 
-func (c *certs) path(name string) string      { return filepath.Join(c.dir, name) }
-func (c *certs) add(files ...file)            { c.files = append(c.files, files...) }
-func (c *certs) tell(verb, name, what string) { c.report.Row(verb, c.path(name), what) }
+func (c *certGenerator) path(name string) string  { return filepath.Join(c.dir, name) }
+func (c *certGenerator) add(files ...pendingFile) { c.pending = append(c.pending, files...) }
+func (c *certGenerator) addRow(verb, name, description string) {
+	c.report.Row(verb, c.path(name), description)
+}
 
-func day(t time.Time) string { return t.UTC().Format(time.DateOnly) }
+func formatDate(t time.Time) string { return t.UTC().Format(time.DateOnly) }
 
 // flags returns a command with the flags that name the files.
-func (c *certs) flags(bearer identity.Identity) string {
+func (c *certGenerator) exampleCommand(ident identity.Identity) string {
 	command := []string{"status"}
-	if bearer.Role != identity.Operator {
-		command = []string{string(bearer.Role), "--node-id", bearer.ID}
+	if ident.Role != identity.Operator {
+		command = []string{string(ident.Role), "--node-id", ident.ID}
 	}
 	if c.cluster != defaultCluster {
 		command = append(command, "--cluster", c.cluster)
 	}
-	command = append(command, "--peer-ca", c.path(caFile), "--peer-cert", c.path(certFile(bearer)), "--peer-key", c.path(keyFile(bearer)))
-	if bearer.Role != identity.Operator {
+	command = append(command, "--peer-ca", c.path(caFile), "--peer-cert", c.path(certFile(ident)), "--peer-key", c.path(keyFile(ident)))
+	if ident.Role != identity.Operator {
 		command = append(command, "--gossip-key-file", c.path(gossipFile))
 	}
 	return strings.Join(command, " ")

@@ -50,7 +50,7 @@ func changed(before, after map[string]string) []string {
 	return names
 }
 
-func TestCertsTakeSeveralMembersInOneFlag(t *testing.T) {
+func TestCertsAcceptsSeveralIDsInOneFlag(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	if exit, _, stderr := runCerts(t, dir, "--node", "n1, n2", "--node", "n3"); exit != 0 {
@@ -59,19 +59,19 @@ func TestCertsTakeSeveralMembersInOneFlag(t *testing.T) {
 	made := contents(t, dir)
 	for _, name := range []string{"node-n1.pem", "node-n2.pem", "node-n3.pem"} {
 		if made[name] == "" {
-			t.Errorf("there is no %s in %q", name, slices.Sorted(maps.Keys(made)))
+			t.Errorf("%s is missing from %q", name, slices.Sorted(maps.Keys(made)))
 		}
 	}
 }
 
-func TestCerts(t *testing.T) {
+func TestCertsWritesOnlyMissingOrRenewedFiles(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "new", "certs")
 	before := contents(t, dir)
 	for _, step := range []struct {
-		args string
-		want string // files that are new
-		says string
+		args       string
+		want       string // files that are new
+		wantOutput string
 	}{
 		{
 			"--node n1 --gateway g1 --operator me",
@@ -83,12 +83,12 @@ func TestCerts(t *testing.T) {
 		{"--node n1 --renew", "node-n1-key.pem node-n1.pem", "renewed"},
 	} {
 		exit, out, errs := runCerts(t, append([]string{dir}, strings.Fields(step.args)...)...)
-		if exit != 0 || !strings.Contains(out, step.says) {
+		if exit != 0 || !strings.Contains(out, step.wantOutput) {
 			t.Fatalf("certs %s: exit status %d, %s%s", step.args, exit, out, errs)
 		}
 		after := contents(t, dir)
 		if got := strings.Join(changed(before, after), " "); got != step.want {
-			t.Errorf("certs %s: new are %s, want %s", step.args, got, step.want)
+			t.Errorf("certs %s: wrote %s, want %s", step.args, got, step.want)
 		}
 		before = after
 	}
@@ -101,19 +101,19 @@ func TestCerts(t *testing.T) {
 			t.Errorf("%s has mode %s", name, info.Mode())
 		}
 	}
-	for _, bearer := range []identity.Identity{
+	for _, ident := range []identity.Identity{
 		{Cluster: "ringmod", Role: identity.Node, ID: "n1"}, {Cluster: "ringmod", Role: identity.Operator, ID: "me"},
 	} {
 		path := func(name string) string { return filepath.Join(dir, name) }
-		c, err := identity.Open(identity.Config{Cert: path(certFile(bearer)), Key: path(keyFile(bearer)), CA: path(caFile), Self: bearer})
-		if err != nil || c.Self() != bearer {
-			t.Errorf("%s: %v", bearer, err)
+		c, err := identity.Open(identity.Config{Cert: path(certFile(ident)), Key: path(keyFile(ident)), CA: path(caFile), Self: ident})
+		if err != nil || c.Self() != ident {
+			t.Errorf("%s: %v", ident, err)
 		}
 	}
 }
 
 // What is wrong is said in one line, and nothing is written.
-func TestCertsRefuses(t *testing.T) {
+func TestCertsErrorsPrintOneLineAndWriteNothing(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name string
@@ -126,10 +126,10 @@ func TestCertsRefuses(t *testing.T) {
 		{name: "bad cluster", args: "--cluster a..b --node n1", exit: 2, want: "a..b"},
 		{name: "two members with one id", args: "--node n9 --gateway n9", exit: 2, want: "duplicate ID"},
 		{name: "one member twice", args: "--node n9 --node n9", exit: 2, want: "duplicate ID"},
-		{name: "id that takes a key's place", args: "--node n1-key --renew", exit: 2, want: "-key"},
+		{name: "id that collides with a key file", args: "--node n1-key --renew", exit: 2, want: "-key"},
 		{name: "another cluster", args: "--cluster staging --node n9", exit: 2, want: "CA of cluster ringmod, not staging"},
 		{name: "unknown flag", args: "--nodes n1", exit: 2, want: "--nodes"},
-		{name: "two folders", args: "other", exit: 2, want: "one directory"},
+		{name: "two directories", args: "other", exit: 2, want: "one directory"},
 		{
 			name: "CA without its key", args: "--node n9", exit: 1, want: "ca-key.pem is missing",
 			edit: func(path func(string) string) error { return os.Remove(path(caKeyFile)) },
@@ -183,14 +183,14 @@ func TestCertsRefuses(t *testing.T) {
 		})
 	}
 	if exit, _, errs := runCerts(t, filepath.Join(os.DevNull, "certs"), "--node", "n1"); exit != 1 || strings.Count(errs, "\n") != 1 {
-		t.Errorf("folder that cannot be: exit status %d, %q", exit, errs)
+		t.Errorf("directory that cannot be created: exit status %d, %q", exit, errs)
 	}
 	if exit, _, errs := runCerts(t); exit != 2 || !strings.Contains(errs, "ringmod certs DIR") {
-		t.Errorf("no folder: exit status %d, %q", exit, errs)
+		t.Errorf("no directory: exit status %d, %q", exit, errs)
 	}
 }
 
-func TestFoldersOfMembersHaveWhatTheirUnitsLookFor(t *testing.T) {
+func TestCertsMemberDirectoriesMatchSystemdUnits(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	if exit, _, stderr := runCerts(t, dir, "--node", "n1", "--gateway", "g1", "--operator", "me", "--folders"); exit != 0 {
@@ -198,18 +198,18 @@ func TestFoldersOfMembersHaveWhatTheirUnitsLookFor(t *testing.T) {
 	}
 	for member, command := range map[string]string{"n1": "node", "g1": "gateway"} {
 		var want []string
-		_, environ, _ := unit(t, "ringmod-"+command)
-		for _, each := range environ {
-			if _, name, ok := strings.Cut(each, "=/etc/ringmod/"); ok && name != "config.yaml" {
+		_, environ, _ := readUnit(t, "ringmod-"+command)
+		for _, variable := range environ {
+			if _, name, ok := strings.Cut(variable, "=/etc/ringmod/"); ok && name != "config.yaml" {
 				want = append(want, name)
 			}
 		}
 		slices.Sort(want)
 		if got := slices.Sorted(maps.Keys(contents(t, filepath.Join(dir, member)))); len(want) == 0 || !slices.Equal(got, want) {
-			t.Errorf("the folder of %s has %q, its unit wants %q", member, got, want)
+			t.Errorf("the directory of %s has %q, but its unit uses %q", member, got, want)
 		}
 	}
 	if _, err := os.Stat(filepath.Join(dir, "me")); err == nil {
-		t.Error("an operator, who has no unit, has a folder")
+		t.Error("a directory was created for an operator")
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/ringmod/ringmod/internal/daemon"
 )
 
-func deployed(t *testing.T, name string) string {
+func readDeployFile(t *testing.T, name string) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join("../../deploy", name))
 	if err != nil {
@@ -24,9 +24,9 @@ func deployed(t *testing.T, name string) string {
 }
 
 // unit returns the command line, the environment and the time from SIGTERM to SIGKILL of a unit of systemd.
-func unit(t *testing.T, name string) (args, environ []string, grace time.Duration) {
+func readUnit(t *testing.T, name string) (args, environ []string, grace time.Duration) {
 	t.Helper()
-	for line := range strings.Lines(deployed(t, "systemd/"+name+".service")) {
+	for line := range strings.Lines(readDeployFile(t, "systemd/"+name+".service")) {
 		switch key, value, _ := strings.Cut(strings.TrimSpace(line), "="); key {
 		case "ExecStart":
 			args = strings.Fields(value)[1:]
@@ -40,18 +40,18 @@ func unit(t *testing.T, name string) (args, environ []string, grace time.Duratio
 	return args, environ, grace
 }
 
-func TestUnitsGiveSettingsThatThereAreAndTimeToStop(t *testing.T) {
+func TestSystemdUnitsHaveValidSettingsAndStopTimeouts(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"ringmod", "ringmod-node", "ringmod-gateway"} {
-		args, environ, grace := unit(t, name)
-		o := &options{Options: daemon.Options{Parts: daemon.Parts{Node: args[0] != "gateway", Gateway: args[0] != "node"}}}
+		args, environ, grace := readUnit(t, name)
+		o := &options{Options: daemon.Options{Roles: daemon.Roles{Node: args[0] != "gateway", Gateway: args[0] != "node"}}}
 		flags := pflag.NewFlagSet(name, pflag.ContinueOnError)
 		o.bind(flags)
 		if err := flags.Parse(args[1:]); err != nil || flags.NArg() > 0 {
 			t.Errorf("%s: %v, left over: %q", name, err, flags.Args())
 		}
-		if from, err := settings.Complete(flags, nil, environ); err != nil || len(from.Unknown) > 0 {
-			t.Errorf("%s: %v; variables of no flag of 'ringmod %s': %q", name, err, args[0], from.Unknown)
+		if origins, err := settings.Complete(flags, nil, environ); err != nil || len(origins.Unknown) > 0 {
+			t.Errorf("%s: %v; variables unknown to 'ringmod %s': %q", name, err, args[0], origins.Unknown)
 		}
 		if want := daemon.StopTime; grace < want {
 			t.Errorf("%s: killed %v after SIGTERM, want %v or more", name, grace, want)

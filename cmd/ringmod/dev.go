@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	maxDev     = 32               // nodes, and gateways, of one process
-	devTimeout = 30 * time.Second // for all of them to know each other
+	maxDevMembers = 32               // nodes, and gateways, of one process
+	devTimeout    = 30 * time.Second // for all of them to know each other
 )
 
 // dev is a cluster inside one process.
@@ -34,7 +34,7 @@ type dev struct {
 }
 
 func devCommand() *cobra.Command {
-	d := &dev{options: options{Options: daemon.Options{Parts: daemon.Parts{Node: true, Gateway: true}}}}
+	d := &dev{options: options{Options: daemon.Options{Roles: daemon.Roles{Node: true, Gateway: true}}}}
 	cmd := &cobra.Command{
 		Use:   "dev",
 		Short: "Run a temporary cluster on this machine",
@@ -56,7 +56,7 @@ While the cluster runs, you can enter these commands on standard input:
 		Args:    noArguments,
 		PreRunE: func(cmd *cobra.Command, _ []string) error {
 			var err error
-			if d.options.from, err = complete(cmd); err != nil {
+			if d.options.origins, err = completeFlags(cmd); err != nil {
 				return err
 			}
 			if err := d.options.defaultSumdb(cmd); err != nil {
@@ -64,13 +64,13 @@ While the cluster runs, you can enter these commands on standard input:
 			}
 			for name, addr := range map[string]*string{"http-addr": &d.options.HTTPAddr, "grpc-addr": &d.options.GRPCAddr, "admin-addr": &d.options.AdminAddr} {
 				if !cmd.Flags().Changed(name) {
-					*addr = freeOr(*addr)
+					*addr = addrOrFreePort(*addr)
 				}
 			}
-			return d.options.from.Explain(d.resolve())
+			return d.options.origins.Explain(d.resolve())
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return d.options.from.Explain(d.run(cmd.Context(), cmd.InOrStdin(), cmd.OutOrStdout(), cmd.ErrOrStderr()))
+			return d.options.origins.Explain(d.run(cmd.Context(), cmd.InOrStdin(), cmd.OutOrStdout(), cmd.ErrOrStderr()))
 		},
 	}
 	flags := cmd.Flags()
@@ -101,7 +101,7 @@ func (d *dev) bind(flags *pflag.FlagSet) {
 }
 
 // freeOr returns addr, or any port of its host when it is taken.
-func freeOr(addr string) string {
+func addrOrFreePort(addr string) string {
 	l, err := net.Listen("tcp", addr) //nolint:noctx // local and instant
 	if err != nil {
 		host, _, _ := net.SplitHostPort(addr)
@@ -112,12 +112,12 @@ func freeOr(addr string) string {
 }
 
 func (d *dev) resolve() error {
-	for _, each := range []struct {
+	for _, count := range []struct {
 		flag string
 		n    int
 	}{{"nodes", d.nodes}, {"regions", d.regions}, {"gateways", d.gateways}} {
-		if each.n < 1 || each.n > maxDev {
-			return settings.Usagef("--%s must be between 1 and %d, got %d", each.flag, maxDev, each.n)
+		if count.n < 1 || count.n > maxDevMembers {
+			return settings.Usagef("--%s must be between 1 and %d, got %d", count.flag, maxDevMembers, count.n)
 		}
 	}
 	if d.regions > d.nodes {
@@ -126,7 +126,7 @@ func (d *dev) resolve() error {
 	if n := len(d.fetch); n > 1 && n != d.regions {
 		return settings.Usagef("--fetch has %d modes, but --regions is %d: give one mode for all regions, or one for each", n, d.regions)
 	}
-	d.options.GossipAddr, d.options.Region, d.options.Weight, d.options.Founding = "127.0.0.1:0", "default", 1, true
+	d.options.GossipAddr, d.options.Region, d.options.Weight, d.options.Bootstrap = "127.0.0.1:0", "default", 1, true
 	return d.options.Resolve()
 }
 
@@ -145,49 +145,49 @@ func (d *dev) run(ctx context.Context, stdin io.Reader, stdout, stderr io.Writer
 			log.WarnContext(ctx, "failed to remove temporary data", "dir", d.dir, "err", err)
 		}
 	}()
-	ctx, now, stop := untilSignals(ctx)
+	ctx, abortCtx, stop := signalContexts(ctx)
 	defer stop()
-	t := &trial{now: now, out: stdout, log: log}
-	ctx, t.fail = context.WithCancelCause(ctx)
-	err = d.start(ctx, t)
+	cluster := &devCluster{abortCtx: abortCtx, out: stdout, log: log}
+	ctx, cluster.fail = context.WithCancelCause(ctx)
+	err = d.start(ctx, cluster)
 	out.Started(err)
 	if err == nil {
-		d.options.note(ctx, log)
-		err = d.announce(ctx, t, stdout)
+		d.options.logSettingWarnings(ctx, log)
+		err = d.announce(ctx, cluster, stdout)
 	}
 	if err != nil {
-		t.fail(err)
-		return t.close(ctx)
+		cluster.fail(err)
+		return cluster.close(ctx)
 	}
-	for lines := typed(ctx, stdin); ; {
+	for lines := readLines(ctx, stdin); ; {
 		select {
 		case line := <-lines:
-			d.obey(ctx, t, line)
+			d.runLine(ctx, cluster, line)
 		case <-ctx.Done():
-			return t.close(ctx)
+			return cluster.close(ctx)
 		}
 	}
 }
 
 // start starts all members, the nodes first.
-func (d *dev) start(ctx context.Context, t *trial) error {
+func (d *dev) start(ctx context.Context, cluster *devCluster) error {
 	for i := range d.nodes + d.gateways {
 		m := d.node(i)
 		if i >= d.nodes {
 			m = d.gateway(i - d.nodes)
 		}
-		if err := t.start(ctx, m); err != nil {
+		if err := cluster.start(ctx, m); err != nil {
 			return err
 		}
-		t.members = append(t.members, m)
+		cluster.members = append(cluster.members, m)
 	}
 	return nil
 }
 
 // node returns the settings of the i-th node.
-func (d *dev) node(i int) *trialMember {
+func (d *dev) node(i int) *devMember {
 	m := d.member(i, fmt.Sprintf("n%d", i+1))
-	m.Parts = daemon.Parts{Node: true}
+	m.Roles = daemon.Roles{Node: true}
 	m.DataDir = filepath.Join(d.dir, m.NodeID)
 	if i > 0 {
 		m.GRPCAddr = "127.0.0.1:0"
@@ -198,17 +198,17 @@ func (d *dev) node(i int) *trialMember {
 }
 
 // gateway returns the settings of the i-th gateway.
-func (d *dev) gateway(i int) *trialMember {
+func (d *dev) gateway(i int) *devMember {
 	m := d.member(i, fmt.Sprintf("g%d", i+1))
-	m.Parts = daemon.Parts{Gateway: true}
+	m.Roles = daemon.Roles{Gateway: true}
 	if i > 0 {
 		m.HTTPAddr = "127.0.0.1:0"
 	}
 	return m
 }
 
-func (d *dev) member(i int, id string) *trialMember {
-	m := &trialMember{Options: d.options.Options}
+func (d *dev) member(i int, id string) *devMember {
+	m := &devMember{Options: d.options.Options}
 	m.NodeID, m.AdminAddr = id, "127.0.0.1:0"
 	if d.regions > 1 {
 		m.Region = fmt.Sprintf("r%d", i%d.regions+1)
@@ -220,10 +220,10 @@ func (d *dev) member(i int, id string) *trialMember {
 }
 
 // announce waits until all members know all nodes, and tells how to use them.
-func (d *dev) announce(ctx context.Context, t *trial, stdout io.Writer) error {
+func (d *dev) announce(ctx context.Context, cluster *devCluster, stdout io.Writer) error {
 	ctx, cancel := context.WithTimeout(ctx, devTimeout)
 	defer cancel()
-	for _, m := range t.members {
+	for _, m := range cluster.members {
 		if err := m.process.AwaitNodes(ctx, d.nodes); err != nil {
 			if errors.Is(err, context.Canceled) {
 				return nil
@@ -231,17 +231,17 @@ func (d *dev) announce(ctx context.Context, t *trial, stdout io.Writer) error {
 			return fmt.Errorf("member %s did not discover all %d nodes within %v", m.NodeID, d.nodes, devTimeout)
 		}
 	}
-	for _, m := range t.members[d.nodes:] {
+	for _, m := range cluster.members[d.nodes:] {
 		fmt.Fprintf(stdout, "GOPROXY=http://%s  # %s in region %s\n", m.HTTPAddr, m.NodeID, m.Region)
 	}
 	if d.options.WebUI {
-		fmt.Fprintf(stdout, "Web UI: %s/\n", t.members[d.nodes].process.URL())
+		fmt.Fprintf(stdout, "Web UI: %s/\n", cluster.members[d.nodes].process.URL())
 	}
-	first := *t.members[0].process.Listeners
-	first.HTTP = t.members[d.nodes].process.Listeners.HTTP
+	first := *cluster.members[0].process.Listeners
+	first.HTTP = cluster.members[d.nodes].process.Listeners.HTTP
 	fmt.Fprintln(stdout, &first)
 	if operate.IsTerminal(stdout) {
-		fmt.Fprintln(stdout, typedHelp)
+		fmt.Fprintln(stdout, consoleHelp)
 	}
 	return nil
 }

@@ -17,36 +17,36 @@ import (
 )
 
 // terminal is a dev cluster with what is typed and what it prints.
-type terminal struct {
-	t    *testing.T
-	keys io.Writer
-	out  *bufio.Scanner
+type devConsole struct {
+	t     *testing.T
+	stdin io.Writer
+	out   *bufio.Scanner
 }
 
 // until reads lines up to one with these words.
-func (d *terminal) until(words string) string {
+func (d *devConsole) waitFor(substr string) string {
 	d.t.Helper()
 	for d.out.Scan() {
-		if strings.Contains(d.out.Text(), words) {
+		if strings.Contains(d.out.Text(), substr) {
 			return d.out.Text()
 		}
 	}
-	d.t.Fatalf("it ended without printing %q", words)
+	d.t.Fatalf("ringmod dev exited without printing %q", substr)
 	return ""
 }
 
-func (d *terminal) types(line, want string) {
+func (d *devConsole) enter(line, want string) {
 	d.t.Helper()
-	if _, err := io.WriteString(d.keys, line+"\n"); err != nil {
+	if _, err := io.WriteString(d.stdin, line+"\n"); err != nil {
 		d.t.Fatal(err)
 	}
-	d.until(want)
+	d.waitFor(want)
 }
 
 // startDev runs a cluster until the function that it returns is called, which returns the log.
-func startDev(t *testing.T, args ...string) (*terminal, func() string) {
+func startDev(t *testing.T, args ...string) (*devConsole, func() string) {
 	t.Helper()
-	stdin, keys := io.Pipe()
+	stdin, stdinWriter := io.Pipe()
 	out, stdout := io.Pipe()
 	ctx, stop := context.WithCancel(t.Context())
 	log, err := os.Create(filepath.Join(t.TempDir(), "log")) // a member that was killed may still write
@@ -60,18 +60,18 @@ func startDev(t *testing.T, args ...string) (*terminal, func() string) {
 	root.SetErr(log)
 	// Members release their addresses when they are stopped, and need them again to start.
 	root.SetArgs(append([]string{"dev", "--http-addr", reserve.Address(t), "--grpc-addr", reserve.Address(t), "--admin-addr", reserve.Address(t)}, args...))
-	late := time.AfterFunc(2*time.Minute, func() { _ = out.CloseWithError(errors.New("it takes too long")) })
-	t.Cleanup(func() { late.Stop() })
-	ended := make(chan error, 1)
+	timeout := time.AfterFunc(2*time.Minute, func() { _ = out.CloseWithError(errors.New("timed out")) })
+	t.Cleanup(func() { timeout.Stop() })
+	done := make(chan error, 1)
 	go func() {
-		ended <- root.ExecuteContext(ctx)
+		done <- root.ExecuteContext(ctx)
 		stdout.Close()
 	}()
-	return &terminal{t, keys, bufio.NewScanner(out)}, func() string {
+	return &devConsole{t, stdinWriter, bufio.NewScanner(out)}, func() string {
 		stop()
 		_, _ = io.Copy(io.Discard, out)
-		if err := <-ended; err != nil {
-			t.Errorf("it ended with %v", err)
+		if err := <-done; err != nil {
+			t.Errorf("ringmod dev failed: %v", err)
 		}
 		text, err := os.ReadFile(log.Name())
 		if err != nil {
@@ -83,12 +83,12 @@ func startDev(t *testing.T, args ...string) (*terminal, func() string) {
 
 // Members end and start again as it is typed, the cluster serves meanwhile, and the log has no
 // error at the end.
-func TestDevDoesWhatIsTyped(t *testing.T) {
+func TestDevConsoleKillsStopsStartsAndAddsMembers(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0"})
 	d, stop := startDev(t, "--upstream", fake.URL, "--sumdb", "off", "--log-level", "info")
-	goproxy, _, _ := strings.Cut(strings.TrimPrefix(d.until("GOPROXY="), "GOPROXY="), " ")
-	serves := func() {
+	goproxy, _, _ := strings.Cut(strings.TrimPrefix(d.waitFor("GOPROXY="), "GOPROXY="), " ")
+	checkServing := func() {
 		t.Helper()
 		resp, err := http.Get(goproxy + "/example.com/m/@v/v1.0.0.zip")
 		if err != nil {
@@ -96,12 +96,12 @@ func TestDevDoesWhatIsTyped(t *testing.T) {
 		}
 		defer resp.Body.Close()
 		if _, err := io.Copy(io.Discard, resp.Body); err != nil || resp.StatusCode != http.StatusOK {
-			t.Errorf("the cluster answers %s, %v", resp.Status, err)
+			t.Errorf("the cluster returned %s, %v", resp.Status, err)
 		}
 	}
-	d.until("Web UI: " + goproxy + "/")
-	d.until("ready")
-	for _, each := range []struct{ line, want string }{
+	d.waitFor("Web UI: " + goproxy + "/")
+	d.waitFor("ready")
+	for _, step := range []struct{ line, want string }{
 		{"kill n2", "n2 killed"},
 		{"kill n2", "n2 is already stopped"},
 		{"status", "Node n2 "},
@@ -118,9 +118,9 @@ func TestDevDoesWhatIsTyped(t *testing.T) {
 		{"start", "specify a member"},
 		{"help", "Commands: kill n2"},
 	} {
-		d.types(each.line, each.want)
-		if !strings.Contains(each.line, "g1") {
-			serves()
+		d.enter(step.line, step.want)
+		if !strings.Contains(step.line, "g1") {
+			checkServing()
 		}
 	}
 	if log := stop(); strings.Contains(log, `"ERROR"`) {

@@ -40,10 +40,10 @@ func TestGeneratedTables(t *testing.T) {
 			t.Fatal(err)
 		}
 		marker := "<!-- generated: " + section.name + " -->\n\n"
-		before, rest, begins := strings.Cut(string(page), marker)
-		old, after, ends := strings.Cut(rest, "\n<!-- end -->")
+		before, rest, hasStart := strings.Cut(string(page), marker)
+		old, after, hasEnd := strings.Cut(rest, "\n<!-- end -->")
 		switch {
-		case !begins || !ends:
+		case !hasStart || !hasEnd:
 			t.Errorf("%s has no markers for the %s section", section.page, section.name)
 		case old == section.text:
 		case os.Getenv("WRITE_DOCS") == "":
@@ -80,7 +80,7 @@ func alertTable(t *testing.T) string {
 			}
 		}
 	}
-	if err := yaml.Unmarshal([]byte(deployed(t, "prometheus/alerts.yml")), &file); err != nil {
+	if err := yaml.Unmarshal([]byte(readDeployFile(t, "prometheus/alerts.yml")), &file); err != nil {
 		t.Fatal(err)
 	}
 	var b strings.Builder
@@ -122,23 +122,23 @@ func metricTable(t *testing.T) string {
 }
 
 // TestMetricsAreFound checks that the table has every metric that a running process exports.
-func TestMetricsAreFound(t *testing.T) {
+func TestMetricTableListsEveryExportedMetric(t *testing.T) {
 	t.Parallel()
 	ctx, stop := context.WithCancel(t.Context())
 	ready, stdout := io.Pipe()
-	ended := make(chan int)
+	done := make(chan int)
 	go func() {
 		status := run(ctx, []string{
 			"serve", "--http-addr", "127.0.0.1:0", "--grpc-addr", "127.0.0.1:0", "--gossip-addr", "127.0.0.1:0", "--admin-addr", "127.0.0.1:0",
 			"--data-dir", t.TempDir(), "--offline", "--sumdb", "off",
 		}, stdout, io.Discard)
 		stdout.Close()
-		ended <- status
+		done <- status
 	}()
 	defer func() {
 		stop()
-		if status := <-ended; status != 0 {
-			t.Errorf("the process ended with %d", status)
+		if status := <-done; status != 0 {
+			t.Errorf("exit status %d, want 0", status)
 		}
 	}()
 	line, _ := bufio.NewReader(ready).ReadString('\n')
@@ -163,7 +163,7 @@ func TestMetricsAreFound(t *testing.T) {
 		}
 	}
 	if len(found) < 20 {
-		t.Errorf("/metrics has %d metrics of ringmod: %s", len(found), text)
+		t.Errorf("/metrics has only %d ringmod metrics: %s", len(found), text)
 	}
 }
 

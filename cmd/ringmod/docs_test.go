@@ -61,7 +61,7 @@ func goFiles(t *testing.T, suffix string, visit func(name, text string)) {
 }
 
 // TestLinks follows each link between pages to its file and heading.
-func TestLinks(t *testing.T) {
+func TestDocLinksPointToExistingFilesAndHeadings(t *testing.T) {
 	t.Parallel()
 	all := pages(t)
 	anchors := map[string]map[string]bool{}
@@ -85,7 +85,7 @@ func TestLinks(t *testing.T) {
 			}
 			linked[to] = true
 			if _, err := os.Stat(filepath.Join(repository, to)); err != nil {
-				t.Errorf("%s links to %s, which is not there", name, m[1])
+				t.Errorf("%s links to %s, which does not exist", name, m[1])
 			} else if anchors[to] != nil && !anchors[to][anchor] {
 				t.Errorf("%s links to %s, which has no such heading", name, m[1])
 			}
@@ -99,7 +99,7 @@ func TestLinks(t *testing.T) {
 }
 
 // TestNamesInPages looks up what the pages name: flags, metrics, tests and folders.
-func TestNamesInPages(t *testing.T) {
+func TestDocsNameOnlyExistingFlagsMetricsTestsAndPaths(t *testing.T) {
 	t.Parallel()
 	flags := map[string]bool{"--help": true, "--network": true} // the latter is one of docker's
 	for _, cmd := range rootCommand().Commands() {
@@ -120,20 +120,20 @@ func TestNamesInPages(t *testing.T) {
 		}
 		for _, m := range regexp.MustCompile(`\bringmod_[a-z0-9_]+[a-z0-9]`).FindAllString(text, -1) {
 			if !strings.Contains(metrics, "`"+m+"`") {
-				t.Errorf("%s names %s, which is no metric", name, m)
+				t.Errorf("%s names %s, which is not a metric", name, m)
 			}
 		}
 		for _, m := range regexp.MustCompile("go test [^`\n]*-(?:run|bench)[ =]'?([^ '`]+)").FindAllStringSubmatch(text, -1) {
-			for one := range strings.SplitSeq(m[1], "|") {
-				pattern, err := regexp.Compile(one)
+			for alternative := range strings.SplitSeq(m[1], "|") {
+				pattern, err := regexp.Compile(alternative)
 				if err != nil || !slices.ContainsFunc(tests, pattern.MatchString) {
-					t.Errorf("%s runs the test %s, which is not there: %v", name, one, err)
+					t.Errorf("%s runs the test %s, which does not exist: %v", name, alternative, err)
 				}
 			}
 		}
 		for _, m := range regexp.MustCompile("`((?:cmd|deploy|gateway|internal|node|proto|ring|test)/[a-zA-Z0-9_./-]*)`").FindAllStringSubmatch(text, -1) {
 			if _, err := os.Stat(filepath.Join(repository, m[1])); err != nil {
-				t.Errorf("%s names %s, which is not there", name, m[1])
+				t.Errorf("%s names %s, which does not exist", name, m[1])
 			}
 		}
 	}
@@ -141,9 +141,9 @@ func TestNamesInPages(t *testing.T) {
 
 // block is a fenced block of shell commands.
 type block struct {
-	text   string
-	why    string // it is not run, or which test runs it elsewhere; "": TestGuides does
-	prints string // as the page tells it
+	text       string
+	skipReason string // it is not run, or which test runs it elsewhere; "": TestGuides does
+	output     string // as the page tells it
 }
 
 var (
@@ -158,29 +158,29 @@ func blocks(t *testing.T, name, page string) []block {
 	t.Helper()
 	for i, m := range fence.FindAllStringSubmatch(page, -1) {
 		if opens := i%2 == 0; opens && !slices.Contains([]string{"sh", "text", "txt", "yaml", "ini", "dockerfile", "nginx", "haproxy"}, m[1]) || !opens && m[1] != "" {
-			t.Errorf("%s: a fence says %q: commands are sh, what they print is text, drawings are txt, files yaml, ini, dockerfile, nginx or haproxy", name, m[1])
+			t.Errorf("%s: unexpected fence language %q: use sh for commands, text for their output, txt for diagrams, and yaml, ini, dockerfile, nginx or haproxy for files", name, m[1])
 		}
 	}
 	var all []block
-	told := 0
+	withOutput := 0
 	for _, m := range shellText.FindAllStringSubmatch(page, -1) {
-		all = append(all, block{text: m[2], why: m[1], prints: m[3]})
+		all = append(all, block{text: m[2], skipReason: m[1], output: m[3]})
 		if m[3] != "" {
-			told++
+			withOutput++
 		}
 	}
 	if got, want := len(all), strings.Count(page, "```sh\n"); got != want {
 		t.Errorf("%s: read %d shell blocks of %d", name, got, want)
 	}
-	if want := strings.Count(page, "```text\n"); told != want {
-		t.Errorf("%s: %d of %d text blocks stand behind the commands that print them", name, told, want)
+	if want := strings.Count(page, "```text\n"); withOutput != want {
+		t.Errorf("%s: only %d of %d text blocks follow a shell block", name, withOutput, want)
 	}
 	return all
 }
 
 // TestCommandLines has the program's own parser read each command line of the pages, also of
 // what no test can run. The shell takes them apart and runs nothing else.
-func TestCommandLines(t *testing.T) {
+func TestDocCommandLinesParse(t *testing.T) {
 	t.Parallel()
 	const shell = `PATH=/nowhere
 ringmod() { printf '%s\0' "$@" $'\1' >&3; } # no newline: bash would write it in two, and others run behind &
@@ -202,7 +202,7 @@ command_not_found_handle() { :; }
 		cmd := exec.CommandContext(t.Context(), "bash", "-u", "-c", script.String())
 		cmd.Dir, cmd.ExtraFiles = dir, []*os.File{calls}
 		if out, err := cmd.CombinedOutput(); err != nil || bytes.Contains(out, []byte("bash: ")) {
-			t.Errorf("%s: the shell does not understand its blocks: %v\n%s", name, err, out)
+			t.Errorf("%s: bash cannot run the shell blocks: %v\n%s", name, err, out)
 		}
 		lines, err := os.ReadFile(calls.Name())
 		if err != nil {
@@ -210,7 +210,7 @@ command_not_found_handle() { :; }
 		}
 		for line := range strings.SplitSeq(strings.TrimSuffix(string(lines), "\x00\x01\x00"), "\x00\x01\x00") {
 			if args := strings.Split(line, "\x00"); line != "" {
-				if err := parses(args); err != nil {
+				if err := parseCommandLine(args); err != nil {
 					t.Errorf("%s: ringmod %s: %v", name, strings.Join(args, " "), err)
 				}
 			}
@@ -218,7 +218,7 @@ command_not_found_handle() { :; }
 	}
 }
 
-func parses(args []string) error {
+func parseCommandLine(args []string) error {
 	cmd, rest, err := rootCommand().Find(args)
 	if err == nil {
 		err = cmd.ParseFlags(rest)
@@ -227,7 +227,7 @@ func parses(args []string) error {
 		err = cmd.Args(cmd, cmd.Flags().Args())
 	}
 	if err == nil && !cmd.HasParent() {
-		err = knownCommand(cmd, args)
+		err = rejectUnknownCommand(cmd, args)
 	}
 	return err
 }

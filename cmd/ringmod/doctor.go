@@ -9,7 +9,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/settings"
 )
 
-var errBuild = errors.New("builds would fail on this machine; see the lines marked FAIL")
+var errBuildWouldFail = errors.New("builds would fail on this machine; see the lines marked FAIL")
 
 func doctorCommand() *cobra.Command {
 	return &cobra.Command{
@@ -25,14 +25,14 @@ contacted, and nothing is changed.
 
 Exit status: 1 if a build would fail, 0 otherwise.`,
 		Example: "  ringmod doctor\n  ringmod doctor golang.org/x/text@v0.31.0",
-		Args:    arguments(0, 1, settings.Usagef("specify at most one module: ringmod doctor [MODULE[@VERSION]]")),
+		Args:    argCount(0, 1, settings.Usagef("specify at most one module: ringmod doctor [MODULE[@VERSION]]")),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			m, err := doctor.This(cmd.Context())
+			m, err := doctor.LocalMachine(cmd.Context())
 			if err != nil {
 				return err
 			}
 			if doctor.Print(cmd.OutOrStdout(), doctor.Examine(cmd.Context(), m, append(args, "")[0])) {
-				return errBuild
+				return errBuildWouldFail
 			}
 			return nil
 		},

@@ -49,7 +49,7 @@ that come from version control. Other go commands can run at the same time.
 Exit status: 1 if a download does not match go.sum or 'go mod download' fails, 0
 otherwise.`,
 		Example: "  ringmod download\n  GOPROXY=https://go.example.com ringmod download ~/src/app",
-		Args:    arguments(0, 1, settings.Usagef("specify at most one directory: ringmod download [DIR]")),
+		Args:    argCount(0, 1, settings.Usagef("specify at most one directory: ringmod download [DIR]")),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r.terminal.Out, r.terminal.ErrOut = cmd.OutOrStdout(), cmd.ErrOrStderr()
 			return interruptible(&r.terminal, r.run)(cmd, args)

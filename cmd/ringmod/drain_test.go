@@ -15,10 +15,10 @@ import (
 
 // Drain sends what the test says of n3.
 func (m *fakeMember) Drain(req *ringmodv1.DrainRequest, stream grpc.ServerStreamingServer[ringmodv1.DrainResponse]) error {
-	if m.drained == nil || req.GetNodeId() != "n3" {
+	if m.drainResponses == nil || req.GetNodeId() != "n3" {
 		return status.Errorf(codes.NotFound, "there is no member %q", req.GetNodeId())
 	}
-	for _, r := range m.drained {
+	for _, r := range m.drainResponses {
 		r.StreamsLeft = uint32(req.GetStreamTimeout().GetSeconds())
 		if err := stream.Send(r); err != nil {
 			return err
@@ -35,38 +35,38 @@ func (m *fakeMember) SetState(_ context.Context, req *ringmodv1.SetStateRequest)
 	return &ringmodv1.SetStateResponse{Member: &ringmodv1.Member{Id: req.GetMemberId()}}, nil
 }
 
-func TestDrain(t *testing.T) {
+func TestDrainPrintsProgressUntilTheNodeLeaves(t *testing.T) {
 	t.Parallel()
 	const leaving, left = ringmodv1.MemberState_MEMBER_STATE_LEAVING, ringmodv1.MemberState_MEMBER_STATE_LEFT
-	some := &ringmodv1.DrainResponse{State: leaving, Counted: true, ObjectsLeft: 2, BytesLeft: 3 << 20}
-	whole := []*ringmodv1.DrainResponse{
-		{State: leaving}, some, some, {State: leaving, Counted: true}, {State: left, Counted: true, Replicated: true},
+	inProgress := &ringmodv1.DrainResponse{State: leaving, Counted: true, ObjectsLeft: 2, BytesLeft: 3 << 20}
+	sequence := []*ringmodv1.DrainResponse{
+		{State: leaving}, inProgress, inProgress, {State: leaving, Counted: true}, {State: left, Counted: true, Replicated: true},
 	}
 	for _, test := range []struct {
-		says   []*ringmodv1.DrainResponse
-		err    error
-		args   string
-		exit   int
-		stdout string
-		stderr string // in it
+		responses []*ringmodv1.DrainResponse
+		err       error
+		args      string
+		exit      int
+		stdout    string
+		stderr    string // in it
 	}{
-		{whole, nil, "n3 --stream-timeout 0s", 0, "n3 is leaving: counting objects to hand off\n" +
+		{sequence, nil, "n3 --stream-timeout 0s", 0, "n3 is leaving: counting objects to hand off\n" +
 			"n3 is leaving: 2 objects (3.0M) to hand off\n" +
 			"n3 is leaving: handoff complete\n" +
 			"n3 has left and all its data is on other nodes. You can delete its data directory.\n" +
 			"Remove n3 from any --join and --view-from lists of the other members.\n", ""},
-		{whole[:1], nil, "n3 --stream-timeout 7s", 1, "n3 is leaving: counting objects to hand off, 7 active downloads\n", "before n3 left"},
+		{sequence[:1], nil, "n3 --stream-timeout 7s", 1, "n3 is leaving: counting objects to hand off, 7 active downloads\n", "before n3 left"},
 		{
-			whole[4:], nil, "n3 --json --stream-timeout 0s", 0,
+			sequence[4:], nil, "n3 --json --stream-timeout 0s", 0,
 			`{"state":"MEMBER_STATE_LEFT","objects_left":"0","bytes_left":"0","streams_left":0,"counted":true,"waiting":"","objects_declined":"0","replicated":true,"objects_lost":"0"}` + "\n", "",
 		},
-		{whole[:1], status.Error(codes.Aborted, "it ends"), "n3 --stream-timeout 0s", 1, "n3 is leaving: counting objects to hand off\n", "it ends"},
+		{sequence[:1], status.Error(codes.Aborted, "it ends"), "n3 --stream-timeout 0s", 1, "n3 is leaving: counting objects to hand off\n", "it ends"},
 		{nil, nil, "n4", 1, "", `there is no member "n4"`},
 		{nil, nil, "", 2, "", "specify one node ID"},
 		{nil, nil, "n3 n4", 2, "", "specify one node ID"},
 	} {
-		addr := serveMember(t, &fakeMember{drained: test.says, err: test.err})
-		exit, stdout, stderr := command(t, append([]string{"drain", "--addr", addr}, strings.Fields(test.args)...)...)
+		addr := serveMember(t, &fakeMember{drainResponses: test.responses, err: test.err})
+		exit, stdout, stderr := runCLI(t, append([]string{"drain", "--addr", addr}, strings.Fields(test.args)...)...)
 		got := strings.ReplaceAll(stdout, `, "`, `,"`) // protojson varies its spaces
 		if exit != test.exit || got != test.stdout || !strings.Contains(stderr, test.stderr) || strings.Count(stderr, "\n") > 1 {
 			t.Errorf("drain %s: exit %d\n%s%s\nwant %d\n%s%s", test.args, exit, stdout, stderr, test.exit, test.stdout, test.stderr)
@@ -85,17 +85,17 @@ func TestDrainAllowsDeletionOnlyAfterFullReplication(t *testing.T) {
 		{&ringmodv1.DrainResponse{State: left, Counted: true}, 0}, // an older node
 		{&ringmodv1.DrainResponse{State: left, Counted: true, ObjectsDeclined: 7}, 1},
 	} {
-		addr := serveMember(t, &fakeMember{drained: []*ringmodv1.DrainResponse{{State: leaving, Waiting: "n2 is down"}, test.last}})
-		exit, stdout, stderr := command(t, "drain", "n3", "--addr", addr)
+		addr := serveMember(t, &fakeMember{drainResponses: []*ringmodv1.DrainResponse{{State: leaving, Waiting: "n2 is down"}, test.last}})
+		exit, stdout, stderr := runCLI(t, "drain", "n3", "--addr", addr)
 		if exit != test.exit || strings.Contains(stdout, "can delete") != test.last.GetReplicated() || !strings.Contains(stdout, "n2 is down") {
 			t.Errorf("after %v: exit %d, want %d\n%s%s", test.last, exit, test.exit, stdout, stderr)
 		}
 	}
 }
 
-func TestForget(t *testing.T) {
+func TestForgetRemovesLiveNodesOnlyWithForce(t *testing.T) {
 	t.Parallel()
-	addr := serveMember(t, memberKnowing("n3", "n4"))
+	addr := serveMember(t, fakeMemberWithNodes("n3", "n4"))
 	for _, test := range []struct {
 		args string
 		exit int
@@ -107,14 +107,14 @@ func TestForget(t *testing.T) {
 		{"n3", 1, "n3 is up"},
 		{"", 2, "specify one node ID"},
 	} {
-		exit, stdout, stderr := command(t, append([]string{"forget", "--addr", addr}, strings.Fields(test.args)...)...)
+		exit, stdout, stderr := runCLI(t, append([]string{"forget", "--addr", addr}, strings.Fields(test.args)...)...)
 		if got := fmt.Sprint(stdout, stderr); exit != test.exit || !strings.Contains(got, test.want) {
 			t.Errorf("forget %s: exit %d, %q, want %d, %q", test.args, exit, got, test.exit, test.want)
 		}
 	}
 }
 
-func memberKnowing(ids ...string) *fakeMember {
+func fakeMemberWithNodes(ids ...string) *fakeMember {
 	r := &ringmodv1.StatusResponse{}
 	for _, id := range ids {
 		r.Members = append(r.Members, &ringmodv1.MemberStatus{Member: &ringmodv1.Member{Id: id}})
@@ -124,7 +124,7 @@ func memberKnowing(ids ...string) *fakeMember {
 
 func TestForgetRemovesNothingIfANameIsUnknown(t *testing.T) {
 	t.Parallel()
-	exit, stdout, stderr := command(t, "forget", "n3", "typo", "--force", "--addr", serveMember(t, memberKnowing("n3")))
+	exit, stdout, stderr := runCLI(t, "forget", "n3", "typo", "--force", "--addr", serveMember(t, fakeMemberWithNodes("n3")))
 	if exit != 1 || stdout != "" || !strings.Contains(stderr, "typo") {
 		t.Errorf("exit %d, want 1 and no removal:\n%s%s", exit, stdout, stderr)
 	}
@@ -133,7 +133,7 @@ func TestForgetRemovesNothingIfANameIsUnknown(t *testing.T) {
 func TestDrainReportsLostObjects(t *testing.T) {
 	t.Parallel()
 	last := &ringmodv1.DrainResponse{State: ringmodv1.MemberState_MEMBER_STATE_LEFT, Counted: true, ObjectsLost: 7}
-	exit, stdout, stderr := command(t, "drain", "n3", "--addr", serveMember(t, &fakeMember{drained: []*ringmodv1.DrainResponse{last}}))
+	exit, stdout, stderr := runCLI(t, "drain", "n3", "--addr", serveMember(t, &fakeMember{drainResponses: []*ringmodv1.DrainResponse{last}}))
 	if exit != 0 || !strings.Contains(stdout, "7 ") {
 		t.Errorf("exit %d, want 0 and the number of lost objects:\n%s%s", exit, stdout, stderr)
 	}

@@ -35,10 +35,10 @@ func filesCommand() *cobra.Command {
 }
 
 func writeFiles(root *cobra.Command, dir string) error {
-	files := map[string]string{"config.yaml": configFile(root), "man/ringmod.1": manual(root)}
+	files := map[string]string{"config.yaml": configFile(root), "man/ringmod.1": manPage(root)}
 	for _, cmd := range root.Commands() {
 		if cmd.IsAvailableCommand() {
-			files["man/ringmod-"+cmd.Name()+".1"] = manual(cmd)
+			files["man/ringmod-"+cmd.Name()+".1"] = manPage(cmd)
 		}
 	}
 	for name, write := range map[string]func(io.Writer) error{
@@ -77,7 +77,7 @@ func configFile(root *cobra.Command) string {
 			}
 			seen = append(seen, f.Name)
 			_, usage := pflag.UnquoteUsage(f)
-			fmt.Fprintf(&b, "\n# %s\n%s\n", strings.ReplaceAll(fold(usage, 100), "\n", "\n# "),
+			fmt.Fprintf(&b, "\n# %s\n%s\n", strings.ReplaceAll(wrapText(usage, 100), "\n", "\n# "),
 				strings.TrimSpace("#"+f.Name+": "+strings.Trim(f.DefValue, "[]")))
 		})
 	}
@@ -85,7 +85,7 @@ func configFile(root *cobra.Command) string {
 }
 
 // fold breaks text into lines of at most width bytes, where words allow.
-func fold(text string, width int) string {
+func wrapText(text string, width int) string {
 	var b strings.Builder
 	length := 0
 	for word := range strings.FieldsSeq(text) {
@@ -104,20 +104,20 @@ func fold(text string, width int) string {
 }
 
 // manual returns the manual page of a command, in the language of man(7).
-func manual(cmd *cobra.Command) string {
+func manPage(cmd *cobra.Command) string {
 	name := strings.ReplaceAll(cmd.CommandPath(), " ", "-")
 	var b strings.Builder
 	fmt.Fprintf(&b, ".TH %s 1 \"\" \"ringmod %s\"\n.SH NAME\n%s \\- %s\n.SH SYNOPSIS\n.B %s\n",
-		strings.ToUpper(name), daemon.Version(), roff(name), roff(cmd.Short), roff(cmd.UseLine()))
+		strings.ToUpper(name), daemon.Version(), escapeRoff(name), escapeRoff(cmd.Short), escapeRoff(cmd.UseLine()))
 	if cmd.Long != "" {
-		fmt.Fprintf(&b, ".SH DESCRIPTION\n%s\n", strings.ReplaceAll(roff(cmd.Long), "\n\n", "\n.PP\n"))
+		fmt.Fprintf(&b, ".SH DESCRIPTION\n%s\n", strings.ReplaceAll(escapeRoff(cmd.Long), "\n\n", "\n.PP\n"))
 	}
 	if cmd.HasAvailableSubCommands() {
 		b.WriteString(".SH COMMANDS\n")
 	}
-	for _, each := range cmd.Commands() {
-		if each.IsAvailableCommand() {
-			fmt.Fprintf(&b, ".TP\n.BR %s (1)\n%s\n", roff(name+"-"+each.Name()), roff(each.Short))
+	for _, sub := range cmd.Commands() {
+		if sub.IsAvailableCommand() {
+			fmt.Fprintf(&b, ".TP\n.BR %s (1)\n%s\n", escapeRoff(name+"-"+sub.Name()), escapeRoff(sub.Short))
 		}
 	}
 	if cmd.HasAvailableLocalFlags() {
@@ -129,19 +129,19 @@ func manual(cmd *cobra.Command) string {
 		if f.Shorthand != "" {
 			name = "-" + f.Shorthand + ", " + name
 		}
-		fmt.Fprintf(&b, ".TP\n.B %s\n%s\n", roff(strings.TrimSpace(name+" "+argument)), roff(usage))
+		fmt.Fprintf(&b, ".TP\n.B %s\n%s\n", escapeRoff(strings.TrimSpace(name+" "+argument)), escapeRoff(usage))
 		if d := strings.Trim(f.DefValue, "[]"); d != "" && d != "0" && d != "false" {
-			fmt.Fprintf(&b, "(default %s)\n", roff(d))
+			fmt.Fprintf(&b, "(default %s)\n", escapeRoff(d))
 		}
 	})
 	if cmd.Example != "" {
-		fmt.Fprintf(&b, ".SH EXAMPLES\n.nf\n%s\n.fi\n", roff(cmd.Example))
+		fmt.Fprintf(&b, ".SH EXAMPLES\n.nf\n%s\n.fi\n", escapeRoff(cmd.Example))
 	}
 	return b.String()
 }
 
 // roff writes text so that man(7) reads no command in it.
-func roff(text string) string {
+func escapeRoff(text string) string {
 	text = strings.NewReplacer(`\`, `\e`, "-", `\-`).Replace(text)
 	lines := strings.Split(text, "\n")
 	for i, line := range lines {
@@ -154,7 +154,7 @@ func roff(text string) string {
 
 // plainUsage takes the quotes away that mark the argument in what is said of a flag, for shells, which show the text as
 // it is.
-func plainUsage(root *cobra.Command) {
+func unquoteFlagUsage(root *cobra.Command) {
 	for _, cmd := range root.Commands() {
 		cmd.Flags().VisitAll(func(f *pflag.Flag) { _, f.Usage = pflag.UnquoteUsage(f) })
 	}

@@ -76,22 +76,22 @@ func guideModules() []upstreamtest.Module {
 func TestGuides(t *testing.T) {
 	t.Parallel()
 	for name, page := range pages(t) {
-		var run []block
+		var runnable []block
 		for _, b := range blocks(t, name, page) {
-			if b.why == "" {
-				run = append(run, b)
+			if b.skipReason == "" {
+				runnable = append(runnable, b)
 			}
 		}
-		if len(run) > 0 {
+		if len(runnable) > 0 {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
-				runGuide(t, run)
+				runGuide(t, runnable)
 			})
 		}
 	}
 }
 
-func runGuide(t *testing.T, run []block) {
+func runGuide(t *testing.T, runnable []block) {
 	t.Helper()
 	top, err := filepath.Abs(repository)
 	if err != nil {
@@ -114,35 +114,35 @@ func runGuide(t *testing.T, run []block) {
 		}
 	}
 
-	ports, env := reserveAddresses(t, run)
+	ports, env := reserveAddresses(t, runnable)
 	script := guideShell
-	for i, b := range run {
+	for i, b := range runnable {
 		script += fmt.Sprintf("{\n%s} >$HOME/%d.out 2>&1 </dev/null\nended\n", strings.NewReplacer(ports...).Replace(b.text), i)
 	}
 	cmd := exec.CommandContext(t.Context(), "bash", "-c", script)
 	cmd.Dir, cmd.SysProcAttr = project, &syscall.SysProcAttr{Setpgid: true}
-	t.Cleanup(func() { endAll(t, cmd.Process, home) })
+	t.Cleanup(func() { killProcessGroup(t, cmd.Process, home) })
 	cmd.Env = append(env, "PATH="+os.Getenv("PATH"), "HOME="+home, "TMPDIR="+home, "REPOSITORY="+top, "RINGMOD="+self, "IN_GUIDE=yes",
 		"GOFLAGS=-modcacherw", "GOTOOLCHAIN=local", "GOSUMDB="+fake.SumdbKey(),
 		"RINGMOD_UPSTREAM="+fake.URL, "RINGMOD_SUMDB="+fake.SumdbKey(), "RINGMOD_DATA_DIR="+home+"/data")
-	shell, failed := cmd.CombinedOutput()
+	shellOutput, runErr := cmd.CombinedOutput()
 	for i := range ports {
 		if i%2 == 0 {
 			ports[i], ports[i+1] = ports[i+1], ports[i]
 		}
 	}
-	for i, b := range run {
+	for i, b := range runnable {
 		out, err := os.ReadFile(filepath.Join(home, strconv.Itoa(i)+".out"))
 		got := strings.NewReplacer(ports...).Replace(string(out))
-		if err != nil || failed != nil && i+1 < len(run) && !exists(filepath.Join(home, strconv.Itoa(i+1)+".out")) {
-			t.Fatalf("%v %v\n%s%s%s", failed, err, b.text, got, shell)
+		if err != nil || runErr != nil && i+1 < len(runnable) && !exists(filepath.Join(home, strconv.Itoa(i+1)+".out")) {
+			t.Fatalf("%v %v\n%s%s%s", runErr, err, b.text, got, shellOutput)
 		}
-		if b.prints != "" && !asTold(b.prints).MatchString(plainSpace(got)) {
-			t.Errorf("%sprinted\n%s\nand the page says\n%s", b.text, got, b.prints)
+		if b.output != "" && !outputPattern(b.output).MatchString(collapseSpaces(got)) {
+			t.Errorf("%sprinted\n%s\nbut the page shows\n%s", b.text, got, b.output)
 		}
 	}
-	if failed != nil {
-		t.Errorf("the last commands ended with %v: %s", failed, shell)
+	if runErr != nil {
+		t.Errorf("the last block failed with %v: %s", runErr, shellOutput)
 	}
 }
 
@@ -153,20 +153,20 @@ func exists(file string) bool {
 
 // asTold makes an expression of what a page says is printed: … is the rest of a line, and
 // any lines where it stands alone.
-func asTold(text string) *regexp.Regexp {
-	quoted := regexp.QuoteMeta(plainSpace(text))
+func outputPattern(text string) *regexp.Regexp {
+	quoted := regexp.QuoteMeta(collapseSpaces(text))
 	quoted = regexp.MustCompile(`(?m)^…\n`).ReplaceAllString(quoted, "(?s:.*)")
 	return regexp.MustCompile("^" + strings.ReplaceAll(quoted, "…", "[^\n]*") + "$")
 }
 
 // plainSpace makes the columns of a table as wide as they need to be.
-func plainSpace(text string) string {
+func collapseSpaces(text string) string {
 	return regexp.MustCompile(`(?m) +$`).ReplaceAllString(regexp.MustCompile(` {2,}`).ReplaceAllString(text, " "), "")
 }
 
 // reserveAddresses returns pairs that replace the four default addresses, and any other fixed loopback address
 // in the blocks, with reserved ones, and the settings that make those the defaults.
-func reserveAddresses(t *testing.T, run []block) (replace, env []string) {
+func reserveAddresses(t *testing.T, runnable []block) (replace, env []string) {
 	t.Helper()
 	reserved := map[string]string{}
 	address := func(fixed string) string {
@@ -179,7 +179,7 @@ func reserveAddresses(t *testing.T, run []block) (replace, env []string) {
 	for name, port := range map[string]string{"HTTP_ADDR": "8080", "ADMIN_ADDR": "8081", "ADDR": "8082", "GRPC_ADDR": "8082", "GOSSIP_ADDR": "8083"} {
 		env = append(env, "RINGMOD_"+name+"="+address("127.0.0.1:"+port))
 	}
-	for _, b := range run {
+	for _, b := range runnable {
 		for _, fixed := range regexp.MustCompile(`127\.0\.0\.1:\d{4}\b`).FindAllString(b.text, -1) {
 			address(fixed)
 		}
@@ -188,7 +188,7 @@ func reserveAddresses(t *testing.T, run []block) (replace, env []string) {
 }
 
 // endAll kills the process group of a guide's shell, which includes the servers that it left running.
-func endAll(t *testing.T, shell *os.Process, dir string) {
+func killProcessGroup(t *testing.T, shell *os.Process, dir string) {
 	t.Helper()
 	if shell == nil {
 		return

@@ -56,7 +56,7 @@ Exit status: 1 if the query fails or a partial result is empty, 0 otherwise.`,
 		Example: "  ringmod list\n" +
 			"  ringmod list 'golang.org/x/*' --in-use\n" +
 			"  ringmod list --search yaml --csv",
-		Args: arguments(0, 1, settings.Usagef("specify at most one argument, with commas between patterns: ringmod list [PATTERN]")),
+		Args: argCount(0, 1, settings.Usagef("specify at most one argument, with commas between patterns: ringmod list [PATTERN]")),
 		RunE: func(cmd *cobra.Command, args []string) error { return c.List(cmd.Context(), args, o) },
 	}
 	cmd.Flags().Var(settings.Text(&o.Search), "search", "list only modules whose path contains this `text`, ignoring case")
@@ -89,7 +89,7 @@ older than --max-db-age.`,
 			"  ringmod vuln CVE-2023-45288\n" +
 			"  ringmod vuln go.mod --max-db-age 336h\n" +
 			"  go version -m ./app | ringmod vuln -",
-		Args: arguments(0, 1, settings.Usagef("specify at most one argument: ringmod vuln [FILE|PATTERN|ID]")),
+		Args: argCount(0, 1, settings.Usagef("specify at most one argument: ringmod vuln [FILE|PATTERN|ID]")),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if maxAge < 0 {
 				return settings.Usagef("--max-db-age must not be negative, got %v", maxAge)
@@ -119,7 +119,7 @@ proxy, and the requirements of modules that no node has cached.
 Exit status: 1 if the query fails or a partial result is empty, 0 otherwise.`,
 		Example: "  ringmod uses golang.org/x/net\n" +
 			"  ringmod uses golang.org/x/net@v0.22.0 --all-versions",
-		Args: needModule,
+		Args: requireModule,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			n, err := operate.OneModule(cmd.Use, args)
 			if err != nil {

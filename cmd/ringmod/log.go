@@ -24,15 +24,15 @@ func (o *options) logger(stderr io.Writer) (*slog.Logger, *batchWriter, error) {
 	if err := level.UnmarshalText([]byte(name)); err != nil {
 		return nil, nil, settings.Usagef("--log-level %q: must be debug, info, warn or error", name)
 	}
-	batch, handling, format := newBatchWriter(stderr), &slog.HandlerOptions{Level: level}, strings.ToLower(o.logFormat)
+	batch, opts, format := newBatchWriter(stderr), &slog.HandlerOptions{Level: level}, strings.ToLower(o.logFormat)
 	if level > slog.LevelDebug {
-		batch.delay = startDelay
+		batch.delay = startupLogDelay
 	}
 	switch {
 	case format == "text", format == "" && operate.IsTerminal(stderr): // people read it
-		return slog.New(slog.NewTextHandler(batch, handling)), batch, nil
+		return slog.New(slog.NewTextHandler(batch, opts)), batch, nil
 	case format == "json", format == "":
-		return slog.New(slog.NewJSONHandler(batch, handling)), batch, nil
+		return slog.New(slog.NewJSONHandler(batch, opts)), batch, nil
 	default:
 		return nil, nil, settings.Usagef("--log-format %q: must be text or json", o.logFormat)
 	}
@@ -44,11 +44,11 @@ const logDelay = 100 * time.Millisecond
 
 // startDelay is how long the log lines of a start wait for its end: one that fails says why in
 // one line. When it takes longer, it is good to see what it does.
-const startDelay = 5 * time.Second
+const startupLogDelay = 5 * time.Second
 
 // batchWriter collects lines and writes them at least every delay.
 type batchWriter struct {
-	to io.Writer
+	out io.Writer
 
 	mu    sync.Mutex
 	delay time.Duration
@@ -57,15 +57,15 @@ type batchWriter struct {
 }
 
 func newBatchWriter(w io.Writer) *batchWriter {
-	return &batchWriter{to: w, delay: logDelay, buf: bufio.NewWriterSize(w, 64<<10)}
+	return &batchWriter{out: w, delay: logDelay, buf: bufio.NewWriterSize(w, 64<<10)}
 }
 
 // Started writes what was held back, or drops it when the start has failed.
 func (b *batchWriter) Started(err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if err != nil && b.delay == startDelay {
-		b.buf.Reset(b.to)
+	if err != nil && b.delay == startupLogDelay {
+		b.buf.Reset(b.out)
 	}
 	b.flush()
 	if b.timer != nil {
@@ -98,6 +98,6 @@ func (b *batchWriter) Flush() {
 // nothing ever after.
 func (b *batchWriter) flush() {
 	if b.buf.Flush() != nil {
-		b.buf.Reset(b.to)
+		b.buf.Reset(b.out)
 	}
 }

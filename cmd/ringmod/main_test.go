@@ -11,13 +11,13 @@ import (
 
 // TestOneLineOfError holds what a mistake in the call prints: one line, no
 // secrets, nothing on standard output, which scripts read "ready" from.
-func TestOneLineOfError(t *testing.T) {
-	text := filepath.Join(t.TempDir(), "text.yaml")
-	if err := os.WriteFile(text, []byte("no mapping\n"), 0o600); err != nil {
+func TestInvalidServeSettingsPrintOneLineError(t *testing.T) {
+	invalidFile := filepath.Join(t.TempDir(), "text.yaml")
+	if err := os.WriteFile(invalidFile, []byte("no mapping\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	opens := filepath.Join(t.TempDir(), "opens.yaml")
-	if err := os.WriteFile(opens, []byte("git.example.com: {token: secret}\n"), 0o600); err != nil {
+	credentialsFile := filepath.Join(t.TempDir(), "opens.yaml")
+	if err := os.WriteFile(credentialsFile, []byte("git.example.com: {token: secret}\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	tests := []struct {
@@ -28,23 +28,23 @@ func TestOneLineOfError(t *testing.T) {
 		exit int
 	}{
 		{
-			name: "certificate that is not there", exit: 2, want: "--tls-cert",
+			name: "missing certificate", exit: 2, want: "--tls-cert",
 			args: []string{"--tls-cert", filepath.Join(t.TempDir(), "cert.pem"), "--tls-key", filepath.Join(t.TempDir(), "key.pem")},
 		},
-		{name: "file that is no mapping", exit: 2, want: "text.yaml", args: []string{"--config", text}},
+		{name: "config file that is not a mapping", exit: 2, want: "text.yaml", args: []string{"--config", invalidFile}},
 		{
 			name: "two bad variables", exit: 2, want: "RINGMOD_REPLICAS",
 			env: map[string]string{"RINGMOD_WEIGHT": "x", "RINGMOD_REPLICAS": "y"},
 		},
-		{name: "limit without a unit that is known", exit: 2, want: `--disk-limit "5G"`, args: []string{"--disk-limit", "5G"}},
+		{name: "disk limit with an unknown unit", exit: 2, want: `--disk-limit "5G"`, args: []string{"--disk-limit", "5G"}},
 		{
-			name: "credentials for what is not private", exit: 2, want: "opens.yaml: line 1: pattern git.example.com is not private: add it to --private",
-			args: []string{"--credentials", opens, "--private", "other.example.com"},
+			name: "credentials for a public pattern", exit: 2, want: "opens.yaml: line 1: pattern git.example.com is not private: add it to --private",
+			args: []string{"--credentials", credentialsFile, "--private", "other.example.com"},
 		},
-		{name: "git configuration that git does not understand", exit: 2, want: "text.yaml: invalid git configuration", args: []string{"--git-config", text}},
-		{name: "limit beyond all", exit: 2, want: "--disk-limit", env: map[string]string{"RINGMOD_DISK_LIMIT": "101%"}},
+		{name: "invalid git configuration", exit: 2, want: "text.yaml: invalid git configuration", args: []string{"--git-config", invalidFile}},
+		{name: "disk limit above 100 percent", exit: 2, want: "--disk-limit", env: map[string]string{"RINGMOD_DISK_LIMIT": "101%"}},
 		{
-			name: "password of a checksum database", exit: 2, want: "sum.golang.org: invalid URL",
+			name: "password in an invalid checksum database URL", exit: 2, want: "sum.golang.org: invalid URL",
 			args: []string{"--sumdb", "sum.golang.org https://user:secret@host:port/"},
 		},
 	}
@@ -86,7 +86,7 @@ func (d *fullDisk) Write(p []byte) (int, error) {
 	return d.Buffer.Write(p)
 }
 
-func TestLogGoesOnAfterAFailedWrite(t *testing.T) {
+func TestLoggingResumesAfterFailedWrite(t *testing.T) {
 	t.Parallel()
 	disk := &fullDisk{fail: true}
 	log := newBatchWriter(disk)
@@ -94,7 +94,7 @@ func TestLogGoesOnAfterAFailedWrite(t *testing.T) {
 	log.Flush()
 	disk.fail = false
 	if _, err := log.Write([]byte("kept\n")); err != nil {
-		t.Errorf("got %v, want the line taken", err)
+		t.Errorf("got %v, want no error", err)
 	}
 	log.Flush()
 	if got, want := disk.String(), "kept\n"; got != want {

@@ -42,7 +42,7 @@ func productStrings(t *testing.T) string {
 }
 
 // A table whose first column is "Message" quotes the product, with "…" for the variable parts.
-func TestQuotedMessagesExist(t *testing.T) {
+func TestMessagesQuotedInDocsExistInTheSource(t *testing.T) {
 	t.Parallel()
 	product, quoted := productStrings(t), 0
 	for page, text := range pages(t) {

@@ -15,55 +15,55 @@ import (
 // What follows explains command lines that name what there is not.
 
 // badFlag explains why the flags of a command cannot be read.
-func badFlag(cmd *cobra.Command, err error) error {
+func flagError(cmd *cobra.Command, err error) error {
 	unknown, ok := errors.AsType[*pflag.NotExistError](err)
 	if !ok {
 		return settings.Usagef("%w; see '%s --help'", err, cmd.CommandPath())
 	}
 	name, _, _ := strings.Cut(cmp.Or(unknown.GetSpecifiedShortnames(), unknown.GetSpecifiedName()), "=")
-	own := settings.Names(cmd.Flags())
+	ownFlags := settings.Names(cmd.Flags())
 	if unknown.GetSpecifiedShortnames() != "" && cmd.Flags().Changed("help") { // -http-addr begins with -h
 		name = "h" + name
 	}
-	near, others := settings.Typo(name, own), having(cmd, name)
-	if near == "" && others != "" {
+	suggestion, others := settings.Typo(name, ownFlags), commandsWithFlag(cmd, name)
+	if suggestion == "" && others != "" {
 		return settings.Usagef("'%s' has no flag --%s: it belongs to %s", cmd.CommandPath(), name, others)
 	}
-	if near = cmp.Or(near, settings.Near(name, own), settings.Near(name, allFlags(cmd))); near == "" {
+	if suggestion = cmp.Or(suggestion, settings.Near(name, ownFlags), settings.Near(name, allFlags(cmd))); suggestion == "" {
 		return settings.Usagef("unknown flag --%s; see '%s --help'", name, cmd.CommandPath())
 	}
 	text := "unknown flag --" + name
-	if near == name {
+	if suggestion == name {
 		text = "flags start with two dashes"
 	}
-	text += settings.Meant("--" + near)
-	if others = having(cmd, near); others != "" {
+	text += settings.DidYouMean("--" + suggestion)
+	if others = commandsWithFlag(cmd, suggestion); others != "" {
 		text += " It belongs to " + others
 	}
 	return settings.Usagef("%s", text)
 }
 
 // having names the other commands that have a flag which cmd lacks, "" where none has it.
-func having(cmd *cobra.Command, flag string) string {
-	var have []string
+func commandsWithFlag(cmd *cobra.Command, flag string) string {
+	var names []string
 	for _, other := range append(cmd.Root().Commands(), cmd.Root()) {
 		if cmd.Flags().Lookup(flag) == nil && other.Flags().Lookup(flag) != nil {
-			have = append(have, "'"+other.CommandPath()+"'")
+			names = append(names, "'"+other.CommandPath()+"'")
 		}
 	}
-	if len(have) > 4 {
-		have = append(have[:3], "others")
+	if len(names) > 4 {
+		names = append(names[:3], "others")
 	}
-	if last := len(have) - 1; last > 0 {
-		return strings.Join(have[:last], ", ") + " and " + have[last]
+	if last := len(names) - 1; last > 0 {
+		return strings.Join(names[:last], ", ") + " and " + names[last]
 	}
-	return strings.Join(have, "")
+	return strings.Join(names, "")
 }
 
 // allFlags returns the names of the flags of all commands.
 func allFlags(cmd *cobra.Command) (names []string) {
-	for _, each := range cmd.Root().Commands() {
-		names = append(names, settings.Names(each.Flags())...)
+	for _, sub := range cmd.Root().Commands() {
+		names = append(names, settings.Names(sub.Flags())...)
 	}
 	return names
 }
@@ -75,7 +75,7 @@ var synonyms = map[string]string{ //nolint:gochecknoglobals // a table that neve
 }
 
 // knownCommand refuses the name of a command that there is not.
-func knownCommand(root *cobra.Command, args []string) error {
+func rejectUnknownCommand(root *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
 	}
@@ -83,8 +83,8 @@ func knownCommand(root *cobra.Command, args []string) error {
 	for _, cmd := range root.Commands() {
 		names = append(names, cmd.Name())
 	}
-	if near := cmp.Or(synonyms[args[0]], settings.Near(args[0], names)); near != "" {
-		return settings.Usagef("unknown command %q%s", args[0], settings.Meant("ringmod "+near))
+	if suggestion := cmp.Or(synonyms[args[0]], settings.Near(args[0], names)); suggestion != "" {
+		return settings.Usagef("unknown command %q%s", args[0], settings.DidYouMean("ringmod "+suggestion))
 	}
 	return settings.Usagef("unknown command %q; see 'ringmod --help'", args[0])
 }
@@ -94,23 +94,23 @@ func helpCommand() *cobra.Command {
 		Use:   "help [COMMAND]",
 		Short: "Show help for a command",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			about, _, err := cmd.Root().Find(args)
-			if err == nil && !about.HasParent() {
-				err = knownCommand(about, args)
+			topic, _, err := cmd.Root().Find(args)
+			if err == nil && !topic.HasParent() {
+				err = rejectUnknownCommand(topic, args)
 			}
 			if err != nil {
 				return err
 			}
-			return about.Help()
+			return topic.Help()
 		},
 	}
 }
 
 // arguments returns what refuses, with an error, less than least and more than most arguments.
-func arguments(least, most int, otherwise error) cobra.PositionalArgs {
+func argCount(minArgs, maxArgs int, usageErr error) cobra.PositionalArgs {
 	return func(_ *cobra.Command, args []string) error {
-		if len(args) < least || len(args) > most {
-			return otherwise
+		if len(args) < minArgs || len(args) > maxArgs {
+			return usageErr
 		}
 		return nil
 	}
@@ -125,7 +125,7 @@ func noArguments(cmd *cobra.Command, args []string) error {
 }
 
 // noSwitchValue refuses what is no flag. A switch takes no value behind a space.
-func noSwitchValue(cmd *cobra.Command, args []string) error {
+func noArgumentsWithBoolHint(cmd *cobra.Command, args []string) error {
 	if err := noArguments(cmd, args); err != nil {
 		return fmt.Errorf("%w; to set a boolean flag, use =, as in --offline=true", err)
 	}

@@ -6,7 +6,7 @@ import (
 )
 
 // What a command line names and there is not is answered with what was probably meant.
-func TestMisspeltNamesAreAnsweredWithTheRightOnes(t *testing.T) {
+func TestUsageErrorsNameTheMistakeAndSuggestFixes(t *testing.T) {
 	t.Parallel()
 	for args, want := range map[string]string{
 		"sreve":                    `unknown command "sreve": did you mean ringmod serve?`,
@@ -31,7 +31,7 @@ func TestMisspeltNamesAreAnsweredWithTheRightOnes(t *testing.T) {
 		"serve --offline false":    `'ringmod serve' takes no arguments, got "false"; to set a boolean flag, use =, as in --offline=true`,
 		"drain n1 --stream-timout": "unknown flag --stream-timout: did you mean --stream-timeout?",
 	} {
-		exit, stdout, stderr := command(t, strings.Fields(args)...)
+		exit, stdout, stderr := runCLI(t, strings.Fields(args)...)
 		if exit != 2 || stdout != "" || stderr != "ringmod: "+want+"\n" {
 			t.Errorf("ringmod %s: exit status %d, %q, %q, want 2 and %q", args, exit, stdout, stderr, want)
 		}
@@ -40,8 +40,8 @@ func TestMisspeltNamesAreAnsweredWithTheRightOnes(t *testing.T) {
 
 func TestVersionIsTheSameByFlagAndCommand(t *testing.T) {
 	t.Parallel()
-	_, byCommand, _ := command(t, "version")
-	exit, byFlag, _ := command(t, "--version")
+	_, byCommand, _ := runCLI(t, "version")
+	exit, byFlag, _ := runCLI(t, "--version")
 	if exit != 0 || byFlag != byCommand || !strings.HasPrefix(byFlag, "ringmod ") {
 		t.Errorf("--version: exit status %d, %q, want %q", exit, byFlag, byCommand)
 	}

@@ -27,7 +27,7 @@ URLs and module documentation URLs are also accepted.`,
 			"  ringmod explain golang.org/x/mod\n" +
 			"  ringmod explain http://127.0.0.1:8080/golang.org/x/mod/@v/v0.42.0.zip\n" +
 			"  ringmod explain golang.org/x/mod@v0.42.0 --json",
-		Args: needModule,
+		Args: requireModule,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			n, err := operate.OneModule(cmd.Use, args)
 			if err != nil {
@@ -39,7 +39,7 @@ URLs and module documentation URLs are also accepted.`,
 }
 
 // needModule refuses a command line without arguments.
-func needModule(cmd *cobra.Command, args []string) error {
+func requireModule(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return settings.Usagef("specify a module: ringmod %s", cmd.Use)
 	}
@@ -80,13 +80,13 @@ Exit status: 0 if all nodes and the archive confirmed, 1 otherwise.`,
 			if list {
 				return nil
 			}
-			return needModule(cmd, args)
+			return requireModule(cmd, args)
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if list {
 				return c.Purges(cmd.Context(), args)
 			}
-			n, err := operate.Purgeable(cmd.Use, args)
+			n, err := operate.ParsePurgeName(cmd.Use, args)
 			if err != nil {
 				return err
 			}
@@ -131,7 +131,7 @@ member was not notified; 0 otherwise.`,
 		Example: "  ringmod refresh example.com/m\n" +
 			"  ringmod refresh example.com/m@v1.2.3\n" +
 			"  ringmod refresh example.com/team/... --json",
-		Args: arguments(1, math.MaxInt, settings.Usagef("specify at least one module: ringmod refresh MODULE...")),
+		Args: argCount(1, math.MaxInt, settings.Usagef("specify at least one module: ringmod refresh MODULE...")),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			names, err := modname.ParseAll(args)
 			if err != nil {

@@ -27,11 +27,11 @@ func bindClient(cmd *cobra.Command, c *operate.Client) *cobra.Command {
 	flags.Var(settings.Path(&c.PeerCA), "peer-ca", "CA certificate `file` for verifying members")
 	cmd.PreRunE = func(*cobra.Command, []string) error {
 		c.Out, c.ErrOut = cmd.OutOrStdout(), cmd.ErrOrStderr()
-		from, err := complete(cmd)
+		origins, err := completeFlags(cmd)
 		if err != nil {
 			return err
 		}
-		return from.Explain(c.Check())
+		return origins.Explain(c.Check())
 	}
 	return cmd
 }
@@ -70,7 +70,7 @@ Exit status: 1 if the cluster is failing or no member responds, 0 otherwise.`,
 
 func drainCommand() *cobra.Command {
 	c := &operate.Client{}
-	var streams time.Duration
+	var streamTimeout time.Duration
 	cmd := &cobra.Command{
 		Use:   "drain NODE",
 		Short: "Hand off a node's data and remove it from the cluster",
@@ -89,12 +89,12 @@ Exit status: 1 if the node did not leave or other nodes declined some of its dat
 otherwise. For a node that has already left, the status is 0 however its drain ended, so
 a script must not retry a failed drain and then delete the data directory.`,
 		Example: "  ringmod drain n3\n  ringmod drain n3 --addr n1.example.com:8082 --stream-timeout 5m",
-		Args:    oneNode,
-		RunE:    func(cmd *cobra.Command, args []string) error { return c.Drain(cmd.Context(), args[0], streams) },
+		Args:    requireOneNode,
+		RunE:    func(cmd *cobra.Command, args []string) error { return c.Drain(cmd.Context(), args[0], streamTimeout) },
 	}
 	bindClient(cmd, c)
 	cmd.Flags().Lookup("timeout").Usage = "maximum time to wait between progress updates"
-	cmd.Flags().DurationVar(&streams, "stream-timeout", 30*time.Second, "maximum time for active downloads to finish after the handoff")
+	cmd.Flags().DurationVar(&streamTimeout, "stream-timeout", 30*time.Second, "maximum time for active downloads to finish after the handoff")
 	return cmd
 }
 
@@ -126,7 +126,7 @@ the region are up. A forgotten node that comes back rejoins the cluster.`,
 }
 
 // oneNode wants a node's id and nothing else.
-func oneNode(cmd *cobra.Command, args []string) error {
+func requireOneNode(cmd *cobra.Command, args []string) error {
 	if len(args) != 1 || args[0] == "" {
 		return settings.Usagef("specify one node ID, as shown by 'ringmod status'; see '%s --help'", cmd.CommandPath())
 	}

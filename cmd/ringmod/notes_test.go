@@ -12,7 +12,7 @@ import (
 	"github.com/ringmod/ringmod/cmd/ringmod/internal/shell"
 )
 
-func TestTokensWithoutHTTPSAreALineAtTheStart(t *testing.T) {
+func TestAuthFileWithoutHTTPSLogsStartupWarning(t *testing.T) {
 	t.Parallel()
 	tokens := filepath.Join(t.TempDir(), "tokens")
 	if err := os.WriteFile(tokens, []byte("ci 0123456789abcdef *\n"), 0o600); err != nil {
@@ -27,43 +27,43 @@ func TestTokensWithoutHTTPSAreALineAtTheStart(t *testing.T) {
 		"tokens behind a proxy without TLS": {[]string{"--auth-file", tokens, "--public-url", "http://tools.example.com"}, true},
 		"no tokens":                         {nil, false},
 	} {
-		o, err := started(t, append(tt.args, "--offline")...)
+		o, err := serveOptions(t, append(tt.args, "--offline")...)
 		if err != nil {
 			t.Fatal(err)
 		}
 		var log bytes.Buffer
-		o.Note(t.Context(), slog.New(slog.NewTextHandler(&log, nil)))
+		o.LogNotices(t.Context(), slog.New(slog.NewTextHandler(&log, nil)))
 		if got := strings.Count(log.String(), "only over HTTPS"); got != map[bool]int{true: 1}[tt.want] {
 			t.Errorf("%s: logged %s", name, &log)
 		}
 	}
 }
 
-func TestPointingGoAtAGatewayIsOneCommandToPaste(t *testing.T) {
+func TestGoEnvCommandMatchesShellAndEnvironment(t *testing.T) {
 	t.Parallel()
-	const at = "GOPROXY=http://127.0.0.1:8080"
+	const goproxy = "GOPROXY=http://127.0.0.1:8080"
 	for _, tt := range []struct {
-		env      []string
-		host     string
-		variable bool
-		power    bool // on Windows
-		want     string
+		env        []string
+		host       string
+		inEnviron  bool
+		powerShell bool // on Windows
+		want       string
 	}{
-		{env: []string{at}, want: "go env -w " + at + "    # to undo: go env -u GOPROXY"},
-		{env: []string{at}, variable: true, want: "export " + at + "    # to undo: unset GOPROXY"},
-		{env: []string{at, "GONOSUMDB=*.corp.test"}, want: "go env -w " + at + " 'GONOSUMDB=*.corp.test'    # to undo: go env -u GOPROXY"},
-		{env: []string{at}, host: "vm", want: "go env -w " + at + "    # to undo: go env -u GOPROXY; on other machines, use the host name vm"},
-		{env: []string{at, "GONOSUMDB=a.test,b.test"}, power: true, want: "go env -w " + at + " 'GONOSUMDB=a.test,b.test'    # to undo: go env -u GOPROXY"},
-		{env: []string{at}, variable: true, power: true, want: "$env:GOPROXY = 'http://127.0.0.1:8080'    # to undo: Remove-Item Env:GOPROXY"},
+		{env: []string{goproxy}, want: "go env -w " + goproxy + "    # to undo: go env -u GOPROXY"},
+		{env: []string{goproxy}, inEnviron: true, want: "export " + goproxy + "    # to undo: unset GOPROXY"},
+		{env: []string{goproxy, "GONOSUMDB=*.corp.test"}, want: "go env -w " + goproxy + " 'GONOSUMDB=*.corp.test'    # to undo: go env -u GOPROXY"},
+		{env: []string{goproxy}, host: "vm", want: "go env -w " + goproxy + "    # to undo: go env -u GOPROXY; on other machines, use the host name vm"},
+		{env: []string{goproxy, "GONOSUMDB=a.test,b.test"}, powerShell: true, want: "go env -w " + goproxy + " 'GONOSUMDB=a.test,b.test'    # to undo: go env -u GOPROXY"},
+		{env: []string{goproxy}, inEnviron: true, powerShell: true, want: "$env:GOPROXY = 'http://127.0.0.1:8080'    # to undo: Remove-Item Env:GOPROXY"},
 	} {
-		if got := pointGo(shell.Shell{Power: tt.power}, tt.env, tt.host, tt.variable); got != tt.want {
+		if got := goEnvCommand(shell.Shell{PowerShell: tt.powerShell}, tt.env, tt.host, tt.inEnviron); got != tt.want {
 			t.Errorf("got  %s\nwant %s", got, tt.want)
 		}
 	}
 }
 
 // What is logged while a process starts is held back, as a start that fails has one line.
-func TestFailedStartLogsNothing(t *testing.T) {
+func TestFailedStartupDropsBufferedLogsExceptAtDebugLevel(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		level string

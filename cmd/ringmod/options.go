@@ -16,7 +16,7 @@ type options struct {
 
 	logLevel, logFormat string
 	config              string
-	from                *settings.Origins // of those that the command line did not give
+	origins             *settings.Origins // of those that the command line did not give
 }
 
 // Resolve extends [daemon.Options.Resolve] with the default of --cache-dir, which only the gateway command has.
@@ -117,11 +117,11 @@ func (o *options) bindDurability(flags *pflag.FlagSet) {
 }
 
 func (o *options) bindSources(flags *pflag.FlagSet) {
-	what := "`list` of upstreams to fetch modules from"
+	usage := "`list` of upstreams to fetch modules from"
 	if !o.Node {
-		what = "`list` of upstreams to fetch public modules from when no node is reachable"
+		usage = "`list` of upstreams to fetch public modules from when no node is reachable"
 	}
-	flags.Var(settings.Lines(&o.Upstream), "upstream", what+", in GOPROXY syntax (default: 'go env GOPROXY')")
+	flags.Var(settings.Lines(&o.Upstream), "upstream", usage+", in GOPROXY syntax (default: 'go env GOPROXY')")
 	flags.Var(settings.Lines(&o.Private), "private", "private module `patterns`, in GOPRIVATE syntax (default: GOPRIVATE and GONOSUMDB from 'go env')")
 	if o.Node {
 		flags.Var(settings.Lines(&o.PrivateUpstream), "private-upstream", "`list` of upstreams for private modules, in GOPROXY syntax; these upstreams see private module paths (default: direct)")

@@ -30,13 +30,13 @@ environment, which overrides the file. To export OpenTelemetry traces, set
 OTEL_EXPORTER_OTLP_ENDPOINT to the URL of a collector.`
 
 // processCommand completes a command that runs one process of these parts.
-func processCommand(cmd *cobra.Command, has daemon.Parts) *cobra.Command {
-	o := &options{Options: daemon.Options{Parts: has}}
+func processCommand(cmd *cobra.Command, roles daemon.Roles) *cobra.Command {
+	o := &options{Options: daemon.Options{Roles: roles}}
 	cmd.Long += serverHelp
-	cmd.Args = noSwitchValue
+	cmd.Args = noArgumentsWithBoolHint
 	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error { return o.read(cmd) }
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		return o.from.Explain(o.run(cmd.Context(), cmd.OutOrStdout(), cmd.ErrOrStderr()))
+		return o.origins.Explain(o.run(cmd.Context(), cmd.OutOrStdout(), cmd.ErrOrStderr()))
 	}
 	o.bind(cmd.Flags())
 	return cmd
@@ -44,14 +44,14 @@ func processCommand(cmd *cobra.Command, has daemon.Parts) *cobra.Command {
 
 // read fills in the settings of a command line that has been parsed, and checks them.
 func (o *options) read(cmd *cobra.Command) (err error) {
-	if o.from, err = complete(cmd); err != nil {
+	if o.origins, err = completeFlags(cmd); err != nil {
 		return err
 	}
 	if err := o.defaultSumdb(cmd); err != nil {
 		return err
 	}
-	o.GossipAnywhere = o.Node && o.Gateway && !cmd.Flags().Changed("gossip-addr")
-	return o.from.Explain(o.Resolve())
+	o.GossipPortFallback = o.Node && o.Gateway && !cmd.Flags().Changed("gossip-addr")
+	return o.origins.Explain(o.Resolve())
 }
 
 // defaultSumdb uses the go command's checksum database unless --sumdb is set.
@@ -69,9 +69,9 @@ func (o *options) run(ctx context.Context, stdout, stderr io.Writer) error {
 		return err
 	}
 	defer out.Flush()
-	o.FitFiles()
-	easeCollector()
-	ctx, now, stop := untilSignals(ctx)
+	o.ApplyFileLimit()
+	tuneGC()
+	ctx, abortCtx, stop := signalContexts(ctx)
 	defer stop()
 	p, err := daemon.New(ctx, &o.Options, daemon.Machine{}, log)
 	out.Started(err)
@@ -79,12 +79,12 @@ func (o *options) run(ctx context.Context, stdout, stderr io.Writer) error {
 		return err
 	}
 	defer p.Close()
-	return p.Run(ctx, now, func() {
-		o.note(ctx, log)
+	return p.Run(ctx, abortCtx, func() {
+		o.logSettingWarnings(ctx, log)
 		out.Flush()
 		fmt.Fprintln(stdout, p.Listeners)
 		if p.Gateway && operate.IsTerminal(stdout) {
-			fmt.Fprintln(stdout, pointGo(shell.Here(), p.GoEnv(), p.Host(), os.Getenv("GOPROXY") != ""))
+			fmt.Fprintln(stdout, goEnvCommand(shell.Default(), p.GoEnv(), p.Host(), os.Getenv("GOPROXY") != ""))
 			if p.WebUI {
 				fmt.Fprintf(stdout, "Web UI: %s/\n", p.URL())
 			}
@@ -94,7 +94,7 @@ func (o *options) run(ctx context.Context, stdout, stderr io.Writer) error {
 
 // easeCollector lets garbage grow to one and a half times what is in use, unless GOGC says how far: a
 // gateway's memory is full of small objects, which each collection looks at.
-func easeCollector() {
+func tuneGC() {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(150)
 	}
@@ -103,12 +103,12 @@ func easeCollector() {
 // pointGo returns the command that gives the go command these settings, so that it asks a
 // gateway. A variable of the shell, if there is one, hides what 'go env -w' has written. host is
 // the gateway's name for other machines.
-func pointGo(sh shell.Shell, env []string, host string, variable bool) string {
-	text, back := sh.GoEnv(env...), "go env -u GOPROXY"
-	if variable {
-		text, back = sh.Export(env...), sh.Unset("GOPROXY")
+func goEnvCommand(sh shell.Shell, env []string, host string, inEnviron bool) string {
+	text, undo := sh.GoEnv(env...), "go env -u GOPROXY"
+	if inEnviron {
+		text, undo = sh.Export(env...), sh.Unset("GOPROXY")
 	}
-	text += "    # to undo: " + back
+	text += "    # to undo: " + undo
 	if host != "" {
 		text += "; on other machines, use the host name " + host
 	}
@@ -116,53 +116,53 @@ func pointGo(sh shell.Shell, env []string, host string, variable bool) string {
 }
 
 // note logs which settings do not count as they were written.
-func (o *options) note(ctx context.Context, log *slog.Logger) {
-	for _, name := range o.from.Unknown {
+func (o *options) logSettingWarnings(ctx context.Context, log *slog.Logger) {
+	for _, name := range o.origins.Unknown {
 		log.WarnContext(ctx, "ignoring unknown environment variable", "variable", name)
 	}
-	o.Note(ctx, log)
+	o.LogNotices(ctx, log)
 }
 
 // untilSignals returns a context that the first signal ends, and one that the next one ends:
 // then a process stops at once. A terminal that is closed sends SIGHUP, which nohup has the
 // process ignore.
-func untilSignals(ctx context.Context) (first, second context.Context, stop func()) {
+func signalContexts(ctx context.Context) (graceful, immediate context.Context, stop func()) {
 	signals := []os.Signal{syscall.SIGTERM, os.Interrupt}
 	if !signal.Ignored(syscall.SIGHUP) {
 		signals = append(signals, syscall.SIGHUP)
 	}
-	came := make(chan os.Signal, 1)
-	signal.Notify(came, signals...)
-	second, cut := context.WithCancel(context.WithoutCancel(ctx))
-	first, end := context.WithCancel(ctx)
+	received := make(chan os.Signal, 1)
+	signal.Notify(received, signals...)
+	immediate, cancelImmediate := context.WithCancel(context.WithoutCancel(ctx))
+	graceful, cancelGraceful := context.WithCancel(ctx)
 	go func() {
-		for range came {
-			if first.Err() != nil {
-				cut()
+		for range received {
+			if graceful.Err() != nil {
+				cancelImmediate()
 			}
-			end()
+			cancelGraceful()
 		}
 	}()
-	return first, second, func() {
-		signal.Stop(came)
-		close(came)
-		end()
-		cut()
+	return graceful, immediate, func() {
+		signal.Stop(received)
+		close(received)
+		cancelGraceful()
+		cancelImmediate()
 	}
 }
 
 // complete gives the flags that the command line left out the values of the environment and
 // of the configuration file.
-func complete(cmd *cobra.Command) (*settings.Origins, error) {
+func completeFlags(cmd *cobra.Command) (*settings.Origins, error) {
 	var others []string
 	for _, other := range cmd.Root().Commands() {
 		other.Flags().VisitAll(func(f *pflag.Flag) { others = append(others, f.Name) })
 	}
-	from, err := settings.Complete(cmd.Flags(), others, os.Environ())
+	origins, err := settings.Complete(cmd.Flags(), others, os.Environ())
 	if err != nil {
-		return from, settings.Usagef("%w", err)
+		return origins, settings.Usagef("%w", err)
 	}
-	return from, nil
+	return origins, nil
 }
 
 func serveCommand() *cobra.Command {
@@ -174,7 +174,7 @@ modules from upstream, verifies them, and caches them in --data-dir. The process
 single-node cluster that other nodes and gateways can join.`,
 		Example: "  ringmod serve\n" +
 			"  ringmod serve --http-addr :8080 --data-dir /var/cache/ringmod --upstream https://mirror.example.com,direct",
-	}, daemon.Parts{Node: true, Gateway: true})
+	}, daemon.Roles{Node: true, Gateway: true})
 }
 
 func nodeCommand() *cobra.Command {
@@ -192,7 +192,7 @@ node to return. To remove a node, use 'ringmod drain'.`,
 		Example: "  ringmod node --node-id n1\n" +
 			"  ringmod node --node-id n2 --join 127.0.0.1:8083 --grpc-addr 127.0.0.1:8182 --gossip-addr 127.0.0.1:8183 \\\n" +
 			"      --admin-addr 127.0.0.1:8181 --data-dir /var/cache/ringmod-n2",
-	}, daemon.Parts{Node: true})
+	}, daemon.Roles{Node: true})
 }
 
 func gatewayCommand() *cobra.Command {
@@ -208,5 +208,5 @@ A gateway discovers the cluster by gossip (--join). If it must not have the goss
 use --view-from to get the membership from a node instead.`,
 		Example: "  ringmod gateway --join 127.0.0.1:8083 --gossip-addr 127.0.0.1:0 --admin-addr 127.0.0.1:0\n" +
 			"  ringmod gateway --view-from node.example.com:8082 --region eu --peer-cert gw.pem --peer-key gw-key.pem --peer-ca ca.pem",
-	}, daemon.Parts{Gateway: true})
+	}, daemon.Roles{Gateway: true})
 }

@@ -32,7 +32,7 @@ otherwise.`,
 		Example: "  ringmod publish . example.com/lib@v1.0.0 --dry-run\n" +
 			"  ringmod publish . example.com/lib@v1.0.0 --gateway https://go.example.com --token-file token\n" +
 			"  ringmod publish gen/api example.com/api/v2@v2.3.0 --addr node1.example.com:8082",
-		Args: arguments(2, 2, settings.Usagef("specify a directory and a version: ringmod publish DIR MODULE@VERSION")),
+		Args: argCount(2, 2, settings.Usagef("specify a directory and a version: ringmod publish DIR MODULE@VERSION")),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return c.Publish(cmd.Context(), args[0], args[1], opts)
 		},

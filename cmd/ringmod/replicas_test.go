@@ -25,7 +25,7 @@ func TestReplicasFailsUnlessTheFactorIsInEffect(t *testing.T) {
 		exit      int
 		listsNode bool
 	}{{"", 0, false}, {"3", 0, true}, {"4", 1, true}, {"4 --json", 1, true}, {"0", 2, false}, {"6", 2, false}, {"x", 2, false}, {"2 3", 2, false}} {
-		exit, stdout, stderr := command(t, append([]string{"replicas", "--addr", addr}, strings.Fields(test.args)...)...)
+		exit, stdout, stderr := runCLI(t, append([]string{"replicas", "--addr", addr}, strings.Fields(test.args)...)...)
 		if exit != test.exit || strings.Contains(stdout, "n2") != test.listsNode {
 			t.Errorf("replicas %s: exit %d, want %d:\n%s%s", test.args, exit, test.exit, stdout, stderr)
 		}
@@ -34,7 +34,7 @@ func TestReplicasFailsUnlessTheFactorIsInEffect(t *testing.T) {
 
 func TestReplicasDoesNotAdviseUpgradingNodesThatAreDown(t *testing.T) {
 	t.Parallel()
-	_, stdout, stderr := command(t, "replicas", "4", "--addr", serveMember(t, &fakeMember{}))
+	_, stdout, stderr := runCLI(t, "replicas", "4", "--addr", serveMember(t, &fakeMember{}))
 	if strings.Contains(stdout+stderr, "upgrade") {
 		t.Errorf("got:\n%s%s", stdout, stderr)
 	}

@@ -11,7 +11,7 @@ import (
 
 func rulesCommand() *cobra.Command {
 	c := &rules.Checker{}
-	named := false // RINGMOD_RULES must not turn a project check into a validation
+	rulesFlagSet := false // RINGMOD_RULES must not turn a project check into a validation
 	cmd := &cobra.Command{
 		Use:   "rules check [PROJECT]",
 		Short: "Check a project against rules, or validate a rules file",
@@ -40,10 +40,10 @@ fails or is incomplete or the gateway has no rules, 0 otherwise.`,
 		},
 		PreRunE: func(cmd *cobra.Command, _ []string) error {
 			c.Out, c.ErrOut = cmd.OutOrStdout(), cmd.ErrOrStderr()
-			named = c.File != ""
-			from, err := complete(cmd)
+			rulesFlagSet = c.File != ""
+			origins, err := completeFlags(cmd)
 			if err == nil && c.Timeout <= 0 {
-				err = from.Explain(settings.Usagef("--timeout must be positive, got %v", c.Timeout))
+				err = origins.Explain(settings.Usagef("--timeout must be positive, got %v", c.Timeout))
 			}
 			return err
 		},
@@ -51,7 +51,7 @@ fails or is incomplete or the gateway has no rules, 0 otherwise.`,
 			switch {
 			case len(args) == 2:
 				return c.Check(cmd.Context(), args[1], cmd.InOrStdin())
-			case named:
+			case rulesFlagSet:
 				return c.Validate()
 			default:
 				return c.Check(cmd.Context(), ".", nil)

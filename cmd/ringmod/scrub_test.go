@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestScrubRefusesARate(t *testing.T) {
+func TestScrubRejectsInvalidRate(t *testing.T) {
 	t.Parallel()
 	for _, rate := range []string{"fast", "50%", "10"} {
 		var out, errOut strings.Builder

@@ -20,9 +20,9 @@ import (
 )
 
 // started returns the settings with which 'ringmod serve' would start, or why it does not.
-func started(t *testing.T, args ...string) (*options, error) {
+func serveOptions(t *testing.T, args ...string) (*options, error) {
 	t.Helper()
-	o := &options{Options: daemon.Options{Parts: daemon.Parts{Node: true, Gateway: true}}}
+	o := &options{Options: daemon.Options{Roles: daemon.Roles{Node: true, Gateway: true}}}
 	cmd := &cobra.Command{Use: "serve"}
 	o.bind(cmd.Flags())
 	settings.Lenient(cmd.Flags())
@@ -33,20 +33,20 @@ func started(t *testing.T, args ...string) (*options, error) {
 }
 
 // spoken is an upstream that remembers what it was asked.
-type spoken struct {
+type recordingUpstream struct {
 	*httptest.Server
 
 	mu    sync.Mutex
-	asked []string
+	paths []string
 }
 
-func newSpoken(t *testing.T) *spoken {
+func newRecordingUpstream(t *testing.T) *recordingUpstream {
 	t.Helper()
-	s := &spoken{}
+	s := &recordingUpstream{}
 	s.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.asked = append(s.asked, r.URL.Path)
+		s.paths = append(s.paths, r.URL.Path)
 		_, _ = io.WriteString(w, "v1.0.0\n")
 	}))
 	t.Cleanup(s.Close)
@@ -54,7 +54,7 @@ func newSpoken(t *testing.T) *spoken {
 }
 
 // list fetches the versions of a module from a public upstream, if that may be asked.
-func (s *spoken) list(t *testing.T, private, path string) {
+func (s *recordingUpstream) list(t *testing.T, private, path string) {
 	t.Helper()
 	client, err := upstream.New(upstream.Config{List: s.URL, Private: private})
 	if err != nil {
@@ -71,7 +71,7 @@ func (s *spoken) list(t *testing.T, private, path string) {
 }
 
 // drawn is a list of hosts as somebody may write it.
-func drawn(r *rand.Rand, hosts []string) string {
+func randomHostList(r *rand.Rand, hosts []string) string {
 	pick := func(all ...string) string { return all[r.IntN(len(all))] }
 	quote := pick("", "", `"`, "'")
 	separator := pick(",", ", ", " ,", " ", "  ", ";", "; ", "\n", "\r\n", ",\n", "\t")
@@ -91,18 +91,18 @@ func drawn(r *rand.Rand, hosts []string) string {
 
 // Whatever list of private hosts is written, and wherever: no name below one of them
 // reaches a public upstream, or the start is refused.
-func TestPrivateNamesStayPrivateHoweverTheListIsWritten(t *testing.T) { //nolint:paralleltest // sets variables
-	public := newSpoken(t)
+func TestPrivateModulesStayPrivateWithAnyListFormat(t *testing.T) { //nolint:paralleltest // sets variables
+	public := newRecordingUpstream(t)
 	all := []string{"git.example.com", "corp.example.org", "go.example.net", "src.team.example"}
 	r := rand.New(rand.NewPCG(1, 2)) //nolint:gosec // a seed
-	refused := 0
+	rejected := 0
 	for range 300 {
 		r.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 		hosts := all[:1+r.IntN(len(all))]
-		text := drawn(r, hosts)
-		o, err := private(t, r.IntN(3), text)
+		text := randomHostList(r, hosts)
+		o, err := optionsWithPrivate(t, r.IntN(3), text)
 		if err != nil {
-			refused++
+			rejected++
 			continue
 		}
 		public.list(t, o.Private, "public.example.com/m")
@@ -110,27 +110,27 @@ func TestPrivateNamesStayPrivateHoweverTheListIsWritten(t *testing.T) { //nolint
 			public.list(t, o.Private, host+"/team/secret")
 		}
 		public.mu.Lock()
-		if got := strings.Join(public.asked, " "); got != "/public.example.com/m/@v/list" {
-			t.Errorf("--private %q became %q: the upstream was asked for %s", text, o.Private, got)
+		if got := strings.Join(public.paths, " "); got != "/public.example.com/m/@v/list" {
+			t.Errorf("--private %q became %q: the upstream received requests for %s", text, o.Private, got)
 		}
-		public.asked = nil
+		public.paths = nil
 		public.mu.Unlock()
 	}
-	if refused > 150 {
-		t.Errorf("%d of 300 lists were refused: most of them are clear", refused)
+	if rejected > 150 {
+		t.Errorf("%d of 300 lists were rejected, want at most 150", rejected)
 	}
 }
 
 // private starts with a list of private hosts by flag, variable or file.
-func private(t *testing.T, way int, text string) (*options, error) {
+func optionsWithPrivate(t *testing.T, source int, text string) (*options, error) {
 	t.Helper()
 	args := []string{"--upstream", "off"}
-	switch way {
+	switch source {
 	case 0:
-		return started(t, append(args, "--private", text)...)
+		return serveOptions(t, append(args, "--private", text)...)
 	case 1:
 		t.Setenv("RINGMOD_PRIVATE", text)
-		o, err := started(t, args...)
+		o, err := serveOptions(t, args...)
 		t.Setenv("RINGMOD_PRIVATE", "")
 		return o, err
 	default:
@@ -139,12 +139,12 @@ func private(t *testing.T, way int, text string) (*options, error) {
 		if err := os.WriteFile(file, []byte(block), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		return started(t, append(args, "--config", file)...)
+		return serveOptions(t, append(args, "--config", file)...)
 	}
 }
 
 // What protects is only off where somebody has written so.
-func TestProtectionIsOffOnlyByWord(t *testing.T) { //nolint:paralleltest // sets variables
+func TestSumdbIsDisabledOnlyByExplicitOff(t *testing.T) { //nolint:paralleltest // sets variables
 	for _, test := range []struct {
 		env, file string
 		off       bool
@@ -167,7 +167,7 @@ func TestProtectionIsOffOnlyByWord(t *testing.T) { //nolint:paralleltest // sets
 			t.Fatal(err)
 		}
 		t.Setenv("RINGMOD_SUMDB", test.env)
-		o, err := started(t, "--upstream", "off", "--config", file)
+		o, err := serveOptions(t, "--upstream", "off", "--config", file)
 		if err != nil || (len(o.Sumdbs) == 0) != test.off {
 			t.Errorf("RINGMOD_SUMDB=%q, %q: databases %q, %v, want none: %v", test.env, test.file, o.Sumdbs, err, test.off)
 		}
@@ -175,7 +175,7 @@ func TestProtectionIsOffOnlyByWord(t *testing.T) { //nolint:paralleltest // sets
 }
 
 // GOPRIVATE belongs to the go command, which takes names that no proxy can have.
-func TestPrivateOfTheGoCommand(t *testing.T) {
+func TestPrivatePatternsDefaultToGOPRIVATE(t *testing.T) {
 	for list, want := range map[string]string{
 		"":                                "",
 		"corp,git.example.com":            "git.example.com",
@@ -183,15 +183,15 @@ func TestPrivateOfTheGoCommand(t *testing.T) {
 		"*.corp.test,*/internal,corp/lib": "*.corp.test,*/internal",
 	} {
 		t.Setenv("GOPRIVATE", list)
-		if o, err := started(t, "--upstream", "off"); err != nil || o.Private != want {
+		if o, err := serveOptions(t, "--upstream", "off"); err != nil || o.Private != want {
 			t.Errorf("GOPRIVATE=%q: got %q, %v, want %q", list, o.Private, err, want)
 		}
 	}
 	t.Setenv("GOPRIVATE", "git.example.com|corp.example.com")
-	if _, err := started(t, "--upstream", "off"); err == nil || !strings.Contains(err.Error(), "GOPRIVATE") {
+	if _, err := serveOptions(t, "--upstream", "off"); err == nil || !strings.Contains(err.Error(), "GOPRIVATE") {
 		t.Errorf("got %v, want an error that names GOPRIVATE", err)
 	}
-	if o, err := started(t, "--upstream", "off", "--private", "none"); err != nil || o.Private != "none" {
+	if o, err := serveOptions(t, "--upstream", "off", "--private", "none"); err != nil || o.Private != "none" {
 		t.Errorf("--private none: %v", err)
 	}
 }

@@ -23,20 +23,20 @@ import (
 // TestSecondSignalEndsFills stops a process that has nothing left but a fill
 // that hangs, and to which an orderly stop would give an hour. It cannot run beside
 // other tests: the signal is for the whole process.
-func TestSecondSignalEndsFills(t *testing.T) { //nolint:paralleltest // see above
+func TestSecondSignalAbortsHungFill(t *testing.T) { //nolint:paralleltest // see above
 	defer func(grace time.Duration) { daemon.FillGrace = grace }(daemon.FillGrace)
 	daemon.FillGrace = time.Hour
-	asked := make(chan struct{}, 1)
+	requested := make(chan struct{}, 1)
 	hanging := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		asked <- struct{}{}
+		requested <- struct{}{}
 		<-r.Context().Done()
 	}))
 	defer hanging.Close()
-	ctx, first := context.WithCancel(t.Context())
+	ctx, shutdown := context.WithCancel(t.Context())
 	ready, out := io.Pipe()
-	ended := make(chan int)
+	done := make(chan int)
 	go func() {
-		ended <- run(ctx, []string{
+		done <- run(ctx, []string{
 			"serve", "--http-addr", "127.0.0.1:0", "--grpc-addr", "127.0.0.1:0", "--gossip-addr", "127.0.0.1:0", "--admin-addr", "127.0.0.1:0",
 			"--data-dir", t.TempDir(), "--upstream", hanging.URL, "--sumdb", "off",
 		}, out, new(bytes.Buffer))
@@ -49,14 +49,14 @@ func TestSecondSignalEndsFills(t *testing.T) { //nolint:paralleltest // see abov
 	_, rest, _ := strings.Cut(string(line[:n]), "http=")
 	addr, _, _ := strings.Cut(rest, " ")
 
-	client, leave := context.WithCancel(t.Context())
-	req, err := http.NewRequestWithContext(client, http.MethodGet, "http://"+addr+"/example.com/m/@v/v1.0.0.zip", nil)
+	requestCtx, cancelRequest := context.WithCancel(t.Context())
+	req, err := http.NewRequestWithContext(requestCtx, http.MethodGet, "http://"+addr+"/example.com/m/@v/v1.0.0.zip", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	go func() {
-		<-asked
-		leave()
+		<-requested
+		cancelRequest()
 	}()
 	if resp, err := http.DefaultClient.Do(req); err == nil {
 		resp.Body.Close()
@@ -66,16 +66,16 @@ func TestSecondSignalEndsFills(t *testing.T) { //nolint:paralleltest // see abov
 	delivered := make(chan os.Signal, 1)
 	signal.Notify(delivered, syscall.SIGTERM)
 	defer signal.Stop(delivered)
-	first()
+	shutdown()
 	for deadline := time.After(time.Minute); ; {
 		select {
-		case status := <-ended:
+		case status := <-done:
 			if status != 0 {
-				t.Errorf("ended with %d, want 0", status)
+				t.Errorf("exit status %d, want 0", status)
 			}
 			return
 		case <-deadline:
-			t.Fatal("it waits for the fill although it was told twice to end")
+			t.Fatal("the process still waits for the fill after a second signal")
 		case <-time.After(300 * time.Millisecond):
 			if err := syscall.Kill(os.Getpid(), syscall.SIGTERM); err != nil {
 				t.Fatal(err)
@@ -86,9 +86,9 @@ func TestSecondSignalEndsFills(t *testing.T) { //nolint:paralleltest // see abov
 }
 
 // TestInterruptedImportSaysSo interrupts an import at a node that does not answer.
-func TestInterruptedImportSaysSo(t *testing.T) { //nolint:paralleltest // the signal is for the whole process
-	folder := t.TempDir()
-	if err := errors.Join(os.MkdirAll(folder+"/example.com/m/@v", 0o700), os.WriteFile(folder+"/example.com/m/@v/v1.0.0.mod", []byte("module example.com/m\n"), 0o600)); err != nil {
+func TestInterruptedImportPrintsResumeHint(t *testing.T) { //nolint:paralleltest // the signal is for the whole process
+	dir := t.TempDir()
+	if err := errors.Join(os.MkdirAll(dir+"/example.com/m/@v", 0o700), os.WriteFile(dir+"/example.com/m/@v/v1.0.0.mod", []byte("module example.com/m\n"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	silent := listen(t, func(l net.Listener) {
@@ -103,8 +103,8 @@ func TestInterruptedImportSaysSo(t *testing.T) { //nolint:paralleltest // the si
 		}
 		<-t.Context().Done()
 	})
-	var said bytes.Buffer
-	if status := run(t.Context(), []string{"import", "--addr", silent, folder}, io.Discard, &said); status != 1 || said.String() != "ringmod: interrupted; run the command again to resume\n" {
-		t.Errorf("ended with %d: %s", status, said.String())
+	var stderr bytes.Buffer
+	if status := run(t.Context(), []string{"import", "--addr", silent, dir}, io.Discard, &stderr); status != 1 || stderr.String() != "ringmod: interrupted; run the command again to resume\n" {
+		t.Errorf("exit status %d: %s", status, stderr.String())
 	}
 }

@@ -13,16 +13,16 @@ import (
 )
 
 // typedHelp is printed when a cluster is ready, and for what is not understood.
-const typedHelp = `Commands: kill n2 (crash), stop n2 (graceful), start n2, add (new node), status. Press Ctrl-C to exit.`
+const consoleHelp = `Commands: kill n2 (crash), stop n2 (graceful), start n2, add (new node), status. Press Ctrl-C to exit.`
 
 // typed returns what is typed, line by line.
-func typed(ctx context.Context, in io.Reader) <-chan string {
-	readInBackground()
+func readLines(ctx context.Context, in io.Reader) <-chan string {
+	ignoreSIGTTIN()
 	lines := make(chan string)
 	go func() {
-		for all := bufio.NewScanner(in); all.Scan(); {
+		for scanner := bufio.NewScanner(in); scanner.Scan(); {
 			select {
-			case lines <- all.Text():
+			case lines <- scanner.Text():
 			case <-ctx.Done():
 				return
 			}
@@ -32,68 +32,68 @@ func typed(ctx context.Context, in io.Reader) <-chan string {
 }
 
 // obey does what a line says.
-func (d *dev) obey(ctx context.Context, t *trial, line string) {
+func (d *dev) runLine(ctx context.Context, cluster *devCluster, line string) {
 	if words := strings.Fields(line); len(words) > 0 {
-		if err := d.do(ctx, t, words[0], words[1:]); err != nil {
-			fmt.Fprintln(t.out, err)
+		if err := d.runCommand(ctx, cluster, words[0], words[1:]); err != nil {
+			fmt.Fprintln(cluster.out, err)
 		}
 	}
 }
 
-func (d *dev) do(ctx context.Context, t *trial, order string, args []string) error {
-	switch order {
+func (d *dev) runCommand(ctx context.Context, cluster *devCluster, verb string, args []string) error {
+	switch verb {
 	case "add":
-		return d.add(ctx, t)
+		return d.add(ctx, cluster)
 	case "status":
-		return t.status(ctx)
+		return cluster.status(ctx)
 	case "kill", "stop", "start":
 		if len(args) == 0 {
-			return fmt.Errorf("specify a member, for example: %s %s", order, t.members[0].NodeID)
+			return fmt.Errorf("specify a member, for example: %s %s", verb, cluster.members[0].NodeID)
 		}
 		for _, id := range args {
-			if err := t.order(ctx, order, id); err != nil {
+			if err := cluster.control(ctx, verb, id); err != nil {
 				return err
 			}
 		}
 		return nil
 	default:
-		if near := settings.Near(order, []string{"add", "status", "kill", "stop", "start"}); near != "" {
-			return fmt.Errorf("unknown command %q%s", order, settings.Meant(near))
+		if near := settings.Near(verb, []string{"add", "status", "kill", "stop", "start"}); near != "" {
+			return fmt.Errorf("unknown command %q%s", verb, settings.DidYouMean(near))
 		}
-		return fmt.Errorf("%s", typedHelp)
+		return fmt.Errorf("%s", consoleHelp)
 	}
 }
 
 // order kills, stops or starts a member.
-func (t *trial) order(ctx context.Context, order, id string) error {
-	m := t.member(id)
+func (c *devCluster) control(ctx context.Context, verb, id string) error {
+	m := c.member(id)
 	switch {
 	case m == nil:
 		return fmt.Errorf("unknown member %s; enter status to list the members", id)
-	case m.runs() == (order == "start"):
-		return fmt.Errorf("%s is already %s", id, map[bool]string{true: "running", false: "stopped"}[m.runs()])
-	case order == "start":
-		if err := t.start(ctx, m); err != nil {
+	case m.running() == (verb == "start"):
+		return fmt.Errorf("%s is already %s", id, map[bool]string{true: "running", false: "stopped"}[m.running()])
+	case verb == "start":
+		if err := c.start(ctx, m); err != nil {
 			return err
 		}
 		ctx, cancel := context.WithTimeout(ctx, devTimeout)
 		defer cancel()
-		_ = m.process.AwaitNodes(ctx, t.nodes()) // before that it is of no use
-		fmt.Fprintln(t.out, id, "restarted")
-	case order == "stop":
+		_ = m.process.AwaitNodes(ctx, c.runningNodes()) // before that it is of no use
+		fmt.Fprintln(c.out, id, "restarted")
+	case verb == "stop":
 		m.stop()
-		fmt.Fprintf(t.out, "%s stopped gracefully; enter 'start %s' to restart it\n", id, id)
+		fmt.Fprintf(c.out, "%s stopped gracefully; enter 'start %s' to restart it\n", id, id)
 	default:
 		m.kill()
-		fmt.Fprintf(t.out, "%s killed; the other members detect this within 12s; enter 'start %s' to restart it\n", id, id)
+		fmt.Fprintf(c.out, "%s killed; the other members detect this within 12s; enter 'start %s' to restart it\n", id, id)
 	}
 	return nil
 }
 
 // nodes returns how many run.
-func (t *trial) nodes() (n int) {
-	for _, m := range t.members {
-		if m.Node && m.runs() {
+func (c *devCluster) runningNodes() (n int) {
+	for _, m := range c.members {
+		if m.Node && m.running() {
 			n++
 		}
 	}
@@ -101,24 +101,24 @@ func (t *trial) nodes() (n int) {
 }
 
 // add starts one more node, which gets its share from the others.
-func (d *dev) add(ctx context.Context, t *trial) error {
+func (d *dev) add(ctx context.Context, cluster *devCluster) error {
 	m := d.node(d.nodes)
-	m.Founding = false
-	if err := t.start(ctx, m); err != nil {
+	m.Bootstrap = false
+	if err := cluster.start(ctx, m); err != nil {
 		return err
 	}
-	t.members = append(t.members, m)
+	cluster.members = append(cluster.members, m)
 	d.nodes++
-	fmt.Fprintf(t.out, "%s is joining in region %s\n", m.NodeID, m.Region)
+	fmt.Fprintf(cluster.out, "%s is joining in region %s\n", m.NodeID, m.Region)
 	return nil
 }
 
 // status shows what 'ringmod status' does, as a node that runs sees it.
-func (t *trial) status(ctx context.Context) error {
-	i := slices.IndexFunc(t.members, func(m *trialMember) bool { return m.Node && m.runs() })
+func (c *devCluster) status(ctx context.Context) error {
+	i := slices.IndexFunc(c.members, func(m *devMember) bool { return m.Node && m.running() })
 	if i < 0 {
-		return fmt.Errorf("no node is running; enter 'start %s'", t.members[0].NodeID)
+		return fmt.Errorf("no node is running; enter 'start %s'", c.members[0].NodeID)
 	}
-	c := operate.Client{Addr: t.members[i].GRPCAddr, Timeout: devTimeout, Out: t.out, ErrOut: io.Discard}
-	return c.Status(ctx)
+	client := operate.Client{Addr: c.members[i].GRPCAddr, Timeout: devTimeout, Out: c.out, ErrOut: io.Discard}
+	return client.Status(ctx)
 }

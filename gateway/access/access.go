@@ -25,9 +25,9 @@ import (
 )
 
 const (
-	lookEvery = time.Second
-	syncEvery = 5 * time.Second
-	maxFile   = 4 << 20 // bytes: some 40,000 tokens
+	reloadInterval     = time.Second
+	keyRefreshInterval = 5 * time.Second
+	maxFile            = 4 << 20 // bytes: some 40,000 tokens
 )
 
 // List is a file of tokens. Its methods may be called from any goroutine.
@@ -44,7 +44,7 @@ func Open(file string, log *slog.Logger) (*List, error) {
 // OpenWith is like Open, but also configures how the keys of OIDC issuers are fetched and stored.
 func OpenWith(file string, cfg oidc.Config) (*List, error) {
 	f, err := reload.Open(reload.Config[*table]{
-		File: file, Max: maxFile, Every: lookEvery, Logger: cfg.Logger,
+		File: file, Max: maxFile, Interval: reloadInterval, Logger: cfg.Logger,
 		Parse: func(data []byte) (*table, error) { return parse(data, reload.ReadableByAll(file)) },
 	})
 	return &List{f, oidc.NewVerifier(cfg)}, err
@@ -53,8 +53,8 @@ func OpenWith(file string, cfg oidc.Config) (*List, error) {
 // Run keeps the keys of the file's OIDC issuers current until ctx is done. Without it, keys are
 // fetched only when tokens arrive.
 func (l *List) Run(ctx context.Context) {
-	for ok := true; ok; ok = work.Sleep(ctx, syncEvery) == nil {
-		l.verifier.Refresh(ctx, l.file.Now(ctx).issuers)
+	for ok := true; ok; ok = work.Sleep(ctx, keyRefreshInterval) == nil {
+		l.verifier.Refresh(ctx, l.file.Current(ctx).issuers)
 	}
 }
 
@@ -71,11 +71,11 @@ type Verdict struct {
 
 // Judge decides about a request for a module, path "" for what names none.
 func (l *List) Judge(ctx context.Context, h http.Header, path string) Verdict {
-	t := l.file.Now(ctx)
-	v := Verdict{Open: allows(t.anyone.read, path)}
+	t := l.file.Current(ctx)
+	v := Verdict{Open: allows(t.anonymous.read, path)}
 	v.Allowed = v.Open
-	token, shown := tokenOf(h)
-	if v.Shown = shown; !shown {
+	token, present := tokenOf(h)
+	if v.Shown = present; !present {
 		return v
 	}
 	var id identity
@@ -91,11 +91,11 @@ func (l *List) Judge(ctx context.Context, h http.Header, path string) Verdict {
 // MayPublish is Judge for a request to publish versions of a module: Allowed is about that, and
 // Open never set.
 func (l *List) MayPublish(ctx context.Context, h http.Header, path string) Verdict {
-	token, shown := tokenOf(h)
-	if !shown {
+	token, present := tokenOf(h)
+	if !present {
 		return Verdict{}
 	}
-	id, err := l.identify(ctx, l.file.Now(ctx), token)
+	id, err := l.identify(ctx, l.file.Current(ctx), token)
 	if len(id) == 0 {
 		return Verdict{Shown: true, Unknown: err != nil, Err: err}
 	}
@@ -105,22 +105,22 @@ func (l *List) MayPublish(ctx context.Context, h http.Header, path string) Verdi
 // Viewer returns the permissions of a request: those of the anonymous entry, plus those of its
 // token if the token is known.
 func (l *List) Viewer(ctx context.Context, h http.Header) viewer.Viewer {
-	t := l.file.Now(ctx)
+	t := l.file.Current(ctx)
 	var v viewer.Viewer
-	if token, shown := tokenOf(h); shown {
+	if token, present := tokenOf(h); present {
 		id, _ := l.identify(ctx, t, token)
 		for _, r := range id {
 			v.Name, v.Read, v.Admin = id[0].name, append(v.Read, r.read), v.Admin || r.admin
 		}
 	}
-	if allows(t.anyone.read, "") {
-		v.Read = append(v.Read, t.anyone.read)
+	if allows(t.anonymous.read, "") {
+		v.Read = append(v.Read, t.anonymous.read)
 	}
 	return v
 }
 
 // tokenOf returns the token that a request shows.
-func tokenOf(h http.Header) (token string, shown bool) {
+func tokenOf(h http.Header) (token string, present bool) {
 	if len(h["Authorization"]) == 0 {
 		return "", false
 	}
@@ -133,10 +133,10 @@ func tokenOf(h http.Header) (token string, shown bool) {
 
 // table is what a file says.
 type table struct {
-	readers map[[sha256.Size]byte]identity // by the hash of the token, so that no time tells how near a guess is
-	anyone  rule
-	trusts  []*trust
-	issuers []string // of trusts
+	readers   map[[sha256.Size]byte]identity // by the hash of the token, so that no time tells how near a guess is
+	anonymous rule
+	trusts    []*trust
+	issuers   []string // of trusts
 	// verified caches accepted OIDC tokens by hash. It is part of the table, so a reload empties it.
 	verified *lru.Cache[[sha256.Size]byte, identity]
 }

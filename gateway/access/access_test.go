@@ -42,7 +42,7 @@ func basic(token string) http.Header {
 	return r.Header
 }
 
-func TestJudge(t *testing.T) {
+func TestJudgeCombinesTokenAndAnonymousPatterns(t *testing.T) {
 	t.Parallel()
 	l, err := access.Open(write(t, `# tokens and modules
 payments `+hash(teamToken)+` git.example.com/payments,git.example.com/shared/*
@@ -67,11 +67,11 @@ anyone   - *,!git.example.com
 		{"", true, true, true, true},
 	} {
 		for _, client := range []struct {
-			name string
-			h    http.Header
-			may  bool
+			name    string
+			h       http.Header
+			allowed bool
 		}{{"", none, tt.none}, {"", wrong, tt.wrong}, {"payments", team, tt.team}, {"ci", ci, tt.ci}} {
-			want := access.Verdict{Name: client.name, Shown: len(client.h) > 0, Unknown: len(client.h) > 0 && client.name == "", Allowed: client.may, Open: tt.none}
+			want := access.Verdict{Name: client.name, Shown: len(client.h) > 0, Unknown: len(client.h) > 0 && client.name == "", Allowed: client.allowed, Open: tt.none}
 			if got := l.Judge(t.Context(), client.h, tt.path); got != want {
 				t.Errorf("%q with %v: got %+v, want %+v", tt.path, client.h, got, want)
 			}
@@ -80,7 +80,7 @@ anyone   - *,!git.example.com
 }
 
 // Without a line without a token, clients need one for everything.
-func TestNothingForAnyone(t *testing.T) {
+func TestTokenIsRequiredWithoutAnAnonymousEntry(t *testing.T) {
 	t.Parallel()
 	l, err := access.Open(write(t, "ci "+ciToken+" *\n", 0o600), nil)
 	if err != nil {
@@ -96,35 +96,35 @@ func TestNothingForAnyone(t *testing.T) {
 	}
 }
 
-func TestOpenRefuses(t *testing.T) {
+func TestOpenRejectsInvalidFilesWithoutRevealingTokens(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name, text string
 		mode       os.FileMode
 		want       string // "": it is good
 	}{
-		{"tokens that all may read", "ci " + ciToken + " *", 0o644, "chmod o="},
-		{"hashes that all may read", "ci " + hash(ciToken) + " *", 0o644, ""},
+		{"world-readable tokens", "ci " + ciToken + " *", 0o644, "chmod o="},
+		{"world-readable hashes", "ci " + hash(ciToken) + " *", 0o644, ""},
 		{"a short token", "ci 123 *", 0o600, "line 1: token is too short: 3"},
 		{"a short hash", "# first\nci sha256:1234 *", 0o600, "line 2: sha256: must be followed by 64"},
 		{"a long hash", "ci " + hash(ciToken) + "00 *", 0o600, "64 hexadecimal"},
 		{"spaces between patterns", "ci " + ciToken + " a.example, b.example", 0o600, "expected 3 fields"},
 		{"a URL", "ci " + ciToken + " https://git.example.com", 0o600, "GOPRIVATE"},
 		{"a broken pattern", "ci " + ciToken + " git.example.com/[", 0o600, "GOPRIVATE"},
-		{"nothing but exceptions", "ci " + ciToken + " !git.example.com", 0o600, "only exclusions"},
+		{"only exclusions", "ci " + ciToken + " !git.example.com", 0o600, "only exclusions"},
 		{"a token twice", "ci " + ciToken + " a.example\nx " + hash(ciToken) + " b.example", 0o600, "line 2: duplicate token"},
-		{"anyone twice", "anyone - a.example\nanyone - b.example", 0o600, "line 2: duplicate anonymous entry"},
-		{"nothing", "# ci\n", 0o600, "grants no access"},
-		{"an exception for one version", "ci " + ciToken + " *,!github.com/acme/lib@v1.2.3", 0o600, "line 1: the third field must list GOPRIVATE patterns: after !: \"github.com/acme/lib@v1.2.3\""},
-		{"an exception with a minus", "ci " + ciToken + " *,-github.com/acme", 0o600, "write !github.com/acme"},
+		{"two anonymous entries", "anyone - a.example\nanyone - b.example", 0o600, "line 2: duplicate anonymous entry"},
+		{"no entries", "# ci\n", 0o600, "grants no access"},
+		{"an exclusion with a version", "ci " + ciToken + " *,!github.com/acme/lib@v1.2.3", 0o600, "line 1: the third field must list GOPRIVATE patterns: after !: \"github.com/acme/lib@v1.2.3\""},
+		{"an exclusion with a minus", "ci " + ciToken + " *,-github.com/acme", 0o600, "write !github.com/acme"},
 		{"a comma at the end", "ci " + ciToken + " a.example,", 0o600, "comma"},
 		{"a slash at the end", "ci " + ciToken + " a.example/team/", 0o600, "write a.example/team"},
-		{"a word for everything", "ci " + ciToken + " all", 0o600, "* for all"},
-		{"a token that is taken out otherwise", ";ci " + ciToken + " *", 0o600, "use #"},
+		{"all instead of *", "ci " + ciToken + " all", 0o600, "* for all"},
+		{"a line commented out with a semicolon", ";ci " + ciToken + " *", 0o600, "use #"},
 		{"a byte-order mark before a comment within the file", "x " + teamToken + " *\n\ufeff#ci " + ciToken + " *", 0o600, "line 2: name starts with"},
 		{"a hidden character in a token", "x \u200b" + teamToken + " *", 0o600, "invisible"},
-		{"tokens and patterns changed over", "ci git.example.com/payments " + ciToken, 0o600, "after name and token"},
-		{"a token with dots in the third place", "ci git.example.com/payments " + ciToken + ".example@x", 0o600, "after name and token"},
+		{"token and patterns swapped", "ci git.example.com/payments " + ciToken, 0o600, "after name and token"},
+		{"a token with dots in the third field", "ci git.example.com/payments " + ciToken + ".example@x", 0o600, "after name and token"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
@@ -143,25 +143,25 @@ func TestOpenRefuses(t *testing.T) {
 }
 
 // What a line says holds however it was typed and saved.
-func TestOneRuleInEveryForm(t *testing.T) {
+func TestEquivalentSpellingsAndEncodingsGrantTheSameAccess(t *testing.T) {
 	t.Parallel()
-	const open, closed = "github.com/pkg/errors", "github.com/acme/lib"
+	const allowed, excluded = "github.com/pkg/errors", "github.com/acme/lib"
 	sum := hash(ciToken)
 	for name, text := range map[string]string{
-		"as it is":                            "ci " + ciToken + " *,!github.com/acme\n",
-		"dots":                                "ci " + ciToken + " *,!github.com/acme/...\n",
-		"capitals":                            "ci " + ciToken + " *,!GitHub.com/acme\n",
-		"semicolon":                           "ci " + ciToken + " *;!github.com/acme\n",
-		"quotes":                              `ci "` + ciToken + `" "*,!github.com/acme"` + "\n",
-		"quotes around each":                  `"ci" '` + ciToken + `' "*","!github.com/acme"` + "\n",
-		"a comment behind":                    "ci " + ciToken + " *,!github.com/acme # until May\n",
-		"a comment, no space":                 "ci " + ciToken + " *,!github.com/acme #until May\n",
-		"hash":                                "ci " + sum + " *,!github.com/acme\n",
-		"hash in capitals":                    "ci " + strings.ToUpper(sum) + " *,!github.com/acme\n",
-		"hash with a dash":                    "ci " + strings.Replace(sum, "sha", "SHA-", 1) + " *,!github.com/acme\n",
-		"a mark":                              "\ufeffci " + ciToken + " *,!github.com/acme\r\n",
-		"a mark and a line that is taken out": "\ufeff#x " + teamToken + " *\r\nci " + ciToken + " *,!github.com/acme\r\n",
-		"UTF-16":                              utf16(" ci " + ciToken + " *,!github.com/acme\r\n"),
+		"plain":                              "ci " + ciToken + " *,!github.com/acme\n",
+		"dots":                               "ci " + ciToken + " *,!github.com/acme/...\n",
+		"capitals":                           "ci " + ciToken + " *,!GitHub.com/acme\n",
+		"semicolon":                          "ci " + ciToken + " *;!github.com/acme\n",
+		"quotes":                             `ci "` + ciToken + `" "*,!github.com/acme"` + "\n",
+		"quotes around each":                 `"ci" '` + ciToken + `' "*","!github.com/acme"` + "\n",
+		"a trailing comment":                 "ci " + ciToken + " *,!github.com/acme # until May\n",
+		"a comment, no space":                "ci " + ciToken + " *,!github.com/acme #until May\n",
+		"hash":                               "ci " + sum + " *,!github.com/acme\n",
+		"hash in capitals":                   "ci " + strings.ToUpper(sum) + " *,!github.com/acme\n",
+		"hash with a dash":                   "ci " + strings.Replace(sum, "sha", "SHA-", 1) + " *,!github.com/acme\n",
+		"a byte-order mark":                  "\ufeffci " + ciToken + " *,!github.com/acme\r\n",
+		"a byte-order mark before a comment": "\ufeff#x " + teamToken + " *\r\nci " + ciToken + " *,!github.com/acme\r\n",
+		"UTF-16":                             utf16(" ci " + ciToken + " *,!github.com/acme\r\n"),
 	} {
 		l, err := access.Open(write(t, text, 0o600), nil)
 		if err != nil {
@@ -169,31 +169,31 @@ func TestOneRuleInEveryForm(t *testing.T) {
 			continue
 		}
 		for _, token := range []string{ciToken, `"` + ciToken + `"`} {
-			if !l.Judge(t.Context(), basic(token), open).Allowed || l.Judge(t.Context(), basic(token), closed).Allowed {
-				t.Errorf("%s: the token %s does not read all but what is taken out", name, token)
+			if !l.Judge(t.Context(), basic(token), allowed).Allowed || l.Judge(t.Context(), basic(token), excluded).Allowed {
+				t.Errorf("%s: token %s must read everything except the excluded module", name, token)
 			}
 		}
-		if l.Judge(t.Context(), basic(teamToken), open).Allowed {
-			t.Errorf("%s: a token that was taken out opens something", name)
+		if l.Judge(t.Context(), basic(teamToken), allowed).Allowed {
+			t.Errorf("%s: a commented-out token grants access", name)
 		}
 	}
 }
 
 // An exception closes a repository under each name by which hosts give it.
-func TestExceptionsCloseOtherSpellingsOfARepository(t *testing.T) {
+func TestExclusionsCoverAllSpellingsOfARepository(t *testing.T) {
 	t.Parallel()
 	l, err := access.Open(write(t, "ci "+ciToken+" *,!github.com/Acme/lib,!git.example.com/[a-z]*/secret,!git.example.com/open/*\n", 0o600), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for path, may := range map[string]bool{
+	for path, allowed := range map[string]bool{
 		"github.com/Acme/lib": false, "github.com/acme/lib": false, "github.com/acme/LIB/v2": false, "github.com/Acme/lib.git": false, "github.com/acme/lib.git/v2": false,
 		"git.example.com/Team/Secret": false, "git.example.com/team/secret.git": false,
 		"github.com/acme/lib2": true, "github.com/acme/lib.github": true, "github.com/acme": true,
 		"git.example.com/open/x": false, "git.example.com/open": true,
 	} {
-		if got := l.Judge(t.Context(), basic(ciToken), path); got.Allowed != may {
-			t.Errorf("%s: got %v, want %v", path, got.Allowed, may)
+		if got := l.Judge(t.Context(), basic(ciToken), path); got.Allowed != allowed {
+			t.Errorf("%s: got %v, want %v", path, got.Allowed, allowed)
 		}
 	}
 }
@@ -204,7 +204,7 @@ func utf16(text string) string {
 }
 
 // A token that is taken out of the file opens nothing a second later.
-func TestRevokedWithinASecond(t *testing.T) {
+func TestRemovedTokenIsRevokedWithinASecond(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		file := write(t, "ci "+ciToken+" *\n", 0o600)
@@ -213,7 +213,7 @@ func TestRevokedWithinASecond(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !l.Judge(t.Context(), basic(ciToken), "a.example/m").Allowed {
-			t.Error("the token opens nothing")
+			t.Error("the token grants no access")
 		}
 		if err := os.WriteFile(file, []byte("payments "+teamToken+" *\n"), 0o600); err != nil {
 			t.Fatal(err)
@@ -225,7 +225,7 @@ func TestRevokedWithinASecond(t *testing.T) {
 	})
 }
 
-func TestOnlyTokensThatSaySoPublish(t *testing.T) {
+func TestPublishingRequiresAPublishGrant(t *testing.T) {
 	t.Parallel()
 	l, err := access.Open(write(t, "ci "+ciToken+" * publish=git.example.com,!git.example.com/secret # since May\npayments "+teamToken+" * # all\nanyone - *\n", 0o600), nil)
 	if err != nil {
@@ -250,7 +250,7 @@ func TestOnlyTokensThatSaySoPublish(t *testing.T) {
 	}
 	for _, line := range []string{"anyone - * publish=*", "ci " + ciToken + " * publish=!example.com", "ci " + ciToken + " * publish=", "ci " + ciToken + " * publish"} {
 		if _, err := access.Open(write(t, line+"\n", 0o600), nil); err == nil {
-			t.Errorf("%q is taken", line)
+			t.Errorf("%q was accepted", line)
 		}
 	}
 }

@@ -26,11 +26,11 @@ const (
 	expires  = "expires="
 )
 
-var errExposed = errors.New("the file contains plaintext tokens and is world-readable: run chmod o= on it, or replace the tokens with sha256: hashes")
+var errWorldReadable = errors.New("the file contains plaintext tokens and is world-readable: run chmod o= on it, or replace the tokens with sha256: hashes")
 
 var errOnlyExclusions = errors.New("module patterns have only exclusions (!): add a pattern to include, such as *")
 
-func parse(data []byte, exposed bool) (*table, error) {
+func parse(data []byte, worldReadable bool) (*table, error) {
 	t := &table{readers: make(map[[sha256.Size]byte]identity)}
 	n := 0
 	for line := range bytes.Lines(textfile.Decode(data)) {
@@ -42,9 +42,9 @@ func parse(data []byte, exposed bool) (*table, error) {
 		if end := slices.IndexFunc(fields, func(f string) bool { return strings.HasPrefix(f, "#") }); end > 2 {
 			fields = fields[:end]
 		}
-		plain, err := t.add(fields)
-		if err == nil && plain && exposed {
-			return nil, errExposed
+		plaintext, err := t.add(fields)
+		if err == nil && plaintext && worldReadable {
+			return nil, errWorldReadable
 		}
 		if err != nil {
 			return nil, fmt.Errorf("line %d: %w", n, err)
@@ -55,26 +55,26 @@ func parse(data []byte, exposed bool) (*table, error) {
 		t.verified, err = lru.New[[sha256.Size]byte, identity](maxVerified)
 		return t, err
 	}
-	if len(t.readers) == 0 && t.anyone.read.Include == "" {
+	if len(t.readers) == 0 && t.anonymous.read.Include == "" {
 		return nil, errors.New("the file grants no access: add a line with a name, a token and module patterns, such as *")
 	}
 	return t, nil
 }
 
 // add takes one line. plain: it holds a token as it is.
-func (t *table) add(fields []string) (plain bool, err error) {
+func (t *table) add(fields []string) (plaintext bool, err error) {
 	trusted := isTrust(fields)
 	if !trusted && (len(fields) < 3 || slices.ContainsFunc(fields[3:], func(f string) bool { return !isGrant(f) })) {
 		return false, fmt.Errorf("expected 3 fields (name, token, module patterns), found %d; separate patterns with commas and no spaces; only publish=, expires= and admin may follow", len(fields))
 	}
 	name, token := fields[0], textfile.Unquote(fields[1])
-	if strings.HasPrefix(name, ";") || strings.HasPrefix(name, "//") || strings.IndexFunc(name, hidden) == 0 {
+	if strings.HasPrefix(name, ";") || strings.HasPrefix(name, "//") || strings.IndexFunc(name, isInvisible) == 0 {
 		return false, errors.New("name starts with an invalid character; use # to comment out a line")
 	}
 	if trusted {
 		return false, t.addTrust(fields)
 	}
-	r, err := ruleOf(name, token, fields[2])
+	r, err := parseRule(name, token, fields[2])
 	if err != nil {
 		return false, err
 	}
@@ -87,21 +87,21 @@ func (t *table) add(fields []string) (plain bool, err error) {
 		}
 	}
 	if token == noToken {
-		if t.anyone.read.Include != "" {
+		if t.anonymous.read.Include != "" {
 			return false, errors.New("duplicate anonymous entry (-): combine the patterns on one line")
 		}
-		t.anyone = r
+		t.anonymous = r
 		return false, nil
 	}
-	sum, plain, err := sumOf(token)
+	sum, plaintext, err := tokenHash(token)
 	if err != nil {
 		return false, err
 	}
-	if _, twice := t.readers[sum]; twice {
+	if _, duplicate := t.readers[sum]; duplicate {
 		return false, errors.New("duplicate token: combine the patterns on one line")
 	}
 	t.readers[sum] = identity{r}
-	return plain, nil
+	return plaintext, nil
 }
 
 func (t *table) addTrust(fields []string) error {
@@ -160,14 +160,14 @@ func (r *rule) setExpiry(text string) (err error) {
 
 // hidden reports what no editor shows, such as the byte-order mark of a file that was
 // appended to another.
-func hidden(c rune) bool { return !unicode.IsPrint(c) }
+func isInvisible(c rune) bool { return !unicode.IsPrint(c) }
 
 // hashed matches what stands before the hash of a token.
-var hashed = regexp.MustCompile(`^(?i)sha-?256[:=]`)
+var hashPrefix = regexp.MustCompile(`^(?i)sha-?256[:=]`)
 
 // sumOf returns the SHA-256 of a token, and whether it stood there as it is.
-func sumOf(token string) (sum [sha256.Size]byte, plain bool, err error) {
-	prefix := hashed.FindString(token)
+func tokenHash(token string) (sum [sha256.Size]byte, plaintext bool, err error) {
+	prefix := hashPrefix.FindString(token)
 	switch {
 	case prefix != "":
 		if b, err := hex.DecodeString(token[len(prefix):]); err != nil || copy(sum[:], b) != len(sum) || len(b) != len(sum) {
@@ -176,7 +176,7 @@ func sumOf(token string) (sum [sha256.Size]byte, plain bool, err error) {
 		return sum, false, nil
 	case len(token) < minToken:
 		return sum, true, fmt.Errorf("token is too short: %d characters, minimum %d", len(token), minToken)
-	case strings.ContainsFunc(token, hidden):
+	case strings.ContainsFunc(token, isInvisible):
 		return sum, true, errors.New("token contains an invisible character: retype it or copy it again")
 	}
 	return sha256.Sum256([]byte(token)), true, nil
@@ -184,15 +184,15 @@ func sumOf(token string) (sum [sha256.Size]byte, plain bool, err error) {
 
 // ruleOf reads what a token may read. Its errors cite only what is no token in the wrong
 // place.
-func ruleOf(name, token, text string) (rule, error) {
-	may, not, err := patterns.Rule(text)
-	if err == nil && may == "" {
+func parseRule(name, token, text string) (rule, error) {
+	include, exclude, err := patterns.ParseRule(text)
+	if err == nil && include == "" {
 		return rule{}, errOnlyExclusions
 	}
 	if err == nil {
-		return rule{name: name, read: patterns.Set{Include: may, Exclude: not}}, nil
+		return rule{name: name, read: patterns.Set{Include: include, Exclude: exclude}}, nil
 	}
-	if _, other := patterns.Parse(token); other == nil || !strings.Contains(text, ".") {
+	if _, tokenErr := patterns.Parse(token); tokenErr == nil || !strings.Contains(text, ".") {
 		return rule{}, errors.New("the third field, after name and token, must list GOPRIVATE patterns, such as git.example.com/team, or * for all")
 	}
 	return rule{}, fmt.Errorf("the third field must list GOPRIVATE patterns: %w", err)

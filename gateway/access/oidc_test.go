@@ -20,7 +20,7 @@ import (
 const trustLine = "ci oidc:https://issuer.test * audience=" + oidctest.Audience
 
 // trusting returns a running list with the given text, its issuer and its file.
-func trusting(t *testing.T, text string) (*access.List, *oidctest.Issuer, string) {
+func startList(t *testing.T, text string) (*access.List, *oidctest.Issuer, string) {
 	t.Helper()
 	issuer, file := oidctest.New(t, "https://issuer.test"), write(t, text, 0o644)
 	l, err := access.OpenWith(file, oidc.Config{Transport: issuer})
@@ -62,7 +62,7 @@ func TestUnsafeIssuerLinesAreRefused(t *testing.T) {
 func TestStaticTokensThatResembleOIDCKeepWorking(t *testing.T) {
 	t.Parallel()
 	for _, token := range []string{"oidc:JX2wq5bTdcqHmS", "eyJhbGciOiJub25lIn0.e30."} {
-		l, _, _ := trusting(t, "static "+hash(token)+" *\n"+trustLine+" claim.sub=x\n")
+		l, _, _ := startList(t, "static "+hash(token)+" *\n"+trustLine+" claim.sub=x\n")
 		plain, err := access.Open(write(t, "static "+token+" *\n", 0o600), nil)
 		if err != nil {
 			t.Fatal(err)
@@ -73,7 +73,7 @@ func TestStaticTokensThatResembleOIDCKeepWorking(t *testing.T) {
 	}
 }
 
-func TestClaimConditions(t *testing.T) {
+func TestOIDCTokenMustMeetEveryClaimCondition(t *testing.T) {
 	t.Parallel()
 	issuer := oidctest.New(t, "https://issuer.test")
 	token := basic(issuer.Token(oidctest.Claims{"aud": []string{"x", oidctest.Audience}, "project_id": 12345678901234567, "protected": true, "groups": []string{"a", "b"}}))
@@ -96,7 +96,7 @@ func TestClaimConditions(t *testing.T) {
 
 func TestLinesCombineAndClaimsAreNeverPatterns(t *testing.T) {
 	t.Parallel()
-	l, issuer, _ := trusting(t, strings.Replace(trustLine, "*", "git.test/{repository_owner}", 1)+" claim.repository_owner_id=42\n"+
+	l, issuer, _ := startList(t, strings.Replace(trustLine, "*", "git.test/{repository_owner}", 1)+" claim.repository_owner_id=42\n"+
 		strings.Replace(trustLine, "*", "other.test", 1)+" claim.repository_owner_id=42 claim.ref=refs/tags/* publish=git.test/{repository}\n")
 	branch, tag := basic(issuer.Token(nil)), basic(issuer.Token(oidctest.Claims{"ref": "refs/tags/v1.0.0"}))
 	if v := l.Viewer(t.Context(), tag); v.Name != "ci:acme/app" || v.Admin || !v.CanRead("git.test/acme/lib") || !v.CanRead("other.test/m") || v.CanRead("git.test/other/lib") {
@@ -118,7 +118,7 @@ func TestLinesCombineAndClaimsAreNeverPatterns(t *testing.T) {
 func TestTokensAndLinesExpire(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) { // starts at 2000-01-01T00:00:00Z
-		l, issuer, _ := trusting(t, "day "+hash(ciToken)+" * expires=2000-01-01 publish=*\n"+trustLine+" claim.repository_owner_id=42 expires=2000-01-01T01:30:00+01:00\n")
+		l, issuer, _ := startList(t, "day "+hash(ciToken)+" * expires=2000-01-01 publish=*\n"+trustLine+" claim.repository_owner_id=42 expires=2000-01-01T01:30:00+01:00\n")
 		start := time.Now()
 		for _, tt := range []struct {
 			token string
@@ -141,7 +141,7 @@ func TestRotationOutageAndReloadFailNoValidRequest(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		line := trustLine + " claim.repository_owner_id=42\n"
-		l, issuer, file := trusting(t, line)
+		l, issuer, file := startList(t, line)
 		judge := func(token string) access.Verdict { return l.Judge(t.Context(), basic(token), "a.test/m") }
 		synctest.Wait()
 		for minute := range 90 {

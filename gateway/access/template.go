@@ -20,7 +20,7 @@ var placeholder = regexp.MustCompile(`\{[A-Za-z0-9_]+\}`)
 var wholeElement = regexp.MustCompile(`/` + placeholder.String() + `(\.git)?(/|,|$)`)
 
 func parseSet(text string) (patterns.Set, error) {
-	include, exclude, err := patterns.Rule(text)
+	include, exclude, err := patterns.ParseRule(text)
 	return patterns.Set{Include: include, Exclude: exclude}, err
 }
 

@@ -27,12 +27,12 @@ var errPrefix = errors.New("cannot resume: another node's content differs from t
 type body struct {
 	c    *Cluster
 	ctx  context.Context //nolint:containedctx // the caller's, which bounds the body
-	q    question
+	q    query
 	size int64 // -1 while unknown
 
-	offset  int64 // the next byte to hand out
-	begun   int64 // where the last takeover began
-	attempt int   // of how many at that byte
+	offset      int64 // the next byte to hand out
+	retryOffset int64 // where the last takeover began
+	attempts    int   // of how many at that byte
 
 	mu     sync.Mutex
 	src    reply
@@ -40,13 +40,13 @@ type body struct {
 }
 
 // object returns r as an answer to q. ctx bounds its body.
-func (c *Cluster) object(ctx context.Context, q question, r reply) *cache.Object {
+func (c *Cluster) object(ctx context.Context, q query, r reply) *cache.Object {
 	obj := *r.Object
 	if r.node.far && obj.Source != cache.Inflight && obj.Source != cache.Upstream && obj.Source != cache.Archive {
 		obj.Source = cache.Region
 	}
-	if content, held := r.Body.(io.ReadSeeker); held && obj.Size <= cache.MaxText {
-		obj.Body = &spool.Held{ReadSeeker: content, Done: r.close}
+	if content, seekable := r.Body.(io.ReadSeeker); seekable && obj.Size <= cache.MaxText {
+		obj.Body = &spool.MemoryBody{ReadSeeker: content, Done: r.close}
 		return &obj
 	}
 	b := c.body(ctx, q, obj.Size)
@@ -58,12 +58,12 @@ func (c *Cluster) object(ctx context.Context, q question, r reply) *cache.Object
 	return &obj
 }
 
-func (c *Cluster) body(ctx context.Context, q question, size int64) *body {
-	return &body{c: c, ctx: ctx, q: question{req: q.req, slow: q.slow}, size: size, begun: -1}
+func (c *Cluster) body(ctx context.Context, q query, size int64) *body {
+	return &body{c: c, ctx: ctx, q: query{req: q.req, slow: q.slow}, size: size, retryOffset: -1}
 }
 
 // rest returns what comes behind at. ctx bounds it.
-func (c *Cluster) rest(ctx context.Context, q question, size int64, at spool.Position) (io.ReadCloser, error) {
+func (c *Cluster) openAt(ctx context.Context, q query, size int64, at spool.Position) (io.ReadCloser, error) {
 	b := c.body(ctx, q, size)
 	b.offset = at.Offset
 	q.resume, q.fill = at.Resume, at.Resume == nil
@@ -95,7 +95,7 @@ func (b *body) Read(p []byte) (int, error) {
 		case errors.Is(err, io.EOF):
 			return 0, io.EOF
 		default:
-			if err := b.goOn(src, err); err != nil {
+			if err := b.resume(src, err); err != nil {
 				return 0, err
 			}
 		}
@@ -150,7 +150,7 @@ func (b *body) swap(r reply) error {
 
 // goOn finds another node for what is missing after src has failed with cause.
 // Where that is not possible it returns cause, as Get's errors are.
-func (b *body) goOn(src reply, cause error) error {
+func (b *body) resume(src reply, cause error) error {
 	at, ok := positionOf(src)
 	if !ok || !b.q.req.Target.Kind.Immutable() {
 		return asError(cause)
@@ -158,10 +158,10 @@ func (b *body) goOn(src reply, cause error) error {
 	var to string
 	var err error
 	switch {
-	case goesOn(cause, at.Resume != nil):
-		to, err = b.askOthers(at, src.node.id, cause)
-	case at.Resume == nil && spoken(cause):
-		to, err = b.takeover(at, question{req: b.q.req, avoid: src.node.id, copies: true})
+	case canResume(cause, at.Resume != nil):
+		to, err = b.retryTakeover(at, src.node.id, cause)
+	case at.Resume == nil && isFillFailure(cause):
+		to, err = b.takeover(at, query{req: b.q.req, avoid: src.node.id, copiesOnly: true})
 	default:
 		return asError(cause)
 	}
@@ -172,7 +172,7 @@ func (b *body) goOn(src reply, cause error) error {
 		return nil
 	}
 	log.Warn("failed to resume download", "cause", cause.Error(), "err", err)
-	if isOver(err) {
+	if isContextError(err) {
 		return err
 	}
 	return asError(cause)
@@ -181,15 +181,15 @@ func (b *body) goOn(src reply, cause error) error {
 // askOthers takes over from one node after the other, and from the one that has
 // failed last. After an absence it asks once more, for one that no node remembers: the object
 // was there a moment ago.
-func (b *body) askOthers(at spool.Position, from string, cause error) (to string, err error) {
-	if b.begun != b.offset {
-		b.begun, b.attempt = b.offset, 0
+func (b *body) retryTakeover(at spool.Position, from string, cause error) (to string, err error) {
+	if b.retryOffset != b.offset {
+		b.retryOffset, b.attempts = b.offset, 0
 	}
-	for err = cause; err != nil && b.attempt < maxTakeovers && goesOn(err, at.Resume != nil); {
-		if b.attempt++; b.attempt > 1 && work.Sleep(b.ctx, retryBackoff.Delay(0)) != nil {
+	for err = cause; err != nil && b.attempts < maxTakeovers && canResume(err, at.Resume != nil); {
+		if b.attempts++; b.attempts > 1 && work.Sleep(b.ctx, retryBackoff.Delay(0)) != nil {
 			break
 		}
-		q := question{req: b.q.req, avoid: from, resume: at.Resume, fill: at.Resume == nil}
+		q := query{req: b.q.req, avoid: from, resume: at.Resume, fill: at.Resume == nil}
 		if to, err = b.takeover(at, q); cache.ReasonOf(err).Missing() {
 			q.req.Refresh = refresh.Number()
 			to, err = b.takeover(at, q)
@@ -215,7 +215,7 @@ func positionOf(src reply) (spool.Position, bool) {
 }
 
 // takeover asks q for what comes behind at, and returns which node has it.
-func (b *body) takeover(at spool.Position, q question) (string, error) {
+func (b *body) takeover(at spool.Position, q query) (string, error) {
 	q.slow = b.q.slow
 	r, err := b.c.find(b.ctx, q)
 	if err != nil {
@@ -266,7 +266,7 @@ func (s *seekBody) Read(p []byte) (int, error) {
 			return 0, err
 		}
 		at := spool.Position{Offset: s.next, Resume: &wire.Resume{Offset: s.next, SHA256: s.digest}}
-		if _, err := s.b.takeover(at, question{req: s.b.q.req, resume: at.Resume, known: src.node.id}); err != nil {
+		if _, err := s.b.takeover(at, query{req: s.b.q.req, resume: at.Resume, assumeUsable: src.node.id}); err != nil {
 			return 0, err
 		}
 		s.b.offset = s.next

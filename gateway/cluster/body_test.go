@@ -18,40 +18,40 @@ import (
 func unspooled(cfg *cluster.Config) { cfg.SpoolLimit = -1 }
 
 // way is how a test's zips get to its clients.
-type way struct {
+type spoolTest struct {
 	*testing.T
 
 	change func(*cluster.Config)
 }
 
 // bothWays runs test with spools and without.
-func bothWays(t *testing.T, test func(way)) {
+func withAndWithoutSpool(t *testing.T, test func(spoolTest)) {
 	t.Helper()
 	for name, change := range map[string]func(*cluster.Config){"spooled": nil, "unspooled": unspooled} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) { test(way{t, change}) })
+			synctest.Test(t, func(t *testing.T) { test(spoolTest{t, change}) })
 		})
 	}
 }
 
 // A node that dies in mid-body is followed by another at the same byte.
-func TestBodyGoesOn(t *testing.T) {
+func TestBodyResumesOnAnotherNodeAtTheSameOffset(t *testing.T) {
 	t.Parallel()
 	data := pattern(300<<10 + 7)
-	for _, at := range []int64{1, piece, 100_000, int64(len(data)) - 1, int64(len(data))} {
-		bothWays(t, func(t way) {
-			f, ranks := three(t, zipName, 1)
+	for _, at := range []int64{1, maxReadSize, 100_000, int64(len(data)) - 1, int64(len(data))} {
+		withAndWithoutSpool(t, func(t spoolTest) {
+			f, ranks := threeNodes(t, zipName, 1)
 			for _, id := range ranks {
-				f.nodes[id].holds[zipName] = data
+				f.nodes[id].objects[zipName] = data
 			}
 			f.nodes[ranks[1]].breakAt = at
 			obj := checkGet(t, newCluster(t, f, t.change), request(t, zipName), data)
 			if obj.Source != cache.Disk || obj.SHA256 == [32]byte{} {
 				t.Errorf("got %+v", obj)
 			}
-			calls := translate(ranks, f.asked())
-			if want := []string{"r1 cached", asked{"r0", cache.AllowFill, at}.String()}; !slices.Equal(calls, want) {
+			calls := byRank(ranks, f.takeCalls())
+			if want := []string{"r1 cached", nodeCall{"r0", cache.AllowFill, at}.String()}; !slices.Equal(calls, want) {
 				t.Errorf("asked %q, want %q", calls, want)
 			}
 		})
@@ -59,47 +59,47 @@ func TestBodyGoesOn(t *testing.T) {
 }
 
 // Each node may die once; the only one that is left is asked again.
-func TestBodyGoesOnAgainAndAgain(t *testing.T) {
+func TestBodySurvivesRepeatedNodeFailures(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)
-	bothWays(t, func(t way) {
+	withAndWithoutSpool(t, func(t spoolTest) {
 		f := newNodes(t, "eu/a/n1", "eu/a/n2", "us/a/u1")
 		for i, id := range []string{"n1", "n2", "u1"} {
-			f.nodes[id].holds[zipName], f.nodes[id].breakAt = data, int64(i+1)*50_000
+			f.nodes[id].objects[zipName], f.nodes[id].breakAt = data, int64(i+1)*50_000
 		}
 		time.AfterFunc(20*time.Millisecond, func() { f.change("n1", func(n *fakeNode) { n.breakAt = 0 }) }) // it comes back well
 		checkGet(t, newCluster(t, f, t.change), request(t, zipName), data)
 	})
-	bothWays(t, func(t way) {
+	withAndWithoutSpool(t, func(t spoolTest) {
 		f := newNodes(t, "eu/a/n1")
-		f.nodes["n1"].holds[zipName], f.nodes["n1"].breakAt = data, 100_000
+		f.nodes["n1"].objects[zipName], f.nodes["n1"].breakAt = data, 100_000
 		time.AfterFunc(10*time.Millisecond, func() { f.change("n1", func(n *fakeNode) { n.breakAt = 0 }) })
 		checkGet(t, newCluster(t, f, t.change), request(t, zipName), data)
-		checkAsked(t, f, "n1 fill", "n1 fill@100000")
+		checkCalls(t, f, "n1 fill", "n1 fill@100000")
 	})
-	bothWays(t, func(t way) { // however often, while it goes on at all
+	withAndWithoutSpool(t, func(t spoolTest) { // however often, while it goes on at all
 		f := newNodes(t, "eu/a/n1", "eu/a/n2")
 		for _, n := range f.nodes {
-			n.holds[zipName], n.yields = data, 10_000
+			n.objects[zipName], n.breakAfter = data, 10_000
 		}
 		checkGet(t, newCluster(t, f, t.change), request(t, zipName), data)
 	})
 }
 
 // A body without progress does not ask for ever.
-func TestBodyGivesUp(t *testing.T) {
+func TestBodyStopsResumingWithoutProgress(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)
-	bothWays(t, func(t way) {
-		f, ranks := three(t, zipName, 1)
+	withAndWithoutSpool(t, func(t spoolTest) {
+		f, ranks := threeNodes(t, zipName, 1)
 		for _, id := range ranks {
-			f.nodes[id].holds[zipName], f.nodes[id].breakAt, f.nodes[id].broken = data, 100_000, corrupt
+			f.nodes[id].objects[zipName], f.nodes[id].breakAt, f.nodes[id].breakErr = data, 100_000, corrupt
 		}
 		got, _, err := get(t, newCluster(t, f, t.change), request(t, zipName))
 		if !reasonIs(err, cache.Busy) || !errors.Is(err, corrupt) || !bytes.Equal(got, data[:100_000]) {
 			t.Errorf("got %d bytes, %v, want 100000 and Busy", len(got), err)
 		}
-		if n := len(f.asked()); n > 5 {
+		if n := len(f.takeCalls()); n > 5 {
 			t.Errorf("asked %d times", n)
 		}
 	})
@@ -107,20 +107,20 @@ func TestBodyGivesUp(t *testing.T) {
 
 // While an object is being filled its digest is not known: the next coordinator
 // begins anew and must come to the same bytes.
-func TestFillGoesOn(t *testing.T) {
+func TestInterruptedFillResumesOnTheNextCoordinator(t *testing.T) {
 	t.Parallel()
 	data := pattern(300<<10 + 7)
 	for _, unsized := range []bool{false, true} {
-		for _, at := range []int64{1, piece, 100_000, int64(len(data)) - 1, int64(len(data))} {
-			bothWays(t, func(t way) {
-				f, ranks := three(t, zipName, 0)
+		for _, at := range []int64{1, maxReadSize, 100_000, int64(len(data)) - 1, int64(len(data))} {
+			withAndWithoutSpool(t, func(t spoolTest) {
+				f, ranks := threeNodes(t, zipName, 0)
 				f.upstream[zipName] = data
 				for _, id := range ranks {
 					f.nodes[id].unsized = unsized
 				}
 				f.nodes[ranks[0]].breakAt = at
 				checkGet(t, newCluster(t, f, t.change), request(t, zipName), data)
-				if calls := translate(ranks, f.asked()); !slices.Equal(calls, []string{"r0 fill", "r1 fill"}) {
+				if calls := byRank(ranks, f.takeCalls()); !slices.Equal(calls, []string{"r0 fill", "r1 fill"}) {
 					t.Errorf("asked %q", calls)
 				}
 				if f.fetched != 2 {
@@ -132,17 +132,17 @@ func TestFillGoesOn(t *testing.T) {
 }
 
 // A fill has begun, so the object is there: a node that remembers that it was not looks again.
-func TestFillGoesOnWhereItWasAbsent(t *testing.T) {
+func TestResumedFillBypassesTheNegativeCache(t *testing.T) {
 	t.Parallel()
 	data := pattern(300<<10 + 7)
 	for _, at := range []int64{1, 100_000} {
-		for _, trouble := range []error{unavailable, said(cache.Internal)} {
-			bothWays(t, func(t way) {
-				f, ranks := three(t, zipName, 0)
+		for _, failure := range []error{unavailable, cacheError(cache.Internal)} {
+			withAndWithoutSpool(t, func(t spoolTest) {
+				f, ranks := threeNodes(t, zipName, 0)
 				f.upstream[zipName] = data
-				f.nodes[ranks[0]].breakAt, f.nodes[ranks[0]].broken = at, trouble
+				f.nodes[ranks[0]].breakAt, f.nodes[ranks[0]].breakErr = at, failure
 				for _, id := range ranks[1:] {
-					f.nodes[id].says, f.nodes[id].heard = said(cache.NotFound), true
+					f.nodes[id].fillErr, f.nodes[id].negativeCached = cacheError(cache.NotFound), true
 				}
 				checkGet(t, newCluster(t, f, t.change), request(t, zipName), data)
 			})
@@ -151,7 +151,7 @@ func TestFillGoesOnWhereItWasAbsent(t *testing.T) {
 }
 
 // What does not begin with the bytes that are out already must not follow them.
-func TestOtherBytesAbort(t *testing.T) {
+func TestResumeFailsIfTheContentDiffers(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)
 	other := bytes.Clone(data)
@@ -161,13 +161,13 @@ func TestOtherBytesAbort(t *testing.T) {
 			if unsized && name == "longer" {
 				continue // there is nothing wrong with it
 			}
-			bothWays(t, func(t way) {
-				f, ranks := three(t, zipName, 0)
+			withAndWithoutSpool(t, func(t spoolTest) {
+				f, ranks := threeNodes(t, zipName, 0)
 				f.upstream[zipName] = data
 				for _, id := range ranks {
 					f.nodes[id].unsized = unsized
 				}
-				f.nodes[ranks[0]].breakAt, f.nodes[ranks[0]].steps = 100_000, time.Millisecond
+				f.nodes[ranks[0]].breakAt, f.nodes[ranks[0]].readDelay = 100_000, time.Millisecond
 				time.AfterFunc(2*time.Millisecond, func() {
 					f.mu.Lock()
 					defer f.mu.Unlock()
@@ -181,10 +181,10 @@ func TestOtherBytesAbort(t *testing.T) {
 		}
 	}
 	// The same where the digest is known: a node that has other bytes says so.
-	bothWays(t, func(t way) {
-		f, ranks := three(t, zipName, 0)
-		f.nodes[ranks[0]].holds[zipName], f.nodes[ranks[0]].breakAt = data, 100_000
-		f.nodes[ranks[1]].holds[zipName], f.nodes[ranks[2]].holds[zipName] = other, other
+	withAndWithoutSpool(t, func(t spoolTest) {
+		f, ranks := threeNodes(t, zipName, 0)
+		f.nodes[ranks[0]].objects[zipName], f.nodes[ranks[0]].breakAt = data, 100_000
+		f.nodes[ranks[1]].objects[zipName], f.nodes[ranks[2]].objects[zipName] = other, other
 		got, _, err := get(t, newCluster(t, f, t.change), request(t, zipName))
 		if err == nil || !bytes.Equal(got, data[:100_000]) {
 			t.Errorf("got %d bytes, %v, want 100000 and an error", len(got), err)
@@ -193,13 +193,13 @@ func TestOtherBytesAbort(t *testing.T) {
 }
 
 // What the node says of the object in mid-body, and not of itself, is the end.
-func TestBodyFailsAsSaid(t *testing.T) {
+func TestMidBodyErrorReasonDecidesWhetherToResume(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)
 	tests := []struct {
 		reason   cache.Reason
-		held     bool // else it is being filled
-		goesOn   bool
+		cached   bool // else it is being filled
+		resumes  bool
 		wantFill bool
 	}{
 		{cache.Mismatch, false, false, false},
@@ -215,23 +215,23 @@ func TestBodyFailsAsSaid(t *testing.T) {
 		{cache.Busy, true, true, false},
 	}
 	for _, test := range tests {
-		bothWays(t, func(t way) {
-			f, ranks := three(t, zipName, 0)
+		withAndWithoutSpool(t, func(t spoolTest) {
+			f, ranks := threeNodes(t, zipName, 0)
 			f.upstream[zipName] = data
-			f.nodes[ranks[0]].breakAt, f.nodes[ranks[0]].broken = 100_000, said(test.reason)
-			if test.held {
-				f.nodes[ranks[0]].holds[zipName], f.nodes[ranks[1]].holds[zipName] = data, data
+			f.nodes[ranks[0]].breakAt, f.nodes[ranks[0]].breakErr = 100_000, cacheError(test.reason)
+			if test.cached {
+				f.nodes[ranks[0]].objects[zipName], f.nodes[ranks[1]].objects[zipName] = data, data
 			}
 			got, _, err := get(t, newCluster(t, f, t.change), request(t, zipName))
-			calls := len(slices.DeleteFunc(f.asked(), func(call string) bool { return strings.HasSuffix(call, " cached") }))
-			if refilled := f.fetched > 1; refilled != test.wantFill || test.held && f.fetched > 0 {
-				t.Errorf("%v, held %t: %d upstream fetches, want a second fill: %t", test.reason, test.held, f.fetched, test.wantFill)
+			calls := len(slices.DeleteFunc(f.takeCalls(), func(call string) bool { return strings.HasSuffix(call, " cached") }))
+			if refilled := f.fetched > 1; refilled != test.wantFill || test.cached && f.fetched > 0 {
+				t.Errorf("%v, held %t: %d upstream fetches, want a second fill: %t", test.reason, test.cached, f.fetched, test.wantFill)
 			}
-			if test.goesOn && (err != nil || !bytes.Equal(got, data) || calls != 2) {
-				t.Errorf("%v, held %t: got %d bytes, %v, asked %d times", test.reason, test.held, len(got), err, calls)
+			if test.resumes && (err != nil || !bytes.Equal(got, data) || calls != 2) {
+				t.Errorf("%v, cached %t: got %d bytes, %v after %d calls", test.reason, test.cached, len(got), err, calls)
 			}
-			if !test.goesOn && (!reasonIs(err, test.reason) || len(got) > 100_000 || calls != 1) {
-				t.Errorf("%v, held %t: got %d bytes, %v, asked %d times, want that reason", test.reason, test.held, len(got), err, calls)
+			if !test.resumes && (!reasonIs(err, test.reason) || len(got) > 100_000 || calls != 1) {
+				t.Errorf("%v, cached %t: got %d bytes, %v after %d calls, want that reason", test.reason, test.cached, len(got), err, calls)
 			}
 		})
 	}
@@ -239,7 +239,7 @@ func TestBodyFailsAsSaid(t *testing.T) {
 
 // What is small is read before it is answered, so that no client sees it break; what
 // changes is asked for anew, since every node may have another one.
-func TestSmallBodiesDoNotBreak(t *testing.T) {
+func TestSmallObjectsAreBufferedToHideNodeFailures(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)
 	for name, want := range map[string][]string{
@@ -247,9 +247,9 @@ func TestSmallBodiesDoNotBreak(t *testing.T) {
 		listName: {"r0 fill", "r1 fill"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			f, ranks := three(t, name, 0)
+			f, ranks := threeNodes(t, name, 0)
 			for _, id := range ranks {
-				f.nodes[id].holds[name] = data
+				f.nodes[id].objects[name] = data
 			}
 			f.nodes[ranks[0]].breakAt = 100_000
 			obj, err := newCluster(t, f, nil).Get(t.Context(), request(t, name))
@@ -265,7 +265,7 @@ func TestSmallBodiesDoNotBreak(t *testing.T) {
 			if err := obj.Body.Close(); err != nil {
 				t.Error(err)
 			}
-			if calls := translate(ranks, f.asked()); !slices.Equal(calls, want) && name != modName {
+			if calls := byRank(ranks, f.takeCalls()); !slices.Equal(calls, want) && name != modName {
 				t.Errorf("%s: asked %q, want %q", name, calls, want)
 			}
 		})
@@ -273,7 +273,7 @@ func TestSmallBodiesDoNotBreak(t *testing.T) {
 	// What is too large for memory streams.
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1")
-		f.nodes["n1"].holds[listName] = pattern(3 << 20)
+		f.nodes["n1"].objects[listName] = pattern(3 << 20)
 		obj := checkGet(t, newCluster(t, f, nil), request(t, listName), pattern(3<<20))
 		if obj.Size != 3<<20 {
 			t.Errorf("got %+v", obj)
@@ -282,13 +282,13 @@ func TestSmallBodiesDoNotBreak(t *testing.T) {
 }
 
 // TestSeek reads here and there in a zip that is not spooled.
-func TestSeek(t *testing.T) {
+func TestUnspooledZipSupportsSeeking(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)
 	synctest.Test(t, func(t *testing.T) {
-		f, ranks := three(t, zipName, 1)
+		f, ranks := threeNodes(t, zipName, 1)
 		for _, id := range ranks {
-			f.nodes[id].holds[zipName] = data
+			f.nodes[id].objects[zipName] = data
 		}
 		req := request(t, zipName)
 		req.Whole = true
@@ -307,7 +307,7 @@ func TestSeek(t *testing.T) {
 		if _, err := body.Seek(-1, io.SeekStart); err == nil {
 			t.Error("could seek before the start")
 		}
-		checkAsked(t, f, ranks[1]+" cached") // nothing yet that costs anything
+		checkCalls(t, f, ranks[1]+" cached") // nothing yet that costs anything
 		for _, from := range []int64{0, 200_000, 100_000} {
 			if _, err := body.Seek(from, io.SeekStart); err != nil {
 				t.Fatal(err)
@@ -317,7 +317,7 @@ func TestSeek(t *testing.T) {
 				t.Errorf("from %d: %v", from, err)
 			}
 		}
-		calls := f.asked()
+		calls := f.takeCalls()
 		for i, want := range []string{"@200000", "@100000"} {
 			if i >= len(calls) || !strings.HasSuffix(calls[i], want) {
 				t.Errorf("asked %q, want the bytes at 200000 and 100000", calls)
@@ -343,13 +343,13 @@ func TestSeek(t *testing.T) {
 }
 
 // A client that leaves while another node is looked for ends that too.
-func TestCloseDuringTakeover(t *testing.T) {
+func TestCancelDuringTakeoverAbortsTheRead(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)
-	bothWays(t, func(t way) {
-		f, ranks := three(t, zipName, 1)
+	withAndWithoutSpool(t, func(t spoolTest) {
+		f, ranks := threeNodes(t, zipName, 1)
 		for _, id := range ranks {
-			f.nodes[id].holds[zipName], f.nodes[id].silent = data, id != ranks[1]
+			f.nodes[id].objects[zipName], f.nodes[id].silent = data, id != ranks[1]
 		}
 		f.nodes[ranks[1]].breakAt = 100_000
 		ctx, cancel := context.WithCancel(t.Context())

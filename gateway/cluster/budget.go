@@ -5,10 +5,10 @@ import "sync"
 // What each request earns, in hundredths of a call, and how many calls may be
 // saved up for bad moments.
 const (
-	retryShare, retrySaved = 10, 50
-	hedgeShare, hedgeSaved = 5, 20
+	retryShare, retryBurst = 10, 50
+	hedgeShare, hedgeBurst = 5, 20
 
-	oneCall = 100
+	callCost = 100
 )
 
 // budget keeps busy nodes from being asked all the more. Each request
@@ -22,25 +22,27 @@ type budget struct {
 	hedges  int
 }
 
-func newBudget() *budget { return &budget{retries: retrySaved * oneCall, hedges: hedgeSaved * oneCall} }
+func newBudget() *budget {
+	return &budget{retries: retryBurst * callCost, hedges: hedgeBurst * callCost}
+}
 
 // earn counts a request.
 func (b *budget) earn() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.retries = min(b.retries+retryShare, retrySaved*oneCall)
-	b.hedges = min(b.hedges+hedgeShare, hedgeSaved*oneCall)
+	b.retries = min(b.retries+retryShare, retryBurst*callCost)
+	b.hedges = min(b.hedges+hedgeShare, hedgeBurst*callCost)
 }
 
 // hedge takes what a hedge costs and reports whether it was there.
 func (b *budget) hedge() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.hedges < oneCall || b.retries < oneCall {
+	if b.hedges < callCost || b.retries < callCost {
 		return false
 	}
-	b.hedges -= oneCall
-	b.retries -= oneCall
+	b.hedges -= callCost
+	b.retries -= callCost
 	return true
 }
 
@@ -48,10 +50,10 @@ func (b *budget) hedge() bool {
 func (b *budget) retry() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.retries < oneCall {
+	if b.retries < callCost {
 		return false
 	}
-	b.retries -= oneCall
+	b.retries -= callCost
 	return true
 }
 
@@ -59,5 +61,5 @@ func (b *budget) retry() bool {
 func (b *budget) spend() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.retries = max(0, b.retries-oneCall)
+	b.retries = max(0, b.retries-callCost)
 }

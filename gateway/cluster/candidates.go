@@ -13,14 +13,14 @@ import (
 
 // candidate is a node that may be asked for one partition.
 type candidate struct {
-	id      string
-	rank    int  // of its region, from 0
-	far     bool // in another region
-	local   bool // in our zone
-	replica bool // should hold a copy; else a spare rank
-	turn    int  // among those that may coordinate, the lower first
-	usable  bool
-	stats   conns.Stats
+	id         string
+	rank       int  // of its region, from 0
+	far        bool // in another region
+	local      bool // in our zone
+	replica    bool // should hold a copy; else a spare rank
+	coordOrder int  // among those that may coordinate, the lower first
+	usable     bool
+	stats      conns.Stats
 }
 
 // minLatency is what a node that was never asked counts as: little, so that it
@@ -58,9 +58,9 @@ func (n candidate) distance() time.Duration {
 
 // What counts more than a rank when it comes to coordinating.
 const (
-	rankless = 1 << (iota + 4) // has none in the table that is coming
-	full                       // its disk takes nothing new
-	leaving                    // takes no new work while there is another
+	penaltyUnranked = 1 << (iota + 4) // has none in the table that is coming
+	penaltyReadOnly                   // its disk takes nothing new
+	penaltyLeaving                    // takes no new work while there is another
 )
 
 // group is candidates of one region in the order of their ranks: all are usable, or
@@ -74,7 +74,7 @@ type group struct {
 // coordinator is the node that fills for the region: the lowest rank of the table that is
 // coming that is Active and can store what it fills. g must not be empty.
 func (g group) coordinator() candidate {
-	return slices.MinFunc(g.ranks, func(a, b candidate) int { return cmp.Compare(a.turn, b.turn) })
+	return slices.MinFunc(g.ranks, func(a, b candidate) int { return cmp.Compare(a.coordOrder, b.coordOrder) })
 }
 
 // fetchesForOthers reports whether g is usable and accepts the misses of other regions.
@@ -117,26 +117,26 @@ func (n candidate) odds(other candidate) int {
 }
 
 // atlas is how the nodes are seen from one place.
-type atlas struct {
+type selector struct {
 	region, zone string
 	peers        Peers
-	known        string // a node that is usable, whatever peers say
+	assumeUsable string // a node that is usable, whatever peers say
 }
 
 // group returns the nodes that may be asked in a region: the ranks of the next table that
 // are Active, which fill and take new copies, and those of the current one, which
 // may be the only ones to hold what is asked for. Spare ranks
 // of both come last. Those that do not seem usable are on their own.
-func (a atlas) group(v *ring.View, region string, p ring.Partition) (usable, rest group) {
+func (a selector) group(v *ring.View, region string, p ring.Partition) (usable, rest group) {
 	nodes := make([]candidate, 0, ring.MaxReplicas+3)
 	var fetch ring.FetchMode
 	add := func(t *ring.Table, from int, ranks []ring.Index, active bool) {
 		for rank, i := range ranks {
 			m := v.Member(i)
 			fetch = max(fetch, m.Fetch())
-			known := slices.ContainsFunc(nodes, func(n candidate) bool { return n.id == m.ID })
-			if !known && (m.State == ring.Active || !active) {
-				nodes = append(nodes, a.candidate(m, from+rank, t.ReplicaCount(region), turn(v, region, p, i)))
+			added := slices.ContainsFunc(nodes, func(n candidate) bool { return n.id == m.ID })
+			if !added && (m.State == ring.Active || !active) {
+				nodes = append(nodes, a.candidate(m, from+rank, t.ReplicaCount(region), coordinatorOrder(v, region, p, i)))
 			}
 		}
 	}
@@ -159,32 +159,32 @@ func (a atlas) group(v *ring.View, region string, p ring.Partition) (usable, res
 }
 
 // turn returns the place of a member among those that coordinate.
-func turn(v *ring.View, region string, p ring.Partition, i ring.Index) int {
+func coordinatorOrder(v *ring.View, region string, p ring.Partition, i ring.Index) int {
 	m, rank := v.Member(i), slices.Index(v.Next().Ranks(region, p), i)
 	if rank < 0 {
-		rank = rankless
+		rank = penaltyUnranked
 	}
 	if m.ReadOnly {
-		rank += full
+		rank += penaltyReadOnly
 	}
 	if m.State == ring.Leaving {
-		rank += leaving
+		rank += penaltyLeaving
 	}
 	return rank
 }
 
-func (a atlas) candidate(m ring.Member, rank, replicas, turn int) candidate {
+func (a selector) candidate(m ring.Member, rank, replicas, order int) candidate {
 	near := m.Region == a.region
 	return candidate{
-		id: m.ID, rank: rank, far: !near, local: near && m.Zone == a.zone, replica: rank < replicas, turn: turn,
-		usable: m.ID == a.known || a.peers.Usable(m.ID), stats: a.peers.Stats(m.ID),
+		id: m.ID, rank: rank, far: !near, local: near && m.Zone == a.zone, replica: rank < replicas, coordOrder: order,
+		usable: m.ID == a.assumeUsable || a.peers.Usable(m.ID), stats: a.peers.Stats(m.ID),
 	}
 }
 
 // groups yields the nodes to ask, one group after the other: our own region, then the
 // others by distance; then, in the same order, those that do not seem usable, for our
 // own view may be what is wrong. What is not asked for is not looked up.
-func (a atlas) groups(v *ring.View, p ring.Partition) iter.Seq[group] {
+func (a selector) groups(v *ring.View, p ring.Partition) iter.Seq[group] {
 	return func(yield func(group) bool) {
 		own, rest := a.group(v, a.region, p)
 		if len(own.ranks) > 0 && !yield(own) {

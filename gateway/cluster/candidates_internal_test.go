@@ -17,14 +17,14 @@ import (
 )
 
 // looks is Peers for tests that only look.
-type looks map[string]conns.Stats // of the usable ones
+type statsPeers map[string]conns.Stats // of the usable ones
 
-func (looks) Get(context.Context, string, cache.Request, wire.Options) (*cache.Object, error) {
+func (statsPeers) Get(context.Context, string, cache.Request, wire.Options) (*cache.Object, error) {
 	panic("no node is to be asked")
 }
-func (looks) Answers(context.Context, string) bool { panic("no node is to be asked") }
-func (l looks) Usable(id string) bool              { _, ok := l[id]; return ok }
-func (l looks) Stats(id string) conns.Stats        { return l[id] }
+func (statsPeers) Answers(context.Context, string) bool { panic("no node is to be asked") }
+func (l statsPeers) Usable(id string) bool              { _, ok := l[id]; return ok }
+func (l statsPeers) Stats(id string) conns.Stats        { return l[id] }
 
 // viewOf makes a view of "region/zone/id[/state]" with 2 replicas; state "full"
 // is an active member with a full disk.
@@ -55,8 +55,8 @@ func viewOf(t *testing.T, names ...string) *ring.View {
 	return v
 }
 
-func all(v *ring.View) looks {
-	l := looks{}
+func allUsable(v *ring.View) statsPeers {
+	l := statsPeers{}
 	for _, m := range v.Members() {
 		l[m.ID] = conns.Stats{}
 	}
@@ -80,10 +80,10 @@ func rankIDs(v *ring.View, table *ring.Table, region string, p ring.Partition) [
 }
 
 // Where no node joins or leaves, candidates are the ranks in their order.
-func TestGroupIsTheRanks(t *testing.T) {
+func TestCandidatesFollowRankOrderInAStableCluster(t *testing.T) {
 	t.Parallel()
 	v := viewOf(t, "eu/a/n1", "eu/a/n2", "eu/b/n3", "eu/b/n4", "eu/c/n5", "eu/c/n6", "us//u1")
-	a := atlas{region: "eu", zone: "a", peers: all(v)}
+	a := selector{region: "eu", zone: "a", peers: allUsable(v)}
 	for p := range ring.Partition(200) {
 		g, _ := a.group(v, "eu", p)
 		if got, want := idsOf(g.ranks), rankIDs(v, v.Current(), "eu", p); !slices.Equal(got, want) {
@@ -109,11 +109,11 @@ func TestGroupIsTheRanks(t *testing.T) {
 
 // The coordinator is the one that the nodes choose: the lowest rank that is coming and
 // active, also where those that would hold copies all join; a leaving one comes last.
-func TestCoordinatorInTransition(t *testing.T) {
+func TestCoordinatorIsTheFirstActiveRankOfTheNextTable(t *testing.T) {
 	t.Parallel()
 	v := viewOf(t, "eu//n1", "eu//n2", "eu//n3", "eu//n4/leaving", "eu//n5/joining", "eu//n6/joining", "eu//n7/joining")
-	a := atlas{region: "eu", zone: "", peers: all(v)}
-	spare, held := 0, 0
+	a := selector{region: "eu", zone: "", peers: allUsable(v)}
+	spare, leavingFirst := 0, 0
 	for p := range ring.Partition(1000) {
 		want := ""
 		for rank, i := range v.Next().Ranks("eu", p) {
@@ -130,24 +130,24 @@ func TestCoordinatorInTransition(t *testing.T) {
 			t.Errorf("partition %d: %s coordinates, want %s of %v", p, g.coordinator().id, want, idsOf(g.ranks))
 		}
 		if g.ranks[0].id == "n4" {
-			held++
+			leavingFirst++
 		}
-		alone := group{ranks: []candidate{{id: "n4", turn: leaving}, {id: "n1", turn: rankless + full}}}
+		alone := group{ranks: []candidate{{id: "n4", coordOrder: penaltyLeaving}, {id: "n1", coordOrder: penaltyUnranked + penaltyReadOnly}}}
 		if got := alone.coordinator().id; got != "n1" {
 			t.Errorf("%s coordinates while it leaves, want n1 though its disk is full", got)
 		}
 	}
-	if spare == 0 || held == 0 {
-		t.Errorf("%d spare ranks coordinate, n4 comes first %d times; the test shows nothing", spare, held)
+	if spare == 0 || leavingFirst == 0 {
+		t.Errorf("%d spare ranks coordinate, n4 comes first %d times; the test shows nothing", spare, leavingFirst)
 	}
 }
 
 // A joining node is not asked before it is active; a leaving one is asked after those that
 // take over, but before spare ranks, since only it may hold what it held.
-func TestGroupInTransition(t *testing.T) {
+func TestCandidatesExcludeJoiningNodesAndKeepLeavingReplicas(t *testing.T) {
 	t.Parallel()
 	v := viewOf(t, "eu//n1", "eu//n2", "eu//n3", "eu//n4", "eu//n5/leaving", "eu//n6/joining")
-	a := atlas{region: "eu", zone: "", peers: all(v)}
+	a := selector{region: "eu", zone: "", peers: allUsable(v)}
 	left, joins := 0, 0
 	for p := range ring.Partition(500) {
 		g, _ := a.group(v, "eu", p)
@@ -187,7 +187,7 @@ func TestGroupInTransition(t *testing.T) {
 	}
 }
 
-func TestGroupUsable(t *testing.T) {
+func TestGroupSplitsByUsabilityAndCoordinatorAvoidsFullDisks(t *testing.T) {
 	t.Parallel()
 	v := viewOf(t, "eu//n1", "eu//n2", "eu//n3", "eu//n4/full")
 	const p = 7
@@ -203,7 +203,7 @@ func TestGroupUsable(t *testing.T) {
 		{"all down", []int{0, 1, 2, 3}, nil},
 	}
 	for _, test := range tests {
-		up := all(v)
+		up := allUsable(v)
 		for _, rank := range test.down {
 			delete(up, ranks[rank])
 		}
@@ -213,7 +213,7 @@ func TestGroupUsable(t *testing.T) {
 			}
 			return ids
 		}
-		g, rest := (atlas{region: "eu", zone: "", peers: up}).group(v, "eu", p)
+		g, rest := (selector{region: "eu", zone: "", peers: up}).group(v, "eu", p)
 		if got, want := idsOf(g.ranks), pick(test.want); !slices.Equal(got, want) {
 			t.Errorf("%s: got %v, want %v", test.name, got, want)
 		}
@@ -221,11 +221,11 @@ func TestGroupUsable(t *testing.T) {
 			t.Errorf("%s: got %v that do not seem usable, want %v", test.name, got, want)
 		}
 	}
-	g := group{ranks: []candidate{{id: "a", turn: full}, {id: "b", turn: 1}, {id: "c", turn: 2}}}
+	g := group{ranks: []candidate{{id: "a", coordOrder: penaltyReadOnly}, {id: "b", coordOrder: 1}, {id: "c", coordOrder: 2}}}
 	if got := g.coordinator().id; got != "b" {
 		t.Errorf("a has a full disk: coordinator %s, want b", got)
 	}
-	g = group{ranks: []candidate{{id: "a", turn: full}, {id: "b", turn: full + 1}}}
+	g = group{ranks: []candidate{{id: "a", coordOrder: penaltyReadOnly}, {id: "b", coordOrder: penaltyReadOnly + 1}}}
 	if got := g.coordinator().id; got != "a" {
 		t.Errorf("all have full disks: coordinator %s, want a", got)
 	}
@@ -234,7 +234,7 @@ func TestGroupUsable(t *testing.T) {
 	}
 }
 
-func TestReaders(t *testing.T) {
+func TestReadersPreferReplicasThenTheLocalZoneThenLowLatency(t *testing.T) {
 	t.Parallel()
 	stats := func(inFlight int, latency time.Duration) conns.Stats {
 		return conns.Stats{InFlight: inFlight, Latency: latency}
@@ -250,8 +250,8 @@ func TestReaders(t *testing.T) {
 		{"replicas before spare ranks of our zone", []candidate{{id: "a", replica: true, stats: stats(9, time.Second)}, {id: "b", local: true}}, map[string]float64{"a": 1}},
 		{"the faster of two", []candidate{{id: "a", replica: true, stats: slow}, {id: "b", replica: true, stats: fast}}, map[string]float64{"a": 0.2, "b": 0.8}},
 		{"the idler of two", []candidate{{id: "a", replica: true, stats: stats(1, time.Millisecond)}, {id: "b", replica: true, stats: fast}}, map[string]float64{"a": 0.2, "b": 0.8}},
-		{"never asked", []candidate{{id: "a", replica: true, stats: stats(0, 300*time.Microsecond)}, {id: "b", replica: true}}, map[string]float64{"a": 0.1, "b": 0.9}},
-		{"never asked, but waited for", []candidate{{id: "a", replica: true, stats: stats(0, time.Millisecond)}, {id: "b", replica: true, stats: stats(19, 0)}}, map[string]float64{"a": 0.8, "b": 0.2}},
+		{"no samples", []candidate{{id: "a", replica: true, stats: stats(0, 300*time.Microsecond)}, {id: "b", replica: true}}, map[string]float64{"a": 0.1, "b": 0.9}},
+		{"no samples, many calls in flight", []candidate{{id: "a", replica: true, stats: stats(0, time.Millisecond)}, {id: "b", replica: true, stats: stats(19, 0)}}, map[string]float64{"a": 0.8, "b": 0.2}},
 		{"alike", []candidate{{id: "a", replica: true}, {id: "b", replica: true}, {id: "c", replica: true}}, map[string]float64{"a": 0.33, "b": 0.33, "c": 0.33}},
 		{"two of three, never the worst", []candidate{
 			{id: "a", replica: true, stats: stats(0, time.Second)}, {id: "b", replica: true, stats: fast}, {id: "c", replica: true, stats: fast},
@@ -277,23 +277,23 @@ func TestReaders(t *testing.T) {
 	}
 }
 
-func TestRegionsInOrder(t *testing.T) {
+func TestGroupsAreOrderedByDistanceWithUnusableNodesLast(t *testing.T) {
 	t.Parallel()
 	v := viewOf(t, "eu//e1", "eu//e2", "us//u1", "us//u2", "asia//a1", "brazil//b1/leaving")
 	rtt := func(ms int) conns.Stats { return conns.Stats{RTT: time.Duration(ms) * time.Millisecond} }
 	tests := []struct {
 		name string
-		up   looks
+		up   statsPeers
 		want []string
 	}{
-		{"by distance", looks{"e1": {}, "e2": {}, "u1": rtt(80), "u2": rtt(90), "a1": rtt(200), "b1": rtt(100)}, []string{"eu", "us", "brazil", "asia"}},
-		{"by latency where there is no rtt", looks{"e1": {}, "u1": {Latency: time.Second}, "a1": rtt(200), "b1": rtt(900)}, []string{"eu", "asia", "brazil", "us", "eu down", "us down"}},
-		{"our own is down", looks{"u1": rtt(80), "a1": rtt(200), "b1": rtt(100)}, []string{"us", "brazil", "asia", "eu down", "us down"}},
-		{"another is down", looks{"e1": {}, "a1": rtt(200), "b1": rtt(100)}, []string{"eu", "brazil", "asia", "eu down", "us down"}},
+		{"by distance", statsPeers{"e1": {}, "e2": {}, "u1": rtt(80), "u2": rtt(90), "a1": rtt(200), "b1": rtt(100)}, []string{"eu", "us", "brazil", "asia"}},
+		{"by latency where there is no rtt", statsPeers{"e1": {}, "u1": {Latency: time.Second}, "a1": rtt(200), "b1": rtt(900)}, []string{"eu", "asia", "brazil", "us", "eu down", "us down"}},
+		{"our own is down", statsPeers{"u1": rtt(80), "a1": rtt(200), "b1": rtt(100)}, []string{"us", "brazil", "asia", "eu down", "us down"}},
+		{"another is down", statsPeers{"e1": {}, "a1": rtt(200), "b1": rtt(100)}, []string{"eu", "brazil", "asia", "eu down", "us down"}},
 	}
 	for _, test := range tests {
 		var got []string
-		for g := range (atlas{region: "eu", zone: "", peers: test.up}).groups(v, 3) {
+		for g := range (selector{region: "eu", zone: "", peers: test.up}).groups(v, 3) {
 			if len(g.ranks) == 0 {
 				t.Errorf("%s: no node in %s", test.name, g.region)
 				continue
@@ -309,13 +309,13 @@ func TestRegionsInOrder(t *testing.T) {
 		}
 	}
 	var got []string
-	for g := range (atlas{region: "mars", zone: "", peers: all(v)}).groups(v, 3) {
+	for g := range (selector{region: "mars", zone: "", peers: allUsable(v)}).groups(v, 3) {
 		got = append(got, g.region)
 	}
 	if len(got) != 4 {
 		t.Errorf("from a region without nodes: %v, want all 4", got)
 	}
-	for g := range (atlas{region: "eu", zone: "", peers: all(v)}).groups(v, 3) {
+	for g := range (selector{region: "eu", zone: "", peers: allUsable(v)}).groups(v, 3) {
 		if g.region != "eu" {
 			t.Errorf("first is %s, want eu", g.region)
 		}
@@ -323,7 +323,7 @@ func TestRegionsInOrder(t *testing.T) {
 	}
 }
 
-func TestFirstLimitAndHedgeDelay(t *testing.T) {
+func TestFirstTimeoutAndHedgeDelayDependOnLatencyAndDistance(t *testing.T) {
 	t.Parallel()
 	const ms = time.Millisecond
 	p95 := func(d time.Duration) conns.Stats { return conns.Stats{P95: d} }
@@ -340,33 +340,33 @@ func TestFirstLimitAndHedgeDelay(t *testing.T) {
 		{"very slow", candidate{usable: true, stats: p95(2000 * ms)}, cache.OnlyIfCached, 3000 * ms, 2000 * ms},
 		{"may fill", candidate{usable: true, local: true, stats: p95(400 * ms)}, cache.AllowFill, 0, 400 * ms},
 		{"far", candidate{usable: true, far: true, stats: conns.Stats{RTT: 80 * ms}}, cache.OnlyIfCached, 0, 160 * ms},
-		{"not there", candidate{}, cache.AllowFill, 1500 * ms, 15 * ms},
-		{"far, not there", candidate{far: true}, cache.OnlyIfCached, 1500 * ms, 100 * ms},
+		{"unusable", candidate{}, cache.AllowFill, 1500 * ms, 15 * ms},
+		{"far, unusable", candidate{far: true}, cache.OnlyIfCached, 1500 * ms, 100 * ms},
 		{"far, nothing known", candidate{usable: true, far: true}, cache.OnlyIfCached, 0, 100 * ms},
 	}
 	for _, test := range tests {
-		if limit, hedge := firstLimit(test.n, test.mode), hedgeDelay(test.n); limit != test.limit || hedge != test.hedge {
+		if limit, hedge := firstTimeout(test.n, test.mode), hedgeDelay(test.n); limit != test.limit || hedge != test.hedge {
 			t.Errorf("%s: got %v and %v, want %v and %v", test.name, limit, hedge, test.limit, test.hedge)
 		}
 	}
 }
 
-func TestBudget(t *testing.T) {
+func TestBudgetLimitsHedgesAndRetries(t *testing.T) {
 	t.Parallel()
 	b := newBudget()
-	count := func(take func() bool, most int) int {
-		for i := range most {
+	count := func(take func() bool, limit int) int {
+		for i := range limit {
 			if !take() {
 				return i
 			}
 		}
-		return most
+		return limit
 	}
-	if got := count(b.hedge, 1000); got != hedgeSaved {
-		t.Errorf("%d hedges at once, want %d", got, hedgeSaved)
+	if got := count(b.hedge, 1000); got != hedgeBurst {
+		t.Errorf("%d hedges at once, want %d", got, hedgeBurst)
 	}
-	if got := count(b.retry, 1000); got != retrySaved-hedgeSaved {
-		t.Errorf("then %d retries, want %d: hedges count", got, retrySaved-hedgeSaved)
+	if got := count(b.retry, 1000); got != retryBurst-hedgeBurst {
+		t.Errorf("then %d retries, want %d: hedges count", got, retryBurst-hedgeBurst)
 	}
 	hedges, retries := 0, 0
 	for range 10000 {
@@ -387,6 +387,6 @@ func TestBudget(t *testing.T) {
 		b.spend()
 	}
 	if b.hedge() || b.retry() {
-		t.Error("a client may ask more after what was saved is spent on failovers")
+		t.Error("a hedge or retry was allowed after failovers used up the budget")
 	}
 }

@@ -43,7 +43,7 @@ import (
 
 // smallLimit is how long anything but a zip may take. Nodes have their own,
 // shorter limits for each thing that they do; this is for what adds up.
-const smallLimit = 5 * time.Minute
+const smallTimeout = 5 * time.Minute
 
 // Peers are the nodes; *conns.Set is.
 type Peers interface {
@@ -93,21 +93,21 @@ type Config struct {
 
 // Cluster is a gateway.Cache. It is safe for concurrent use.
 type Cluster struct {
-	cfg     Config
-	started time.Time
-	log     *slog.Logger
-	metrics *metrics
-	atlas   atlas
-	budget  *budget
-	outage  atomic.Pointer[time.Time] // when it was noticed last that no node can be reached; nil = some can
-	alone   atomic.Pointer[time.Time] // since when requests wait for the first node; nil = one is known
-	outages outages
-	waiting chan struct{} // slots of requests that wait for nodes
-	fanouts fanouts
-	spools  *spool.Spools
-	repairs *repairs
-	permits chan struct{} // of last resorts
-	interim interim       // what these have brought
+	cfg         Config
+	started     time.Time
+	log         *slog.Logger
+	metrics     *metrics
+	selector    selector
+	budget      *budget
+	lastOutage  atomic.Pointer[time.Time] // when it was noticed last that no node can be reached; nil = some can
+	noNodeSince atomic.Pointer[time.Time] // since when requests wait for the first node; nil = one is known
+	outages     outages
+	waiting     chan struct{} // slots of requests that wait for nodes
+	fanouts     fanouts
+	spools      *spool.Spools
+	repairs     *repairs
+	permits     chan struct{} // of last resorts
+	outageCache outageCache   // what these have brought
 }
 
 // New returns a Cluster that has asked no node yet. It panics when the metrics are
@@ -118,11 +118,11 @@ func New(cfg Config) *Cluster {
 	hot, _ := lru.New[module.Version, hotVersion](maxFanouts)
 	c := &Cluster{
 		cfg: cfg, started: time.Now(), log: cfg.Logger, budget: newBudget(),
-		atlas:   atlas{region: cfg.Region, zone: cfg.Zone, peers: cfg.Peers},
-		fanouts: fanouts{hot},
-		spools:  spool.New(cfg.SpoolDir, cfg.SpoolLimit, cfg.Logger),
-		waiting: make(chan struct{}, maxWaiting),
-		permits: make(chan struct{}, maxLastResorts),
+		selector: selector{region: cfg.Region, zone: cfg.Zone, peers: cfg.Peers},
+		fanouts:  fanouts{hot},
+		spools:   spool.New(cfg.SpoolDir, cfg.SpoolLimit, cfg.Logger),
+		waiting:  make(chan struct{}, maxWaiting),
+		permits:  make(chan struct{}, maxLastResorts),
 	}
 	c.repairs = newRepairs(c)
 	c.metrics = newMetrics(cfg.Metrics, c.spools)
@@ -140,7 +140,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 // Drop lets go of what has just been purged.
 func (c *Cluster) Drop(purged func(name string) bool) {
 	c.spools.Purge(purged)
-	c.interim.drop(purged)
+	c.outageCache.drop(purged)
 }
 
 // Get answers req. Its errors are *cache.Error, or that of ctx, which bounds the
@@ -149,9 +149,9 @@ func (c *Cluster) Get(ctx context.Context, req cache.Request) (*cache.Object, er
 	var obj *cache.Object
 	var err error
 	if req.Target.Kind == target.Zip {
-		obj, err = c.zip(ctx, req)
+		obj, err = c.getZip(ctx, req)
 	} else {
-		obj, err = c.small(ctx, req)
+		obj, err = c.getSmall(ctx, req)
 	}
 	c.metrics.request(obj, err)
 	return obj, err
@@ -159,47 +159,47 @@ func (c *Cluster) Get(ctx context.Context, req cache.Request) (*cache.Object, er
 
 // small answers what is not a zip: read to its end unless it is surprisingly
 // large.
-func (c *Cluster) small(ctx context.Context, req cache.Request) (*cache.Object, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, smallLimit, errTooLong)
-	obj, err := c.smallWithin(ctx, req)
+func (c *Cluster) getSmall(ctx context.Context, req cache.Request) (*cache.Object, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, smallTimeout, errSmallTimeout)
+	obj, err := c.getSmallWithRetry(ctx, req)
 	if err != nil {
 		cancel()
-		if errors.Is(context.Cause(ctx), errTooLong) {
-			err = &cache.Error{Reason: cache.Slow, Text: "no response within " + smallLimit.String(), Err: err}
+		if errors.Is(context.Cause(ctx), errSmallTimeout) {
+			err = &cache.Error{Reason: cache.Slow, Text: "no response within " + smallTimeout.String(), Err: err}
 		}
 		return nil, err
 	}
-	if _, held := obj.Body.(*spool.Held); held {
+	if _, buffered := obj.Body.(*spool.MemoryBody); buffered {
 		cancel()
 		return obj, nil
 	}
-	obj.Body = &spool.Released{ReadCloser: obj.Body, Done: cancel}
+	obj.Body = &spool.ReleasingBody{ReadCloser: obj.Body, Done: cancel}
 	return obj, nil
 }
 
-var errTooLong = errors.New("request for a small object timed out")
+var errSmallTimeout = errors.New("request for a small object timed out")
 
 // smallWithin asks anew, once, when a body breaks that cannot be resumed, such as
 // a list of which every node has another.
-func (c *Cluster) smallWithin(ctx context.Context, req cache.Request) (*cache.Object, error) {
-	q := question{req: req}
-	obj, from, err := c.held(ctx, q, cache.MaxText)
-	if from.Object != nil && err != nil && ctx.Err() == nil && goesOn(err, true) {
+func (c *Cluster) getSmallWithRetry(ctx context.Context, req cache.Request) (*cache.Object, error) {
+	q := query{req: req}
+	obj, from, err := c.getBuffered(ctx, q, cache.MaxText)
+	if from.Object != nil && err != nil && ctx.Err() == nil && canResume(err, true) {
 		q.avoid = from.node.id
-		obj, _, err = c.held(ctx, q, cache.MaxText)
+		obj, _, err = c.getBuffered(ctx, q, cache.MaxText)
 	}
 	return obj, asError(err)
 }
 
 // held finds an object and reads it into memory if it has up to limit bytes. from is what it
 // has found, zero where that has failed.
-func (c *Cluster) held(ctx context.Context, q question, limit int64) (obj *cache.Object, from reply, err error) {
+func (c *Cluster) getBuffered(ctx context.Context, q query, limit int64) (obj *cache.Object, from reply, err error) {
 	r, err := c.findOrFetch(ctx, q)
 	if err != nil {
 		return nil, reply{}, err
 	}
 	obj = c.object(ctx, q, r)
-	if _, held := obj.Body.(*spool.Held); held || obj.Size < 0 || obj.Size > limit {
+	if _, inMemory := obj.Body.(*spool.MemoryBody); inMemory || obj.Size < 0 || obj.Size > limit {
 		return obj, r, nil
 	}
 	defer obj.Body.Close()
@@ -207,18 +207,18 @@ func (c *Cluster) held(ctx context.Context, q question, limit int64) (obj *cache
 	if err != nil {
 		return nil, r, err
 	}
-	held := *obj
-	held.Body = &spool.Held{ReadSeeker: bytes.NewReader(data)}
-	return &held, r, nil
+	buffered := *obj
+	buffered.Body = &spool.MemoryBody{ReadSeeker: bytes.NewReader(data)}
+	return &buffered, r, nil
 }
 
 // direct answers a zip without a spool. A fill that fails while it is held back, by
 // upstream or by its node, is followed by a copy, of whatever size.
-func (c *Cluster) direct(ctx context.Context, q question) (*cache.Object, error) {
-	obj, from, err := c.held(ctx, q, cache.MaxSmallZip)
-	if from.Object != nil && err != nil && (spoken(err) || goesOn(err, false)) {
-		q.copies, q.avoid = true, from.node.id
-		if copied, _, noCopy := c.held(ctx, q, cache.MaxSmallZip); noCopy == nil {
+func (c *Cluster) getUnspooled(ctx context.Context, q query) (*cache.Object, error) {
+	obj, from, err := c.getBuffered(ctx, q, cache.MaxSmallZip)
+	if from.Object != nil && err != nil && (isFillFailure(err) || canResume(err, false)) {
+		q.copiesOnly, q.avoid = true, from.node.id
+		if copied, _, copyErr := c.getBuffered(ctx, q, cache.MaxSmallZip); copyErr == nil {
 			return copied, nil
 		}
 	}
@@ -227,8 +227,8 @@ func (c *Cluster) direct(ctx context.Context, q question) (*cache.Object, error)
 
 // zip answers a zip by way of a spool, if there is one or req does not need all of it, and
 // there is room.
-func (c *Cluster) zip(ctx context.Context, req cache.Request) (*cache.Object, error) {
-	own := question{req: req, slow: true}
+func (c *Cluster) getZip(ctx context.Context, req cache.Request) (*cache.Object, error) {
+	own := query{req: req, slow: true}
 	var obj *cache.Object
 	var joined bool
 	var err error
@@ -237,18 +237,18 @@ func (c *Cluster) zip(ctx context.Context, req cache.Request) (*cache.Object, er
 	} else {
 		obj, joined, err = c.spools.Get(ctx, req, spool.Source{
 			Open: func(ctx context.Context, slow bool) (*cache.Object, error) {
-				return c.direct(ctx, question{req: req, slow: slow})
+				return c.getUnspooled(ctx, query{req: req, slow: slow})
 			},
-			Rest: func(size int64, at spool.Position) (io.ReadCloser, error) { return c.rest(ctx, own, size, at) },
+			Rest: func(size int64, at spool.Position) (io.ReadCloser, error) { return c.openAt(ctx, own, size, at) },
 		})
 	}
 	switch {
 	case obj == nil && err == nil:
-		return c.direct(ctx, own)
-	case joined && req.Mode == cache.AllowFill && spoken(err):
+		return c.getUnspooled(ctx, own)
+	case joined && req.Mode == cache.AllowFill && isFillFailure(err):
 		// A copy may have come after the spool had looked, and before this request.
 		req.Mode = cache.OnlyIfCached
-		if obj, noCopy := c.zip(ctx, req); noCopy == nil {
+		if obj, copyErr := c.getZip(ctx, req); copyErr == nil {
 			return obj, nil
 		}
 	}
@@ -256,11 +256,11 @@ func (c *Cluster) zip(ctx context.Context, req cache.Request) (*cache.Object, er
 }
 
 // overload is the answer when the nodes that could have answered are busy.
-func overload(err error) error { return orBusy(err, "the nodes are overloaded") }
+func overloadError(err error) error { return orBusy(err, "the nodes are overloaded") }
 
 // asError returns err as Get's errors are.
 func asError(err error) error {
-	if err == nil || isOver(err) {
+	if err == nil || isContextError(err) {
 		return err
 	}
 	return orBusy(err, "the transfer failed on every node that has a copy")
@@ -274,6 +274,6 @@ func orBusy(err error, text string) error {
 }
 
 // isOver reports whether err is the end of a context.
-func isOver(err error) bool {
+func isContextError(err error) bool {
 	return errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
 }

@@ -14,35 +14,35 @@ type step uint8
 
 const (
 	// give: the error is the answer.
-	give step = iota
+	stepFail step = iota
 	// fill: the node has not got it, which says nothing: ask the coordinator, with
 	// leave to fill.
-	fill
+	stepFill
 	// next: the node is of no use. Ask another; the next coordinator where this was
 	// one.
-	next
+	stepNext
 	// retry: the node has too much to do. Ask another, if the budget has room.
-	retry
+	stepRetry
 	// elsewhere: the coordinator has spoken, and all that is left to hope for is a
 	// copy: ask all others that may hold one, then the error is the answer.
-	elsewhere
+	stepFindCopy
 )
 
 // steps is the table of what follows, by what the node said: to a call that was
 // OnlyIfCached, to one that had leave to fill, and to one that had it for what
 // changes, of which an old copy is no better than a no.
-var steps = [...]struct{ cached, filled, changing step }{
-	cache.Internal:  {next, next, next},
-	cache.NotFound:  {fill, elsewhere, give},
-	cache.Gone:      {fill, elsewhere, give},
-	cache.NotCached: {fill, elsewhere, elsewhere},
-	cache.Malformed: {give, give, give},
-	cache.Denied:    {fill, elsewhere, give},
-	cache.Busy:      {retry, retry, retry},
-	cache.Broken:    {fill, elsewhere, elsewhere},
-	cache.Slow:      {fill, elsewhere, elsewhere},
-	cache.Mismatch:  {fill, elsewhere, give},
-	cache.Purged:    {give, give, give},
+var steps = [...]struct{ cached, immutable, mutable step }{
+	cache.Internal:  {stepNext, stepNext, stepNext},
+	cache.NotFound:  {stepFill, stepFindCopy, stepFail},
+	cache.Gone:      {stepFill, stepFindCopy, stepFail},
+	cache.NotCached: {stepFill, stepFindCopy, stepFindCopy},
+	cache.Malformed: {stepFail, stepFail, stepFail},
+	cache.Denied:    {stepFill, stepFindCopy, stepFail},
+	cache.Busy:      {stepRetry, stepRetry, stepRetry},
+	cache.Broken:    {stepFill, stepFindCopy, stepFindCopy},
+	cache.Slow:      {stepFill, stepFindCopy, stepFindCopy},
+	cache.Mismatch:  {stepFill, stepFindCopy, stepFail},
+	cache.Purged:    {stepFail, stepFail, stepFail},
 }
 
 // stepAfter looks err up. What is not in the table is trouble with the node or
@@ -50,22 +50,22 @@ var steps = [...]struct{ cached, filled, changing step }{
 func stepAfter(err error, mode cache.Mode, immutable bool) step {
 	if e, ok := errors.AsType[*cache.Error](err); ok {
 		if int(e.Reason) >= len(steps) {
-			return next
+			return stepNext
 		}
 		row := steps[e.Reason]
 		switch {
 		case mode != cache.AllowFill:
 			return row.cached
 		case immutable:
-			return row.filled
+			return row.immutable
 		default:
-			return row.changing
+			return row.mutable
 		}
 	}
-	if crowded(err) {
-		return retry
+	if isOverloaded(err) {
+		return stepRetry
 	}
-	return next
+	return stepNext
 }
 
 // isThrottled reports whether err, from the node with that ID, is an upstream's rate limit rather than
@@ -76,19 +76,19 @@ func isThrottled(err error, node string) bool {
 }
 
 // crowded reports whether err says that a node is busy, not dead.
-func crowded(err error) bool {
+func isOverloaded(err error) bool {
 	e, ok := errors.AsType[*wire.PeerError](err)
 	return ok && e.Code == codes.ResourceExhausted
 }
 
 // why names err in metrics.
-func why(err error) string {
+func failoverReason(err error) string {
 	if e, ok := errors.AsType[*cache.Error](err); ok {
 		return e.Reason.String()
 	}
 	e, ok := errors.AsType[*wire.PeerError](err)
 	switch {
-	case crowded(err):
+	case isOverloaded(err):
 		return cache.Busy.String()
 	case ok && e.Code == codes.DataLoss:
 		return "corrupt"
@@ -102,7 +102,7 @@ func why(err error) string {
 // goesOn reports whether the rest of an object is worth asking for elsewhere after
 // its body has failed with err: always when the node is to blame; and when a copy
 // is known to exist, also when the node says that it cannot get at it.
-func goesOn(err error, copied bool) bool {
+func canResume(err error, copyExists bool) bool {
 	if _, ok := errors.AsType[*wire.PeerError](err); ok {
 		return true
 	}
@@ -111,7 +111,7 @@ func goesOn(err error, copied bool) bool {
 		case cache.Internal, cache.Busy:
 			return true
 		case cache.Broken, cache.Slow, cache.NotCached:
-			return copied
+			return copyExists
 		}
 	}
 	return false
@@ -119,7 +119,7 @@ func goesOn(err error, copied bool) bool {
 
 // spoken reports whether err is what a coordinator says of upstream, after which
 // there is nothing to hope for but a copy.
-func spoken(err error) bool {
+func isFillFailure(err error) bool {
 	_, ok := errors.AsType[*cache.Error](err)
-	return ok && stepAfter(err, cache.AllowFill, true) == elsewhere
+	return ok && stepAfter(err, cache.AllowFill, true) == stepFindCopy
 }

@@ -20,15 +20,15 @@ import (
 
 var (
 	unavailable = &wire.PeerError{Node: "n", Code: codes.Unavailable, Err: errors.New("connection refused")}
-	crowded     = &wire.PeerError{Node: "n", Code: codes.ResourceExhausted, Err: wire.ErrCrowded}
+	overloaded  = &wire.PeerError{Node: "n", Code: codes.ResourceExhausted, Err: wire.ErrStreamLimit}
 	corrupt     = &wire.PeerError{Node: "n", Code: codes.DataLoss, Err: wire.ErrProtocol}
 )
 
-func said(r cache.Reason) error { return &cache.Error{Reason: r, Text: r.String()} }
+func cacheError(r cache.Reason) error { return &cache.Error{Reason: r, Text: r.String()} }
 
 // three is a region of three nodes, the first replica in our zone, so that it is
 // read from: rank 0 when first is 0, rank 1 when it is 1.
-func three(t testing.TB, name string, first int) (f *fakeNodes, ranks []string) {
+func threeNodes(t testing.TB, name string, first int) (f *fakeNodes, ranks []string) {
 	t.Helper()
 	var members []ring.Member
 	for _, id := range []string{"n1", "n2", "n3"} {
@@ -55,7 +55,7 @@ func three(t testing.TB, name string, first int) (f *fakeNodes, ranks []string) 
 }
 
 // translate writes calls of nodes as calls of ranks.
-func translate(ranks []string, calls []string) []string {
+func byRank(ranks []string, calls []string) []string {
 	for i := range calls {
 		for rank, id := range ranks {
 			calls[i] = strings.Replace(calls[i], id, fmt.Sprintf("r%d", rank), 1)
@@ -66,7 +66,7 @@ func translate(ranks []string, calls []string) []string {
 
 // TestFailover is the table of failover.go, seen from outside, for what an only
 // replica answers that is no coordinator, and what a coordinator does.
-func TestFailover(t *testing.T) {
+func TestEachNodeErrorLeadsToTheExpectedFailover(t *testing.T) {
 	t.Parallel()
 	data := []byte("module example.com/m\n")
 	tests := []struct {
@@ -74,80 +74,80 @@ func TestFailover(t *testing.T) {
 		target string
 		first  int // the rank that is read from
 		setup  func(ranks []*fakeNode)
-		asked  []string
+		calls  []string
 		want   cache.Reason // of the error
 		ok     bool
 	}{
-		{"held by a near node", modName, 1, func(r []*fakeNode) { r[1].holds[modName] = data }, []string{"r1 cached"}, 0, true},
-		{"held by the coordinator", modName, 0, func(r []*fakeNode) { r[0].holds[modName] = data }, []string{"r0 fill"}, 0, true},
-		{"held by none", modName, 1, func([]*fakeNode) {}, []string{"r1 cached", "r0 fill"}, 0, true},
-		{"held by none, coordinator near", modName, 0, func([]*fakeNode) {}, []string{"r0 fill"}, 0, true},
-		{"list", listName, 1, func(r []*fakeNode) { r[1].holds[listName] = []byte("old") }, []string{"r0 fill"}, 0, true},
+		{"cached on a near node", modName, 1, func(r []*fakeNode) { r[1].objects[modName] = data }, []string{"r1 cached"}, 0, true},
+		{"cached on the coordinator", modName, 0, func(r []*fakeNode) { r[0].objects[modName] = data }, []string{"r0 fill"}, 0, true},
+		{"not cached", modName, 1, func([]*fakeNode) {}, []string{"r1 cached", "r0 fill"}, 0, true},
+		{"not cached, coordinator near", modName, 0, func([]*fakeNode) {}, []string{"r0 fill"}, 0, true},
+		{"list", listName, 1, func(r []*fakeNode) { r[1].objects[listName] = []byte("old") }, []string{"r0 fill"}, 0, true},
 		// What a node that may not fill says of an object is never the answer.
-		{"reader: not found", modName, 1, func(r []*fakeNode) { r[1].caches = said(cache.NotFound) }, []string{"r1 cached", "r0 fill"}, 0, true},
-		{"reader: gone", modName, 1, func(r []*fakeNode) { r[1].caches = said(cache.Gone) }, []string{"r1 cached", "r0 fill"}, 0, true},
-		{"reader: denied", modName, 1, func(r []*fakeNode) { r[1].caches = said(cache.Denied) }, []string{"r1 cached", "r0 fill"}, 0, true},
-		{"reader: broken", modName, 1, func(r []*fakeNode) { r[1].caches = said(cache.Broken) }, []string{"r1 cached", "r0 fill"}, 0, true},
-		{"reader: slow", modName, 1, func(r []*fakeNode) { r[1].caches = said(cache.Slow) }, []string{"r1 cached", "r0 fill"}, 0, true},
-		{"reader: mismatch", modName, 1, func(r []*fakeNode) { r[1].caches = said(cache.Mismatch) }, []string{"r1 cached", "r0 fill"}, 0, true},
-		{"reader: malformed", modName, 1, func(r []*fakeNode) { r[1].caches = said(cache.Malformed) }, []string{"r1 cached"}, cache.Malformed, false},
-		{"reader: busy", modName, 1, func(r []*fakeNode) { r[1].fails = said(cache.Busy) }, []string{"r1 cached", "r0 fill"}, 0, true},
-		{"reader: crowded", modName, 1, func(r []*fakeNode) { r[1].fails = crowded }, []string{"r1 cached", "r0 fill"}, 0, true},
-		{"reader: internal", modName, 1, func(r []*fakeNode) { r[1].fails = said(cache.Internal) }, []string{"r1 cached", "r0 fill"}, 0, true},
-		{"reader: dead", modName, 1, func(r []*fakeNode) { r[1].fails = unavailable }, []string{"r1 cached", "r0 fill"}, 0, true},
-		{"reader: bad copy", modName, 1, func(r []*fakeNode) { r[1].fails = corrupt }, []string{"r1 cached", "r0 fill"}, 0, true},
-		{"reader: unknown error", modName, 1, func(r []*fakeNode) { r[1].fails = errors.New("?") }, []string{"r1 cached", "r0 fill"}, 0, true},
-		{"reader: unknown reason", modName, 1, func(r []*fakeNode) { r[1].fails = said(99) }, []string{"r1 cached", "r0 fill"}, 0, true},
+		{"reader: not found", modName, 1, func(r []*fakeNode) { r[1].missErr = cacheError(cache.NotFound) }, []string{"r1 cached", "r0 fill"}, 0, true},
+		{"reader: gone", modName, 1, func(r []*fakeNode) { r[1].missErr = cacheError(cache.Gone) }, []string{"r1 cached", "r0 fill"}, 0, true},
+		{"reader: denied", modName, 1, func(r []*fakeNode) { r[1].missErr = cacheError(cache.Denied) }, []string{"r1 cached", "r0 fill"}, 0, true},
+		{"reader: broken", modName, 1, func(r []*fakeNode) { r[1].missErr = cacheError(cache.Broken) }, []string{"r1 cached", "r0 fill"}, 0, true},
+		{"reader: slow", modName, 1, func(r []*fakeNode) { r[1].missErr = cacheError(cache.Slow) }, []string{"r1 cached", "r0 fill"}, 0, true},
+		{"reader: mismatch", modName, 1, func(r []*fakeNode) { r[1].missErr = cacheError(cache.Mismatch) }, []string{"r1 cached", "r0 fill"}, 0, true},
+		{"reader: malformed", modName, 1, func(r []*fakeNode) { r[1].missErr = cacheError(cache.Malformed) }, []string{"r1 cached"}, cache.Malformed, false},
+		{"reader: busy", modName, 1, func(r []*fakeNode) { r[1].err = cacheError(cache.Busy) }, []string{"r1 cached", "r0 fill"}, 0, true},
+		{"reader: overloaded", modName, 1, func(r []*fakeNode) { r[1].err = overloaded }, []string{"r1 cached", "r0 fill"}, 0, true},
+		{"reader: internal", modName, 1, func(r []*fakeNode) { r[1].err = cacheError(cache.Internal) }, []string{"r1 cached", "r0 fill"}, 0, true},
+		{"reader: dead", modName, 1, func(r []*fakeNode) { r[1].err = unavailable }, []string{"r1 cached", "r0 fill"}, 0, true},
+		{"reader: bad copy", modName, 1, func(r []*fakeNode) { r[1].err = corrupt }, []string{"r1 cached", "r0 fill"}, 0, true},
+		{"reader: unknown error", modName, 1, func(r []*fakeNode) { r[1].err = errors.New("?") }, []string{"r1 cached", "r0 fill"}, 0, true},
+		{"reader: unknown reason", modName, 1, func(r []*fakeNode) { r[1].err = cacheError(99) }, []string{"r1 cached", "r0 fill"}, 0, true},
 		// What a coordinator says is, once no other has a copy.
-		{"reader: purged", modName, 1, func(r []*fakeNode) { r[1].caches, r[0].holds[modName] = said(cache.Purged), data }, []string{"r1 cached"}, cache.Purged, false},
-		{"coordinator: purged", modName, 0, func(r []*fakeNode) { r[0].says, r[1].holds[modName] = said(cache.Purged), data }, []string{"r0 fill"}, cache.Purged, false},
-		{"coordinator: not found", modName, 0, func(r []*fakeNode) { r[0].says = said(cache.NotFound) }, []string{"r0 fill", "r1 cached"}, cache.NotFound, false},
-		{"coordinator: gone", modName, 0, func(r []*fakeNode) { r[0].says = said(cache.Gone) }, []string{"r0 fill", "r1 cached"}, cache.Gone, false},
-		{"coordinator: offline", modName, 0, func(r []*fakeNode) { r[0].says = said(cache.NotCached) }, []string{"r0 fill", "r1 cached"}, cache.NotCached, false},
-		{"coordinator: denied", modName, 0, func(r []*fakeNode) { r[0].says = said(cache.Denied) }, []string{"r0 fill", "r1 cached"}, cache.Denied, false},
-		{"coordinator: broken", modName, 0, func(r []*fakeNode) { r[0].says = said(cache.Broken) }, []string{"r0 fill", "r1 cached"}, cache.Broken, false},
-		{"coordinator: slow", modName, 0, func(r []*fakeNode) { r[0].says = said(cache.Slow) }, []string{"r0 fill", "r1 cached"}, cache.Slow, false},
-		{"coordinator: mismatch", modName, 0, func(r []*fakeNode) { r[0].says = said(cache.Mismatch) }, []string{"r0 fill", "r1 cached"}, cache.Mismatch, false},
-		{"coordinator: malformed", modName, 0, func(r []*fakeNode) { r[0].says = said(cache.Malformed) }, []string{"r0 fill"}, cache.Malformed, false},
-		{"coordinator: not found, but held", modName, 0, func(r []*fakeNode) {
-			r[0].says, r[1].holds[modName] = said(cache.NotFound), data
+		{"reader: purged", modName, 1, func(r []*fakeNode) { r[1].missErr, r[0].objects[modName] = cacheError(cache.Purged), data }, []string{"r1 cached"}, cache.Purged, false},
+		{"coordinator: purged", modName, 0, func(r []*fakeNode) { r[0].fillErr, r[1].objects[modName] = cacheError(cache.Purged), data }, []string{"r0 fill"}, cache.Purged, false},
+		{"coordinator: not found", modName, 0, func(r []*fakeNode) { r[0].fillErr = cacheError(cache.NotFound) }, []string{"r0 fill", "r1 cached"}, cache.NotFound, false},
+		{"coordinator: gone", modName, 0, func(r []*fakeNode) { r[0].fillErr = cacheError(cache.Gone) }, []string{"r0 fill", "r1 cached"}, cache.Gone, false},
+		{"coordinator: offline", modName, 0, func(r []*fakeNode) { r[0].fillErr = cacheError(cache.NotCached) }, []string{"r0 fill", "r1 cached"}, cache.NotCached, false},
+		{"coordinator: denied", modName, 0, func(r []*fakeNode) { r[0].fillErr = cacheError(cache.Denied) }, []string{"r0 fill", "r1 cached"}, cache.Denied, false},
+		{"coordinator: broken", modName, 0, func(r []*fakeNode) { r[0].fillErr = cacheError(cache.Broken) }, []string{"r0 fill", "r1 cached"}, cache.Broken, false},
+		{"coordinator: slow", modName, 0, func(r []*fakeNode) { r[0].fillErr = cacheError(cache.Slow) }, []string{"r0 fill", "r1 cached"}, cache.Slow, false},
+		{"coordinator: mismatch", modName, 0, func(r []*fakeNode) { r[0].fillErr = cacheError(cache.Mismatch) }, []string{"r0 fill", "r1 cached"}, cache.Mismatch, false},
+		{"coordinator: malformed", modName, 0, func(r []*fakeNode) { r[0].fillErr = cacheError(cache.Malformed) }, []string{"r0 fill"}, cache.Malformed, false},
+		{"coordinator: not found, but cached elsewhere", modName, 0, func(r []*fakeNode) {
+			r[0].fillErr, r[1].objects[modName] = cacheError(cache.NotFound), data
 		}, []string{"r0 fill", "r1 cached"}, 0, true},
-		{"both: not found", modName, 1, func(r []*fakeNode) { r[0].says = said(cache.NotFound) }, []string{"r1 cached", "r0 fill"}, cache.NotFound, false},
-		{"coordinator: busy", modName, 0, func(r []*fakeNode) { r[0].fails = said(cache.Busy) }, []string{"r0 fill", "r1 fill"}, 0, true},
-		{"coordinator: crowded", modName, 0, func(r []*fakeNode) { r[0].fails = crowded }, []string{"r0 fill", "r1 fill"}, 0, true},
-		{"coordinator: internal", modName, 0, func(r []*fakeNode) { r[0].fails = said(cache.Internal) }, []string{"r0 fill", "r1 fill"}, 0, true},
-		{"coordinator: dead", modName, 0, func(r []*fakeNode) { r[0].fails = unavailable }, []string{"r0 fill", "r1 fill"}, 0, true},
-		{"coordinator: bad copy", modName, 0, func(r []*fakeNode) { r[0].fails = corrupt }, []string{"r0 fill", "r1 fill"}, 0, true},
-		{"both dead", modName, 0, func(r []*fakeNode) { r[0].fails, r[1].fails = unavailable, unavailable }, []string{"r0 fill", "r1 fill", "r2 fill"}, 0, true},
-		{"reader has not, coordinator dead", modName, 1, func(r []*fakeNode) { r[0].fails = unavailable }, []string{"r1 cached", "r0 fill", "r1 fill"}, 0, true},
+		{"both: not found", modName, 1, func(r []*fakeNode) { r[0].fillErr = cacheError(cache.NotFound) }, []string{"r1 cached", "r0 fill"}, cache.NotFound, false},
+		{"coordinator: busy", modName, 0, func(r []*fakeNode) { r[0].err = cacheError(cache.Busy) }, []string{"r0 fill", "r1 fill"}, 0, true},
+		{"coordinator: overloaded", modName, 0, func(r []*fakeNode) { r[0].err = overloaded }, []string{"r0 fill", "r1 fill"}, 0, true},
+		{"coordinator: internal", modName, 0, func(r []*fakeNode) { r[0].err = cacheError(cache.Internal) }, []string{"r0 fill", "r1 fill"}, 0, true},
+		{"coordinator: dead", modName, 0, func(r []*fakeNode) { r[0].err = unavailable }, []string{"r0 fill", "r1 fill"}, 0, true},
+		{"coordinator: bad copy", modName, 0, func(r []*fakeNode) { r[0].err = corrupt }, []string{"r0 fill", "r1 fill"}, 0, true},
+		{"both dead", modName, 0, func(r []*fakeNode) { r[0].err, r[1].err = unavailable, unavailable }, []string{"r0 fill", "r1 fill", "r2 fill"}, 0, true},
+		{"reader misses, coordinator dead", modName, 1, func(r []*fakeNode) { r[0].err = unavailable }, []string{"r1 cached", "r0 fill", "r1 fill"}, 0, true},
 		{"coordinator known to be down", modName, 1, func(r []*fakeNode) { r[0].down = true }, []string{"r1 fill"}, 0, true},
 		{"coordinator full", modName, 1, func(r []*fakeNode) { r[0].member.ReadOnly = true }, []string{"r1 cached", "r0 fill"}, 0, true}, // the view has not heard yet
-		{"reader has not, none fills", modName, 1, func(r []*fakeNode) {
+		{"reader misses, all fills fail", modName, 1, func(r []*fakeNode) {
 			for _, n := range r {
-				n.says = said(cache.Internal)
+				n.fillErr = cacheError(cache.Internal)
 			}
 		}, nil, cache.Busy, false},
 		{"all busy", modName, 0, func(r []*fakeNode) {
 			for _, n := range r {
-				n.fails = said(cache.Busy)
+				n.err = cacheError(cache.Busy)
 			}
 		}, []string{"r0 fill", "r1 fill", "r2 fill"}, cache.Busy, false},
 		// What changes.
 		{"list: not found", listName, 1, func(r []*fakeNode) {
-			r[0].says, r[1].holds[listName] = said(cache.NotFound), []byte("old")
+			r[0].fillErr, r[1].objects[listName] = cacheError(cache.NotFound), []byte("old")
 		}, []string{"r0 fill"}, cache.NotFound, false},
-		{"list: denied", listName, 1, func(r []*fakeNode) { r[0].says = said(cache.Denied) }, []string{"r0 fill"}, cache.Denied, false},
-		{"list: broken", listName, 1, func(r []*fakeNode) { r[0].says = said(cache.Broken) }, []string{"r0 fill", "r1 cached"}, cache.Broken, false},
-		{"list: broken, but held", listName, 1, func(r []*fakeNode) {
-			r[0].says, r[1].holds[listName] = said(cache.Slow), data
+		{"list: denied", listName, 1, func(r []*fakeNode) { r[0].fillErr = cacheError(cache.Denied) }, []string{"r0 fill"}, cache.Denied, false},
+		{"list: broken", listName, 1, func(r []*fakeNode) { r[0].fillErr = cacheError(cache.Broken) }, []string{"r0 fill", "r1 cached"}, cache.Broken, false},
+		{"list: upstream slow, but cached elsewhere", listName, 1, func(r []*fakeNode) {
+			r[0].fillErr, r[1].objects[listName] = cacheError(cache.Slow), data
 		}, []string{"r0 fill", "r1 cached"}, 0, true},
-		{"list: dead", listName, 1, func(r []*fakeNode) { r[0].fails = unavailable }, []string{"r0 fill", "r1 fill"}, 0, true},
+		{"list: dead", listName, 1, func(r []*fakeNode) { r[0].err = unavailable }, []string{"r0 fill", "r1 fill"}, 0, true},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				f, ranks := three(t, test.target, test.first)
+				f, ranks := threeNodes(t, test.target, test.first)
 				f.upstream[test.target] = data
 				var nodes []*fakeNode
 				for _, id := range ranks {
@@ -158,8 +158,8 @@ func TestFailover(t *testing.T) {
 				if test.ok && (err != nil || !bytes.Equal(got, data)) || !test.ok && !reasonIs(err, test.want) {
 					t.Errorf("got %q, %v, want ok %t, %v", got, err, test.ok, test.want)
 				}
-				if calls := translate(ranks, f.asked()); !slices.Equal(calls, test.asked) && test.asked != nil {
-					t.Errorf("asked %q, want %q", calls, test.asked)
+				if calls := byRank(ranks, f.takeCalls()); !slices.Equal(calls, test.calls) && test.calls != nil {
+					t.Errorf("asked %q, want %q", calls, test.calls)
 				}
 			})
 		})
@@ -167,11 +167,11 @@ func TestFailover(t *testing.T) {
 }
 
 // Of what changes the coordinator knows best, also for clients that may not fill.
-func TestOnlyIfCachedOfWhatChanges(t *testing.T) {
+func TestOnlyIfCachedReadsMutableObjectsFromTheCoordinator(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		f, ranks := three(t, listName, 1)
-		f.nodes[ranks[0]].holds[listName], f.nodes[ranks[1]].holds[listName] = []byte("new"), []byte("old")
+		f, ranks := threeNodes(t, listName, 1)
+		f.nodes[ranks[0]].objects[listName], f.nodes[ranks[1]].objects[listName] = []byte("new"), []byte("old")
 		req := request(t, listName)
 		req.Mode = cache.OnlyIfCached
 		checkGet(t, newCluster(t, f, nil), req, []byte("new"))
@@ -180,17 +180,17 @@ func TestOnlyIfCachedOfWhatChanges(t *testing.T) {
 
 // A client that may not fill asks all nodes that may have a copy, and never lets any
 // fill.
-func TestOnlyIfCached(t *testing.T) {
+func TestOnlyIfCachedSearchesAllNodesAndNeverFills(t *testing.T) {
 	t.Parallel()
 	data := []byte("module example.com/m\n")
 	for _, name := range []string{modName, listName} {
 		for holder := -1; holder < 4; holder++ {
 			synctest.Test(t, func(t *testing.T) {
 				f := newNodes(t, "eu/a/n1", "eu/b/n2", "eu/c/n3", "us//u1")
-				f.upstream[name], f.most = data, 0
+				f.upstream[name], f.maxFills = data, 0
 				holders := append(f.ranks(name), "u1")
 				if holder >= 0 {
-					f.nodes[holders[holder]].holds[name] = data
+					f.nodes[holders[holder]].objects[name] = data
 				}
 				req := request(t, name)
 				req.Mode = cache.OnlyIfCached
@@ -211,7 +211,7 @@ func TestOnlyIfCached(t *testing.T) {
 }
 
 // The silence of several nodes does not add up, and still only one has leave to fill.
-func TestSilentNodesDoNotAddUp(t *testing.T) {
+func TestTimeoutsOfUnresponsiveNodesDoNotAddUp(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{zipName, modName, listName} {
 		synctest.Test(t, func(t *testing.T) {
@@ -225,7 +225,7 @@ func TestSilentNodesDoNotAddUp(t *testing.T) {
 			start := time.Now()
 			checkGet(t, c, request(t, name), pattern(100))
 			if took := time.Since(start); took > 5*time.Second {
-				t.Errorf("%s took %v, want one silence and half of one at most", name, took)
+				t.Errorf("%s took %v, want at most one timeout and one health check", name, took)
 			}
 			if f.fetched != 1 {
 				t.Errorf("%s: upstream was asked %d times", name, f.fetched)
@@ -236,7 +236,7 @@ func TestSilentNodesDoNotAddUp(t *testing.T) {
 
 // Nor does that of several regions, where the only node of ours seems dead and is not; also
 // not when a part of a zip is asked for, which is found first and then read.
-func TestSilentRegionsDoNotAddUp(t *testing.T) {
+func TestTimeoutsOfUnresponsiveRegionsDoNotAddUp(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)
 	for _, name := range []string{zipName, modName, listName} {
@@ -245,7 +245,7 @@ func TestSilentRegionsDoNotAddUp(t *testing.T) {
 			for id, n := range f.nodes {
 				n.down, n.silent = id == "e1", id != "e1"
 			}
-			f.nodes["e1"].holds[name] = data
+			f.nodes["e1"].objects[name] = data
 			start := time.Now()
 			req := request(t, name)
 			req.Whole = name == zipName
@@ -261,7 +261,7 @@ func TestSilentRegionsDoNotAddUp(t *testing.T) {
 				t.Errorf("%s: got %d bytes, %v", name, len(got), err)
 			}
 			if took := time.Since(start); took > 2*wire.Silence {
-				t.Errorf("%s took %v, want one silence and two halves of one at most", name, took)
+				t.Errorf("%s took %v, want at most one timeout and two health checks", name, took)
 			}
 		})
 	}

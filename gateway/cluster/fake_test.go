@@ -55,13 +55,13 @@ func pattern(n int) []byte {
 }
 
 // asked is one call of Peers.Get as a test sees it.
-type asked struct {
+type nodeCall struct {
 	id     string
 	mode   cache.Mode
 	offset int64 // of Resume
 }
 
-func (a asked) String() string {
+func (a nodeCall) String() string {
 	mode := map[cache.Mode]string{cache.AllowFill: "fill", cache.OnlyIfCached: "cached"}[a.mode]
 	if a.offset > 0 {
 		return fmt.Sprintf("%s %s@%d", a.id, mode, a.offset)
@@ -71,27 +71,27 @@ func (a asked) String() string {
 
 // fakeNode is one node. Tests set it up before it is asked, or under fakeNodes.mu.
 type fakeNode struct {
-	member ring.Member
-	down   bool // not usable
-	stats  conns.Stats
-	holds  map[string][]byte // copies on its disk
+	member  ring.Member
+	down    bool // not usable
+	stats   conns.Stats
+	objects map[string][]byte // copies on its disk
 
-	fails   error         // what every call ends with
-	says    error         // what a call with leave to fill ends with, where nothing is held
-	heard   bool          // says is what it remembers, and an order to refresh makes it ask again
-	caches  error         // what a call without it ends with
-	silent  bool          // nothing comes, ever
-	delay   time.Duration // before the answer
-	age     time.Duration // of what it holds
-	undated bool          // what it holds was put together and has no age
+	err            error         // what every call ends with
+	fillErr        error         // what a call with leave to fill ends with, where nothing is held
+	negativeCached bool          // says is what it remembers, and an order to refresh makes it ask again
+	missErr        error         // what a call without it ends with
+	silent         bool          // nothing comes, ever
+	delay          time.Duration // before the answer
+	age            time.Duration // of what it holds
+	undated        bool          // what it holds was put together and has no age
 	// breakAt ends the bodies of this node, once each has yielded that many bytes
 	// of the object, with broken; 0 = never.
-	breakAt int64
-	yields  int64 // the same, of a single body
-	broken  error
-	steps   time.Duration // between two pieces of a body
-	unsized bool          // what it fills has no size yet
-	fanout  uint32        // over how many ranks it says to spread what it holds
+	breakAt    int64
+	breakAfter int64 // the same, of a single body
+	breakErr   error
+	readDelay  time.Duration // between two pieces of a body
+	unsized    bool          // what it fills has no size yet
+	fanout     uint32        // over how many ranks it says to spread what it holds
 }
 
 // fakeNodes is a cluster that keeps its callers to the rules: it answers what
@@ -103,10 +103,10 @@ type fakeNodes struct {
 	mu       sync.Mutex
 	nodes    map[string]*fakeNode
 	upstream map[string][]byte
-	calls    []asked
+	calls    []nodeCall
 	narrow   int            // calls for what may be read slowly
 	filling  map[string]int // calls with leave to fill that run, by target
-	most     int            // of them that may at a time
+	maxFills int            // of them that may at a time
 	open     int            // bodies that are not closed
 	spreads  map[string]int // what nodes were told of the spread of what they were asked for, the last time
 	fetched  int            // times that upstream was asked
@@ -127,19 +127,19 @@ func newNodes(t testing.TB, names ...string) *fakeNodes {
 
 func newNodesOf(t testing.TB, members ...ring.Member) *fakeNodes {
 	t.Helper()
-	f := &fakeNodes{t: t, nodes: map[string]*fakeNode{}, upstream: map[string][]byte{}, filling: map[string]int{}, most: 1, spreads: map[string]int{}}
+	f := &fakeNodes{t: t, nodes: map[string]*fakeNode{}, upstream: map[string][]byte{}, filling: map[string]int{}, maxFills: 1, spreads: map[string]int{}}
 	f.v = viewOf(t, members...)
 	for _, m := range members {
-		f.nodes[m.ID] = &fakeNode{member: m, holds: map[string][]byte{}}
+		f.nodes[m.ID] = &fakeNode{member: m, objects: map[string][]byte{}}
 	}
 	t.Cleanup(func() {
 		for range 1000 {
-			if f.opened() == 0 {
+			if f.openBodies() == 0 {
 				return
 			}
 			time.Sleep(time.Millisecond)
 		}
-		t.Errorf("%d bodies were not closed", f.opened())
+		t.Errorf("%d bodies were not closed", f.openBodies())
 	})
 	return f
 }
@@ -200,7 +200,7 @@ func (f *fakeNodes) Stats(id string) conns.Stats {
 }
 
 // opened returns how many bodies are not closed.
-func (f *fakeNodes) opened() int {
+func (f *fakeNodes) openBodies() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.open
@@ -214,7 +214,7 @@ func (f *fakeNodes) change(id string, apply func(*fakeNode)) {
 }
 
 // asked returns the calls so far and forgets them.
-func (f *fakeNodes) asked() []string {
+func (f *fakeNodes) takeCalls() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	var calls []string
@@ -233,7 +233,7 @@ func (f *fakeNodes) Get(ctx context.Context, id string, req cache.Request, o wir
 		f.mu.Unlock()
 		return nil, &wire.PeerError{Node: id, Code: codes.Unavailable, Err: conns.ErrUnknown}
 	}
-	a := asked{id: id, mode: req.Mode}
+	a := nodeCall{id: id, mode: req.Mode}
 	if o.Resume != nil {
 		a.offset = o.Resume.Offset
 	}
@@ -243,11 +243,11 @@ func (f *fakeNodes) Get(ctx context.Context, id string, req cache.Request, o wir
 	}
 	f.spreads[id] = o.Fanout
 	if req.Mode == cache.AllowFill {
-		if f.filling[name]++; f.filling[name] > f.most {
-			f.t.Errorf("%s: %d calls have leave to fill at a time", name, f.filling[name])
+		if f.filling[name]++; f.filling[name] > f.maxFills {
+			f.t.Errorf("%s: %d concurrent AllowFill calls", name, f.filling[name])
 		}
 	}
-	now := *n
+	snapshot := *n
 	f.mu.Unlock()
 	defer func() {
 		if req.Mode == cache.AllowFill {
@@ -256,10 +256,10 @@ func (f *fakeNodes) Get(ctx context.Context, id string, req cache.Request, o wir
 			f.mu.Unlock()
 		}
 	}()
-	if err := now.wait(ctx, o); err != nil {
+	if err := snapshot.wait(ctx, o); err != nil {
 		return nil, err
 	}
-	return f.answer(ctx, id, &now, req, o)
+	return f.respond(ctx, id, &snapshot, req, o)
 }
 
 // wait takes the time that the node takes.
@@ -281,29 +281,29 @@ func (n *fakeNode) wait(ctx context.Context, o wire.Options) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	return n.fails
+	return n.err
 }
 
-func (f *fakeNodes) answer(ctx context.Context, id string, n *fakeNode, req cache.Request, o wire.Options) (*cache.Object, error) {
+func (f *fakeNodes) respond(ctx context.Context, id string, n *fakeNode, req cache.Request, o wire.Options) (*cache.Object, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	name := req.Target.String()
 	obj := &cache.Object{Source: cache.Disk, Age: n.age, Stale: n.undated || n.age > time.Minute}
-	data, held := f.nodes[id].holds[name]
+	data, found := f.nodes[id].objects[name]
 	switch {
-	case held:
-	case req.Mode != cache.AllowFill && n.caches != nil:
-		return nil, n.caches
+	case found:
+	case req.Mode != cache.AllowFill && n.missErr != nil:
+		return nil, n.missErr
 	case req.Mode != cache.AllowFill:
 		return nil, &cache.Error{Reason: cache.NotCached, Source: id}
-	case n.says != nil && (!n.heard || req.Refresh == 0):
-		return nil, n.says
+	case n.fillErr != nil && (!n.negativeCached || req.Refresh == 0):
+		return nil, n.fillErr
 	default:
-		if data, held = f.upstream[name]; !held {
+		if data, found = f.upstream[name]; !found {
 			return nil, &cache.Error{Reason: cache.NotFound, Source: "upstream", Text: "404 Not Found"}
 		}
 		f.fetched++
-		f.nodes[id].holds[name] = data
+		f.nodes[id].objects[name] = data
 		obj.Source = cache.Upstream
 	}
 	if o.OnHeader != nil {
@@ -328,10 +328,10 @@ func (f *fakeNodes) answer(ctx context.Context, id string, n *fakeNode, req cach
 		obj.Body = inline{bytes.NewReader(data)}
 		return obj, nil
 	}
-	if n.yields > 0 {
-		n.breakAt = offset + n.yields
+	if n.breakAfter > 0 {
+		n.breakAt = offset + n.breakAfter
 	}
 	f.open++
-	obj.Body = &fakeBody{f: f, gone: ctx.Done(), err: ctx.Err, node: *n, data: data, offset: offset, sum: obj.SHA256}
+	obj.Body = &fakeBody{f: f, done: ctx.Done(), err: ctx.Err, node: *n, data: data, offset: offset, sum: obj.SHA256}
 	return obj, nil
 }

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	fanoutLife = time.Minute // of what a node says of a version (cache.proto)
+	fanoutTTL  = time.Minute // of what a node says of a version (cache.proto)
 	maxFanouts = 4096
 	maxFanout  = ring.MaxReplicas + 3
 )
@@ -30,7 +30,7 @@ type hotVersion struct {
 
 // get returns over how many ranks t may be read; 0: over its replicas.
 func (f fanouts) get(t target.Target) int {
-	if hot, ok := f.Peek(t.Module()); ok && spreads(t.Kind) && time.Since(hot.since) <= fanoutLife {
+	if hot, ok := f.Peek(t.Module()); ok && canSpread(t.Kind) && time.Since(hot.since) <= fanoutTTL {
 		return hot.ranks
 	}
 	return 0
@@ -38,11 +38,11 @@ func (f fanouts) get(t target.Target) int {
 
 // note takes what a node has said of t; 0 ends nothing, as another replica may have
 // more to do.
-func (f fanouts) note(t target.Target, ranks uint32) {
-	if ranks > 0 && spreads(t.Kind) {
+func (f fanouts) record(t target.Target, ranks uint32) {
+	if ranks > 0 && canSpread(t.Kind) {
 		f.Add(t.Module(), hotVersion{int(min(ranks, maxFanout)), time.Now()})
 	}
 }
 
 // spreads reports whether objects of that kind may be hot.
-func spreads(k target.Kind) bool { return k == target.Info || k == target.Mod || k == target.Zip }
+func canSpread(k target.Kind) bool { return k == target.Info || k == target.Mod || k == target.Zip }

@@ -14,25 +14,25 @@ import (
 func (s *search) hedged(ctx context.Context, first, second candidate, mode cache.Mode) (reply, error) {
 	if second.id == "" {
 		ctx, cancel := context.WithCancel(ctx)
-		o := s.call(ctx, cancel, s.question, first, mode)
+		o := s.call(ctx, cancel, s.query, first, mode)
 		return o.reply, o.err
 	}
 	race := s.race(2)
-	race.start(ctx, s.question, first, mode)
+	race.start(ctx, s.query, first, mode)
 	timer := time.NewTimer(hedgeDelay(first))
 	defer timer.Stop()
-	late := timer.C
+	hedgeTimer := timer.C
 	var failed error // of first
 	for {
 		select {
-		case <-late:
+		case <-hedgeTimer:
 			if !s.budget.hedge() {
 				s.metrics.hedge("denied")
 				timer.Reset(wire.Heartbeat) // others may have earned one by then
 				continue
 			}
-			late = nil
-			race.start(ctx, s.question, second, cache.OnlyIfCached)
+			hedgeTimer = nil
+			race.start(ctx, s.query, second, cache.OnlyIfCached)
 			continue
 		case o := <-race.outcomes:
 			race.running--
@@ -46,14 +46,14 @@ func (s *search) hedged(ctx context.Context, first, second candidate, mode cache
 				}
 				return o.reply, nil
 			case o.node.id == first.id:
-				failed, late = o.err, nil
+				failed, hedgeTimer = o.err, nil
 			default:
-				s.noteHedge(ctx, o)
+				s.recordHedge(ctx, o)
 			}
 		}
 		// While first is of no use, the hedge is the next one already.
-		then := stepAfter(failed, mode, s.immutable)
-		if race.running == 0 || failed != nil && then != next && then != retry {
+		action := stepAfter(failed, mode, s.immutable)
+		if race.running == 0 || failed != nil && action != stepNext && action != stepRetry {
 			race.end("")
 			return reply{}, failed
 		}
@@ -61,20 +61,20 @@ func (s *search) hedged(ctx context.Context, first, second candidate, mode cache
 }
 
 // noteHedge remembers what a hedge that brought nothing has shown.
-func (s *search) noteHedge(ctx context.Context, o outcome) {
+func (s *search) recordHedge(ctx context.Context, o outcome) {
 	switch stepAfter(o.err, cache.OnlyIfCached, s.immutable) {
-	case fill:
-		s.heard = append(s.heard, o.node.id)
-	case next, retry:
+	case stepFill:
+		s.missed = append(s.missed, o.node.id)
+	case stepNext, stepRetry:
 		if ctx.Err() != nil {
 			return
 		}
-		s.bad = append(s.bad, o.node.id)
+		s.failed = append(s.failed, o.node.id)
 		if unresponsive(o.err) {
-			s.missing = append(s.missing, o.node.id)
+			s.down = append(s.down, o.node.id)
 		}
-		if crowded(o.err) || cache.ReasonOf(o.err) == cache.Busy {
-			s.busy = o.err
+		if isOverloaded(o.err) || cache.ReasonOf(o.err) == cache.Busy {
+			s.busyErr = o.err
 		}
 	}
 }
@@ -88,12 +88,12 @@ const (
 
 // hedgeDelay is how long n may take before another node is asked as well.
 func hedgeDelay(n candidate) time.Duration {
-	least := hedgeNear
+	floor := hedgeNear
 	switch {
 	case n.far:
-		least = max(hedgeFar, 2*n.stats.RTT)
+		floor = max(hedgeFar, 2*n.stats.RTT)
 	case n.local:
-		least = hedgeLocal
+		floor = hedgeLocal
 	}
-	return max(least, n.stats.P95)
+	return max(floor, n.stats.P95)
 }

@@ -17,12 +17,12 @@ import (
 // A node that is stopped costs the silence of the protocol where a fill may have
 // begun; where a copy is read, no more than its p95 while there is budget to
 // hedge, and then what a first message may take.
-func TestSilentNode(t *testing.T) {
+func TestUnresponsiveNodeDelaysAReadUntilHedgeOrTimeout(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		f, ranks := three(t, modName, 0)
+		f, ranks := threeNodes(t, modName, 0)
 		f.nodes[ranks[0]].silent, f.nodes[ranks[1]].down = true, true // none to hedge with
-		f.nodes[ranks[2]].holds[modName] = []byte("m")
+		f.nodes[ranks[2]].objects[modName] = []byte("m")
 		start := time.Now()
 		checkGet(t, newCluster(t, f, nil), request(t, modName), []byte("m"))
 		if got := time.Since(start); got != wire.Silence {
@@ -30,9 +30,9 @@ func TestSilentNode(t *testing.T) {
 		}
 	})
 	synctest.Test(t, func(t *testing.T) {
-		f, ranks := three(t, modName, 1)
+		f, ranks := threeNodes(t, modName, 1)
 		f.nodes[ranks[1]].silent = true
-		f.nodes[ranks[0]].holds[modName] = []byte("m")
+		f.nodes[ranks[0]].objects[modName] = []byte("m")
 		c := newCluster(t, f, nil)
 		for range 20 { // all hedges that were saved up
 			start := time.Now()
@@ -52,12 +52,12 @@ func TestSilentNode(t *testing.T) {
 
 // A hedge that the budget denies is asked for again while the node stays silent, as
 // others may have earned it meanwhile.
-func TestHedgeLater(t *testing.T) {
+func TestDeniedHedgeIsRetriedLater(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		f, ranks := three(t, modName, 0)
+		f, ranks := threeNodes(t, modName, 0)
 		f.nodes[ranks[0]].silent = true
-		f.nodes[ranks[1]].holds[modName] = []byte("m")
+		f.nodes[ranks[1]].objects[modName] = []byte("m")
 		c := newCluster(t, f, nil)
 		for range 21 { // all hedges that were saved up, and the one that these have earned
 			checkGet(t, c, request(t, modName), []byte("m"))
@@ -78,7 +78,7 @@ func TestHedgeLater(t *testing.T) {
 	})
 }
 
-func TestHedge(t *testing.T) {
+func TestSlowReadsOfImmutableObjectsAreHedged(t *testing.T) {
 	t.Parallel()
 	data := pattern(200 << 10)
 	const late = 40 * time.Millisecond
@@ -86,7 +86,7 @@ func TestHedge(t *testing.T) {
 		name  string
 		first int
 		setup func(ranks []*fakeNode)
-		asked []string
+		calls []string
 		took  time.Duration
 	}{
 		{"in time", 1, func(r []*fakeNode) { r[1].delay = 4 * time.Millisecond }, []string{"r1 cached"}, 4 * time.Millisecond},
@@ -94,29 +94,29 @@ func TestHedge(t *testing.T) {
 		{"late as usual", 1, func(r []*fakeNode) { r[1].delay, r[1].stats.P95 = late, late+1 }, []string{"r1 cached"}, late},
 		{"coordinator late", 0, func(r []*fakeNode) { r[0].delay = late }, []string{"r0 fill", "r1 cached"}, 5 * time.Millisecond},
 		{"hedge is later", 1, func(r []*fakeNode) { r[1].delay, r[0].delay = late, late }, []string{"r1 cached", "r0 cached"}, late},
-		{"hedge has not got it", 1, func(r []*fakeNode) { r[1].delay = late; clear(r[0].holds) }, []string{"r1 cached", "r0 cached"}, late},
-		{"hedge fails", 1, func(r []*fakeNode) { r[1].delay, r[0].fails = late, unavailable }, []string{"r1 cached", "r0 cached"}, late},
+		{"hedge misses", 1, func(r []*fakeNode) { r[1].delay = late; clear(r[0].objects) }, []string{"r1 cached", "r0 cached"}, late},
+		{"hedge fails", 1, func(r []*fakeNode) { r[1].delay, r[0].err = late, unavailable }, []string{"r1 cached", "r0 cached"}, late},
 		{"first fails while the hedge runs", 1, func(r []*fakeNode) {
-			r[1].delay, r[1].fails, r[0].delay = late, unavailable, 2*late
+			r[1].delay, r[1].err, r[0].delay = late, unavailable, 2*late
 		}, []string{"r1 cached", "r0 cached"}, 2*late + 5*time.Millisecond},
 		{"first is busy while the hedge runs", 1, func(r []*fakeNode) {
-			r[1].delay, r[1].fails, r[0].delay = late, said(cache.Busy), 2*late
+			r[1].delay, r[1].err, r[0].delay = late, cacheError(cache.Busy), 2*late
 		}, []string{"r1 cached", "r0 cached"}, 2*late + 5*time.Millisecond},
-		{"first has not got it while the hedge runs", 1, func(r []*fakeNode) {
-			clear(r[1].holds)
+		{"first misses while the hedge runs", 1, func(r []*fakeNode) {
+			clear(r[1].objects)
 			r[1].delay, r[0].delay = late, 2*late
 		}, []string{"r1 cached", "r0 cached", "r0 fill"}, 3 * late},
 		{"both fail", 1, func(r []*fakeNode) {
-			r[1].delay, r[1].fails, r[0].fails = late, unavailable, unavailable
+			r[1].delay, r[1].err, r[0].err = late, unavailable, unavailable
 		}, []string{"r1 cached", "r0 cached", "r2 fill"}, late},
-		{"both have not got it", 1, func(r []*fakeNode) {
-			clear(r[1].holds)
-			clear(r[0].holds)
+		{"both miss", 1, func(r []*fakeNode) {
+			clear(r[1].objects)
+			clear(r[0].objects)
 			r[1].delay = late
 		}, []string{"r1 cached", "r0 cached", "r0 fill"}, late},
-		{"first fails, hedge has not got it", 0, func(r []*fakeNode) {
-			clear(r[1].holds)
-			r[0].delay, r[0].fails = late, unavailable
+		{"first fails, hedge misses", 0, func(r []*fakeNode) {
+			clear(r[1].objects)
+			r[0].delay, r[0].err = late, unavailable
 		}, []string{"r0 fill", "r1 cached", "r1 fill"}, late},
 		{"no replica left", 1, func(r []*fakeNode) { r[1].delay, r[0].down = late, true }, []string{"r1 fill"}, late},
 	}
@@ -125,11 +125,11 @@ func TestHedge(t *testing.T) {
 			t.Run(test.name+" "+name[len(name)-3:], func(t *testing.T) {
 				t.Parallel()
 				synctest.Test(t, func(t *testing.T) {
-					f, ranks := three(t, name, test.first)
+					f, ranks := threeNodes(t, name, test.first)
 					f.upstream[name] = data
 					var nodes []*fakeNode
 					for _, id := range ranks {
-						f.nodes[id].holds[name] = data
+						f.nodes[id].objects[name] = data
 						nodes = append(nodes, f.nodes[id])
 					}
 					test.setup(nodes)
@@ -138,22 +138,22 @@ func TestHedge(t *testing.T) {
 					if got := time.Since(start); got != test.took {
 						t.Errorf("took %v, want %v", got, test.took)
 					}
-					if calls := translate(ranks, f.asked()); !slices.Equal(calls, test.asked) {
-						t.Errorf("asked %q, want %q", calls, test.asked)
+					if calls := byRank(ranks, f.takeCalls()); !slices.Equal(calls, test.calls) {
+						t.Errorf("asked %q, want %q", calls, test.calls)
 					}
 				})
 			})
 		}
 	}
-	t.Run("never of what changes", func(t *testing.T) {
+	t.Run("mutable objects are not hedged", func(t *testing.T) {
 		t.Parallel()
 		synctest.Test(t, func(t *testing.T) {
-			f, ranks := three(t, listName, 0)
+			f, ranks := threeNodes(t, listName, 0)
 			for _, id := range ranks {
-				f.nodes[id].holds[listName], f.nodes[id].delay = []byte("v1.0.0\n"), late
+				f.nodes[id].objects[listName], f.nodes[id].delay = []byte("v1.0.0\n"), late
 			}
 			checkGet(t, newCluster(t, f, nil), request(t, listName), []byte("v1.0.0\n"))
-			if calls := translate(ranks, f.asked()); !slices.Equal(calls, []string{"r0 fill"}) {
+			if calls := byRank(ranks, f.takeCalls()); !slices.Equal(calls, []string{"r0 fill"}) {
 				t.Errorf("asked %q", calls)
 			}
 		})
@@ -161,29 +161,29 @@ func TestHedge(t *testing.T) {
 }
 
 // A cluster that is busy is not asked all the more.
-func TestBudgetOfTheBusy(t *testing.T) {
+func TestRetryBudgetLimitsCallsToBusyNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		f, _ := three(t, modName, 0)
+		f, _ := threeNodes(t, modName, 0)
 		for _, n := range f.nodes {
-			n.fails = &cache.Error{Reason: cache.Busy, RetryAfter: 7 * time.Second}
+			n.err = &cache.Error{Reason: cache.Busy, RetryAfter: 7 * time.Second}
 		}
 		c := newCluster(t, f, nil)
 		for range 1000 {
 			_, _, err := get(t, c, request(t, modName))
 			if e, ok := errors.AsType[*cache.Error](err); !ok || e.Reason != cache.Busy || e.RetryAfter != 7*time.Second {
-				t.Fatalf("got %v, want Busy as the node said it", err)
+				t.Fatalf("got %v, want the node's Busy error", err)
 			}
 		}
 		// 1000 first calls, 50 saved up, 10 % earned.
-		if got := len(f.asked()); got < 1140 || got > 1160 {
+		if got := len(f.takeCalls()); got < 1140 || got > 1160 {
 			t.Errorf("%d calls for 1000 requests, want 1150", got)
 		}
 	})
 	synctest.Test(t, func(t *testing.T) {
-		f, _ := three(t, modName, 0)
+		f, _ := threeNodes(t, modName, 0)
 		for _, n := range f.nodes {
-			n.fails = crowded
+			n.err = overloaded
 		}
 		if _, _, err := get(t, newCluster(t, f, nil), request(t, modName)); !reasonIs(err, cache.Busy) {
 			t.Errorf("got %v, want Busy", err)
@@ -192,19 +192,19 @@ func TestBudgetOfTheBusy(t *testing.T) {
 }
 
 // Dead nodes are left without any budget, but leave none for hedges.
-func TestFailoverHasNoBudget(t *testing.T) {
+func TestFailoverIsNeverDeniedButUsesUpTheHedgeBudget(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		f, ranks := three(t, modName, 0)
-		f.nodes[ranks[0]].fails, f.nodes[ranks[1]].fails = unavailable, unavailable
-		f.nodes[ranks[2]].holds[modName] = []byte("m")
+		f, ranks := threeNodes(t, modName, 0)
+		f.nodes[ranks[0]].err, f.nodes[ranks[1]].err = unavailable, unavailable
+		f.nodes[ranks[2]].objects[modName] = []byte("m")
 		reg := prometheus.NewRegistry()
 		c := newCluster(t, f, func(cfg *cluster.Config) { cfg.Metrics = reg })
 		for range 500 {
 			checkGet(t, c, request(t, modName), []byte("m"))
 		}
 		const late = 40 * time.Millisecond
-		f.nodes[ranks[0]].fails, f.nodes[ranks[0]].delay, f.nodes[ranks[0]].holds[modName] = nil, late, []byte("m")
+		f.nodes[ranks[0]].err, f.nodes[ranks[0]].delay, f.nodes[ranks[0]].objects[modName] = nil, late, []byte("m")
 		start := time.Now()
 		checkGet(t, c, request(t, modName), []byte("m"))
 		if took := time.Since(start); took != late {

@@ -25,7 +25,7 @@ func (inline) Close() error { return nil }
 // fakeBody is what *conns.Body is.
 type fakeBody struct {
 	f    *fakeNodes
-	gone <-chan struct{}
+	done <-chan struct{}
 	err  func() error // of the caller's context
 	node fakeNode
 	data []byte
@@ -35,13 +35,13 @@ type fakeBody struct {
 	closed bool
 }
 
-const piece = 16 << 10
+const maxReadSize = 16 << 10
 
 func (b *fakeBody) Read(p []byte) (int, error) {
-	if b.node.steps > 0 {
+	if b.node.readDelay > 0 {
 		select {
-		case <-time.After(b.node.steps):
-		case <-b.gone:
+		case <-time.After(b.node.readDelay):
+		case <-b.done:
 		}
 	}
 	b.f.mu.Lock()
@@ -53,8 +53,8 @@ func (b *fakeBody) Read(p []byte) (int, error) {
 	case b.err() != nil:
 		return 0, b.err()
 	case b.node.breakAt > 0 && b.offset >= b.node.breakAt:
-		if b.node.broken != nil {
-			return 0, b.node.broken
+		if b.node.breakErr != nil {
+			return 0, b.node.breakErr
 		}
 		return 0, &wire.PeerError{Node: b.node.member.ID, Code: codes.Unavailable, Err: errors.New("reset")}
 	case b.offset == end:
@@ -62,7 +62,7 @@ func (b *fakeBody) Read(p []byte) (int, error) {
 	case b.node.breakAt > 0:
 		end = min(end, b.node.breakAt)
 	}
-	n := copy(p[:min(len(p), piece)], b.data[b.offset:end])
+	n := copy(p[:min(len(p), maxReadSize)], b.data[b.offset:end])
 	b.offset += int64(n)
 	return n, nil
 }
@@ -123,9 +123,9 @@ func checkGet(t testing.TB, c *cluster.Cluster, req cache.Request, want []byte) 
 	return obj
 }
 
-func checkAsked(t testing.TB, f *fakeNodes, want ...string) {
+func checkCalls(t testing.TB, f *fakeNodes, want ...string) {
 	t.Helper()
-	if got := f.asked(); !slices.Equal(got, want) {
+	if got := f.takeCalls(); !slices.Equal(got, want) {
 		t.Errorf("asked %q, want %q", got, want)
 	}
 }

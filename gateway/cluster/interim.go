@@ -11,67 +11,67 @@ import (
 )
 
 const (
-	interimLife = time.Minute
-	maxInterim  = 64 << 20 // bytes of all objects
+	outageCacheTTL = time.Minute
+	maxOutageCache = 64 << 20 // bytes of all objects
 )
 
 // interim has what upstream gave while no node could be reached. As no node has verified it, it is
 // repeated only while that lasts, and for a minute at most.
-type interim struct {
-	mu    sync.Mutex
-	all   map[string]given
-	bytes int
+type outageCache struct {
+	mu      sync.Mutex
+	entries map[string]outageEntry
+	bytes   int
 }
 
-type given struct {
+type outageEntry struct {
 	data []byte
 	at   time.Time
 }
 
 // get returns an object that was given lately, nil for none.
-func (i *interim) get(name string) *cache.Object {
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	g, ok := i.all[name]
-	if !ok || time.Since(g.at) > interimLife {
+func (c *outageCache) get(name string) *cache.Object {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	e, ok := c.entries[name]
+	if !ok || time.Since(e.at) > outageCacheTTL {
 		return nil
 	}
-	return &cache.Object{Size: int64(len(g.data)), Source: cache.Memory, Unverified: true, Body: io.NopCloser(bytes.NewReader(g.data))}
+	return &cache.Object{Size: int64(len(e.data)), Source: cache.Memory, Unverified: true, Body: io.NopCloser(bytes.NewReader(e.data))}
 }
 
-func (i *interim) put(name string, data []byte) {
-	i.drop(func(name string) bool { return time.Since(i.all[name].at) > interimLife })
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	if _, known := i.all[name]; known || i.bytes+len(data) > maxInterim {
+func (c *outageCache) put(name string, data []byte) {
+	c.drop(func(name string) bool { return time.Since(c.entries[name].at) > outageCacheTTL })
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if _, known := c.entries[name]; known || c.bytes+len(data) > maxOutageCache {
 		return
 	}
-	if i.all == nil {
-		i.all = make(map[string]given)
+	if c.entries == nil {
+		c.entries = make(map[string]outageEntry)
 	}
-	i.all[name] = given{data, time.Now()}
-	i.bytes += len(data)
+	c.entries[name] = outageEntry{data, time.Now()}
+	c.bytes += len(data)
 }
 
 // drop forgets what has one of these names.
-func (i *interim) drop(names func(string) bool) {
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	maps.DeleteFunc(i.all, func(name string, g given) bool {
-		if !names(name) {
+func (c *outageCache) drop(match func(string) bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.DeleteFunc(c.entries, func(name string, e outageEntry) bool {
+		if !match(name) {
 			return false
 		}
-		i.bytes -= len(g.data)
+		c.bytes -= len(e.data)
 		return true
 	})
 }
 
 // record returns the body of obj, of which i keeps what is read to its end, unless it is large.
-func (i *interim) record(name string, obj *cache.Object) io.ReadCloser {
+func (c *outageCache) record(name string, obj *cache.Object) io.ReadCloser {
 	if obj.Size > cache.MaxText {
 		return obj.Body
 	}
-	return &recorder{ReadCloser: obj.Body, size: obj.Size, keep: func(data []byte) { i.put(name, data) }}
+	return &recorder{ReadCloser: obj.Body, size: obj.Size, keep: func(data []byte) { c.put(name, data) }}
 }
 
 type recorder struct {

@@ -19,8 +19,8 @@ const (
 
 // findOrFetch is find, except that a restored gateway uses upstream while it knows no node. It
 // treats its start as the beginning of an outage.
-func (c *Cluster) findOrFetch(ctx context.Context, q question) (reply, error) {
-	if !c.cfg.Restored || q.copies || c.awaitNode(ctx, meeting) {
+func (c *Cluster) findOrFetch(ctx context.Context, q query) (reply, error) {
+	if !c.cfg.Restored || q.copiesOnly || c.awaitNode(ctx, discoveryTimeout) {
 		return c.find(ctx, q)
 	}
 	if ctx.Err() != nil {
@@ -43,7 +43,7 @@ func (c *Cluster) findOrFetch(ctx context.Context, q question) (reply, error) {
 // awaitNode reports whether any node is known, waiting for one until limit after the start.
 func (c *Cluster) awaitNode(ctx context.Context, limit time.Duration) bool {
 	for len(c.cfg.View.View().Members()) == 0 {
-		if time.Since(c.started) >= limit || work.Sleep(ctx, lookAgain) != nil {
+		if time.Since(c.started) >= limit || work.Sleep(ctx, discoveryPollInterval) != nil {
 			return false
 		}
 	}
@@ -51,16 +51,16 @@ func (c *Cluster) awaitNode(ctx context.Context, limit time.Duration) bool {
 }
 
 // lastResort asks upstream itself, where that is allowed.
-func (c *Cluster) lastResort(ctx context.Context, q question, cause error) (reply, error) {
+func (c *Cluster) lastResort(ctx context.Context, q query, cause error) (reply, error) {
 	if c.cfg.Upstream == nil || q.resume != nil || q.req.Mode != cache.AllowFill ||
 		module.MatchPrefixPatterns(c.cfg.Private, q.req.Target.Path) {
 		return reply{}, c.unreachable(cause)
 	}
 	name, immutable := q.req.Target.String(), q.req.Target.Kind.Immutable()
-	if obj := c.interim.get(name); obj != nil {
+	if obj := c.outageCache.get(name); obj != nil {
 		return reply{Object: obj, release: func() {}}, nil
 	}
-	if err := c.permit(ctx, cause); err != nil {
+	if err := c.acquirePermit(ctx, cause); err != nil {
 		return reply{}, err
 	}
 	obj, err := c.fetch(ctx, q.req)
@@ -69,14 +69,14 @@ func (c *Cluster) lastResort(ctx context.Context, q question, cause error) (repl
 		return reply{}, err
 	}
 	if obj.Unverified = immutable; immutable {
-		obj.Body = c.interim.record(name, obj)
+		obj.Body = c.outageCache.record(name, obj)
 	}
 	return reply{Object: obj, release: sync.OnceFunc(func() { <-c.permits })}, nil
 }
 
 // permit waits until the gateway may fetch from upstream itself: many of them at once
 // must not do to upstream what nodes would never do.
-func (c *Cluster) permit(ctx context.Context, cause error) error {
+func (c *Cluster) acquirePermit(ctx context.Context, cause error) error {
 	timer := time.NewTimer(permitWait)
 	defer timer.Stop()
 	select {
@@ -87,7 +87,7 @@ func (c *Cluster) permit(ctx context.Context, cause error) error {
 		return ctx.Err()
 	}
 	return &cache.Error{
-		Reason: cache.Busy, RetryAfter: unreachablePause, Err: cause,
+		Reason: cache.Busy, RetryAfter: unreachableRetryAfter, Err: cause,
 		Text: fmt.Sprintf("no node of cluster %s is reachable, and the limit of %d direct upstream requests has been reached", c.cfg.Cluster, maxLastResorts),
 	}
 }

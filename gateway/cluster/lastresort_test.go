@@ -19,7 +19,7 @@ type slowUpstream struct {
 	gate chan struct{} // an answer for each value, any number once it is closed
 
 	mu            sync.Mutex
-	running, most int
+	running, peak int
 }
 
 func (u *slowUpstream) Get(ctx context.Context, _ cache.Request) (*cache.Object, error) {
@@ -38,24 +38,24 @@ func (u *slowUpstream) count(n int) int {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.running += n
-	u.most = max(u.most, u.running)
-	return u.most
+	u.peak = max(u.peak, u.running)
+	return u.peak
 }
 
 // A burst that finds all nodes dead is served by upstream, a few at a time; none
 // fails for being one too many.
-func TestLastResortsWaitForEachOther(t *testing.T) {
+func TestDirectUpstreamFetchesQueueBeyondTheLimit(t *testing.T) {
 	t.Parallel()
 	for _, serves := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newNodes(t, "eu/a/n1", "eu/a/n2", "us/a/u1")
 			for _, n := range f.nodes {
-				n.fails = unavailable // they are up by gossip
+				n.err = unavailable // they are up by gossip
 			}
 			u := &slowUpstream{gate: make(chan struct{})}
 			c := newCluster(t, f, func(cfg *cluster.Config) { cfg.Upstream = u })
 			errs := make(chan error, 100)
-			f.most = cap(errs)
+			f.maxFills = cap(errs)
 			for range cap(errs) {
 				go func() {
 					_, _, err := get(t, c, request(t, modName))
@@ -82,10 +82,10 @@ func TestLastResortsWaitForEachOther(t *testing.T) {
 				}
 			}
 			if !serves && failed == 0 {
-				t.Error("no client was told that upstream has too much to do")
+				t.Error("no request failed with Busy")
 			}
-			if most := u.count(0); most > 32 {
-				t.Errorf("%d fetches at a time, want 32 at most", most)
+			if peak := u.count(0); peak > 32 {
+				t.Errorf("%d fetches at a time, want 32 at most", peak)
 			}
 			if !serves {
 				close(u.gate)
@@ -96,40 +96,40 @@ func TestLastResortsWaitForEachOther(t *testing.T) {
 }
 
 // A node that was found busy by a hedge is no more dead than any other.
-func TestBusyHedgeIsNotDead(t *testing.T) {
+func TestBusyResponseToAHedgePreventsTheLastResort(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1", "eu/b/n2")
 		f.nodes["n1"].silent = true
-		f.nodes["n2"].fails = said(cache.Busy)
+		f.nodes["n2"].err = cacheError(cache.Busy)
 		u := &fakeUpstream{objects: map[string][]byte{zipName: []byte("x")}}
 		c := newCluster(t, f, func(cfg *cluster.Config) { cfg.Upstream = u })
 		if _, _, err := get(t, c, request(t, zipName)); !reasonIs(err, cache.Busy) {
 			t.Errorf("got %v, want Busy", err)
 		}
-		if u.asked > 0 {
-			t.Errorf("upstream was asked %d times", u.asked)
+		if u.calls > 0 {
+			t.Errorf("upstream was asked %d times", u.calls)
 		}
 	})
 }
 
 // Nobody goes upstream without the nodes while one of them answers, whatever gossip
 // says of it.
-func TestLastResortAfterAllWhoAnswer(t *testing.T) {
+func TestLastResortIsNotUsedWhileAnyNodeResponds(t *testing.T) {
 	t.Parallel()
 	for rank := range 4 {
 		for _, others := range []bool{true, false} {
 			synctest.Test(t, func(t *testing.T) {
 				f := newNodes(t, "eu/a/n1", "eu/a/n2", "eu/a/n3", "eu/a/n4", "us/a/u1")
 				for _, n := range f.nodes {
-					n.fails, n.down = unavailable, !others
+					n.err, n.down = unavailable, !others
 				}
-				well := f.nodes[f.ranks(modName)[rank]]
-				well.fails, well.down = nil, true
+				working := f.nodes[f.ranks(modName)[rank]]
+				working.err, working.down = nil, true
 				f.upstream[modName] = []byte("m")
 				u := &fakeUpstream{objects: map[string][]byte{modName: []byte("m")}}
 				checkGet(t, newCluster(t, f, func(cfg *cluster.Config) { cfg.Upstream = u }), request(t, modName), []byte("m"))
-				if u.asked > 0 {
+				if u.calls > 0 {
 					t.Errorf("rank %d answers, and upstream was asked; the others seem up: %t", rank, others)
 				}
 			})

@@ -56,7 +56,7 @@ func (m *metrics) request(obj *cache.Object, err error) {
 	m.requests.WithLabelValues("ok", obj.Source.String()).Inc()
 }
 
-func (m *metrics) failover(err error) { m.failovers.WithLabelValues(why(err)).Inc() }
+func (m *metrics) failover(err error) { m.failovers.WithLabelValues(failoverReason(err)).Inc() }
 
 func (m *metrics) repaired(result string) { m.repairs.WithLabelValues(result).Inc() }
 

@@ -18,12 +18,12 @@ import (
 
 // Who is alone with a zip reads the stream himself; a second client makes a spool,
 // and so does one that comes within 10 s.
-func TestAloneWithAZip(t *testing.T) {
+func TestZipIsSpooledOnlyForASecondClient(t *testing.T) {
 	t.Parallel()
 	data := pattern(1 << 20)
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1")
-		f.nodes["n1"].holds[zipName] = data
+		f.nodes["n1"].objects[zipName] = data
 		reg := prometheus.NewRegistry()
 		c := newCluster(t, f, func(cfg *cluster.Config) { cfg.Metrics = reg })
 		first := open(t, c, request(t, zipName))
@@ -32,17 +32,17 @@ func TestAloneWithAZip(t *testing.T) {
 			t.Fatal(err)
 		}
 		checkSpools(t, reg, 0, 0)
-		if f.opened() != 1 || f.narrow != 1 || first.Source != cache.Disk {
-			t.Errorf("%d streams are open, %d of them narrow, source %v; want one, narrow, from disk", f.opened(), f.narrow, first.Source)
+		if f.openBodies() != 1 || f.narrow != 1 || first.Source != cache.Disk {
+			t.Errorf("%d streams are open, %d of them narrow, source %v; want one, narrow, from disk", f.openBodies(), f.narrow, first.Source)
 		}
 		for range 3 {
 			time.Sleep(time.Minute)
 			checkGet(t, c, request(t, zipName), data)
 			checkSpools(t, reg, 1, int64(len(data)))
 		}
-		checkAsked(t, f, "n1 fill", "n1 fill", "n1 fill", "n1 fill")
+		checkCalls(t, f, "n1 fill", "n1 fill", "n1 fill", "n1 fill")
 		if f.narrow != 1 {
-			t.Errorf("%d streams were narrow, want but the first", f.narrow)
+			t.Errorf("%d streams were narrow, want only the first", f.narrow)
 		}
 		var got bytes.Buffer
 		if _, err := first.Body.(io.WriterTo).WriteTo(&got); err != nil || !bytes.Equal(got.Bytes(), data[10:]) {
@@ -59,33 +59,33 @@ func TestAloneWithAZip(t *testing.T) {
 }
 
 // The stream ends with its client.
-func TestAloneAndGone(t *testing.T) {
+func TestUnspooledStreamEndsWhenItsClientCancels(t *testing.T) {
 	t.Parallel()
 	data := pattern(1 << 20)
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1")
-		f.nodes["n1"].holds[zipName], f.nodes["n1"].steps = data, time.Second
+		f.nodes["n1"].objects[zipName], f.nodes["n1"].readDelay = data, time.Second
 		c := newCluster(t, f, nil)
-		ctx, leave := context.WithCancel(t.Context())
+		ctx, cancelClient := context.WithCancel(t.Context())
 		obj, err := c.Get(ctx, request(t, zipName))
 		if err != nil {
 			t.Fatal(err)
 		}
-		time.AfterFunc(1500*time.Millisecond, leave)
+		time.AfterFunc(1500*time.Millisecond, cancelClient)
 		if _, err := io.Copy(io.Discard, obj.Body); !errors.Is(err, context.Canceled) {
 			t.Errorf("the client that left: %v", err)
 		}
 		obj.Body.Close()
 		synctest.Wait()
-		if f.opened() != 0 {
-			t.Errorf("%d streams go on without a client", f.opened())
+		if f.openBodies() != 0 {
+			t.Errorf("%d streams go on without a client", f.openBodies())
 		}
 	})
 }
 
 // Many lone clients are more than what may be passed through, and many zips more
 // than what is remembered: the others are spooled.
-func TestManyAlone(t *testing.T) {
+func TestZipsBeyondThePassThroughLimitsAreSpooled(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)
 	synctest.Test(t, func(t *testing.T) {
@@ -124,12 +124,12 @@ func TestManyAlone(t *testing.T) {
 }
 
 // No client waits for the header any more: what comes then is dropped.
-func TestAloneLeavesEarly(t *testing.T) {
+func TestTimeoutBeforeTheHeaderLeaksNoStream(t *testing.T) {
 	t.Parallel()
 	data := pattern(1 << 20)
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1")
-		f.nodes["n1"].holds[zipName], f.nodes["n1"].delay = data, time.Second
+		f.nodes["n1"].objects[zipName], f.nodes["n1"].delay = data, time.Second
 		reg := prometheus.NewRegistry()
 		c := newCluster(t, f, func(cfg *cluster.Config) { cfg.Metrics = reg })
 		for _, limit := range []time.Duration{time.Millisecond, time.Second} { // the second just when the header comes
@@ -141,8 +141,8 @@ func TestAloneLeavesEarly(t *testing.T) {
 			}
 			cancel()
 			synctest.Wait()
-			if f.opened() != 0 {
-				t.Errorf("%d streams are open without a client", f.opened())
+			if f.openBodies() != 0 {
+				t.Errorf("%d streams are open without a client", f.openBodies())
 			}
 			time.Sleep(time.Minute)
 		}
@@ -152,30 +152,30 @@ func TestAloneLeavesEarly(t *testing.T) {
 }
 
 // leaver is nodes that a client leaves when they answer.
-type leaver struct {
+type cancelingNodes struct {
 	*fakeNodes
 
-	leave func()
+	cancelClient func()
 }
 
-func (l *leaver) Get(ctx context.Context, id string, req cache.Request, o wire.Options) (*cache.Object, error) {
+func (l *cancelingNodes) Get(ctx context.Context, id string, req cache.Request, o wire.Options) (*cache.Object, error) {
 	obj, err := l.fakeNodes.Get(ctx, id, req, o)
-	go l.leave()
+	go l.cancelClient()
 	return obj, err
 }
 
 // A client that leaves at the moment in which it is given the stream leaves nothing
 // open.
-func TestAloneLeavesAtOnce(t *testing.T) {
+func TestCancelDuringStreamHandoverLeaksNoStream(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1")
-		nodes := &leaver{fakeNodes: f}
+		nodes := &cancelingNodes{fakeNodes: f}
 		c := newCluster(t, f, func(cfg *cluster.Config) { cfg.Peers = nodes })
 		for _, req := range zipsOf(t, f, "n1", 500, data) {
 			ctx, cancel := context.WithCancel(t.Context())
-			nodes.leave = cancel
+			nodes.cancelClient = cancel
 			obj, err := c.Get(ctx, req)
 			switch {
 			case err == nil:
@@ -184,7 +184,7 @@ func TestAloneLeavesAtOnce(t *testing.T) {
 				t.Errorf("got %v", err)
 			}
 			synctest.Wait()
-			if n := f.opened(); n != 0 {
+			if n := f.openBodies(); n != 0 {
 				t.Fatalf("%d streams are open without a client", n)
 			}
 		}
@@ -192,13 +192,13 @@ func TestAloneLeavesAtOnce(t *testing.T) {
 }
 
 // A node dies under the only client of a zip: another goes on.
-func TestAloneGoesOn(t *testing.T) {
+func TestUnspooledZipResumesOnAnotherNode(t *testing.T) {
 	t.Parallel()
 	data := pattern(1 << 20)
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1", "eu/a/n2")
 		for _, n := range f.nodes {
-			n.holds[zipName], n.breakAt = data, 500_000
+			n.objects[zipName], n.breakAt = data, 500_000
 		}
 		c := newCluster(t, f, nil)
 		obj := open(t, c, request(t, zipName))
@@ -212,7 +212,7 @@ func TestAloneGoesOn(t *testing.T) {
 			t.Errorf("got %d bytes, %v", len(got), err)
 		}
 		obj.Body.Close()
-		if got := len(f.asked()); got != 2 || f.narrow != 2 {
+		if got := len(f.takeCalls()); got != 2 || f.narrow != 2 {
 			t.Errorf("asked %d times, %d of them narrow, want twice", got, f.narrow)
 		}
 	})

@@ -25,10 +25,10 @@ import (
 
 // publishers are nodes that publish: each call ends with what its node says next, the last of it for ever.
 type publishers struct {
-	mu    sync.Mutex
-	says  map[string][]error
-	takes time.Duration // each call
-	asked []string
+	mu      sync.Mutex
+	results map[string][]error
+	delay   time.Duration // each call
+	called  []string
 }
 
 func (p *publishers) Conn(id string) (grpc.ClientConnInterface, error) {
@@ -64,18 +64,18 @@ func (s *publishStream) SendMsg(m any) error {
 func (*publishStream) CloseSend() error { return nil }
 
 func (s *publishStream) RecvMsg(m any) error {
-	time.Sleep(s.takes)
+	time.Sleep(s.delay)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.asked = append(s.asked, s.id)
-	says := s.says[s.id]
-	if len(says) > 1 {
-		s.says[s.id] = says[1:]
+	s.called = append(s.called, s.id)
+	results := s.results[s.id]
+	if len(results) > 1 {
+		s.results[s.id] = results[1:]
 	}
-	if says[0] == nil {
+	if results[0] == nil {
 		m.(*ringmodv1.PublishResponse).H1 = string(s.data) //nolint:forcetypeassert // of this call
 	}
-	return wire.Status(says[0])
+	return wire.Status(results[0])
 }
 
 func TestAnotherNodePublishesWhenOneCannot(t *testing.T) {
@@ -85,39 +85,39 @@ func TestAnotherNodePublishesWhenOneCannot(t *testing.T) {
 	refused := &cache.Error{Reason: cache.Malformed, Text: "no go.mod"}
 	for name, tt := range map[string]struct {
 		a, b  []error
-		takes time.Duration
-		asked string // the first ones
+		delay time.Duration
+		calls string // the first ones
 		want  string // "": it is published
 	}{
-		"the first":                  {a: []error{nil}, asked: "a"},
-		"the first is down":          {a: []error{down}, b: []error{nil}, asked: "a b"},
-		"the first fails":            {a: []error{failed}, b: []error{nil}, asked: "a b"},
-		"the first is old":           {a: []error{old}, b: []error{nil}, asked: "a b"},
-		"both are down for a moment": {a: []error{down, down, nil}, b: []error{down}, asked: "a b a b a"},
-		"one is old, one restarts":   {a: []error{down, nil}, b: []error{old}, asked: "a b a"},
-		"one dies late":              {a: []error{down, nil}, b: []error{down}, takes: 10 * time.Minute, asked: "a b a"},
-		"refused":                    {a: []error{refused}, asked: "a", want: "no go.mod"},
-		"busy":                       {a: []error{busy}, asked: "a", want: "503 Slow Down"},
-		"both fail":                  {a: []error{failed}, b: []error{failed}, asked: "a b", want: "it failed"},
-		"both are old":               {a: []error{old}, b: []error{old}, asked: "a b", want: "upgrade them"},
-		"both are down":              {a: []error{down}, b: []error{down}, asked: "a b a b a b", want: "connection refused"},
+		"the first":                  {a: []error{nil}, calls: "a"},
+		"the first is down":          {a: []error{down}, b: []error{nil}, calls: "a b"},
+		"the first fails":            {a: []error{failed}, b: []error{nil}, calls: "a b"},
+		"the first is old":           {a: []error{old}, b: []error{nil}, calls: "a b"},
+		"both are down for a moment": {a: []error{down, down, nil}, b: []error{down}, calls: "a b a b a"},
+		"one is old, one restarts":   {a: []error{down, nil}, b: []error{old}, calls: "a b a"},
+		"one dies late":              {a: []error{down, nil}, b: []error{down}, delay: 10 * time.Minute, calls: "a b a"},
+		"refused":                    {a: []error{refused}, calls: "a", want: "no go.mod"},
+		"busy":                       {a: []error{busy}, calls: "a", want: "503 Slow Down"},
+		"both fail":                  {a: []error{failed}, b: []error{failed}, calls: "a b", want: "it failed"},
+		"both are old":               {a: []error{old}, b: []error{old}, calls: "a b", want: "upgrade them"},
+		"both are down":              {a: []error{down}, b: []error{down}, calls: "a b a b a b", want: "connection refused"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				p := &publishers{says: map[string][]error{"a": tt.a, "b": tt.b}, takes: tt.takes}
+				p := &publishers{results: map[string][]error{"a": tt.a, "b": tt.b}, delay: tt.delay}
 				nodes := newNodes(t, "eu//a", "eu//b")
 				c := newCluster(t, nodes, func(cfg *cluster.Config) { cfg.Conns = p })
 				zip := strings.Repeat("zip", 1<<17)
 				began := time.Now()
-				resp, err := c.Publish(t.Context(), keptBy(nodes.v, "a"), strings.NewReader(zip), int64(len(zip)))
+				resp, err := c.Publish(t.Context(), versionOwnedBy(nodes.v, "a"), strings.NewReader(zip), int64(len(zip)))
 				if tt.want == "" && (err != nil || resp.GetH1() != zip) || tt.want != "" && (err == nil || !strings.Contains(err.Error(), tt.want)) {
 					t.Errorf("got %d bytes, %v, want %q", len(resp.GetH1()), err, tt.want)
 				}
-				if first := strings.Fields(tt.asked); !slices.Equal(p.asked[:min(len(p.asked), len(first))], first) {
-					t.Errorf("asked %q, want %q first", p.asked, first)
+				if first := strings.Fields(tt.calls); !slices.Equal(p.called[:min(len(p.called), len(first))], first) {
+					t.Errorf("asked %q, want %q first", p.called, first)
 				}
-				if took := time.Since(began); tt.takes == 0 && took > 2*time.Minute {
+				if took := time.Since(began); tt.delay == 0 && took > 2*time.Minute {
 					t.Errorf("it took %v", took)
 				}
 			})
@@ -126,7 +126,7 @@ func TestAnotherNodePublishesWhenOneCannot(t *testing.T) {
 }
 
 // keptBy returns a version whose first node is that one.
-func keptBy(v *ring.View, id string) module.Version {
+func versionOwnedBy(v *ring.View, id string) module.Version {
 	for i := 0; ; i++ {
 		version := fmt.Sprintf("v1.%d.0", i)
 		if v.Member(v.Next().Ranks("eu", ring.OfVersion("example.com/m", version))[0]).ID == id {
@@ -135,18 +135,18 @@ func keptBy(v *ring.View, id string) module.Version {
 	}
 }
 
-func TestUploadGoesToTheNodeThatKeepsTheVersion(t *testing.T) {
+func TestPublishGoesToTheFirstReplicaOfTheVersion(t *testing.T) {
 	t.Parallel()
 	ids := []string{"a", "b", "c", "d"}
-	p := &publishers{says: map[string][]error{"a": {nil}, "b": {nil}, "c": {nil}, "d": {nil}}}
+	p := &publishers{results: map[string][]error{"a": {nil}, "b": {nil}, "c": {nil}, "d": {nil}}}
 	nodes := newNodes(t, "eu//a", "eu//b", "eu//c", "eu//d", "us//e")
 	c := newCluster(t, nodes, func(cfg *cluster.Config) { cfg.Conns = p })
 	for _, id := range ids {
-		if _, err := c.Publish(t.Context(), keptBy(nodes.v, id), strings.NewReader("zip"), 3); err != nil {
+		if _, err := c.Publish(t.Context(), versionOwnedBy(nodes.v, id), strings.NewReader("zip"), 3); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if !slices.Equal(p.asked, ids) {
-		t.Errorf("asked %q, want %q", p.asked, ids)
+	if !slices.Equal(p.called, ids) {
+		t.Errorf("asked %q, want %q", p.called, ids)
 	}
 }

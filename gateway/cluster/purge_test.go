@@ -13,7 +13,7 @@ import (
 )
 
 // Spools of what was purged are dropped, those that are being written cut; others stay.
-func TestPurgeDropsSpools(t *testing.T) {
+func TestDropDiscardsOnlyPurgedSpools(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		data := pattern(1 << 20)
@@ -21,21 +21,21 @@ func TestPurgeDropsSpools(t *testing.T) {
 		reqs := zipsOf(t, f, "n1", 3, data)
 		reg := prometheus.NewRegistry()
 		c := newCluster(t, f, func(cfg *cluster.Config) { cfg.Metrics = reg })
-		share(t, f, c, reqs...)
+		primeSpool(t, f, c, reqs...)
 		checkGet(t, c, reqs[0], data) // kept
 		checkGet(t, c, reqs[1], data) // kept, and not purged
-		f.change("n1", func(n *fakeNode) { n.steps = time.Second })
+		f.change("n1", func(n *fakeNode) { n.readDelay = time.Second })
 		running := open(t, c, reqs[2])
 		time.Sleep(10*time.Second - time.Millisecond)
-		gone := map[string]bool{reqs[0].Target.String(): true, reqs[2].Target.String(): true}
-		c.Drop(func(name string) bool { return gone[name] })
+		purged := map[string]bool{reqs[0].Target.String(): true, reqs[2].Target.String(): true}
+		c.Drop(func(name string) bool { return purged[name] })
 		if n, err := io.Copy(io.Discard, running.Body); err == nil || n >= int64(len(data)) {
-			t.Errorf("a follower got %d bytes, %v, want that it ends", n, err)
+			t.Errorf("a reader of the purged spool got %d bytes, %v, want an error", n, err)
 		}
 		running.Body.Close()
 		f.change("n1", func(n *fakeNode) {
-			n.says, n.caches = said(cache.Purged), said(cache.Purged)
-			clear(n.holds)
+			n.fillErr, n.missErr = cacheError(cache.Purged), cacheError(cache.Purged)
+			clear(n.objects)
 		})
 		for i, want := range []bool{false, true, false} {
 			if _, _, err := get(t, c, reqs[i]); (err == nil) != want || !want && !reasonIs(err, cache.Purged) {

@@ -45,7 +45,7 @@ func (c *Cluster) race(size int) *race {
 }
 
 // start asks n. The outcome has to be taken, or left to end.
-func (r *race) start(ctx context.Context, q question, n candidate, mode cache.Mode) {
+func (r *race) start(ctx context.Context, q query, n candidate, mode cache.Mode) {
 	ctx, cancel := context.WithCancel(ctx)
 	r.calls[n.id] = cancel
 	r.running++
@@ -72,15 +72,15 @@ func (r *race) end(winner string) {
 }
 
 // call asks one node. cancel ends ctx, which it does at once after an error.
-func (c *Cluster) call(ctx context.Context, cancel context.CancelFunc, q question, n candidate, mode cache.Mode) outcome {
+func (c *Cluster) call(ctx context.Context, cancel context.CancelFunc, q query, n candidate, mode cache.Mode) outcome {
 	req := q.req
 	req.Mode = mode
 	o := wire.Options{
-		Pool: c.cfg.Pool, Resume: q.resume, First: firstLimit(n, mode),
+		Pool: c.cfg.Pool, Resume: q.resume, First: firstTimeout(n, mode),
 		// A client of a zip hashes what is in it (go.sum).
 		CRCOnly:  q.req.Target.Kind == target.Zip,
 		Narrow:   q.slow,
-		OnHeader: func(h *ringmodv1.Header) { c.fanouts.note(req.Target, h.GetFanout()) },
+		OnHeader: func(h *ringmodv1.Header) { c.fanouts.record(req.Target, h.GetFanout()) },
 	}
 	if !n.replica && n.rank < q.spread {
 		o.Fanout = q.spread
@@ -108,7 +108,7 @@ func (c *Cluster) get(ctx context.Context, id string, req cache.Request, o wire.
 // of life comes after a heartbeat. Where a fill may begin, or the way is long,
 // leaving early costs more than waiting; but not where the node is believed to be
 // dead.
-func firstLimit(n candidate, mode cache.Mode) time.Duration {
+func firstTimeout(n candidate, mode cache.Mode) time.Duration {
 	if n.usable && (n.far || mode == cache.AllowFill) {
 		return 0
 	}

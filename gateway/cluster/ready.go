@@ -15,31 +15,31 @@ import (
 const (
 	// meeting is how long requests wait for the first node. After that none waits for
 	// outageMemory.
-	meeting   = 5 * time.Second
-	lookAgain = 20 * time.Millisecond // for it
+	discoveryTimeout      = 5 * time.Second
+	discoveryPollInterval = 20 * time.Millisecond // for it
 
-	maxGreeted       = 3               // nodes that Ready asks how they are
-	unreachablePause = 3 * time.Second // before it makes sense to ask again
+	maxReadyChecks        = 3               // nodes that Ready asks how they are
+	unreachableRetryAfter = 3 * time.Second // before it makes sense to ask again
 )
 
 // meet waits until a node is known, as a gateway that has just started knows none for a
 // moment, and the go command never asks twice. An error is that of ctx; when time is up,
 // the search says what is wrong.
-func (c *Cluster) meet(ctx context.Context) error {
+func (c *Cluster) awaitDiscovery(ctx context.Context) error {
 	for {
-		if slices.ContainsFunc(c.cfg.View.View().Members(), mayBeAsked) {
-			if c.alone.Load() != nil {
-				c.alone.Store(nil)
+		if slices.ContainsFunc(c.cfg.View.View().Members(), isServing) {
+			if c.noNodeSince.Load() != nil {
+				c.noNodeSince.Store(nil)
 			}
 			return nil
 		}
-		now, since := time.Now(), c.alone.Load()
-		if since == nil || now.Sub(*since) >= meeting+outageMemory {
-			c.alone.Store(&now)
-		} else if now.Sub(*since) >= meeting {
+		now, since := time.Now(), c.noNodeSince.Load()
+		if since == nil || now.Sub(*since) >= discoveryTimeout+outageTTL {
+			c.noNodeSince.Store(&now)
+		} else if now.Sub(*since) >= discoveryTimeout {
 			return nil
 		}
-		if work.Sleep(ctx, lookAgain) != nil {
+		if work.Sleep(ctx, discoveryPollInterval) != nil {
 			return ctx.Err()
 		}
 	}
@@ -54,9 +54,9 @@ func (c *Cluster) Ready() error {
 		return errNoNode()
 	case len(usable) == 0:
 		return c.unreachable(nil)
-	case !c.anyAnswers(usable):
+	case !c.anyHealthy(usable):
 		return &cache.Error{
-			Reason: cache.Busy, RetryAfter: unreachablePause,
+			Reason: cache.Busy, RetryAfter: unreachableRetryAfter,
 			Text: fmt.Sprintf("no node of cluster %s responds on its gRPC address, although %d appear to be up: check firewalls and certificates", c.cfg.Cluster, len(usable)),
 		}
 	}
@@ -65,17 +65,17 @@ func (c *Cluster) Ready() error {
 
 // anyAnswers reports whether one of some nodes says that it is well. That members gossip does
 // not mean that they can be asked.
-func (c *Cluster) anyAnswers(ids []string) bool {
+func (c *Cluster) anyHealthy(ids []string) bool {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	rand.Shuffle(len(ids), func(i, j int) { ids[i], ids[j] = ids[j], ids[i] })
-	ids = ids[:min(maxGreeted, len(ids))]
-	answers := make(chan bool, len(ids))
+	ids = ids[:min(maxReadyChecks, len(ids))]
+	results := make(chan bool, len(ids))
 	for _, id := range ids {
-		go func() { answers <- c.cfg.Peers.Answers(ctx, id) }()
+		go func() { results <- c.cfg.Peers.Answers(ctx, id) }()
 	}
 	for range ids {
-		if <-answers {
+		if <-results {
 			return true
 		}
 	}
@@ -89,13 +89,13 @@ func (c *Cluster) Reachable() int {
 }
 
 // mayBeAsked reports whether a node holds what it should: one that joins does not yet.
-func mayBeAsked(m ring.Member) bool { return m.State != ring.Joining }
+func isServing(m ring.Member) bool { return m.State != ring.Joining }
 
 // nodes returns how many nodes are known that may be asked, and the ids of those that seem
 // usable.
 func (c *Cluster) nodes() (known int, usable []string) {
 	for _, m := range c.cfg.View.View().Members() {
-		if !mayBeAsked(m) {
+		if !isServing(m) {
 			continue
 		}
 		known++
@@ -108,7 +108,7 @@ func (c *Cluster) nodes() (known int, usable []string) {
 
 func errNoNode() error {
 	return &cache.Error{
-		Reason: cache.Busy, RetryAfter: unreachablePause,
+		Reason: cache.Busy, RetryAfter: unreachableRetryAfter,
 		Text: "this gateway has not discovered any node yet; if this persists, check its --join or --view-from addresses and that the nodes are running",
 	}
 }
@@ -117,12 +117,12 @@ func errNoNode() error {
 // reasons.
 func (c *Cluster) unreachable(cause error) error {
 	known, usable := c.nodes()
-	can := "can serve the request"
+	problem := "can serve the request"
 	if len(usable) == 0 {
-		can = "is reachable"
+		problem = "is reachable"
 	}
 	return &cache.Error{
-		Reason: cache.Busy, RetryAfter: unreachablePause, Err: cause,
-		Text: fmt.Sprintf("no node of cluster %s %s (%d known, %d up)", c.cfg.Cluster, can, known, len(usable)),
+		Reason: cache.Busy, RetryAfter: unreachableRetryAfter, Err: cause,
+		Text: fmt.Sprintf("no node of cluster %s %s (%d known, %d up)", c.cfg.Cluster, problem, known, len(usable)),
 	}
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // A node that joins is not asked yet, so a gateway that knows no other is not ready.
-func TestReadyWhileANodeJoins(t *testing.T) {
+func TestNotReadyWhileTheOnlyNodeIsJoining(t *testing.T) {
 	t.Parallel()
 	n := ring.Member{ID: "n1", Region: "eu", State: ring.Joining, Role: ring.Node, Weight: 1, Addr: "n1:1"}
 	err := newCluster(t, newNodesOf(t, n), nil).Ready()
@@ -40,24 +40,24 @@ func (l lateNodes) View() *ring.View {
 func TestRequestsWaitForTheFirstNode(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
-		name         string
-		after        time.Duration // nodes are known
-		asked        time.Duration // the second request comes
-		first, other time.Duration // they take; less: it is answered with a 503
+		name          string
+		after         time.Duration // nodes are known
+		secondAt      time.Duration // the second request comes
+		first, second time.Duration // they take; less: it is answered with a 503
 	}{
-		{"at once", 0, 0, 0, 0},
+		{"immediately", 0, 0, 0, 0},
 		{"soon", 300 * time.Millisecond, 200 * time.Millisecond, 300 * time.Millisecond, 100 * time.Millisecond},
 		{"just in time", 5 * time.Second, time.Second, 5 * time.Second, 4 * time.Second},
 		{"too late", time.Minute, 3 * time.Second, -5 * time.Second, -2 * time.Second},
-		{"not again at once", time.Minute, 7 * time.Second, -5 * time.Second, 0},
+		{"no second wait right after a timeout", time.Minute, 7 * time.Second, -5 * time.Second, 0},
 		{"again after a while", 17 * time.Second, 16 * time.Second, -5 * time.Second, time.Second},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newNodes(t, "eu/a/n1")
-			f.nodes["n1"].holds[modName] = []byte("m")
-			f.most = 2 // requests at once
+			f.nodes["n1"].objects[modName] = []byte("m")
+			f.maxFills = 2 // requests at once
 			c := newCluster(t, f, func(cfg *cluster.Config) { cfg.View = lateNodes{f, time.Now().Add(test.after)} })
-			ask := func(want time.Duration) {
+			check := func(want time.Duration) {
 				start := time.Now()
 				_, _, err := get(t, c, request(t, modName))
 				took := time.Since(start)
@@ -66,16 +66,16 @@ func TestRequestsWaitForTheFirstNode(t *testing.T) {
 				}
 			}
 			var requests sync.WaitGroup
-			requests.Go(func() { ask(test.first) })
-			time.Sleep(test.asked)
-			ask(test.other)
+			requests.Go(func() { check(test.first) })
+			time.Sleep(test.secondAt)
+			check(test.second)
 			requests.Wait()
 		})
 	}
 }
 
 // Members that gossip may be out of reach all the same: behind a firewall, or by certificates.
-func TestReadyAsksANode(t *testing.T) {
+func TestReadyRequiresASuccessfulHealthCheck(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1", "eu/a/n2")

@@ -15,7 +15,7 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/wire"
 )
 
-func TestOtherRegions(t *testing.T) {
+func TestFailuresInTheLocalRegionFallBackToOtherRegions(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)
 	tests := []struct {
@@ -28,74 +28,74 @@ func TestOtherRegions(t *testing.T) {
 		ok     bool
 	}{
 		{"our region is dead, another has it", zipName, func(f *fakeNodes) {
-			f.nodes["e1"].fails, f.nodes["u1"].holds[zipName] = unavailable, data
+			f.nodes["e1"].err, f.nodes["u1"].objects[zipName] = unavailable, data
 		}, cache.Region, 0, 0, true},
 		{"our region is down, another fills", zipName, func(f *fakeNodes) {
 			f.nodes["e1"].down = true
 		}, cache.Upstream, 0, 0, true},
 		{"our region reaches neither upstream nor other regions", zipName, func(f *fakeNodes) {
-			f.nodes["e1"].says = &cache.Error{Reason: cache.Slow, Unreachable: true}
+			f.nodes["e1"].fillErr = &cache.Error{Reason: cache.Slow, Unreachable: true}
 		}, cache.Upstream, 0, 0, true},
 		{"upstream is rate limiting", zipName, func(f *fakeNodes) {
-			f.nodes["e1"].says = &cache.Error{Reason: cache.Busy, Source: "proxy.example"}
+			f.nodes["e1"].fillErr = &cache.Error{Reason: cache.Busy, Source: "proxy.example"}
 		}, 0, cache.Busy, 0, false},
 		{"no region reaches upstream", zipName, func(f *fakeNodes) {
 			for _, n := range f.nodes {
-				n.says = &cache.Error{Reason: cache.Slow, Unreachable: true}
+				n.fillErr = &cache.Error{Reason: cache.Slow, Unreachable: true}
 			}
 		}, 0, cache.Slow, 0, false},
 		{"the nearest first", zipName, func(f *fakeNodes) {
-			f.nodes["e1"].down, f.nodes["u1"].fails = true, said(cache.Internal)
-			f.nodes["a1"].holds[zipName] = data
+			f.nodes["e1"].down, f.nodes["u1"].err = true, cacheError(cache.Internal)
+			f.nodes["a1"].objects[zipName] = data
 		}, cache.Region, 0, 0, true},
 		{"upstream has lost it, another region has not", zipName, func(f *fakeNodes) {
-			f.nodes["e1"].says, f.nodes["a1"].holds[zipName] = said(cache.NotFound), data
+			f.nodes["e1"].fillErr, f.nodes["a1"].objects[zipName] = cacheError(cache.NotFound), data
 		}, cache.Region, 0, 0, true},
 		{"upstream is broken, another region has it", modName, func(f *fakeNodes) {
-			f.nodes["e1"].says, f.nodes["a1"].holds[modName], f.nodes["a1"].delay = said(cache.Broken), data, time.Second
+			f.nodes["e1"].fillErr, f.nodes["a1"].objects[modName], f.nodes["a1"].delay = cacheError(cache.Broken), data, time.Second
 		}, cache.Region, 0, time.Second, true},
 		{"upstream is broken, a node has it that seems dead", modName, func(f *fakeNodes) {
-			f.nodes["e1"].says, f.nodes["a1"].holds[modName], f.nodes["a1"].down = said(cache.Broken), data, true
+			f.nodes["e1"].fillErr, f.nodes["a1"].objects[modName], f.nodes["a1"].down = cacheError(cache.Broken), data, true
 		}, cache.Region, 0, 0, true},
 		{"upstream has lost it, a node has it that seems dead", zipName, func(f *fakeNodes) {
-			f.nodes["e1"].says, f.nodes["a1"].holds[zipName], f.nodes["a1"].down = said(cache.Gone), data, true
+			f.nodes["e1"].fillErr, f.nodes["a1"].objects[zipName], f.nodes["a1"].down = cacheError(cache.Gone), data, true
 		}, cache.Region, 0, 0, true},
-		{"the youngest list, and none waits for a node that seems dead", listName, func(f *fakeNodes) {
-			f.nodes["e1"].says, f.nodes["a1"].down, f.nodes["a1"].silent = said(cache.Broken), true, true
-			f.nodes["u1"].holds[listName], f.nodes["u1"].age = data, time.Hour
+		{"a cached list does not wait for a node that seems dead", listName, func(f *fakeNodes) {
+			f.nodes["e1"].fillErr, f.nodes["a1"].down, f.nodes["a1"].silent = cacheError(cache.Broken), true, true
+			f.nodes["u1"].objects[listName], f.nodes["u1"].age = data, time.Hour
 		}, cache.Region, 0, 0, true},
 		{"upstream is broken, the others are silent", modName, func(f *fakeNodes) {
-			f.nodes["e1"].says, f.nodes["a1"].silent, f.nodes["u1"].silent = said(cache.Broken), true, true
+			f.nodes["e1"].fillErr, f.nodes["a1"].silent, f.nodes["u1"].silent = cacheError(cache.Broken), true, true
 		}, 0, cache.Broken, 2 * time.Second, false},
 		{"upstream is broken, none has it", modName, func(f *fakeNodes) {
-			f.nodes["e1"].says, f.nodes["u1"].fails = said(cache.Slow), unavailable
+			f.nodes["e1"].fillErr, f.nodes["u1"].err = cacheError(cache.Slow), unavailable
 		}, 0, cache.Slow, 0, false},
-		{"another region says no while a third has it", modName, func(f *fakeNodes) {
-			f.nodes["e1"].fails, f.nodes["u1"].says, f.nodes["a1"].holds[modName] = unavailable, said(cache.Gone), data
+		{"another region returns Gone while a third has it", modName, func(f *fakeNodes) {
+			f.nodes["e1"].err, f.nodes["u1"].fillErr, f.nodes["a1"].objects[modName] = unavailable, cacheError(cache.Gone), data
 		}, cache.Region, 0, 0, true},
-		{"an absent list is absent", listName, func(f *fakeNodes) {
-			f.nodes["e1"].says, f.nodes["a1"].holds[listName] = said(cache.NotFound), data
+		{"a missing list is final", listName, func(f *fakeNodes) {
+			f.nodes["e1"].fillErr, f.nodes["a1"].objects[listName] = cacheError(cache.NotFound), data
 		}, 0, cache.NotFound, 0, false},
-		{"the youngest list", listName, func(f *fakeNodes) {
-			f.nodes["e1"].says = said(cache.Broken)
-			f.nodes["u1"].holds[listName], f.nodes["u1"].age = data[:100], time.Hour
-			f.nodes["a1"].holds[listName], f.nodes["a1"].age, f.nodes["a1"].delay = data, time.Minute, time.Second
+		{"the freshest list", listName, func(f *fakeNodes) {
+			f.nodes["e1"].fillErr = cacheError(cache.Broken)
+			f.nodes["u1"].objects[listName], f.nodes["u1"].age = data[:100], time.Hour
+			f.nodes["a1"].objects[listName], f.nodes["a1"].age, f.nodes["a1"].delay = data, time.Minute, time.Second
 		}, cache.Region, 0, time.Second, true},
 		{"an older list that comes later", listName, func(f *fakeNodes) {
-			f.nodes["e1"].says = said(cache.Broken)
-			f.nodes["u1"].holds[listName], f.nodes["u1"].age = data, time.Minute
-			f.nodes["a1"].holds[listName], f.nodes["a1"].age, f.nodes["a1"].delay = data[:100], time.Hour, time.Second
+			f.nodes["e1"].fillErr = cacheError(cache.Broken)
+			f.nodes["u1"].objects[listName], f.nodes["u1"].age = data, time.Minute
+			f.nodes["a1"].objects[listName], f.nodes["a1"].age, f.nodes["a1"].delay = data[:100], time.Hour, time.Second
 		}, cache.Region, 0, time.Second, true},
-		{"a list that was put together comes later", listName, func(f *fakeNodes) {
-			f.nodes["e1"].says = said(cache.Broken)
-			f.nodes["u1"].holds[listName], f.nodes["u1"].age = data, time.Hour
-			f.nodes["a1"].holds[listName], f.nodes["a1"].undated, f.nodes["a1"].delay = data[:100], true, time.Second
+		{"a synthesized list that comes later", listName, func(f *fakeNodes) {
+			f.nodes["e1"].fillErr = cacheError(cache.Broken)
+			f.nodes["u1"].objects[listName], f.nodes["u1"].age = data, time.Hour
+			f.nodes["a1"].objects[listName], f.nodes["a1"].undated, f.nodes["a1"].delay = data[:100], true, time.Second
 		}, cache.Region, 0, time.Second, true},
-		{"the youngest list that comes in time", listName, func(f *fakeNodes) {
-			f.nodes["e1"].says = said(cache.Busy)
-			f.nodes["e1"].fails = said(cache.Broken)
-			f.nodes["u1"].holds[listName], f.nodes["u1"].age = data, time.Hour
-			f.nodes["a1"].holds[listName], f.nodes["a1"].age, f.nodes["a1"].delay = data[:100], time.Minute, time.Minute
+		{"the freshest list that comes in time", listName, func(f *fakeNodes) {
+			f.nodes["e1"].fillErr = cacheError(cache.Busy)
+			f.nodes["e1"].err = cacheError(cache.Broken)
+			f.nodes["u1"].objects[listName], f.nodes["u1"].age = data, time.Hour
+			f.nodes["a1"].objects[listName], f.nodes["a1"].age, f.nodes["a1"].delay = data[:100], time.Minute, time.Minute
 		}, cache.Region, 0, 2 * time.Second, true},
 	}
 	for _, test := range tests {
@@ -125,13 +125,13 @@ func TestOtherRegions(t *testing.T) {
 // What a coordinator says of upstream in the middle of a fill is no reason to fail
 // either while another region has a copy: also when upstream has announced another
 // size, as far as what is answered was held back.
-func TestCopiesAfterHalfAFill(t *testing.T) {
+func TestFillThatFailsMidBodyFallsBackToAMatchingCopy(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
-		size  int  // of the object
-		other bool // upstream sends something shorter
-		at    int64
-		ok    bool
+		size    int  // of the object
+		shorter bool // upstream sends something shorter
+		at      int64
+		ok      bool
 	}{
 		"small, at its first byte": {1000, false, 1, true},
 		"small, of another size":   {200 << 10, true, 100_000, true},
@@ -141,14 +141,14 @@ func TestCopiesAfterHalfAFill(t *testing.T) {
 		"large, of other bytes":    {300 << 10, false, -100_000, false},
 	} {
 		for _, reason := range []cache.Reason{cache.Broken, cache.Slow, cache.Mismatch, cache.NotFound} {
-			bothWays(t, func(t way) {
+			withAndWithoutSpool(t, func(t spoolTest) {
 				data := pattern(tt.size)
 				f := newNodes(t, "eu/a/e1", "us/a/u1", "asia/a/a1")
-				f.nodes["a1"].holds[zipName] = data
+				f.nodes["a1"].objects[zipName] = data
 				e1 := f.nodes["e1"]
-				e1.breakAt, e1.broken = tt.at, said(reason)
+				e1.breakAt, e1.breakErr = tt.at, cacheError(reason)
 				f.upstream[zipName] = data
-				if tt.other {
+				if tt.shorter {
 					f.upstream[zipName] = data[:len(data)-10]
 				}
 				if tt.at < 0 {
@@ -167,14 +167,14 @@ func TestCopiesAfterHalfAFill(t *testing.T) {
 }
 
 // Nor is a node whose disk fails under a fill of what upstream sends wrong.
-func TestCopyAfterAFillOfAFailingNode(t *testing.T) {
+func TestNodeFailureDuringASmallFillFallsBackToACopy(t *testing.T) {
 	t.Parallel()
-	bothWays(t, func(t way) {
+	withAndWithoutSpool(t, func(t spoolTest) {
 		data := pattern(1000)
 		f := newNodes(t, "eu/a/e1", "us/a/u1")
-		f.nodes["u1"].holds[zipName] = data
+		f.nodes["u1"].objects[zipName] = data
 		f.upstream[zipName] = data[:900]
-		f.nodes["e1"].breakAt, f.nodes["e1"].broken = 1, said(cache.Internal)
+		f.nodes["e1"].breakAt, f.nodes["e1"].breakErr = 1, cacheError(cache.Internal)
 		got, _, err := get(t, newCluster(t, f, t.change), request(t, zipName))
 		if err != nil || !bytes.Equal(got, data) {
 			t.Errorf("got %d bytes, %v, want all of the copy", len(got), err)
@@ -185,19 +185,19 @@ func TestCopyAfterAFillOfAFailingNode(t *testing.T) {
 // fakeUpstream is the last resort.
 type fakeUpstream struct {
 	objects map[string][]byte
-	asked   int
+	calls   int
 	panics  bool
 	short   bool // bodies end before they should
 }
 
 func (u *fakeUpstream) Get(_ context.Context, req cache.Request) (*cache.Object, error) {
-	u.asked++
+	u.calls++
 	data, ok := u.objects[req.Target.String()]
 	switch {
 	case u.panics:
 		panic("upstream")
 	case !ok:
-		return nil, said(cache.NotFound)
+		return nil, cacheError(cache.NotFound)
 	}
 	body := data
 	if u.short {
@@ -206,7 +206,7 @@ func (u *fakeUpstream) Get(_ context.Context, req cache.Request) (*cache.Object,
 	return &cache.Object{Size: int64(len(data)), Source: cache.Upstream, Body: io.NopCloser(bytes.NewReader(body))}, nil
 }
 
-func TestLastResort(t *testing.T) {
+func TestLastResortServesOnlyPublicModulesWhileNodesAreDown(t *testing.T) {
 	t.Parallel()
 	data := pattern(300 << 10)
 	tests := []struct {
@@ -215,7 +215,7 @@ func TestLastResort(t *testing.T) {
 		setup func(f *fakeNodes)
 		want  cache.Reason
 		ok    bool
-		asked int
+		calls int
 	}{
 		{"zip", request(t, zipName), func(*fakeNodes) {}, 0, true, 1},
 		{"list", request(t, listName), func(*fakeNodes) {}, 0, true, 1},
@@ -223,8 +223,8 @@ func TestLastResort(t *testing.T) {
 		{"private", request(t, "corp.example.com/x/@v/v1.0.0.zip"), func(*fakeNodes) {}, cache.Busy, false, 0},
 		{"private lookup", request(t, "sumdb/sum.golang.org/lookup/corp.example.com/x@v1.0.0"), func(*fakeNodes) {}, cache.Busy, false, 0},
 		{"no fill", cache.Request{Target: mustParse(t, zipName), Mode: cache.OnlyIfCached}, func(*fakeNodes) {}, cache.Busy, false, 0},
-		{"busy is not dead", request(t, zipName), func(f *fakeNodes) { f.nodes["n1"].fails = said(cache.Busy) }, cache.Busy, false, 0},
-		{"a node answers", request(t, zipName), func(f *fakeNodes) { f.nodes["n1"].fails = said(cache.Slow) }, cache.Slow, false, 0},
+		{"busy is not dead", request(t, zipName), func(f *fakeNodes) { f.nodes["n1"].err = cacheError(cache.Busy) }, cache.Busy, false, 0},
+		{"a node answers", request(t, zipName), func(f *fakeNodes) { f.nodes["n1"].err = cacheError(cache.Slow) }, cache.Slow, false, 0},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -232,7 +232,7 @@ func TestLastResort(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := newNodes(t, "eu/a/n1", "eu/a/n2", "us/a/u1")
 				for _, n := range f.nodes {
-					n.fails = unavailable
+					n.err = unavailable
 				}
 				for _, id := range f.ranks(test.req.Target.String())[:1] { // so that it is asked with leave to fill
 					f.nodes["n1"], f.nodes[id] = f.nodes[id], f.nodes["n1"]
@@ -244,27 +244,27 @@ func TestLastResort(t *testing.T) {
 				if test.ok && (err != nil || !bytes.Equal(got, data) || obj.Source != cache.Upstream) || !test.ok && !reasonIs(err, test.want) {
 					t.Errorf("got %d bytes, %v, want ok %t, %v", len(got), err, test.ok, test.want)
 				}
-				if u.asked != test.asked {
-					t.Errorf("upstream was asked %d times, want %d", u.asked, test.asked)
+				if u.calls != test.calls {
+					t.Errorf("upstream was asked %d times, want %d", u.calls, test.calls)
 				}
 				if !test.ok {
 					return
 				}
 				_, obj, err = get(t, c, test.req)
 				if !test.req.Target.Kind.Immutable() { // which the gateway keeps
-					if err != nil || u.asked != 2 || obj.Unverified {
-						t.Errorf("asked again: %v, from upstream %d times, unverified %t", err, u.asked, obj.Unverified)
+					if err != nil || u.calls != 2 || obj.Unverified {
+						t.Errorf("asked again: %v, from upstream %d times, unverified %t", err, u.calls, obj.Unverified)
 					}
 					return
 				}
 				for _, want := range []int{1, 1, 2} {
-					if got, obj, err = get(t, c, test.req); err != nil || !bytes.Equal(got, data) || !obj.Unverified || u.asked != want {
-						t.Errorf("asked again: %d bytes, %v, unverified %t, from upstream %d times, want %d", len(got), err, obj.Unverified, u.asked, want)
+					if got, obj, err = get(t, c, test.req); err != nil || !bytes.Equal(got, data) || !obj.Unverified || u.calls != want {
+						t.Errorf("asked again: %d bytes, %v, unverified %t, from upstream %d times, want %d", len(got), err, obj.Unverified, u.calls, want)
 					}
 					time.Sleep(40 * time.Second)
 				}
 				for _, n := range f.nodes {
-					n.fails = nil
+					n.err = nil
 				}
 				f.upstream[test.req.Target.String()] = data[1:]
 				if got, _, err = get(t, c, test.req); err != nil || !bytes.Equal(got, data[1:]) {
@@ -276,11 +276,11 @@ func TestLastResort(t *testing.T) {
 }
 
 // What ends too early never looks whole.
-func TestShortLastResort(t *testing.T) {
+func TestTruncatedLastResortBodyIsAnError(t *testing.T) {
 	t.Parallel()
-	bothWays(t, func(t way) {
+	withAndWithoutSpool(t, func(t spoolTest) {
 		f := newNodes(t, "eu/a/n1")
-		f.nodes["n1"].fails = unavailable
+		f.nodes["n1"].err = unavailable
 		u := &fakeUpstream{objects: map[string][]byte{zipName: pattern(300 << 10), modName: pattern(100)}, short: true}
 		c := newCluster(t, f, func(cfg *cluster.Config) {
 			cfg.Upstream = u
@@ -296,12 +296,12 @@ func TestShortLastResort(t *testing.T) {
 	})
 }
 
-func TestNobody(t *testing.T) {
+func TestBusyErrorExplainsWhyNoNodeIsAvailable(t *testing.T) {
 	t.Parallel()
 	text := func(err error) string {
 		e, _ := errors.AsType[*cache.Error](err)
 		if e == nil || e.Reason != cache.Busy || e.RetryAfter == 0 {
-			t.Errorf("got %v, want Busy with a pause", err)
+			t.Errorf("got %v, want Busy with RetryAfter", err)
 			return ""
 		}
 		return e.Text
@@ -310,7 +310,7 @@ func TestNobody(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			f := newNodes(t, "eu/a/n1", "eu/a/n2", "us/a/u1")
 			for _, n := range f.nodes {
-				n.fails, n.down = unavailable, true
+				n.err, n.down = unavailable, true
 			}
 			c := newCluster(t, f, nil)
 			_, _, err := get(t, c, request(t, name))
@@ -318,7 +318,7 @@ func TestNobody(t *testing.T) {
 				t.Errorf("%s: got %q, want %q", name, got, want)
 			}
 			if !errors.Is(err, unavailable) {
-				t.Errorf("%s: %v does not tell why", name, err)
+				t.Errorf("%s: %v does not wrap the cause", name, err)
 			}
 			if got, want := text(c.Ready()), "no node of cluster test is reachable (3 known, 0 up)"; got != want {
 				t.Errorf("ready: got %q, want %q", got, want)
@@ -341,7 +341,7 @@ func TestNobody(t *testing.T) {
 					t.Errorf("%s: got %q, ready %v", what, got, c.Ready())
 				}
 			}
-			if u.asked > 0 {
+			if u.calls > 0 {
 				t.Error("upstream was asked by a gateway that knows no node")
 			}
 		})
@@ -349,13 +349,13 @@ func TestNobody(t *testing.T) {
 }
 
 // A node that is away for a moment is waited for.
-func TestPersistence(t *testing.T) {
+func TestRequestSurvivesABriefNodeOutage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1")
-		f.nodes["n1"].holds[modName] = []byte("m")
-		f.nodes["n1"].fails = unavailable
-		time.AfterFunc(200*time.Millisecond, func() { f.change("n1", func(n *fakeNode) { n.fails = nil }) })
+		f.nodes["n1"].objects[modName] = []byte("m")
+		f.nodes["n1"].err = unavailable
+		time.AfterFunc(200*time.Millisecond, func() { f.change("n1", func(n *fakeNode) { n.err = nil }) })
 		start := time.Now()
 		checkGet(t, newCluster(t, f, nil), request(t, modName), []byte("m"))
 		if took := time.Since(start); took > 2*time.Second {
@@ -365,28 +365,28 @@ func TestPersistence(t *testing.T) {
 }
 
 // What was said before no node could be reached counts no more when one can.
-func TestPersistenceAsksAnew(t *testing.T) {
+func TestNextRoundRetriesNodesThatMissedOrFailed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		f, ranks := three(t, modName, 1)
+		f, ranks := threeNodes(t, modName, 1)
 		f.upstream[modName] = []byte("m")
 		for _, id := range ranks[:2] { // the coordinator is dead, the near one has nothing and dies then
-			f.nodes[id].fails = unavailable
+			f.nodes[id].err = unavailable
 		}
 		f.nodes[ranks[2]].down = true
-		f.nodes[ranks[1]].fails, f.nodes[ranks[1]].says = nil, said(cache.Internal)
-		time.AfterFunc(10*time.Millisecond, func() { f.change(ranks[1], func(n *fakeNode) { n.says = nil }) })
+		f.nodes[ranks[1]].err, f.nodes[ranks[1]].fillErr = nil, cacheError(cache.Internal)
+		time.AfterFunc(10*time.Millisecond, func() { f.change(ranks[1], func(n *fakeNode) { n.fillErr = nil }) })
 		checkGet(t, newCluster(t, f, nil), request(t, modName), []byte("m"))
 	})
 }
 
 // While no node is there, not every request waits for that to change.
-func TestOutage(t *testing.T) {
+func TestRequestsFailFastDuringAnEstablishedOutage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1")
-		f.nodes["n1"].holds[modName] = []byte("m")
-		away := func(err error) { f.change("n1", func(n *fakeNode) { n.fails = err }) }
+		f.nodes["n1"].objects[modName] = []byte("m")
+		setErr := func(err error) { f.change("n1", func(n *fakeNode) { n.err = err }) }
 		c := newCluster(t, f, nil)
 		waits := func(want bool) {
 			t.Helper()
@@ -398,7 +398,7 @@ func TestOutage(t *testing.T) {
 				t.Errorf("took %v, want a wait %t", took, want)
 			}
 		}
-		away(unavailable)
+		setErr(unavailable)
 		waits(true)
 		for range 30 {
 			waits(false)
@@ -407,16 +407,16 @@ func TestOutage(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		waits(true)
 		waits(false)
-		away(nil)
+		setErr(nil)
 		checkGet(t, c, request(t, modName), []byte("m"))
-		away(unavailable)
+		setErr(unavailable)
 		waits(true)
 	})
 }
 
 // A caller that leaves gets its own error, and no node is asked on its behalf any
 // more.
-func TestCallerLeaves(t *testing.T) {
+func TestCallerDeadlineStopsTheSearch(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{zipName, modName, listName} {
 		for _, whole := range []bool{false, true} {
@@ -433,9 +433,9 @@ func TestCallerLeaves(t *testing.T) {
 					t.Errorf("%s: got %v, %v, want the caller's deadline", name, obj, err)
 				}
 				synctest.Wait()
-				before := len(f.asked())
+				before := len(f.takeCalls())
 				time.Sleep(time.Minute)
-				if after := len(f.asked()); before == 0 || after != 0 {
+				if after := len(f.takeCalls()); before == 0 || after != 0 {
 					t.Errorf("%s: asked %d times, then %d times more", name, before, after)
 				}
 			})
@@ -444,7 +444,7 @@ func TestCallerLeaves(t *testing.T) {
 }
 
 // What is small has a limit in all, and one that a slow upstream does not meet.
-func TestSmallLimit(t *testing.T) {
+func TestOverallTimeoutAppliesToSmallObjectsButNotZips(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1")
@@ -469,7 +469,7 @@ func TestSmallLimit(t *testing.T) {
 }
 
 // A panic in there ends one call.
-func TestPanic(t *testing.T) {
+func TestPanicInPeersOrUpstreamBecomesAnError(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1")
@@ -481,7 +481,7 @@ func TestPanic(t *testing.T) {
 		}
 		c = newCluster(t, f, func(cfg *cluster.Config) { cfg.Peers, cfg.Upstream = panicking{f}, &fakeUpstream{panics: true} })
 		if _, _, err := get(t, c, request(t, zipName)); err == nil {
-			t.Error("got no error from what panics")
+			t.Error("got no error from a panicking upstream")
 		}
 	})
 }

@@ -23,11 +23,11 @@ type Conns interface {
 
 // Limits of read repair.
 const (
-	repairPause  = time.Minute            // between two for one object at one node
-	repairGather = 100 * time.Millisecond // what comes together goes together
-	repairLimit  = 2 * time.Second        // for one call
-	maxRepairs   = 1024                   // that wait, and that go in one call (peer.proto)
-	maxRepaired  = 8192                   // that are remembered
+	repairInterval   = time.Minute            // between two for one object at one node
+	repairBatchDelay = 100 * time.Millisecond // what comes together goes together
+	repairTimeout    = 2 * time.Second        // for one call
+	maxRepairs       = 1024                   // that wait, and that go in one call (peer.proto)
+	maxRecentRepairs = 8192                   // that are remembered
 )
 
 // repairs tell replicas of objects that they lack and that another node of their
@@ -37,7 +37,7 @@ type repairs struct {
 	c     *Cluster
 	queue chan repair
 
-	told *lru.Cache[repairKey, time.Time]
+	recent *lru.Cache[repairKey, time.Time]
 }
 
 type repairKey struct{ node, name string }
@@ -53,14 +53,14 @@ type repair struct {
 type pair struct{ node, holder string }
 
 func newRepairs(c *Cluster) *repairs {
-	told, _ := lru.New[repairKey, time.Time](maxRepaired)
-	return &repairs{c: c, queue: make(chan repair, maxRepairs), told: told}
+	recent, _ := lru.New[repairKey, time.Time](maxRecentRepairs)
+	return &repairs{c: c, queue: make(chan repair, maxRepairs), recent: recent}
 }
 
 // note has replicas repaired that did not have what r has brought. Only what r's node has on its
 // disk can be pulled from there: fills are announced when they are done.
-func (s *search) note(r reply) {
-	if s.cfg.Conns == nil || len(s.heard) == 0 || !s.immutable || r.Object == nil || r.Source != cache.Disk ||
+func (s *search) queueRepairs(r reply) {
+	if s.cfg.Conns == nil || len(s.missed) == 0 || !s.immutable || r.Object == nil || r.Source != cache.Disk ||
 		r.Size < 0 || r.SHA256 == [32]byte{} {
 		return
 	}
@@ -74,7 +74,7 @@ func (s *search) note(r reply) {
 	}
 	t := s.req.Target
 	for _, i := range view.Next().Replicas(view.Member(holder).Region, ring.OfTarget(t)) {
-		if id := view.Member(i).ID; id != r.node.id && slices.Contains(s.heard, id) {
+		if id := view.Member(i).ID; id != r.node.id && slices.Contains(s.missed, id) {
 			s.repairs.add(pair{id, r.node.id}, t, r.Object)
 		}
 	}
@@ -85,11 +85,11 @@ func (p *repairs) add(to pair, t target.Target, obj *cache.Object) {
 	if !p.due(repairKey{to.node, t.String()}) {
 		return
 	}
-	each := repair{to, &ringmodv1.Copy{
+	item := repair{to, &ringmodv1.Copy{
 		Target: t.String(), Size: uint64(obj.Size), Sha256: obj.SHA256[:], H1: obj.H1, Verified: obj.Verified, Private: obj.Private,
 	}}
 	select {
-	case p.queue <- each:
+	case p.queue <- item:
 	default:
 		p.c.metrics.repaired("dropped")
 	}
@@ -98,11 +98,11 @@ func (p *repairs) add(to pair, t target.Target, obj *cache.Object) {
 // due reports whether a repair is to be made, and remembers it.
 func (p *repairs) due(key repairKey) bool {
 	now := time.Now()
-	last, known, _ := p.told.PeekOrAdd(key, now)
-	if known && now.Sub(last) < repairPause {
+	last, known, _ := p.recent.PeekOrAdd(key, now)
+	if known && now.Sub(last) < repairInterval {
 		return false
 	}
-	p.told.Add(key, now)
+	p.recent.Add(key, now)
 	return true
 }
 
@@ -113,11 +113,11 @@ func (p *repairs) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case first := <-p.queue:
-			if work.Sleep(ctx, repairGather) != nil {
+			if work.Sleep(ctx, repairBatchDelay) != nil {
 				return
 			}
 			for to, copies := range p.gather(first) {
-				p.tell(ctx, to, copies)
+				p.announce(ctx, to, copies)
 			}
 		}
 	}
@@ -128,8 +128,8 @@ func (p *repairs) gather(first repair) map[pair][]*ringmodv1.Copy {
 	batch := map[pair][]*ringmodv1.Copy{first.pair: {first.copy}}
 	for n := 1; n < maxRepairs; n++ {
 		select {
-		case each := <-p.queue:
-			batch[each.pair] = append(batch[each.pair], each.copy)
+		case item := <-p.queue:
+			batch[item.pair] = append(batch[item.pair], item.copy)
 		default:
 			return batch
 		}
@@ -137,8 +137,8 @@ func (p *repairs) gather(first repair) map[pair][]*ringmodv1.Copy {
 	return batch
 }
 
-func (p *repairs) tell(ctx context.Context, to pair, copies []*ringmodv1.Copy) {
-	ctx, cancel := context.WithTimeout(ctx, repairLimit)
+func (p *repairs) announce(ctx context.Context, to pair, copies []*ringmodv1.Copy) {
+	ctx, cancel := context.WithTimeout(ctx, repairTimeout)
 	defer cancel()
 	conn, err := p.c.cfg.Conns.Conn(to.node)
 	var resp *ringmodv1.AnnounceResponse

@@ -19,25 +19,27 @@ import (
 )
 
 // told notes what nodes are told.
-type told struct {
+type announceRecorder struct {
 	t *testing.T
 
 	mu    sync.Mutex
 	lines []string
-	fails error
+	err   error
 }
 
-func (f *told) Conn(id string) (grpc.ClientConnInterface, error) { return &toldConn{f: f, id: id}, nil }
+func (f *announceRecorder) Conn(id string) (grpc.ClientConnInterface, error) {
+	return &announceConn{f: f, id: id}, nil
+}
 
-type toldConn struct {
+type announceConn struct {
 	grpc.ClientConnInterface
 
-	f  *told
+	f  *announceRecorder
 	id string
 }
 
 // Invoke implements grpc.ClientConnInterface.
-func (c *toldConn) Invoke(_ context.Context, method string, args, reply any, _ ...grpc.CallOption) error {
+func (c *announceConn) Invoke(_ context.Context, method string, args, reply any, _ ...grpc.CallOption) error {
 	req, ok := args.(*ringmodv1.AnnounceRequest)
 	if !ok || method != ringmodv1.PeerService_Announce_FullMethodName || len(req.GetCopies()) > 1024 || req.GetViewSeq() == 0 {
 		c.f.t.Errorf("call of %s with %v", method, args)
@@ -46,32 +48,32 @@ func (c *toldConn) Invoke(_ context.Context, method string, args, reply any, _ .
 	c.f.mu.Lock()
 	defer c.f.mu.Unlock()
 	resp := &ringmodv1.AnnounceResponse{}
-	for _, each := range req.GetCopies() {
-		if len(each.GetSha256()) != 32 || each.GetSize() == 0 {
-			c.f.t.Errorf("told of %v", each)
+	for _, item := range req.GetCopies() {
+		if len(item.GetSha256()) != 32 || item.GetSize() == 0 {
+			c.f.t.Errorf("invalid copy announced: %v", item)
 		}
-		c.f.lines = append(c.f.lines, fmt.Sprintf("%s: %s at %s", c.id, each.GetTarget(), req.GetHolder()))
+		c.f.lines = append(c.f.lines, fmt.Sprintf("%s: %s at %s", c.id, item.GetTarget(), req.GetHolder()))
 		resp.Outcomes = append(resp.Outcomes, ringmodv1.Outcome(len(c.f.lines))) // also what there is not
 	}
 	proto.Merge(reply.(proto.Message), resp)
-	return c.f.fails
+	return c.f.err
 }
 
-func (f *told) check(want ...string) {
+func (f *announceRecorder) check(want ...string) {
 	f.t.Helper()
 	time.Sleep(time.Second) // it comes behind the answer
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if !slices.Equal(f.lines, want) {
-		f.t.Errorf("told %q, want %q", f.lines, want)
+		f.t.Errorf("announced %q, want %q", f.lines, want)
 	}
 	f.lines = nil
 }
 
 // repairing returns a cluster that runs.
-func repairing(t *testing.T, nodes *fakeNodes) (*cluster.Cluster, *told) {
+func startWithRepairs(t *testing.T, nodes *fakeNodes) (*cluster.Cluster, *announceRecorder) {
 	t.Helper()
-	f := &told{t: t}
+	f := &announceRecorder{t: t}
 	c := newCluster(t, nodes, func(cfg *cluster.Config) { cfg.Conns = f })
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
@@ -88,13 +90,13 @@ func repairing(t *testing.T, nodes *fakeNodes) (*cluster.Cluster, *told) {
 
 // A replica that lacks what another one holds is told, once a minute, whatever kind
 // of immutable object it is.
-func TestReadRepair(t *testing.T) {
+func TestReadRepairNotifiesAReplicaOncePerMinute(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{modName, zipName} {
 		synctest.Test(t, func(t *testing.T) {
-			nodes, ranks := three(t, name, 1)
-			nodes.nodes[ranks[0]].holds[name] = pattern(1000)
-			c, f := repairing(t, nodes)
+			nodes, ranks := threeNodes(t, name, 1)
+			nodes.nodes[ranks[0]].objects[name] = pattern(1000)
+			c, f := startWithRepairs(t, nodes)
 			want := fmt.Sprintf("%s: %s at %s", ranks[1], name, ranks[0])
 			checkGet(t, c, request(t, name), pattern(1000))
 			f.check(want)
@@ -103,7 +105,7 @@ func TestReadRepair(t *testing.T) {
 				checkGet(t, c, request(t, name), pattern(1000))
 			}
 			f.check()
-			f.fails = errors.New("gone")
+			f.err = errors.New("gone")
 			time.Sleep(time.Minute)
 			checkGet(t, c, request(t, name), pattern(1000))
 			f.check(want)
@@ -113,26 +115,26 @@ func TestReadRepair(t *testing.T) {
 
 // Nobody is told of what is being fetched, may change or was found at once, or when a
 // replica has not said that it lacks anything.
-func TestNothingToRepair(t *testing.T) {
+func TestNoReadRepairAfterFillsListsHitsOrNodeFailures(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		what, name string
 		setUp      func(nodes *fakeNodes, ranks []string)
 	}{
 		{"a fill", modName, func(f *fakeNodes, _ []string) { f.upstream[modName] = pattern(10) }},
-		{"a list", listName, func(f *fakeNodes, ranks []string) { f.nodes[ranks[0]].holds[listName] = pattern(10) }},
-		{"a hit", modName, func(f *fakeNodes, ranks []string) { f.nodes[ranks[1]].holds[modName] = pattern(10) }},
+		{"a list", listName, func(f *fakeNodes, ranks []string) { f.nodes[ranks[0]].objects[listName] = pattern(10) }},
+		{"a hit", modName, func(f *fakeNodes, ranks []string) { f.nodes[ranks[1]].objects[modName] = pattern(10) }},
 		{"a node that is down", modName, func(f *fakeNodes, ranks []string) {
-			f.nodes[ranks[0]].holds[modName], f.nodes[ranks[1]].down = pattern(10), true
+			f.nodes[ranks[0]].objects[modName], f.nodes[ranks[1]].down = pattern(10), true
 		}},
-		{"trouble", modName, func(f *fakeNodes, ranks []string) {
-			f.nodes[ranks[0]].holds[modName], f.nodes[ranks[1]].fails = pattern(10), unavailable
+		{"a failing node", modName, func(f *fakeNodes, ranks []string) {
+			f.nodes[ranks[0]].objects[modName], f.nodes[ranks[1]].err = pattern(10), unavailable
 		}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			nodes, ranks := three(t, test.name, 1)
+			nodes, ranks := threeNodes(t, test.name, 1)
 			test.setUp(nodes, ranks)
-			c, f := repairing(t, nodes)
+			c, f := startWithRepairs(t, nodes)
 			if _, _, err := get(t, c, request(t, test.name)); err != nil {
 				t.Fatalf("%s: %v", test.what, err)
 			}
@@ -142,15 +144,15 @@ func TestNothingToRepair(t *testing.T) {
 }
 
 // However much is lacking, what waits is bounded, and readers do not wait for it.
-func TestRepairsAreBounded(t *testing.T) {
+func TestReadRepairQueueDropsExcessRepairs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newNodes(t, "eu/a/n1", "eu/a/n2")
-		nodes.most = 10000
-		c, f := repairing(t, nodes)
+		nodes.maxFills = 10000
+		c, f := startWithRepairs(t, nodes)
 		for i := range 9000 {
 			name := fmt.Sprintf("example.com/m%d/@v/v1.0.0.mod", i)
-			nodes.nodes[nodes.ranks(name)[0]].holds[name] = pattern(10)
+			nodes.nodes[nodes.ranks(name)[0]].objects[name] = pattern(10)
 			if _, err := c.Get(t.Context(), cache.Request{Target: mustParse(t, name)}); err != nil {
 				t.Fatal(err)
 			}
@@ -159,7 +161,7 @@ func TestRepairsAreBounded(t *testing.T) {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		if n := len(f.lines); n < 1000 || n > 2100 { // what does not fit is dropped: no time has passed
-			t.Errorf("told of %d objects", n)
+			t.Errorf("announced %d objects", n)
 		}
 	})
 }

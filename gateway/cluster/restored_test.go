@@ -12,7 +12,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-func TestRestoredGatewayWaitsForNodesOnlyAfterItsStart(t *testing.T) {
+func TestRestoredGatewayWaitsForNodesOnlyAtStartup(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		u := &slowUpstream{gate: make(chan struct{})}
@@ -42,14 +42,14 @@ func (emptyUpstream) Get(context.Context, cache.Request) (*cache.Object, error) 
 	return nil, &cache.Error{Reason: cache.NotFound}
 }
 
-func TestRestoredGatewayAsksALateNodeForWhatUpstreamLacks(t *testing.T) {
+func TestRestoredGatewayTriesALateNodeAfterAnUpstreamMiss(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f, late := newNodes(t, "eu/a/n1"), &lateView{}
 		late.view.Store(viewOf(t))
 		c := newCluster(t, f, func(cfg *cluster.Config) { cfg.Upstream, cfg.Restored, cfg.View = emptyUpstream{}, true, late })
 		time.AfterFunc(10*time.Second, func() { late.view.Store(f.View()) })
-		if _, _, err := get(t, c, request(t, "example.com/m/@v/list")); len(f.asked()) == 0 {
+		if _, _, err := get(t, c, request(t, "example.com/m/@v/list")); len(f.takeCalls()) == 0 {
 			t.Errorf("got %v without asking the node", err)
 		}
 	})
@@ -85,7 +85,7 @@ func TestGatewayRetriesUpstreamAfterWaitingForUnresponsiveNodes(t *testing.T) {
 		u := &recoveringUpstream{slowUpstream: slowUpstream{gate: make(chan struct{})}, until: time.Now().Add(10 * time.Second)}
 		close(u.gate)
 		f := newNodes(t, "eu/a/n1")
-		f.nodes["n1"].fails = unavailable
+		f.nodes["n1"].err = unavailable
 		c := newCluster(t, f, func(cfg *cluster.Config) { cfg.Upstream = u })
 		checkGet(t, c, request(t, "example.com/m/@v/list"), []byte("x"))
 	})

@@ -9,11 +9,11 @@ import (
 
 // checkAll is check for all regions, once one has ended in silence.
 func (s *search) checkAll(ctx context.Context, view *ring.View, p ring.Partition) {
-	if !s.silence {
+	if !s.timedOut {
 		return
 	}
-	s.silence = false
-	for g := range s.atlas.groups(view, p) {
+	s.timedOut = false
+	for g := range s.selector.groups(view, p) {
 		s.check(ctx, g)
 	}
 }
@@ -23,23 +23,23 @@ func (s *search) check(ctx context.Context, g group) {
 	if s.checks == nil {
 		s.checks = make(map[string]<-chan bool)
 	}
-	for _, n := range g.without(s.bad).ranks {
+	for _, n := range g.without(s.failed).ranks {
 		if s.checks[n.id] != nil {
 			continue
 		}
-		answer := make(chan bool, 1)
-		s.checks[n.id] = answer
+		result := make(chan bool, 1)
+		s.checks[n.id] = result
 		go func() {
-			defer close(answer)
+			defer close(result)
 			defer work.Recover(ctx, s.log, "checking a node", nil)
-			answer <- s.cfg.Peers.Answers(ctx, n.id)
+			result <- s.cfg.Peers.Answers(ctx, n.id)
 		}()
 	}
 }
 
 // answers reports whether a node may be asked: not if its check has found it silent. One
 // that has passed counts as well from then on.
-func (s *search) answers(ctx context.Context, id string) bool {
+func (s *search) passesCheck(ctx context.Context, id string) bool {
 	check := s.checks[id]
 	if check == nil {
 		return true

@@ -20,7 +20,7 @@ import (
 
 // The limit holds: what is kept makes room, what is read does not, and what has
 // no room is passed through.
-func TestSpoolLimit(t *testing.T) {
+func TestSpoolLimitEvictsOnlyIdleSpools(t *testing.T) {
 	t.Parallel()
 	data := pattern(5 << 20)
 	synctest.Test(t, func(t *testing.T) {
@@ -28,18 +28,18 @@ func TestSpoolLimit(t *testing.T) {
 		reqs := zipsOf(t, f, "n1", 4, data)
 		reg := prometheus.NewRegistry()
 		c := newCluster(t, f, func(cfg *cluster.Config) { cfg.Metrics, cfg.SpoolLimit = reg, 11<<20 })
-		share(t, f, c, reqs...)
+		primeSpool(t, f, c, reqs...)
 		for _, req := range reqs[:3] {
 			checkGet(t, c, req, data)
 			time.Sleep(time.Second)
 		}
 		checkSpools(t, reg, 2, 10<<20)
-		f.asked()
+		f.takeCalls()
 		checkGet(t, c, reqs[1], data)
-		checkAsked(t, f) // the first has made room
+		checkCalls(t, f) // the first has made room
 		first, third := open(t, c, reqs[1]), open(t, c, reqs[2])
 		checkGet(t, c, reqs[3], data)
-		checkAsked(t, f, "n1 fill", "n1 fill") // the spool had no room, as was found out when its size was known
+		checkCalls(t, f, "n1 fill", "n1 fill") // the spool had no room, as was found out when its size was known
 		checkSpools(t, reg, 2, 10<<20)
 		first.Body.Close()
 		third.Body.Close()
@@ -53,22 +53,22 @@ func TestSpoolLimit(t *testing.T) {
 		for range 3 {
 			checkGet(t, c, reqs[0], data)
 		}
-		checkAsked(t, f, "n1 fill", "n1 fill", "n1 fill")
+		checkCalls(t, f, "n1 fill", "n1 fill", "n1 fill")
 	})
 }
 
 // A spool that grows over the limit, because its size was not known, leaves its
 // clients to themselves.
-func TestSpoolIsGivenUp(t *testing.T) {
+func TestClientsResumeWhenASpoolOutgrowsTheLimit(t *testing.T) {
 	t.Parallel()
 	data := pattern(5 << 20)
-	for _, other := range []bool{false, true} {
+	for _, differs := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newNodes(t, "eu/a/n1")
-			f.most = 3 // three clients
+			f.maxFills = 3 // three clients
 			f.upstream[zipName] = data
 			f.nodes["n1"].unsized = true
-			f.nodes["n1"].delay, f.nodes["n1"].steps = time.Millisecond, time.Millisecond
+			f.nodes["n1"].delay, f.nodes["n1"].readDelay = time.Millisecond, time.Millisecond
 			reg := prometheus.NewRegistry()
 			c := newCluster(t, f, func(cfg *cluster.Config) { cfg.Metrics, cfg.SpoolLimit = reg, 5<<20 })
 			var wait sync.WaitGroup
@@ -83,20 +83,20 @@ func TestSpoolIsGivenUp(t *testing.T) {
 					} else {
 						_, err = obj.Body.(io.WriterTo).WriteTo(&got)
 					}
-					if !other && (err != nil || !bytes.Equal(got.Bytes(), data)) {
+					if !differs && (err != nil || !bytes.Equal(got.Bytes(), data)) {
 						t.Errorf("got %d bytes, %v", got.Len(), err)
 					}
-					if other && (err == nil || !bytes.HasPrefix(data, got.Bytes())) {
+					if differs && (err == nil || !bytes.HasPrefix(data, got.Bytes())) {
 						t.Errorf("got %d bytes of two objects, %v", got.Len(), err)
 					}
 				})
 			}
-			if other {
+			if differs {
 				time.AfterFunc(10*time.Millisecond, func() {
 					f.change("n1", func(n *fakeNode) {
 						changed := bytes.Clone(data)
 						changed[5]++
-						n.holds[zipName] = changed
+						n.objects[zipName] = changed
 					})
 				})
 			}
@@ -107,36 +107,36 @@ func TestSpoolIsGivenUp(t *testing.T) {
 }
 
 // Without a folder zips are passed through, and the folder is tried again later.
-func TestNoSpoolFolder(t *testing.T) {
+func TestZipsAreStreamedWhileTheSpoolDirIsMissing(t *testing.T) {
 	t.Parallel()
 	data := pattern(1 << 20)
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1")
-		f.nodes["n1"].holds[zipName] = data
+		f.nodes["n1"].objects[zipName] = data
 		reg := prometheus.NewRegistry()
 		dir := filepath.Join(t.TempDir(), "missing")
 		c := newCluster(t, f, func(cfg *cluster.Config) { cfg.Metrics, cfg.SpoolDir = reg, dir })
 		for range 3 {
 			checkGet(t, c, request(t, zipName), data)
 		}
-		checkAsked(t, f, "n1 fill", "n1 fill", "n1 fill", "n1 fill") // the folder was tried once
+		checkCalls(t, f, "n1 fill", "n1 fill", "n1 fill", "n1 fill") // the folder was tried once
 		checkSpools(t, reg, 0, 0)
 		if err := os.Mkdir(dir, 0o700); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(31 * time.Second)
-		share(t, f, c, request(t, zipName))
+		primeSpool(t, f, c, request(t, zipName))
 		checkGet(t, c, request(t, zipName), data)
-		checkAsked(t, f, "n1 fill")
+		checkCalls(t, f, "n1 fill")
 		checkSpools(t, reg, 1, 1<<20)
 		if files, err := os.ReadDir(dir); err != nil || len(files) != 0 {
-			t.Errorf("spools have names: %v, %v", files, err)
+			t.Errorf("spool files were not unlinked: %v, %v", files, err)
 		}
 	})
 }
 
 // What fails, fails for all that wait, and not for later requests.
-func TestSpoolFails(t *testing.T) {
+func TestFailedSpoolFailsItsClientsButNotLaterRequests(t *testing.T) {
 	t.Parallel()
 	data := pattern(1 << 20)
 	for _, at := range []int64{0, 500_000, int64(len(data))} {
@@ -144,9 +144,9 @@ func TestSpoolFails(t *testing.T) {
 			f := newNodes(t, "eu/a/n1")
 			f.upstream[zipName] = data
 			node := f.nodes["n1"]
-			node.delay, node.steps, node.breakAt, node.broken = time.Second, time.Millisecond, at, said(cache.Mismatch)
+			node.delay, node.readDelay, node.breakAt, node.breakErr = time.Second, time.Millisecond, at, cacheError(cache.Mismatch)
 			if at == 0 {
-				node.says = said(cache.Mismatch)
+				node.fillErr = cacheError(cache.Mismatch)
 			}
 			reg := prometheus.NewRegistry()
 			c := newCluster(t, f, func(cfg *cluster.Config) { cfg.Metrics = reg })
@@ -161,12 +161,12 @@ func TestSpoolFails(t *testing.T) {
 			}
 			wait.Wait()
 			if at == 0 { // no client has received anything: those that joined look for a copy, together
-				checkAsked(t, f, "n1 fill", "n1 cached")
+				checkCalls(t, f, "n1 fill", "n1 cached")
 			} else {
-				checkAsked(t, f, "n1 fill")
+				checkCalls(t, f, "n1 fill")
 			}
 			checkSpools(t, reg, 0, 0)
-			f.change("n1", func(n *fakeNode) { n.breakAt, n.says = 0, nil })
+			f.change("n1", func(n *fakeNode) { n.breakAt, n.fillErr = 0, nil })
 			checkGet(t, c, request(t, zipName), data)
 		})
 	}
@@ -174,19 +174,19 @@ func TestSpoolFails(t *testing.T) {
 
 // Who needs all of it waits for the spool that runs, and asks for himself when
 // that fails.
-func TestWholeWaits(t *testing.T) {
+func TestWholeRequestWaitsForTheSpoolAndRetriesIfItFails(t *testing.T) {
 	t.Parallel()
 	data := pattern(1 << 20)
 	for _, fails := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newNodes(t, "eu/a/n1")
-			f.most = 2
+			f.maxFills = 2
 			f.upstream[zipName] = data
-			f.nodes["n1"].steps = time.Millisecond
+			f.nodes["n1"].readDelay = time.Millisecond
 			c := newCluster(t, f, nil)
-			share(t, f, c, request(t, zipName))
+			primeSpool(t, f, c, request(t, zipName))
 			if fails {
-				f.nodes["n1"].breakAt, f.nodes["n1"].broken = 500_000, said(cache.Broken)
+				f.nodes["n1"].breakAt, f.nodes["n1"].breakErr = 500_000, cacheError(cache.Broken)
 			}
 			first := open(t, c, request(t, zipName))
 			defer first.Body.Close()
@@ -201,7 +201,7 @@ func TestWholeWaits(t *testing.T) {
 			if got, err := io.ReadAll(obj.Body); err != nil || !bytes.Equal(got, data) {
 				t.Errorf("got %d bytes, %v", len(got), err)
 			}
-			if got := len(f.asked()); got != map[bool]int{false: 1, true: 2}[fails] {
+			if got := len(f.takeCalls()); got != map[bool]int{false: 1, true: 2}[fails] {
 				t.Errorf("asked %d times", got)
 			}
 		})
@@ -209,19 +209,19 @@ func TestWholeWaits(t *testing.T) {
 }
 
 // Run gives everything back, and what comes after is passed through.
-func TestRun(t *testing.T) {
+func TestStoppingRunAbortsSpoolsAndDisablesSpooling(t *testing.T) {
 	t.Parallel()
 	data := pattern(1 << 20)
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1")
 		reqs := zipsOf(t, f, "n1", 3, data)
-		f.nodes["n1"].steps = time.Millisecond
+		f.nodes["n1"].readDelay = time.Millisecond
 		reg := prometheus.NewRegistry()
 		c := newCluster(t, f, func(cfg *cluster.Config) { cfg.Metrics = reg })
 		ctx, stop := context.WithCancel(t.Context())
 		ended := make(chan error)
 		go func() { ended <- c.Run(ctx) }()
-		share(t, f, c, reqs...)
+		primeSpool(t, f, c, reqs...)
 		checkGet(t, c, reqs[0], data)
 		running := open(t, c, reqs[1])
 		stop()
@@ -229,7 +229,7 @@ func TestRun(t *testing.T) {
 			t.Error(err)
 		}
 		if _, err := io.Copy(io.Discard, running.Body); err == nil {
-			t.Error("a spool that was ended looks whole")
+			t.Error("an aborted spool was read without an error")
 		}
 		running.Body.Close()
 		checkSpools(t, reg, 0, 0)
@@ -240,17 +240,17 @@ func TestRun(t *testing.T) {
 
 // TestMany is for the race detector: clients that come, read and leave, over
 // nodes that die.
-func TestMany(t *testing.T) {
+func TestConcurrentClientsGetCorrectDataWhileNodesFail(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1", "eu/a/n2", "eu/b/n3")
-		f.most = 1000
+		f.maxFills = 1000
 		large, small := pattern(270<<10), pattern(3000)
 		var reqs []cache.Request
 		for _, id := range []string{"n1", "n2", "n3"} {
 			reqs = zipsOf(t, f, id, 10, large)
-			f.nodes[id].holds[modName], f.nodes[id].holds[listName] = small, small
-			f.nodes[id].steps = time.Millisecond
+			f.nodes[id].objects[modName], f.nodes[id].objects[listName] = small, small
+			f.nodes[id].readDelay = time.Millisecond
 		}
 		reqs = append(reqs, request(t, modName), request(t, listName))
 		c := newCluster(t, f, func(cfg *cluster.Config) { cfg.SpoolLimit = 38 << 20 })
@@ -290,7 +290,7 @@ func TestMany(t *testing.T) {
 }
 
 // From a spool the kernel can copy: what is written is a file and not bytes.
-func TestSpoolIsAFile(t *testing.T) {
+func TestSpoolPassesAFileToReadFromForSendfile(t *testing.T) {
 	t.Parallel()
 	if runtime.GOOS != "linux" {
 		t.Skip("descriptors are opened again through /proc")
@@ -298,12 +298,12 @@ func TestSpoolIsAFile(t *testing.T) {
 	data := pattern(1 << 20)
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1")
-		f.nodes["n1"].holds[zipName] = data
+		f.nodes["n1"].objects[zipName] = data
 		c := newCluster(t, f, nil)
-		share(t, f, c, request(t, zipName))
+		primeSpool(t, f, c, request(t, zipName))
 		for range 2 { // as it comes, and when it is there
 			obj := open(t, c, request(t, zipName))
-			to := &fileTaker{t: t}
+			to := &sendfileWriter{t: t}
 			if _, err := obj.Body.(io.WriterTo).WriteTo(to); err != nil || !bytes.Equal(to.got.Bytes(), data) {
 				t.Errorf("got %d bytes, %v", to.got.Len(), err)
 			}
@@ -313,17 +313,17 @@ func TestSpoolIsAFile(t *testing.T) {
 }
 
 // fileTaker is a writer that wants to be given files, as a TCP connection does.
-type fileTaker struct {
+type sendfileWriter struct {
 	t   *testing.T
 	got bytes.Buffer
 }
 
-func (w *fileTaker) Write(p []byte) (int, error) {
+func (w *sendfileWriter) Write(p []byte) (int, error) {
 	w.t.Errorf("%d bytes were written", len(p))
 	return w.got.Write(p)
 }
 
-func (w *fileTaker) ReadFrom(r io.Reader) (int64, error) {
+func (w *sendfileWriter) ReadFrom(r io.Reader) (int64, error) {
 	limited, ok := r.(*io.LimitedReader)
 	if !ok {
 		w.t.Fatalf("got a %T, want an *io.LimitedReader of a file", r)

@@ -24,7 +24,7 @@ func zipsOf(t testing.TB, f *fakeNodes, id string, n int, data []byte) []cache.R
 	var reqs []cache.Request
 	for i := range n {
 		name := fmt.Sprintf("example.com/m%d/@v/v1.0.0.zip", i)
-		f.nodes[id].holds[name] = data
+		f.nodes[id].objects[name] = data
 		reqs = append(reqs, request(t, name))
 	}
 	return reqs
@@ -79,25 +79,25 @@ func open(t testing.TB, c *cluster.Cluster, req cache.Request) *cache.Object {
 
 // share makes c spool what it is asked for next: another client has asked a moment
 // ago.
-func share(t testing.TB, f *fakeNodes, c *cluster.Cluster, reqs ...cache.Request) {
+func primeSpool(t testing.TB, f *fakeNodes, c *cluster.Cluster, reqs ...cache.Request) {
 	t.Helper()
 	for _, req := range reqs {
 		open(t, c, req).Body.Close()
 	}
-	f.asked()
+	f.takeCalls()
 }
 
 // One stream serves all that ask at the same time, however fast they read.
-func TestSpoolIsShared(t *testing.T) {
+func TestConcurrentClientsShareOneStream(t *testing.T) {
 	t.Parallel()
 	data := pattern(400<<10 + 3)
 	for _, filled := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newNodes(t, "eu/a/n1")
 			f.upstream[zipName] = data
-			f.nodes["n1"].delay, f.nodes["n1"].steps = 1500*time.Microsecond, time.Millisecond
+			f.nodes["n1"].delay, f.nodes["n1"].readDelay = 1500*time.Microsecond, time.Millisecond
 			if !filled {
-				f.nodes["n1"].holds[zipName] = data
+				f.nodes["n1"].objects[zipName] = data
 			}
 			reg := prometheus.NewRegistry()
 			c := newCluster(t, f, func(cfg *cluster.Config) { cfg.Metrics = reg })
@@ -136,7 +136,7 @@ func TestSpoolIsShared(t *testing.T) {
 				})
 			}
 			wait.Wait()
-			checkAsked(t, f, "n1 fill")
+			checkCalls(t, f, "n1 fill")
 			checkSpools(t, reg, 1, int64(len(data)))
 			time.Sleep(11 * time.Second)
 			checkSpools(t, reg, 0, 0)
@@ -145,14 +145,14 @@ func TestSpoolIsShared(t *testing.T) {
 }
 
 // The node is done with when the slowest client has hardly begun.
-func TestSlowClientHoldsNothing(t *testing.T) {
+func TestSlowClientsDoNotKeepTheNodeStreamOpen(t *testing.T) {
 	t.Parallel()
 	data := pattern(400 << 10)
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1")
-		f.nodes["n1"].holds[zipName] = data
+		f.nodes["n1"].objects[zipName] = data
 		c := newCluster(t, f, nil)
-		share(t, f, c, request(t, zipName))
+		primeSpool(t, f, c, request(t, zipName))
 		var clients []io.ReadCloser
 		for range 64 {
 			body := open(t, c, request(t, zipName)).Body
@@ -162,11 +162,11 @@ func TestSlowClientHoldsNothing(t *testing.T) {
 			clients = append(clients, body)
 		}
 		synctest.Wait()
-		if n := f.opened(); n != 0 {
+		if n := f.openBodies(); n != 0 {
 			t.Errorf("%d streams are open, want none", n)
 		}
 		time.Sleep(time.Hour)
-		f.change("n1", func(n *fakeNode) { n.fails = unavailable })
+		f.change("n1", func(n *fakeNode) { n.err = unavailable })
 		for _, body := range clients {
 			if got, err := io.ReadAll(body); err != nil || !bytes.Equal(got, data[10:]) {
 				t.Errorf("got %d bytes, %v", len(got), err)
@@ -177,23 +177,23 @@ func TestSlowClientHoldsNothing(t *testing.T) {
 }
 
 // A spool is cancelled when its last client leaves, and not before.
-func TestClientsLeave(t *testing.T) {
+func TestSpoolIsCanceledOnlyWhenItsLastClientLeaves(t *testing.T) {
 	t.Parallel()
 	data := pattern(1 << 20)
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1")
-		f.nodes["n1"].holds[zipName], f.nodes["n1"].steps = data, time.Second
+		f.nodes["n1"].objects[zipName], f.nodes["n1"].readDelay = data, time.Second
 		reg := prometheus.NewRegistry()
 		c := newCluster(t, f, func(cfg *cluster.Config) { cfg.Metrics = reg })
-		share(t, f, c, request(t, zipName))
-		ctx, leave := context.WithCancel(t.Context())
+		primeSpool(t, f, c, request(t, zipName))
+		ctx, cancelFirst := context.WithCancel(t.Context())
 		first, err := c.Get(ctx, request(t, zipName))
 		if err != nil {
 			t.Fatal(err)
 		}
 		second := open(t, c, request(t, zipName))
 		time.Sleep(2500 * time.Millisecond)
-		leave()
+		cancelFirst()
 		if _, err := io.Copy(io.Discard, first.Body); !errors.Is(err, context.Canceled) {
 			t.Errorf("the client that left: %v", err)
 		}
@@ -202,22 +202,22 @@ func TestClientsLeave(t *testing.T) {
 		if _, err := io.CopyN(io.Discard, second.Body, 100_000); err != nil {
 			t.Errorf("the client that stays: %v", err)
 		}
-		if f.opened() != 1 {
+		if f.openBodies() != 1 {
 			t.Error("the stream was given up while a client reads")
 		}
 		second.Body.Close()
 		checkSpools(t, reg, 0, 0)
-		if f.opened() != 0 {
+		if f.openBodies() != 0 {
 			t.Error("the stream goes on without a client")
 		}
-		f.change("n1", func(n *fakeNode) { n.steps = 0 })
+		f.change("n1", func(n *fakeNode) { n.readDelay = 0 })
 		checkGet(t, c, request(t, zipName), data) // anew
-		checkAsked(t, f, "n1 fill", "n1 fill")
+		checkCalls(t, f, "n1 fill", "n1 fill")
 	})
 	// Nobody waits for the header any more.
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1")
-		f.nodes["n1"].holds[zipName], f.nodes["n1"].delay = data, time.Minute
+		f.nodes["n1"].objects[zipName], f.nodes["n1"].delay = data, time.Minute
 		c := newCluster(t, f, nil)
 		for i := range 3 {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Duration(i+1)*time.Second)
@@ -232,7 +232,7 @@ func TestClientsLeave(t *testing.T) {
 		start := time.Now()
 		checkGet(t, c, request(t, zipName), data)
 		if took := time.Since(start); took != time.Minute {
-			t.Errorf("took %v: joined what was given up", took)
+			t.Errorf("took %v: joined an abandoned spool", took)
 		}
 	})
 }
@@ -240,15 +240,15 @@ func TestClientsLeave(t *testing.T) {
 const spoolStep = 4 << 20 // reserved at a time, at least
 
 // A zip that was complete is served for a while without asking anybody.
-func TestSpoolIsKept(t *testing.T) {
+func TestCompletedSpoolServesLaterRequestsUntilItExpires(t *testing.T) {
 	t.Parallel()
 	data := pattern(1 << 20)
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1")
-		f.nodes["n1"].holds[zipName] = data
+		f.nodes["n1"].objects[zipName] = data
 		reg := prometheus.NewRegistry()
 		c := newCluster(t, f, func(cfg *cluster.Config) { cfg.Metrics = reg })
-		share(t, f, c, request(t, zipName))
+		primeSpool(t, f, c, request(t, zipName))
 		checkGet(t, c, request(t, zipName), data)
 		for range 5 {
 			time.Sleep(9 * time.Second)
@@ -261,7 +261,7 @@ func TestSpoolIsKept(t *testing.T) {
 		req := request(t, zipName)
 		req.Mode, req.Whole = cache.OnlyIfCached, true
 		checkGet(t, c, req, data)
-		checkAsked(t, f, "n1 fill")
+		checkCalls(t, f, "n1 fill")
 		obj := open(t, c, request(t, zipName))
 		checkSpools(t, reg, 1, int64(len(data)))
 		time.Sleep(time.Minute) // a client reads
@@ -276,7 +276,7 @@ func TestSpoolIsKept(t *testing.T) {
 		time.Sleep(11 * time.Second)
 		checkSpools(t, reg, 0, 0)
 		checkGet(t, c, request(t, zipName), data)
-		checkAsked(t, f, "n1 fill")
+		checkCalls(t, f, "n1 fill")
 	})
 	// A client that may fill is not content with what one was told that may not.
 	synctest.Test(t, func(t *testing.T) {
@@ -300,13 +300,13 @@ func TestSpoolIsKept(t *testing.T) {
 }
 
 // Small zips are not spooled, but asked for once.
-func TestSmallZip(t *testing.T) {
+func TestSmallZipIsFetchedOnceWithoutASpoolFile(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{100, 100 << 10, 256 << 10} {
 		synctest.Test(t, func(t *testing.T) {
 			data := pattern(size)
 			f := newNodes(t, "eu/a/n1")
-			f.nodes["n1"].holds[zipName], f.nodes["n1"].delay = data, time.Second
+			f.nodes["n1"].objects[zipName], f.nodes["n1"].delay = data, time.Second
 			reg := prometheus.NewRegistry()
 			c := newCluster(t, f, func(cfg *cluster.Config) { cfg.Metrics = reg })
 			var wait sync.WaitGroup
@@ -319,7 +319,7 @@ func TestSmallZip(t *testing.T) {
 				})
 			}
 			wait.Wait()
-			checkAsked(t, f, "n1 fill")
+			checkCalls(t, f, "n1 fill")
 			checkSpools(t, reg, 0, 0)
 		})
 	}
@@ -327,12 +327,12 @@ func TestSmallZip(t *testing.T) {
 
 // Who joins a zip that ends in trouble gets a copy that came after all were asked for
 // one.
-func TestJoinsTrouble(t *testing.T) {
+func TestClientThatJoinsAFailingSpoolSearchesAgainForACopy(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1", "eu/a/n2", "us/a/u1")
 		ranks, data := f.ranks(zipName), pattern(100<<10)
-		f.nodes[ranks[0]].delay, f.nodes[ranks[0]].says = 2*time.Second, &cache.Error{Reason: cache.Slow, Source: "upstream"}
+		f.nodes[ranks[0]].delay, f.nodes[ranks[0]].fillErr = 2*time.Second, &cache.Error{Reason: cache.Slow, Source: "upstream"}
 		f.nodes["u1"].silent = true
 		c := newCluster(t, f, nil)
 		var wait sync.WaitGroup
@@ -342,7 +342,7 @@ func TestJoinsTrouble(t *testing.T) {
 			}
 		})
 		time.Sleep(3 * time.Second) // all have been asked, one may still answer
-		f.change(ranks[1], func(n *fakeNode) { n.holds[zipName] = data })
+		f.change(ranks[1], func(n *fakeNode) { n.objects[zipName] = data })
 		wait.Go(func() { checkGet(t, c, request(t, zipName), data) })
 		wait.Wait()
 	})

@@ -31,17 +31,17 @@ type outage struct{ since, last time.Time }
 
 // note records that a request lacks these nodes, and returns when the last of them became
 // unresponsive. An outage that no request has met for outageMemory may have ended, and starts again.
-func (o *outages) note(ids []string) (since time.Time) {
+func (o *outages) record(ids []string) (since time.Time) {
 	now := time.Now()
 	for _, id := range ids {
 		value, _ := o.nodes.Load(id)
-		known, ok := value.(outage)
-		if !ok || now.Sub(known.last) >= outageMemory {
-			known.since = now
+		entry, ok := value.(outage)
+		if !ok || now.Sub(entry.last) >= outageTTL {
+			entry.since = now
 		}
-		o.nodes.Store(id, outage{known.since, now})
-		if known.since.After(since) {
-			since = known.since
+		o.nodes.Store(id, outage{entry.since, now})
+		if entry.since.After(since) {
+			since = entry.since
 		}
 	}
 	return since
@@ -74,8 +74,8 @@ func (c *Cluster) newWaiter() waiter {
 func (w *waiter) within(limit time.Duration) bool { return time.Since(w.start)+w.delay <= limit }
 
 // expects reports whether one of these unresponsive nodes is still worth waiting for.
-func (w *waiter) expects(ids []string) bool {
-	return len(ids) > 0 && time.Since(w.c.outages.note(ids)) < outageLimit && time.Since(w.start) < outageLimit+wire.Silence
+func (w *waiter) shouldWait(ids []string) bool {
+	return len(ids) > 0 && time.Since(w.c.outages.record(ids)) < outageLimit && time.Since(w.start) < outageLimit+wire.Silence
 }
 
 // sleep waits for the next attempt. It returns false if ctx ends or too many requests are waiting.

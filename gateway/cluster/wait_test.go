@@ -14,24 +14,24 @@ import (
 )
 
 func pause(n *fakeNode)  { n.silent = true }
-func resume(n *fakeNode) { n.silent, n.fails, n.breakAt = false, nil, 0 }
+func resume(n *fakeNode) { n.silent, n.err, n.breakAt = false, nil, 0 }
 
 func TestRequestWaitsForTheOnlyNode(t *testing.T) {
 	t.Parallel()
 	for fault, apply := range map[string]func(*fakeNode){
 		"paused":     pause,
-		"restarting": func(n *fakeNode) { n.fails = unavailable },
+		"restarting": func(n *fakeNode) { n.err = unavailable },
 	} {
 		for _, name := range []string{zipName, modName, listName} {
 			for _, lastResort := range []cluster.Upstream{nil, &fakeUpstream{}} { // which lacks the module
 				t.Run(fault, func(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
 						f := newNodes(t, "eu/a/n1")
-						f.nodes["n1"].holds[name] = []byte("m")
+						f.nodes["n1"].objects[name] = []byte("m")
 						c := newCluster(t, f, func(cfg *cluster.Config) { cfg.Upstream = lastResort })
-						for _, away := range []time.Duration{4 * time.Second, 13 * time.Second, 13 * time.Second} {
+						for _, outage := range []time.Duration{4 * time.Second, 13 * time.Second, 13 * time.Second} {
 							f.change("n1", apply)
-							time.AfterFunc(away, func() { f.change("n1", resume) })
+							time.AfterFunc(outage, func() { f.change("n1", resume) })
 							checkGet(t, c, request(t, name), []byte("m"))
 						}
 					})
@@ -43,16 +43,16 @@ func TestRequestWaitsForTheOnlyNode(t *testing.T) {
 
 func TestTransferWaitsForTheOnlyNode(t *testing.T) {
 	t.Parallel()
-	for away, completes := range map[time.Duration]bool{13 * time.Second: true, time.Hour: false} {
+	for outage, completes := range map[time.Duration]bool{13 * time.Second: true, time.Hour: false} {
 		synctest.Test(t, func(t *testing.T) {
 			f, data := newNodes(t, "eu/a/n1"), pattern(4<<20)
-			f.nodes["n1"].holds[zipName], f.nodes["n1"].breakAt, f.nodes["n1"].steps = data, 1<<20, time.Millisecond
-			time.AfterFunc(10*time.Millisecond, func() { f.change("n1", func(n *fakeNode) { n.fails = unavailable }) })
-			defer time.AfterFunc(away, func() { f.change("n1", resume) }).Stop()
+			f.nodes["n1"].objects[zipName], f.nodes["n1"].breakAt, f.nodes["n1"].readDelay = data, 1<<20, time.Millisecond
+			time.AfterFunc(10*time.Millisecond, func() { f.change("n1", func(n *fakeNode) { n.err = unavailable }) })
+			defer time.AfterFunc(outage, func() { f.change("n1", resume) }).Stop()
 			start := time.Now()
 			got, _, err := get(t, newCluster(t, f, nil), request(t, zipName))
 			if took := time.Since(start); (err == nil && string(got) == string(data)) != completes || took > 25*time.Second {
-				t.Errorf("node down for %v: %d bytes, %v after %v", away, len(got), err, took)
+				t.Errorf("node down for %v: %d bytes, %v after %v", outage, len(got), err, took)
 			}
 		})
 	}
@@ -63,7 +63,7 @@ func TestRequestWaitsForReplicasWhenUpstreamLacksTheModule(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1", "eu/a/n2", "eu/a/n3")
 		c, replicas := newCluster(t, f, nil), f.ranks(modName)[:2]
-		f.nodes[replicas[1]].holds[modName] = []byte("m")
+		f.nodes[replicas[1]].objects[modName] = []byte("m")
 		for _, id := range replicas {
 			f.change(id, pause)
 			time.AfterFunc(12*time.Second, func() { f.change(id, resume) })
@@ -71,7 +71,7 @@ func TestRequestWaitsForReplicasWhenUpstreamLacksTheModule(t *testing.T) {
 		checkGet(t, c, request(t, modName), []byte("m"))
 
 		for _, id := range replicas {
-			f.change(id, func(n *fakeNode) { n.fails = unavailable })
+			f.change(id, func(n *fakeNode) { n.err = unavailable })
 		}
 		time.Sleep(time.Minute)
 		for _, want := range []time.Duration{15 * time.Second, 0} {
@@ -87,7 +87,7 @@ func TestWaitingRequestsAreBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newNodes(t, "eu/a/n1")
-		f.nodes["n1"].fails = unavailable
+		f.nodes["n1"].err = unavailable
 		c := newCluster(t, f, func(cfg *cluster.Config) { cfg.Logger = slog.New(slog.DiscardHandler) })
 		var requests sync.WaitGroup
 		var refused atomic.Int64

@@ -40,22 +40,22 @@ type wireNode struct {
 	server *grpc.Server
 	data   []byte
 
-	mu     sync.Mutex
-	fills  bool         // the digest is not known before the end
-	killAt int64        // the process dies when that many bytes of the object are out; 0 = never
-	killed *atomic.Bool // of those that share it one dies
-	from   []int64
+	mu      sync.Mutex
+	fills   bool         // the digest is not known before the end
+	killAt  int64        // the process dies when that many bytes of the object are out; 0 = never
+	killed  *atomic.Bool // of those that share it one dies
+	offsets []int64
 }
 
 func (n *wireNode) Get(req *ringmodv1.GetRequest, stream grpc.ServerStreamingServer[ringmodv1.GetResponse]) error {
 	n.mu.Lock()
 	fills, killAt := n.fills && !req.GetWhole(), n.killAt
-	away := req.GetMode() != ringmodv1.Mode_MODE_ALLOW_FILL && fills
-	if !away {
-		n.from = append(n.from, int64(req.GetOffset()))
+	miss := req.GetMode() != ringmodv1.Mode_MODE_ALLOW_FILL && fills
+	if !miss {
+		n.offsets = append(n.offsets, int64(req.GetOffset()))
 	}
 	n.mu.Unlock()
-	if away {
+	if miss {
 		return wire.Status(&cache.Error{Reason: cache.NotCached})
 	}
 	sum := sha256.Sum256(n.data)
@@ -146,7 +146,7 @@ func startNodes(t testing.TB, data []byte, ids ...string) (*wireNodes, *conns.Se
 }
 
 // TestKilledNode kills the node that sends a zip, at random points of it.
-func TestKilledNode(t *testing.T) {
+func TestZipSurvivesANodeKilledAtRandomOffsets(t *testing.T) {
 	t.Parallel()
 	data := pattern(1<<20 + 12345)
 	random := rand.New(rand.NewPCG(1, 2))
@@ -166,19 +166,19 @@ func TestKilledNode(t *testing.T) {
 				if err != nil || !bytes.Equal(got, data) {
 					t.Fatalf("got %d bytes, %v", len(got), err)
 				}
-				var from []int64
+				var offsets []int64
 				for _, n := range w.nodes {
-					from = append(from, n.from...)
+					offsets = append(offsets, n.offsets...)
 				}
-				slices.Sort(from)
+				slices.Sort(offsets)
 				// What was on its way is lost. Where the digest is not known the second
 				// begins anew.
-				most := at
+				maxOffset := at
 				if fills {
-					most = 0
+					maxOffset = 0
 				}
-				if len(from) != 2 || from[0] != 0 || from[1] > most || from[1]%wire.ChunkSize != 0 {
-					t.Errorf("asked from %v, want 0 and a chunk up to %d", from, most)
+				if len(offsets) != 2 || offsets[0] != 0 || offsets[1] > maxOffset || offsets[1]%wire.ChunkSize != 0 {
+					t.Errorf("asked from %v, want 0 and a chunk up to %d", offsets, maxOffset)
 				}
 			})
 		})
@@ -187,7 +187,7 @@ func TestKilledNode(t *testing.T) {
 
 // TestThroughGateway asks by HTTP, once with nothing spooled and once with
 // everything.
-func TestThroughGateway(t *testing.T) {
+func TestGatewayServesHeadRangeAndConditionalZipRequests(t *testing.T) {
 	t.Parallel()
 	large, small := pattern(2<<20+1), pattern(100<<10)
 	for name, data := range map[string][]byte{"large": large, "small": small} {
@@ -244,8 +244,8 @@ func TestThroughGateway(t *testing.T) {
 					t.Errorf("%s, spooled %t: got %q", name, spooled, got)
 				}
 			}
-			if calls := len(w.nodes["n1"].from); spooled && name == "large" && calls != 2 {
-				t.Errorf("the node was asked %d times beside the first two", calls-2)
+			if calls := len(w.nodes["n1"].offsets); spooled && name == "large" && calls != 2 {
+				t.Errorf("the node got %d calls beyond the first two", calls-2)
 			}
 		}
 	}
@@ -253,7 +253,7 @@ func TestThroughGateway(t *testing.T) {
 
 // A client sees a cut connection and not a short file where no node is left to go
 // on.
-func TestCutThroughGateway(t *testing.T) {
+func TestGatewayAbortsTheResponseIfNoNodeCanResume(t *testing.T) {
 	t.Parallel()
 	data := pattern(4 << 20)
 	w, set := startNodes(t, data, "n1")

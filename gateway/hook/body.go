@@ -98,9 +98,9 @@ func pathsOf(payload []byte) ([]string, error) {
 			if path == "" {
 				continue
 			}
-			for _, each := range []string{path, strings.ToLower(path), path + ".git"} {
-				if !slices.Contains(paths, each) && len(paths) < maxPaths {
-					paths = append(paths, each)
+			for _, variant := range []string{path, strings.ToLower(path), path + ".git"} {
+				if !slices.Contains(paths, variant) && len(paths) < maxPaths {
+					paths = append(paths, variant)
 				}
 			}
 		}

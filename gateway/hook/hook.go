@@ -35,9 +35,9 @@ import (
 )
 
 const (
-	maxBody  = 1 << 20          // bytes: hosts send more only for pushes of hundreds of commits
-	maxAtOne = 64               // time: hooks that are being answered
-	patience = 10 * time.Second // for a body, and for an order
+	maxBody       = 1 << 20          // bytes: hosts send more only for pushes of hundreds of commits
+	maxConcurrent = 64               // time: hooks that are being answered
+	timeout       = 10 * time.Second // for a body, and for an order
 )
 
 // Config says what a Handler does.
@@ -50,113 +50,113 @@ type Config struct {
 
 // Handler is an http.Handler for one address.
 type Handler struct {
-	cfg    Config
-	log    *slog.Logger
-	places chan struct{}
-	again  chan struct{} // a place for each hook that is tried again
-	seen   deliveries
-	turns  turns
+	cfg        Config
+	log        *slog.Logger
+	slots      chan struct{}
+	retrySlots chan struct{} // a place for each hook that is tried again
+	seen       deliveries
+	throttle   throttle
 }
 
 // New returns a Handler. It does no I/O.
 func New(cfg Config) *Handler {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	seen, _ := lru.New[[sha256.Size]byte, time.Time](2 * maxSeen)
-	paces, _ := lru.New[string, *rate.Limiter](maxTurns)
+	limiters, _ := lru.New[string, *rate.Limiter](maxLimiters)
 	return &Handler{
-		cfg: cfg, log: cfg.Logger, places: make(chan struct{}, maxAtOne), again: make(chan struct{}, maxAgain),
-		seen:  deliveries{all: seen},
-		turns: turns{paces: paces},
+		cfg: cfg, log: cfg.Logger, slots: make(chan struct{}, maxConcurrent), retrySlots: make(chan struct{}, maxRetrying),
+		seen:     deliveries{all: seen},
+		throttle: throttle{limiters: limiters},
 	}
 }
 
 // answer is what a hook is answered with.
-type answer struct {
+type response struct {
 	status int
 	text   string
 }
 
 // ServeHTTP answers one hook.
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	a := h.answer(w, r)
-	reply.Write(w, r, a.status, a.text)
+	resp := h.handle(w, r)
+	reply.Write(w, r, resp.status, resp.text)
 }
 
-func (h *Handler) answer(w http.ResponseWriter, r *http.Request) answer {
+func (h *Handler) handle(w http.ResponseWriter, r *http.Request) response {
 	if r.Method != http.MethodPost {
 		w.Header().Set("Allow", http.MethodPost)
-		return answer{http.StatusMethodNotAllowed, "method not allowed: send webhooks with POST"}
+		return response{http.StatusMethodNotAllowed, "method not allowed: send webhooks with POST"}
 	}
 	select {
-	case h.places <- struct{}{}:
-		defer func() { <-h.places }()
+	case h.slots <- struct{}{}:
+		defer func() { <-h.slots }()
 	default:
-		return answer{http.StatusServiceUnavailable, "too many concurrent webhooks"}
+		return response{http.StatusServiceUnavailable, "too many concurrent webhooks"}
 	}
 	if !isSigned(r.Header) {
-		return answer{http.StatusForbidden, "missing signature: configure the webhook with a secret from --hook-secret-file"}
+		return response{http.StatusForbidden, "missing signature: configure the webhook with a secret from --hook-secret-file"}
 	}
 	// A writer without deadlines is a test's.
-	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(patience))
+	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(timeout))
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
-	if _, long := errors.AsType[*http.MaxBytesError](err); long {
-		return answer{http.StatusRequestEntityTooLarge, fmt.Sprintf("request body exceeds %d bytes: send only tag events, or push fewer commits at a time", maxBody)}
+	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
+		return response{http.StatusRequestEntityTooLarge, fmt.Sprintf("request body exceeds %d bytes: send only tag events, or push fewer commits at a time", maxBody)}
 	}
 	if err != nil {
-		return answer{http.StatusBadRequest, "incomplete request body"}
+		return response{http.StatusBadRequest, "incomplete request body"}
 	}
 	if !h.cfg.Secrets.match(r.Context(), r.Header, body) {
 		h.log.WarnContext(r.Context(), "webhook rejected: invalid signature", "remote", r.RemoteAddr)
-		return answer{http.StatusForbidden, "invalid signature: it matches no secret in --hook-secret-file"}
+		return response{http.StatusForbidden, "invalid signature: it matches no secret in --hook-secret-file"}
 	}
-	return h.signed(r, body)
+	return h.handleVerified(r, body)
 }
 
 // signed answers a hook with a good signature.
-func (h *Handler) signed(r *http.Request, body []byte) answer {
+func (h *Handler) handleVerified(r *http.Request, body []byte) response {
 	event := eventOf(r.Header)
 	if !isPush(event) {
-		return answer{http.StatusOK, fmt.Sprintf("signature verified; ignoring event %.40q", event)}
+		return response{http.StatusOK, fmt.Sprintf("signature verified; ignoring event %.40q", event)}
 	}
 	paths, err := pathsOf(payloadOf(r.Header, body))
 	if err != nil {
-		return answer{http.StatusBadRequest, err.Error()}
+		return response{http.StatusBadRequest, err.Error()}
 	}
-	more, err := modulesOf(r.URL.Query())
+	extra, err := modulesOf(r.URL.Query())
 	if err != nil {
-		return answer{http.StatusBadRequest, err.Error()}
+		return response{http.StatusBadRequest, err.Error()}
 	}
-	for _, path := range more {
+	for _, path := range extra {
 		if !slices.Contains(paths, path) {
 			paths = append(paths, path)
 		}
 	}
 	if len(paths) == 0 {
-		return answer{http.StatusOK, "signature verified; the payload names no repository that could contain modules"}
+		return response{http.StatusOK, "signature verified; the payload names no repository that could contain modules"}
 	}
 	forget, replayed := h.seen.add(deliveryOf(r.Header), body)
 	if replayed {
-		return answer{http.StatusOK, "duplicate delivery ignored"}
+		return response{http.StatusOK, "duplicate delivery ignored"}
 	}
-	if err := h.tell(r.Context(), paths); err != nil {
-		why := strings.ToValidUTF8(err.Error(), "")
+	if err := h.refreshAll(r.Context(), paths); err != nil {
+		reason := strings.ToValidUTF8(err.Error(), "")
 		if h.retry(r.Context(), paths, forget) {
 			h.log.WarnContext(r.Context(), "failed to forward webhook to the nodes, retrying", "module", paths[0], "err", err)
-			return answer{http.StatusAccepted, "failed to notify the nodes, retrying for 10 minutes: " + why}
+			return response{http.StatusAccepted, "failed to notify the nodes, retrying for 10 minutes: " + reason}
 		}
 		forget()
 		h.log.WarnContext(r.Context(), "failed to forward webhook to the nodes", "module", paths[0], "err", err)
-		return answer{http.StatusServiceUnavailable, "failed to notify the nodes: " + why}
+		return response{http.StatusServiceUnavailable, "failed to notify the nodes: " + reason}
 	}
 	h.log.InfoContext(r.Context(), "webhook accepted", "module", paths[0], "modules", len(paths), "event", event)
-	return answer{http.StatusOK, "refreshing " + strings.Join(paths, ", ") + ", including nested modules"}
+	return response{http.StatusOK, "refreshing " + strings.Join(paths, ", ") + ", including nested modules"}
 }
 
 // tell gives orders for paths, all at once, so that a node that hangs costs its time once.
-func (h *Handler) tell(ctx context.Context, paths []string) error {
-	var telling errgroup.Group
+func (h *Handler) refreshAll(ctx context.Context, paths []string) error {
+	var group errgroup.Group
 	for _, path := range paths {
-		telling.Go(func() error { return h.turns.take(ctx, path, h.cfg.Refresh) })
+		group.Go(func() error { return h.throttle.do(ctx, path, h.cfg.Refresh) })
 	}
-	return telling.Wait()
+	return group.Wait()
 }

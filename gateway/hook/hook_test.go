@@ -32,38 +32,38 @@ const (
 )
 
 // orders are those that were given.
-type orders struct {
+type refreshRecorder struct {
 	mu    sync.Mutex
-	given []string
+	paths []string
 	at    []time.Time
 	fail  error
 }
 
-func (o *orders) give(_ context.Context, s refresh.Subject) error {
+func (o *refreshRecorder) record(_ context.Context, s refresh.Subject) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.fail != nil {
 		return o.fail
 	}
 	if !s.Below {
-		return errors.New("modules below are left out")
+		return errors.New("the refresh omits nested modules")
 	}
-	o.given, o.at = append(o.given, s.Path), append(o.at, time.Now())
+	o.paths, o.at = append(o.paths, s.Path), append(o.at, time.Now())
 	return nil
 }
 
-func (o *orders) set(fail error) {
+func (o *refreshRecorder) setError(fail error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.fail = fail
 }
 
-func (o *orders) take() []string {
+func (o *refreshRecorder) take() []string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	given := o.given
-	o.given = nil
-	return given
+	paths := o.paths
+	o.paths = nil
+	return paths
 }
 
 func secretFile(t testing.TB, lines ...string) string {
@@ -75,14 +75,14 @@ func secretFile(t testing.TB, lines ...string) string {
 	return file
 }
 
-func newHandler(t testing.TB, file string) (*hook.Handler, *orders) {
+func newHandler(t testing.TB, file string) (*hook.Handler, *refreshRecorder) {
 	t.Helper()
 	secrets, err := hook.OpenSecrets(file, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	o := &orders{}
-	return hook.New(hook.Config{Secrets: secrets, Refresh: o.give, Logger: slog.New(slog.DiscardHandler)}), o
+	o := &refreshRecorder{}
+	return hook.New(hook.Config{Secrets: secrets, Refresh: o.record, Logger: slog.New(slog.DiscardHandler)}), o
 }
 
 func sum(key, body string) []byte {
@@ -91,7 +91,7 @@ func sum(key, body string) []byte {
 	return m.Sum(nil)
 }
 
-func hub(key, body string) map[string]string {
+func githubHeaders(key, body string) map[string]string {
 	return map[string]string{"X-GitHub-Event": "push", "X-Hub-Signature-256": "sha256=" + hex.EncodeToString(sum(key, body))}
 }
 
@@ -107,14 +107,14 @@ func post(t testing.TB, h http.Handler, query, body string, header map[string]st
 	return w.Code, w.Body.String()
 }
 
-func with(header map[string]string, more ...string) map[string]string {
+func withHeaders(header map[string]string, more ...string) map[string]string {
 	for i := 0; i < len(more); i += 2 {
 		header[more[i]] = more[i+1]
 	}
 	return header
 }
 
-func TestHooks(t *testing.T) {
+func TestOnlyValidSignedPushesRefreshTheirModulePaths(t *testing.T) {
 	t.Parallel()
 	key, _ := base64.StdEncoding.DecodeString(strings.TrimPrefix(other, "whsec_"))
 	all := []string{"example.com/Owner/repo", "example.com/owner/repo", "example.com/Owner/repo.git"}
@@ -128,34 +128,34 @@ func TestHooks(t *testing.T) {
 		want              []string
 		text              string
 	}{
-		{"GitHub", "", push, hub(secret, push), 200, slices.Clone(all), "refreshing example.com/Owner/repo"},
-		{"GitHub, as a form", "", form, with(hub(secret, form), "Content-Type", "application/x-www-form-urlencoded"), 200, slices.Clone(all), ""},
+		{"GitHub", "", push, githubHeaders(secret, push), 200, slices.Clone(all), "refreshing example.com/Owner/repo"},
+		{"GitHub, as a form", "", form, withHeaders(githubHeaders(secret, form), "Content-Type", "application/x-www-form-urlencoded"), 200, slices.Clone(all), ""},
 		{"Gitea, as a form", "", form, map[string]string{"X-Gitea-Event": "push", "X-Gitea-Signature": hex.EncodeToString(sum(secret, push)), "Content-Type": "application/x-www-form-urlencoded"}, 200, slices.Clone(all), ""},
 		{"Bitbucket", "", bitbucket, map[string]string{"X-Event-Key": "repo:push", "X-Hub-Signature": "sha256=" + hex.EncodeToString(sum(secret, bitbucket))}, 200, slices.Clone(all), ""},
 		{"GitLab's signature", "", push, map[string]string{
 			"X-Gitlab-Event": "Push Hook", "Webhook-Id": "1", "Webhook-Timestamp": "2", "Webhook-Signature": "v1," + base64.StdEncoding.EncodeToString(sum(string(key), "1.2."+push)),
 		}, 200, slices.Clone(all), ""},
 		{"a form signed by another secret", "", form, map[string]string{"X-Gitea-Signature": hex.EncodeToString(sum("incorrect horse battery", push)), "Content-Type": "application/x-www-form-urlencoded"}, 403, nil, ""},
-		{"the other secret", "", push, hub(other, push), 200, slices.Clone(all), ""},
+		{"the second secret", "", push, githubHeaders(other, push), 200, slices.Clone(all), ""},
 		{"Gitea", "", push, map[string]string{"X-Gitea-Event": "create", "X-Gitea-Signature": hex.EncodeToString(sum(secret, push))}, 200, slices.Clone(all), ""},
 		{"GitLab's token", "", gitlab, map[string]string{"X-Gitlab-Event": "Tag Push Hook", "X-Gitlab-Token": secret}, 200, []string{"git.example.com/group/sub/m", "git.example.com/group/sub/m.git"}, ""},
 		{"standard webhooks", "", push, map[string]string{
 			"Webhook-Id": "1", "Webhook-Timestamp": "2", "Webhook-Signature": "v1,bad v1," + base64.StdEncoding.EncodeToString(sum(string(key), "1.2."+push)),
 		}, 200, slices.Clone(all), ""},
-		{"vanity", "?module=go.example.com/m&module=go.example.com/m&module=example.com/owner/repo&module=go.example.com/n", push, hub(secret, push), 200, append(slices.Clone(all), "go.example.com/m", "go.example.com/n"), ""},
-		{"ping", "", push, with(hub(secret, push), "X-GitHub-Event", "ping"), 200, nil, "ignoring"},
-		{"no repository", "", "{}", hub(secret, "{}"), 200, nil, "names no repository"},
-		{"repository at an IP", "", `{"repository":{"clone_url":"https://10.0.0.1/a/b"}}`, hub(secret, `{"repository":{"clone_url":"https://10.0.0.1/a/b"}}`), 200, nil, ""},
+		{"vanity", "?module=go.example.com/m&module=go.example.com/m&module=example.com/owner/repo&module=go.example.com/n", push, githubHeaders(secret, push), 200, append(slices.Clone(all), "go.example.com/m", "go.example.com/n"), ""},
+		{"ping", "", push, withHeaders(githubHeaders(secret, push), "X-GitHub-Event", "ping"), 200, nil, "ignoring"},
+		{"no repository", "", "{}", githubHeaders(secret, "{}"), 200, nil, "names no repository"},
+		{"repository at an IP", "", `{"repository":{"clone_url":"https://10.0.0.1/a/b"}}`, githubHeaders(secret, `{"repository":{"clone_url":"https://10.0.0.1/a/b"}}`), 200, nil, ""},
 		{"not signed", "", push, map[string]string{"X-GitHub-Event": "push"}, 403, nil, "missing signature"},
-		{"signed by another secret", "", push, hub("incorrect horse battery", push), 403, nil, "invalid signature"},
-		{"signed for another body", "", push + " ", hub(secret, push), 403, nil, ""},
-		{"half a signature", "", push, with(hub(secret, push), "X-Hub-Signature-256", "sha256="+hex.EncodeToString(sum(secret, push)[:16])), 403, nil, ""},
-		{"without what a signature begins with", "", push, map[string]string{"X-Hub-Signature-256": hex.EncodeToString(sum(secret, push))}, 403, nil, ""},
-		{"another token", "", gitlab, map[string]string{"X-Gitlab-Token": secret + "!"}, 403, nil, ""},
-		{"no JSON", "", "hello", hub(secret, "hello"), 400, nil, "JSON"},
-		{"vanity that is no path", "?module=../x", push, hub(secret, push), 400, nil, "?module="},
-		{"vanity that is a host's all", "?module=com", push, hub(secret, push), 400, nil, ""},
-		{"too long", "", strings.Repeat(" ", 1<<20) + push, hub(secret, push), 413, nil, "1048576 bytes"},
+		{"signed by another secret", "", push, githubHeaders("incorrect horse battery", push), 403, nil, "invalid signature"},
+		{"signed for another body", "", push + " ", githubHeaders(secret, push), 403, nil, ""},
+		{"half a signature", "", push, withHeaders(githubHeaders(secret, push), "X-Hub-Signature-256", "sha256="+hex.EncodeToString(sum(secret, push)[:16])), 403, nil, ""},
+		{"signature without its prefix", "", push, map[string]string{"X-Hub-Signature-256": hex.EncodeToString(sum(secret, push))}, 403, nil, ""},
+		{"wrong GitLab token", "", gitlab, map[string]string{"X-Gitlab-Token": secret + "!"}, 403, nil, ""},
+		{"invalid JSON", "", "hello", githubHeaders(secret, "hello"), 400, nil, "JSON"},
+		{"invalid module parameter", "?module=../x", push, githubHeaders(secret, push), 400, nil, "?module="},
+		{"module parameter without a dot", "?module=com", push, githubHeaders(secret, push), 400, nil, ""},
+		{"too long", "", strings.Repeat(" ", 1<<20) + push, githubHeaders(secret, push), 413, nil, "1048576 bytes"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
@@ -165,91 +165,91 @@ func TestHooks(t *testing.T) {
 			slices.Sort(got)
 			slices.Sort(tt.want)
 			if status != tt.status || !slices.Equal(got, tt.want) || !strings.Contains(text, tt.text) {
-				t.Errorf("answered %d, %q and ordered %q, want %d, %q and %q", status, text, got, tt.status, tt.text, tt.want)
+				t.Errorf("got %d, %q and refreshes %q, want %d, %q and %q", status, text, got, tt.status, tt.text, tt.want)
 			}
 		})
 	}
 }
 
 // Hosts send a hook once. What no node could be told is tried again here, but not for ever.
-func TestWhatCouldNotBePassedOnIsTriedAgain(t *testing.T) {
+func TestFailedRefreshIsRetriedForALimitedTime(t *testing.T) {
 	t.Parallel()
 	file := secretFile(t, secret)
 	for _, tt := range []struct {
-		name   string
-		down   time.Duration
-		orders bool
+		name      string
+		down      time.Duration
+		refreshed bool
 	}{{"a minute", time.Minute, true}, {"an hour", time.Hour, false}} {
 		synctest.Test(t, func(t *testing.T) {
 			h, o := newHandler(t, file)
-			o.set(errors.New("no node"))
-			header := with(hub(secret, push), "X-GitHub-Delivery", "one")
+			o.setError(errors.New("no node"))
+			header := withHeaders(githubHeaders(secret, push), "X-GitHub-Delivery", "one")
 			if status, text := post(t, h, "", push, header); status != http.StatusAccepted || !strings.Contains(text, "no node") {
 				t.Errorf("without nodes: %d, %q", status, text)
 			}
 			time.Sleep(tt.down)
-			o.set(nil)
+			o.setError(nil)
 			time.Sleep(time.Minute)
 			synctest.Wait()
-			if got := len(o.take()) > 0; got != tt.orders {
-				t.Errorf("nodes away for %s: ordered %v, want %v", tt.name, got, tt.orders)
+			if got := len(o.take()) > 0; got != tt.refreshed {
+				t.Errorf("nodes down for %s: refreshed %v, want %v", tt.name, got, tt.refreshed)
 			}
-			if _, text := post(t, h, "", push, header); strings.Contains(text, "duplicate") != tt.orders {
-				t.Errorf("nodes away for %s, then sent anew: %q", tt.name, text)
+			if _, text := post(t, h, "", push, header); strings.Contains(text, "duplicate") != tt.refreshed {
+				t.Errorf("nodes down for %s, then redelivered: %q", tt.name, text)
 			}
 		})
 	}
 }
 
-func TestOnlySoManyHooksAreTriedAgain(t *testing.T) {
+func TestAtMost64WebhooksAreRetriedConcurrently(t *testing.T) {
 	t.Parallel()
 	file := secretFile(t, secret)
 	synctest.Test(t, func(t *testing.T) {
 		h, o := newHandler(t, file)
-		o.set(errors.New("no node"))
+		o.setError(errors.New("no node"))
 		count := map[int]int{}
 		for i := range 100 {
 			body := strings.Replace(push, "v1.1.0", "v1."+time.Duration(i).String(), 1)
-			status, _ := post(t, h, "", body, hub(secret, body))
+			status, _ := post(t, h, "", body, githubHeaders(secret, body))
 			count[status]++
 		}
 		if count[http.StatusAccepted] != 64 || count[http.StatusServiceUnavailable] != 36 {
 			t.Errorf("answered %v, want 64 times 202 and then 503", count)
 		}
-		o.set(nil)
+		o.setError(nil)
 		time.Sleep(15 * time.Minute)
 	})
 }
 
-func TestReplay(t *testing.T) {
+func TestDeliveryWithASeenIDOrBodyIsIgnored(t *testing.T) {
 	t.Parallel()
 	h, o := newHandler(t, secretFile(t, secret))
-	header := with(hub(secret, push), "X-GitHub-Delivery", "one")
+	header := withHeaders(githubHeaders(secret, push), "X-GitHub-Delivery", "one")
 	if status, _ := post(t, h, "", push, header); status != http.StatusOK || len(o.take()) == 0 {
 		t.Error("the first delivery was not passed on")
 	}
 	later := strings.Replace(push, "v1.1.0", "v1.2.0", 1)
-	for name, again := range map[string]struct {
+	for name, replay := range map[string]struct {
 		query, body string
 		header      map[string]string
 	}{
-		"the same":                          {"", push, header},
-		"under another id":                  {"", push, with(hub(secret, push), "X-GitHub-Delivery", "two")},
-		"without an id, for something else": {"?module=go.example.com/m", push, hub(secret, push)},
-		"another body under the same id":    {"", later, with(hub(secret, later), "X-GitHub-Delivery", "one")},
+		"the same":         {"", push, header},
+		"under another id": {"", push, withHeaders(githubHeaders(secret, push), "X-GitHub-Delivery", "two")},
+		"without an id, with another module parameter": {"?module=go.example.com/m", push, githubHeaders(secret, push)},
+		"another body under the same id":               {"", later, withHeaders(githubHeaders(secret, later), "X-GitHub-Delivery", "one")},
 	} {
-		if status, text := post(t, h, again.query, again.body, again.header); status != http.StatusOK || !strings.Contains(text, "duplicate") || len(o.take()) != 0 {
+		if status, text := post(t, h, replay.query, replay.body, replay.header); status != http.StatusOK || !strings.Contains(text, "duplicate") || len(o.take()) != 0 {
 			t.Errorf("%s: %d, %q", name, status, text)
 		}
 	}
-	if _, _ = post(t, h, "", later, hub(secret, later)); len(o.take()) == 0 {
-		t.Error("the next push is taken for a replay")
+	if _, _ = post(t, h, "", later, githubHeaders(secret, later)); len(o.take()) == 0 {
+		t.Error("a new push was treated as a replay")
 	}
 }
 
 // A flood of hooks that are all well signed costs an order a second, and each of them is
 // followed by one.
-func TestFlood(t *testing.T) {
+func TestWebhookFloodRefreshesAPathAtMostOncePerSecond(t *testing.T) {
 	t.Parallel()
 	file := secretFile(t, secret)
 	synctest.Test(t, func(t *testing.T) {
@@ -260,7 +260,7 @@ func TestFlood(t *testing.T) {
 			body = strings.ReplaceAll(body, "Owner", "owner")
 			go func() {
 				for status := 0; status != http.StatusOK; time.Sleep(100 * time.Millisecond) {
-					if status, _ = post(t, h, "", body, hub(secret, body)); status != http.StatusOK && status != http.StatusServiceUnavailable {
+					if status, _ = post(t, h, "", body, githubHeaders(secret, body)); status != http.StatusOK && status != http.StatusServiceUnavailable {
 						t.Errorf("answered %d", status)
 					}
 				}
@@ -273,28 +273,28 @@ func TestFlood(t *testing.T) {
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		n := 0
-		for i, path := range o.given {
+		for i, path := range o.paths {
 			if path == "example.com/owner/repo" {
 				n++
-				if o.at[i].Before(last) && i == len(o.given)-1 {
-					t.Error("the last push was not followed by an order")
+				if o.at[i].Before(last) && i == len(o.paths)-1 {
+					t.Error("the last push was not followed by a refresh")
 				}
 			}
 		}
 		took := o.at[len(o.at)-1].Sub(o.at[0])
-		if most := int(took/time.Second) + 1; n < 5 || n > most {
-			t.Errorf("%d orders in %v, want at most %d", n, took, most)
+		if limit := int(took/time.Second) + 1; n < 5 || n > limit {
+			t.Errorf("%d refreshes in %v, want at most %d", n, took, limit)
 		}
 	})
 }
 
-func TestSecretsAreReadAgain(t *testing.T) {
+func TestSecretsAreReloadedWhenTheFileChanges(t *testing.T) {
 	t.Parallel()
 	file := secretFile(t, secret)
 	h, _ := newHandler(t, file)
 	check := func(what, key, body string, want int) {
 		t.Helper()
-		if status, text := post(t, h, "", body, hub(key, body)); status != want {
+		if status, text := post(t, h, "", body, githubHeaders(key, body)); status != want {
 			t.Errorf("%s: %d, %q, want %d", what, status, text, want)
 		}
 	}
@@ -311,19 +311,19 @@ func TestSecretsAreReadAgain(t *testing.T) {
 	if err := os.WriteFile(file, []byte("the new secret, which is long\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	check("the old one when it is out", secret, "{}", 403)
+	check("the old one after its removal", secret, "{}", 403)
 }
 
-func TestASecretIsReadInEveryForm(t *testing.T) {
+func TestSecretMatchesWithOrWithoutNameQuotesAndComment(t *testing.T) {
 	t.Parallel()
 	const secret = "0123456789abcdef0123"
 	for _, tt := range []struct{ name, saved, secret string }{
-		{"as it should be", secret, secret},
+		{"plain", secret, secret},
 		{"with a byte-order mark", "\ufeff" + secret, secret},
-		{"with a comment behind", secret + "  # github", secret},
+		{"with a trailing comment", secret + "  # github", secret},
 		{"in quotes", `"` + secret + `"`, secret},
 		{"with its name", "SECRET=" + secret, secret},
-		{"as a line of a shell", "export HOOK_SECRET='" + secret + "' # github", secret},
+		{"as a shell assignment", "export HOOK_SECRET='" + secret + "' # github", secret},
 		// What a host was given as it stands goes on working.
 		{"with a # in it", "0123456789#abcdef", "0123456789#abcdef"},
 		{"with a = in it", "abc=0123456789abcdef", "abc=0123456789abcdef"},
@@ -333,13 +333,13 @@ func TestASecretIsReadInEveryForm(t *testing.T) {
 		{"too short without its quotes", `"0123456789abcd"`, `"0123456789abcd"`},
 	} {
 		h, o := newHandler(t, secretFile(t, tt.saved))
-		if status, text := post(t, h, "", push, hub(tt.secret, push)); status != http.StatusOK || len(o.take()) == 0 {
+		if status, text := post(t, h, "", push, githubHeaders(tt.secret, push)); status != http.StatusOK || len(o.take()) == 0 {
 			t.Errorf("%s: answered %d, %q", tt.name, status, text)
 		}
 	}
 }
 
-func TestASecretThatMayNotBeMeantIsLogged(t *testing.T) {
+func TestAmbiguousSecretLogsAWarningWithoutTheSecret(t *testing.T) {
 	t.Parallel()
 	for line, want := range map[string]string{
 		"0123456789abcdef":               "",
@@ -357,7 +357,7 @@ func TestASecretThatMayNotBeMeantIsLogged(t *testing.T) {
 	}
 }
 
-func TestBadSecretFiles(t *testing.T) {
+func TestOpenSecretsRejectsInvalidFiles(t *testing.T) {
 	t.Parallel()
 	for name, file := range map[string]string{
 		"none": filepath.Join(t.TempDir(), "none"), "empty": secretFile(t, "# nothing"), "short": secretFile(t, "hunter2"),
@@ -369,7 +369,7 @@ func TestBadSecretFiles(t *testing.T) {
 	}
 }
 
-func TestOnlyPost(t *testing.T) {
+func TestGetReturns405(t *testing.T) {
 	t.Parallel()
 	h, _ := newHandler(t, secretFile(t, secret))
 	w := httptest.NewRecorder()

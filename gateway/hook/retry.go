@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	retryFor = 10 * time.Minute // stated in the 202 response
-	maxAgain = 64               // webhooks being retried concurrently
+	retryFor    = 10 * time.Minute // stated in the 202 response
+	maxRetrying = 64               // webhooks being retried concurrently
 )
 
 var retryBackoff = work.Backoff{Min: time.Second, Max: 30 * time.Second}
@@ -18,13 +18,13 @@ var retryBackoff = work.Backoff{Min: time.Second, Max: 30 * time.Second}
 // up. It returns false if too many webhooks are being retried already.
 func (h *Handler) retry(ctx context.Context, paths []string, forget func()) bool {
 	select {
-	case h.again <- struct{}{}:
+	case h.retrySlots <- struct{}{}:
 	default:
 		return false
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), retryFor)
 	go func() {
-		defer func() { <-h.again }()
+		defer func() { <-h.retrySlots }()
 		defer cancel()
 		for attempt := 0; ; attempt++ {
 			if work.Sleep(ctx, retryBackoff.Delay(attempt)) != nil {
@@ -32,7 +32,7 @@ func (h *Handler) retry(ctx context.Context, paths []string, forget func()) bool
 				h.log.ErrorContext(ctx, "webhook dropped because no node could be notified: run 'ringmod refresh'", "module", paths[0])
 				return
 			}
-			if h.tell(ctx, paths) == nil {
+			if h.refreshAll(ctx, paths) == nil {
 				h.log.InfoContext(ctx, "webhook forwarded to the nodes", "module", paths[0])
 				return
 			}

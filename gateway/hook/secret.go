@@ -51,7 +51,7 @@ func parseSecrets(data []byte, log *slog.Logger) (all [][]byte, err error) {
 			return nil, fmt.Errorf("too many secrets (maximum %d)", maxSecrets)
 		}
 		secrets++
-		all = append(all, readings(line, log.With("line", n))...)
+		all = append(all, candidateSecrets(line, log.With("line", n))...)
 	}
 	if len(all) == 0 {
 		return nil, fmt.Errorf("no secret found: add a line with a secret of at least %d bytes", minSecret)
@@ -61,7 +61,7 @@ func parseSecrets(data []byte, log *slog.Logger) (all [][]byte, err error) {
 
 // readings returns the secrets that a line may mean: all of it, since any characters make a
 // secret, and what is left without a name, quotes and a comment.
-func readings(line []byte, log *slog.Logger) [][]byte {
+func candidateSecrets(line []byte, log *slog.Logger) [][]byte {
 	value := []byte(textfile.Value(string(line)))
 	if len(value) < minSecret {
 		log.Warn("webhook secret is too short without its name, quotes or comment, so the whole line is used: generate a longer secret")
@@ -88,10 +88,10 @@ var signatures = [...]struct{ header, prefix string }{
 }
 
 const (
-	gitlabToken  = "X-Gitlab-Token"
-	standardSign = "Webhook-Signature"
-	standardID   = "Webhook-Id"
-	standardTime = "Webhook-Timestamp"
+	gitlabToken       = "X-Gitlab-Token"
+	standardSignature = "Webhook-Signature"
+	standardID        = "Webhook-Id"
+	standardTime      = "Webhook-Timestamp"
 )
 
 // isSigned tells whether there is anything to compare.
@@ -101,23 +101,23 @@ func isSigned(h http.Header) bool {
 			return true
 		}
 	}
-	return h.Get(gitlabToken) != "" || h.Get(standardSign) != ""
+	return h.Get(gitlabToken) != "" || h.Get(standardSignature) != ""
 }
 
 // match tells whether any signature is one by any secret. It looks at all of them,
 // whatever it finds.
 func (s *Secrets) match(ctx context.Context, h http.Header, body []byte) bool {
 	found := false
-	for _, secret := range s.file.Now(ctx) {
+	for _, secret := range s.file.Current(ctx) {
 		// Of a form, GitHub signs the whole, Gitea and Forgejo the JSON in it.
-		if isSum(h, sign(secret, body)) || isForm(h) && isSum(h, sign(secret, payloadOf(h, body))) {
+		if hasSignature(h, sign(secret, body)) || isForm(h) && hasSignature(h, sign(secret, payloadOf(h, body))) {
 			found = true
 		}
 		// Of the same length, whatever was sent.
 		if token := h.Get(gitlabToken); hmac.Equal(sign(secret, []byte(token)), sign(secret, secret)) && token != "" {
 			found = true
 		}
-		if h.Get(standardSign) != "" && isStandard(secret, h, body) {
+		if h.Get(standardSignature) != "" && hasStandardSignature(secret, h, body) {
 			found = true
 		}
 	}
@@ -125,10 +125,10 @@ func (s *Secrets) match(ctx context.Context, h http.Header, body []byte) bool {
 }
 
 // isSum tells whether a header carries sum.
-func isSum(h http.Header, sum []byte) bool {
+func hasSignature(h http.Header, sum []byte) bool {
 	found := false
-	for _, each := range signatures {
-		text, ok := strings.CutPrefix(h.Get(each.header), each.prefix)
+	for _, sig := range signatures {
+		text, ok := strings.CutPrefix(h.Get(sig.header), sig.prefix)
 		got, err := hex.DecodeString(text)
 		if hmac.Equal(got, sum) && ok && err == nil {
 			found = true
@@ -141,7 +141,7 @@ func isSum(h http.Header, sum []byte) bool {
 // it, with which GitLab signs, too. The key is the secret or what it is the base64 of. The
 // time in it is part of what is signed and not looked at: deliveries are remembered
 // instead, and clocks may be wrong.
-func isStandard(secret []byte, h http.Header, body []byte) bool {
+func hasStandardSignature(secret []byte, h http.Header, body []byte) bool {
 	keys := [][]byte{secret}
 	encoded := strings.TrimRight(strings.TrimPrefix(string(secret), "whsec_"), "=")
 	if key, err := base64.RawStdEncoding.DecodeString(encoded); err == nil && len(key) >= minSecret {
@@ -150,8 +150,8 @@ func isStandard(secret []byte, h http.Header, body []byte) bool {
 	found := false
 	for _, key := range keys {
 		sum := sign(key, []byte(h.Get(standardID)), []byte("."), []byte(h.Get(standardTime)), []byte("."), body)
-		for each := range strings.FieldsSeq(h.Get(standardSign)) {
-			text, ok := strings.CutPrefix(each, "v1,")
+		for sig := range strings.FieldsSeq(h.Get(standardSignature)) {
+			text, ok := strings.CutPrefix(sig, "v1,")
 			got, err := base64.StdEncoding.DecodeString(text)
 			if hmac.Equal(got, sum) && ok && err == nil {
 				found = true

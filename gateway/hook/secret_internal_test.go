@@ -20,12 +20,12 @@ func FuzzParseSecrets(f *testing.F) {
 		for line := range bytes.Lines(data) {
 			line = bytes.TrimSpace(line)
 			if len(line) > 0 && line[0] != '#' && !slices.ContainsFunc(secrets, func(s []byte) bool { return bytes.Equal(s, line) }) {
-				t.Errorf("%q: the line %q does not count", data, line)
+				t.Errorf("%q: the line %q is not accepted as a secret", data, line)
 			}
 		}
 		for _, secret := range secrets {
 			if len(secret) < minSecret {
-				t.Errorf("%q: %q counts", data, secret)
+				t.Errorf("%q: the short secret %q is accepted", data, secret)
 			}
 		}
 	})

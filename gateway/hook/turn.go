@@ -14,33 +14,33 @@ import (
 )
 
 const (
-	pause    = time.Second // between orders for one path
-	maxTurns = 1024        // paths with a pause of their own
+	refreshInterval = time.Second // between orders for one path
+	maxLimiters     = 1024        // paths with a pause of their own
 
-	maxSeen  = 4096
-	keepSeen = 24 * time.Hour
+	maxSeen = 4096
+	seenTTL = 24 * time.Hour
 )
 
 // turns give orders for each path one after the other, with a pause in between.
-type turns struct {
-	next  singleflight.Group                // by path: orders that wait for the pause to end
-	paces *lru.Cache[string, *rate.Limiter] // by path
+type throttle struct {
+	pending  singleflight.Group                // by path: orders that wait for the pause to end
+	limiters *lru.Cache[string, *rate.Limiter] // by path
 }
 
 // take returns when an order for a path was given that began after the call: its own, or
 // one that was waiting.
-func (ts *turns) take(ctx context.Context, path string, give func(context.Context, refresh.Subject) error) error {
-	_, err, _ := ts.next.Do(path, func() (any, error) {
+func (t *throttle) do(ctx context.Context, path string, send func(context.Context, refresh.Subject) error) error {
+	_, err, _ := t.pending.Do(path, func() (any, error) {
 		ctx := context.WithoutCancel(ctx) // others wait for this turn, too
-		pace := rate.NewLimiter(rate.Every(pause), 1)
-		if known, ok, _ := ts.paces.PeekOrAdd(path, pace); ok {
-			pace = known
+		limiter := rate.NewLimiter(rate.Every(refreshInterval), 1)
+		if existing, ok, _ := t.limiters.PeekOrAdd(path, limiter); ok {
+			limiter = existing
 		}
-		_ = pace.Wait(ctx) // fails only with ctx
-		ts.next.Forget(path)
-		ctx, cancel := context.WithTimeout(ctx, patience)
+		_ = limiter.Wait(ctx) // fails only with ctx
+		t.pending.Forget(path)
+		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
-		return nil, give(ctx, refresh.Subject{Path: path, Below: true})
+		return nil, send(ctx, refresh.Subject{Path: path, Below: true})
 	})
 	return err
 }
@@ -61,7 +61,7 @@ func (d *deliveries) add(id string, body []byte) (forget func(), replayed bool) 
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, key := range keys {
-		if at, seen := d.all.Peek(key); seen && time.Since(at) < keepSeen {
+		if at, seen := d.all.Peek(key); seen && time.Since(at) < seenTTL {
 			return nil, true
 		}
 	}

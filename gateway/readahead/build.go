@@ -8,10 +8,10 @@ import (
 
 const (
 	// enoughVotes modules that require the same version show that a build may want it.
-	enoughVotes = 2
-	smallZip    = 1 << 20 // bytes that a module has which many require
+	minVotes = 2
+	smallZip = 1 << 20 // bytes that a module has which many require
 	// fewPairs of a zip and its go.mod behind it are a build.
-	fewPairs = 2
+	minPairs = 2
 )
 
 // build is what is known of a build: it asks for a zip as soon as an import leads to it, then for its
@@ -25,18 +25,18 @@ type build struct {
 }
 
 // askZip knows that more zips follow, and that a build wants the small files of each.
-func (c *run) askZip(m module.Version) {
-	c.expectZips()
+func (c *run) observeZip(m module.Version) {
+	c.predictZips()
 	b := &c.build
-	if !c.asked[nameOf(m, target.Mod)] && len(b.zips) < maxNames {
+	if !c.requested[nameOf(m, target.Mod)] && len(b.zips) < maxNames {
 		b.zips = append(b.zips, m)
 	}
-	if b.pairs < fewPairs {
+	if b.pairs < minPairs {
 		return
 	}
 	for _, zip := range b.zips {
-		c.expect(zip, target.Mod, soon, 0)
-		c.expect(zip, target.Info, later, 0)
+		c.predict(zip, target.Mod, likelyFile, 0)
+		c.predict(zip, target.Info, deferredInfo, 0)
 	}
 	b.zips = nil
 }
@@ -53,13 +53,13 @@ func (c *run) vote(m module.Version, requires []module.Version) {
 		b.votes, b.voters = make(map[module.Version]int), make(map[module.Version]bool)
 	}
 	b.voters[m] = true
-	for _, need := range requires {
-		b.newest.learn(need)
+	for _, req := range requires {
+		b.newest.update(req)
 		if len(b.votes) < maxNames {
-			b.votes[need]++
+			b.votes[req]++
 		}
-		if b.votes[need] == enoughVotes && b.pairs >= fewPairs && b.newest[need.Path] == need.Version {
-			c.gamble(need, smallZip)
+		if b.votes[req] == minVotes && b.pairs >= minPairs && b.newest[req.Path] == req.Version {
+			c.speculate(req, smallZip)
 		}
 	}
 }

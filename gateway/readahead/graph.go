@@ -9,76 +9,76 @@ import (
 
 const (
 	// manyMods go.mod files in a run are a module graph that is being read.
-	manyMods = 32
+	minRoots = 32
 	// maxDepth is how far requirements of requirements are followed while only their newest
 	// versions count.
-	maxDepth = 2
-	maxWide  = 64
-	largeZip = 16 << 20 // bytes that any module may have
+	maxDepth  = 2
+	maxRecent = 64
+	largeZip  = 16 << 20 // bytes that any module may have
 )
 
 // graph is the module graph as a go command reads it: first the go.mod of all that the main module
 // requires, its roots, in the order of their paths, then those that modules from before go 1.17
 // lead to.
 type graph struct {
-	mods  int // that were asked for
-	open  int // that are not answered yet
-	wide  int // how many were asked for at a time
-	roots []module.Version
-	last  []string // paths of the last ones
-	deep  bool     // the roots are over
-	mixed bool     // several go commands seem to share the run
+	mods        int // that were asked for
+	pending     int // that are not answered yet
+	concurrency int // how many were asked for at a time
+	roots       []module.Version
+	recent      []string // paths of the last ones
+	pastRoots   bool     // the roots are over
+	mixed       bool     // several go commands seem to share the run
 
 	selected versions                // by the go.mod files that were asked for
 	newest   versions                // by these and by those that were fetched ahead
-	whole    map[module.Version]bool // whose requirements are all read, see modgraph
+	unpruned map[module.Version]bool // whose requirements are all read, see modgraph
 }
 
 // askMod follows the graph.
-func (c *run) askMod(m module.Version) {
+func (c *run) observeMod(m module.Version) {
 	g := &c.graph
-	if c.asked[nameOf(m, target.Zip)] {
+	if c.requested[nameOf(m, target.Zip)] {
 		c.build.pairs++
 		return
 	}
-	if c.infos.asked > 0 { // another go command
-		open := g.open
-		c.graph, c.infos = graph{open: open}, infos{open: c.infos.open, lists: c.infos.lists}
+	if c.infos.requests > 0 { // another go command
+		pending := g.pending
+		c.graph, c.infos = graph{pending: pending}, infos{pending: c.infos.pending, lists: c.infos.lists}
 	}
 	g.mods++
-	g.wide = max(g.wide, g.open)
+	g.concurrency = max(g.concurrency, g.pending)
 	if m.Path < g.passed() {
-		g.deep = g.deep || g.whole[m]
-		g.mixed = g.mixed || !g.whole[m]
+		g.pastRoots = g.pastRoots || g.unpruned[m]
+		g.mixed = g.mixed || !g.unpruned[m]
 	}
-	g.last = append(g.last[max(0, len(g.last)-maxWide):], m.Path)
-	g.selected.learn(m)
-	g.newest.learn(m)
-	if !g.deep && len(g.roots) < maxNames {
+	g.recent = append(g.recent[max(0, len(g.recent)-maxRecent):], m.Path)
+	g.selected.update(m)
+	g.newest.update(m)
+	if !g.pastRoots && len(g.roots) < maxNames {
 		g.roots = append(g.roots, m)
-		c.expectRest()
+		c.predictRootFiles()
 	}
 }
 
 // expectRest expects the other files of the roots, once these are many.
-func (c *run) expectRest() {
+func (c *run) predictRootFiles() {
 	roots := c.graph.roots
 	switch n := len(roots); {
-	case n < manyMods:
+	case n < minRoots:
 		return
-	case n > manyMods:
+	case n > minRoots:
 		roots = roots[n-1:]
 	}
 	for _, m := range roots {
-		c.expect(m, target.Info, later, 0)
-		c.gamble(m, largeZip)
+		c.predict(m, target.Info, deferredInfo, 0)
+		c.speculate(m, largeZip)
 	}
 }
 
 // read predicts from a go.mod. sure tells that the go command reads it for its graph: then it reads
 // the requirements that modgraph.Next names. Of the others it reads only those that the main
 // module requires as well, mostly in a newer version.
-func (c *run) read(m module.Version, text []byte, depth int, sure bool) {
+func (c *run) predictFromMod(m module.Version, text []byte, depth int, certain bool) {
 	mod, err := modgraph.Parse(text)
 	switch {
 	case err != nil:
@@ -87,49 +87,49 @@ func (c *run) read(m module.Version, text []byte, depth int, sure bool) {
 		c.vote(m, mod.Require)
 		return
 	}
-	if sure {
-		for _, need := range mod.Require {
-			c.graph.selected.learn(need)
+	if certain {
+		for _, req := range mod.Require {
+			c.graph.selected.update(req)
 		}
-		if next := mod.Next(c.graph.whole[m]); len(next) > 0 {
-			c.follow(next)
+		if next := mod.Next(c.graph.unpruned[m]); len(next) > 0 {
+			c.predictUnpruned(next)
 			return
 		}
 	}
-	if depth >= maxDepth || c.graph.deep {
+	if depth >= maxDepth || c.graph.pastRoots {
 		return
 	}
-	for _, need := range mod.Require {
-		if c.graph.newest.learn(need) {
-			c.expect(need, target.Mod, perhaps, depth+1)
+	for _, req := range mod.Require {
+		if c.graph.newest.update(req) {
+			c.predict(req, target.Mod, tentativeMod, depth+1)
 		}
 	}
 }
 
 // follow expects the go.mod files that a go command reads next.
-func (c *run) follow(next []module.Version) {
+func (c *run) predictUnpruned(next []module.Version) {
 	g := &c.graph
-	if g.whole == nil {
-		g.whole = make(map[module.Version]bool)
+	if g.unpruned == nil {
+		g.unpruned = make(map[module.Version]bool)
 	}
-	for _, need := range next {
-		if !g.whole[need] && len(g.whole) < maxNames {
-			g.whole[need] = true
-			c.expect(need, target.Mod, soon, 0)
+	for _, req := range next {
+		if !g.unpruned[req] && len(g.unpruned) < maxNames {
+			g.unpruned[req] = true
+			c.predict(req, target.Mod, likelyFile, 0)
 		}
 	}
 }
 
 // isLate reports whether the go.mod of a module that the main module may require is out of date: a
 // newer version is known, or the go command has passed its place.
-func (g *graph) isLate(t target.Target) bool {
-	return g.deep || g.newest[t.Path] != t.Version || !g.mixed && t.Path < g.passed()
+func (g *graph) isObsolete(t target.Target) bool {
+	return g.pastRoots || g.newest[t.Path] != t.Version || !g.mixed && t.Path < g.passed()
 }
 
 // passed returns a path that the go command has passed. Requests side by side overtake each other.
 func (g *graph) passed() string {
-	if len(g.last) <= g.wide {
+	if len(g.recent) <= g.concurrency {
 		return ""
 	}
-	return g.last[len(g.last)-1-g.wide]
+	return g.recent[len(g.recent)-1-g.concurrency]
 }

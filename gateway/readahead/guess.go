@@ -10,76 +10,78 @@ import (
 type class uint8
 
 const (
-	soon    class = iota // small, and as good as certain
-	perhaps              // a go.mod of which the main module may want another version
-	zips                 // as good as certain
-	later                // small, and wanted once the module graph is read
-	risky                // zips that may be wanted
-	classes
+	likelyFile     class = iota // small, and as good as certain
+	tentativeMod                // a go.mod of which the main module may want another version
+	likelyZip                   // as good as certain
+	deferredInfo                // small, and wanted once the module graph is read
+	speculativeZip              // zips that may be wanted
+	numClasses
 )
 
 // guess is an object that a client may ask for.
-type guess struct {
-	target target.Target
-	class  class
-	depth  int   // of requirements
-	stake  int64 // bytes that a risky one may have
+type prediction struct {
+	target   target.Target
+	class    class
+	depth    int   // of requirements
+	estimate int64 // bytes that a risky one may have
 }
 
 // window is how many guesses of a class may be fetched that no client has asked for yet.
-type window struct{ size, most int }
+type window struct{ size, limit int }
 
 // start has the windows of a new run.
-var start = [classes]window{soon: {256, 1024}, perhaps: {256, 1024}, zips: {48, 512}, later: {512, 1024}, risky: {64, 256}} //nolint:gochecknoglobals // constant
+var initialWindows = [numClasses]window{likelyFile: {256, 1024}, tentativeMod: {256, 1024}, likelyZip: {48, 512}, deferredInfo: {512, 1024}, speculativeZip: {64, 256}} //nolint:gochecknoglobals // constant
 
 // won widens the window after a client has asked for what was guessed.
-func (w *window) won() { w.size = min(w.size+4, w.most) }
+func (w *window) grow() { w.size = min(w.size+4, w.limit) }
 
 // line is what a run may want, class by class.
-type line struct {
-	asked   map[string]bool // by clients
-	queues  [classes][]guess
-	windows [classes]window
+type predictions struct {
+	requested map[string]bool // by clients
+	queues    [numClasses][]prediction
+	windows   [numClasses]window
 }
 
-func newLine() line { return line{asked: make(map[string]bool), windows: start} }
+func newPredictions() predictions {
+	return predictions{requested: make(map[string]bool), windows: initialWindows}
+}
 
 // expect puts a file of m in line.
-func (l *line) expect(m module.Version, kind target.Kind, in class, depth int) {
-	l.put(m, kind, guess{class: in, depth: depth})
+func (l *predictions) predict(m module.Version, kind target.Kind, priority class, depth int) {
+	l.put(m, kind, prediction{class: priority, depth: depth})
 }
 
 // gamble puts the zip of m in line, if it may be wanted and has about that many bytes.
-func (l *line) gamble(m module.Version, bytes int64) {
-	l.put(m, target.Zip, guess{class: risky, stake: bytes})
+func (l *predictions) speculate(m module.Version, bytes int64) {
+	l.put(m, target.Zip, prediction{class: speculativeZip, estimate: bytes})
 }
 
-func (l *line) put(m module.Version, kind target.Kind, g guess) {
+func (l *predictions) put(m module.Version, kind target.Kind, p prediction) {
 	t, err := target.ForVersion(m, kind)
-	if err == nil && !l.asked[t.String()] && len(l.queues[g.class]) < maxNames {
-		g.target = t
-		l.queues[g.class] = append(l.queues[g.class], g)
+	if err == nil && !l.requested[t.String()] && len(l.queues[p.class]) < maxNames {
+		p.target = t
+		l.queues[p.class] = append(l.queues[p.class], p)
 	}
 }
 
 // next takes the next guess that is worth a fetch: skip reports those that are not, and dares
 // whether a risky one may be tried.
-func (l *line) next(skip func(guess) bool, dares func(stake int64) bool) (guess, bool) {
+func (l *predictions) next(skip func(prediction) bool, canAfford func(size int64) bool) (prediction, bool) {
 	for class := range l.queues {
 		for l.windows[class].size > 0 && len(l.queues[class]) > 0 {
-			g := l.queues[class][0]
-			if g.stake > 0 && !dares(g.stake) {
+			p := l.queues[class][0]
+			if p.estimate > 0 && !canAfford(p.estimate) {
 				break
 			}
 			l.queues[class] = l.queues[class][1:]
-			if l.asked[g.target.String()] || skip(g) {
+			if l.requested[p.target.String()] || skip(p) {
 				continue
 			}
 			l.windows[class].size--
-			return g, true
+			return p, true
 		}
 	}
-	return guess{}, false
+	return prediction{}, false
 }
 
 func nameOf(m module.Version, kind target.Kind) string {

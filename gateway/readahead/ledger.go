@@ -7,19 +7,19 @@ import (
 )
 
 const (
-	patience = 10 * time.Minute // in which a client may still want what was fetched ahead
-	free     = 4 << 20          // bytes an hour that may be fetched for nothing
-	part     = 20               // one in so many of all bytes may be as well
-	maxItems = 1 << 16
+	unusedAfter    = 10 * time.Minute // in which a client may still want what was fetched ahead
+	wasteAllowance = 4 << 20          // bytes an hour that may be fetched for nothing
+	wasteDivisor   = 20               // one in so many of all bytes may be as well
+	maxItems       = 1 << 16
 )
 
 // ledger counts what was fetched in the last hour, and what of it no client has wanted.
 type ledger struct {
-	metrics *metrics
-	minutes [60]minute
-	items   map[string]*item // that were fetched ahead and not asked for yet
-	order   []*item          // the oldest first
-	risk    int64            // bytes of risky items
+	metrics     *metrics
+	minutes     [60]minute
+	items       map[string]*item // that were fetched ahead and not asked for yet
+	order       []*item          // the oldest first
+	speculative int64            // bytes of risky items
 }
 
 // minute is what has happened in one.
@@ -34,7 +34,7 @@ type item struct {
 }
 
 // now returns the minute that now is in.
-func (l *ledger) now(now time.Time) *minute {
+func (l *ledger) bucket(now time.Time) *minute {
 	n := now.Unix() / 60
 	m := &l.minutes[n%int64(len(l.minutes))]
 	if m.number != n {
@@ -44,19 +44,19 @@ func (l *ledger) now(now time.Time) *minute {
 }
 
 // isOver reports whether too much was fetched for nothing.
-func (l *ledger) isOver(now time.Time) bool {
-	fetched, unused := l.hour(now)
-	return unused > fetched/part+free
+func (l *ledger) overBudget(now time.Time) bool {
+	fetched, unused := l.lastHour(now)
+	return unused > fetched/wasteDivisor+wasteAllowance
 }
 
 // dares reports whether stake more bytes may be fetched that may be for nothing.
-func (l *ledger) dares(now time.Time, stake int64) bool {
-	fetched, unused := l.hour(now)
-	return unused+l.risk+stake <= fetched/part+free
+func (l *ledger) canAfford(now time.Time, size int64) bool {
+	fetched, unused := l.lastHour(now)
+	return unused+l.speculative+size <= fetched/wasteDivisor+wasteAllowance
 }
 
 // hour adds up the last one.
-func (l *ledger) hour(now time.Time) (fetched, unused int64) {
+func (l *ledger) lastHour(now time.Time) (fetched, unused int64) {
 	oldest := now.Unix()/60 - int64(len(l.minutes))
 	for _, m := range l.minutes {
 		if m.number > oldest {
@@ -68,32 +68,32 @@ func (l *ledger) hour(now time.Time) (fetched, unused int64) {
 }
 
 // fetch counts what was fetched as a client had asked for it.
-func (l *ledger) fetch(size int64) { l.now(time.Now()).fetched += max(0, size) }
+func (l *ledger) addFetched(size int64) { l.bucket(time.Now()).fetched += max(0, size) }
 
 // has reports whether an object was fetched ahead or is being fetched. What is sure to be wanted
 // by now is no risk any more.
-func (l *ledger) has(g guess) bool {
-	i := l.items[g.target.String()]
-	if i != nil && g.class != risky {
-		l.settle(i)
+func (l *ledger) has(p prediction) bool {
+	i := l.items[p.target.String()]
+	if i != nil && p.class != speculativeZip {
+		l.clearSpeculative(i)
 	}
 	return i != nil
 }
 
 // settle takes the risk off an item.
-func (l *ledger) settle(i *item) {
-	if i.class == risky {
-		l.risk -= i.size
-		i.class = zips
+func (l *ledger) clearSpeculative(i *item) {
+	if i.class == speculativeZip {
+		l.speculative -= i.size
+		i.class = likelyZip
 	}
 }
 
-func (l *ledger) begin(g guess) {
+func (l *ledger) begin(p prediction) {
 	if l.items == nil {
 		l.items = make(map[string]*item)
 	}
-	l.items[g.target.String()] = &item{target: g.target, class: g.class, size: g.stake}
-	l.risk += g.stake
+	l.items[p.target.String()] = &item{target: p.target, class: p.class, size: p.estimate}
+	l.speculative += p.estimate
 }
 
 // end notes that t has come.
@@ -108,9 +108,9 @@ func (l *ledger) end(t target.Target, obj Object) {
 		return
 	}
 	l.metrics.count(t.Kind, "fetched", obj.Size)
-	l.now(time.Now()).fetched += obj.Size
-	if i.class == risky {
-		l.risk += obj.Size - i.size
+	l.bucket(time.Now()).fetched += obj.Size
+	if i.class == speculativeZip {
+		l.speculative += obj.Size - i.size
 	}
 	i.size, i.at = obj.Size, time.Now()
 	if i.used {
@@ -122,14 +122,14 @@ func (l *ledger) end(t target.Target, obj Object) {
 }
 
 func (l *ledger) fail(t target.Target, err error) {
-	l.metrics.refused(t.Kind, err)
+	l.metrics.countError(t.Kind, err)
 	if i := l.items[t.String()]; i != nil {
 		l.forget(i)
 	}
 }
 
 func (l *ledger) forget(i *item) {
-	l.settle(i)
+	l.clearSpeculative(i)
 	delete(l.items, i.target.String())
 }
 
@@ -150,13 +150,13 @@ func (l *ledger) use(name string) *item {
 
 // expire gives up hope for what came long ago.
 func (l *ledger) expire(now time.Time) {
-	for len(l.order) > 0 && (l.order[0].used || now.Sub(l.order[0].at) > patience || len(l.order) > maxItems) {
+	for len(l.order) > 0 && (l.order[0].used || now.Sub(l.order[0].at) > unusedAfter || len(l.order) > maxItems) {
 		i := l.order[0]
 		l.order[0] = nil
 		l.order = l.order[1:]
 		if !i.used {
 			l.metrics.count(i.target.Kind, "unused", i.size)
-			l.now(now).unused += i.size
+			l.bucket(now).unused += i.size
 			l.forget(i)
 		}
 	}

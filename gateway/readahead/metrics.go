@@ -13,20 +13,20 @@ import (
 type metrics struct{ objects, bytes *prometheus.CounterVec }
 
 func newMetrics(reg prometheus.Registerer, r *Reader) *metrics {
-	to := counts.To(reg)
-	to.Gauge("ringmod_readahead_paused", "Whether readahead is paused (1) because too much data prefetched in the last hour went unused.", func() float64 {
+	factory := counts.To(reg)
+	factory.Gauge("ringmod_readahead_paused", "Whether readahead is paused (1) because too much data prefetched in the last hour went unused.", func() float64 {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if r.ledger.isOver(time.Now()) {
+		if r.ledger.overBudget(time.Now()) {
 			return 1
 		}
 		return 0
 	})
 	m := &metrics{
-		objects: to.CountersBy("ringmod_readahead_objects_total",
+		objects: factory.CountersBy("ringmod_readahead_objects_total",
 			"Predicted objects by kind and result: held (already cached), fetched or refused; fetched objects later count as used, or as unused after 10 minutes.",
 			"kind", "result"),
-		bytes: to.Counters("ringmod_readahead_bytes_total",
+		bytes: factory.Counters("ringmod_readahead_bytes_total",
 			"Prefetched bytes by result: fetched, used by a client, or unused after 10 minutes.", "result"),
 	}
 	for _, result := range []string{"fetched", "used", "unused"} {
@@ -45,7 +45,7 @@ func (m *metrics) count(kind target.Kind, result string, size int64) {
 	}
 }
 
-func (m *metrics) refused(kind target.Kind, err error) {
+func (m *metrics) countError(kind target.Kind, err error) {
 	result := "refused"
 	if cache.ReasonOf(err).Missing() {
 		result = "missing"

@@ -24,12 +24,12 @@ import (
 )
 
 const (
-	idle     = 10 * time.Second // without a request ends a run
-	rest     = time.Second      // after a node has refused something
-	maxRuns  = 512
-	maxAll   = 1 << 19 // names that all runs remember, some 60 MB
-	perRun   = 40      // objects that are fetched ahead at the same time for a run
-	together = 256     // and for all runs
+	idleTimeout      = 10 * time.Second // without a request ends a run
+	backoff          = time.Second      // after a node has refused something
+	maxRuns          = 512
+	maxTotalNames    = 1 << 19 // names that all runs remember, some 60 MB
+	maxFetchesPerRun = 40      // objects that are fetched ahead at the same time for a run
+	maxFetches       = 256     // and for all runs
 )
 
 // Object is what was fetched ahead.
@@ -100,7 +100,7 @@ type Question struct {
 	reader *Reader
 	client Client
 	target target.Target
-	noted  *run // that knows of it
+	run    *run // that knows of it
 	done   bool // Answer has been called
 
 	// Ahead reports that the object was fetched ahead, and is asked for the first time.
@@ -109,30 +109,30 @@ type Question struct {
 
 // Ask notes that a client asks for t, of a kind that Follows has confirmed with the same held. It
 // returns nil where that tells nothing new.
-func (r *Reader) Ask(client Client, t target.Target, held bool) *Question {
+func (r *Reader) Ask(client Client, t target.Target, inMemory bool) *Question {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	i, c := r.ledger.use(t.String()), r.runs[client.ID]
-	if held && i == nil && (c == nil || c.asked[t.String()]) {
-		r.stay(c)
+	if inMemory && i == nil && (c == nil || c.requested[t.String()]) {
+		r.touch(c)
 		return nil
 	}
-	q := &Question{reader: r, client: client, target: t, noted: c, Ahead: i != nil}
+	q := &Question{reader: r, client: client, target: t, run: c, Ahead: i != nil}
 	if c != nil {
 		if i != nil {
-			c.windows[i.class].won()
+			c.windows[i.class].grow()
 		}
-		c.ask(t, client.Conn)
-		r.pump(c)
+		c.observeRequest(t, client.Conn)
+		r.startFetches(c)
 	}
 	return q
 }
 
 // stay keeps a run, if there is one, from being idle. The lock is held.
-func (r *Reader) stay(c *run) {
+func (r *Reader) touch(c *run) {
 	now := time.Now()
 	if c != nil {
-		c.used = now
+		c.lastRequest = now
 	}
 	r.sweep(now)
 }
@@ -151,31 +151,31 @@ func (q *Question) Answer(text []byte, size int64, missed bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if missed {
-		r.ledger.fetch(size)
+		r.ledger.addFetched(size)
 	}
 	if q.done || q.client == (Client{}) {
 		return
 	}
 	q.done = true
-	c := q.noted
+	c := q.run
 	if c == nil && missed {
-		if c = r.begin(q.client.ID); c != nil {
-			c.ask(q.target, q.client.Conn)
+		if c = r.runFor(q.client.ID); c != nil {
+			c.observeRequest(q.target, q.client.Conn)
 		}
 	}
 	if c == nil {
 		return
 	}
-	c.answer(q.target, text)
-	r.pump(c)
+	c.observeResponse(q.target, text)
+	r.startFetches(c)
 }
 
 // Failed is Answer for an error.
 func (q *Question) Failed() { q.Answer(nil, 0, false) }
 
 // Follows reports whether requests of a kind are of interest. held says that memory answers them.
-func (r *Reader) Follows(k target.Kind, held bool) bool {
-	if r == nil || held && r.active.Load() == 0 {
+func (r *Reader) Follows(k target.Kind, inMemory bool) bool {
+	if r == nil || inMemory && r.active.Load() == 0 {
 		return false
 	}
 	return k == target.Info || k == target.Mod || k == target.Zip || k == target.List
@@ -183,10 +183,10 @@ func (r *Reader) Follows(k target.Kind, held bool) bool {
 
 // begin returns the run of a client, a new one if need be; nil where there are too many. The
 // lock is held, here and below.
-func (r *Reader) begin(client uint64) *run {
+func (r *Reader) runFor(client uint64) *run {
 	r.sweep(time.Now())
 	c := r.runs[client]
-	if c == nil && len(r.runs) < maxRuns && r.names < maxAll {
+	if c == nil && len(r.runs) < maxRuns && r.names < maxTotalNames {
 		c = newRun()
 		r.runs[client] = c
 		r.active.Store(int32(len(r.runs)))
@@ -196,12 +196,12 @@ func (r *Reader) begin(client uint64) *run {
 
 // sweep forgets runs that are over.
 func (r *Reader) sweep(now time.Time) {
-	if now.Sub(r.swept) < rest {
+	if now.Sub(r.swept) < backoff {
 		return
 	}
 	r.swept, r.names = now, 0
 	for client, c := range r.runs {
-		if r.names += c.names(); now.Sub(c.used) > idle && c.fetching == 0 {
+		if r.names += c.names(); now.Sub(c.lastRequest) > idleTimeout && c.fetching == 0 {
 			delete(r.runs, client)
 		}
 	}
@@ -210,42 +210,42 @@ func (r *Reader) sweep(now time.Time) {
 }
 
 // pump begins as many fetches as a run may have.
-func (r *Reader) pump(c *run) {
+func (r *Reader) startFetches(c *run) {
 	now := time.Now()
 	r.sweep(now)
-	if r.closed || !now.After(c.resting) || now.Sub(c.used) >= idle || r.ledger.isOver(now) {
+	if r.closed || !now.After(c.pausedUntil) || now.Sub(c.lastRequest) >= idleTimeout || r.ledger.overBudget(now) {
 		return
 	}
-	for c.fetching < perRun && r.running < together {
-		g, ok := c.next(func(g guess) bool { return r.skips(c, g) }, func(stake int64) bool { return r.ledger.dares(now, stake) })
+	for c.fetching < maxFetchesPerRun && r.running < maxFetches {
+		p, ok := c.next(func(p prediction) bool { return r.skips(c, p) }, func(size int64) bool { return r.ledger.canAfford(now, size) })
 		if !ok {
 			return
 		}
 		c.fetching++
 		r.running++
-		r.ledger.begin(g)
-		r.fetches.Go(func() { r.fetch(c, g) })
+		r.ledger.begin(p)
+		r.fetches.Go(func() { r.fetch(c, p) })
 	}
 }
 
 // skips reports whether an object is here, being fetched ahead, or out of date.
-func (r *Reader) skips(c *run, g guess) bool {
-	return r.ledger.has(g) || r.cfg.Skip(g.target) || g.class == perhaps && c.graph.isLate(g.target)
+func (r *Reader) skips(c *run, p prediction) bool {
+	return r.ledger.has(p) || r.cfg.Skip(p.target) || p.class == tentativeMod && c.graph.isObsolete(p.target)
 }
 
-func (r *Reader) fetch(c *run, g guess) {
-	obj, err := r.cfg.Fetch(r.ctx, g.target)
+func (r *Reader) fetch(c *run, p prediction) {
+	obj, err := r.cfg.Fetch(r.ctx, p.target)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	c.fetching--
 	r.running--
 	switch {
 	case err != nil:
-		r.ledger.fail(g.target, err)
-		c.refused(err)
+		r.ledger.fail(p.target, err)
+		c.observeError(err)
 	default:
-		r.ledger.end(g.target, obj)
-		c.brought(g, obj)
+		r.ledger.end(p.target, obj)
+		c.observePrefetch(p, obj)
 	}
-	r.pump(c)
+	r.startFetches(c)
 }

@@ -17,30 +17,30 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-const far = 200 * time.Millisecond // to the upstream and back
+const latency = 200 * time.Millisecond // to the upstream and back
 
 // world is an upstream, a cluster that fetches each file once, and a gateway with a Reader. Clients
 // wait for what is not there yet.
-type world struct {
+type fixture struct {
 	t      *testing.T
 	reader *Reader
 	mods   map[module.Version]string // go.mod files
 
-	mu      sync.Mutex
-	files   map[string]chan struct{} // closed when they have come
-	fetched map[string]bool          // ahead
-	refuse  error
+	mu          sync.Mutex
+	files       map[string]chan struct{} // closed when they have come
+	prefetches  map[string]bool          // ahead
+	prefetchErr error
 }
 
-func newWorld(t *testing.T, mods map[module.Version]string) *world {
+func newFixture(t *testing.T, mods map[module.Version]string) *fixture {
 	t.Helper()
-	w := &world{t: t, mods: mods, files: map[string]chan struct{}{}, fetched: map[string]bool{}}
+	w := &fixture{t: t, mods: mods, files: map[string]chan struct{}{}, prefetches: map[string]bool{}}
 	w.reader = New(Config{
 		Skip: func(t target.Target) bool { return w.has(t.String()) },
 		Fetch: func(_ context.Context, obj target.Target) (Object, error) {
 			w.mu.Lock()
-			err := w.refuse
-			w.fetched[obj.String()] = true
+			err := w.prefetchErr
+			w.prefetches[obj.String()] = true
 			w.mu.Unlock()
 			if err != nil {
 				return Object{}, err
@@ -54,23 +54,23 @@ func newWorld(t *testing.T, mods map[module.Version]string) *world {
 }
 
 // get waits for a file, and reports whether it had to be fetched.
-func (w *world) get(t target.Target) (first bool) {
+func (w *fixture) get(t target.Target) (first bool) {
 	w.mu.Lock()
-	there, ok := w.files[t.String()]
+	done, ok := w.files[t.String()]
 	if !ok {
-		there = make(chan struct{})
-		w.files[t.String()] = there
+		done = make(chan struct{})
+		w.files[t.String()] = done
 	}
 	w.mu.Unlock()
 	if !ok {
-		time.Sleep(far)
-		close(there)
+		time.Sleep(latency)
+		close(done)
 	}
-	<-there
+	<-done
 	return !ok
 }
 
-func (w *world) has(name string) bool {
+func (w *fixture) has(name string) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	select {
@@ -81,7 +81,7 @@ func (w *world) has(name string) bool {
 	}
 }
 
-func (w *world) text(t target.Target) []byte {
+func (w *fixture) text(t target.Target) []byte {
 	switch t.Kind {
 	case target.Mod:
 		return []byte(w.mods[t.Module()])
@@ -92,7 +92,7 @@ func (w *world) text(t target.Target) []byte {
 	}
 }
 
-func (w *world) size(t target.Target) int64 {
+func (w *fixture) size(t target.Target) int64 {
 	if t.Kind == target.Zip {
 		return 1 << 20
 	}
@@ -100,35 +100,35 @@ func (w *world) size(t target.Target) int64 {
 }
 
 // ask is one request of a go command.
-func (w *world) ask(client Client, m module.Version, kind target.Kind) {
+func (w *fixture) request(client Client, m module.Version, kind target.Kind) {
 	t, err := target.ForVersion(m, kind)
 	if err != nil {
 		w.t.Error(err)
 		return
 	}
-	held := w.has(t.String())
-	if !w.reader.Follows(kind, held) {
+	cached := w.has(t.String())
+	if !w.reader.Follows(kind, cached) {
 		w.get(t)
 		return
 	}
-	q := w.reader.Ask(client, t, held)
+	q := w.reader.Ask(client, t, cached)
 	first := w.get(t)
-	q.Answer(w.text(t), w.size(t), first || !held)
+	q.Answer(w.text(t), w.size(t), first || !cached)
 }
 
 // all asks for a file of each module, so many at a time, for one client.
-func (w *world) all(of []module.Version, kind target.Kind, atOnce int) {
+func (w *fixture) requestAll(modules []module.Version, kind target.Kind, concurrency int) {
 	var group sync.WaitGroup
 	next := make(chan module.Version)
-	for conn := range atOnce {
+	for conn := range concurrency {
 		group.Go(func() {
 			for m := range next {
-				w.ask(Client{1, uint64(conn + 1)}, m, kind)
+				w.request(Client{1, uint64(conn + 1)}, m, kind)
 				time.Sleep(time.Millisecond) // for the go command
 			}
 		})
 	}
-	for _, m := range of {
+	for _, m := range modules {
 		next <- m
 	}
 	close(next)
@@ -136,12 +136,12 @@ func (w *world) all(of []module.Version, kind target.Kind, atOnce int) {
 }
 
 // ahead counts files of a kind that were fetched ahead.
-func (w *world) ahead(kind target.Kind) int {
+func (w *fixture) prefetched(kind target.Kind) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	suffix := map[target.Kind]string{target.Info: ".info", target.Mod: ".mod", target.Zip: ".zip"}[kind]
 	n := 0
-	for name := range w.fetched {
+	for name := range w.prefetches {
 		if strings.HasSuffix(name, suffix) {
 			n++
 		}
@@ -177,70 +177,70 @@ func project(n int) (roots, old []module.Version, mods map[module.Version]string
 	return roots, old, mods
 }
 
-func TestGoModDownloadFindsWhatItWants(t *testing.T) {
+func TestGoModDownloadIsAtLeastEightTimesFaster(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		roots, old, mods := project(100)
-		w := newWorld(t, mods)
+		w := newFixture(t, mods)
 		start := time.Now()
-		w.all(slices.Concat(roots, old), target.Mod, 2)
-		w.all(roots, target.Info, 1)
-		w.all(roots, target.Zip, 2)
-		direct := time.Duration(len(roots)+len(old))*far/2 + time.Duration(len(roots))*far*3/2
+		w.requestAll(slices.Concat(roots, old), target.Mod, 2)
+		w.requestAll(roots, target.Info, 1)
+		w.requestAll(roots, target.Zip, 2)
+		direct := time.Duration(len(roots)+len(old))*latency/2 + time.Duration(len(roots))*latency*3/2
 		if took := time.Since(start); took > direct/8 {
 			t.Errorf("%v with readahead, %v without", took, direct)
 		}
-		if got := w.ahead(target.Zip); got > len(roots) {
-			t.Errorf("%d zips were fetched ahead of %d", got, len(roots))
+		if got := w.prefetched(target.Zip); got > len(roots) {
+			t.Errorf("%d zips were prefetched for %d modules", got, len(roots))
 		}
 	})
 }
 
-func TestNoZipsForCommandsThatWantNone(t *testing.T) {
+func TestGraphOnlyCommandsPrefetchNoZips(t *testing.T) {
 	t.Parallel()
 	for name, infos := range map[string]int{"go mod graph": 0, "go list -m all": 2, "an update bot": 10} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				roots, old, mods := project(100)
-				w := newWorld(t, mods)
-				w.all(slices.Concat(roots, old), target.Mod, 2)
+				w := newFixture(t, mods)
+				w.requestAll(slices.Concat(roots, old), target.Mod, 2)
 				if infos > 0 {
-					w.all(roots, target.Info, infos)
+					w.requestAll(roots, target.Info, infos)
 				}
 				synctest.Wait()
-				if got := w.ahead(target.Zip); got > 0 {
-					t.Errorf("%d zips were fetched ahead", got)
+				if got := w.prefetched(target.Zip); got > 0 {
+					t.Errorf("%d zips were prefetched", got)
 				}
 			})
 		})
 	}
 }
 
-func TestBuildFindsTheSmallFilesOfItsZips(t *testing.T) {
+func TestBuildPrefetchesTheModAndInfoOfEachZip(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		roots, _, mods := project(60)
-		w := newWorld(t, mods)
+		w := newFixture(t, mods)
 		for pair := range slices.Chunk(roots, 2) {
-			w.all(pair, target.Zip, 2)
-			w.all(pair, target.Mod, 2)
+			w.requestAll(pair, target.Zip, 2)
+			w.requestAll(pair, target.Mod, 2)
 		}
 		start := time.Now()
-		w.all(roots, target.Info, 2)
-		if took := time.Since(start); took > far {
+		w.requestAll(roots, target.Info, 2)
+		if took := time.Since(start); took > latency {
 			t.Errorf("the .info files took %v", took)
 		}
-		if got := w.ahead(target.Mod); got != len(roots)-fewPairs {
-			t.Errorf("%d go.mod files were fetched ahead of %d", got, len(roots))
+		if got := w.prefetched(target.Mod); got != len(roots)-minPairs {
+			t.Errorf("%d go.mod files were prefetched for %d modules", got, len(roots))
 		}
 	})
 }
 
-func TestAnUpdateBotFindsAllVersionsOfAList(t *testing.T) {
+func TestInfoRequestsAfterAListPrefetchAllListedVersions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, nil)
+		w := newFixture(t, nil)
 		var all []module.Version
 		list := ""
 		for i := range 40 {
@@ -248,78 +248,78 @@ func TestAnUpdateBotFindsAllVersionsOfAList(t *testing.T) {
 			all = append(all, m)
 			list += m.Version + "\n"
 		}
-		of, err := target.ForModule("example.com/m", target.List)
+		listTarget, err := target.ForModule("example.com/m", target.List)
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.reader.Ask(Client{ID: 1}, of, false).Answer([]byte(list), int64(len(list)), true)
+		w.reader.Ask(Client{ID: 1}, listTarget, false).Answer([]byte(list), int64(len(list)), true)
 		start := time.Now()
-		w.all(all, target.Info, 1)
-		if took := time.Since(start); took > 4*far {
+		w.requestAll(all, target.Info, 1)
+		if took := time.Since(start); took > 4*latency {
 			t.Errorf("%d .info files took %v", len(all), took)
 		}
 	})
 }
 
-func TestNothingIsAskedAgainWhileNodesRefuse(t *testing.T) {
+func TestPrefetchingBacksOffWhileNodesAreBusy(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		roots, _, mods := project(50)
-		w := newWorld(t, mods)
-		w.refuse = &cache.Error{Reason: cache.Busy, Text: "the disk is full"}
+		w := newFixture(t, mods)
+		w.prefetchErr = &cache.Error{Reason: cache.Busy, Text: "the disk is full"}
 		start := time.Now()
-		w.all(roots, target.Mod, 2)
-		if got, most := w.ahead(target.Mod), perRun*int(1+time.Since(start)/rest); got > most {
-			t.Errorf("%d requests were refused in %v, want %d at most", got, time.Since(start), most)
+		w.requestAll(roots, target.Mod, 2)
+		if got, limit := w.prefetched(target.Mod), maxFetchesPerRun*int(1+time.Since(start)/backoff); got > limit {
+			t.Errorf("%d requests were refused in %v, want %d at most", got, time.Since(start), limit)
 		}
 	})
 }
 
-func TestWasteIsBounded(t *testing.T) {
+func TestHourlyWasteBudgetIsFivePercentPlusAllowance(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, nil)
+		w := newFixture(t, nil)
 		l := &w.reader.ledger
 		now := time.Now()
-		l.fetch(200 << 20)
-		l.now(now).unused += free + 9<<20
-		if l.isOver(now) || l.dares(now, 2<<20) || !l.dares(now, 1<<20) {
-			t.Error("a twentieth and the free bytes are not what may be wasted")
+		l.addFetched(200 << 20)
+		l.bucket(now).unused += wasteAllowance + 9<<20
+		if l.overBudget(now) || l.canAfford(now, 2<<20) || !l.canAfford(now, 1<<20) {
+			t.Error("the budget is not 5 percent of the fetched bytes plus the allowance")
 		}
-		l.now(now).unused += 2 << 20
-		if !l.isOver(now) {
-			t.Error("more may be wasted")
+		l.bucket(now).unused += 2 << 20
+		if !l.overBudget(now) {
+			t.Error("waste beyond the budget was not detected")
 		}
-		if later := now.Add(61 * time.Minute); l.isOver(later) {
-			t.Error("it is not forgotten after an hour")
+		if later := now.Add(61 * time.Minute); l.overBudget(later) {
+			t.Error("waste still counts after an hour")
 		}
 	})
 }
 
-func TestUnusedObjectsAreCountedOnce(t *testing.T) {
+func TestUnusedPrefetchesExpireFromTheLedger(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		roots, old, mods := project(40)
-		w := newWorld(t, mods)
-		w.all(slices.Concat(roots, old), target.Mod, 2)
+		w := newFixture(t, mods)
+		w.requestAll(slices.Concat(roots, old), target.Mod, 2)
 		synctest.Wait()
-		left := len(w.reader.ledger.items)
-		time.Sleep(patience + time.Minute)
+		unused := len(w.reader.ledger.items)
+		time.Sleep(unusedAfter + time.Minute)
 		w.reader.mu.Lock()
 		defer w.reader.mu.Unlock()
 		w.reader.ledger.expire(time.Now())
-		if now := len(w.reader.ledger.items); left == 0 || now != 0 {
-			t.Errorf("%d objects were not used, %d are remembered", left, now)
+		if remaining := len(w.reader.ledger.items); unused == 0 || remaining != 0 {
+			t.Errorf("%d objects were not used, %d are remembered", unused, remaining)
 		}
 	})
 }
 
-func TestClientsDoNotShareRuns(t *testing.T) {
+func TestEachClientGetsItsOwnRunWithinTheLimit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, nil)
+		w := newFixture(t, nil)
 		for client := range uint64(maxRuns + 10) {
-			w.ask(Client{ID: client}, module.Version{Path: "example.com/m", Version: fmt.Sprintf("v1.%d.0", client)}, target.Zip)
+			w.request(Client{ID: client}, module.Version{Path: "example.com/m", Version: fmt.Sprintf("v1.%d.0", client)}, target.Zip)
 		}
 		w.reader.mu.Lock()
 		defer w.reader.mu.Unlock()
@@ -331,26 +331,26 @@ func TestClientsDoNotShareRuns(t *testing.T) {
 
 // What a client gets from memory again and again costs no more than a look, and what any client
 // gets there lets the runs of others end.
-func TestAHitAgainTellsNothing(t *testing.T) {
+func TestRepeatedHitsOnlyExtendOrExpireRuns(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m := module.Version{Path: "example.com/m", Version: "v1.0.0"}
-		w := newWorld(t, map[module.Version]string{m: "module example.com/m\n"})
+		w := newFixture(t, map[module.Version]string{m: "module example.com/m\n"})
 		one, other := Client{ID: 1}, Client{ID: 2}
-		w.ask(one, m, target.Mod)
+		w.request(one, m, target.Mod)
 		mod, err := target.ForVersion(m, target.Mod)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for range 3 {
-			time.Sleep(idle - time.Second)
+			time.Sleep(idleTimeout - time.Second)
 			if q := w.reader.Ask(one, mod, true); q != nil || !w.reader.Follows(target.Mod, true) {
-				t.Errorf("a request again made %v, and left %d runs", q, w.reader.active.Load())
+				t.Errorf("a repeated request returned %v and left %d runs", q, w.reader.active.Load())
 			}
 		}
-		time.Sleep(idle + time.Second)
+		time.Sleep(idleTimeout + time.Second)
 		if q := w.reader.Ask(other, mod, true); q != nil || w.reader.Follows(target.Mod, true) {
-			t.Errorf("a request of another client made %v, and left %d runs", q, w.reader.active.Load())
+			t.Errorf("another client's request returned %v and left %d runs", q, w.reader.active.Load())
 		}
 	})
 }

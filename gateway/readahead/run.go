@@ -15,85 +15,85 @@ const maxNames = 1 << 13
 
 // run is what one client asks for, and what follows from it.
 type run struct {
-	line
+	predictions
 
-	used     time.Time // last
-	resting  time.Time // until then
-	fetching int
+	lastRequest time.Time // last
+	pausedUntil time.Time // until then
+	fetching    int
 
 	graph graph
 	infos infos
 	build build
 }
 
-func newRun() *run { return &run{line: newLine()} }
+func newRun() *run { return &run{predictions: newPredictions()} }
 
 // ask takes the evidence of a request.
-func (c *run) ask(t target.Target, conn uint64) {
-	c.used = time.Now()
-	again := c.asked[t.String()] // by another client behind the same address, which tells nothing new
-	if len(c.asked) < maxNames {
-		c.asked[t.String()] = true
+func (c *run) observeRequest(t target.Target, conn uint64) {
+	c.lastRequest = time.Now()
+	repeated := c.requested[t.String()] // by another client behind the same address, which tells nothing new
+	if len(c.requested) < maxNames {
+		c.requested[t.String()] = true
 	}
 	switch t.Kind {
 	case target.Mod:
-		if c.graph.open++; !again {
-			c.askMod(t.Module())
+		if c.graph.pending++; !repeated {
+			c.observeMod(t.Module())
 		}
 	case target.Info:
-		if c.infos.open++; !again {
-			c.askInfo(t.Module(), conn)
+		if c.infos.pending++; !repeated {
+			c.observeInfo(t.Module(), conn)
 		}
 	case target.Zip:
-		if !again {
-			c.askZip(t.Module())
+		if !repeated {
+			c.observeZip(t.Module())
 		}
 	}
 }
 
 // answer takes the evidence of an answer; text is nil for a zip and for an error.
-func (c *run) answer(t target.Target, text []byte) {
+func (c *run) observeResponse(t target.Target, text []byte) {
 	switch t.Kind {
 	case target.Mod:
-		c.graph.open--
-		c.read(t.Module(), text, 0, true)
+		c.graph.pending--
+		c.predictFromMod(t.Module(), text, 0, true)
 	case target.Info:
-		c.infos.open--
+		c.infos.pending--
 		if len(text) > 0 {
-			c.answerInfo(t.Module())
+			c.recordInfo(t.Module())
 		}
 	case target.List:
-		c.answerList(t.Path, text)
+		c.recordList(t.Path, text)
 	}
 }
 
 // brought takes what was fetched ahead.
-func (c *run) brought(g guess, obj Object) {
+func (c *run) observePrefetch(p prediction, obj Object) {
 	if !obj.Fetched { // the cluster had it
-		c.windows[g.class].size++
+		c.windows[p.class].size++
 	}
-	if g.target.Kind == target.Mod {
-		c.read(g.target.Module(), obj.Text, g.depth, g.class == soon)
+	if p.target.Kind == target.Mod {
+		c.predictFromMod(p.target.Module(), obj.Text, p.depth, p.class == likelyFile)
 	}
 }
 
 // refused rests when nodes have too much to do, or no room.
-func (c *run) refused(err error) {
+func (c *run) observeError(err error) {
 	if !cache.ReasonOf(err).Absent() {
-		c.resting = time.Now().Add(rest)
+		c.pausedUntil = time.Now().Add(backoff)
 	}
 }
 
 // names is how much the run remembers.
 func (c *run) names() int {
-	return len(c.asked) + len(c.graph.selected) + len(c.graph.newest) + len(c.graph.whole) + len(c.build.votes) + len(c.build.voters)
+	return len(c.requested) + len(c.graph.selected) + len(c.graph.newest) + len(c.graph.unpruned) + len(c.build.votes) + len(c.build.voters)
 }
 
 // versions are the newest known ones of modules, by path.
 type versions map[string]string
 
 // learn reports whether m is newer than what was known of its module.
-func (v *versions) learn(m module.Version) bool {
+func (v *versions) update(m module.Version) bool {
 	known, ok := (*v)[m.Path]
 	if ok && semver.Compare(m.Version, known) <= 0 || !ok && len(*v) >= maxNames {
 		return false

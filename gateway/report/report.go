@@ -23,11 +23,11 @@ import (
 )
 
 const (
-	every    = 10 * time.Second
-	window   = 5 * time.Minute // over which requests are counted
-	timeout  = 3 * time.Second // per node
-	attempts = 3               // nodes to try, since some may run an older release
-	noNode   = time.Second     // retry delay while no node is usable
+	interval   = 10 * time.Second
+	window     = 5 * time.Minute // over which requests are counted
+	timeout    = 3 * time.Second // per node
+	attempts   = 3               // nodes to try, since some may run an older release
+	retryDelay = time.Second     // retry delay while no node is usable
 )
 
 // Nodes provides connections to the nodes. *conns.Set implements it.
@@ -106,12 +106,12 @@ func (r *Reporter) rules() *ringmodv1.RulesStatus {
 // Run sends reports until ctx is done. Failures are not logged, because a missing report shows in
 // the cluster status.
 func (r *Reporter) Run(ctx context.Context) error {
-	for delay := noNode; work.Sleep(ctx, delay) == nil; {
+	for delay := retryDelay; work.Sleep(ctx, delay) == nil; {
 		r.sample()
 		r.rules() // dates a change even if nobody requests a report
-		delay = every
+		delay = interval
 		if r.cfg.Nodes != nil && !r.send(ctx) {
-			delay = noNode
+			delay = retryDelay
 		}
 	}
 	return nil

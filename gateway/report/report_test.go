@@ -21,69 +21,69 @@ import (
 )
 
 // nodes are those of a cluster, by what they answer to a report.
-type nodes struct {
-	mu      sync.Mutex
-	answers map[string]error
-	heard   []string // ids, in order
-	last    *ringmodv1.GatewayReport
+type fakeNodes struct {
+	mu       sync.Mutex
+	results  map[string]error
+	received []string // ids, in order
+	last     *ringmodv1.GatewayReport
 }
 
-func (n *nodes) Usable(id string) bool {
+func (n *fakeNodes) Usable(id string) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	_, up := n.answers[id]
+	_, up := n.results[id]
 	return up
 }
 
-func (n *nodes) Conn(id string) (grpc.ClientConnInterface, error) { return conn{n, id}, nil }
+func (n *fakeNodes) Conn(id string) (grpc.ClientConnInterface, error) { return fakeConn{n, id}, nil }
 
-func (n *nodes) view(t *testing.T) *ring.View {
+func (n *fakeNodes) view(t *testing.T) *ring.View {
 	t.Helper()
 	return ringtest.View(t, ringtest.Node("n0", "far"), ringtest.Node("n1", "near"), ringtest.Node("n2", "far"))
 }
 
 // conn is one to a node.
-type conn struct {
-	*nodes
+type fakeConn struct {
+	*fakeNodes
 
 	id string
 }
 
-func (c conn) Invoke(_ context.Context, _ string, req, _ any, _ ...grpc.CallOption) error {
+func (c fakeConn) Invoke(_ context.Context, _ string, req, _ any, _ ...grpc.CallOption) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if err := c.answers[c.id]; err != nil {
+	if err := c.results[c.id]; err != nil {
 		return err
 	}
-	c.heard = append(c.heard, c.id)
+	c.received = append(c.received, c.id)
 	c.last = req.(*ringmodv1.ReportGatewayRequest).GetReport()
 	return nil
 }
 
-func (conn) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.CallOption) (grpc.ClientStream, error) {
+func (fakeConn) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.CallOption) (grpc.ClientStream, error) {
 	panic("no stream is needed")
 }
 
-func TestReporter(t *testing.T) {
+func TestReportGoesToTheNearestNodeThatSupportsIt(t *testing.T) {
 	t.Parallel()
 	old := status.Error(codes.Unimplemented, "unknown method ReportGateway")
 	for _, tt := range []struct {
-		name    string
-		answers map[string]error
-		heard   []string // within 25 s
+		name     string
+		results  map[string]error
+		received []string // within 25 s
 	}{
-		{"tells one node, of its region, every 10 s", map[string]error{"n0": nil, "n1": nil, "n2": nil}, []string{"n1", "n1", "n1"}},
-		{"goes on to one that knows the call", map[string]error{"n0": old, "n1": old, "n2": nil}, []string{"n2", "n2", "n2"}},
-		{"bears a cluster of an older version", map[string]error{"n0": old, "n1": old, "n2": old}, nil},
+		{"reports to one node in its region every 10 s", map[string]error{"n0": nil, "n1": nil, "n2": nil}, []string{"n1", "n1", "n1"}},
+		{"falls back to a node that implements the RPC", map[string]error{"n0": old, "n1": old, "n2": nil}, []string{"n2", "n2", "n2"}},
+		{"tolerates a cluster on an older release", map[string]error{"n0": old, "n1": old, "n2": old}, nil},
 		{"waits for a node", nil, nil},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			n := &nodes{answers: tt.answers}
+			n := &fakeNodes{results: tt.results}
 			view := n.view(t)
 			var tally gateway.Tally
 			r := report.New(report.Config{
 				About: &ringmodv1.GatewayReport{Id: "g1", Region: "near"}, Tally: func() gateway.Tally { return tally },
-				Reachable: func() int { return len(tt.answers) }, Certificates: func() []*ringmodv1.CertificateStatus { return nil },
+				Reachable: func() int { return len(tt.results) }, Certificates: func() []*ringmodv1.CertificateStatus { return nil },
 				View: func() *ring.View { return view }, Nodes: n,
 			})
 			ctx, cancel := context.WithTimeout(t.Context(), 25*time.Second)
@@ -91,14 +91,14 @@ func TestReporter(t *testing.T) {
 			if err := r.Run(ctx); err != nil {
 				t.Error(err)
 			}
-			if !slices.Equal(n.heard, tt.heard) {
-				t.Errorf("%s: %v were told, want %v", tt.name, n.heard, tt.heard)
+			if !slices.Equal(n.received, tt.received) {
+				t.Errorf("%s: reports went to %v, want %v", tt.name, n.received, tt.received)
 			}
 		})
 	}
 }
 
-func TestReportIsOfTheLast5Minutes(t *testing.T) {
+func TestReportCoversTheLastFiveMinutes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var tally atomic.Pointer[gateway.Tally]
@@ -125,7 +125,7 @@ func TestReportIsOfTheLast5Minutes(t *testing.T) {
 				t.Errorf("%v later: the last error was %v ago", step.sleep, got.GetLastErrorAge().AsDuration())
 			}
 			if got.GetId() != "g1" || got.GetNodes() != 2 || len(got.GetCertificates()) != 1 || !got.GetClock().AsTime().Equal(time.Now()) {
-				t.Errorf("got %v, want who it is, 2 nodes, a certificate and the time", got)
+				t.Errorf("got %v, want the ID, 2 nodes, a certificate and the time", got)
 			}
 		}
 	})

@@ -6,7 +6,7 @@ import "syscall"
 
 // What the system says of an address that a process cannot listen on.
 const (
-	errTaken   = syscall.EADDRINUSE
-	errForeign = syscall.EADDRNOTAVAIL
-	errKept    = syscall.EACCES
+	errSysAddrInUse    = syscall.EADDRINUSE
+	errSysAddrNotAvail = syscall.EADDRNOTAVAIL
+	errSysAccess       = syscall.EACCES
 )

@@ -5,7 +5,7 @@ import "golang.org/x/sys/windows"
 // What the system says of an address that a process cannot listen on. The codes of package syscall
 // are never Windows' own.
 const (
-	errTaken   = windows.WSAEADDRINUSE
-	errForeign = windows.WSAEADDRNOTAVAIL
-	errKept    = windows.WSAEACCES
+	errSysAddrInUse    = windows.WSAEADDRINUSE
+	errSysAddrNotAvail = windows.WSAEADDRNOTAVAIL
+	errSysAccess       = windows.WSAEACCES
 )

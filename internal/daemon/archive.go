@@ -41,11 +41,11 @@ func (b *base) openArchive(s storage, others *peer.Peers, purger *purge.Keeper) 
 	if b.Archive == "" {
 		return nodeArchive{}, nil
 	}
-	secure, err := trust(b.log)
+	tlsConfig, err := upstreamTLSConfig(b.log)
 	if err != nil {
 		return nodeArchive{}, err
 	}
-	bucket, err := archive.Open(archive.Config{URL: b.Archive, TLS: secure, Encryption: b.ArchiveEncryption, KMSKeyID: b.ArchiveKMSKeyID})
+	bucket, err := archive.Open(archive.Config{URL: b.Archive, TLS: tlsConfig, Encryption: b.ArchiveEncryption, KMSKeyID: b.ArchiveKMSKeyID})
 	if err != nil {
 		return nodeArchive{}, settings.Usagef("--archive: %w", err)
 	}
@@ -61,7 +61,7 @@ func (b *base) openArchive(s storage, others *peer.Peers, purger *purge.Keeper) 
 		ReadOnly: b.ArchiveReadOnly,
 		Catalog:  filepath.Join(b.DataDir, catalogFile),
 		Verifier: s.verifier,
-		Peers:    b.askCatalogs,
+		Peers:    b.queryCatalogs,
 		Tables:   s.disk.Tables(),
 		Private:  b.Private,
 		Ready:    purger.Wait,
@@ -81,7 +81,7 @@ func (o *Options) writableArchive() string {
 const catalogTimeout = 2 * time.Second
 
 // askCatalogs is archiver.Config.Peers.
-func (b *base) askCatalogs(ctx context.Context, name string) []ringmodv1.ArchivePresence {
+func (b *base) queryCatalogs(ctx context.Context, name string) []ringmodv1.ArchivePresence {
 	if b.members.View() == nil {
 		return []ringmodv1.ArchivePresence{ringmodv1.ArchivePresence_ARCHIVE_PRESENCE_UNSPECIFIED}
 	}
@@ -168,12 +168,12 @@ func (a nodeArchive) wrapDatabase(remote sumdb.Remote) sumdb.Remote {
 	if a.keeper == nil {
 		return remote
 	}
-	given, _ := lru.New[string, bool](givenKept)
-	return archivedDatabase{remote, a.keeper, given}
+	requested, _ := lru.New[string, bool](maxRememberedRequests)
+	return archivedDatabase{remote, a.keeper, requested}
 }
 
 // givenKept is the number of requested checksum database files that are remembered.
-const givenKept = 4096
+const maxRememberedRequests = 4096
 
 // archivedDatabase reads immutable files from the archive first, because it is closer and
 // available when the database is not. The caller verifies them. A repeated request means that
@@ -181,14 +181,14 @@ const givenKept = 4096
 type archivedDatabase struct {
 	sumdb.Remote
 
-	archive *archiver.Keeper
-	given   *lru.Cache[string, bool]
+	archive   *archiver.Keeper
+	requested *lru.Cache[string, bool]
 }
 
 // Fetch implements sumdb.Remote.
 func (a archivedDatabase) Fetch(ctx context.Context, t target.Target) ([]byte, error) {
-	again, _ := a.given.ContainsOrAdd(t.String(), true)
-	first := !again && t.Kind.Immutable()
+	repeated, _ := a.requested.ContainsOrAdd(t.String(), true)
+	first := !repeated && t.Kind.Immutable()
 	if first {
 		if data := a.archive.Text(ctx, t, time.Time{}); data != nil {
 			return data, nil
@@ -199,14 +199,14 @@ func (a archivedDatabase) Fetch(ctx context.Context, t target.Target) ([]byte, e
 		return data, err
 	}
 	offline := cache.ReasonOf(err) == cache.NotCached // the archive is the only source
-	data, unknown := a.archive.ReadText(ctx, t, time.Time{}, offline)
-	if unknown == nil {
+	data, archiveErr := a.archive.ReadText(ctx, t, time.Time{}, offline)
+	if archiveErr == nil {
 		return data, nil
 	}
-	if offline && !errors.Is(unknown, fs.ErrNotExist) {
-		return nil, unknown
+	if offline && !errors.Is(archiveErr, fs.ErrNotExist) {
+		return nil, archiveErr
 	}
-	if tile, bad := tlog.ParseTilePath(t.Rest); t.Kind == target.SumdbTile && bad == nil && tile.L >= 0 {
+	if tile, parseErr := tlog.ParseTilePath(t.Rest); t.Kind == target.SumdbTile && parseErr == nil && tile.L >= 0 {
 		if data := a.archive.Wider(ctx, t, tile.W*tlog.HashSize); data != nil {
 			return data, nil
 		}

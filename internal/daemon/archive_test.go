@@ -9,12 +9,12 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-type usable struct{ peer.Nodes }
+type allNodesUsable struct{ peer.Nodes }
 
-func (usable) Usable(string) bool { return true }
+func (allNodesUsable) Usable(string) bool { return true }
 
 // TestFirstNodeArchivesWhatItHasBeforeItIsReady: no other node would write it, and its own next look is minutes away.
-func TestFirstNodeArchivesWhatItHasBeforeItIsReady(t *testing.T) {
+func TestFirstNodeCoordinatesBeforeItIsReady(t *testing.T) {
 	t.Parallel()
 	joining := ringtest.Node("self", "eu")
 	joining.State = ring.Joining
@@ -28,9 +28,9 @@ func TestFirstNodeArchivesWhatItHasBeforeItIsReady(t *testing.T) {
 		"joining another node":      {ringtest.View(t, joining, ringtest.Node("other", "eu")), false},
 		"in a region without nodes": {ringtest.View(t, ringtest.Node("other", "us")), false},
 	} {
-		others := peer.New(peer.Config{Self: "self", Region: "eu", View: func() *ring.View { return test.view }, Nodes: usable{}})
+		others := peer.New(peer.Config{Self: "self", Region: "eu", View: func() *ring.View { return test.view }, Nodes: allNodesUsable{}})
 		if got := coordinates(others)(target.MustParse("example.com/m/@v/v1.0.0.zip")); got != test.want {
-			t.Errorf("%s: it writes: %v, want %v", name, got, test.want)
+			t.Errorf("%s: coordinates = %v, want %v", name, got, test.want)
 		}
 	}
 }

@@ -15,18 +15,18 @@ const (
 	// availablePath is the health check for load balancers, on both ports of a gateway.
 	availablePath = "/-/available"
 
-	probeTimeout = 3 * time.Second
-	probeEvery   = 10 * time.Second
+	probeTimeout  = 3 * time.Second
+	probeInterval = 10 * time.Second
 )
 
 // available returns the reason why the gateway can serve neither from a node nor from upstream, or nil.
 func (g *gatewayRole) available() error {
-	noNode := g.ready()
-	if noNode == nil || errors.Is(noNode, errStopping) {
-		return noNode
+	nodeErr := g.ready()
+	if nodeErr == nil || errors.Is(nodeErr, errStopping) {
+		return nodeErr
 	}
 	if g.nodes.fallback == nil {
-		return fmt.Errorf("%w; there is no upstream to fall back to", noNode)
+		return fmt.Errorf("%w; there is no upstream to fall back to", nodeErr)
 	}
 	err := g.state.Known()
 	if err == nil && g.isPrivate(egress.PublicProbe) {
@@ -36,7 +36,7 @@ func (g *gatewayRole) available() error {
 		err = g.nodes.fallback.probe.check(g.upstream)
 	}
 	if err != nil {
-		return fmt.Errorf("%w; cannot fall back to upstream: %w", noNode, err)
+		return fmt.Errorf("%w; cannot fall back to upstream: %w", nodeErr, err)
 	}
 	return nil
 }
@@ -50,7 +50,7 @@ func (p *upstreamProbe) responded() { p.result.Set(nil) }
 
 // check returns the latest result, after sending a request if that result has expired.
 func (p *upstreamProbe) check(source Upstream) error {
-	return p.result.Get(probeEvery, func() error { return probeUpstream(source) })
+	return p.result.Get(probeInterval, func() error { return probeUpstream(source) })
 }
 
 // probeUpstream requests a version list that does not exist. A refusal is a failure: it looks the

@@ -11,7 +11,7 @@ import (
 	"github.com/ringmod/ringmod/node/upstream"
 )
 
-func TestProbePassesOnlyIfUpstreamAnswersAListRequest(t *testing.T) {
+func TestUpstreamProbePassesOnlyOnSuccessOrNotFound(t *testing.T) {
 	t.Parallel()
 	for status, want := range map[int]bool{
 		http.StatusOK: true, http.StatusNotFound: true, http.StatusGone: true,

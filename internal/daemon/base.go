@@ -79,7 +79,7 @@ func (b *base) openMember(ctx context.Context, log *slog.Logger) (err error) {
 		return err
 	}
 	b.log = log.With("node", b.ID)
-	b.trace(ctx)
+	b.setUpTracing(ctx)
 	if err := b.openMembership(ctx); err != nil {
 		return err
 	}
@@ -90,7 +90,7 @@ func (b *base) openMember(ctx context.Context, log *slog.Logger) (err error) {
 
 // drop removes newly purged objects from memory.
 func (b *base) drop(purged func(name string) bool) {
-	for _, each := range b.drops {
-		each(purged)
+	for _, dropFunc := range b.drops {
+		dropFunc(purged)
 	}
 }

@@ -52,14 +52,14 @@ func (o *Options) checkArchive() error {
 
 // checkSecurity refuses to talk to other machines without authenticating them.
 func (o *Options) checkSecurity() error {
-	given, err := identity.CheckFiles(o.PeerCert, o.PeerKey, o.PeerCA)
+	hasCerts, err := identity.CheckFiles(o.PeerCert, o.PeerKey, o.PeerCA)
 	if err != nil {
 		return settings.Usagef("%w", err)
 	}
 	if o.Insecure {
 		return nil
 	}
-	if o.Node && !given && !IsLoopback(o.GRPCAddr) {
+	if o.Node && !hasCerts && !IsLoopback(o.GRPCAddr) {
 		return settings.Usagef("--grpc-addr %s is reachable from other machines: enable mTLS with --peer-cert, --peer-key and --peer-ca "+
 			"(see 'ringmod certs'), use a loopback address, or set --insecure", o.GRPCAddr)
 	}
@@ -89,14 +89,14 @@ func (o *Options) checkAdvertise() error {
 		}
 		return nil
 	}
-	for _, each := range []struct {
+	for _, l := range []struct {
 		used       bool
 		flag, addr string
 	}{{o.Node, "grpc-addr", o.GRPCAddr}, {o.Gossips(), "gossip-addr", o.GossipAddr}} {
-		host, _, err := net.SplitHostPort(each.addr)
+		host, _, err := net.SplitHostPort(l.addr)
 		ip := net.ParseIP(host)
-		if each.used && err == nil && (host == "" || ip != nil && ip.IsUnspecified()) {
-			return settings.Usagef("--%s %s listens on all addresses: set --advertise-addr to the IP address that other members should use", each.flag, each.addr)
+		if l.used && err == nil && (host == "" || ip != nil && ip.IsUnspecified()) {
+			return settings.Usagef("--%s %s listens on all addresses: set --advertise-addr to the IP address that other members should use", l.flag, l.addr)
 		}
 	}
 	return nil
@@ -112,7 +112,7 @@ func (o *Options) checkSeeds() error {
 	for flag, seeds := range map[string][]string{"join": o.Join, "view-from": o.ViewFrom} {
 		for _, seed := range seeds {
 			host, port, err := net.SplitHostPort(seed)
-			if number, bad := strconv.ParseUint(port, 10, 16); err != nil || host == "" || bad != nil || number == 0 {
+			if number, portErr := strconv.ParseUint(port, 10, 16); err != nil || host == "" || portErr != nil || number == 0 {
 				return settings.Usagef("--%s %q must be host:port, such as %s", flag, seed, map[string]string{
 					"join":      "n1.example.com:8083",
 					"view-from": "n1.example.com:8082",
@@ -148,8 +148,8 @@ func (o *Options) checkPlacement() error {
 // opened.
 func (o *Options) checkSources() error {
 	for _, file := range []*string{&o.Credentials, &o.GitConfig} {
-		if whole, err := filepath.Abs(*file); *file != "" && err == nil {
-			*file = whole
+		if abs, err := filepath.Abs(*file); *file != "" && err == nil {
+			*file = abs
 		}
 	}
 	if _, err := o.openCredentials(slog.New(slog.DiscardHandler)); err != nil {
@@ -167,7 +167,7 @@ func (o *Options) checkSources() error {
 	if _, err := archive.Open(archive.Config{URL: o.Archive}); o.Archive != "" && err != nil {
 		return settings.Usagef("--archive: %w", err)
 	}
-	if err := o.checkPoliteness(); err != nil {
+	if err := o.checkHostSettings(); err != nil {
 		return err
 	}
 	if slices.ContainsFunc(o.Sumdbs, func(s string) bool { return strings.EqualFold(s, "off") }) {
@@ -185,7 +185,7 @@ func (o *Options) checkSources() error {
 }
 
 // checkPoliteness finds mistakes in what upstream hosts are told and given.
-func (o *Options) checkPoliteness() error {
+func (o *Options) checkHostSettings() error {
 	switch {
 	case !(o.HostRate > 0) || o.HostRate > 1e6:
 		return settings.Usagef("--host-rate must be above 0, not %g: use --offline to disable upstream requests", o.HostRate)

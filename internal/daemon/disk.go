@@ -15,10 +15,10 @@ import (
 // outAfter is how long a node with a disk that cannot be read waits for it to come back. By
 // then the others do without it, and a process that is gone is easier to understand
 // than one that answers nothing.
-const outAfter = 10 * time.Minute
+const deadDiskTimeout = 10 * time.Minute
 
 // checkFolder refuses a data folder that is none.
-func (o *Options) checkFolder() error {
+func (o *Options) checkDataDir() error {
 	if info, err := os.Stat(o.DataDir); err == nil && !info.IsDir() {
 		return fmt.Errorf("--data-dir %s is a file, not a directory", o.DataDir)
 	}
@@ -26,7 +26,7 @@ func (o *Options) checkFolder() error {
 }
 
 // folderError says what to do about a data folder that does not open.
-func folderError(err error) error {
+func dataDirError(err error) error {
 	switch {
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
 		return fmt.Errorf("--data-dir: %w: the user running ringmod needs write access to it", err)
@@ -38,9 +38,9 @@ func folderError(err error) error {
 }
 
 // vital is what is watched; *store.Disk has it.
-type vital interface {
+type diskHealth interface {
 	Dead() error
-	WatchHealth(ctx context.Context, tell func(readOnly, dead error))
+	WatchHealth(ctx context.Context, notify func(readOnly, dead error))
 }
 
 // watchDisk lets the other members know what the disk can do, and ends the process when it
@@ -48,7 +48,7 @@ type vital interface {
 // with.
 func (n *NodeRole) watchDisk(ctx context.Context, catchUp func()) error {
 	err := watchDisk(ctx, n.disk, func(readOnly, dead bool) {
-		n.server.health.SetServingStatus("", serving(!dead)) // first: the rest may have to wait for the disk
+		n.server.health.SetServingStatus("", servingStatus(!dead)) // first: the rest may have to wait for the disk
 		if dead {
 			n.node.Abandon()
 		}
@@ -70,34 +70,34 @@ func (n *NodeRole) watchDisk(ctx context.Context, catchUp func()) error {
 
 // watchDisk calls tell at once and after each change until ctx is done, or returns an error
 // when d was dead for outAfter.
-func watchDisk(ctx context.Context, d vital, tell func(readOnly, dead bool)) error {
-	ctx, end := context.WithCancelCause(ctx)
-	defer end(nil)
-	var limit *time.Timer
+func watchDisk(ctx context.Context, d diskHealth, notify func(readOnly, dead bool)) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	var timer *time.Timer
 	d.WatchHealth(ctx, func(readOnly, dead error) {
-		tell(readOnly != nil, dead != nil)
+		notify(readOnly != nil, dead != nil)
 		switch {
-		case dead != nil && limit == nil:
-			limit = time.AfterFunc(outAfter, func() { end(&deadError{dead}) })
-		case dead == nil && limit != nil:
-			limit.Stop()
-			limit = nil
+		case dead != nil && timer == nil:
+			timer = time.AfterFunc(deadDiskTimeout, func() { cancel(&deadDiskError{dead}) })
+		case dead == nil && timer != nil:
+			timer.Stop()
+			timer = nil
 		}
 	})
-	if limit != nil {
-		limit.Stop()
+	if timer != nil {
+		timer.Stop()
 	}
-	if err, ok := context.Cause(ctx).(*deadError); ok { //nolint:errorlint // the cause itself
+	if err, ok := context.Cause(ctx).(*deadDiskError); ok { //nolint:errorlint // the cause itself
 		return err
 	}
 	return nil
 }
 
 // deadError ends a process.
-type deadError struct{ err error }
+type deadDiskError struct{ err error }
 
-func (e *deadError) Error() string {
-	return fmt.Sprintf("--data-dir: %v, for %v: repair or replace the disk, then restart the node", e.err, outAfter)
+func (e *deadDiskError) Error() string {
+	return fmt.Sprintf("--data-dir: %v, for %v: repair or replace the disk, then restart the node", e.err, deadDiskTimeout)
 }
 
-func (e *deadError) Unwrap() error { return e.err }
+func (e *deadDiskError) Unwrap() error { return e.err }

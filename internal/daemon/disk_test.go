@@ -11,16 +11,16 @@ import (
 )
 
 // sickDisk is dead for as long as it is told to be.
-type sickDisk struct {
+type fakeDisk struct {
 	changes chan error
 	dead    error
 }
 
-func (d *sickDisk) Dead() error { return d.dead }
+func (d *fakeDisk) Dead() error { return d.dead }
 
-func (d *sickDisk) WatchHealth(ctx context.Context, tell func(readOnly, dead error)) {
+func (d *fakeDisk) WatchHealth(ctx context.Context, notify func(readOnly, dead error)) {
 	for ctx.Err() == nil {
-		tell(d.dead, d.dead)
+		notify(d.dead, d.dead)
 		select {
 		case d.dead = <-d.changes:
 		case <-ctx.Done():
@@ -29,45 +29,45 @@ func (d *sickDisk) WatchHealth(ctx context.Context, tell func(readOnly, dead err
 }
 
 // TestProcessEndsWithItsDisk lets a disk die, come back in time, and die for good.
-func TestProcessEndsWithItsDisk(t *testing.T) {
+func TestWatchDiskFailsOnlyIfTheDiskStaysDead(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d := &sickDisk{changes: make(chan error)}
-		var told []bool
+		d := &fakeDisk{changes: make(chan error)}
+		var states []bool
 		done := make(chan error)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		go func() { done <- watchDisk(ctx, d, func(_, dead bool) { told = append(told, dead) }) }()
+		go func() { done <- watchDisk(ctx, d, func(_, dead bool) { states = append(states, dead) }) }()
 		cause := errors.New("input/output error")
 		for range 3 {
 			d.changes <- cause
-			time.Sleep(outAfter - time.Second)
+			time.Sleep(deadDiskTimeout - time.Second)
 			d.changes <- nil
 			time.Sleep(time.Hour)
 		}
 		d.changes <- cause
-		began := time.Now()
+		start := time.Now()
 		err := <-done
-		if err == nil || !strings.Contains(err.Error(), "input/output error, for 10m") || time.Since(began) != outAfter {
-			t.Errorf("%v after %v, want an end after %v", err, time.Since(began), outAfter)
+		if err == nil || !strings.Contains(err.Error(), "input/output error, for 10m") || time.Since(start) != deadDiskTimeout {
+			t.Errorf("got %v after %v, want a dead disk error after %v", err, time.Since(start), deadDiskTimeout)
 		}
-		if want := []bool{false, true, false, true, false, true, false, true}; !slices.Equal(told, want) {
-			t.Errorf("told %v, want %v", told, want)
+		if want := []bool{false, true, false, true, false, true, false, true}; !slices.Equal(states, want) {
+			t.Errorf("reported dead states %v, want %v", states, want)
 		}
 	})
 }
 
-func TestWatchingADiskEnds(t *testing.T) {
+func TestWatchDiskReturnsNilWhenCanceled(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
-		d := &sickDisk{changes: make(chan error), dead: errors.New("dead")}
+		d := &fakeDisk{changes: make(chan error), dead: errors.New("dead")}
 		done := make(chan error)
 		go func() { done <- watchDisk(ctx, d, func(bool, bool) {}) }()
 		time.Sleep(time.Minute)
 		cancel()
 		if err := <-done; err != nil {
-			t.Errorf("a stop: %v", err)
+			t.Errorf("got %v after cancellation, want nil", err)
 		}
 	})
 }

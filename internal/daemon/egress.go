@@ -55,8 +55,8 @@ func (b *base) newRoutes(services grpc.ServiceRegistrar, disk Disk) routes {
 // a target. A node that knows no other node yet does.
 func coordinates(others *peer.Peers) func(t target.Target) bool {
 	return func(t target.Target) bool {
-		first := others.Coordinators(t)
-		return len(first) == 0 || first[0].Self
+		coordinators := others.Coordinators(t)
+		return len(coordinators) == 0 || coordinators[0].Self
 	}
 }
 

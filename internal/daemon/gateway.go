@@ -38,7 +38,7 @@ func openGateway(b *base, nodes *nodeClient, localStatus func() *ringmodv1.Statu
 	if err != nil {
 		return nil, err
 	}
-	readers, err := b.openAccess()
+	tokens, err := b.openAccess()
 	if err != nil {
 		return nil, err
 	}
@@ -58,11 +58,11 @@ func openGateway(b *base, nodes *nodeClient, localStatus func() *ringmodv1.Statu
 		HasNode: b.Node,
 		Logger:  b.log,
 	}
-	handlers := b.apiHandlers(nodes, inventory, hooks, readers)
+	handlers := b.apiHandlers(nodes, inventory, hooks, tokens)
 	if b.WebUI {
 		maps.Copy(handlers, b.webUI(nodes, inventory, status))
 	}
-	front, err := g.newFrontend(readers, inventory, status, handlers)
+	front, err := g.newFrontend(tokens, inventory, status, handlers)
 	if err != nil {
 		return nil, err
 	}
@@ -72,11 +72,11 @@ func openGateway(b *base, nodes *nodeClient, localStatus func() *ringmodv1.Statu
 }
 
 // apiHandlers returns the handlers of the routes that package gateway does not implement itself.
-func (b *base) apiHandlers(nodes *nodeClient, inventory *api.Client, hooks http.Handler, readers *access.List) map[string]http.Handler {
+func (b *base) apiHandlers(nodes *nodeClient, inventory *api.Client, hooks http.Handler, tokens *access.List) map[string]http.Handler {
 	database := b.vulnDBHandler(nodes.vulnDB)
 	return map[string]http.Handler{
 		"/-/hooks/push": hooks,
-		publish.Prefix:  publish.New(publish.Config{Access: readers, Send: nodes.publish, Purges: b.Purges, Logger: b.log}),
+		publish.Prefix:  publish.New(publish.Config{Access: tokens, Send: nodes.publish, Purges: b.Purges, Logger: b.log}),
 		api.Prefix:      api.NewHandler(inventory),
 		"/-/vulndb":     database,
 		"/-/vulndb/":    database,
@@ -85,7 +85,7 @@ func (b *base) apiHandlers(nodes *nodeClient, inventory *api.Client, hooks http.
 
 // newFrontend returns the handler of all client requests.
 func (g *gatewayRole) newFrontend(
-	readers *access.List, inventory *api.Client, status *pagestatus.Source, handlers map[string]http.Handler,
+	tokens *access.List, inventory *api.Client, status *pagestatus.Source, handlers map[string]http.Handler,
 ) (*gateway.Gateway, error) {
 	var sumdbs []string
 	for _, spec := range g.specs() {
@@ -94,9 +94,9 @@ func (g *gatewayRole) newFrontend(
 	front, err := gateway.New(gateway.Config{
 		Index:         g.nodes.index,
 		VanityHosts:   g.VanityHosts,
-		Ours:          g.isOurs,
+		Ours:          g.isNodePseudonym,
 		Cache:         g.nodes.cache,
-		Access:        readers,
+		Access:        tokens,
 		Purges:        g.Purges,
 		Refreshes:     g.refreshes,
 		PublicURL:     g.public,
@@ -190,7 +190,7 @@ func (b *base) openHooks(nodes *nodeClient) (http.Handler, error) {
 }
 
 // isOurs reports whether a pseudonym in a Via header is that of a member.
-func (g *gatewayRole) isOurs(pseudonym string) bool {
+func (g *gatewayRole) isNodePseudonym(pseudonym string) bool {
 	return slices.ContainsFunc(g.members.View().Members(), func(m ring.Member) bool { return strings.HasPrefix(pseudonym, pseudonymOf(m.ID)) })
 }
 

@@ -20,14 +20,14 @@ func (o *Options) identity() (string, error) {
 		return o.newIdentity()
 	}
 	file := filepath.Join(o.DataDir, nodeIDFile)
-	kept, err := os.ReadFile(file)
-	id := strings.TrimSpace(string(kept))
+	data, err := os.ReadFile(file)
+	id := strings.TrimSpace(string(data))
 	switch {
 	case err != nil && !errors.Is(err, os.ErrNotExist):
 		return "", err
 	case id != "" && (o.NodeID == "" || o.NodeID == id):
 		return id, nil
-	case id != "" && !o.isAlone():
+	case id != "" && !o.isStandalone():
 		return "", settings.Usagef("the data directory %s belongs to node %q, not %q; use --node-id %s or another --data-dir", o.DataDir, id, o.NodeID, id)
 	}
 	if id, err = o.newIdentity(); err != nil {
@@ -37,7 +37,7 @@ func (o *Options) identity() (string, error) {
 }
 
 // isAlone reports whether the node of the data folder has run, and has met no other one.
-func (o *Options) isAlone() bool {
+func (o *Options) isStandalone() bool {
 	saved, err := member.FileState(filepath.Join(o.DataDir, membershipFile)).Load()
 	return err == nil && saved.Epoch > 0 && len(saved.Seeds) == 0
 }

@@ -20,16 +20,16 @@ import (
 const lastResortTTL = time.Minute
 
 // heardPause is when to ask again a gateway that no node has told anything yet.
-const heardPause = 3 * time.Second
+const noNodeRetryAfter = 3 * time.Second
 
 // lastResort fetches from upstream what a gateway cannot get from any node. It
 // keeps nothing and looks at the form of what is small; the rest of the
 // verification it leaves to the go command, which does it all the same.
 type lastResort struct {
-	outside Upstream
-	specs   map[string]sumdb.Spec // of the checksum databases that are served
-	state   clusterState
-	probe   upstreamProbe
+	upstream Upstream
+	specs    map[string]sumdb.Spec // of the checksum databases that are served
+	state    clusterState
+	probe    upstreamProbe
 }
 
 // clusterState is what the gateway knows from the nodes. *clusterstate.State implements it.
@@ -48,7 +48,7 @@ func (b *base) newLastResort() *lastResort {
 	for _, spec := range b.specs() {
 		specs[spec.Name] = spec
 	}
-	return &lastResort{outside: b.upstream, specs: specs, state: b.state}
+	return &lastResort{upstream: b.upstream, specs: specs, state: b.state}
 }
 
 // Get asks upstream. Errors are *cache.Error. The caller closes the body.
@@ -57,7 +57,7 @@ func (l *lastResort) Get(ctx context.Context, req cache.Request) (*cache.Object,
 	if cache.ReasonOf(err).Absent() && !req.Target.Kind.Sumdb() && req.Target.Kind != target.Query && l.state.Archive() {
 		return nil, &cache.Error{
 			Reason:     cache.Busy,
-			RetryAfter: heardPause,
+			RetryAfter: noNodeRetryAfter,
 			Text:       "upstream does not have it, and no node is reachable to read the archive",
 		}
 	}
@@ -84,17 +84,17 @@ func (l *lastResort) Get(ctx context.Context, req cache.Request) (*cache.Object,
 func (l *lastResort) fetch(ctx context.Context, req cache.Request) (*upstream.Response, error) {
 	t := req.Target
 	if err := l.state.Known(); err != nil && t.Path != "" {
-		return nil, &cache.Error{Reason: cache.Busy, RetryAfter: heardPause, Text: "no node is reachable, and " + err.Error()}
+		return nil, &cache.Error{Reason: cache.Busy, RetryAfter: noNodeRetryAfter, Text: "no node is reachable, and " + err.Error()}
 	}
 	if module.MatchPrefixPatterns(l.state.Private(), t.Path) {
-		return nil, &cache.Error{Reason: cache.Busy, RetryAfter: heardPause, Text: "the module is private and no node is reachable"}
+		return nil, &cache.Error{Reason: cache.Busy, RetryAfter: noNodeRetryAfter, Text: "the module is private and no node is reachable"}
 	}
 	if !t.Kind.Sumdb() {
-		return l.outside.Fetch(ctx, t, upstream.Validators{})
+		return l.upstream.Fetch(ctx, t, upstream.Validators{})
 	}
 	spec, ok := l.specs[t.DB]
 	if !ok {
 		return nil, &cache.Error{Reason: cache.NotCached, Text: "checksum database " + t.DB + " is not served by this proxy"}
 	}
-	return remoteDatabase{l.outside, spec}.fetch(ctx, t)
+	return remoteDatabase{l.upstream, spec}.fetch(ctx, t)
 }

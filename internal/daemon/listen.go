@@ -43,11 +43,11 @@ func (o *Options) listen(ctx context.Context, log *slog.Logger) (l *Listeners, e
 		return l, err
 	}
 	err = l.openGossip(o.GossipAddr, log)
-	if errors.Is(err, errInUse) && o.GossipAnywhere {
+	if errors.Is(err, errInUse) && o.GossipPortFallback {
 		log.WarnContext(ctx, "gossip address is in use, choosing a free port", "addr", o.GossipAddr)
 		err = l.openGossip("127.0.0.1:0", log)
 	}
-	if errors.Is(err, errInUse) && o.isLost() {
+	if errors.Is(err, errInUse) && o.isGatewayWithoutSeeds() {
 		err = fmt.Errorf("%w; a gateway on the same machine as a node can use --view-from instead of gossip", err)
 	}
 	return l, err
@@ -76,7 +76,7 @@ func (l *Listeners) openGossip(addr string, log *slog.Logger) error {
 
 func checkAddr(flag, addr string) error {
 	_, port, err := net.SplitHostPort(addr)
-	if _, bad := strconv.ParseUint(port, 10, 16); err != nil || bad != nil {
+	if _, portErr := strconv.ParseUint(port, 10, 16); err != nil || portErr != nil {
 		return settings.Usagef("--%s %q must be host:port, with a port from 0 to 65535", flag, addr)
 	}
 	return nil
@@ -88,13 +88,13 @@ func listenError(flag, addr string, err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case errors.Is(err, errTaken), strings.Contains(err.Error(), errTaken.Error()): // memberlist keeps the text only
+	case errors.Is(err, errSysAddrInUse), strings.Contains(err.Error(), errSysAddrInUse.Error()): // memberlist keeps the text only
 		return fmt.Errorf("--%s %s %w; stop it or choose another address (port 0 picks a free port)", flag, addr, errInUse)
-	case errors.Is(err, errForeign):
+	case errors.Is(err, errSysAddrNotAvail):
 		return fmt.Errorf("--%s %s is not an address of this machine: use one of its addresses, or :PORT for all", flag, addr)
-	case errors.Is(err, errKept) && runtime.GOOS == "windows":
+	case errors.Is(err, errSysAccess) && runtime.GOOS == "windows":
 		return fmt.Errorf("--%s %s is a port reserved by Windows: choose one that 'netsh int ipv4 show excludedportrange tcp' does not list", flag, addr)
-	case errors.Is(err, errKept):
+	case errors.Is(err, errSysAccess):
 		return fmt.Errorf("--%s %s is a privileged port: choose one above 1023, or grant the process CAP_NET_BIND_SERVICE", flag, addr)
 	default:
 		return fmt.Errorf("--%s: %w", flag, err)
@@ -102,9 +102,9 @@ func listenError(flag, addr string, err error) error {
 }
 
 func (l *Listeners) close() {
-	for _, each := range []net.Listener{l.HTTP, l.GRPC, l.Admin} {
-		if each != nil {
-			each.Close()
+	for _, ln := range []net.Listener{l.HTTP, l.GRPC, l.Admin} {
+		if ln != nil {
+			ln.Close()
 		}
 	}
 	if l.Gossip != nil {
@@ -132,10 +132,10 @@ func (l *Listeners) String() string {
 
 // reach returns where other members find what listens on l: at the address to
 // advertise, or else at its own.
-func reach(l net.Listener, advertise netip.Addr) string {
-	at, err := netip.ParseAddrPort(l.Addr().String())
+func advertisedAddr(l net.Listener, advertise netip.Addr) string {
+	addr, err := netip.ParseAddrPort(l.Addr().String())
 	if err != nil || !advertise.IsValid() {
 		return l.Addr().String()
 	}
-	return netip.AddrPortFrom(advertise, at.Port()).String()
+	return netip.AddrPortFrom(advertise, addr.Port()).String()
 }

@@ -7,10 +7,10 @@ import (
 	"testing"
 )
 
-func TestAddressInUseIsAnErrorOrAnotherPort(t *testing.T) {
+func TestGossipAddressInUseFailsUnlessFallbackIsAllowed(t *testing.T) {
 	t.Parallel()
 	log := slog.New(slog.DiscardHandler)
-	o := &Options{Parts: Parts{Node: true}, GRPCAddr: "127.0.0.1:0", AdminAddr: "127.0.0.1:0", GossipAddr: "127.0.0.1:0"}
+	o := &Options{Roles: Roles{Node: true}, GRPCAddr: "127.0.0.1:0", AdminAddr: "127.0.0.1:0", GossipAddr: "127.0.0.1:0"}
 	first, err := o.listen(t.Context(), log)
 	if err != nil {
 		t.Fatal(err)
@@ -18,9 +18,9 @@ func TestAddressInUseIsAnErrorOrAnotherPort(t *testing.T) {
 	defer first.close()
 	o.GossipAddr = first.Gossip.Addr().String()
 	if _, err := o.listen(t.Context(), log); !errors.Is(err, errInUse) {
-		t.Errorf("got %v, want that the address is in use", err)
+		t.Errorf("got %v, want errInUse", err)
 	}
-	o.GossipAnywhere = true
+	o.GossipPortFallback = true
 	second, err := o.listen(t.Context(), log)
 	if err != nil {
 		t.Fatal(err)
@@ -29,19 +29,19 @@ func TestAddressInUseIsAnErrorOrAnotherPort(t *testing.T) {
 }
 
 // listener has an address that tests cannot listen on.
-type listener struct {
+type fakeListener struct {
 	net.Listener
 
 	addr net.TCPAddr
 }
 
-func (l listener) Addr() net.Addr { return &l.addr }
+func (l fakeListener) Addr() net.Addr { return &l.addr }
 
 // Lines in netrc files name the host without the port: the go command finds them by what GOPROXY says.
-func TestURLLeavesOutTheUsualPort(t *testing.T) {
+func TestURLOmitsTheDefaultPort(t *testing.T) {
 	t.Parallel()
 	for port, want := range map[int]string{80: "http://127.0.0.1", 8080: "http://127.0.0.1:8080"} {
-		p := &base{Options: &Options{}, Listeners: &Listeners{HTTP: listener{addr: net.TCPAddr{IP: net.IPv6zero, Port: port}}}}
+		p := &base{Options: &Options{}, Listeners: &Listeners{HTTP: fakeListener{addr: net.TCPAddr{IP: net.IPv6zero, Port: port}}}}
 		if got := p.URL(); got != want {
 			t.Errorf("port %d: got %s, want %s", port, got, want)
 		}

@@ -17,7 +17,7 @@ import (
 	"github.com/ringmod/ringmod/node/member"
 )
 
-const lookAgain = 20 * time.Millisecond // for other members
+const discoveryPollInterval = 20 * time.Millisecond // for other members
 
 // localFirst answers a gateway from the node in its process where that can: what
 // is on its disk goes from the file to the socket, and a cluster of one is asked
@@ -35,14 +35,14 @@ func (l localFirst) Get(ctx context.Context, req cache.Request) (*cache.Object, 
 		return l.node.Get(ctx, req)
 	}
 	if req.Target.Kind.Immutable() {
-		here := req
-		here.Mode = cache.Peek
-		if obj, err := l.node.Get(ctx, here); err == nil {
+		peek := req
+		peek.Mode = cache.Peek
+		if obj, err := l.node.Get(ctx, peek); err == nil {
 			return obj, nil
 		}
 	}
 	for l.members.Seeks() {
-		if work.Sleep(ctx, lookAgain) != nil {
+		if work.Sleep(ctx, discoveryPollInterval) != nil {
 			return nil, ctx.Err()
 		}
 	}

@@ -63,7 +63,7 @@ type Disk interface {
 	node.Journaling
 	purge.Disk
 	scrub.Disk
-	vital
+	diskHealth
 
 	Evicted(name string) time.Time
 	Hot() *store.HotArea
@@ -82,11 +82,11 @@ type Upstream interface {
 	// FetchSumdb asks a checksum database by way of the proxies, FetchSumdbFrom the one at url.
 	FetchSumdb(ctx context.Context, t target.Target, url *url.URL) (*upstream.Response, error)
 	FetchSumdbFrom(ctx context.Context, t target.Target, url *url.URL) (*upstream.Response, error)
-	origins
+	upstreamNames
 }
 
 // origins names what is asked.
-type origins interface {
+type upstreamNames interface {
 	Entries() []string // of --upstream, without logins
 	Hosts() []string   // of the proxies, private ones as well
 }

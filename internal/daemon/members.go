@@ -157,7 +157,7 @@ func (b *base) newMembership() (*member.Membership, error) {
 	}
 	addr := ""
 	if b.Node {
-		addr = reach(b.Listeners.GRPC, cfg.Advertise)
+		addr = advertisedAddr(b.Listeners.GRPC, cfg.Advertise)
 		cfg.State = member.FileState(filepath.Join(b.DataDir, membershipFile))
 	}
 	cfg.Entry = b.member(b.ID, addr)

@@ -9,36 +9,36 @@ import (
 )
 
 // collectMetrics reports the build, the certificates and the view of the cluster.
-func (b *base) collectMetrics(tell counts.Tell) {
-	tell("ringmod_build_info", "Always 1. Labels give the ringmod version and the Go version that built it.",
+func (b *base) collectMetrics(emit counts.Emit) {
+	emit("ringmod_build_info", "Always 1. Labels give the ringmod version and the Go version that built it.",
 		1, "version", "goversion", Version(), runtime.Version())
-	tell("ringmod_process_info", "Always 1. Labels give the member ID and its region.", 1, "node", "region", b.ID, b.Region)
+	emit("ringmod_process_info", "Always 1. Labels give the member ID and its region.", 1, "node", "region", b.ID, b.Region)
 	for _, c := range b.certificates() {
-		tell("ringmod_certificate_expiry_timestamp_seconds",
+		emit("ringmod_certificate_expiry_timestamp_seconds",
 			"Expiry time of a loaded certificate in Unix seconds, by use: member (--peer-cert), authority (--peer-ca), https (--tls-cert).",
 			float64(c.GetNotAfter().GetSeconds()), "use", c.GetUse())
 	}
 	for _, r := range admin.Regions(b.members.View(), b.members.Up) {
-		tell("ringmod_partitions_below_replicas",
+		emit("ringmod_partitions_below_replicas",
 			"Partitions with fewer reachable replicas than the replication factor, by region.",
 			float64(r.GetPartitionsBelowReplicas()), "region", r.GetRegion())
-		tell("ringmod_partitions_unavailable", "Partitions with no reachable replica, by region.", float64(r.GetPartitionsUnavailable()), "region", r.GetRegion())
+		emit("ringmod_partitions_unavailable", "Partitions with no reachable replica, by region.", float64(r.GetPartitionsUnavailable()), "region", r.GetRegion())
 	}
 	type group struct {
 		region string
 		role   ring.Role
 	}
-	in, up := make(map[group]int), make(map[group]int)
+	total, up := make(map[group]int), make(map[group]int)
 	for _, m := range b.members.Members() {
 		if g := (group{m.Entry.Region, m.Entry.Role}); !m.Entry.State.IsTombstone() {
-			in[g]++
+			total[g]++
 			if m.Up {
 				up[g]++
 			}
 		}
 	}
-	for g, n := range in {
-		tell("ringmod_region_members", "Cluster members, by region and role.", float64(n), "region", "role", g.region, g.role.String())
-		tell("ringmod_region_members_up", "Reachable cluster members, by region and role.", float64(up[g]), "region", "role", g.region, g.role.String())
+	for g, n := range total {
+		emit("ringmod_region_members", "Cluster members, by region and role.", float64(n), "region", "role", g.region, g.role.String())
+		emit("ringmod_region_members_up", "Reachable cluster members, by region and role.", float64(up[g]), "region", "role", g.region, g.role.String())
 	}
 }

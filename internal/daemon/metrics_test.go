@@ -11,10 +11,10 @@ import (
 )
 
 // TestProcessIsDescribedByMetrics reads what a node alone says of itself and its cluster.
-func TestProcessIsDescribedByMetrics(t *testing.T) {
+func TestNewProcessExportsClusterGaugesAndZeroCounters(t *testing.T) {
 	t.Parallel()
 	o := &Options{
-		Parts: Parts{Node: true, Gateway: true}, Founding: true, Cluster: "test", NodeID: "n1", Region: "berlin", Weight: 1, Replicas: 2, Durability: 1,
+		Roles: Roles{Node: true, Gateway: true}, Bootstrap: true, Cluster: "test", NodeID: "n1", Region: "berlin", Weight: 1, Replicas: 2, Durability: 1,
 		HTTPAddr: "127.0.0.1:0", GRPCAddr: "127.0.0.1:0", AdminAddr: "127.0.0.1:0", GossipAddr: "127.0.0.1:0",
 		DataDir: t.TempDir(), Offline: true, Upstream: "off", HostRate: 1, HostRequests: 1,
 	}
@@ -49,9 +49,9 @@ func TestProcessIsDescribedByMetrics(t *testing.T) {
 }
 
 // gather returns the values of counters and gauges by name and labels.
-func gather(t *testing.T, from prometheus.Gatherer) map[string]float64 {
+func gather(t *testing.T, gatherer prometheus.Gatherer) map[string]float64 {
 	t.Helper()
-	families, err := from.Gather()
+	families, err := gatherer.Gather()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -132,13 +132,13 @@ func (n *NodeRole) drain(ctx context.Context) {
 	close(n.server.ending)
 	abortCalls := context.AfterFunc(ctx, n.server.grpc.Stop)
 	defer abortCalls()
-	now, cancel := context.WithCancel(ctx)
+	canceled, cancel := context.WithCancel(ctx)
 	cancel()
 	var fills errgroup.Group
 	fills.Go(func() error {
-		abortFills := context.AfterFunc(ctx, func() { _ = n.node.Run(now, 0) })
+		abortFills := context.AfterFunc(ctx, func() { _ = n.node.Run(canceled, 0) })
 		defer abortFills()
-		return n.node.Run(now, FillGrace)
+		return n.node.Run(canceled, FillGrace)
 	})
 	n.server.grpc.GracefulStop()
 	_ = fills.Wait()

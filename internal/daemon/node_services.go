@@ -62,10 +62,10 @@ func (b *base) newRPCServer() *rpcServer {
 // because members must call a running node even before it is ready.
 const readyService = "ready"
 
-func (s *rpcServer) setReady(now bool) { s.health.SetServingStatus(readyService, serving(now)) }
+func (s *rpcServer) setReady(ok bool) { s.health.SetServingStatus(readyService, servingStatus(ok)) }
 
-func serving(now bool) healthpb.HealthCheckResponse_ServingStatus {
-	if now {
+func servingStatus(ok bool) healthpb.HealthCheckResponse_ServingStatus {
+	if ok {
 		return healthpb.HealthCheckResponse_SERVING
 	}
 	return healthpb.HealthCheckResponse_NOT_SERVING
@@ -177,7 +177,7 @@ func (n *NodeRole) serveAdmin(s storage, a nodeArchive, auditor *audit.Auditor, 
 		Purger:      n.Purger,
 		Filler:      n.node,
 		Refreshes:   refreshes,
-		Publisher:   indexing{n.newPublisher(a, n.node, s.verifier), n.modules},
+		Publisher:   indexingPublisher{n.newPublisher(a, n.node, s.verifier), n.modules},
 		Ending:      n.server.ending,
 		Logger:      n.log,
 		Reporter:    n.reporter,
@@ -189,14 +189,14 @@ func (n *NodeRole) serveAdmin(s storage, a nodeArchive, auditor *audit.Auditor, 
 }
 
 // indexing adds published versions to the module index.
-type indexing struct {
+type indexingPublisher struct {
 	*publisher.Publisher
 
 	modules *modindex.Keeper
 }
 
 // Publish implements admin.Publisher.
-func (i indexing) Publish(ctx context.Context, m module.Version, zip io.ReaderAt, size int64) (*ringmodv1.PublishResponse, error) {
+func (i indexingPublisher) Publish(ctx context.Context, m module.Version, zip io.ReaderAt, size int64) (*ringmodv1.PublishResponse, error) {
 	resp, err := i.Publisher.Publish(ctx, m, zip, size)
 	if err == nil {
 		i.modules.Add(m)

@@ -33,7 +33,7 @@ type storage struct {
 
 // openStorage opens the data directory and sets b.Purges.
 func (b *base) openStorage(log *slog.Logger, later *lateComponents) (s storage, err error) {
-	if err := b.checkFolder(); err != nil {
+	if err := b.checkDataDir(); err != nil {
 		return s, err
 	}
 	s = storage{orphans: &antientropy.Orphans{}, verifier: verify.New(0), purgeFile: purge.File(filepath.Join(b.DataDir, tombstonesFile))}
@@ -61,7 +61,7 @@ func (b *base) openStorage(log *slog.Logger, later *lateComponents) (s storage, 
 		},
 	})
 	if err != nil {
-		return s, folderError(err)
+		return s, dataDirError(err)
 	}
 	b.closers = append(b.closers, func() { _ = s.disk.Close() })
 	node.RegisterDisk(b.Metrics, s.disk.Usage)
@@ -157,8 +157,8 @@ func (b *base) declines(disk Disk, t target.Target, theirs *ringmodv1.Copy) bool
 	if disk.ReadOnly() != nil || b.Purges.Purged(t.String()) {
 		return true
 	}
-	gone := disk.Evicted(t.String())
-	return !gone.IsZero() && theirs.GetStoredAge().AsDuration() > time.Since(gone)
+	evictedAt := disk.Evicted(t.String())
+	return !evictedAt.IsZero() && theirs.GetStoredAge().AsDuration() > time.Since(evictedAt)
 }
 
 func (b *base) newScrubber(disk Disk, n *node.Node, others *peer.Peers, copier *copies.Keeper) *scrub.Scrubber {

@@ -21,12 +21,12 @@ import (
 )
 
 // Parts are what a process consists of.
-type Parts struct{ Node, Gateway bool }
+type Roles struct{ Node, Gateway bool }
 
 // Options are the settings of a process, by flag, environment variable or
 // configuration file.
 type Options struct {
-	Parts
+	Roles
 	derived
 
 	HTTPAddr, GRPCAddr, GossipAddr, AdminAddr string
@@ -42,11 +42,11 @@ type Options struct {
 	Insecure      bool
 	// GossipAnywhere lets a process whose address no other one was given take another
 	// gossip port when the default one is in use.
-	GossipAnywhere bool
+	GossipPortFallback bool
 
 	// Founding: the cluster begins with this process, so there is nothing to be moved
 	// to a node before it is of use.
-	Founding bool
+	Bootstrap bool
 
 	NodeID, Region, Zone string
 	Weight, Replicas     int
@@ -83,14 +83,14 @@ type Options struct {
 
 // derived holds the values that Resolve, Check and FitFiles compute from the settings.
 type derived struct {
-	limit        store.Limit      // from DiskLimit
-	vulnSources  vulnfeed.Sources // from VulnDB
-	https        *pemfile.Server  // nil without TLSCert
-	public       *url.URL         // nil without PublicURL
-	upstreamOfGo bool             // Upstream is the go command's GOPROXY
-	privateOfGo  bool             // Private is from the go command's GOPRIVATE and GONOSUMDB
-	clients      int              // limit on concurrent clients, or 0
-	fills        int              // limit on concurrent fills; 0 means node.DefaultFills
+	limit          store.Limit      // from DiskLimit
+	vulnSources    vulnfeed.Sources // from VulnDB
+	https          *pemfile.Server  // nil without TLSCert
+	public         *url.URL         // nil without PublicURL
+	upstreamFromGo bool             // Upstream is the go command's GOPROXY
+	privateFromGo  bool             // Private is from the go command's GOPRIVATE and GONOSUMDB
+	clients        int              // limit on concurrent clients, or 0
+	fills          int              // limit on concurrent fills; 0 means node.DefaultFills
 }
 
 // DefaultDiskLimit is --disk-limit where it is not given.
@@ -139,7 +139,7 @@ func (o *Options) Resolve() error {
 		case err != nil:
 			return settings.Usagef("cannot read GOPROXY from the go command: %w; set --upstream", err)
 		}
-		o.Upstream, o.upstreamOfGo = list, true
+		o.Upstream, o.upstreamFromGo = list, true
 	}
 	if err := o.readPrivate(); err != nil {
 		return err
@@ -175,7 +175,7 @@ func (o *Options) readPrivate() (err error) {
 		}
 		return nil
 	}
-	o.privateOfGo = true
+	o.privateFromGo = true
 	o.Private, err = godefaults.Private(context.Background())
 	return err
 }
@@ -219,7 +219,7 @@ func (o *Options) member(id, addr string) ring.Member {
 	if o.Node {
 		m.Role, m.Weight, m.Addr = ring.Node, o.Weight, addr
 		m = m.WithFetch(o.Fetch)
-		if !o.Founding {
+		if !o.Bootstrap {
 			m.State = ring.Joining // or whatever it was before
 		}
 	}

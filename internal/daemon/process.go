@@ -112,18 +112,18 @@ func (p *Process) Ages() policy.Ages {
 
 // Close releases what New opened.
 func (p *Process) Close() {
-	for _, each := range slices.Backward(p.closers) {
-		each()
+	for _, closer := range slices.Backward(p.closers) {
+		closer()
 	}
 }
 
 // Cut closes the listeners without notifying other members, as if the process were killed.
-func (p *Process) Cut() { p.Listeners.close() }
+func (p *Process) CloseListeners() { p.Listeners.close() }
 
 // Run serves until ctx is done, the node has left the cluster or a component fails. It then
 // notifies the other members, stops accepting connections, and waits for active streams and
 // fills. Canceling now ends that wait.
-func (p *Process) Run(ctx, now context.Context, ready func()) error {
+func (p *Process) Run(ctx, abort context.Context, ready func()) error {
 	var group errgroup.Group
 	serving, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
@@ -141,8 +141,8 @@ func (p *Process) Run(ctx, now context.Context, ready func()) error {
 	background, endTasks := context.WithCancel(context.WithoutCancel(ctx))
 	defer endTasks()
 	start(func() error { return p.members.Run(gossip) })
-	for _, each := range p.tasks {
-		start(func() error { return each(background) })
+	for _, task := range p.tasks {
+		start(func() error { return task(background) })
 	}
 	if n := p.NodeRole; n != nil {
 		start(func() error {
@@ -167,7 +167,7 @@ func (p *Process) Run(ctx, now context.Context, ready func()) error {
 	p.stopping.Store(true)
 	p.log.InfoContext(ctx, "stopping", "drain_ms", drainTime.Milliseconds())
 	leave()
-	p.drain(now)
+	p.drain(abort)
 	endTasks()
 	if err := group.Wait(); err != nil {
 		return err

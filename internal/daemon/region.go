@@ -10,11 +10,11 @@ import (
 )
 
 // regionAfter is how long after its start a process should have met the nodes of its region.
-const regionAfter = 10 * time.Second
+const regionCheckDelay = 10 * time.Second
 
 // checkRegion warns once when only other regions have nodes: --region may be misspelt.
 func (b *base) checkRegion(ctx context.Context) error {
-	if work.Sleep(ctx, regionAfter) != nil {
+	if work.Sleep(ctx, regionCheckDelay) != nil {
 		return nil //nolint:nilerr // the process ends
 	}
 	var regions []string

@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	seedCheckEvery = 10 * time.Second // looks for changed addresses
-	seedRecheck    = 10 * time.Minute // without such a change, since DNS records change too
-	seedTimeout    = 3 * time.Second
+	seedCheckInterval   = 10 * time.Second // looks for changed addresses
+	seedRecheckInterval = 10 * time.Minute // without such a change, since DNS records change too
+	seedTimeout         = 3 * time.Second
 )
 
 // seeds returns the addresses from which the process discovers the cluster, and the flag that sets them.
@@ -33,19 +33,19 @@ func (b *base) checkSeedsRemain(ctx context.Context) error {
 	var checked []string
 	var checkedAt time.Time
 	warned := false
-	for len(seeds) > 0 && work.Sleep(ctx, seedCheckEvery) == nil {
+	for len(seeds) > 0 && work.Sleep(ctx, seedCheckInterval) == nil {
 		addrs, example := b.memberAddresses()
-		if example == "" || slices.Equal(addrs, checked) && time.Since(checkedAt) < seedRecheck {
+		if example == "" || slices.Equal(addrs, checked) && time.Since(checkedAt) < seedRecheckInterval {
 			continue
 		}
 		checked, checkedAt = addrs, time.Now()
-		gone := !slices.ContainsFunc(seeds, func(seed string) bool { return b.mayLeadTo(ctx, seed, addrs) })
-		if gone && !warned && ctx.Err() == nil {
+		obsolete := !slices.ContainsFunc(seeds, func(seed string) bool { return b.mayLeadTo(ctx, seed, addrs) })
+		if obsolete && !warned && ctx.Err() == nil {
 			b.log.WarnContext(ctx, //nolint:sloglint // two constants
 				"none of the seeds is a cluster member, so a new gateway cannot find the cluster: set "+flag+" to current nodes",
 				"seed", strings.Join(seeds, ","), "addr", example)
 		}
-		warned = gone
+		warned = obsolete
 	}
 	return nil
 }

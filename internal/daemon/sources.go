@@ -32,13 +32,13 @@ func (b *base) openUpstream(ctx context.Context, vcs *direct.Direct) error {
 	if b.upstream = b.machine.Upstream; b.upstream != nil {
 		return nil
 	}
-	warnOfNetrc(b.log)
-	secure, err := trust(b.log)
+	warnIfNetrcMissing(b.log)
+	tlsConfig, err := upstreamTLSConfig(b.log)
 	if err != nil {
 		return err
 	}
 	cfg := upstream.Config{
-		TLS:         secure,
+		TLS:         tlsConfig,
 		Private:     b.Private,
 		PrivateList: b.PrivateUpstream,
 		Netrc:       netrcFile(),
@@ -53,9 +53,9 @@ func (b *base) openUpstream(ctx context.Context, vcs *direct.Direct) error {
 	}
 	choice := godefaults.Upstream{
 		List:          b.Upstream,
-		ListFromGo:    b.upstreamOfGo,
+		ListFromGo:    b.upstreamFromGo,
 		Private:       b.Private,
-		PrivateFromGo: b.privateOfGo,
+		PrivateFromGo: b.privateFromGo,
 		HTTPAddr:      b.HTTPAddr,
 		Self:          b.gatewayAddrs(),
 		PublicURL:     b.public,
@@ -109,7 +109,7 @@ func (b *base) openDirect(later *lateComponents) (*direct.Direct, error) {
 	if err != nil {
 		return nil, err
 	}
-	opens, err := b.openCredentials(b.log)
+	creds, err := b.openCredentials(b.log)
 	if err != nil {
 		return nil, err
 	}
@@ -118,7 +118,7 @@ func (b *base) openDirect(later *lateComponents) (*direct.Direct, error) {
 		Env:         direct.Environ(),
 		Private:     b.Private,
 		Netrc:       netrcFile(),
-		Credentials: opens,
+		Credentials: creds,
 		Hosts:       b.hosts,
 		Agent:       upstream.UserAgent(Version(), b.Contact),
 		CAFile:      cmp.Or(os.Getenv("GIT_SSL_CAINFO"), os.Getenv("SSL_CERT_FILE")),
@@ -185,8 +185,8 @@ func (o *Options) specs() []sumdb.Spec {
 
 // remoteDatabase reaches a checksum database as the go command does.
 type remoteDatabase struct {
-	outside Upstream
-	spec    sumdb.Spec
+	upstream Upstream
+	spec     sumdb.Spec
 }
 
 func (r remoteDatabase) Fetch(ctx context.Context, t target.Target) ([]byte, error) {
@@ -200,17 +200,17 @@ func (r remoteDatabase) Fetch(ctx context.Context, t target.Target) ([]byte, err
 
 func (r remoteDatabase) fetch(ctx context.Context, t target.Target) (*upstream.Response, error) {
 	if r.spec.Direct {
-		return r.outside.FetchSumdbFrom(ctx, t, r.spec.URL)
+		return r.upstream.FetchSumdbFrom(ctx, t, r.spec.URL)
 	}
-	return r.outside.FetchSumdb(ctx, t, r.spec.URL)
+	return r.upstream.FetchSumdb(ctx, t, r.spec.URL)
 }
 
 // netrcFile returns the file that the go command reads, too: NETRC, or the one in
 // the home folder (go/auth/netrc.go). It may be missing.
 func netrcFile() string {
 	if file := os.Getenv("NETRC"); file != "" {
-		if whole, err := filepath.Abs(file); err == nil {
-			return whole
+		if abs, err := filepath.Abs(file); err == nil {
+			return abs
 		}
 		return file
 	}
@@ -226,7 +226,7 @@ func netrcFile() string {
 }
 
 // warnOfNetrc logs a NETRC that names no file. It may appear later.
-func warnOfNetrc(log *slog.Logger) {
+func warnIfNetrcMissing(log *slog.Logger) {
 	file := os.Getenv("NETRC")
 	if file == "" {
 		return

@@ -23,17 +23,17 @@ func (p *Process) logStartup(ctx context.Context) {
 	case p.upstream.Offline():
 		p.log.InfoContext(ctx, "running offline, only cached modules are served")
 	default:
-		if p.upstreamOfGo {
+		if p.upstreamFromGo {
 			from = "go env GOPROXY"
 		}
 		p.log.InfoContext(ctx, "fetching modules from upstream", "upstream", strings.Join(p.upstream.Entries(), ","), "from", from)
 	}
 	if p.Node {
-		whole, _ := filepath.Abs(p.DataDir)
+		abs, _ := filepath.Abs(p.DataDir)
 		used := p.NodeRole.disk.Usage()
-		p.log.InfoContext(ctx, "storing modules on disk", "path", whole, "bytes", used.Limit)
-		if room := used.Free + used.Taken; used.Free > 0 && p.limit.Bytes > room {
-			p.log.WarnContext(ctx, "disk limit is larger than the disk: lower --disk-limit, or use a percentage such as 90%", "path", whole, "bytes", room)
+		p.log.InfoContext(ctx, "storing modules on disk", "path", abs, "bytes", used.Limit)
+		if capacity := used.Free + used.Taken; used.Free > 0 && p.limit.Bytes > capacity {
+			p.log.WarnContext(ctx, "disk limit is larger than the disk: lower --disk-limit, or use a percentage such as 90%", "path", abs, "bytes", capacity)
 		}
 		if len(p.Sumdbs) > 0 {
 			p.log.InfoContext(ctx, "verifying modules", "database", p.specs()[0].Name)
@@ -47,7 +47,7 @@ func (p *Process) logStartup(ctx context.Context) {
 	if p.joinsItself() {
 		p.log.WarnContext(ctx, "--join names only this process: add the --gossip-addr of another member", "gossip", p.Join[0])
 	}
-	if p.isLost() {
+	if p.isGatewayWithoutSeeds() {
 		p.log.WarnContext(ctx, "no nodes are configured, so nothing is cached: set --view-from or --join")
 	}
 	if p.Gateway {
@@ -56,7 +56,9 @@ func (p *Process) logStartup(ctx context.Context) {
 }
 
 // isLost reports whether this is a gateway that was told of no member.
-func (o *Options) isLost() bool { return !o.Node && len(o.Join) == 0 && len(o.ViewFrom) == 0 }
+func (o *Options) isGatewayWithoutSeeds() bool {
+	return !o.Node && len(o.Join) == 0 && len(o.ViewFrom) == 0
+}
 
 // joinsItself reports whether all of --join is where the process itself gossips.
 func (b *base) joinsItself() bool {
@@ -65,8 +67,8 @@ func (b *base) joinsItself() bool {
 	}
 	own := b.Listeners.Gossip.Addr()
 	return !slices.ContainsFunc(b.Join, func(seed string) bool {
-		at, err := netip.ParseAddrPort(strings.Replace(seed, "localhost:", "127.0.0.1:", 1))
-		return err != nil || at.Port() != own.Port() || at.Addr() != own.Addr() && at.Addr() != b.advertise()
+		addr, err := netip.ParseAddrPort(strings.Replace(seed, "localhost:", "127.0.0.1:", 1))
+		return err != nil || addr.Port() != own.Port() || addr.Addr() != own.Addr() && addr.Addr() != b.advertise()
 	})
 }
 
@@ -76,7 +78,7 @@ func (o *Options) hasPrivate() bool { return o.Private != "" && o.Private != "no
 // arguments of 'go env -w'.
 func (b *base) GoEnv() []string {
 	env := []string{"GOPROXY=" + b.URL()}
-	if b.hasPrivate() && !b.privateOfGo {
+	if b.hasPrivate() && !b.privateFromGo {
 		env = append(env, "GONOSUMDB="+b.Private)
 	}
 	return env
@@ -92,11 +94,11 @@ func (b *base) URL() string {
 	if ip, err := netip.ParseAddr(host); err == nil && ip.IsUnspecified() {
 		host = "127.0.0.1"
 	}
-	scheme, usual := "http", ":80"
+	scheme, defaultPort := "http", ":80"
 	if b.https != nil {
-		scheme, usual, host = "https", ":443", b.https.Name(host)
+		scheme, defaultPort, host = "https", ":443", b.https.Name(host)
 	}
-	return scheme + "://" + strings.TrimSuffix(net.JoinHostPort(host, port), usual)
+	return scheme + "://" + strings.TrimSuffix(net.JoinHostPort(host, port), defaultPort)
 }
 
 // Host returns the name of this machine where clients on others reach the gateway, too, and ""
@@ -111,7 +113,7 @@ func (b *base) Host() string {
 
 // Note logs, a line each, which protection is switched off and which settings do not count
 // as they were written.
-func (o *Options) Note(ctx context.Context, log *slog.Logger) {
+func (o *Options) LogNotices(ctx context.Context, log *slog.Logger) {
 	if o.Node && len(o.Sumdbs) == 0 {
 		log.WarnContext(ctx, "checksum database is off, modules are not verified")
 	}
@@ -124,17 +126,17 @@ func (o *Options) Note(ctx context.Context, log *slog.Logger) {
 	if o.AuthFile != "" && o.https == nil && (o.public == nil || o.public.Scheme != "https") {
 		log.WarnContext(ctx, "the go command sends tokens only over HTTPS: set --tls-cert and --tls-key, or --public-url if a proxy terminates TLS")
 	}
-	if files := maxFiles(); files > 0 && files < fewFiles {
+	if files := maxFiles(); files > 0 && files < lowFileLimit {
 		log.WarnContext(ctx, "open file limit is low and restricts concurrency: raise ulimit -n (LimitNOFILE)",
 			"files", files, "clients", o.clients, "fills", o.fills)
 	}
-	if literal(o.DataDir) {
-		whole, _ := filepath.Abs(o.DataDir)
-		log.WarnContext(ctx, "data directory name contains unexpanded shell syntax: move the directory and use its full path", "path", whole)
+	if hasShellSyntax(o.DataDir) {
+		abs, _ := filepath.Abs(o.DataDir)
+		log.WarnContext(ctx, "data directory name contains unexpanded shell syntax: move the directory and use its full path", "path", abs)
 	}
 }
 
 // literal reports whether a path has what only a shell would replace or remove.
-func literal(path string) bool {
+func hasShellSyntax(path string) bool {
 	return path != settings.Clean(path) || strings.HasPrefix(path, "~") || strings.HasPrefix(path, "$")
 }

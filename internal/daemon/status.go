@@ -107,7 +107,7 @@ func (b *base) closedPorts() []*ringmodv1.ClosedPort {
 func (b *base) certificates() []*ringmodv1.CertificateStatus {
 	all := b.creds.Status()
 	if b.https != nil {
-		from, to := b.https.Valid()
+		from, to := b.https.Validity()
 		all = append(all, &ringmodv1.CertificateStatus{
 			Use:       "https",
 			File:      b.TLSCert,
@@ -138,7 +138,7 @@ func (b *base) reportGateway(front *gateway.Gateway, nodes *nodeClient, rules *e
 		Rules:        rules.Status,
 		Nodes:        nodes.reportTo,
 	})
-	b.Metrics.MustRegister(counts.Live(func(emit counts.Tell) {
+	b.Metrics.MustRegister(counts.Live(func(emit counts.Emit) {
 		digest := health.RulesLabel(&ringmodv1.GatewayReport{Rules: rules.Status()})
 		emit("ringmod_rules_info", "Always 1 on a gateway. The digest label identifies its rules, or is none.", 1, "digest", digest)
 	}))

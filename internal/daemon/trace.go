@@ -20,13 +20,13 @@ import (
 )
 
 // traceFlush is how long the last spans of a process may take to be delivered.
-const traceFlush = 3 * time.Second
+const traceFlushTimeout = 3 * time.Second
 
 // trace sends the traces of requests to the collector that the OTEL_ variables name
 // (https://opentelemetry.io/docs/specs/otel/configuration/sdk-environment-variables/); no
 // collector, no traces. What is wrong with the variables is logged, and stops
 // nothing.
-func (b *base) trace(ctx context.Context) {
+func (b *base) setUpTracing(ctx context.Context) {
 	exporter, err := newExporter(ctx, os.Getenv)
 	if err != nil {
 		b.log.WarnContext(ctx, "tracing is disabled", "err", err)
@@ -34,20 +34,20 @@ func (b *base) trace(ctx context.Context) {
 	if exporter == nil {
 		return
 	}
-	about, err := resource.New(ctx, resource.WithTelemetrySDK(), resource.WithAttributes(
+	res, err := resource.New(ctx, resource.WithTelemetrySDK(), resource.WithAttributes(
 		semconv.ServiceName("ringmod"), semconv.ServiceVersion(Version()), semconv.ServiceInstanceID(b.ID), attribute.String("ringmod.region", b.Region),
 	), resource.WithFromEnv()) // the last one wins
 	if err != nil {
 		b.log.WarnContext(ctx, "invalid OTEL_RESOURCE_ATTRIBUTES", "err", err)
 	}
-	seldom := rate.Sometimes{Interval: time.Minute}
+	logLimit := rate.Sometimes{Interval: time.Minute}
 	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) {
-		seldom.Do(func() { b.log.WarnContext(ctx, "cannot export traces", "err", err) })
+		logLimit.Do(func() { b.log.WarnContext(ctx, "cannot export traces", "err", err) })
 	}))
-	tracers := sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter), sdktrace.WithResource(about))
+	tracers := sdktrace.NewTracerProvider(sdktrace.WithBatcher(exporter), sdktrace.WithResource(res))
 	b.tracers = tracers
 	b.closers = append(b.closers, func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), traceFlush)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), traceFlushTimeout)
 		defer cancel()
 		if err := tracers.Shutdown(ctx); err != nil {
 			b.log.WarnContext(ctx, "cannot flush traces", "err", err)

@@ -19,7 +19,7 @@ import (
 // trust returns the TLS configuration for upstreams: the authorities of the machine and those
 // of SSL_CERT_FILE. Go reads that by itself, but says nothing when the file is missing, and
 // overlooks certificates in files that editors have saved in their own way.
-func trust(log *slog.Logger) (*tls.Config, error) {
+func upstreamTLSConfig(log *slog.Logger) (*tls.Config, error) {
 	cfg := &tls.Config{MinVersion: tls.VersionTLS12}
 	name := os.Getenv("SSL_CERT_FILE")
 	if name == "" {
@@ -51,10 +51,10 @@ func (f roundTripFunc) RoundTrip(req *http.Request) (*http.Response, error) { re
 // upstream requests. It loads the CAs on first use.
 func (b *base) occasionalTransport() http.RoundTripper {
 	open := sync.OnceValues(func() (*http.Transport, error) {
-		secure, err := trust(b.log)
+		tlsConfig, err := upstreamTLSConfig(b.log)
 		return &http.Transport{
 			Proxy:                 http.ProxyFromEnvironment,
-			TLSClientConfig:       secure,
+			TLSClientConfig:       tlsConfig,
 			DisableKeepAlives:     true,
 			DialContext:           (&net.Dialer{Timeout: 10 * time.Second}).DialContext,
 			TLSHandshakeTimeout:   10 * time.Second,

@@ -28,7 +28,7 @@ func reasonOf(r *ringmodv1.StatusResponse, code string) *ringmodv1.HealthReason 
 
 func TestLostRegionAdviceNamesTheNodesToForget(t *testing.T) {
 	t.Parallel()
-	r := healthtest.Well()
+	r := healthtest.Healthy()
 	for _, m := range r.GetMembers()[2:] {
 		m.Up, m.Report = false, nil
 	}
@@ -40,9 +40,9 @@ func TestLostRegionAdviceNamesTheNodesToForget(t *testing.T) {
 	}
 }
 
-func TestShrinkingRegionIsNotBlamedOnItsName(t *testing.T) {
+func TestDrainedRegionGetsNoAdviceToFixItsName(t *testing.T) {
 	t.Parallel()
-	r := healthtest.Well()
+	r := healthtest.Healthy()
 	r.Members[3].Member.State = ringmodv1.MemberState_MEMBER_STATE_LEFT
 	if got := reasonOf(r, "region-of-one"); got == nil || strings.Contains(got.String(), "--region") {
 		t.Errorf("after a drain: got %v, want no advice about --region", got)
@@ -71,7 +71,7 @@ func TestEarlyEvictionRecommendsWeightsOnlyIfTheyHelp(t *testing.T) {
 		{"each node stores everything", []uint64{40, 160}, nil, nil},
 		{"a limit is unknown", []uint64{40, 160, 0}, nil, nil},
 	} {
-		r := healthtest.Well()
+		r := healthtest.Healthy()
 		template := r.GetMembers()[0]
 		r.Members = r.GetMembers()[2:]
 		for i, disk := range test.disks {

@@ -12,7 +12,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-func not(a is) is { return func(m *ringmodv1.MemberStatus) bool { return !a(m) } }
+func not(p predicate) predicate { return func(m *ringmodv1.MemberStatus) bool { return !p(m) } }
 
 // settingsDiffer goes by what nodes say of --replicas, and by the hash of their placement
 // settings, which older ones have, too. What a gateway has does not matter.
@@ -25,22 +25,22 @@ func settingsDiffer(c *cluster) []finding {
 		hashes = append(hashes, m.GetMember().GetSpecHash())
 	}
 	setting := c.replicaSetting()
-	n, hash := cmp.Or(setting, usual(replicas)), usual(hashes)
-	odd := c.members(isNode, isUp, func(m *ringmodv1.MemberStatus) bool {
-		own, theirs := m.GetReport().GetReplicas(), m.GetMember().GetSpecHash()
-		return own > 0 && own != n || own == 0 && theirs != 0 && theirs != hash
+	n, hash := cmp.Or(setting, mostCommon(replicas)), mostCommon(hashes)
+	outliers := c.members(isNode, isUp, func(m *ringmodv1.MemberStatus) bool {
+		own, ownHash := m.GetReport().GetReplicas(), m.GetMember().GetSpecHash()
+		return own > 0 && own != n || own == 0 && ownHash != 0 && ownHash != hash
 	})
 	var values []string
-	for _, m := range odd {
+	for _, m := range outliers {
 		if own := m.GetReport().GetReplicas(); own > 0 {
 			values = append(values, fmt.Sprintf("%d on %s", own, m.GetMember().GetId()))
 		}
 	}
-	told := ""
+	detail := ""
 	if len(values) > 0 {
-		told = fmt.Sprintf("%s, %d on the others", strings.Join(values, ", "), n)
+		detail = fmt.Sprintf("%s, %d on the others", strings.Join(values, ", "), n)
 	}
-	found := c.one(odd, words{"values": told, "setting": fmt.Sprint(setting)})
+	found := c.findingFor(outliers, placeholders{"values": detail, "setting": fmt.Sprint(setting)})
 	if len(found) > 0 && setting > 0 {
 		found[0].cure = "Upgrade {them}, or restart {them} with --replicas {setting}: older releases ignore `ringmod replicas`."
 	}
@@ -65,56 +65,56 @@ func replicasIgnored(c *cluster) []finding {
 		return nil
 	}
 	report := all[0].GetReport()
-	return c.one(all, words{"flag": fmt.Sprint(report.GetIgnoredReplicas()), "setting": fmt.Sprint(report.GetReplicas())})
+	return c.findingFor(all, placeholders{"flag": fmt.Sprint(report.GetIgnoredReplicas()), "setting": fmt.Sprint(report.GetReplicas())})
 }
 
 // portClosed finds ports of one kind, one finding for all members to which the same are closed.
 func portClosed(kind string) func(*cluster) []finding {
 	return func(c *cluster) (found []finding) {
-		from := make(map[string]*finding) // by those that cannot be reached
+		byPeers := make(map[string]*finding) // by those that cannot be reached
 		for _, m := range c.members(isUp) {
-			var to, at []string
-			why := ""
+			var peers, addrs []string
+			lastErr := ""
 			for _, p := range m.GetReport().GetClosedPorts() {
 				if p.GetPort() == kind && c.isUp(p.GetMember()) {
-					to, at, why = append(to, p.GetMember()), append(at, p.GetAddress()), p.GetError()
+					peers, addrs, lastErr = append(peers, p.GetMember()), append(addrs, p.GetAddress()), p.GetError()
 				}
 			}
-			key := strings.Join(unique(to), " ")
-			if f := from[key]; f != nil {
+			key := strings.Join(unique(peers), " ")
+			if f := byPeers[key]; f != nil {
 				f.who = c.group(append(f.who.names, m.GetMember().GetId())...)
 			} else if key != "" {
-				from[key] = &finding{who: c.group(m.GetMember().GetId()), words: words{
-					"others": c.group(unique(to)...), "addresses": plain.List(unique(at)), "error": why,
+				byPeers[key] = &finding{who: c.group(m.GetMember().GetId()), values: placeholders{
+					"others": c.group(unique(peers)...), "addresses": plain.List(unique(addrs)), "error": lastErr,
 				}}
 			}
 		}
-		for _, key := range slices.Sorted(maps.Keys(from)) {
-			found = append(found, *from[key])
+		for _, key := range slices.Sorted(maps.Keys(byPeers)) {
+			found = append(found, *byPeers[key])
 		}
 		return found
 	}
 }
 
 func (c *cluster) isUp(id string) bool {
-	return slices.ContainsFunc(c.in, func(m *ringmodv1.MemberStatus) bool { return m.GetMember().GetId() == id && m.GetUp() })
+	return slices.ContainsFunc(c.current, func(m *ringmodv1.MemberStatus) bool { return m.GetMember().GetId() == id && m.GetUp() })
 }
 
-func memberSilent(c *cluster) []finding {
+func memberUnresponsive(c *cluster) []finding {
 	if c.GetView() == nil { // nobody was asked
 		return nil
 	}
-	return c.one(c.members(isSilent), words{})
+	return c.findingFor(c.members(isUnresponsive), placeholders{})
 }
 
 func viewDiffers(c *cluster) []finding {
 	if c.GetView().GetViewSeq() == 0 {
 		return nil
 	}
-	return c.one(c.members(func(m *ringmodv1.MemberStatus) bool {
+	return c.findingFor(c.members(func(m *ringmodv1.MemberStatus) bool {
 		r := m.GetReport()
 		return r != nil && (r.GetViewDigest() != c.GetView().GetViewDigest() || r.GetViewSeq() == 0)
-	}), words{"self": c.GetMemberId()})
+	}), placeholders{"self": c.GetMemberId()})
 }
 
 // regionOfOne finds nodes that are alone in their region beside larger ones.
@@ -124,18 +124,18 @@ func regionOfOne(c *cluster) (found []finding) {
 		return nil
 	}
 	for _, name := range names {
-		had := func(state ringmodv1.MemberState) bool {
+		hasNodeIn := func(state ringmodv1.MemberState) bool {
 			return slices.ContainsFunc(c.GetMembers(), func(m *ringmodv1.MemberStatus) bool { return isNode(m) && inRegion(name)(m) && inState(state)(m) })
 		}
 		all := c.members(isNode, inRegion(name))
-		if len(all) != 1 || !isUp(all[0]) || had(forgotten) || had(leaving) { // other reasons cover these
+		if len(all) != 1 || !isUp(all[0]) || hasNodeIn(forgotten) || hasNodeIn(leaving) { // other reasons cover these
 			continue
 		}
 		if FetchMode(all[0]) != ring.FetchShared { // an office, set up deliberately
 			continue
 		}
-		f := finding{who: c.group(ids(all)...), region: name, words: words{"region": name, "regions": strings.Join(names, ", ")}}
-		if had(left) {
+		f := finding{who: c.group(ids(all)...), region: name, values: placeholders{"region": name, "regions": strings.Join(names, ", ")}}
+		if hasNodeIn(left) {
 			f.cure = "Add a second node to {region}, or drain the last one to retire the region."
 		}
 		found = append(found, f)
@@ -145,16 +145,16 @@ func regionOfOne(c *cluster) (found []finding) {
 
 // regionWithoutNodes finds gateways in regions that have none.
 func regionWithoutNodes(c *cluster) (found []finding) {
-	names, in := c.regions(), make(map[string][]string)
+	names, byRegion := c.regions(), make(map[string][]string)
 	for _, m := range c.members(not(isNode), isUp) {
-		in[m.GetMember().GetRegion()] = append(in[m.GetMember().GetRegion()], m.GetMember().GetId())
+		byRegion[m.GetMember().GetRegion()] = append(byRegion[m.GetMember().GetRegion()], m.GetMember().GetId())
 	}
 	for _, g := range c.reports {
-		in[g.GetRegion()] = append(in[g.GetRegion()], g.GetId())
+		byRegion[g.GetRegion()] = append(byRegion[g.GetRegion()], g.GetId())
 	}
-	for _, name := range slices.Sorted(maps.Keys(in)) {
+	for _, name := range slices.Sorted(maps.Keys(byRegion)) {
 		if len(names) > 0 && !slices.Contains(names, name) {
-			found = append(found, finding{who: c.group(unique(in[name])...), words: words{"region": name, "regions": plain.List(names)}})
+			found = append(found, finding{who: c.group(unique(byRegion[name])...), values: placeholders{"region": name, "regions": plain.List(names)}})
 		}
 	}
 	return found

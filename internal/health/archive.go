@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	archiveFails = 2 * time.Minute // before that needs attention; it is told at once
-	archiveLags  = time.Hour       // before operators are told
+	archiveFailureGrace = 2 * time.Minute // before that needs attention; it is told at once
+	maxArchiveLag       = time.Hour       // before operators are told
 )
 
 func archiveDown(c *cluster) []finding {
@@ -22,8 +22,8 @@ func archiveDown(c *cluster) []finding {
 	if len(down) == 0 {
 		return nil
 	}
-	found := c.one(down, words{"age": span(most(down, failing)), "error": down[0].GetReport().GetArchive().GetTrouble()})
-	if most(down, failing) < archiveFails {
+	found := c.findingFor(down, placeholders{"age": formatDuration(maxDuration(down, failing)), "error": down[0].GetReport().GetArchive().GetTrouble()})
+	if maxDuration(down, failing) < archiveFailureGrace {
 		found[0].verdict = ok
 	}
 	return found
@@ -31,16 +31,16 @@ func archiveDown(c *cluster) []finding {
 
 func archiveLate(c *cluster) []finding {
 	lag := func(m *ringmodv1.MemberStatus) time.Duration { return m.GetReport().GetArchive().GetLag().AsDuration() }
-	late := c.members(func(m *ringmodv1.MemberStatus) bool { return lag(m) >= archiveLags })
+	late := c.members(func(m *ringmodv1.MemberStatus) bool { return lag(m) >= maxArchiveLag })
 	size := uint64(0)
 	for _, m := range late {
 		size += m.GetReport().GetArchive().GetBytes()
 	}
-	return c.one(late, words{"age": span(most(late, lag)), "size": plain.Size(size)})
+	return c.findingFor(late, placeholders{"age": formatDuration(maxDuration(late, lag)), "size": plain.Size(size)})
 }
 
 // evictionShown is how long the eviction of unarchived objects is reported.
-const evictionShown = 24 * time.Hour
+const evictionReportPeriod = 24 * time.Hour
 
 func archiveOf(m *ringmodv1.MemberStatus) *ringmodv1.ArchiveReport { return m.GetReport().GetArchive() }
 
@@ -54,8 +54,8 @@ func archiveDiffers(c *cluster) []finding {
 	if len(ids) == 0 {
 		return nil
 	}
-	id := usual(slices.DeleteFunc(ids, func(id string) bool { return id == "" }))
-	return c.one(c.members(isNode, func(m *ringmodv1.MemberStatus) bool {
+	id := mostCommon(slices.DeleteFunc(ids, func(id string) bool { return id == "" }))
+	return c.findingFor(c.members(isNode, func(m *ringmodv1.MemberStatus) bool {
 		return m.GetReport() != nil && (archiveOf(m) == nil || archiveOf(m).GetId() != "" && archiveOf(m).GetId() != id)
 	}), nil)
 }
@@ -73,16 +73,16 @@ func withExample(c *cluster, example func(*ringmodv1.ArchiveReport) string) []fi
 	if len(found) == 0 {
 		return nil
 	}
-	return c.one(found, words{"example": example(archiveOf(found[0]))})
+	return c.findingFor(found, placeholders{"example": example(archiveOf(found[0]))})
 }
 
 func archiveEvicted(c *cluster) []finding {
-	count, latest := uint64(0), evictionShown
+	count, latest := uint64(0), evictionReportPeriod
 	found := c.members(func(m *ringmodv1.MemberStatus) bool {
-		return archiveOf(m).GetEvictedObjects() > 0 && archiveOf(m).GetEvictedAge().AsDuration() < evictionShown
+		return archiveOf(m).GetEvictedObjects() > 0 && archiveOf(m).GetEvictedAge().AsDuration() < evictionReportPeriod
 	})
 	for _, m := range found {
 		count, latest = count+archiveOf(m).GetEvictedObjects(), min(latest, archiveOf(m).GetEvictedAge().AsDuration())
 	}
-	return c.one(found, words{"count": strconv.FormatUint(count, 10), "age": span(latest)})
+	return c.findingFor(found, placeholders{"count": strconv.FormatUint(count, 10), "age": formatDuration(latest)})
 }

@@ -20,7 +20,7 @@ type cluster struct {
 	*ringmodv1.StatusResponse
 
 	now      time.Time
-	in       []*ringmodv1.MemberStatus  // members that are in
+	current  []*ringmodv1.MemberStatus  // members that are in
 	reports  []*ringmodv1.GatewayReport // the newest of each gateway, by id
 	gateways map[string]bool            // ids
 }
@@ -32,7 +32,7 @@ func newCluster(r *ringmodv1.StatusResponse, now time.Time) *cluster {
 	}
 	for _, m := range r.GetMembers() {
 		if m.GetMember().GetState() != left && m.GetMember().GetState() != forgotten {
-			c.in = append(c.in, m)
+			c.current = append(c.current, m)
 			c.gateways[m.GetMember().GetId()] = !isNode(m)
 		}
 	}
@@ -42,7 +42,7 @@ func newCluster(r *ringmodv1.StatusResponse, now time.Time) *cluster {
 // Gateways returns the newest report of each gateway, sorted by id. To the id of those that
 // share one, as gateways that follow with one certificate do, the address is added.
 func Gateways(r *ringmodv1.StatusResponse) []*ringmodv1.GatewayReport {
-	newest, sharing := make(map[string]*ringmodv1.GatewayReport), make(map[string]int)
+	newest, idCount := make(map[string]*ringmodv1.GatewayReport), make(map[string]int)
 	for _, m := range r.GetMembers() {
 		for _, g := range m.GetReport().GetGateways() {
 			key := g.GetId()
@@ -51,7 +51,7 @@ func Gateways(r *ringmodv1.StatusResponse) []*ringmodv1.GatewayReport {
 			}
 			old := newest[key]
 			if old == nil {
-				sharing[g.GetId()]++
+				idCount[g.GetId()]++
 			}
 			if old == nil || g.GetAge().AsDuration() < old.GetAge().AsDuration() {
 				newest[key] = g
@@ -61,7 +61,7 @@ func Gateways(r *ringmodv1.StatusResponse) []*ringmodv1.GatewayReport {
 	var all []*ringmodv1.GatewayReport
 	for _, key := range slices.Sorted(maps.Keys(newest)) {
 		g := proto.CloneOf(newest[key])
-		if sharing[g.GetId()] > 1 {
+		if idCount[g.GetId()] > 1 {
 			g.Id = fmt.Sprintf("%s@%s(%s)", g.GetId(), g.GetHost(), g.GetAddress())
 		}
 		all = append(all, g)
@@ -77,7 +77,7 @@ const (
 	forgotten = ringmodv1.MemberState_MEMBER_STATE_FORGOTTEN
 )
 
-type is func(*ringmodv1.MemberStatus) bool
+type predicate func(*ringmodv1.MemberStatus) bool
 
 func isNode(m *ringmodv1.MemberStatus) bool {
 	return m.GetMember().GetRole() == ringmodv1.Role_ROLE_NODE
@@ -90,19 +90,19 @@ func isReadOnly(m *ringmodv1.MemberStatus) bool {
 }
 
 // isSilent tells of a member that should have answered and has not.
-func isSilent(m *ringmodv1.MemberStatus) bool {
+func isUnresponsive(m *ringmodv1.MemberStatus) bool {
 	return m.GetUp() && m.GetReport() == nil && m.GetMember().GetGrpcAddress() != ""
 }
 
-func inRegion(name string) is {
+func inRegion(name string) predicate {
 	return func(m *ringmodv1.MemberStatus) bool { return m.GetMember().GetRegion() == name }
 }
 
 // members returns those that are in and all that is asked for.
-func (c *cluster) members(all ...is) []*ringmodv1.MemberStatus {
+func (c *cluster) members(filters ...predicate) []*ringmodv1.MemberStatus {
 	var found []*ringmodv1.MemberStatus
-	for _, m := range c.in {
-		if !slices.ContainsFunc(all, func(each is) bool { return !each(m) }) {
+	for _, m := range c.current {
+		if !slices.ContainsFunc(filters, func(match predicate) bool { return !match(m) }) {
 			found = append(found, m)
 		}
 	}
@@ -136,11 +136,11 @@ func (c *cluster) group(ids ...string) group {
 }
 
 // one returns a finding about all these members, or none.
-func (c *cluster) one(members []*ringmodv1.MemberStatus, w words) []finding {
+func (c *cluster) findingFor(members []*ringmodv1.MemberStatus, w placeholders) []finding {
 	if len(members) == 0 {
 		return nil
 	}
-	return []finding{{who: c.group(ids(members)...), words: w}}
+	return []finding{{who: c.group(ids(members)...), values: w}}
 }
 
 // regions returns the names of those that have nodes, which are in and up or down.
@@ -163,40 +163,40 @@ func (c *cluster) region(name string) *ringmodv1.RegionStatus {
 }
 
 // most returns the longest of the times that of returns.
-func most(members []*ringmodv1.MemberStatus, of func(*ringmodv1.MemberStatus) time.Duration) (longest time.Duration) {
+func maxDuration(members []*ringmodv1.MemberStatus, get func(*ringmodv1.MemberStatus) time.Duration) (longest time.Duration) {
 	for _, m := range members {
-		longest = max(longest, of(m))
+		longest = max(longest, get(m))
 	}
 	return longest
 }
 
 // longest returns for how long members have been up or down, the longest of all.
-func longest(members []*ringmodv1.MemberStatus) time.Duration {
-	return most(members, func(m *ringmodv1.MemberStatus) time.Duration { return m.GetSince().AsDuration() })
+func longestSince(members []*ringmodv1.MemberStatus) time.Duration {
+	return maxDuration(members, func(m *ringmodv1.MemberStatus) time.Duration { return m.GetSince().AsDuration() })
 }
 
 // usual returns the most frequent value, the smallest of several.
-func usual[V cmp.Ordered](values []V) (most V) {
+func mostCommon[V cmp.Ordered](values []V) (best V) {
 	count := make(map[V]int)
 	for _, v := range values {
 		count[v]++
 	}
 	for _, v := range slices.Sorted(maps.Keys(count)) {
-		if count[v] > count[most] {
-			most = v
+		if count[v] > count[best] {
+			best = v
 		}
 	}
-	return most
+	return best
 }
 
 // span says how long something takes or is ago, in its largest unit.
-func span(d time.Duration) string {
+func formatDuration(d time.Duration) string {
 	for _, unit := range []struct {
-		of   time.Duration
+		size time.Duration
 		name string
 	}{{24 * time.Hour, "day"}, {time.Hour, "hour"}, {time.Minute, "minute"}} {
-		if d >= 2*unit.of || d >= unit.of && unit.of > time.Minute {
-			n := int((d + unit.of/2) / unit.of)
+		if d >= 2*unit.size || d >= unit.size && unit.size > time.Minute {
+			n := int((d + unit.size/2) / unit.size)
 			return plain.Number(n, unit.name, unit.name+"s")
 		}
 	}
@@ -204,17 +204,17 @@ func span(d time.Duration) string {
 }
 
 // when says when something happens by itself.
-func when(in time.Duration) string {
-	if in < time.Minute {
+func formatETA(d time.Duration) string {
+	if d < time.Minute {
 		return "within a minute"
 	}
-	return "in about " + span(in)
+	return "in about " + formatDuration(d)
 }
 
 // count writes a number with commas.
-func count(n uint32) string {
+func formatCount(n uint32) string {
 	if n < 1000 {
 		return strconv.Itoa(int(n))
 	}
-	return fmt.Sprintf("%s,%03d", count(n/1000), n%1000)
+	return fmt.Sprintf("%s,%03d", formatCount(n/1000), n%1000)
 }

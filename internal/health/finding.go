@@ -18,7 +18,7 @@ import (
 type finding struct {
 	who     group                   // what it is about
 	region  string                  // it is about the region and not about who
-	words   words                   // of its sentences
+	values  placeholders            // of its sentences
 	effect  string                  // in place of the reason's
 	cure    string                  // in place of the reason's, unless nothing is left of it
 	verdict ringmodv1.HealthVerdict // in place of the reason's
@@ -26,13 +26,13 @@ type finding struct {
 }
 
 // matters reports whether it needs attention now.
-func (f finding) matters() bool { return f.verdict != ok }
+func (f finding) needsAttention() bool { return f.verdict != ok }
 
 // withoutModules returns f without the parts that can reveal a module path.
 func (f finding) withoutModules() finding {
-	f.words = maps.Clone(f.words)
-	delete(f.words, "error")
-	delete(f.words, "example")
+	f.values = maps.Clone(f.values)
+	delete(f.values, "error")
+	delete(f.values, "example")
 	if f.who.kind == "host" {
 		f.who.names = nil
 	}
@@ -40,22 +40,22 @@ func (f finding) withoutModules() finding {
 }
 
 // words are what stands in sentences for {name}: text for all, or a group.
-type words map[string]any
+type placeholders map[string]any
 
 // group is things of one kind by their names, which strangers are not told.
 type group struct {
-	kind  string // "node", "host"
-	names []string
-	open  bool // strangers may know the names
+	kind        string // "node", "host"
+	names       []string
+	publicNames bool // strangers may know the names
 }
 
 func (g group) text(public bool) string {
 	switch n := len(g.names); {
 	case n == 0:
 		return "some " + cmp.Or(g.kind, "node") + "s"
-	case public && !g.open && n == 1:
+	case public && !g.publicNames && n == 1:
 		return "a " + g.kind
-	case public && !g.open:
+	case public && !g.publicNames:
 		return fmt.Sprintf("%d %ss", n, g.kind)
 	case n == 1:
 		return g.kind + " " + g.names[0]
@@ -77,22 +77,22 @@ var (
 )
 
 // tell writes the sentences of a finding.
-func (r reason) tell(f finding, public bool) *ringmodv1.HealthReason {
+func (r reason) render(f finding, public bool) *ringmodv1.HealthReason {
 	subject := f.region
-	if subject == "" && len(f.who.names) == 1 && (!public || f.who.open) {
+	if subject == "" && len(f.who.names) == 1 && (!public || f.who.publicNames) {
 		subject = f.who.names[0]
 	}
 	return &ringmodv1.HealthReason{
-		Code: r.code, Verdict: cmp.Or(f.verdict, r.verdict), Subject: subject, Text: f.fill(r.text, public),
-		Effect: f.fill(cmp.Or(f.effect, r.effect), public), Cure: cmp.Or(f.fill(f.cure, public), f.fill(r.cure, public)),
+		Code: r.code, Verdict: cmp.Or(f.verdict, r.verdict), Subject: subject, Text: f.expand(r.text, public),
+		Effect: f.expand(cmp.Or(f.effect, r.effect), public), Cure: cmp.Or(f.expand(f.cure, public), f.expand(r.cure, public)),
 	}
 }
 
 // fill replaces the words of a sentence, those of others last, so that nothing in them counts.
-func (f finding) fill(sentence string, public bool) string {
+func (f finding) expand(sentence string, public bool) string {
 	sentence = optional.ReplaceAllStringFunc(sentence, func(part string) string {
 		for _, w := range braced.FindAllString(part, -1) {
-			if public || f.word(w, public) == "" {
+			if public || f.lookup(w, public) == "" {
 				return ""
 			}
 		}
@@ -101,29 +101,29 @@ func (f finding) fill(sentence string, public bool) string {
 		}
 		return part[1 : len(part)-1]
 	})
-	return braced.ReplaceAllStringFunc(sentence, func(w string) string { return f.word(w, public) })
+	return braced.ReplaceAllStringFunc(sentence, func(w string) string { return f.lookup(w, public) })
 }
 
 // word returns what stands for "{name}", or for "{Name}" at the beginning of a sentence.
-func (f finding) word(in string, public bool) string {
-	name := strings.ToLower(in[1 : len(in)-1])
-	var said string
-	switch w := f.words[name].(type) {
+func (f finding) lookup(placeholder string, public bool) string {
+	name := strings.ToLower(placeholder[1 : len(placeholder)-1])
+	var text string
+	switch w := f.values[name].(type) {
 	case string:
-		said = w
+		text = w
 	case group:
-		said = w.text(public)
+		text = w.text(public)
 	default:
-		said = f.form(name, public)
+		text = f.builtin(name, public)
 	}
-	if first, size := utf8.DecodeRuneInString(said); size > 0 && unicode.IsUpper(rune(in[1])) {
-		said = string(unicode.ToUpper(first)) + said[size:]
+	if first, size := utf8.DecodeRuneInString(text); size > 0 && unicode.IsUpper(rune(placeholder[1])) {
+		text = string(unicode.ToUpper(first)) + text[size:]
 	}
-	return said
+	return text
 }
 
 // form returns the words that every finding has.
-func (f finding) form(name string, public bool) string {
+func (f finding) builtin(name string, public bool) string {
 	switch {
 	case name == "who":
 		return f.who.text(public)

@@ -28,7 +28,7 @@ func JudgeRestricted(r *ringmodv1.StatusResponse, now time.Time) *ringmodv1.Heal
 
 // JudgeForAll returns the same in words that strangers may read: without the names of members,
 // addresses, files, and what others have said, and without what is ok.
-func JudgeForAll(r *ringmodv1.StatusResponse, now time.Time) *ringmodv1.Health {
+func JudgePublic(r *ringmodv1.StatusResponse, now time.Time) *ringmodv1.Health {
 	return judge(r, now, everyone)
 }
 
@@ -41,20 +41,20 @@ const (
 	everyone
 )
 
-func judge(r *ringmodv1.StatusResponse, now time.Time, to audience) *ringmodv1.Health {
-	public := to == everyone
+func judge(r *ringmodv1.StatusResponse, now time.Time, aud audience) *ringmodv1.Health {
+	public := aud == everyone
 	c, found := newCluster(r, now), make(map[string][]finding)
 	h := &ringmodv1.Health{Verdict: ok}
-	for _, each := range reasons() {
-		if slices.ContainsFunc(each.after, func(code string) bool { return slices.ContainsFunc(found[code], finding.matters) }) {
+	for _, kind := range reasons() {
+		if slices.ContainsFunc(kind.causes, func(code string) bool { return slices.ContainsFunc(found[code], finding.needsAttention) }) {
 			continue
 		}
-		found[each.code] = each.find(c)
-		for _, f := range found[each.code] {
-			if to == restricted {
+		found[kind.code] = kind.find(c)
+		for _, f := range found[kind.code] {
+			if aud == restricted {
 				f = f.withoutModules()
 			}
-			r := each.tell(f, public)
+			r := kind.render(f, public)
 			if public && r.GetVerdict() == ok {
 				continue
 			}
@@ -69,8 +69,8 @@ func judge(r *ringmodv1.StatusResponse, now time.Time, to audience) *ringmodv1.H
 // Codes returns the codes of all reasons, in the order in which they are looked for.
 func Codes() []string {
 	var all []string
-	for _, each := range reasons() {
-		all = append(all, each.code)
+	for _, kind := range reasons() {
+		all = append(all, kind.code)
 	}
 	return all
 }

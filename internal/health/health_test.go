@@ -21,7 +21,7 @@ import (
 
 // TestEachTroubleHasOneReason judges a cluster in every kind of trouble, with all that follows
 // from it.
-func TestEachTroubleHasOneReason(t *testing.T) {
+func TestEachProblemYieldsExactlyOneReason(t *testing.T) {
 	t.Parallel()
 	var seen []string
 	for _, state := range healthtest.States() {
@@ -41,19 +41,19 @@ func TestEachTroubleHasOneReason(t *testing.T) {
 
 // TestWellIsOK judges clusters that are well: of several regions, of one node, of older members
 // that tell little, and with a disk that others share.
-func TestWellIsOK(t *testing.T) {
+func TestHealthyClustersHaveNoReasons(t *testing.T) {
 	t.Parallel()
-	alone, old, shared, brief := healthtest.Well(), healthtest.Well(), healthtest.Well(), healthtest.Well()
+	alone, old, shared, shortLived := healthtest.Healthy(), healthtest.Healthy(), healthtest.Healthy(), healthtest.Healthy()
 	alone.Members, alone.Regions = alone.GetMembers()[:1], alone.GetRegions()[:1]
 	alone.Members[0].Report.Gateways = nil
 	for _, m := range old.GetMembers() {
 		m.Report = &ringmodv1.MemberReport{ViewDigest: m.GetReport().GetViewDigest(), ViewSeq: 42, DiskLimit: 5 << 30, DiskUsed: 5 << 30}
 	}
 	shared.Members[0].Report.DiskLimit = shared.GetMembers()[0].GetReport().GetDiskConfigured() / 3
-	brief.Members[0].Report.Certificates = []*ringmodv1.CertificateStatus{{ // of a day, as programs renew them
+	shortLived.Members[0].Report.Certificates = []*ringmodv1.CertificateStatus{{ // of a day, as programs renew them
 		Use: "member", NotBefore: timestamppb.New(healthtest.Now.Add(-18 * time.Hour)), NotAfter: timestamppb.New(healthtest.Now.Add(6 * time.Hour)),
 	}}
-	for name, r := range map[string]*ringmodv1.StatusResponse{"well": healthtest.Well(), "alone": alone, "old": old, "shared": shared, "brief": brief} {
+	for name, r := range map[string]*ringmodv1.StatusResponse{"well": healthtest.Healthy(), "alone": alone, "old": old, "shared": shared, "brief": shortLived} {
 		if h := health.Judge(r, healthtest.Now); h.GetVerdict() != ringmodv1.HealthVerdict_HEALTH_VERDICT_OK || len(h.GetReasons()) > 0 {
 			t.Errorf("%s: got %v", name, h)
 		}
@@ -61,20 +61,20 @@ func TestWellIsOK(t *testing.T) {
 }
 
 // TestArchiveTroubleIsToldAtOnce has an archive fail since a moment: operators read why, and nothing is alarmed.
-func TestArchiveTroubleIsToldAtOnce(t *testing.T) {
+func TestArchiveFailureIsReportedImmediatelyButDegradesLater(t *testing.T) {
 	t.Parallel()
 	for failing, want := range map[time.Duration]string{
 		time.Second:     "HEALTH_VERDICT_OK archive-down",
 		2 * time.Minute: "HEALTH_VERDICT_DEGRADED archive-down",
 	} {
-		r := healthtest.Well()
+		r := healthtest.Healthy()
 		for _, m := range r.Members {
 			if m.Report != nil {
 				m.Report.Archive = &ringmodv1.ArchiveReport{}
 			}
 		}
 		r.Members[0].Report.Archive = &ringmodv1.ArchiveReport{Trouble: "bucket modules at https://s3.example.com: Access Denied (403 AccessDenied)", TroubleAge: durationpb.New(failing)}
-		said := func(h *ringmodv1.Health) string {
+		summary := func(h *ringmodv1.Health) string {
 			text := h.GetVerdict().String()
 			for _, reason := range h.GetReasons() {
 				text += " " + reason.GetCode()
@@ -82,26 +82,26 @@ func TestArchiveTroubleIsToldAtOnce(t *testing.T) {
 			return text
 		}
 		h := health.Judge(r, healthtest.Now)
-		if got := said(h); got != want || !strings.Contains(h.GetReasons()[0].GetText(), "403 AccessDenied") {
+		if got := summary(h); got != want || !strings.Contains(h.GetReasons()[0].GetText(), "403 AccessDenied") {
 			t.Errorf("after %v: got %v, want %s", failing, h, want)
 		}
-		if got := said(health.JudgeForAll(r, healthtest.Now)); strings.HasPrefix(want, "HEALTH_VERDICT_OK") && got != "HEALTH_VERDICT_OK" {
-			t.Errorf("after %v: strangers read %s", failing, got)
+		if got := summary(health.JudgePublic(r, healthtest.Now)); strings.HasPrefix(want, "HEALTH_VERDICT_OK") && got != "HEALTH_VERDICT_OK" {
+			t.Errorf("after %v: public health is %s", failing, got)
 		}
 		r.Members[0].Report.Archive.Lag = durationpb.New(3 * time.Hour)
-		if got := said(health.Judge(r, healthtest.Now)); !strings.HasPrefix(got, "HEALTH_VERDICT_DEGRADED") {
+		if got := summary(health.Judge(r, healthtest.Now)); !strings.HasPrefix(got, "HEALTH_VERDICT_DEGRADED") {
 			t.Errorf("after %v, and 3 hours late: got %s", failing, got)
 		}
 	}
 }
 
 // TestErrorsOfBefore has a gateway whose last error is some time ago: operators can still read why, and nothing is alarmed.
-func TestErrorsOfBefore(t *testing.T) {
+func TestGatewayErrorsStayVisibleButAreOKAfterAMinute(t *testing.T) {
 	t.Parallel()
 	for ago, want := range map[time.Duration]ringmodv1.HealthVerdict{
 		10 * time.Second: ringmodv1.HealthVerdict_HEALTH_VERDICT_FAILING, time.Minute: ringmodv1.HealthVerdict_HEALTH_VERDICT_OK,
 	} {
-		r := healthtest.Well()
+		r := healthtest.Healthy()
 		g := r.GetMembers()[0].GetReport().GetGateways()[0]
 		g.Requests, g.Failures, g.LastError, g.LastErrorAge = 100, 10, "too many open files", durationpb.New(ago)
 		if h := health.Judge(r, healthtest.Now); h.GetVerdict() != want || len(h.GetReasons()) != 1 || !strings.Contains(h.GetReasons()[0].GetText(), "too many open files") {
@@ -111,10 +111,10 @@ func TestErrorsOfBefore(t *testing.T) {
 }
 
 // TestStrangersReadNoNames looks for names of members, addresses, files and errors in what is for all.
-func TestStrangersReadNoNames(t *testing.T) {
+func TestPublicHealthOmitsNamesAddressesAndErrors(t *testing.T) {
 	t.Parallel()
 	for _, state := range healthtest.States() {
-		for _, r := range health.JudgeForAll(state.Status, healthtest.Now).GetReasons() {
+		for _, r := range health.JudgePublic(state.Status, healthtest.Now).GetReasons() {
 			text := strings.Join([]string{r.GetSubject(), r.GetText(), r.GetEffect(), r.GetCure()}, " ")
 			for _, secret := range []string{"eu-", "us-", "gw-", "example.com", "/", "refused:", "forget ", "{", "["} {
 				if strings.Contains(text, secret) {
@@ -126,7 +126,7 @@ func TestStrangersReadNoNames(t *testing.T) {
 }
 
 // TestMetricHasEachReason reads the metric of a cluster in which one thing is wrong.
-func TestMetricHasEachReason(t *testing.T) {
+func TestMetricIsOneOnlyForTheActiveReason(t *testing.T) {
 	t.Parallel()
 	state := healthtest.States()[3]
 	for _, m := range state.Status.GetMembers() { // they end by the clock of the test
@@ -145,14 +145,14 @@ func TestMetricHasEachReason(t *testing.T) {
 		all[m.GetLabel()[0].GetValue()] = m.GetGauge().GetValue()
 	}
 	for _, code := range health.Codes() {
-		if value, there := all[code]; !there || (value == 1) != (code == state.Name) {
-			t.Errorf("%s: got %v, %v", code, value, there)
+		if value, ok := all[code]; !ok || (value == 1) != (code == state.Name) {
+			t.Errorf("%s: got %v, %v", code, value, ok)
 		}
 	}
 }
 
 // TestRestartedGatewayIsOne has gateways start again at another port. Only those that follow may share an id.
-func TestRestartedGatewayIsOne(t *testing.T) {
+func TestGatewayReportsWithOneIDAreMergedExceptForFollowers(t *testing.T) {
 	t.Parallel()
 	report := func(port string, age time.Duration, follows bool) *ringmodv1.GatewayReport {
 		return &ringmodv1.GatewayReport{Id: "g1", Host: "a", Address: "127.0.0.1:" + port, Age: durationpb.New(age), Follows: follows}
@@ -173,7 +173,7 @@ func TestRestartedGatewayIsOne(t *testing.T) {
 
 func TestOfficeWithOneNodeAndNoUpstreamIsHealthy(t *testing.T) {
 	t.Parallel()
-	r := healthtest.Well()
+	r := healthtest.Healthy()
 	office := proto.CloneOf(r.GetMembers()[0])
 	office.Member.Id, office.Member.Region, office.Member.Features = "office-1", "office", uint64(ring.FetchRemote)
 	office.Report.Routes = []*ringmodv1.UpstreamRoute{{Source: "public", State: ringmodv1.RouteState_ROUTE_STATE_FAILING}}

@@ -10,17 +10,17 @@ import (
 )
 
 // Metric returns ringmod_health: 1 for each reason that there is by what a process knows, else 0.
-func Metric(known func() *ringmodv1.StatusResponse) prometheus.Collector {
-	return counts.Live(func(tell counts.Tell) {
-		wrong := make(map[string]float64)
-		for _, r := range Judge(known(), time.Now()).GetReasons() {
+func Metric(status func() *ringmodv1.StatusResponse) prometheus.Collector {
+	return counts.Live(func(emit counts.Emit) {
+		values := make(map[string]float64)
+		for _, r := range Judge(status(), time.Now()).GetReasons() {
 			if r.GetVerdict() == ok {
 				continue
 			}
-			wrong[r.GetCode()] = 1
+			values[r.GetCode()] = 1
 		}
 		for _, code := range Codes() {
-			tell("ringmod_health", "1 while this process detects the problem named by reason, otherwise 0. See docs/reference/health-codes.md.", wrong[code], "reason", code)
+			emit("ringmod_health", "1 while this process detects the problem named by reason, otherwise 0. See docs/reference/health-codes.md.", values[code], "reason", code)
 		}
 	})
 }

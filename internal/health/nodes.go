@@ -9,13 +9,13 @@ import (
 )
 
 const (
-	forgetAfter = 10 * time.Minute // a member is down (member.Config.OutAfter)
-	joinsWithin = 15 * time.Minute // a node has its place (node/life)
-	lateAfter   = time.Minute      // second copies are; mostly they take two seconds
+	forgetAfter       = 10 * time.Minute // a member is down (member.Config.OutAfter)
+	maxJoinTime       = 15 * time.Minute // a node has its place (node/life)
+	maxReplicationLag = time.Minute      // second copies are; mostly they take two seconds
 )
 
 func noNodes(c *cluster) []finding {
-	if len(c.in) == 0 || len(c.members(isNode, isUp)) > 0 {
+	if len(c.current) == 0 || len(c.members(isNode, isUp)) > 0 {
 		return nil
 	}
 	return []finding{{}}
@@ -27,8 +27,8 @@ func copiesUnreachable(c *cluster) (found []finding) {
 	for _, name := range c.regions() {
 		if c.isWithoutCopies(name) {
 			down := ids(c.members(isNode, isDown, inRegion(name)))
-			found = append(found, finding{who: c.group(down...), region: name, words: words{
-				"lost": count(c.region(name).GetPartitionsUnavailable()), "all": count(c.GetView().GetSpec().GetPartitions()), "region": name,
+			found = append(found, finding{who: c.group(down...), region: name, values: placeholders{
+				"lost": formatCount(c.region(name).GetPartitionsUnavailable()), "all": formatCount(c.GetView().GetSpec().GetPartitions()), "region": name,
 			}})
 		}
 	}
@@ -47,7 +47,7 @@ func (c *cluster) isWithoutCopies(name string) bool {
 func regionDown(c *cluster) (found []finding) {
 	for _, name := range c.regions() {
 		if len(c.members(isNode, isUp, inRegion(name))) == 0 && len(c.members(isNode, isUp)) > 0 {
-			found = append(found, finding{region: name, words: words{
+			found = append(found, finding{region: name, values: placeholders{
 				"region": name, "self": c.GetMemberId(), "nodes": c.group(ids(c.members(isNode, inRegion(name)))...),
 			}})
 		}
@@ -61,8 +61,8 @@ func nodeDown(c *cluster) (found []finding) {
 		if len(down) == 0 || len(up) == 0 || c.isWithoutCopies(name) {
 			continue
 		}
-		f := finding{who: c.group(ids(down)...), words: words{
-			"age": span(longest(down)), "copies": c.fewerCopies(name), "when": when(forgetAfter - longest(down)), "region": name,
+		f := finding{who: c.group(ids(down)...), values: placeholders{
+			"age": formatDuration(longestSince(down)), "copies": c.fewerCopies(name), "when": formatETA(forgetAfter - longestSince(down)), "region": name,
 		}}
 		switch want := int(c.GetView().GetSpec().GetReplicas()); {
 		case len(down) > len(up):
@@ -81,14 +81,14 @@ func (c *cluster) fewerCopies(name string) string {
 	if g.GetPartitionsBelowReplicas() == 0 {
 		return ""
 	}
-	none, have := g.GetPartitionsUnavailable(), "one reachable replica"
-	if want := min(c.GetView().GetSpec().GetReplicas(), g.GetNodes()); want != 2 || none > 0 {
+	unavailable, have := g.GetPartitionsUnavailable(), "one reachable replica"
+	if want := min(c.GetView().GetSpec().GetReplicas(), g.GetNodes()); want != 2 || unavailable > 0 {
 		have = fmt.Sprintf("fewer than %d reachable replicas", want)
 	}
 	text := fmt.Sprintf(", so %s of %s partitions in region %s have %s",
-		count(g.GetPartitionsBelowReplicas()), count(c.GetView().GetSpec().GetPartitions()), name, have)
-	if none > 0 {
-		text += fmt.Sprintf(", and %s of them have none", count(none))
+		formatCount(g.GetPartitionsBelowReplicas()), formatCount(c.GetView().GetSpec().GetPartitions()), name, have)
+	if unavailable > 0 {
+		text += fmt.Sprintf(", and %s of them have none", formatCount(unavailable))
 	}
 	return text
 }
@@ -96,15 +96,15 @@ func (c *cluster) fewerCopies(name string) string {
 // tooFewNodes finds regions that had nodes for all copies, and have lost them for good.
 func tooFewNodes(c *cluster) (found []finding) {
 	want := int(c.GetView().GetSpec().GetReplicas())
-	gone := make(map[string][]string)
+	lost := make(map[string][]string)
 	for _, m := range c.GetMembers() {
 		if e := m.GetMember(); e.GetState() == forgotten && isNode(m) {
-			gone[e.GetRegion()] = append(gone[e.GetRegion()], e.GetId())
+			lost[e.GetRegion()] = append(lost[e.GetRegion()], e.GetId())
 		}
 	}
 	for _, name := range c.regions() {
-		if n := len(c.members(isNode, inRegion(name))); n < want && len(gone[name]) > 0 {
-			found = append(found, finding{who: c.group(gone[name]...), words: words{
+		if n := len(c.members(isNode, inRegion(name))); n < want && len(lost[name]) > 0 {
+			found = append(found, finding{who: c.group(lost[name]...), values: placeholders{
 				"region": name, "nodes": plain.Number(n, "node", "nodes"), "copies": plain.Number(n, "replica", "replicas"), "want": fmt.Sprint(want),
 			}})
 		}
@@ -114,10 +114,10 @@ func tooFewNodes(c *cluster) (found []finding) {
 
 func gatewayDown(c *cluster) []finding {
 	down := c.members(func(m *ringmodv1.MemberStatus) bool { return !isNode(m) && isDown(m) })
-	return c.one(down, words{"age": span(longest(down)), "when": when(forgetAfter - longest(down))})
+	return c.findingFor(down, placeholders{"age": formatDuration(longestSince(down)), "when": formatETA(forgetAfter - longestSince(down))})
 }
 
-func inState(s ringmodv1.MemberState) is {
+func inState(s ringmodv1.MemberState) predicate {
 	return func(m *ringmodv1.MemberStatus) bool { return m.GetMember().GetState() == s }
 }
 
@@ -125,7 +125,7 @@ func cannotJoin(m *ringmodv1.MemberStatus) bool { return m.GetReport().GetJoinEr
 
 func joinFailed(c *cluster) (found []finding) {
 	for _, m := range c.members(cannotJoin) {
-		f := finding{who: c.group(m.GetMember().GetId()), words: words{"error": m.GetReport().GetJoinError()}}
+		f := finding{who: c.group(m.GetMember().GetId()), values: placeholders{"error": m.GetReport().GetJoinError()}}
 		if !inState(joining)(m) {
 			f.effect = "It serves requests on its own, without the modules and purges of other nodes."
 			f.cure = "Start the other nodes, or check its --join addresses, --cluster, gossip key and the firewalls."
@@ -137,7 +137,7 @@ func joinFailed(c *cluster) (found []finding) {
 
 func nodeJoining(c *cluster) []finding {
 	all := c.members(isNode, isUp, inState(joining), not(cannotJoin))
-	return c.one(all, words{"moved": moved(all, " and has %d%% of its share"), "when": when(joinsWithin - longest(all))})
+	return c.findingFor(all, placeholders{"moved": progress(all, " and has %d%% of its share"), "when": formatETA(maxJoinTime - longestSince(all))})
 }
 
 func isBlocked(m *ringmodv1.MemberStatus) bool { return m.GetReport().GetDrainWaiting() != "" }
@@ -146,15 +146,15 @@ func nodeLeaving(c *cluster) (found []finding) {
 	for _, m := range c.members(isNode, isUp, inState(leaving), isBlocked) {
 		found = append(found, finding{
 			who: c.group(m.GetMember().GetId()), cure: "The drain is waiting: {waiting}.",
-			words: words{"moved": "", "waiting": m.GetReport().GetDrainWaiting()},
+			values: placeholders{"moved": "", "waiting": m.GetReport().GetDrainWaiting()},
 		})
 	}
 	all := c.members(isNode, isUp, inState(leaving), not(isBlocked))
-	return append(found, c.one(all, words{"moved": moved(all, " and has transferred %d%%")})...)
+	return append(found, c.findingFor(all, placeholders{"moved": progress(all, " and has transferred %d%%")})...)
 }
 
 // moved says how far one member is.
-func moved(members []*ringmodv1.MemberStatus, format string) string {
+func progress(members []*ringmodv1.MemberStatus, format string) string {
 	if len(members) != 1 || members[0].GetReport() == nil || members[0].GetReport().MovedPerMille == nil {
 		return ""
 	}
@@ -169,11 +169,11 @@ func copiesMissing(c *cluster) []finding {
 	for _, m := range all {
 		size += m.GetReport().GetBytesLacking()
 	}
-	return c.one(all, words{"size": plain.Size(size)})
+	return c.findingFor(all, placeholders{"size": plain.Size(size)})
 }
 
 func copiesLate(c *cluster) []finding {
 	lag := func(m *ringmodv1.MemberStatus) time.Duration { return m.GetReport().GetReplicationLag().AsDuration() }
-	late := c.members(func(m *ringmodv1.MemberStatus) bool { return lag(m) >= lateAfter })
-	return c.one(late, words{"age": span(most(late, lag))})
+	late := c.members(func(m *ringmodv1.MemberStatus) bool { return lag(m) >= maxReplicationLag })
+	return c.findingFor(late, placeholders{"age": formatDuration(maxDuration(late, lag))})
 }

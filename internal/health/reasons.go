@@ -15,7 +15,7 @@ type reason struct {
 	verdict            ringmodv1.HealthVerdict
 	text, effect, cure string
 	find               func(*cluster) []finding
-	after              []string // codes of causes; the reason is omitted while one of them is reported
+	causes             []string // codes of causes; the reason is omitted while one of them is reported
 }
 
 // reasons returns all kinds of problem, with causes before their consequences.
@@ -62,22 +62,22 @@ func reasons() []reason {
 			effect: "Cached modules are still served; others fail.",
 			cure:   "Nodes retry within 30 seconds. If the error persists, check the network or set another --upstream.",
 		}, {
-			code: "upstream-held", verdict: failing, find: upstreamHeld,
+			code: "upstream-held", verdict: failing, find: upstreamThrottled,
 			text:   "{Who} is rate limiting requests[: {error}].",
 			effect: "Cached modules are still served; others fail with 503.",
 			cure:   "Requests resume in {left}. Lower --host-rate to stay within the limit.",
 		}, {
-			code: "sumdb-down", verdict: failing, find: sumdbDown, after: []string{"upstream-down"},
+			code: "sumdb-down", verdict: failing, find: sumdbDown, causes: []string{"upstream-down"},
 			text:   "{Who} cannot be reached[ from {seers}][: {error}].",
 			effect: "Cached modules are still served; others cannot be verified and fail.",
 			cure:   "The next request retries. If the error persists, check the network.",
 		}, {
-			code: "no-route", verdict: failing, find: noRoute, after: []string{"upstream-down", "sumdb-down"},
+			code: "no-route", verdict: failing, find: noRoute, causes: []string{"upstream-down", "sumdb-down"},
 			text:   "{Who} cannot reach {sources}, and no other node is known to[: {error}].",
 			effect: "Cached modules are still served; others may fail.",
 			cure:   "Nodes retry within 30 seconds. If the error persists, check the network.",
 		}, {
-			code: "route-down", verdict: degraded, find: routeDown, after: []string{"upstream-down", "sumdb-down", "no-route"},
+			code: "route-down", verdict: degraded, find: routeDown, causes: []string{"upstream-down", "sumdb-down", "no-route"},
 			text:   "{Who} in region {region} cannot reach {sources}[: {error}].",
 			effect: "No requests fail: other nodes fetch in {its} place.",
 			cure:   "Check the region's firewall, DNS and forward proxy. If it has no internet access by design, set --fetch remote on its nodes.",
@@ -97,28 +97,28 @@ func reasons() []reason {
 			effect: "No requests fail: nodes use the newer records that they already have.",
 			cure:   "Check for a cache between the nodes and the database that keeps responses too long.",
 		}, {
-			code: "gateway-without-nodes", verdict: failing, find: gatewayWithoutNodes, after: []string{"no-nodes"},
+			code: "gateway-without-nodes", verdict: failing, find: gatewayWithoutNodes, causes: []string{"no-nodes"},
 			text:   "{Who} cannot reach any node.",
 			effect: "Public modules are fetched from upstream with limited concurrency; all other requests to {them} fail.",
 			cure:   "Check {its} log for connection errors.",
 		}, {
 			code: "gateway-errors", verdict: failing, find: gatewayErrors,
-			after:  []string{"no-nodes", "copies-unreachable", "upstream-down", "upstream-held", "sumdb-down", "no-route", "sumdb-refused", "gateway-without-nodes"},
+			causes: []string{"no-nodes", "copies-unreachable", "upstream-down", "upstream-held", "sumdb-down", "no-route", "sumdb-refused", "gateway-without-nodes"},
 			text:   "{Who} returned errors for {failures} of {requests} requests in the last 5 minutes[: {error}].",
 			effect: "Builds fail.",
 			cure:   "Search {its} log for requests with status 500 or higher.",
 		}, {
-			code: "certificate-ended", verdict: failing, find: certificateEnded,
+			code: "certificate-ended", verdict: failing, find: certificateExpired,
 			text:   "The certificate{s} of {who} {end}[: {files}].",
 			effect: "After expiry, {refused}.",
 			cure:   "Replace the files with new certificates[ from {issuer}]. They are reloaded without a restart.",
 		}, {
-			code: "certificate-ending", verdict: degraded, find: certificateEnding,
+			code: "certificate-ending", verdict: degraded, find: certificateExpiring,
 			text:   "The certificate{s} of {who} {end}[: {files}].",
 			effect: "After expiry, {refused}. Nothing fails before then.",
 			cure:   "Replace the files with new certificates[ from {issuer}]. They are reloaded without a restart.",
 		}, {
-			code: "host-down", verdict: degraded, find: hostDown, after: []string{"upstream-down"},
+			code: "host-down", verdict: degraded, find: hostDown, causes: []string{"upstream-down"},
 			text:   "{Who} cannot be reached[ from {seers}][: {error}].",
 			effect: "Cached modules are still served; new versions from there may fail.",
 			cure:   "The next request retries. If the error persists, check the network.",
@@ -158,7 +158,7 @@ func reasons() []reason {
 			effect: "The previous rules stay in force, but a gateway that restarts with this file exits.",
 			cure:   "Correct the file, and validate it with `ringmod rules check --rules FILE`.",
 		}, {
-			code: "rules-differ", verdict: degraded, find: rulesDiffer, after: []string{"rules-invalid"},
+			code: "rules-differ", verdict: degraded, find: rulesDiffer, causes: []string{"rules-invalid"},
 			text:   "The rules of {who} differ from those of the other gateways[: {values}].",
 			effect: "Whether a version is refused depends on the gateway that receives the request.",
 			cure:   "Give all gateways the same --rules file, and upgrade those that do not support rules. No action is needed during a rollout.",
@@ -183,12 +183,12 @@ func reasons() []reason {
 			effect: "Node failures are detected late, which delays downloads.",
 			cure:   "Open the --gossip-addr port for UDP in the firewalls between them.",
 		}, {
-			code: "member-silent", verdict: degraded, find: memberSilent, after: []string{"grpc-port-closed"},
+			code: "member-silent", verdict: degraded, find: memberUnresponsive, causes: []string{"grpc-port-closed"},
 			text:   "{Who} {is} up, but did not respond within 2 seconds.",
 			effect: "Downloads fail over to another node after a few seconds.",
 			cure:   "Check {its} load and log, and restart {them} if {it} {is} unresponsive.",
 		}, {
-			code: "view-differs", verdict: degraded, find: viewDiffers, after: []string{"gossip-tcp-closed", "gossip-udp-closed"},
+			code: "view-differs", verdict: degraded, find: viewDiffers, causes: []string{"gossip-tcp-closed", "gossip-udp-closed"},
 			text:   "{Who} {has} a different view of the cluster's membership[ than {self}].",
 			effect: "Some requests go to the wrong nodes, and modules may be fetched twice.",
 			cure:   "Views normally converge within seconds. If not, check {its} log for connection errors.",
@@ -208,7 +208,7 @@ func reasons() []reason {
 			effect: "Downloads may come from distant nodes, which increases latency.",
 			cure:   "Restart {them} with the --region of the nearest nodes.",
 		}, {
-			code: "node-joining", verdict: degraded, find: nodeJoining, after: []string{"grpc-port-closed"},
+			code: "node-joining", verdict: degraded, find: nodeJoining, causes: []string{"grpc-port-closed"},
 			text:   "{Who} {is} joining{moved}.",
 			effect: "No requests fail: other nodes serve {its} share during rebalancing.",
 			cure:   "No action is needed; joining ends {when} at the latest.",
@@ -218,12 +218,12 @@ func reasons() []reason {
 			effect: "No requests fail: {it} {serves} until other nodes have all {its} modules.",
 			cure:   "No action is needed.",
 		}, {
-			code: "copies-missing", verdict: degraded, find: copiesMissing, after: []string{"grpc-port-closed"},
+			code: "copies-missing", verdict: degraded, find: copiesMissing, causes: []string{"grpc-port-closed"},
 			text:   "{Who} {is} missing {size} of replicas.",
 			effect: "No requests fail: other nodes serve these modules.",
 			cure:   "No action is needed; replication is in progress.",
 		}, {
-			code: "copies-late", verdict: degraded, find: copiesLate, after: []string{"region-down", "node-down", "disk-read-only", "grpc-port-closed", "member-silent"},
+			code: "copies-late", verdict: degraded, find: copiesLate, causes: []string{"region-down", "node-down", "disk-read-only", "grpc-port-closed", "member-silent"},
 			text:   "Modules fetched by {who} have been waiting for replication for {age}.",
 			effect: "No requests fail, but these modules must be fetched again if their only replica is lost.",
 			cure:   "Replication catches up when the load drops. If it does not, check {its} log.",
@@ -253,7 +253,7 @@ func reasons() []reason {
 			effect: "Version lists and modules with capital letters in it are not found.",
 			cure:   "Use an empty prefix as --archive, copy the old files to a directory and run `ringmod import` on it.",
 		}, {
-			code: "archive-late", verdict: degraded, find: archiveLate, after: []string{"archive-down"},
+			code: "archive-late", verdict: degraded, find: archiveLate, causes: []string{"archive-down"},
 			text:   "{Who} {has} {size} waiting to be archived, the oldest for {age}.",
 			effect: "No requests fail, but these modules must be fetched again if all nodes are lost.",
 			cure:   "Wait for the archive to catch up. After --archive is first set, all cached modules are written.",

@@ -20,7 +20,7 @@ func FetchMode(m *ringmodv1.MemberStatus) ring.FetchMode {
 	return ring.Member{Features: m.GetMember().GetFeatures()}.Fetch()
 }
 
-func fetches(mode ring.FetchMode) is {
+func fetches(mode ring.FetchMode) predicate {
 	return func(m *ringmodv1.MemberStatus) bool { return FetchMode(m) == mode }
 }
 
@@ -40,13 +40,13 @@ func (c *cluster) isCovered(m *ringmodv1.MemberStatus) bool {
 // still can.
 func (c *cluster) hasSubstitute(m *ringmodv1.MemberStatus, source string) bool {
 	return slices.ContainsFunc(c.members(isNode, isUp), func(other *ringmodv1.MemberStatus) bool {
-		willing := FetchMode(other) != ring.FetchLocal || other.GetMember().GetRegion() == m.GetMember().GetRegion()
+		eligible := FetchMode(other) != ring.FetchLocal || other.GetMember().GetRegion() == m.GetMember().GetRegion()
 		if len(other.GetReport().GetRoutes()) == 0 { // an older node reports only hosts
-			return willing && slices.ContainsFunc(other.GetReport().GetHosts(), func(h *ringmodv1.HostReport) bool {
+			return eligible && slices.ContainsFunc(other.GetReport().GetHosts(), func(h *ringmodv1.HostReport) bool {
 				return h.GetUpstream() && h.GetState() == ringmodv1.HostState_HOST_STATE_OK && h.GetLastError() == ""
 			})
 		}
-		return willing && slices.ContainsFunc(other.GetReport().GetRoutes(), func(r *ringmodv1.UpstreamRoute) bool {
+		return eligible && slices.ContainsFunc(other.GetReport().GetRoutes(), func(r *ringmodv1.UpstreamRoute) bool {
 			return r.GetSource() == source && r.GetState() != routeFailing
 		})
 	})
@@ -68,7 +68,7 @@ func (c *cluster) routeFindings(state ringmodv1.RouteState, match func(*ringmodv
 			}
 		}
 		if len(nodes) > 0 {
-			found = append(found, finding{who: c.group(unique(nodes)...), region: region, age: age, words: words{
+			found = append(found, finding{who: c.group(unique(nodes)...), region: region, age: age, values: placeholders{
 				"region": region, "sources": strings.Join(unique(sources), " and "), "error": cause,
 			}})
 		}
@@ -107,7 +107,7 @@ func noRoute(c *cluster) []finding {
 	for _, f := range found {
 		nodes = append(nodes, f.who.names...)
 	}
-	return []finding{{who: c.group(nodes...), words: found[0].words}} // one cause is likely behind all
+	return []finding{{who: c.group(nodes...), values: found[0].values}} // one cause is likely behind all
 }
 
 // routeIsSlow degrades the verdict only after slowFor, because a burst of load can delay one probe.
@@ -131,7 +131,7 @@ func fetchDiffers(c *cluster) (found []finding) {
 			modes, values = append(modes, mode), append(values, mode+" on "+m.GetMember().GetId())
 		}
 		if len(unique(modes)) > 1 {
-			found = append(found, finding{region: region, words: words{"region": region, "values": strings.Join(values, ", ")}})
+			found = append(found, finding{region: region, values: placeholders{"region": region, "values": strings.Join(values, ", ")}})
 		}
 	}
 	return found

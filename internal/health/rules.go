@@ -36,14 +36,14 @@ func rulesInvalid(c *cluster) (found []finding) {
 		}
 	}
 	for _, text := range slices.Sorted(maps.Keys(byError)) {
-		found = append(found, finding{who: group{kind: "gateway", names: byError[text]}, words: words{"error": text}})
+		found = append(found, finding{who: group{kind: "gateway", names: byError[text]}, values: placeholders{"error": text}})
 	}
 	return found
 }
 
 // rulesDiffer finds the gateways that lack the most common rules.
 func rulesDiffer(c *cluster) []finding {
-	var labels, odd, values []string
+	var labels, outliers, values []string
 	var verdict ringmodv1.HealthVerdict
 	for _, g := range c.reports {
 		if g.GetRules().GetDigest() != "" {
@@ -53,16 +53,16 @@ func rulesDiffer(c *cluster) []finding {
 			verdict = ok
 		}
 	}
-	common := usual(labels)
+	common := mostCommon(labels)
 	for _, g := range c.reports {
 		if label := RulesLabel(g); common != "" && label != common {
-			odd, values = append(odd, g.GetId()), append(values, label+" on "+g.GetId())
+			outliers, values = append(outliers, g.GetId()), append(values, label+" on "+g.GetId())
 		}
 	}
-	if len(odd) == 0 {
+	if len(outliers) == 0 {
 		return nil
 	}
-	return []finding{{who: group{kind: "gateway", names: odd}, verdict: verdict, words: words{"values": plain.List(values) + ", " + common + " on the others"}}}
+	return []finding{{who: group{kind: "gateway", names: outliers}, verdict: verdict, values: placeholders{"values": plain.List(values) + ", " + common + " on the others"}}}
 }
 
 func rulesWithoutVulnDB(c *cluster) []finding {

@@ -12,7 +12,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-func TestRulesOfGatewaysAreCompared(t *testing.T) {
+func TestDifferingOrInvalidGatewayRulesAreReported(t *testing.T) {
 	t.Parallel()
 	rules := func(digest string, unchanged time.Duration) *ringmodv1.RulesStatus {
 		return &ringmodv1.RulesStatus{Digest: digest, UnchangedFor: durationpb.New(unchanged)}
@@ -30,7 +30,7 @@ func TestRulesOfGatewaysAreCompared(t *testing.T) {
 		"rollout":              {a, rules("bbbb", 5*time.Second), "OK rules-differ gw-us"},
 		"failed reload":        {a, &ringmodv1.RulesStatus{Digest: "bbbb", Error: "secret.example"}, "DEGRADED rules-invalid gw-us"},
 	} {
-		r := healthtest.Well()
+		r := healthtest.Healthy()
 		for _, m := range r.GetMembers() {
 			m.Report.Gateways[0].Rules, m.Report.Gateways[1].Rules = tt.eu, tt.us
 		}
@@ -42,7 +42,7 @@ func TestRulesOfGatewaysAreCompared(t *testing.T) {
 		if strings.Join(got, " ") != tt.want {
 			t.Errorf("%s: got %q, want %s", name, got, tt.want)
 		}
-		if public := health.JudgeForAll(r, healthtest.Now).String(); strings.Contains(public, "secret") || strings.Contains(public, "aaaa") {
+		if public := health.JudgePublic(r, healthtest.Now).String(); strings.Contains(public, "secret") || strings.Contains(public, "aaaa") {
 			t.Errorf("%s: the public text describes the rules: %s", name, public)
 		}
 	}

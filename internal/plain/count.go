@@ -6,18 +6,18 @@ import (
 )
 
 // Number says one thing or several.
-func Number(n int, one, many string) string {
+func Number(n int, singular, plural string) string {
 	if n == 1 {
-		return "1 " + one
+		return "1 " + singular
 	}
-	return fmt.Sprintf("%d %s", n, many)
+	return fmt.Sprintf("%d %s", n, plural)
 }
 
 // List joins names as people do, and counts those beyond the first few.
 func List(names []string) string {
-	const most = 5
-	if extra := len(names) - most; extra > 1 {
-		names = append(names[:most:most], fmt.Sprintf("%d more", extra))
+	const maxListed = 5
+	if extra := len(names) - maxListed; extra > 1 {
+		names = append(names[:maxListed:maxListed], fmt.Sprintf("%d more", extra))
 	}
 	if len(names) < 2 {
 		return strings.Join(names, "")

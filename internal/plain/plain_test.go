@@ -7,7 +7,7 @@ import (
 	"unicode/utf8"
 )
 
-func TestLine(t *testing.T) {
+func TestLineSanitizesAndTruncatesText(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
 		"":                                     "",
@@ -34,7 +34,7 @@ func FuzzLine(f *testing.F) {
 			t.Errorf("Line(%q, %d) = %q of %d bytes", text, limit, got, len(got))
 		}
 		if strings.ContainsFunc(got, func(r rune) bool { return !unicode.IsGraphic(r) }) || strings.TrimSpace(got) != got {
-			t.Errorf("Line(%q, %d) = %q does not fit a terminal", text, limit, got)
+			t.Errorf("Line(%q, %d) = %q has non-graphic characters or surrounding space", text, limit, got)
 		}
 	})
 }

@@ -139,7 +139,7 @@ func (p *parser) fields(pairs []*yaml.Node, known []string) map[string]*yaml.Nod
 		case slices.Contains(known, key):
 			values[key] = pair[1]
 		case settings.Near(key, known) != "":
-			p.fail(line, "unknown key %s%s", quote(key), settings.Meant(settings.Near(key, known)))
+			p.fail(line, "unknown key %s%s", quote(key), settings.DidYouMean(settings.Near(key, known)))
 		default:
 			p.fail(line, "unknown key %s: check its indentation; the keys here are %s", quote(key), strings.Join(known, ", "))
 		}
@@ -254,7 +254,7 @@ func (r *rule) addPatterns(list string) error {
 		if versionForm.MatchString(text) && strings.HasPrefix(text, "v") { // it would pass as a host name
 			return fmt.Errorf("%s is a version, not a module: move it to versions", quote(text))
 		}
-		spellings, err := patterns.Strict(text)
+		spellings, err := patterns.ParseStrict(text)
 		switch {
 		case err != nil:
 			return err

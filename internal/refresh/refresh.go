@@ -38,11 +38,11 @@ import (
 const (
 	// Keep is how long an order is kept: twice the time for which anything that changes
 	// counts as fresh.
-	Keep = 2 * time.Minute
+	Retention = 2 * time.Minute
 
-	maxOrders = 16384
-	maxPath   = 2048           // bytes
-	ahead     = 24 * time.Hour // that a number may be before our clock
+	maxOrders    = 16384
+	maxPath      = 2048           // bytes
+	maxClockSkew = 24 * time.Hour // that a number may be before our clock
 )
 
 // Subject is what an order is about.
@@ -82,24 +82,24 @@ func (s Subject) Check() error {
 
 // Orders are those that a process knows of. Its methods may be called concurrently.
 type Orders struct {
-	some    atomic.Bool // there are any: most of the time there are none
-	changed work.Broadcast
+	nonEmpty atomic.Bool // there are any: most of the time there are none
+	changed  work.Broadcast
 
 	mu      sync.RWMutex // guards what follows
-	all     map[Subject]known
+	all     map[Subject]entry
 	seq     uint64    // of what was learnt last
 	highest uint64    // number ever seen
-	tidied  time.Time // when old orders were last forgotten
+	pruned  time.Time // when old orders were last forgotten
 }
 
-type known struct {
+type entry struct {
 	Order
 
 	seq uint64
 }
 
 // New returns Orders without any.
-func New() *Orders { return &Orders{all: make(map[Subject]known)} }
+func New() *Orders { return &Orders{all: make(map[Subject]entry)} }
 
 // Number returns the number of an order of now. A caller that has seen that an absence is
 // over names it when it asks a process that remembers that absence.
@@ -120,60 +120,60 @@ func (o *Orders) Give(subjects ...Subject) ([]Order, error) {
 
 // Take adds the orders that are later than those known, and returns how many these are.
 // The error is the first of what is wrong with others.
-func (o *Orders) Take(orders ...Order) (news int, err error) {
+func (o *Orders) Take(orders ...Order) (added int, err error) {
 	now := time.Now()
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.tidy(now)
+	o.prune(now)
 	for _, order := range orders {
-		if bad := o.check(order, now); bad != nil {
-			err = cmp.Or(err, bad)
+		if checkErr := o.check(order, now); checkErr != nil {
+			err = cmp.Or(err, checkErr)
 			continue
 		}
-		if now.Sub(order.Given) >= Keep || o.all[order.Subject].Number >= order.Number {
+		if now.Sub(order.Given) >= Retention || o.all[order.Subject].Number >= order.Number {
 			continue
 		}
 		o.seq++
 		o.highest = max(o.highest, order.Number)
-		o.all[order.Subject] = known{order, o.seq}
-		news++
+		o.all[order.Subject] = entry{order, o.seq}
+		added++
 	}
-	if news > 0 {
-		o.some.Store(true)
+	if added > 0 {
+		o.nonEmpty.Store(true)
 		o.changed.Notify()
 	}
-	return news, err
+	return added, err
 }
 
 // Hear takes what another member has told, if o is not nil.
-func (o *Orders) Hear(ctx context.Context, log *slog.Logger, told []*ringmodv1.RefreshOrder) {
+func (o *Orders) Hear(ctx context.Context, log *slog.Logger, orders []*ringmodv1.RefreshOrder) {
 	if o == nil {
 		return
 	}
-	if _, err := o.Take(Decode(told)...); err != nil {
+	if _, err := o.Take(Decode(orders)...); err != nil {
 		log.WarnContext(ctx, "ignoring refresh from another member", "err", err)
 	}
 }
 
 // check holds an order to its limits. o.mu is held.
 func (o *Orders) check(order Order, now time.Time) error {
-	if order.Number == 0 || order.Number>>16 > uint64(now.Add(ahead).UnixMilli()) {
+	if order.Number == 0 || order.Number>>16 > uint64(now.Add(maxClockSkew).UnixMilli()) {
 		return errNumber
 	}
-	if _, there := o.all[order.Subject]; !there && len(o.all) >= maxOrders {
+	if _, ok := o.all[order.Subject]; !ok && len(o.all) >= maxOrders {
 		return ErrFull
 	}
 	return order.Check()
 }
 
 // tidy forgets old orders. o.mu is held.
-func (o *Orders) tidy(now time.Time) {
-	if now.Sub(o.tidied) < Keep/8 && len(o.all) < maxOrders {
+func (o *Orders) prune(now time.Time) {
+	if now.Sub(o.pruned) < Retention/8 && len(o.all) < maxOrders {
 		return
 	}
-	o.tidied = now
-	maps.DeleteFunc(o.all, func(_ Subject, k known) bool { return now.Sub(k.Given) >= Keep })
-	o.some.Store(len(o.all) > 0)
+	o.pruned = now
+	maps.DeleteFunc(o.all, func(_ Subject, k entry) bool { return now.Sub(k.Given) >= Retention })
+	o.nonEmpty.Store(len(o.all) > 0)
 }
 
 // Learn takes over the number that a caller has named on behalf of a module. It ignores
@@ -186,19 +186,19 @@ func (o *Orders) Learn(path string, number uint64) {
 
 // Latest returns the latest order about a module, the zero one where there is none.
 func (o *Orders) Latest(path string) (latest Order) {
-	if !o.some.Load() {
+	if !o.nonEmpty.Load() {
 		return latest
 	}
 	o.mu.RLock()
 	defer o.mu.RUnlock()
-	see := func(s Subject) {
-		if k, ok := o.all[s]; ok && k.Number > latest.Number && time.Since(k.Given) < Keep {
+	consider := func(s Subject) {
+		if k, ok := o.all[s]; ok && k.Number > latest.Number && time.Since(k.Given) < Retention {
 			latest = k.Order
 		}
 	}
-	see(Subject{Path: path})
+	consider(Subject{Path: path})
 	for end := len(path); end > 0; end = strings.LastIndexByte(path[:end], '/') {
-		see(Subject{path[:end], true})
+		consider(Subject{path[:end], true})
 	}
 	return latest
 }
@@ -209,11 +209,11 @@ func (o *Orders) Changed() <-chan struct{} { return o.changed.Wait() }
 
 // News returns, as members tell it to each other, what was learnt after a call that has
 // returned seq; all of it where seq is 0.
-func (o *Orders) News(seq uint64) (all []*ringmodv1.RefreshOrder, now uint64) {
+func (o *Orders) News(seq uint64) (all []*ringmodv1.RefreshOrder, next uint64) {
 	o.mu.RLock()
 	defer o.mu.RUnlock()
 	for _, k := range o.all {
-		if k.seq > seq && time.Since(k.Given) < Keep {
+		if k.seq > seq && time.Since(k.Given) < Retention {
 			all = append(all, Encode(k.Order))
 		}
 	}

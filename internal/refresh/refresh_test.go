@@ -21,7 +21,7 @@ func give(t *testing.T, o *refresh.Orders, path string, below bool) uint64 {
 	return orders[0].Number
 }
 
-func TestLatest(t *testing.T) {
+func TestLatestReturnsTheNewestOrderCoveringAPath(t *testing.T) {
 	t.Parallel()
 	o := refresh.New()
 	if got := o.Latest("example.com/m"); got.Number != 0 {
@@ -45,7 +45,7 @@ func TestLatest(t *testing.T) {
 }
 
 // What others tell is taken once, in any order, and passed on.
-func TestTake(t *testing.T) {
+func TestOrdersPropagateInAnySequenceAndExpire(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a, b := refresh.New(), refresh.New()
@@ -57,17 +57,17 @@ func TestTake(t *testing.T) {
 		select {
 		case <-changed:
 		default:
-			t.Error("a change was not told")
+			t.Error("Changed was not signaled")
 		}
 		news, seq := a.News(seq)
 		if len(old) != 1 || len(news) != 1 || old[0].GetNumber() != first || news[0].GetNumber() != second {
-			t.Fatalf("told %v, then %v", old, news)
+			t.Fatalf("News returned %v, then %v", old, news)
 		}
 		if more, _ := a.News(seq); len(more) != 0 {
-			t.Errorf("told again: %v", more)
+			t.Errorf("News repeated %v", more)
 		}
-		for _, told := range [][]*ringmodv1.RefreshOrder{news, old, news} {
-			if _, err := b.Take(refresh.Decode(told)...); err != nil {
+		for _, batch := range [][]*ringmodv1.RefreshOrder{news, old, news} {
+			if _, err := b.Take(refresh.Decode(batch)...); err != nil {
 				t.Error(err)
 			}
 		}
@@ -79,29 +79,29 @@ func TestTake(t *testing.T) {
 		if m, n := b.Latest("example.com/m").Number, b.Latest("example.com/n").Number; m != second || n != first {
 			t.Errorf("learnt %d and %d, want %d and %d", m, n, second, first)
 		}
-		time.Sleep(refresh.Keep)
+		time.Sleep(refresh.Retention)
 		if got, _ := b.News(0); b.Latest("example.com/m").Number != 0 || len(got) != 0 {
 			t.Errorf("an old order is kept: %v", got)
 		}
 	})
 }
 
-func TestBadOrders(t *testing.T) {
+func TestInvalidPathsAndFarFutureNumbersAreRejected(t *testing.T) {
 	t.Parallel()
 	o := refresh.New()
 	for _, path := range []string{"", "/", "a//b", "a/../b", "a/", "a b", "a\\b", "a\x00b", "a\xff", strings.Repeat("a", 3000)} {
 		if _, err := o.Give(refresh.Subject{Path: path}); err == nil {
-			t.Errorf("%.20q is taken", path)
+			t.Errorf("%.20q was accepted", path)
 		}
 	}
 	o.Learn("example.com/m", 1<<63)
 	if got := o.Latest("example.com/m"); got.Number != 0 {
-		t.Errorf("a number that nothing could come after is taken: %+v", got)
+		t.Errorf("a far-future number was accepted: %+v", got)
 	}
 	give(t, o, "example.com/m", false)
 }
 
-func TestTooManyOrders(t *testing.T) {
+func TestFullSetRejectsNewSubjectsUntilOrdersExpire(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := refresh.New()
@@ -114,7 +114,7 @@ func TestTooManyOrders(t *testing.T) {
 			t.Fatalf("after %d: %v", n, err)
 		}
 		give(t, o, "example.com/m1", false) // which is there
-		time.Sleep(refresh.Keep)
+		time.Sleep(refresh.Retention)
 		give(t, o, "example.com/other", false)
 	})
 }

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestWriteReplacesAFileAndLeavesNothingElse(t *testing.T) {
+func TestWriteAtomicReplacesFileAndLeavesNoTempFile(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	path := filepath.Join(dir, "members.json")
@@ -26,22 +26,22 @@ func TestWriteReplacesAFileAndLeavesNothingElse(t *testing.T) {
 	wantOnly(t, dir, "members.json")
 }
 
-func TestWriteThatFailsKeepsTheOldFile(t *testing.T) {
+func TestFailedWriteAtomicLeavesNoTempFile(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	if err := os.MkdirAll(filepath.Join(dir, "taken", "by a folder"), 0o777); err != nil {
 		t.Fatal(err)
 	}
 	if err := WriteAtomic(filepath.Join(dir, "taken"), []byte("new"), 0o600); err == nil {
-		t.Error("a folder was replaced")
+		t.Error("a directory was replaced")
 	}
 	wantOnly(t, dir, "taken")
 }
 
 func wantOnly(t *testing.T, dir, name string) {
 	t.Helper()
-	left, err := os.ReadDir(dir)
-	if err != nil || len(left) != 1 || left[0].Name() != name {
-		t.Errorf("left are %v, %v, want %s alone", left, err, name)
+	entries, err := os.ReadDir(dir)
+	if err != nil || len(entries) != 1 || entries[0].Name() != name {
+		t.Errorf("directory contains %v, %v, want only %s", entries, err, name)
 	}
 }

@@ -14,8 +14,8 @@ import (
 
 // OpenFile is os.OpenFile.
 func OpenFile(name string, flag int, mode fs.FileMode) (f *os.File, err error) {
-	err = within("open", name, func(folder *os.Root, base string) error {
-		f, err = folder.OpenFile(base, flag, mode)
+	err = inDir("open", name, func(dir *os.Root, base string) error {
+		f, err = dir.OpenFile(base, flag, mode)
 		return err
 	})
 	return f, err
@@ -23,8 +23,8 @@ func OpenFile(name string, flag int, mode fs.FileMode) (f *os.File, err error) {
 
 // ReadFile is os.ReadFile.
 func ReadFile(name string) (data []byte, err error) {
-	err = within("open", name, func(folder *os.Root, base string) error {
-		data, err = folder.ReadFile(base)
+	err = inDir("open", name, func(dir *os.Root, base string) error {
+		data, err = dir.ReadFile(base)
 		return err
 	})
 	return data, err
@@ -32,60 +32,60 @@ func ReadFile(name string) (data []byte, err error) {
 
 // Remove is os.Remove.
 func Remove(name string) error {
-	return within("remove", name, func(folder *os.Root, base string) error { return folder.Remove(base) })
+	return inDir("remove", name, func(dir *os.Root, base string) error { return dir.Remove(base) })
 }
 
 // Rename is os.Rename.
 func Rename(from, to string) error {
-	folder, source := filepath.Split(from)
+	dir, source := filepath.Split(from)
 	for {
-		target, err := filepath.Rel(folder, to)
+		target, err := filepath.Rel(dir, to)
 		if err != nil { // another volume
 			return os.Rename(from, to)
 		}
 		if filepath.IsLocal(target) {
-			return rename(folder, source, target)
+			return rename(dir, source, target)
 		}
-		folder = filepath.Clean(folder)
-		source, folder = filepath.Join(filepath.Base(folder), source), filepath.Dir(folder)
+		dir = filepath.Clean(dir)
+		source, dir = filepath.Join(filepath.Base(dir), source), filepath.Dir(dir)
 	}
 }
 
-func rename(folder, from, to string) error {
-	root, err := os.OpenRoot(folder)
+func rename(dir, from, to string) error {
+	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return err
 	}
 	defer root.Close()
-	err = patiently(func() error { return root.Rename(from, to) })
-	if failed, ok := errors.AsType[*os.LinkError](err); ok {
-		return &os.LinkError{Op: "rename", Old: filepath.Join(folder, from), New: filepath.Join(folder, to), Err: failed.Err}
+	err = retrySharing(func() error { return root.Rename(from, to) })
+	if opErr, ok := errors.AsType[*os.LinkError](err); ok {
+		return &os.LinkError{Op: "rename", Old: filepath.Join(dir, from), New: filepath.Join(dir, to), Err: opErr.Err}
 	}
 	return err
 }
 
 // within calls do with the folder of a file and the file's name there. Its error names the whole path.
-func within(op, name string, do func(folder *os.Root, base string) error) error {
-	folder, err := os.OpenRoot(filepath.Dir(name))
+func inDir(op, name string, do func(dir *os.Root, base string) error) error {
+	dir, err := os.OpenRoot(filepath.Dir(name))
 	if err == nil {
-		defer folder.Close()
-		err = patiently(func() error { return do(folder, filepath.Base(name)) })
-	} else if info, missing := os.Stat(filepath.Dir(name)); missing == nil && !info.IsDir() {
+		defer dir.Close()
+		err = retrySharing(func() error { return do(dir, filepath.Base(name)) })
+	} else if info, statErr := os.Stat(filepath.Dir(name)); statErr == nil && !info.IsDir() {
 		err = &fs.PathError{Err: windows.ERROR_PATH_NOT_FOUND} // as package os has it
 	}
-	if failed, ok := errors.AsType[*fs.PathError](err); ok {
-		return &fs.PathError{Op: op, Path: name, Err: failed.Err}
+	if opErr, ok := errors.AsType[*fs.PathError](err); ok {
+		return &fs.PathError{Op: op, Path: name, Err: opErr.Err}
 	}
 	return err
 }
 
 // patience is how long another program, such as a virus scanner, may keep a file for itself.
-const patience = time.Second
+const sharingTimeout = time.Second
 
-func patiently(do func() error) error {
+func retrySharing(do func() error) error {
 	for pause := time.Millisecond; ; pause *= 2 {
 		err := do()
-		if !errors.Is(err, windows.ERROR_SHARING_VIOLATION) || pause > patience/2 {
+		if !errors.Is(err, windows.ERROR_SHARING_VIOLATION) || pause > sharingTimeout/2 {
 			return err
 		}
 		time.Sleep(pause)

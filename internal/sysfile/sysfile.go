@@ -10,8 +10,8 @@ import "os"
 func Open(name string) (*os.File, error) { return OpenFile(name, os.O_RDONLY, 0) }
 
 // CreateTemp is os.CreateTemp.
-func CreateTemp(folder, pattern string) (*os.File, error) {
-	f, err := os.CreateTemp(folder, pattern)
+func CreateTemp(dir, pattern string) (*os.File, error) {
+	f, err := os.CreateTemp(dir, pattern)
 	if err != nil {
 		return nil, err
 	}

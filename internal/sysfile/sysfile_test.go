@@ -34,7 +34,7 @@ func read(t *testing.T, f *os.File) string {
 	return string(text[:n])
 }
 
-func TestOpenFilesAreRenamedAndRemoved(t *testing.T) {
+func TestOpenFilesCanBeRenamedAndRemoved(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	if err := os.MkdirAll(filepath.Join(dir, "far", "away"), 0o777); err != nil {
@@ -51,7 +51,7 @@ func TestOpenFilesAreRenamedAndRemoved(t *testing.T) {
 		t.Fatal(err)
 	}
 	if data, err := sysfile.ReadFile(name); err != nil || string(data) != "new" {
-		t.Errorf("the name leads to %q, %v", data, err)
+		t.Errorf("ReadFile after the rename: got %q, %v", data, err)
 	}
 	if err := sysfile.Remove(name); err != nil {
 		t.Fatal(err)
@@ -62,11 +62,11 @@ func TestOpenFilesAreRenamedAndRemoved(t *testing.T) {
 	writer.Close()
 	reader.Close()
 	if _, err := sysfile.Open(name); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("opening what was removed: %v", err)
+		t.Errorf("opening the removed file: %v", err)
 	}
 }
 
-func TestTemporaryFileIsRemovedWhileOpen(t *testing.T) {
+func TestTempFileStaysUsableAfterRemoval(t *testing.T) {
 	t.Parallel()
 	f, err := sysfile.CreateTemp(t.TempDir(), "x-*")
 	if err != nil {
@@ -81,7 +81,7 @@ func TestTemporaryFileIsRemovedWhileOpen(t *testing.T) {
 	}
 }
 
-func TestLockKeepsOthersOut(t *testing.T) {
+func TestTryLockFailsUntilTheHolderUnlocks(t *testing.T) {
 	t.Parallel()
 	name := filepath.Join(t.TempDir(), "lock")
 	first := write(t, name, "")
@@ -102,11 +102,11 @@ func TestLockKeepsOthersOut(t *testing.T) {
 		t.Error(err)
 	}
 	if got, err := sysfile.TryLock(second); !got || err != nil {
-		t.Errorf("after the end of the first: locked %v, %v", got, err)
+		t.Errorf("after Unlock: locked %v, %v", got, err)
 	}
 }
 
-func TestFolderIsNamedByURL(t *testing.T) {
+func TestDirectoryRoundTripsThroughFileURL(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	for _, text := range []string{"file://" + dir, "file://" + filepath.ToSlash(dir)} {

@@ -10,7 +10,7 @@ import (
 	"github.com/ringmod/ringmod/internal/sysfile"
 )
 
-func names(t *testing.T, dir string) int {
+func countEntries(t *testing.T, dir string) int {
 	t.Helper()
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -19,7 +19,7 @@ func names(t *testing.T, dir string) int {
 	return len(entries)
 }
 
-func TestFileIsOpenedByItsNameAndLeavesNothing(t *testing.T) {
+func TestTempCanBeReopenedByNameAndIsRemovedOnClose(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("TMPDIR", dir)
 	t.Setenv("TMP", dir)
@@ -27,8 +27,8 @@ func TestFileIsOpenedByItsNameAndLeavesNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n := names(t, dir); n > 0 && runtime.GOOS == "linux" {
-		t.Errorf("%d names are in the folder: a process that is killed would leave them", n)
+	if n := countEntries(t, dir); n > 0 && runtime.GOOS == "linux" {
+		t.Errorf("the directory has %d entries, which a killed process would leave behind", n)
 	}
 	if _, err := file.WriteString("content"); err != nil {
 		t.Error(err)
@@ -36,8 +36,8 @@ func TestFileIsOpenedByItsNameAndLeavesNothing(t *testing.T) {
 	if got, err := os.ReadFile(file.Name()); err != nil || string(got) != "content" {
 		t.Errorf("by its name: got %q, %v", got, err)
 	}
-	if err := file.Close(); err != nil || names(t, dir) > 0 {
-		t.Errorf("closing: got %v, and %d names are left", err, names(t, dir))
+	if err := file.Close(); err != nil || countEntries(t, dir) > 0 {
+		t.Errorf("closing: got %v, and %d names are left", err, countEntries(t, dir))
 	}
 	if _, err := os.Stat(file.Name()); err == nil || !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("after that: got %v, want fs.ErrNotExist", err)

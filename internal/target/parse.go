@@ -16,13 +16,13 @@ const (
 )
 
 var (
-	errForm        = errors.New("not of the form <module>/@v/list, <module>/@latest, <module>/@v/<version>.{info,mod,zip} or sumdb/<name>/…")
-	errUnclean     = errors.New("path has an empty, \".\" or \"..\" element, a backslash or a control character")
-	errLong        = errors.New("name is too long for a file system")
-	errSumdb       = errors.New("not a checksum database request (supported, latest, lookup/…, tile/…)")
-	errNotVersion  = errors.New("only canonical versions have this file")
-	errTile        = errors.New("invalid tile path")
-	errUnescapedAt = errors.New("no version after @")
+	errForm       = errors.New("not of the form <module>/@v/list, <module>/@latest, <module>/@v/<version>.{info,mod,zip} or sumdb/<name>/…")
+	errUnclean    = errors.New("path has an empty, \".\" or \"..\" element, a backslash or a control character")
+	errLong       = errors.New("name is too long for a file system")
+	errSumdb      = errors.New("not a checksum database request (supported, latest, lookup/…, tile/…)")
+	errNotVersion = errors.New("only canonical versions have this file")
+	errTile       = errors.New("invalid tile path")
+	errNoVersion  = errors.New("no version after @")
 )
 
 // Parse reads an escaped target: a request path, decoded once, without its
@@ -30,8 +30,8 @@ var (
 func Parse(name string) (Target, error) {
 	t, err := parse(name)
 	if err != nil {
-		foreign := errors.Is(err, errForm) || errors.Is(err, errUnclean)
-		return Target{}, &Error{Target: name, Foreign: foreign, Right: respell(name), Err: err}
+		unrecognized := errors.Is(err, errForm) || errors.Is(err, errUnclean)
+		return Target{}, &Error{Target: name, Unrecognized: unrecognized, Suggestion: correctCase(name), Err: err}
 	}
 	t.name = name
 	return t, nil
@@ -48,7 +48,7 @@ func MustParse(name string) Target {
 
 // respell returns the target that a name with capitals means, "" where it means none: the
 // host of a module has small letters, and a capital elsewhere is escaped.
-func respell(name string) string {
+func correctCase(name string) string {
 	host, rest, _ := strings.Cut(name, "/")
 	var b strings.Builder
 	b.WriteString(strings.ToLower(host) + "/")
@@ -172,12 +172,12 @@ func checkCanonical(path, version string) error {
 // so it ends where the first of the four operations begins.
 func parseSumdb(rest string) (Target, error) {
 	for _, op := range []struct {
-		word string
-		kind Kind
+		suffix string
+		kind   Kind
 	}{{"/supported", SumdbSupported}, {"/latest", SumdbLatest}} {
-		db, ok := strings.CutSuffix(rest, op.word)
+		db, ok := strings.CutSuffix(rest, op.suffix)
 		if ok && !strings.Contains(db, "/lookup/") && !strings.Contains(db, "/tile/") {
-			return Target{Kind: op.kind, DB: db, Rest: op.word[1:]}, nil
+			return Target{Kind: op.kind, DB: db, Rest: op.suffix[1:]}, nil
 		}
 	}
 	if db, tile, ok := strings.Cut(rest, "/tile/"); ok && !strings.Contains(db, "/lookup/") {
@@ -193,7 +193,7 @@ func parseSumdb(rest string) (Target, error) {
 func parseLookup(db, escaped string) (Target, error) {
 	escapedPath, escapedVersion, ok := strings.Cut(escaped, "@")
 	if !ok || strings.Contains(escapedVersion, "/") {
-		return Target{}, errUnescapedAt
+		return Target{}, errNoVersion
 	}
 	path, err := unescapePath(escapedPath)
 	if err != nil {

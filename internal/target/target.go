@@ -107,7 +107,7 @@ func ForVersion(m module.Version, kind Kind) (Target, error) {
 	if err != nil {
 		return Target{}, err
 	}
-	return parseIn("", m.Path, "/@v/"+version+ext)
+	return fromParts("", m.Path, "/@v/"+version+ext)
 }
 
 // ForModule returns the target of kind List or Latest of a module.
@@ -116,7 +116,7 @@ func ForModule(path string, kind Kind) (Target, error) {
 	if !ok {
 		return Target{}, fmt.Errorf("%v is not a target of a module", kind)
 	}
-	return parseIn("", path, rest)
+	return fromParts("", path, rest)
 }
 
 // ForSumdb returns the target of a checksum database; rest is what follows its
@@ -129,15 +129,15 @@ func ForLookup(db string, m module.Version) (Target, error) {
 	if err != nil {
 		return Target{}, err
 	}
-	return parseIn("sumdb/"+db+"/lookup/", m.Path, "@"+version)
+	return fromParts("sumdb/"+db+"/lookup/", m.Path, "@"+version)
 }
 
-func parseIn(before, path, rest string) (Target, error) {
+func fromParts(prefix, path, suffix string) (Target, error) {
 	escaped, err := module.EscapePath(path)
 	if err != nil {
 		return Target{}, err
 	}
-	return Parse(before + escaped + rest)
+	return Parse(prefix + escaped + suffix)
 }
 
 // Error tells why a string is no target. Its text is made for the developer
@@ -146,14 +146,14 @@ type Error struct {
 	Target string // as it was given
 	// Foreign is set when the string has not even the form of a target, so that
 	// no module can have been meant.
-	Foreign bool
-	Right   string // how the target that was meant is written; "" if that is not clear
-	Err     error
+	Unrecognized bool
+	Suggestion   string // how the target that was meant is written; "" if that is not clear
+	Err          error
 }
 
 func (e *Error) Error() string {
-	if e.Right != "" {
-		return fmt.Sprintf("malformed target %q: write %s, escaping each uppercase letter as ! and its lowercase form", e.Target, e.Right)
+	if e.Suggestion != "" {
+		return fmt.Sprintf("malformed target %q: write %s, escaping each uppercase letter as ! and its lowercase form", e.Target, e.Suggestion)
 	}
 	return fmt.Sprintf("malformed target %q: %v", e.Target, e.Err)
 }

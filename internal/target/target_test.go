@@ -8,7 +8,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-func TestParse(t *testing.T) {
+func TestParseReturnsKindPathAndVersion(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		name string
@@ -49,11 +49,11 @@ func TestParse(t *testing.T) {
 	}
 }
 
-func TestParseRejects(t *testing.T) {
+func TestParseRejectsMalformedTargets(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
-		name    string
-		foreign bool
+		name         string
+		unrecognized bool
 	}{
 		{"", true},
 		{"favicon.ico", true},
@@ -101,8 +101,8 @@ func TestParseRejects(t *testing.T) {
 			t.Errorf("Parse(%q) = %v, %v, want an *Error", test.name, got.Kind, err)
 			continue
 		}
-		if e.Foreign != test.foreign {
-			t.Errorf("Parse(%q): Foreign = %v, want %v (%v)", test.name, e.Foreign, test.foreign, err)
+		if e.Unrecognized != test.unrecognized {
+			t.Errorf("Parse(%q): Unrecognized = %v, want %v (%v)", test.name, e.Unrecognized, test.unrecognized, err)
 		}
 	}
 }

@@ -19,7 +19,7 @@ func Versions(list []byte) iter.Seq[string] {
 
 // VersionOf returns the version that the answer to an Info, Latest or Query names, "" where it names none.
 func VersionOf(info []byte) string {
-	var said struct{ Version string }
-	_ = json.Unmarshal(info, &said) // what is no JSON names none
-	return said.Version
+	var parsed struct{ Version string }
+	_ = json.Unmarshal(info, &parsed) // what is no JSON names none
+	return parsed.Version
 }

@@ -19,22 +19,22 @@ func (l *KeyLock) Lock(ctx context.Context, key string) (release func(), err err
 
 // LockWhile is Lock that calls patient again and again while it waits, if every is not 0,
 // and gives up with its error.
-func (l *KeyLock) LockWhile(ctx context.Context, key string, every time.Duration, patient func() error) (release func(), err error) {
+func (l *KeyLock) LockWhile(ctx context.Context, key string, interval time.Duration, check func() error) (release func(), err error) {
 	for {
 		busy := l.try(key)
 		if busy == nil {
 			return func() { l.release(key) }, nil
 		}
 		var tick <-chan time.Time
-		if every > 0 {
-			tick = time.After(every)
+		if interval > 0 {
+			tick = time.After(interval)
 		}
 		select {
 		case <-busy:
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
 		case <-tick:
-			if err := patient(); err != nil {
+			if err := check(); err != nil {
 				return nil, err
 			}
 		}

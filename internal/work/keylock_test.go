@@ -9,7 +9,7 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-func TestKeyLockHasOneHolder(t *testing.T) {
+func TestKeyLockIsExclusivePerKey(t *testing.T) {
 	t.Parallel()
 	var l work.KeyLock
 	release, err := l.Lock(t.Context(), "a")

@@ -16,7 +16,7 @@ func TestSignalsCoalesce(t *testing.T) {
 	}
 }
 
-func TestBroadcastWakesAllThatWait(t *testing.T) {
+func TestBroadcastWakesOnlyCurrentWaiters(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var b Broadcast
@@ -38,7 +38,7 @@ func TestBroadcastWakesAllThatWait(t *testing.T) {
 		}
 		select {
 		case <-b.Wait():
-			t.Error("a notification wakes what waits after it")
+			t.Error("a notification woke a later waiter")
 		default:
 		}
 	})

@@ -31,7 +31,7 @@ func Sleep(ctx context.Context, d time.Duration) error {
 }
 
 // ErrLate says that something has taken too long.
-var ErrLate = errors.New("timed out waiting for a response")
+var ErrTimeout = errors.New("timed out waiting for a response")
 
 // Within returns what do returns, or ErrLate when that takes longer than limit: then late gets it when it comes.
 func Within[T any](limit time.Duration, do func() (T, error), late func(T, error)) (T, error) {
@@ -39,13 +39,13 @@ func Within[T any](limit time.Duration, do func() (T, error), late func(T, error
 		value T
 		err   error
 	}
-	done, left := make(chan result), make(chan struct{})
+	done, abandoned := make(chan result), make(chan struct{})
 	go func() {
 		var r result
 		r.value, r.err = do()
 		select {
 		case done <- r:
-		case <-left:
+		case <-abandoned:
 			late(r.value, r.err)
 		}
 	}()
@@ -53,8 +53,8 @@ func Within[T any](limit time.Duration, do func() (T, error), late func(T, error
 	case r := <-done:
 		return r.value, r.err
 	case <-time.After(limit):
-		close(left)
-		return *new(T), ErrLate
+		close(abandoned)
+		return *new(T), ErrTimeout
 	}
 }
 

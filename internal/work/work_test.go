@@ -12,7 +12,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-func TestSleepEndsWithItsContext(t *testing.T) {
+func TestSleepReturnsTheCauseWhenCanceled(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		start, stop := time.Now(), errors.New("stop")
@@ -30,7 +30,7 @@ func TestSleepEndsWithItsContext(t *testing.T) {
 	})
 }
 
-func TestRecoverMakesAPanicAnErrorAndALogLine(t *testing.T) {
+func TestRecoverLogsAPanicAndReturnsAnInternalError(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder
 	log := slog.New(slog.NewTextHandler(&out, nil))
@@ -56,7 +56,7 @@ func TestRecoverMakesAPanicAnErrorAndALogLine(t *testing.T) {
 }
 
 // TestWithinGoesOnWithout has what comes too late given to its own handler, once.
-func TestWithinGoesOnWithout(t *testing.T) {
+func TestWithinTimesOutAndPassesTheLateResultToItsHandler(t *testing.T) {
 	t.Parallel()
 	for _, took := range []time.Duration{time.Second, time.Minute} {
 		synctest.Test(t, func(t *testing.T) {

@@ -67,7 +67,7 @@ type Holder interface {
 // Leaver takes this node out for good; *life.Life does.
 type Leaver interface {
 	// Drain begins to, and does not wait.
-	Drain(ctx context.Context, streams time.Duration) error
+	Drain(ctx context.Context, streamTimeout time.Duration) error
 	// Handover tells how far that is; an error says that it will not end.
 	Handover() (life.Handover, error)
 }
@@ -121,7 +121,7 @@ type service struct {
 }
 
 // end turns what ended a call into its status.
-func (s *service) end(ctx context.Context, method string, err *error) {
+func (s *service) finish(ctx context.Context, method string, err *error) {
 	if p := recover(); p != nil {
 		s.cfg.Logger.ErrorContext(ctx, "panic while serving an admin request", "method", method, "err", fmt.Sprint(p), "stack", string(debug.Stack()))
 		*err = &cache.Error{Reason: cache.Internal, Text: "internal error while serving the request"}
@@ -130,12 +130,12 @@ func (s *service) end(ctx context.Context, method string, err *error) {
 }
 
 // order returns the log for what the caller has ordered, which names the operator.
-func (s *service) order(ctx context.Context) *slog.Logger {
+func (s *service) operatorLog(ctx context.Context) *slog.Logger {
 	return identity.LogOf(s.cfg.Logger, identity.OperatorOf(ctx))
 }
 
 // ups returns which members can be reached; this one always can.
-func (s *service) ups(members []member.Status) func(id string) bool {
+func (s *service) liveness(members []member.Status) func(id string) bool {
 	up := map[string]bool{s.cfg.Self: true}
 	for _, m := range members {
 		up[m.Entry.ID] = up[m.Entry.ID] || m.Up

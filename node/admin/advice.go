@@ -28,26 +28,26 @@ const (
 // learn begins to ask what upstream has changed of a module, or of one version of it, and
 // what its author says. about waits for that, at most as long as for others. It reads
 // what nodes hold, and fetches nothing.
-func (s *service) learn(ctx context.Context, v *ring.View, m *ringmodv1.ModuleVersion) (about func() ([]*ringmodv1.AuditFinding, *ringmodv1.Advice)) {
+func (s *service) startAdvice(ctx context.Context, v *ring.View, m *ringmodv1.ModuleVersion) (wait func() ([]*ringmodv1.AuditFinding, *ringmodv1.Advice)) {
 	var findings []*ringmodv1.AuditFinding
 	var advice *ringmodv1.Advice
 	if m == nil {
 		return func() ([]*ringmodv1.AuditFinding, *ringmodv1.Advice) { return nil, nil }
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
-	var asking sync.WaitGroup
-	for _, ask := range []func(){
+	var wg sync.WaitGroup
+	for _, task := range []func(){
 		func() { findings = s.openFindings(ctx, m) },
 		func() { advice = s.advice(ctx, v, m) },
 	} {
-		asking.Go(func() {
+		wg.Go(func() {
 			var err error
 			defer work.Recover(ctx, s.cfg.Logger, "serving an admin request", &err, "about", m.GetPath())
-			ask()
+			task()
 		})
 	}
 	return func() ([]*ringmodv1.AuditFinding, *ringmodv1.Advice) {
-		asking.Wait()
+		wg.Wait()
 		cancel()
 		return findings, advice
 	}
@@ -83,20 +83,20 @@ func (s *service) advice(ctx context.Context, v *ring.View, m *ringmodv1.ModuleV
 	if err != nil {
 		return a
 	}
-	versions, err := s.readHeld(ctx, v, list)
+	versions, err := s.readCached(ctx, v, list)
 	if err != nil {
 		return a
 	}
-	known := resolve.FromList(m.GetPath(), versions, func(version string, file resolve.Files) []byte {
+	resolved := resolve.FromList(m.GetPath(), versions, func(version string, file resolve.Files) []byte {
 		t, err := file.Target(m.GetPath(), version)
 		if err != nil {
 			return nil
 		}
-		data, _ := s.readHeld(ctx, v, t)
+		data, _ := s.readCached(ctx, v, t)
 		return data
 	})
-	a.Latest = known.Authority()
-	data := known.Read(a.GetLatest(), resolve.Mod)
+	a.Latest = resolved.Authority()
+	data := resolved.Read(a.GetLatest(), resolve.Mod)
 	if data == nil || len(data) > 1<<20 { // the syntax tree, needed for comments, is about 35 times as large
 		return a
 	}
@@ -109,7 +109,7 @@ func (s *service) advice(ctx context.Context, v *ring.View, m *ringmodv1.ModuleV
 		a.Deprecated = wire.Line(f.Module.Deprecated)
 	}
 	for _, r := range f.Retract {
-		if len(a.GetRetractions()) < maxAdvice && concerns(r, m.GetVersion()) {
+		if len(a.GetRetractions()) < maxAdvice && retractionApplies(r, m.GetVersion()) {
 			a.Retractions = append(a.Retractions, &ringmodv1.Retraction{Low: r.Low, High: r.High, Rationale: wire.Line(r.Rationale)})
 		}
 	}
@@ -117,23 +117,23 @@ func (s *service) advice(ctx context.Context, v *ring.View, m *ringmodv1.ModuleV
 }
 
 // concerns tells whether a retraction is about a version; about any for "".
-func concerns(r *modfile.Retract, version string) bool {
+func retractionApplies(r *modfile.Retract, version string) bool {
 	return version == "" || semver.IsValid(version) && resolve.Covers(r.VersionInterval, version)
 }
 
-var errNotHeld = errors.New("not cached on any reachable node")
+var errNotCached = errors.New("not cached on any reachable node")
 
 // readHeld reads what nodes hold, of lists the one that was got last.
-func (s *service) readHeld(ctx context.Context, v *ring.View, t target.Target) ([]byte, error) {
-	holder, youngest := "", (*ringmodv1.Copy)(nil)
-	for id, held := range s.holdings(ctx, v, []target.Target{t}) {
-		c := held[0].GetCopy()
-		if c != nil && (youngest == nil || c.GetAge().AsDuration() < youngest.GetAge().AsDuration()) {
-			holder, youngest = id, c
+func (s *service) readCached(ctx context.Context, v *ring.View, t target.Target) ([]byte, error) {
+	holder, newest := "", (*ringmodv1.Copy)(nil)
+	for id, holdings := range s.holdings(ctx, v, []target.Target{t}) {
+		c := holdings[0].GetCopy()
+		if c != nil && (newest == nil || c.GetAge().AsDuration() < newest.GetAge().AsDuration()) {
+			holder, newest = id, c
 		}
 	}
-	if youngest == nil {
-		return nil, errNotHeld
+	if newest == nil {
+		return nil, errNotCached
 	}
 	obj, err := s.peek(ctx, holder, t)
 	if err != nil {
@@ -147,7 +147,7 @@ func (s *service) peek(ctx context.Context, id string, t target.Target) (*cache.
 	req := cache.Request{Target: t, Mode: cache.Peek}
 	if id == s.cfg.Self {
 		if s.cfg.Filler == nil {
-			return nil, errNotHeld
+			return nil, errNotCached
 		}
 		return s.cfg.Filler.Get(store.Unused(ctx), req)
 	}

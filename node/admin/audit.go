@@ -29,14 +29,14 @@ type Auditor interface {
 }
 
 const (
-	findingsAtOnce = 200 // in a message; Stat takes 256 targets
-	maxAuditNames  = 1000
+	findingsPerMessage = 200 // in a message; Stat takes 256 targets
+	maxAuditNames      = 1000
 )
 
 func (s *service) Audit(req *ringmodv1.AuditRequest, stream grpc.ServerStreamingServer[ringmodv1.AuditResponse]) (err error) {
-	ctx, cancel := s.untilEnding(stream.Context())
+	ctx, cancel := s.withShutdown(stream.Context())
 	defer cancel()
-	defer s.end(ctx, "Audit", &err)
+	defer s.finish(ctx, "Audit", &err)
 	if err := checkAudit(req.GetModules()); err != nil {
 		return err
 	}
@@ -76,7 +76,7 @@ func (s *service) auditCall(req *ringmodv1.AuditRequest) streamCall[ringmodv1.Au
 			return client.Audit(ctx, &ringmodv1.AuditRequest{Modules: req.GetModules(), Now: req.GetNow(), Local: true})
 		},
 		valid: func(r *ringmodv1.AuditResponse, id string) bool {
-			return r.GetNodeId() == id && len(r.GetFindings()) <= findingsAtOnce
+			return r.GetNodeId() == id && len(r.GetFindings()) <= findingsPerMessage
 		},
 	}
 	if !req.GetNow() {
@@ -107,7 +107,7 @@ func (s *service) auditLocal(ctx context.Context, req *ringmodv1.AuditRequest, s
 		return &ringmodv1.AuditResponse{NodeId: s.cfg.Self, Looked: last.GetLooked(), Total: last.GetTotal(), Troubled: last.GetTroubled(), Trouble: last.GetTrouble()}
 	}
 	if req.GetNow() {
-		s.order(ctx).InfoContext(ctx, "audit requested", "modules", len(req.GetModules()))
+		s.operatorLog(ctx).InfoContext(ctx, "audit requested", "modules", len(req.GetModules()))
 		err := s.cfg.Auditor.AuditNow(ctx, req.GetModules(), func(p audit.Progress) error {
 			last = &ringmodv1.AuditResponse{
 				NodeId: s.cfg.Self, Looked: uint32(p.Looked), Total: uint32(p.Total), Troubled: uint32(p.Troubled), Trouble: wire.Line(p.Trouble),
@@ -122,9 +122,9 @@ func (s *service) auditLocal(ctx context.Context, req *ringmodv1.AuditRequest, s
 	for _, f := range s.cfg.Auditor.List(ctx, req.GetModules()) {
 		findings = append(findings, findingOf(f, time.Now()))
 	}
-	for some := range slices.Chunk(findings, findingsAtOnce) {
+	for batch := range slices.Chunk(findings, findingsPerMessage) {
 		r := next()
-		r.Findings = some
+		r.Findings = batch
 		if err := send(r); err != nil {
 			return err
 		}
@@ -172,9 +172,9 @@ func (s *service) addUses(ctx context.Context, findings []*ringmodv1.AuditFindin
 	if v == nil || len(targets) == 0 {
 		return
 	}
-	for _, held := range s.holdings(ctx, v, targets) {
+	for _, holdings := range s.holdings(ctx, v, targets) {
 		for i, f := range findings {
-			c := held[i].GetCopy()
+			c := holdings[i].GetCopy()
 			f.Uses += c.GetUses()
 			if used := c.GetUsedAge(); used != nil && (f.GetUsedAge() == nil || used.AsDuration() < f.GetUsedAge().AsDuration()) {
 				f.UsedAge = used

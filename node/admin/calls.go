@@ -32,7 +32,7 @@ func (s *service) errGateway() error {
 // nodes returns the nodes of the cluster, and whether each is up.
 func (s *service) nodes() map[string]bool {
 	nodes := make(map[string]bool)
-	up := s.ups(s.cfg.Membership.Members())
+	up := s.liveness(s.cfg.Membership.Members())
 	for _, m := range s.cfg.Membership.Snapshot().GetMembers() {
 		if m.GetRole() == ringmodv1.Role_ROLE_NODE && !ring.State(m.GetState()).IsTombstone() {
 			nodes[m.GetId()] = up(m.GetId())

@@ -19,22 +19,22 @@ import (
 )
 
 const (
-	progressEvery = time.Second // admin.proto
-	maxPatience   = time.Hour   // for streams at the end of a drain
-	probeTimeout  = 3 * time.Second
+	progressInterval = time.Second // admin.proto
+	maxStreamTimeout = time.Hour   // for streams at the end of a drain
+	probeTimeout     = 3 * time.Second
 )
 
 func (s *service) Drain(req *ringmodv1.DrainRequest, stream grpc.ServerStreamingServer[ringmodv1.DrainResponse]) (err error) {
-	defer s.end(stream.Context(), "Drain", &err)
-	if wait := req.GetStreamTimeout().AsDuration(); wait < 0 || wait > maxPatience {
-		return status.Errorf(codes.InvalidArgument, "the stream timeout must be between 0 and %v, got %v", maxPatience, wait)
+	defer s.finish(stream.Context(), "Drain", &err)
+	if wait := req.GetStreamTimeout().AsDuration(); wait < 0 || wait > maxStreamTimeout {
+		return status.Errorf(codes.InvalidArgument, "the stream timeout must be between 0 and %v, got %v", maxStreamTimeout, wait)
 	}
 	if req.GetNodeId() == s.cfg.Self {
 		return s.drainSelf(req, stream)
 	}
 	// A node that has just restarted may still be known at its old address.
 	for deadline := time.Now().Add(reconnectTimeout); ; {
-		err := s.passDrain(req, stream)
+		err := s.forwardDrain(req, stream)
 		if status.Code(err) != codes.Unavailable || time.Now().After(deadline) || work.Sleep(stream.Context(), reconnectDelay) != nil {
 			return err
 		}
@@ -49,7 +49,7 @@ const (
 // drainSelf leaves, and reports until it has left.
 func (s *service) drainSelf(req *ringmodv1.DrainRequest, stream grpc.ServerStreamingServer[ringmodv1.DrainResponse]) error {
 	if s.cfg.Leaver == nil {
-		return errHoldsNothing(s.cfg.Self)
+		return errDrainGateway(s.cfg.Self)
 	}
 	ctx := stream.Context()
 	err := s.cfg.Leaver.Drain(context.WithoutCancel(ctx), req.GetStreamTimeout().AsDuration())
@@ -59,14 +59,14 @@ func (s *service) drainSelf(req *ringmodv1.DrainRequest, stream grpc.ServerStrea
 	case err != nil:
 		return status.Errorf(codes.Internal, "%s cannot leave: %v", s.cfg.Self, err)
 	}
-	tick := time.NewTicker(progressEvery)
+	tick := time.NewTicker(progressInterval)
 	defer tick.Stop()
 	for {
 		h, err := s.cfg.Leaver.Handover()
 		if err != nil {
 			return status.Error(codes.Aborted, err.Error())
 		}
-		r := progress(h)
+		r := drainProgress(h)
 		r.Replicated = h.Gone && h.Known && h.Declined == 0 && h.Lost == 0
 		if err := stream.Send(r); err != nil || h.Gone {
 			return err
@@ -79,7 +79,7 @@ func (s *service) drainSelf(req *ringmodv1.DrainRequest, stream grpc.ServerStrea
 	}
 }
 
-func progress(h life.Handover) *ringmodv1.DrainResponse {
+func drainProgress(h life.Handover) *ringmodv1.DrainResponse {
 	r := &ringmodv1.DrainResponse{
 		State: ringmodv1.MemberState_MEMBER_STATE_LEAVING, Counted: h.Known,
 		ObjectsLeft: uint64(max(0, h.Objects)), BytesLeft: uint64(max(0, h.Bytes)), StreamsLeft: uint32(max(0, h.Streams)),
@@ -92,18 +92,18 @@ func progress(h life.Handover) *ringmodv1.DrainResponse {
 }
 
 // passDrain lets another node leave, and passes on what it reports.
-func (s *service) passDrain(req *ringmodv1.DrainRequest, stream grpc.ServerStreamingServer[ringmodv1.DrainResponse]) error {
+func (s *service) forwardDrain(req *ringmodv1.DrainRequest, stream grpc.ServerStreamingServer[ringmodv1.DrainResponse]) error {
 	ctx, id := stream.Context(), req.GetNodeId()
 	m, known := s.member(id)
 	switch {
 	case !known:
 		return status.Errorf(codes.NotFound, "unknown member %q", id)
 	case m.Entry.State == ring.Left:
-		return stream.Send(progress(life.Handover{Known: true, Gone: true}))
+		return stream.Send(drainProgress(life.Handover{Known: true, Gone: true}))
 	case m.Entry.State == ring.Forgotten:
 		return status.Errorf(codes.FailedPrecondition, "%s has been forgotten and owns no data", id)
 	case m.Entry.Role != ring.Node:
-		return errHoldsNothing(id)
+		return errDrainGateway(id)
 	case !m.Up:
 		return status.Errorf(codes.FailedPrecondition, "%s is down and cannot hand over its data: restart it to drain it, or forget it if it will not come back", id)
 	}
@@ -111,11 +111,11 @@ func (s *service) passDrain(req *ringmodv1.DrainRequest, stream grpc.ServerStrea
 	if err != nil {
 		return status.Errorf(codes.Unavailable, "%s is unreachable: %v", id, err)
 	}
-	from, err := ringmodv1.NewAdminServiceClient(conn).Drain(identity.PassOn(ctx), req)
+	remote, err := ringmodv1.NewAdminServiceClient(conn).Drain(identity.PassOn(ctx), req)
 	started := false
 	for err == nil {
 		var r *ringmodv1.DrainResponse
-		if r, err = from.Recv(); err == nil {
+		if r, err = remote.Recv(); err == nil {
 			started, err = true, stream.Send(r)
 		}
 		if err == nil && r.GetState() == ringmodv1.MemberState_MEMBER_STATE_LEFT {
@@ -123,7 +123,7 @@ func (s *service) passDrain(req *ringmodv1.DrainRequest, stream grpc.ServerStrea
 		}
 	}
 	if m, _ := s.member(id); m.Entry.State == ring.Left && ctx.Err() == nil { // its process was faster than its last word
-		return stream.Send(progress(life.Handover{Known: true, Gone: true}))
+		return stream.Send(drainProgress(life.Handover{Known: true, Gone: true}))
 	}
 	if started && status.Code(err) == codes.Unavailable {
 		return status.Errorf(codes.Aborted, "lost the connection to %s before it left; if it has stopped, restart it to resume the drain", id)
@@ -140,14 +140,14 @@ func (s *service) member(id string) (member.Status, bool) {
 	return member.Status{}, false
 }
 
-func errHoldsNothing(id string) error {
+func errDrainGateway(id string) error {
 	return status.Errorf(codes.InvalidArgument, "%s is a gateway and stores no modules: stop it without draining", id)
 }
 
 // SetState implements AdminService. A member writes its own states itself; that it will
 // not come back is all that others can write.
 func (s *service) SetState(ctx context.Context, req *ringmodv1.SetStateRequest) (_ *ringmodv1.SetStateResponse, err error) {
-	defer s.end(ctx, "SetState", &err)
+	defer s.finish(ctx, "SetState", &err)
 	id := req.GetMemberId()
 	if req.GetState() != ringmodv1.MemberState_MEMBER_STATE_FORGOTTEN {
 		return nil, status.Error(codes.InvalidArgument, "the state must be FORGOTTEN; use Drain to remove a running node")

@@ -20,57 +20,57 @@ import (
 )
 
 // leaver hands over an object a second once it was told to leave.
-type leaver struct {
-	mu      sync.Mutex
-	refuses error
-	since   time.Time
-	streams time.Duration
-	refused int64 // objects that were declined
-	lost    int64
-	waiting string
-	stops   time.Duration // after which its process ends; 0: never
+type fakeLeaver struct {
+	mu            sync.Mutex
+	drainErr      error
+	started       time.Time
+	streamTimeout time.Duration
+	declined      int64 // objects that were declined
+	lost          int64
+	waiting       string
+	stopsAfter    time.Duration // after which its process ends; 0: never
 }
 
-const leavesAfter = 3 * time.Second
+const drainDuration = 3 * time.Second
 
-func (l *leaver) Drain(_ context.Context, streams time.Duration) error {
+func (l *fakeLeaver) Drain(_ context.Context, streamTimeout time.Duration) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.refuses == nil && l.since.IsZero() {
-		l.since, l.streams = time.Now(), streams
+	if l.drainErr == nil && l.started.IsZero() {
+		l.started, l.streamTimeout = time.Now(), streamTimeout
 	}
-	return l.refuses
+	return l.drainErr
 }
 
-func (l *leaver) Handover() (life.Handover, error) {
+func (l *fakeLeaver) Handover() (life.Handover, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	took := time.Since(l.since)
-	if l.stops > 0 && took >= l.stops {
+	took := time.Since(l.started)
+	if l.stopsAfter > 0 && took >= l.stopsAfter {
 		return life.Handover{}, life.ErrEnded
 	}
-	left := int64((leavesAfter - took) / time.Second)
+	left := int64((drainDuration - took) / time.Second)
 	return life.Handover{
-		Known: true, Objects: max(0, left), Bytes: 10 * max(0, left), Streams: 1, Gone: took >= leavesAfter, Declined: l.refused, Lost: l.lost, Waiting: l.waiting,
+		Known: true, Objects: max(0, left), Bytes: 10 * max(0, left), Streams: 1, Gone: took >= drainDuration, Declined: l.declined, Lost: l.lost, Waiting: l.waiting,
 	}, nil
 }
 
 // drained is a cluster whose nodes n1 and n2 can leave.
-func drained(t *testing.T, edit ...func(*leaver)) (*scrubbed, *leaver) {
+func newDrainCluster(t *testing.T, edit ...func(*fakeLeaver)) (*scrubCluster, *fakeLeaver) {
 	t.Helper()
-	c := newScrubbed(t)
-	l := &leaver{}
+	c := newScrubCluster(t)
+	l := &fakeLeaver{}
 	for _, f := range edit {
 		f(l)
 	}
 	cfg := c.config("n2")
 	cfg.Leaver = l
-	c.reserve("n2", cfg)
+	c.replaceMember("n2", cfg)
 	return c, l
 }
 
 // drain returns the objects that were left in each message, and how it ended.
-func (c *scrubbed) drain(ctx context.Context, via string, req *ringmodv1.DrainRequest) (left []uint64, last ringmodv1.MemberState, err error) {
+func (c *scrubCluster) drain(ctx context.Context, via string, req *ringmodv1.DrainRequest) (left []uint64, last ringmodv1.MemberState, err error) {
 	stream, err := c.operator(via).Drain(ctx, req)
 	for err == nil {
 		var r *ringmodv1.DrainResponse
@@ -88,24 +88,24 @@ func (c *scrubbed) drain(ctx context.Context, via string, req *ringmodv1.DrainRe
 }
 
 // A node reports each second how far it is, by way of any member.
-func TestDrain(t *testing.T) {
+func TestDrainReportsProgressEverySecond(t *testing.T) {
 	t.Parallel()
 	for _, via := range []string{"n2", "n1"} {
 		synctest.Test(t, func(t *testing.T) {
-			c, l := drained(t)
+			c, l := newDrainCluster(t)
 			left, last, err := c.drain(t.Context(), via, &ringmodv1.DrainRequest{NodeId: "n2", StreamTimeout: durationpb.New(time.Minute)})
-			if err != nil || len(left) != 4 || left[0] != 3 || left[3] != 0 || last != ringmodv1.MemberState_MEMBER_STATE_LEFT || l.streams != time.Minute {
-				t.Errorf("via %s: %v, %v, %v with %v for streams, want 3 2 1 0, left, a minute", via, left, last, err, l.streams)
+			if err != nil || len(left) != 4 || left[0] != 3 || left[3] != 0 || last != ringmodv1.MemberState_MEMBER_STATE_LEFT || l.streamTimeout != time.Minute {
+				t.Errorf("via %s: %v, %v, %v with %v for streams, want 3 2 1 0, left, a minute", via, left, last, err, l.streamTimeout)
 			}
 		})
 	}
 }
 
 // A caller that goes stops nothing, and may come back.
-func TestDrainGoesOnWithoutItsCaller(t *testing.T) {
+func TestDrainContinuesAfterClientDisconnects(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, _ := drained(t)
+		c, _ := newDrainCluster(t)
 		ctx, cancel := context.WithTimeout(t.Context(), 1500*time.Millisecond)
 		defer cancel()
 		if left, _, err := c.drain(ctx, "n1", &ringmodv1.DrainRequest{NodeId: "n2"}); status.Code(err) != codes.DeadlineExceeded || len(left) != 2 {
@@ -118,10 +118,10 @@ func TestDrainGoesOnWithoutItsCaller(t *testing.T) {
 }
 
 // What cannot be drained, and why.
-func TestDrainRefuses(t *testing.T) {
+func TestDrainExplainsWhyAMemberCannotBeDrained(t *testing.T) {
 	t.Parallel()
-	state := func(id string, s ring.State) func(*scrubbed) {
-		return func(c *scrubbed) {
+	state := func(id string, s ring.State) func(*scrubCluster) {
+		return func(c *scrubCluster) {
 			for i := range c.entries {
 				if c.entries[i].ID == id {
 					c.entries[i].State = s
@@ -131,22 +131,22 @@ func TestDrainRefuses(t *testing.T) {
 	}
 	for _, test := range []struct {
 		id   string
-		edit func(*scrubbed)
-		node func(*leaver)
+		edit func(*scrubCluster)
+		node func(*fakeLeaver)
 		code codes.Code
 		want string
 	}{
 		{"n9", nil, nil, codes.NotFound, "unknown member"},
 		{"g1", nil, nil, codes.InvalidArgument, "gateway"},
-		{"n2", func(c *scrubbed) { c.down = []string{"n2"} }, nil, codes.FailedPrecondition, "is down"},
+		{"n2", func(c *scrubCluster) { c.down = []string{"n2"} }, nil, codes.FailedPrecondition, "is down"},
 		{"n2", state("n2", ring.Forgotten), nil, codes.FailedPrecondition, "forgotten"},
 		{"n2", state("n2", ring.Left), nil, codes.OK, ""},
-		{"n2", nil, func(l *leaver) { l.refuses = life.ErrLast }, codes.FailedPrecondition, "no other active node"},
-		{"n2", nil, func(l *leaver) { l.refuses = errors.New("disk") }, codes.Internal, "disk"},
-		{"n2", nil, func(l *leaver) { l.stops = time.Second }, codes.Aborted, "drain resumes"},
+		{"n2", nil, func(l *fakeLeaver) { l.drainErr = life.ErrLast }, codes.FailedPrecondition, "no other active node"},
+		{"n2", nil, func(l *fakeLeaver) { l.drainErr = errors.New("disk") }, codes.Internal, "disk"},
+		{"n2", nil, func(l *fakeLeaver) { l.stopsAfter = time.Second }, codes.Aborted, "drain resumes"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			c, _ := drained(t, func(l *leaver) {
+			c, _ := newDrainCluster(t, func(l *fakeLeaver) {
 				if test.node != nil {
 					test.node(l)
 				}
@@ -161,17 +161,17 @@ func TestDrainRefuses(t *testing.T) {
 		})
 	}
 	synctest.Test(t, func(t *testing.T) {
-		c, l := drained(t)
+		c, l := newDrainCluster(t)
 		for _, wait := range []time.Duration{-time.Second, 2 * time.Hour} {
 			_, _, err := c.drain(t.Context(), "n2", &ringmodv1.DrainRequest{NodeId: "n2", StreamTimeout: durationpb.New(wait)})
-			if status.Code(err) != codes.InvalidArgument || !l.since.IsZero() {
+			if status.Code(err) != codes.InvalidArgument || !l.started.IsZero() {
 				t.Errorf("streams for %v: %v, want InvalidArgument", wait, err)
 			}
 		}
 	})
 }
 
-func TestSetState(t *testing.T) {
+func TestSetStateOnlyForgetsMembersThatAreDownUnlessForced(t *testing.T) {
 	t.Parallel()
 	const forgotten = ringmodv1.MemberState_MEMBER_STATE_FORGOTTEN
 	for _, test := range []struct {
@@ -189,7 +189,7 @@ func TestSetState(t *testing.T) {
 		{"n3", 0, false, codes.InvalidArgument, "Drain"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			c := newScrubbed(t)
+			c := newScrubCluster(t)
 			c.down = []string{"n3"}
 			resp, err := c.operator("n1").SetState(t.Context(), &ringmodv1.SetStateRequest{MemberId: test.id, State: test.state, Force: test.force})
 			if status.Code(err) != test.code || err != nil && !strings.Contains(err.Error(), test.want) {
@@ -204,13 +204,13 @@ func TestSetState(t *testing.T) {
 
 func TestForgetProbesAMemberThatAppearsUp(t *testing.T) {
 	t.Parallel()
-	for mood, want := range map[mood]codes.Code{dead: codes.OK, well: codes.FailedPrecondition, unknown: codes.FailedPrecondition} {
+	for b, want := range map[behavior]codes.Code{dead: codes.OK, healthy: codes.FailedPrecondition, noConn: codes.FailedPrecondition} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, entry("n1", "eu", ""), entry("n2", "eu", ""))
-			c.moods["n2"] = mood
+			c.behaviors["n2"] = b
 			_, err := c.operator("n1").SetState(t.Context(), &ringmodv1.SetStateRequest{MemberId: "n2", State: ringmodv1.MemberState_MEMBER_STATE_FORGOTTEN})
 			if status.Code(err) != want || (c.entries[1].State == ring.Forgotten) != (want == codes.OK) {
-				t.Errorf("mood %d: got %v and state %v, want %v", mood, err, c.entries[1].State, want)
+				t.Errorf("behavior %d: got %v and state %v, want %v", b, err, c.entries[1].State, want)
 			}
 		})
 	}
@@ -220,7 +220,7 @@ func TestDrainReportsFullReplicationOnlyIfNothingWasDeclined(t *testing.T) {
 	t.Parallel()
 	for _, declined := range []int64{0, 2} {
 		synctest.Test(t, func(t *testing.T) {
-			c, _ := drained(t, func(l *leaver) { l.refused = declined })
+			c, _ := newDrainCluster(t, func(l *fakeLeaver) { l.declined = declined })
 			stream, err := c.operator("n1").Drain(t.Context(), &ringmodv1.DrainRequest{NodeId: "n2"})
 			for left := false; !left; {
 				var r *ringmodv1.DrainResponse
@@ -239,7 +239,7 @@ func TestDrainReportsFullReplicationOnlyIfNothingWasDeclined(t *testing.T) {
 func TestDrainWithLostObjectsIsNotFullyReplicated(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, _ := drained(t, func(l *leaver) { l.lost, l.since = 2, time.Now().Add(-leavesAfter) })
+		c, _ := newDrainCluster(t, func(l *fakeLeaver) { l.lost, l.started = 2, time.Now().Add(-drainDuration) })
 		stream, err := c.operator("n1").Drain(t.Context(), &ringmodv1.DrainRequest{NodeId: "n2"})
 		if err != nil {
 			t.Fatal(err)
@@ -250,11 +250,11 @@ func TestDrainWithLostObjectsIsNotFullyReplicated(t *testing.T) {
 	})
 }
 
-func TestStatusShowsWhatADrainWaitsFor(t *testing.T) {
+func TestStatusShowsWhyADrainIsBlocked(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const waiting = "n3 is down"
-		c, _ := drained(t, func(l *leaver) { l.waiting = waiting })
+		c, _ := newDrainCluster(t, func(l *fakeLeaver) { l.waiting = waiting })
 		for i := range c.entries {
 			if c.entries[i].ID == "n2" {
 				c.entries[i].State = ring.Leaving

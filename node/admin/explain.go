@@ -20,8 +20,8 @@ import (
 )
 
 func (s *service) Explain(ctx context.Context, req *ringmodv1.ExplainRequest) (_ *ringmodv1.ExplainResponse, err error) {
-	defer s.end(ctx, "Explain", &err)
-	targets, err := subject(req)
+	defer s.finish(ctx, "Explain", &err)
+	targets, err := explainTargets(req)
 	if err != nil {
 		return nil, err
 	}
@@ -29,14 +29,14 @@ func (s *service) Explain(ctx context.Context, req *ringmodv1.ExplainRequest) (_
 	if v == nil {
 		return nil, status.Error(codes.FailedPrecondition, "this member has not joined a cluster yet")
 	}
-	up := s.ups(s.cfg.Membership.Members())
-	about := s.learn(ctx, v, req.GetModule())
-	versions := s.versions(ctx, req.GetModule())
-	held := s.holdings(ctx, v, targets)
+	up := s.liveness(s.cfg.Membership.Members())
+	waitAdvice := s.startAdvice(ctx, v, req.GetModule())
+	waitVersions := s.startVersions(ctx, req.GetModule())
+	holdings := s.holdings(ctx, v, targets)
 	resp := &ringmodv1.ExplainResponse{ViewDigest: v.Digest(), ViewSeq: v.Seq()}
 	for i, t := range targets {
 		x := explain(v, up, t, func(id string) *ringmodv1.Holding {
-			if all, ok := held[id]; ok {
+			if all, ok := holdings[id]; ok {
 				return all[i]
 			}
 			return nil
@@ -46,17 +46,17 @@ func (s *service) Explain(ctx context.Context, req *ringmodv1.ExplainRequest) (_
 		}
 		resp.Objects = append(resp.Objects, x)
 	}
-	resp.Findings, resp.Advice = about()
-	if resp.Held = versions(); len(resp.GetHeld().GetVersions()) == 0 {
-		resp.Near, resp.Archived = s.elsewhere(ctx, targets[0], held)
+	resp.Findings, resp.Advice = waitAdvice()
+	if resp.Held = waitVersions(); len(resp.GetHeld().GetVersions()) == 0 {
+		resp.Near, resp.Archived = s.alternatives(ctx, targets[0], holdings)
 	}
 	return resp, nil
 }
 
 // elsewhere returns names of what is held that are like the module of t, where no version of it
 // is, and which versions the archive has. held is what each node has said to hold of t and its siblings.
-func (s *service) elsewhere(ctx context.Context, t target.Target, held map[string][]*ringmodv1.Holding) (near, archived []string) {
-	for _, all := range held {
+func (s *service) alternatives(ctx context.Context, t target.Target, holdings map[string][]*ringmodv1.Holding) (near, archived []string) {
+	for _, all := range holdings {
 		if slices.ContainsFunc(all, func(h *ringmodv1.Holding) bool { return h.GetCopy() != nil }) {
 			return nil, nil
 		}
@@ -71,7 +71,7 @@ func (s *service) elsewhere(ctx context.Context, t target.Target, held map[strin
 	if s.cfg.Archived != nil {
 		archived = s.cfg.Archived(ctx, n)
 	}
-	return s.look(ctx, n, true, slices.Sorted(maps.Keys(held))).GetNear(), archived
+	return s.cachedVersions(ctx, n, true, slices.Sorted(maps.Keys(holdings))).GetNear(), archived
 }
 
 // holdings returns each node's state of targets. Nodes that fail or time out are omitted.
@@ -113,11 +113,11 @@ func (s *service) localHoldings(ctx context.Context, targets []target.Target) ([
 	return all, nil
 }
 
-func explain(v *ring.View, up func(id string) bool, t target.Target, held func(id string) *ringmodv1.Holding) *ringmodv1.Explanation {
+func explain(v *ring.View, up func(id string) bool, t target.Target, holding func(id string) *ringmodv1.Holding) *ringmodv1.Explanation {
 	p := ring.OfTarget(t)
 	x := &ringmodv1.Explanation{Target: t.String(), Partition: uint32(p)}
 	for _, region := range regionsOf(v) {
-		x.Ranks = append(x.Ranks, ranks(v, region, p, up, held)...)
+		x.Ranks = append(x.Ranks, ranks(v, region, p, up, holding)...)
 	}
 	for _, region := range v.Next().Homes(p) {
 		if i, ok := coordinator(v, region, p, up); ok && v.Member(i).Fetch() == ring.FetchShared {
@@ -130,15 +130,15 @@ func explain(v *ring.View, up func(id string) bool, t target.Target, held func(i
 
 // ranks returns the replicas of a region, then its other nodes that have something
 // to say, by id.
-func ranks(v *ring.View, region string, p ring.Partition, up func(id string) bool, held func(id string) *ringmodv1.Holding) []*ringmodv1.Rank {
-	lead, led := coordinator(v, region, p, up)
+func ranks(v *ring.View, region string, p ring.Partition, up func(id string) bool, holding func(id string) *ringmodv1.Holding) []*ringmodv1.Rank {
+	coord, hasCoord := coordinator(v, region, p, up)
 	replicas := v.Next().Replicas(region, p)
 	var all []*ringmodv1.Rank
 	add := func(i ring.Index, rank *uint32) {
 		m := v.Member(i)
 		r := &ringmodv1.Rank{
 			Region: region, Rank: rank, NodeId: m.ID, State: ringmodv1.MemberState(m.State),
-			Up: up(m.ID), Coordinator: led && i == lead, Holding: held(m.ID),
+			Up: up(m.ID), Coordinator: hasCoord && i == coord, Holding: holding(m.ID),
 		}
 		if h := r.GetHolding(); h != nil {
 			r.LastError, r.LastErrorAge, h.LastError, h.LastErrorAge = h.GetLastError(), h.GetLastErrorAge(), nil, nil
@@ -182,7 +182,7 @@ const latestQuery = "latest"
 
 // subject returns the targets that a request is about. Its errors are made for
 // the person who typed the name.
-func subject(req *ringmodv1.ExplainRequest) ([]target.Target, error) {
+func explainTargets(req *ringmodv1.ExplainRequest) ([]target.Target, error) {
 	var targets []target.Target
 	var err error
 	switch s := req.GetSubject().(type) {
@@ -206,22 +206,22 @@ func subject(req *ringmodv1.ExplainRequest) ([]target.Target, error) {
 func Targets(m module.Version) ([]target.Target, error) {
 	switch m.Version {
 	case "":
-		return each(func(k target.Kind) (target.Target, error) { return target.ForModule(m.Path, k) }, target.List, target.Latest)
+		return targetsOfKinds(func(k target.Kind) (target.Target, error) { return target.ForModule(m.Path, k) }, target.List, target.Latest)
 	case latestQuery:
-		return each(func(k target.Kind) (target.Target, error) { return target.ForModule(m.Path, k) }, target.Latest)
+		return targetsOfKinds(func(k target.Kind) (target.Target, error) { return target.ForModule(m.Path, k) }, target.Latest)
 	}
 	info, err := target.ForVersion(m, target.Info)
 	if err != nil || info.Kind == target.Query {
 		return []target.Target{info}, err
 	}
-	return each(info.Sibling, target.Info, target.Mod, target.Zip)
+	return targetsOfKinds(info.Sibling, target.Info, target.Mod, target.Zip)
 }
 
-func each(of func(target.Kind) (target.Target, error), kinds ...target.Kind) ([]target.Target, error) {
+func targetsOfKinds(newTarget func(target.Kind) (target.Target, error), kinds ...target.Kind) ([]target.Target, error) {
 	targets := make([]target.Target, len(kinds))
 	for i, kind := range kinds {
 		var err error
-		if targets[i], err = of(kind); err != nil {
+		if targets[i], err = newTarget(kind); err != nil {
 			return nil, err
 		}
 	}

@@ -21,11 +21,11 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-func aboutTarget(name string) *ringmodv1.ExplainRequest {
+func explainTargetRequest(name string) *ringmodv1.ExplainRequest {
 	return &ringmodv1.ExplainRequest{Subject: &ringmodv1.ExplainRequest_Target{Target: name}}
 }
 
-func aboutModule(path, version string) *ringmodv1.ExplainRequest {
+func explainModuleRequest(path, version string) *ringmodv1.ExplainRequest {
 	return &ringmodv1.ExplainRequest{Subject: &ringmodv1.ExplainRequest_Module{Module: &ringmodv1.ModuleVersion{Path: path, Version: version}}}
 }
 
@@ -51,16 +51,16 @@ func ranked(t *testing.T, v *ring.View, region, name string) []string {
 }
 
 // place is a rank as a test wants it: region, rank, id, what it is and has.
-func place(r *ringmodv1.Rank) string {
+func formatRank(r *ringmodv1.Rank) string {
 	words := []string{r.GetRegion(), "-", r.GetNodeId()}
 	if r.Rank != nil {
 		words[1] = fmt.Sprint(r.GetRank())
 	}
-	for word, is := range map[string]bool{
+	for word, set := range map[string]bool{
 		"1 down": !r.GetUp(), "2 coordinator": r.GetCoordinator(), "3 silent": r.GetHolding() == nil, "4 copy": r.GetHolding().GetCopy() != nil,
 		"5 failed": r.GetLastError() != nil, "6 negative": r.GetHolding().GetNegative() != nil,
 	} {
-		if is {
+		if set {
 			words = append(words, word)
 		}
 	}
@@ -68,25 +68,25 @@ func place(r *ringmodv1.Rank) string {
 	return strings.Join(words, " ")
 }
 
-func places(x *ringmodv1.Explanation) []string {
+func formatRanks(x *ringmodv1.Explanation) []string {
 	var all []string
 	for _, r := range x.GetRanks() {
-		all = append(all, place(r))
+		all = append(all, formatRank(r))
 	}
 	return all
 }
 
-func checkPlaces(t *testing.T, x *ringmodv1.Explanation, want ...string) {
+func checkRanks(t *testing.T, x *ringmodv1.Explanation, want ...string) {
 	t.Helper()
-	if got := places(x); !slices.Equal(got, want) {
+	if got := formatRanks(x); !slices.Equal(got, want) {
 		t.Errorf("%s:\ngot  %q\nwant %q", x.GetTarget(), got, want)
 	}
 }
 
 // explainOne asks about one target.
-func explainOne(t *testing.T, c *cluster, asked, name string) *ringmodv1.Explanation {
+func explainOne(t *testing.T, c *cluster, via, name string) *ringmodv1.Explanation {
 	t.Helper()
-	resp, err := c.operator(asked).Explain(t.Context(), aboutTarget(name))
+	resp, err := c.operator(via).Explain(t.Context(), explainTargetRequest(name))
 	if err != nil || len(resp.GetObjects()) != 1 {
 		t.Fatalf("got %v, %v, want one object", resp, err)
 	}
@@ -103,20 +103,20 @@ func fiveNodes(t *testing.T) *cluster {
 	return newCluster(t, gateway, entry("a", "eu", ""), entry("b", "eu", ""), entry("c", "eu", ""), entry("d", "eu", ""), entry("e", "us", ""))
 }
 
-func TestExplainTellsWhoHasWhat(t *testing.T) {
+func TestExplainShowsEachNodesRankAndCacheState(t *testing.T) {
 	t.Parallel()
-	for _, asked := range []string{"a", "e", "g1"} {
+	for _, via := range []string{"a", "e", "g1"} {
 		synctest.Test(t, func(t *testing.T) {
 			c := fiveNodes(t)
 			eu := ranked(t, c.view, "eu", zip)
 			first, second, last := eu[0], eu[1], eu[3] // the one before last has nothing to say
 			failure := &ringmodv1.ErrorDetail{Reason: ringmodv1.Reason_REASON_UPSTREAM_BROKEN, Source: "mirror.example.com", Text: "500"}
-			c.hold(second, &ringmodv1.Holding{Target: zip, Copy: &ringmodv1.Copy{Target: zip, Size: 7}})
-			c.hold(last, &ringmodv1.Holding{Target: zip, Copy: &ringmodv1.Copy{Target: zip, Size: 7}})
-			c.hold(first, &ringmodv1.Holding{Target: zip, LastError: failure, LastErrorAge: seconds(50)})
-			c.hold("e", &ringmodv1.Holding{Target: zip, Negative: &ringmodv1.Negative{Age: seconds(3)}})
-			x := explainOne(t, c, asked, zip)
-			checkPlaces(
+			c.setHolding(second, &ringmodv1.Holding{Target: zip, Copy: &ringmodv1.Copy{Target: zip, Size: 7}})
+			c.setHolding(last, &ringmodv1.Holding{Target: zip, Copy: &ringmodv1.Copy{Target: zip, Size: 7}})
+			c.setHolding(first, &ringmodv1.Holding{Target: zip, LastError: failure, LastErrorAge: seconds(50)})
+			c.setHolding("e", &ringmodv1.Holding{Target: zip, Negative: &ringmodv1.Negative{Age: seconds(3)}})
+			x := explainOne(t, c, via, zip)
+			checkRanks(
 				t, x, "eu 0 "+first+" 2 coordinator 5 failed", "eu 1 "+second+" 4 copy", "eu - "+last+" 4 copy",
 				"us 0 e 2 coordinator 6 negative",
 			)
@@ -132,21 +132,21 @@ func TestExplainTellsWhoHasWhat(t *testing.T) {
 	}
 }
 
-func TestExplainInTrouble(t *testing.T) {
+func TestExplainShowsFallbackCoordinatorWhenReplicasAreDown(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := fiveNodes(t)
 		eu := ranked(t, c.view, "eu", zip)
-		asked := eu[3]
-		c.moods[eu[0]], c.moods[eu[1]], c.moods["e"] = dead, hanging, lying
+		via := eu[3]
+		c.behaviors[eu[0]], c.behaviors[eu[1]], c.behaviors["e"] = dead, hanging, mismatched
 		c.down = []string{eu[0], eu[1], "e"}
 		start := time.Now()
-		x := explainOne(t, c, asked, zip)
+		x := explainOne(t, c, via, zip)
 		if took := time.Since(start); took > 2*time.Second {
 			t.Errorf("took %v, want at most 2 s", took)
 		}
 		// The first spare rank stands in for the replicas.
-		checkPlaces(
+		checkRanks(
 			t, x, "eu 0 "+eu[0]+" 1 down 3 silent", "eu 1 "+eu[1]+" 1 down 3 silent", "eu - "+eu[2]+" 2 coordinator",
 			"us 0 e 1 down 3 silent",
 		)
@@ -154,10 +154,10 @@ func TestExplainInTrouble(t *testing.T) {
 			t.Errorf("home: got %q, want the one region that has a node up", got)
 		}
 		c.down = []string{eu[0], eu[1], eu[2], "e"}
-		if x = explainOne(t, c, asked, zip); x.GetRanks()[2].GetNodeId() != asked || !x.GetRanks()[2].GetCoordinator() {
-			t.Errorf("got %q, want %s to coordinate", places(x), asked)
+		if x = explainOne(t, c, via, zip); x.GetRanks()[2].GetNodeId() != via || !x.GetRanks()[2].GetCoordinator() {
+			t.Errorf("got %q, want %s to coordinate", formatRanks(x), via)
 		}
-		c.down = append(c.down, asked)
+		c.down = append(c.down, via)
 		if x = explainOne(t, c, "g1", zip); x.GetHomeRegion() != "" {
 			t.Errorf("home: got %q, want none", x.GetHomeRegion())
 		}
@@ -166,19 +166,19 @@ func TestExplainInTrouble(t *testing.T) {
 
 // TestExplainWhileNodesComeAndGo: a node that joins will own and does not coordinate yet,
 // one that leaves is listed for what it still holds.
-func TestExplainWhileNodesComeAndGo(t *testing.T) {
+func TestExplainListsJoiningAndLeavingNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		joining, leaving := entry("b", "eu", ""), entry("c", "eu", "")
 		joining.State, leaving.State = ring.Joining, ring.Leaving
 		c := newCluster(t, entry("a", "eu", ""), joining, leaving)
-		c.hold("c", &ringmodv1.Holding{Target: zip, Copy: &ringmodv1.Copy{Target: zip}})
+		c.setHolding("c", &ringmodv1.Holding{Target: zip, Copy: &ringmodv1.Copy{Target: zip}})
 		x := explainOne(t, c, "a", zip)
 		want := []string{"eu 0 a 2 coordinator", "eu 1 b", "eu - c 4 copy"}
 		if ranked(t, c.view, "eu", zip)[0] == "b" {
 			want = []string{"eu 0 b", "eu 1 a 2 coordinator", "eu - c 4 copy"}
 		}
-		checkPlaces(t, x, want...)
+		checkRanks(t, x, want...)
 		for _, r := range x.GetRanks() {
 			if want := map[string]ringmodv1.MemberState{"a": 2, "b": 1, "c": 3}[r.GetNodeId()]; r.GetState() != want {
 				t.Errorf("%s: got %v, want %v", r.GetNodeId(), r.GetState(), want)
@@ -186,27 +186,27 @@ func TestExplainWhileNodesComeAndGo(t *testing.T) {
 		}
 		c.down = []string{"a"}
 		if x = explainOne(t, c, "a", zip); !slices.ContainsFunc(x.GetRanks(), func(r *ringmodv1.Rank) bool { return r.GetCoordinator() && r.GetNodeId() == "a" }) {
-			t.Errorf("got %q: a node that answers is up, whatever gossip says", places(x))
+			t.Errorf("got %q, want the serving node to count as up regardless of gossip", formatRanks(x))
 		}
 		if x = explainOne(t, c, "b", zip); !slices.ContainsFunc(x.GetRanks(), func(r *ringmodv1.Rank) bool { return r.GetCoordinator() && r.GetNodeId() == "c" }) {
-			t.Errorf("got %q, want the leaving node to coordinate when no active one is up", places(x))
+			t.Errorf("got %q, want the leaving node to coordinate when no active one is up", formatRanks(x))
 		}
 	})
 }
 
-func TestUnreadableDiskHoldsNothingBack(t *testing.T) {
+func TestExplainSucceedsWhenDisksAreUnreadable(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, entry("a", "eu", ""), entry("b", "eu", ""))
 		for _, r := range explainOne(t, c, "a", "example.com/unreadable/@latest").GetRanks() {
 			if r.GetHolding() != nil {
-				t.Errorf("got %v of a node that cannot read its disk, want nothing", r)
+				t.Errorf("got %v, want no holding from a node that cannot read its disk", r)
 			}
 		}
 	})
 }
 
-func TestSubjects(t *testing.T) {
+func TestTargetsMapsModulesVersionsAndQueriesToObjects(t *testing.T) {
 	t.Parallel()
 	const azure, escaped = "github.com/Azure/azure-sdk-for-go", "github.com/!azure/azure-sdk-for-go"
 	tests := []struct {
@@ -236,8 +236,8 @@ func TestSubjects(t *testing.T) {
 			continue
 		}
 		var got []string
-		for _, each := range targets {
-			got = append(got, strings.TrimPrefix(each.String(), escaped))
+		for _, tgt := range targets {
+			got = append(got, strings.TrimPrefix(tgt.String(), escaped))
 		}
 		if !slices.Equal(got, test.want) {
 			t.Errorf("%s@%s: got %q, want %q", test.path, test.version, got, test.want)
@@ -245,19 +245,19 @@ func TestSubjects(t *testing.T) {
 	}
 }
 
-func TestBadSubjects(t *testing.T) {
+func TestExplainRejectsMalformedSubjects(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, entry("a", "eu", ""))
 	for _, req := range []*ringmodv1.ExplainRequest{
 		nil,
 		{},
-		aboutTarget(""), aboutTarget("../../etc/passwd"), aboutTarget("example.com/m/@v/v1.0.0.exe"), aboutTarget(strings.Repeat("x/", 5000)),
-		aboutModule("", ""), aboutModule("not a module", "v1.0.0"), aboutModule("example.com/m", "v1.0.0/../.."),
+		explainTargetRequest(""), explainTargetRequest("../../etc/passwd"), explainTargetRequest("example.com/m/@v/v1.0.0.exe"), explainTargetRequest(strings.Repeat("x/", 5000)),
+		explainModuleRequest("", ""), explainModuleRequest("not a module", "v1.0.0"), explainModuleRequest("example.com/m", "v1.0.0/../.."),
 		{Subject: &ringmodv1.ExplainRequest_Module{}},
 	} {
 		resp, err := c.operator("a").Explain(t.Context(), req)
 		if status.Code(err) != codes.InvalidArgument || cache.ReasonOf(wire.FromStatus(err, "a")) != cache.Malformed {
-			t.Errorf("%.100v: got %v, %v, want that it is malformed", req, resp, err)
+			t.Errorf("%.100v: got %v, %v, want a Malformed error", req, resp, err)
 		}
 	}
 }
@@ -266,8 +266,8 @@ func TestBadSubjects(t *testing.T) {
 func FuzzExplain(f *testing.F) {
 	for _, req := range []*ringmodv1.ExplainRequest{
 		{},
-		aboutTarget(zip), aboutTarget("sumdb/sum.golang.org/tile/8/0/x001/234"), aboutTarget("sumdb//lookup/@"), aboutTarget("/@v/.info"),
-		aboutModule("example.com/m", "v1.2.3"), aboutModule("example.com/m", "latest"), aboutModule("example.com/M", "Main"), aboutModule("", "."),
+		explainTargetRequest(zip), explainTargetRequest("sumdb/sum.golang.org/tile/8/0/x001/234"), explainTargetRequest("sumdb//lookup/@"), explainTargetRequest("/@v/.info"),
+		explainModuleRequest("example.com/m", "v1.2.3"), explainModuleRequest("example.com/m", "latest"), explainModuleRequest("example.com/M", "Main"), explainModuleRequest("", "."),
 	} {
 		b, err := proto.Marshal(req)
 		if err != nil {
@@ -283,7 +283,7 @@ func FuzzExplain(f *testing.F) {
 		}
 		resp, err := c.operator("a").Explain(t.Context(), &req)
 		if code := status.Code(err); code != codes.OK && code != codes.InvalidArgument {
-			t.Fatalf("got %v, %v, want an answer or a refusal", resp, err)
+			t.Fatalf("got %v, %v, want OK or InvalidArgument", resp, err)
 		}
 		if err == nil && len(resp.GetObjects()) == 0 {
 			t.Error("got no object and no error")

@@ -21,7 +21,7 @@ type Inventory interface {
 }
 
 func (s *service) Held(ctx context.Context, req *ringmodv1.HeldRequest) (_ *ringmodv1.HeldResponse, err error) {
-	defer s.end(ctx, "Held", &err)
+	defer s.finish(ctx, "Held", &err)
 	n, err := modname.Parse(req.GetName())
 	if err != nil || n.Target != "" {
 		return nil, malformed("want MODULE, MODULE@VERSION or DIR/...")
@@ -37,7 +37,7 @@ func (s *service) Held(ctx context.Context, req *ringmodv1.HeldRequest) (_ *ring
 	case req.GetLocal():
 		return s.heldLocal(ctx, n, req.GetNear())
 	}
-	held := s.look(ctx, n, req.GetNear(), s.nodeIDs())
+	held := s.cachedVersions(ctx, n, req.GetNear(), s.nodeIDs())
 	if req.GetArchive() {
 		s.addArchived(ctx, n, held)
 	}
@@ -54,11 +54,11 @@ func (s *service) heldLocal(ctx context.Context, n modname.Name, near bool) (*ri
 		return resp, err
 	}
 	names, err := s.cfg.Inventory.Near(ctx, n)
-	resp.Near = texts(names)
+	resp.Near = nameStrings(names)
 	return resp, err
 }
 
-func texts(names []modname.Name) []string {
+func nameStrings(names []modname.Name) []string {
 	all := make([]string, len(names))
 	for i, n := range names {
 		all[i] = n.String()
@@ -68,35 +68,35 @@ func texts(names []modname.Name) []string {
 
 // look returns the versions of n that the nodes ids have cached. If there are none and near is
 // set, it adds similar names from the nodes that responded.
-func (s *service) look(ctx context.Context, n modname.Name, near bool, ids []string) *ringmodv1.HeldResponse {
-	answers := s.collectHeld(ctx, ids, &ringmodv1.HeldRequest{Name: n.String(), Local: true})
-	sum := &ringmodv1.HeldResponse{}
+func (s *service) cachedVersions(ctx context.Context, n modname.Name, near bool, ids []string) *ringmodv1.HeldResponse {
+	responses := s.collectHeld(ctx, ids, &ringmodv1.HeldRequest{Name: n.String(), Local: true})
+	merged := &ringmodv1.HeldResponse{}
 	var lists [][]string
 	for _, id := range ids {
-		a := answers[id]
-		if a == nil {
-			sum.Unknown = append(sum.Unknown, id)
+		resp := responses[id]
+		if resp == nil {
+			merged.Unknown = append(merged.Unknown, id)
 			continue
 		}
-		sum.More = sum.GetMore() || a.GetMore()
-		lists = append(lists, a.GetVersions())
+		merged.More = merged.GetMore() || resp.GetMore()
+		lists = append(lists, resp.GetVersions())
 	}
 	var more bool
-	sum.Versions, more = inventory.Merge(lists...)
-	sum.More = sum.GetMore() || more
-	if near && len(sum.GetVersions()) == 0 {
-		sum.Near = s.near(ctx, n, slices.Collect(maps.Keys(answers)))
+	merged.Versions, more = inventory.Merge(lists...)
+	merged.More = merged.GetMore() || more
+	if near && len(merged.GetVersions()) == 0 {
+		merged.Near = s.similarNames(ctx, n, slices.Collect(maps.Keys(responses)))
 	}
-	return sum
+	return merged
 }
 
 // near returns cached names that are similar to n.
-func (s *service) near(ctx context.Context, n modname.Name, ids []string) []string {
-	answers := s.collectHeld(ctx, ids, &ringmodv1.HeldRequest{Name: n.String(), Near: true, Local: true})
-	return texts(modname.Nearest(n, func(yield func(modname.Name) bool) {
-		for _, a := range answers {
-			for _, text := range a.GetNear() {
-				if like, err := modname.Parse(text); err == nil && !yield(like) {
+func (s *service) similarNames(ctx context.Context, n modname.Name, ids []string) []string {
+	responses := s.collectHeld(ctx, ids, &ringmodv1.HeldRequest{Name: n.String(), Near: true, Local: true})
+	return nameStrings(modname.Nearest(n, func(yield func(modname.Name) bool) {
+		for _, resp := range responses {
+			for _, text := range resp.GetNear() {
+				if similar, err := modname.Parse(text); err == nil && !yield(similar) {
 					return
 				}
 			}

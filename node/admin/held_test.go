@@ -18,9 +18,9 @@ import (
 )
 
 // stock is what a node holds, as MODULE@VERSION.
-type stock []string
+type fakeInventory []string
 
-func (s stock) Versions(_ context.Context, n modname.Name) (versions []string, more bool, err error) {
+func (s fakeInventory) Versions(_ context.Context, n modname.Name) (versions []string, more bool, err error) {
 	for _, text := range s {
 		path, version, _ := strings.Cut(text, "@")
 		if path == n.Path && (n.Version == "" || n.Version == version) || n.Below && strings.HasPrefix(path, n.Path+"/") {
@@ -30,17 +30,17 @@ func (s stock) Versions(_ context.Context, n modname.Name) (versions []string, m
 	return versions, false, nil
 }
 
-func (s stock) Describe(_ context.Context, path string) (map[string]inventory.Version, error) {
+func (s fakeInventory) Describe(_ context.Context, path string) (map[string]inventory.Version, error) {
 	versions := map[string]inventory.Version{}
 	for _, text := range s {
-		if of, version, _ := strings.Cut(text, "@"); of == path {
+		if p, version, _ := strings.Cut(text, "@"); p == path {
 			versions[version] = inventory.Version{Size: int64(len(s)), Zip: len(s) > 2, Used: time.Now().Add(-time.Duration(len(s)) * time.Minute)}
 		}
 	}
 	return versions, nil
 }
 
-func (s stock) Near(_ context.Context, n modname.Name) ([]modname.Name, error) {
+func (s fakeInventory) Near(_ context.Context, n modname.Name) ([]modname.Name, error) {
 	return modname.Nearest(n, func(yield func(modname.Name) bool) {
 		for _, text := range s {
 			path, _, _ := strings.Cut(text, "@")
@@ -52,15 +52,15 @@ func (s stock) Near(_ context.Context, n modname.Name) ([]modname.Name, error) {
 }
 
 // newStocked is a cluster of two nodes that tell what they hold, as change leaves it.
-func newStocked(t *testing.T, change ...func(*cluster)) *cluster {
+func newInventoryCluster(t *testing.T, edits ...func(*cluster)) *cluster {
 	t.Helper()
 	c := newCluster(t, entry("n1", "eu", ""), entry("n2", "eu", ""))
-	c.stocks = map[string]stock{
+	c.inventories = map[string]fakeInventory{
 		"n1": {"example.com/M@v1.0.0", "example.com/other@v1.0.0"},
 		"n2": {"example.com/M@v1.0.0", "example.com/M@v1.10.0", "example.com/M@v1.2.0"},
 	}
-	for _, each := range change {
-		each(c)
+	for _, edit := range edits {
+		edit(c)
 	}
 	for _, e := range c.entries {
 		c.serve(e)
@@ -68,7 +68,7 @@ func newStocked(t *testing.T, change ...func(*cluster)) *cluster {
 	return c
 }
 
-func askHeld(t *testing.T, c *cluster, req *ringmodv1.HeldRequest) (versions, near, unknown string) {
+func callHeld(t *testing.T, c *cluster, req *ringmodv1.HeldRequest) (versions, near, unknown string) {
 	t.Helper()
 	h, err := c.operator("n1").Held(t.Context(), req)
 	if err != nil {
@@ -79,7 +79,7 @@ func askHeld(t *testing.T, c *cluster, req *ringmodv1.HeldRequest) (versions, ne
 
 // Of a module without a version, explain lists what is held. A node of an older version names
 // versions and says no more of them.
-func TestExplainListsHeldVersions(t *testing.T) {
+func TestExplainOfAModuleListsItsCachedVersions(t *testing.T) {
 	t.Parallel()
 	lines := func(h *ringmodv1.HeldModule) string {
 		var b strings.Builder
@@ -88,25 +88,25 @@ func TestExplainListsHeldVersions(t *testing.T) {
 		}
 		return b.String() + strings.Join(h.GetUnknown(), " ")
 	}
-	c := newStocked(t)
-	resp, err := c.operator("n1").Explain(t.Context(), aboutModule("example.com/M", ""))
+	c := newInventoryCluster(t)
+	resp, err := c.operator("n1").Explain(t.Context(), explainModuleRequest("example.com/M", ""))
 	if want := "v1.10.0 n2 3 true 3\nv1.2.0 n2 3 true 3\nv1.0.0 n1+n2 3 true 2\n"; err != nil || lines(resp.GetHeld()) != want || len(resp.GetNear()) > 0 {
 		t.Errorf("got %v, near %v, %v\n%s\nwant\n%s", err, resp.GetNear(), err, lines(resp.GetHeld()), want)
 	}
-	resp, err = c.operator("n1").Explain(t.Context(), aboutModule("example.com/M", "v1.0.0"))
+	resp, err = c.operator("n1").Explain(t.Context(), explainModuleRequest("example.com/M", "v1.0.0"))
 	if err != nil || resp.GetHeld() != nil {
-		t.Errorf("of a version: %v, %v", resp.GetHeld(), err)
+		t.Errorf("with a version: got %v, %v, want no version list", resp.GetHeld(), err)
 	}
-	silent := newStocked(t, func(c *cluster) { delete(c.stocks, "n2") })
-	resp, err = silent.operator("n1").Explain(t.Context(), aboutModule("example.com/M", ""))
+	withoutN2 := newInventoryCluster(t, func(c *cluster) { delete(c.inventories, "n2") })
+	resp, err = withoutN2.operator("n1").Explain(t.Context(), explainModuleRequest("example.com/M", ""))
 	if want := "v1.0.0 n1 2 false 2\nn2"; err != nil || lines(resp.GetHeld()) != want {
 		t.Errorf("without n2: got %v\n%s\nwant\n%s", err, lines(resp.GetHeld()), want)
 	}
 }
 
-func TestHeldIsTheSumOfAllNodes(t *testing.T) {
+func TestHeldMergesTheVersionsOfAllNodes(t *testing.T) {
 	t.Parallel()
-	c := newStocked(t)
+	c := newInventoryCluster(t)
 	for _, row := range []struct {
 		req            *ringmodv1.HeldRequest
 		versions, near string
@@ -118,7 +118,7 @@ func TestHeldIsTheSumOfAllNodes(t *testing.T) {
 		{&ringmodv1.HeldRequest{Name: "example.com/m", Near: true}, "", "example.com/M"},
 		{&ringmodv1.HeldRequest{Name: "example.com/m"}, "", ""},
 	} {
-		if versions, near, unknown := askHeld(t, c, row.req); versions != row.versions || near != row.near || unknown != "" {
+		if versions, near, unknown := callHeld(t, c, row.req); versions != row.versions || near != row.near || unknown != "" {
 			t.Errorf("%v: got %q, near %q, unknown %q, want %q and %q", row.req, versions, near, unknown, row.versions, row.near)
 		}
 	}
@@ -131,33 +131,33 @@ func TestHeldIsTheSumOfAllNodes(t *testing.T) {
 
 // Of a node that does not answer, or does not know the question, it is not known what it
 // holds: that is never taken for nothing.
-func TestHeldNamesWhoDoesNotSay(t *testing.T) {
+func TestHeldReportsFailingNodesAsUnknown(t *testing.T) {
 	t.Parallel()
-	for name, m := range map[string]mood{"hangs": hanging, "is dead": dead, "cannot be reached": unknown, "is older": well} {
+	for name, m := range map[string]behavior{"hangs": hanging, "is dead": dead, "cannot be reached": noConn, "is older": healthy} {
 		synctest.Test(t, func(t *testing.T) {
-			c := newStocked(t, func(c *cluster) {
-				delete(c.stocks, "n2")
-				c.moods["n2"] = m
+			c := newInventoryCluster(t, func(c *cluster) {
+				delete(c.inventories, "n2")
+				c.behaviors["n2"] = m
 			})
 			began := time.Now()
-			versions, near, unknown := askHeld(t, c, &ringmodv1.HeldRequest{Name: "example.com/m", Near: true})
+			versions, near, unknown := callHeld(t, c, &ringmodv1.HeldRequest{Name: "example.com/m", Near: true})
 			if versions != "" || near != "example.com/M" || unknown != "n2" || time.Since(began) > 3*time.Second {
-				t.Errorf("where it %s: got %q, near %q, unknown %q after %v", name, versions, near, unknown, time.Since(began))
+				t.Errorf("n2 %s: got %q, near %q, unknown %q after %v", name, versions, near, unknown, time.Since(began))
 			}
 		})
 	}
 }
 
 // emptyHanded is a purger that has met nothing.
-type emptyHanded struct{ undertaker }
+type noMatchPurger struct{ fakePurger }
 
-func (e *emptyHanded) Purge(context.Context, []purge.Name, bool, string) (*ringmodv1.PurgeResponse, error) {
+func (e *noMatchPurger) Purge(context.Context, []purge.Name, bool, string) (*ringmodv1.PurgeResponse, error) {
 	return &ringmodv1.PurgeResponse{Held: &ringmodv1.HeldResponse{}}, nil
 }
 
-func TestPurgeOfNothingNamesWhatIsNear(t *testing.T) {
+func TestPurgeWithoutMatchesSuggestsSimilarNames(t *testing.T) {
 	t.Parallel()
-	c := newStocked(t, func(c *cluster) { c.purger = &emptyHanded{} })
+	c := newInventoryCluster(t, func(c *cluster) { c.purger = &noMatchPurger{} })
 	for want, req := range map[string]*ringmodv1.PurgeRequest{
 		"example.com/M":     moduleRequest("example.com/m", "v1.0.0"),
 		"example.com/M ":    {Subject: &ringmodv1.PurgeRequest_Target{Target: "example.com/m/@v/v1.0.0.zip"}},
@@ -171,21 +171,21 @@ func TestPurgeOfNothingNamesWhatIsNear(t *testing.T) {
 	}
 }
 
-func TestExplainNamesWhatIsNearWhereNothingIsHeld(t *testing.T) {
+func TestExplainSuggestsSimilarNamesIfNothingIsCached(t *testing.T) {
 	t.Parallel()
-	c := newStocked(t)
-	c.hold("n1", &ringmodv1.Holding{Target: zip, Copy: &ringmodv1.Copy{Target: zip}})
+	c := newInventoryCluster(t)
+	c.setHolding("n1", &ringmodv1.Holding{Target: zip, Copy: &ringmodv1.Copy{Target: zip}})
 	for _, row := range []struct {
 		req  *ringmodv1.ExplainRequest
 		want string
 	}{
-		{aboutModule("example.com/m", ""), "example.com/M"},
-		{aboutModule("example.com/m", "v1.0.0"), "example.com/M"},
-		{aboutModule("example.com/m", "main"), "example.com/M"},
-		{aboutTarget("example.com/m/@v/v1.0.0.zip"), "example.com/M"},
-		{aboutTarget("sumdb/sum.test/latest"), ""},
-		{aboutModule("example.com/m", "v1.2.3"), ""}, // a file of it is held
-		{aboutModule("example.com/M", ""), ""},       // only its list is not
+		{explainModuleRequest("example.com/m", ""), "example.com/M"},
+		{explainModuleRequest("example.com/m", "v1.0.0"), "example.com/M"},
+		{explainModuleRequest("example.com/m", "main"), "example.com/M"},
+		{explainTargetRequest("example.com/m/@v/v1.0.0.zip"), "example.com/M"},
+		{explainTargetRequest("sumdb/sum.test/latest"), ""},
+		{explainModuleRequest("example.com/m", "v1.2.3"), ""}, // a file of it is held
+		{explainModuleRequest("example.com/M", ""), ""},       // only its list is not
 	} {
 		resp, err := c.operator("n2").Explain(t.Context(), row.req)
 		if got := strings.Join(resp.GetNear(), " "); err != nil || got != row.want {

@@ -27,33 +27,33 @@ import (
 )
 
 // mood is how a fake member behaves towards its callers.
-type mood int
+type behavior int
 
 const (
-	well    mood = iota
-	hanging      // takes calls and never answers
-	dead         // refuses connections
-	unknown      // Conn has no connection to offer
-	lying        // answers as another member, about something else
+	healthy    behavior = iota
+	hanging             // takes calls and never answers
+	dead                // refuses connections
+	noConn              // Conn has no connection to offer
+	mismatched          // answers as another member, about something else
 )
 
 // cluster is members that reach each other over gRPC in memory. All have the same
 // view.
 type cluster struct {
-	t       testing.TB
-	entries []ring.Member
-	view    *ring.View
-	moods   map[string]mood
-	down    []string // as gossip sees it
-	conns   map[string]*grpc.ClientConn
-	purger  admin.Purger
-	orders  map[string]*refresh.Orders               // by id
-	holds   map[string]map[string]*ringmodv1.Holding // by id, by target
+	t         testing.TB
+	entries   []ring.Member
+	view      *ring.View
+	behaviors map[string]behavior
+	down      []string // as gossip sees it
+	conns     map[string]*grpc.ClientConn
+	purger    admin.Purger
+	orders    map[string]*refresh.Orders               // by id
+	holdings  map[string]map[string]*ringmodv1.Holding // by id, by target
 
-	auditors map[string]*auditor                   // by id
-	stocks   map[string]stock                      // by id
-	filler   filler                                // of all
-	gateways map[string][]*ringmodv1.GatewayReport // that have told the member of this id
+	auditors    map[string]*fakeAuditor               // by id
+	inventories map[string]fakeInventory              // by id
+	filler      fakeFiller                            // of all
+	gateways    map[string][]*ringmodv1.GatewayReport // that have told the member of this id
 }
 
 func entry(id, region, zone string) ring.Member {
@@ -66,8 +66,8 @@ func entry(id, region, zone string) ring.Member {
 func newCluster(t testing.TB, entries ...ring.Member) *cluster {
 	t.Helper()
 	c := &cluster{
-		t: t, entries: entries, view: ringtest.View(t, entries...), moods: map[string]mood{}, conns: map[string]*grpc.ClientConn{},
-		holds: map[string]map[string]*ringmodv1.Holding{}, auditors: map[string]*auditor{},
+		t: t, entries: entries, view: ringtest.View(t, entries...), behaviors: map[string]behavior{}, conns: map[string]*grpc.ClientConn{},
+		holdings: map[string]map[string]*ringmodv1.Holding{}, auditors: map[string]*fakeAuditor{},
 	}
 	for _, e := range entries {
 		c.serve(e)
@@ -78,17 +78,17 @@ func newCluster(t testing.TB, entries ...ring.Member) *cluster {
 // serve starts a member. The moods count when it is called.
 func (c *cluster) serve(e ring.Member) {
 	listener := memconn.Listen(64 << 10)
-	server := grpc.NewServer(append(wire.ServerOptions(new(wire.Pool)), grpc.UnaryInterceptor(c.behave(e.ID)))...)
+	server := grpc.NewServer(append(wire.ServerOptions(new(wire.Pool)), grpc.UnaryInterceptor(c.behaviorInterceptor(e.ID)))...)
 	admin.Register(server, c.config(e.ID))
 	if e.Role == ring.Node {
-		node.Register(server, node.ServiceConfig{Holder: holder{c, e.ID}})
+		node.Register(server, node.ServiceConfig{Holder: fakeHolder{c, e.ID}})
 		node.RegisterPeer(server, node.PeerParts{Outdater: c.refreshes(e.ID)})
 	}
 	go func() { _ = server.Serve(listener) }()
 	conn, err := grpc.NewClient("passthrough:///"+e.ID, append(wire.DialOptions(new(wire.Pool), wire.Near),
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
-			if c.moods[e.ID] == dead {
+			if c.behaviors[e.ID] == dead {
 				return nil, errors.New("connection refused")
 			}
 			return listener.DialContext(ctx)
@@ -103,14 +103,14 @@ func (c *cluster) serve(e ring.Member) {
 	})
 }
 
-func (c *cluster) behave(id string) grpc.UnaryServerInterceptor {
+func (c *cluster) behaviorInterceptor(id string) grpc.UnaryServerInterceptor {
 	return func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-		if c.moods[id] == hanging {
+		if c.behaviors[id] == hanging {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}
 		resp, err := next(ctx, req)
-		if c.moods[id] == lying && err == nil {
+		if c.behaviors[id] == mismatched && err == nil {
 			switch r := resp.(type) {
 			case *ringmodv1.StatusResponse:
 				r.MemberId = "another"
@@ -125,19 +125,19 @@ func (c *cluster) behave(id string) grpc.UnaryServerInterceptor {
 func (c *cluster) config(id string) admin.Config {
 	cfg := admin.Config{
 		Purger: c.purger, Refreshes: c.refreshes(id),
-		Self: id, Membership: c, Conns: caller{c, id},
+		Self: id, Membership: c, Conns: fakeConns{c, id},
 		Reporter: &admin.Local{
 			Version: "v1-" + id, Started: time.Now(), View: c.View, Fills: func() int { return len(id) },
 			Gateways: func() []*ringmodv1.GatewayReport { return c.gateways[id] },
 		},
 	}
 	if _, ok := c.view.Find(id); ok {
-		cfg.Holder = holder{c, id}
+		cfg.Holder = fakeHolder{c, id}
 	}
 	if a := c.auditors[id]; a != nil {
 		cfg.Auditor = a
 	}
-	if s := c.stocks[id]; s != nil {
+	if s := c.inventories[id]; s != nil {
 		cfg.Inventory = s
 	}
 	if c.filler != nil {
@@ -152,11 +152,11 @@ func (c *cluster) operator(id string) ringmodv1.AdminServiceClient {
 }
 
 // hold gives a node something to say about a target.
-func (c *cluster) hold(id string, h *ringmodv1.Holding) {
-	if c.holds[id] == nil {
-		c.holds[id] = map[string]*ringmodv1.Holding{}
+func (c *cluster) setHolding(id string, h *ringmodv1.Holding) {
+	if c.holdings[id] == nil {
+		c.holdings[id] = map[string]*ringmodv1.Holding{}
 	}
-	c.holds[id][h.GetTarget()] = h
+	c.holdings[id][h.GetTarget()] = h
 }
 
 func (c *cluster) View() *ring.View { return c.view }
@@ -198,33 +198,33 @@ func (c *cluster) Forget(_ context.Context, id string, force bool) error {
 }
 
 // caller is a member's connections. It objects to calls that must not be.
-type caller struct {
+type fakeConns struct {
 	c    *cluster
 	self string
 }
 
-func (k caller) Conn(id string) (grpc.ClientConnInterface, error) {
+func (k fakeConns) Conn(id string) (grpc.ClientConnInterface, error) {
 	conn := k.c.conns[id]
 	switch {
 	case id == k.self:
 		k.c.t.Errorf("%s calls itself", id)
 	case conn == nil:
-		k.c.t.Errorf("%s calls %s, which is no member", k.self, id)
-	case k.c.moods[id] != unknown:
+		k.c.t.Errorf("%s calls %s, which is not a member", k.self, id)
+	case k.c.behaviors[id] != noConn:
 		return conn, nil
 	}
 	return nil, errors.New("no connection")
 }
 
 // holder is a node's disk.
-type holder struct {
+type fakeHolder struct {
 	c  *cluster
 	id string
 }
 
-func (h holder) Holding(_ context.Context, t target.Target) (*ringmodv1.Holding, error) {
-	if known := h.c.holds[h.id][t.String()]; known != nil {
-		return known, nil
+func (h fakeHolder) Holding(_ context.Context, t target.Target) (*ringmodv1.Holding, error) {
+	if holding := h.c.holdings[h.id][t.String()]; holding != nil {
+		return holding, nil
 	}
 	if strings.Contains(t.Path, "/unreadable") {
 		return nil, &cache.Error{Reason: cache.Internal, Text: "the cache cannot read its disk"}

@@ -26,11 +26,11 @@ import (
 )
 
 const (
-	maxProofs  = 512 << 20 // bytes of files of checksum databases in one import
-	importWays = 8         // files that are stored side by side
+	maxProofBytes     = 512 << 20 // bytes of files of checksum databases in one import
+	importConcurrency = 8         // files that are stored side by side
 	// maxUnanswered is how many files of a caller that answers are under way (admin.proto). All of
 	// them can wait for its answers, which come behind them.
-	maxUnanswered = 32
+	maxUnacknowledged = 32
 )
 
 // Filler stores what is asked of it; *node.Node is one.
@@ -44,29 +44,29 @@ type Namer interface {
 }
 
 func (s *service) Import(stream grpc.BidiStreamingServer[ringmodv1.ImportRequest, ringmodv1.ImportResponse]) (err error) {
-	ctx, cancel := s.untilEnding(stream.Context())
+	ctx, cancel := s.withShutdown(stream.Context())
 	defer cancel()
-	defer s.end(ctx, "Import", &err)
+	defer s.finish(ctx, "Import", &err)
 	if s.cfg.Filler == nil {
 		return malformed("this is a gateway and stores no modules: set --addr to a node")
 	}
-	if err := s.checkStaying(); err != nil {
+	if err := s.checkNotLeaving(); err != nil {
 		return err
 	}
-	s.order(ctx).InfoContext(ctx, "import requested")
-	i := &importer{service: s, fill: s.cfg.Filler, stream: stream, proofs: proofs{files: map[string][]byte{}}, named: map[string]bool{}}
-	i.along = &i.proofs
-	i.ways.SetLimit(importWays)
+	s.operatorLog(ctx).InfoContext(ctx, "import requested")
+	i := &importer{service: s, fill: s.cfg.Filler, stream: stream, proofs: proofs{files: map[string][]byte{}}, updated: map[string]bool{}}
+	i.proofSource = &i.proofs
+	i.group.SetLimit(importConcurrency)
 	if err := i.measureRoom(ctx); err != nil {
 		return err
 	}
 	err = i.run(ctx)
-	_ = i.ways.Wait() // its work tells the caller of its own trouble
-	i.outdateLists(ctx)
+	_ = i.group.Wait() // its work tells the caller of its own trouble
+	i.invalidateLists(ctx)
 	if errors.Is(context.Cause(ctx), errStopping) {
 		return errStopping
 	}
-	if err := cmp.Or(err, s.checkStaying()); err != nil {
+	if err := cmp.Or(err, s.checkNotLeaving()); err != nil {
 		return err
 	}
 	return i.checkRetained(ctx)
@@ -74,7 +74,7 @@ func (s *service) Import(stream grpc.BidiStreamingServer[ringmodv1.ImportRequest
 
 // checkStaying returns an error if this node is being drained. Its hand-over could end before it
 // includes the imported files.
-func (s *service) checkStaying() error {
+func (s *service) checkNotLeaving() error {
 	for _, m := range s.cfg.Membership.Members() {
 		if m.Entry.ID == s.cfg.Self && (m.Entry.State == ring.Leaving || m.Entry.State == ring.Left) {
 			return &cache.Error{Reason: cache.Busy, Text: "node " + s.cfg.Self + " is leaving the cluster: run the import with the --addr of another node"}
@@ -87,18 +87,18 @@ func (s *service) checkStaying() error {
 type importer struct {
 	*service
 
-	fill   Filler
-	stream grpc.BidiStreamingServer[ringmodv1.ImportRequest, ringmodv1.ImportResponse]
-	proofs proofs
-	wants  *wants          // nil: the caller does not answer
-	along  upstream.Source // proofs or wants
-	ways   errgroup.Group
-	keep   retention
+	fill        Filler
+	stream      grpc.BidiStreamingServer[ringmodv1.ImportRequest, ringmodv1.ImportResponse]
+	proofs      proofs
+	requester   *proofRequester // nil: the caller does not answer
+	proofSource upstream.Source // proofs or wants
+	group       errgroup.Group
+	retention   retention
 
-	stored int // of proofs.names, have been stored as far as they can be
+	proofsDone int // of proofs.names, have been stored as far as they can be
 
-	sending sync.Mutex
-	named   map[string]bool // the modules of new versions
+	mu      sync.Mutex
+	updated map[string]bool // the modules of new versions
 }
 
 // proofs are the files of checksum databases that came along.
@@ -121,13 +121,13 @@ func (p *proofs) Fetch(_ context.Context, t target.Target) (*upstream.Response, 
 	if !ok {
 		return nil, &cache.Error{Reason: cache.NotCached, Source: "bundle", Text: NotInBundle + t.String(), MissingProof: cache.MissingFile(t)}
 	}
-	return response(io.NopCloser(bytes.NewReader(data)), int64(len(data))), nil
+	return bundleResponse(io.NopCloser(bytes.NewReader(data)), int64(len(data))), nil
 }
 
 func (p *proofs) add(t target.Target, data []byte) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.bytes += len(data); p.bytes > maxProofs {
+	if p.bytes += len(data); p.bytes > maxProofBytes {
 		return malformed("the bundle has more than 512 MiB of checksum proofs: import it in parts")
 	}
 	if p.files[t.String()] == nil {
@@ -137,22 +137,22 @@ func (p *proofs) add(t target.Target, data []byte) error {
 	return nil
 }
 
-func response(body io.ReadCloser, size int64) *upstream.Response {
+func bundleResponse(body io.ReadCloser, size int64) *upstream.Response {
 	return &upstream.Response{Body: body, Size: size, Source: "bundle"}
 }
 
 // brought is one file of a module beside the proofs.
-type brought struct {
+type importedFile struct {
 	upstream.Source
 
-	target target.Target
-	open   func() (io.ReadCloser, error)
-	size   int64
-	h1     string // that came with it
-	made   bool   // from other files
+	target    target.Target
+	open      func() (io.ReadCloser, error)
+	size      int64
+	h1        string // that came with it
+	generated bool   // from other files
 }
 
-func (b *brought) Fetch(ctx context.Context, t target.Target) (*upstream.Response, error) {
+func (b *importedFile) Fetch(ctx context.Context, t target.Target) (*upstream.Response, error) {
 	if t.String() != b.target.String() {
 		return b.Source.Fetch(ctx, t)
 	}
@@ -160,14 +160,14 @@ func (b *brought) Fetch(ctx context.Context, t target.Target) (*upstream.Respons
 	if err != nil {
 		return nil, &cache.Error{Reason: cache.Internal, Text: "failed to read the imported file", Err: err}
 	}
-	return response(body, b.size), nil
+	return bundleResponse(body, b.size), nil
 }
 
 // HasProofs is for upstream.HasProofs.
-func (b *brought) HasProofs() bool { return b.Source != upstream.Source(noProofs{}) }
+func (b *importedFile) HasProofs() bool { return b.Source != upstream.Source(noProofs{}) }
 
 // Check implements upstream.Checker.
-func (b *brought) Check(t target.Target, h1 string) error {
+func (b *importedFile) Check(t target.Target, h1 string) error {
 	if b.h1 == "" || b.h1 == h1 || t.String() != b.target.String() {
 		return nil
 	}
@@ -178,12 +178,12 @@ func (i *importer) run(ctx context.Context) error {
 	for first := true; ; first = false {
 		req, err := i.recv()
 		if first && req.GetAnswers() {
-			i.wants = &wants{ended: ctx.Done(), tell: i.send, waiting: map[string]*want{}}
-			i.along = i.wants
-			i.ways.SetLimit(maxUnanswered)
+			i.requester = &proofRequester{done: ctx.Done(), send: i.send, pending: map[string]*proofRequest{}}
+			i.proofSource = i.requester
+			i.group.SetLimit(maxUnacknowledged)
 		}
 		if errors.Is(err, io.EOF) {
-			return i.prove(ctx)
+			return i.storeProofs(ctx)
 		}
 		if err != nil {
 			return err
@@ -192,19 +192,19 @@ func (i *importer) run(ctx context.Context) error {
 		if err != nil {
 			return malformed("not a GOPROXY protocol path: " + req.GetTarget())
 		}
-		if err := i.file(ctx, t, req); err != nil && !errors.Is(err, errTakenBack) {
+		if err := i.receiveFile(ctx, t, req); err != nil && !errors.Is(err, errWithdrawn) {
 			return err
 		}
 	}
 }
 
 // file receives one file and has it stored.
-func (i *importer) file(ctx context.Context, t target.Target, first *ringmodv1.ImportRequest) error {
-	in := &incoming{recv: i.recv, next: first, left: upstream.Limit(t.Kind)}
-	b := &brought{Source: i.along, target: t, h1: first.GetH1(), made: first.GetMade()}
+func (i *importer) receiveFile(ctx context.Context, t target.Target, first *ringmodv1.ImportRequest) error {
+	in := &fileReader{recv: i.recv, next: first, remaining: upstream.Limit(t.Kind)}
+	b := &importedFile{Source: i.proofSource, target: t, h1: first.GetH1(), generated: first.GetMade()}
 	switch {
 	case t.Kind == target.Zip:
-		return i.zip(ctx, b, in)
+		return i.receiveZip(ctx, b, in)
 	case !t.Kind.Immutable():
 		return malformed("a bundle may contain only immutable files, not " + t.String())
 	}
@@ -219,48 +219,48 @@ func (i *importer) file(ctx context.Context, t target.Target, first *ringmodv1.I
 	return i.store(ctx, b, func() {})
 }
 
-func (i *importer) zip(ctx context.Context, b *brought, in io.Reader) error {
+func (i *importer) receiveZip(ctx context.Context, b *importedFile, in io.Reader) error {
 	file, err := sysfile.NewTemp()
 	if err != nil {
 		return err
 	}
-	drop := func() { _ = file.Close() }
+	cleanup := func() { _ = file.Close() }
 	if b.size, err = io.Copy(file, in); err != nil {
-		drop()
+		cleanup()
 		return err
 	}
 	b.open = func() (io.ReadCloser, error) { return os.Open(file.Name()) }
-	return i.store(ctx, b, drop)
+	return i.store(ctx, b, cleanup)
 }
 
 // store begins to store a file of a module, when what proves it is there. done is
 // called when it is over.
-func (i *importer) store(ctx context.Context, b *brought, done func()) error {
-	if err := i.prove(ctx); err != nil {
+func (i *importer) store(ctx context.Context, b *importedFile, done func()) error {
+	if err := i.storeProofs(ctx); err != nil {
 		done()
 		return err
 	}
-	i.ways.Go(func() error {
+	i.group.Go(func() error {
 		defer done()
-		if b.made && i.better(ctx, b) { // which lists name
+		if b.generated && i.fetchOriginal(ctx, b) { // which lists name
 			i.send(&ringmodv1.ImportResponse{Target: b.target.String()})
 			return nil
 		}
-		i.tell(ctx, b.target, func() (bool, error) { return i.retain(ctx, b, func() (bool, error) { return i.bring(ctx, b) }) })
+		i.storeAndReport(ctx, b.target, func() (bool, error) { return i.retain(ctx, b, func() (bool, error) { return i.storeFile(ctx, b) }) })
 		return nil
 	})
 	return nil
 }
 
 // prove stores the proofs, each as far as it can be proven itself.
-func (i *importer) prove(ctx context.Context) error {
+func (i *importer) storeProofs(ctx context.Context) error {
 	ctx = upstream.WithBundle(ctx, &i.proofs)
-	names := i.proofs.names[i.stored:]
-	i.stored = len(i.proofs.names)
+	names := i.proofs.names[i.proofsDone:]
+	i.proofsDone = len(i.proofs.names)
 	for _, kind := range []target.Kind{target.SumdbLookup, target.SumdbTile} { // a record brings the head that a tile is proven by
-		work.Each(ctx, importWays, names, func(t target.Target) {
+		work.Each(ctx, importConcurrency, names, func(t target.Target) {
 			if t.Kind == kind {
-				i.tell(ctx, t, func() (bool, error) { return i.get(ctx, t, nil) })
+				i.storeAndReport(ctx, t, func() (bool, error) { return i.get(ctx, t, nil) })
 			}
 		})
 	}
@@ -268,54 +268,54 @@ func (i *importer) prove(ctx context.Context) error {
 }
 
 // tell calls get, which has t stored, and tells the caller what came of it.
-func (i *importer) tell(ctx context.Context, t target.Target, get func() (held bool, err error)) {
+func (i *importer) storeAndReport(ctx context.Context, t target.Target, store func() (existed bool, err error)) {
 	resp := &ringmodv1.ImportResponse{Target: t.String()}
-	var held bool
+	var existed bool
 	var err error
 	func() {
 		defer work.Recover(ctx, i.cfg.Logger, "serving an admin request", &err, "about", t.String())
-		held, err = get()
+		existed, err = store()
 	}()
-	if namer, ok := i.fill.(Namer); ok && err == nil && !held && t.Kind == target.Info {
+	if namer, ok := i.fill.(Namer); ok && err == nil && !existed && t.Kind == target.Info {
 		namer.Name(context.WithoutCancel(upstream.WithoutBundle(ctx)), t.Module())
-		i.sending.Lock()
-		i.named[t.Path] = true
-		i.sending.Unlock()
+		i.mu.Lock()
+		i.updated[t.Path] = true
+		i.mu.Unlock()
 	}
 	if err != nil && ctx.Err() != nil { // the end of the call tells why
 		return
 	}
 	if err != nil {
-		failed, ok := errors.AsType[*cache.Error](err)
+		cacheErr, ok := errors.AsType[*cache.Error](err)
 		if !ok {
-			failed = &cache.Error{Reason: cache.Internal, Text: "internal error while storing the file", Err: err}
+			cacheErr = &cache.Error{Reason: cache.Internal, Text: "internal error while storing the file", Err: err}
 		}
-		resp.Error = wire.Detail(failed)
+		resp.Error = wire.Detail(cacheErr)
 	}
-	resp.Held = held
+	resp.Held = existed
 	i.send(resp)
 }
 
 // outdateLists has all members look again at the lists of what was stored. Those of modules beyond maxOrders
 // they look at within a minute anyway.
-func (i *importer) outdateLists(ctx context.Context) {
-	if i.cfg.Refreshes == nil || len(i.named) == 0 {
+func (i *importer) invalidateLists(ctx context.Context) {
+	if i.cfg.Refreshes == nil || len(i.updated) == 0 {
 		return
 	}
 	var subjects []refresh.Subject
-	for path := range i.named {
-		if subjects = append(subjects, refresh.Subject{Path: path}); len(subjects) == maxOrders {
+	for path := range i.updated {
+		if subjects = append(subjects, refresh.Subject{Path: path}); len(subjects) == maxInvalidations {
 			break
 		}
 	}
 	if orders, err := i.cfg.Refreshes.Orders.Give(subjects...); err == nil {
-		i.outdate(ctx, orders...)
+		i.invalidate(ctx, orders...)
 	}
 }
 
 func (i *importer) send(resp *ringmodv1.ImportResponse) {
-	i.sending.Lock()
-	defer i.sending.Unlock()
+	i.mu.Lock()
+	defer i.mu.Unlock()
 	_ = i.stream.Send(resp) // a caller that has left ends Recv
 }
 
@@ -323,14 +323,14 @@ func (i *importer) send(resp *ringmodv1.ImportResponse) {
 func (i *importer) recv() (*ringmodv1.ImportRequest, error) {
 	for {
 		req, err := i.stream.Recv()
-		if err != nil || i.wants == nil || !i.wants.answer(req) {
+		if err != nil || i.requester == nil || !i.requester.handleReply(req) {
 			return req, err
 		}
 	}
 }
 
 // better reports whether the file of b is available from upstream or another node, and stores that one.
-func (i *importer) better(ctx context.Context, b *brought) bool {
+func (i *importer) fetchOriginal(ctx context.Context, b *importedFile) bool {
 	_, err := i.retain(ctx, b, func() (bool, error) {
 		return i.fetch(ctx, cache.Request{Target: b.target, Mode: cache.AllowFill, Whole: true}, nil)
 	})
@@ -338,42 +338,42 @@ func (i *importer) better(ctx context.Context, b *brought) bool {
 }
 
 // bring has b stored. Proofs in a folder that prove nothing do not keep it from being proven by the database itself.
-func (i *importer) bring(ctx context.Context, b *brought) (held bool, err error) {
-	held, err = i.get(upstream.WithBundle(ctx, b), b.target, b)
-	if i.wants.mayMislead(err) {
-		alone := *b
-		alone.Source = noProofs{}
-		held, err = i.get(upstream.WithBundle(ctx, &alone), b.target, b)
+func (i *importer) storeFile(ctx context.Context, b *importedFile) (existed bool, err error) {
+	existed, err = i.get(upstream.WithBundle(ctx, b), b.target, b)
+	if i.requester.mayHaveCaused(err) {
+		withoutProofs := *b
+		withoutProofs.Source = noProofs{}
+		existed, err = i.get(upstream.WithBundle(ctx, &withoutProofs), b.target, b)
 	}
-	return held, err
+	return existed, err
 }
 
 // get makes the node fetch t from the bundle, and returns when it is stored.
-func (i *importer) get(ctx context.Context, t target.Target, b *brought) (held bool, err error) {
+func (i *importer) get(ctx context.Context, t target.Target, b *importedFile) (existed bool, err error) {
 	return i.fetch(ctx, cache.Request{Target: t, Mode: cache.Coordinate, Hops: wire.MaxHops, Whole: true}, b)
 }
 
 // fetch returns when the file is cached and, if it belongs to a module, archived. Unless b is nil,
 // the cached file must have its content.
-func (i *importer) fetch(ctx context.Context, req cache.Request, b *brought) (held bool, err error) {
+func (i *importer) fetch(ctx context.Context, req cache.Request, b *importedFile) (existed bool, err error) {
 	obj, err := i.fill.Get(ctx, req)
 	if err != nil {
 		return false, err
 	}
 	defer obj.Body.Close()
-	if b != nil && !b.made && !obj.Verified && obj.H1 != "" && obj.Source != cache.Upstream {
+	if b != nil && !b.generated && !obj.Verified && obj.H1 != "" && obj.Source != cache.Upstream {
 		if err := b.compare(ctx, obj.H1); err != nil {
 			return false, err
 		}
 	}
-	if i.keep.secure != nil && !req.Target.Kind.Sumdb() {
-		err = i.keep.secure(upstream.WithoutBundle(ctx), req.Target, obj)
+	if i.retention.secure != nil && !req.Target.Kind.Sumdb() {
+		err = i.retention.secure(upstream.WithoutBundle(ctx), req.Target, obj)
 	}
 	return obj.Source == cache.Disk, err
 }
 
 // compare returns an error unless b has the hash of the go.mod or zip that the cluster already has.
-func (b *brought) compare(ctx context.Context, cached string) error {
+func (b *importedFile) compare(ctx context.Context, cached string) error {
 	body, err := b.open()
 	if err != nil {
 		return err
@@ -395,18 +395,18 @@ func (b *brought) compare(ctx context.Context, cached string) error {
 }
 
 // errTakenBack ends a file that the caller could not read to its end.
-var errTakenBack = errors.New("file withdrawn by the client")
+var errWithdrawn = errors.New("file withdrawn by the client")
 
 // incoming reads one file.
-type incoming struct {
-	recv  func() (*ringmodv1.ImportRequest, error)
-	next  *ringmodv1.ImportRequest // nil: to be received
-	left  int64
-	data  []byte
-	ended bool
+type fileReader struct {
+	recv      func() (*ringmodv1.ImportRequest, error)
+	next      *ringmodv1.ImportRequest // nil: to be received
+	remaining int64
+	data      []byte
+	ended     bool
 }
 
-func (in *incoming) Read(p []byte) (int, error) {
+func (in *fileReader) Read(p []byte) (int, error) {
 	for len(in.data) == 0 {
 		if in.ended {
 			return 0, io.EOF
@@ -426,10 +426,10 @@ func (in *incoming) Read(p []byte) (int, error) {
 			}
 		}
 		if req.GetAbsent() {
-			return 0, errTakenBack
+			return 0, errWithdrawn
 		}
 		in.data, in.ended = req.GetData(), req.GetLast()
-		if in.left -= int64(len(in.data)); in.left < 0 {
+		if in.remaining -= int64(len(in.data)); in.remaining < 0 {
 			return 0, malformed("a file of the bundle is larger than the go command accepts")
 		}
 	}

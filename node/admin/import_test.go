@@ -20,10 +20,10 @@ func (fullDisk) Get(_ context.Context, req cache.Request) (*cache.Object, error)
 	return &cache.Object{Source: cache.Inflight, Body: io.NopCloser(strings.NewReader("bytes"))}, nil
 }
 
-func TestImportFailsWhereTheEndOfTheFillDoes(t *testing.T) {
+func TestImportFailsIfTheFileCannotBeStored(t *testing.T) {
 	t.Parallel()
 	i := &importer{fill: fullDisk{}}
-	if held, err := i.get(t.Context(), target.MustParse("example.com/m/@v/v1.0.0.zip"), nil); held || cache.ReasonOf(err) != cache.Busy {
-		t.Errorf("held: %v, %v; want an error that says why it is not stored", held, err)
+	if existed, err := i.get(t.Context(), target.MustParse("example.com/m/@v/v1.0.0.zip"), nil); existed || cache.ReasonOf(err) != cache.Busy {
+		t.Errorf("got %v, %v, want false and a Busy error", existed, err)
 	}
 }

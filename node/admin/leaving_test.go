@@ -16,13 +16,13 @@ import (
 )
 
 // changing is a membership in which the state of all members can change during a call.
-type changing struct {
+type mutableMembership struct {
 	*cluster
 
 	state atomic.Int32
 }
 
-func (c *changing) Members() []member.Status {
+func (c *mutableMembership) Members() []member.Status {
 	all := c.cluster.Members()
 	for i := range all {
 		all[i].Entry.State = ring.State(c.state.Load())
@@ -44,11 +44,11 @@ func TestLeavingNodeRefusesImports(t *testing.T) {
 		{ring.Active, ring.Left, true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			c := newScrubbed(t)
-			members, cfg := &changing{cluster: c.cluster}, c.config("n1")
+			c := newScrubCluster(t)
+			members, cfg := &mutableMembership{cluster: c.cluster}, c.config("n1")
 			members.state.Store(int32(test.start))
 			cfg.Membership, cfg.Filler = members, unusedFiller{}
-			c.reserve("n1", cfg)
+			c.replaceMember("n1", cfg)
 			stream, err := c.operator("n1").Import(t.Context())
 			if err != nil {
 				t.Fatal(err)

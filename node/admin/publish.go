@@ -31,9 +31,9 @@ type Publisher interface {
 
 // Publish implements AdminService. When it returns, all members that can be reached look again.
 func (s *service) Publish(stream grpc.ClientStreamingServer[ringmodv1.PublishRequest, ringmodv1.PublishResponse]) (err error) {
-	ctx, cancel := s.untilEnding(stream.Context())
+	ctx, cancel := s.withShutdown(stream.Context())
 	defer cancel()
-	defer s.end(ctx, "Publish", &err)
+	defer s.finish(ctx, "Publish", &err)
 	if s.cfg.Publisher == nil {
 		return malformed("this is a gateway and stores no modules: set --addr to a node")
 	}
@@ -42,7 +42,7 @@ func (s *service) Publish(stream grpc.ClientStreamingServer[ringmodv1.PublishReq
 		return err
 	}
 	defer func() { _ = file.Close() }()
-	m, tokenName, size, err := s.receive(ctx, stream, file)
+	m, tokenName, size, err := s.receiveUpload(ctx, stream, file)
 	if err != nil {
 		return err
 	}
@@ -54,7 +54,7 @@ func (s *service) Publish(stream grpc.ClientStreamingServer[ringmodv1.PublishReq
 }
 
 // receive writes the zip that a caller sends to a file, unless its version cannot be published.
-func (s *service) receive(ctx context.Context, stream grpc.ClientStreamingServer[ringmodv1.PublishRequest, ringmodv1.PublishResponse], to io.Writer) (m module.Version, tokenName string, size int64, err error) {
+func (s *service) receiveUpload(ctx context.Context, stream grpc.ClientStreamingServer[ringmodv1.PublishRequest, ringmodv1.PublishResponse], w io.Writer) (m module.Version, tokenName string, size int64, err error) {
 	for first := true; ; first = false {
 		req, err := stream.Recv()
 		if errors.Is(err, io.EOF) && !first {
@@ -73,7 +73,7 @@ func (s *service) receive(ctx context.Context, stream grpc.ClientStreamingServer
 		if size += int64(len(req.GetData())); size > modzip.MaxZipFile {
 			return m, tokenName, size, malformed("the zip is larger than the go command accepts (500 MiB)")
 		}
-		if _, err := to.Write(req.GetData()); err != nil {
+		if _, err := w.Write(req.GetData()); err != nil {
 			return m, tokenName, size, err
 		}
 	}
@@ -87,7 +87,7 @@ func (s *service) publish(ctx context.Context, m module.Version, zip io.ReaderAt
 	s.publisherLog(ctx).InfoContext(ctx, "version published", "module", m.Path, "version", m.Version, "outcome", resp.GetOutcome().String(), "h1", resp.GetH1())
 	orders, err := s.cfg.Refreshes.Orders.Give(refresh.Subject{Path: m.Path})
 	if err == nil { // else all look again within a minute
-		s.outdate(ctx, orders[0])
+		s.invalidate(ctx, orders[0])
 	}
 	return resp, nil
 }
@@ -95,7 +95,7 @@ func (s *service) publish(ctx context.Context, m module.Version, zip io.ReaderAt
 // publisherLog returns a logger that identifies who is publishing: an operator, or a token and the
 // member that accepted it. Without certificates, the caller is identified by its address.
 func (s *service) publisherLog(ctx context.Context) *slog.Logger {
-	log := s.order(ctx)
+	log := s.operatorLog(ctx)
 	caller, authenticated := identity.Caller(ctx)
 	if caller.Role == identity.Operator {
 		return log
@@ -115,7 +115,7 @@ func (s *service) publisherLog(ctx context.Context) *slog.Logger {
 // PublishHere publishes by a server in the same process, which Register has returned.
 func PublishHere(ctx context.Context, server ringmodv1.AdminServiceServer, m module.Version, zip io.ReaderAt, size int64) (*ringmodv1.PublishResponse, error) {
 	s := server.(*service) //nolint:errcheck,forcetypeassert // see above
-	ctx, cancel := s.untilEnding(ctx)
+	ctx, cancel := s.withShutdown(ctx)
 	defer cancel()
 	return s.publish(ctx, m, zip, size)
 }

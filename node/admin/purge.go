@@ -34,11 +34,11 @@ type Lister interface {
 var errNoPurges = status.Error(codes.Unimplemented, "this member stores no modules and cannot run purges")
 
 func (s *service) Purge(ctx context.Context, req *ringmodv1.PurgeRequest) (_ *ringmodv1.PurgeResponse, err error) {
-	defer s.end(ctx, "Purge", &err)
+	defer s.finish(ctx, "Purge", &err)
 	if s.cfg.Purger == nil {
 		return nil, errNoPurges
 	}
-	names, err := purged(req)
+	names, err := purgeNames(req)
 	if err != nil {
 		return nil, &cache.Error{Reason: cache.Malformed, Text: err.Error(), Err: err}
 	}
@@ -89,17 +89,17 @@ func (s *service) addArchived(ctx context.Context, n modname.Name, held *ringmod
 	held.Published = s.published(ctx, names)
 }
 
-const purgesAtOnce = 256 // in a message (admin.proto)
+const purgesPerMessage = 256 // in a message (admin.proto)
 
 func (s *service) Purges(_ *ringmodv1.PurgesRequest, stream grpc.ServerStreamingServer[ringmodv1.PurgesResponse]) (err error) {
-	defer s.end(stream.Context(), "Purges", &err)
+	defer s.finish(stream.Context(), "Purges", &err)
 	purges, ok := s.cfg.Purger.(Lister)
 	if !ok {
 		return errNoPurges
 	}
 	all := purges.List()
 	for first := true; first || len(all) > 0; first = false {
-		n := min(purgesAtOnce, len(all))
+		n := min(purgesPerMessage, len(all))
 		if err := stream.Send(&ringmodv1.PurgesResponse{Purges: all[:n]}); err != nil {
 			return err
 		}
@@ -122,10 +122,10 @@ func (s *service) suggest(ctx context.Context, req *ringmodv1.PurgeRequest, held
 	}
 	n.Target = ""
 	ids := slices.DeleteFunc(s.nodeIDs(), func(id string) bool { return slices.Contains(held.GetUnknown(), id) })
-	held.Near = s.near(ctx, n, ids)
+	held.Near = s.similarNames(ctx, n, ids)
 }
 
-func purged(req *ringmodv1.PurgeRequest) ([]purge.Name, error) {
+func purgeNames(req *ringmodv1.PurgeRequest) ([]purge.Name, error) {
 	var name purge.Name
 	switch s := req.GetSubject().(type) {
 	case *ringmodv1.PurgeRequest_Module:

@@ -18,36 +18,36 @@ import (
 )
 
 // undertaker notes what it is asked for.
-type undertaker struct {
+type fakePurger struct {
 	names []purge.Name
 	lift  bool
 	text  string
 	list  []*ringmodv1.PurgeRecord
 }
 
-func (u *undertaker) Purge(_ context.Context, names []purge.Name, lift bool, text string) (*ringmodv1.PurgeResponse, error) {
-	u.names, u.lift, u.text = names, lift, text
+func (p *fakePurger) Purge(_ context.Context, names []purge.Name, lift bool, text string) (*ringmodv1.PurgeResponse, error) {
+	p.names, p.lift, p.text = names, lift, text
 	return &ringmodv1.PurgeResponse{Confirmed: []string{"n1"}}, nil
 }
 
-func (u *undertaker) Explain(name string) *ringmodv1.Tombstone {
+func (p *fakePurger) Explain(name string) *ringmodv1.Tombstone {
 	if strings.HasSuffix(name, ".zip") {
 		return &ringmodv1.Tombstone{Name: name, Epoch: 1}
 	}
 	return nil
 }
 
-func (u *undertaker) List() []*ringmodv1.PurgeRecord { return u.list }
+func (p *fakePurger) List() []*ringmodv1.PurgeRecord { return p.list }
 
 func moduleRequest(path, version string) *ringmodv1.PurgeRequest {
 	return &ringmodv1.PurgeRequest{Subject: &ringmodv1.PurgeRequest_Module{Module: &ringmodv1.ModuleVersion{Path: path, Version: version}}}
 }
 
-func TestPurge(t *testing.T) {
+func TestPurgeExpandsValidSubjectsAndRejectsInvalidOnes(t *testing.T) {
 	t.Parallel()
-	u := &undertaker{}
+	p := &fakePurger{}
 	c := newCluster(t)
-	c.purger = u
+	c.purger = p
 	c.serve(entry("n1", "eu", ""))
 	for _, test := range []struct {
 		name string
@@ -66,40 +66,40 @@ func TestPurge(t *testing.T) {
 		{"everything", &ringmodv1.PurgeRequest{Subject: &ringmodv1.PurgeRequest_Prefix{}}, ""},
 		{"long reason", &ringmodv1.PurgeRequest{Subject: &ringmodv1.PurgeRequest_Target{Target: zip}, Text: strings.Repeat("x", 513)}, ""},
 	} {
-		*u = undertaker{}
+		*p = fakePurger{}
 		resp, err := c.operator("n1").Purge(t.Context(), test.req)
 		if test.want == "" {
-			if cache.ReasonOf(wire.FromStatus(err, "")) != cache.Malformed || u.names != nil {
-				t.Errorf("%s: got %v, %v", test.name, u.names, err)
+			if cache.ReasonOf(wire.FromStatus(err, "")) != cache.Malformed || p.names != nil {
+				t.Errorf("%s: got %v, %v", test.name, p.names, err)
 			}
 			continue
 		}
 		var got []string
-		for _, n := range u.names {
+		for _, n := range p.names {
 			name := n.Name
 			if n.Prefix {
 				name += "*"
 			}
 			got = append(got, name)
 		}
-		if err != nil || strings.Join(got, " ") != test.want || u.lift != test.req.GetLift() || u.text != test.req.GetText() || len(resp.GetConfirmed()) != 1 {
-			t.Errorf("%s: got %v, %v, %q, %v", test.name, got, u.lift, u.text, err)
+		if err != nil || strings.Join(got, " ") != test.want || p.lift != test.req.GetLift() || p.text != test.req.GetText() || len(resp.GetConfirmed()) != 1 {
+			t.Errorf("%s: got %v, %v, %q, %v", test.name, got, p.lift, p.text, err)
 		}
 	}
 }
 
 // The first message comes also where nothing is purged: an answer without one would be that of a
 // member that does not know the question.
-func TestPurgesComeInPages(t *testing.T) {
+func TestPurgesAreListedInPagesOf256(t *testing.T) {
 	t.Parallel()
-	u := &undertaker{}
+	p := &fakePurger{}
 	c := newCluster(t)
-	c.purger = u
+	c.purger = p
 	c.serve(entry("n1", "eu", ""))
 	for _, want := range [][]int{{0}, {3}, {256}, {256, 44}} {
-		u.list = nil
+		p.list = nil
 		for _, n := range want {
-			u.list = append(u.list, make([]*ringmodv1.PurgeRecord, n)...)
+			p.list = append(p.list, make([]*ringmodv1.PurgeRecord, n)...)
 		}
 		stream, err := c.operator("n1").Purges(t.Context(), &ringmodv1.PurgesRequest{})
 		var got []int
@@ -115,7 +115,7 @@ func TestPurgesComeInPages(t *testing.T) {
 	}
 }
 
-func TestPurgeWhereNothingIs(t *testing.T) {
+func TestPurgeIsUnimplementedWithoutAPurger(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, entry("n1", "eu", ""))
 	if _, err := c.operator("n1").Purge(t.Context(), moduleRequest("example.com/m", "")); status.Code(err) != codes.Unimplemented {
@@ -126,9 +126,9 @@ func TestPurgeWhereNothingIs(t *testing.T) {
 func TestExplainShowsTombstone(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, entry("n1", "eu", ""))
-	c.purger = &undertaker{}
+	c.purger = &fakePurger{}
 	c.serve(entry("n2", "eu", ""))
-	resp, err := c.operator("n2").Explain(t.Context(), aboutModule("example.com/m", "v1.2.3"))
+	resp, err := c.operator("n2").Explain(t.Context(), explainModuleRequest("example.com/m", "v1.2.3"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -26,7 +26,7 @@ import (
 
 // renewLimit is how long upstream may take for one object that is asked for at once: the
 // command line waits for 10 s. The question goes on.
-const renewLimit = 8 * time.Second
+const renewTimeout = 8 * time.Second
 
 // Renewer has upstream asked again; *node.Node does.
 type Renewer interface {
@@ -44,8 +44,8 @@ type Refreshes struct {
 
 // Outdate takes orders over. It is that method of PeerService.
 func (r *Refreshes) Outdate(_ context.Context, req *ringmodv1.OutdateRequest) (*ringmodv1.OutdateResponse, error) {
-	if n := len(req.GetOrders()); n == 0 || n > maxOrders {
-		return nil, status.Errorf(codes.InvalidArgument, "%d orders, want 1 to %d", n, maxOrders)
+	if n := len(req.GetOrders()); n == 0 || n > maxInvalidations {
+		return nil, status.Errorf(codes.InvalidArgument, "%d orders, want 1 to %d", n, maxInvalidations)
 	}
 	if _, err := r.Orders.Take(refresh.Decode(req.GetOrders())...); err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
@@ -60,16 +60,16 @@ func (r *Refreshes) followers() []string {
 	return r.Followers()
 }
 
-const maxOrders = 256 // of a request (peer.proto)
+const maxInvalidations = 256 // of a request (peer.proto)
 
 // Refresh implements AdminService. All are told at once, and upstream is asked beside that:
 // a node that is asked on behalf of the order hears of it in the question.
 func (s *service) Refresh(ctx context.Context, req *ringmodv1.RefreshRequest) (_ *ringmodv1.RefreshResponse, err error) {
-	defer s.end(ctx, "Refresh", &err)
+	defer s.finish(ctx, "Refresh", &err)
 	if s.cfg.Refreshes == nil {
 		return nil, status.Error(codes.Unimplemented, "this member has no upstream to refresh from")
 	}
-	subject, targets, err := refreshed(req)
+	subject, targets, err := refreshTargets(req)
 	if err == nil {
 		err = subject.Check()
 	}
@@ -78,23 +78,23 @@ func (s *service) Refresh(ctx context.Context, req *ringmodv1.RefreshRequest) (_
 	}
 	orders, err := s.cfg.Refreshes.Orders.Give(subject)
 	if err != nil {
-		return nil, &cache.Error{Reason: cache.Busy, Text: err.Error(), RetryAfter: refresh.Keep, Err: err}
+		return nil, &cache.Error{Reason: cache.Busy, Text: err.Error(), RetryAfter: refresh.Retention, Err: err}
 	}
-	s.order(ctx).InfoContext(ctx, "refresh requested", "module", modname.Name{Path: subject.Path, Below: subject.Below}.String())
+	s.operatorLog(ctx).InfoContext(ctx, "refresh requested", "module", modname.Name{Path: subject.Path, Below: subject.Below}.String())
 	resp := &ringmodv1.RefreshResponse{Objects: make([]*ringmodv1.Refreshed, len(targets))}
-	var asking sync.WaitGroup
-	wanted := req.GetModule().GetVersion() == latestQuery || req.GetTarget() != ""
+	var wg sync.WaitGroup
+	explicit := req.GetModule().GetVersion() == latestQuery || req.GetTarget() != ""
 	for i, t := range targets {
-		asking.Go(func() { resp.Objects[i] = s.renew(ctx, t, orders[0].Number, wanted) })
+		wg.Go(func() { resp.Objects[i] = s.renew(ctx, t, orders[0].Number, explicit) })
 	}
-	resp.Confirmed, resp.Unconfirmed = s.outdate(ctx, orders[0])
-	asking.Wait()
+	resp.Confirmed, resp.Unconfirmed = s.invalidate(ctx, orders[0])
+	wg.Wait()
 	resp.Objects = slices.DeleteFunc(resp.Objects, func(o *ringmodv1.Refreshed) bool { return o == nil })
 	return resp, nil
 }
 
 // refreshed returns what a request is about, and what is asked for at once.
-func refreshed(req *ringmodv1.RefreshRequest) (refresh.Subject, []target.Target, error) {
+func refreshTargets(req *ringmodv1.RefreshRequest) (refresh.Subject, []target.Target, error) {
 	switch s := req.GetSubject().(type) {
 	case *ringmodv1.RefreshRequest_Prefix:
 		return refresh.Subject{Path: s.Prefix, Below: true}, nil, nil
@@ -117,35 +117,35 @@ func refreshed(req *ringmodv1.RefreshRequest) (refresh.Subject, []target.Target,
 
 // renew tells what upstream says of t now; nil of a @latest that no client has asked for before,
 // unless it is wanted.
-func (s *service) renew(ctx context.Context, t target.Target, number uint64, wanted bool) (told *ringmodv1.Refreshed) {
-	ctx, cancel := context.WithTimeout(ctx, renewLimit)
+func (s *service) renew(ctx context.Context, t target.Target, number uint64, explicit bool) (result *ringmodv1.Refreshed) {
+	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
 	var err error
 	defer func() {
 		if err != nil {
-			told = &ringmodv1.Refreshed{Target: t.String(), Error: detailOf(wire.FromStatus(err, ""))}
+			result = &ringmodv1.Refreshed{Target: t.String(), Error: detailOf(wire.FromStatus(err, ""))}
 		}
 	}()
-	defer s.end(ctx, "Refresh", &err)
+	defer s.finish(ctx, "Refresh", &err)
 	body, changed, err := s.cfg.Refreshes.Renewer.Renew(ctx, t, number)
-	if body == nil && err == nil && wanted && t.Kind == target.Latest {
+	if body == nil && err == nil && explicit && t.Kind == target.Latest {
 		body, err = s.fetch(ctx, t, number)
 		changed = true
 	}
 	if err != nil && ctx.Err() != nil {
-		err = &cache.Error{Reason: cache.Slow, Text: "no response from upstream within " + renewLimit.String() + "; the request continues in the background"}
+		err = &cache.Error{Reason: cache.Slow, Text: "no response from upstream within " + renewTimeout.String() + "; the request continues in the background"}
 	}
 	if body == nil || err != nil {
 		return nil
 	}
-	told = &ringmodv1.Refreshed{Target: t.String(), Changed: changed}
+	result = &ringmodv1.Refreshed{Target: t.String(), Changed: changed}
 	switch t.Kind {
 	case target.List:
-		told.Versions = new(uint32(len(bytes.Fields(body))))
+		result.Versions = new(uint32(len(bytes.Fields(body))))
 	case target.Latest, target.Query:
-		told.Version = target.VersionOf(body)
+		result.Version = target.VersionOf(body)
 	}
-	return told
+	return result
 }
 
 // fetch asks for t as a client would, under an order.
@@ -163,8 +163,8 @@ func (s *service) fetch(ctx context.Context, t target.Target, number uint64) ([]
 
 // outdate sends at most maxOrders orders to all nodes, and returns the members that confirmed them
 // and those that did not. Gateways receive them from the nodes that they follow.
-func (s *service) outdate(ctx context.Context, orders ...refresh.Order) (confirmed, unconfirmed []string) {
-	heard := map[string]bool{}
+func (s *service) invalidate(ctx context.Context, orders ...refresh.Order) (confirmed, unconfirmed []string) {
+	notified := map[string]bool{}
 	req := &ringmodv1.OutdateRequest{}
 	for _, order := range orders {
 		req.Orders = append(req.Orders, refresh.Encode(order))
@@ -177,17 +177,17 @@ func (s *service) outdate(ctx context.Context, orders ...refresh.Order) (confirm
 		},
 	})
 	for id, followers := range responses {
-		heard[id] = true
+		notified[id] = true
 		for _, follower := range followers {
-			heard[follower] = true
+			notified[follower] = true
 		}
 	}
 	for _, m := range s.cfg.Membership.Members() {
 		e := m.Entry
-		if !heard[e.ID] && !e.State.IsTombstone() && (m.Up || e.Role == ring.Node) {
+		if !notified[e.ID] && !e.State.IsTombstone() && (m.Up || e.Role == ring.Node) {
 			unconfirmed = append(unconfirmed, e.ID)
 		}
 	}
 	slices.Sort(unconfirmed)
-	return slices.Sorted(maps.Keys(heard)), unconfirmed
+	return slices.Sorted(maps.Keys(notified)), unconfirmed
 }

@@ -14,10 +14,10 @@ import (
 )
 
 // upstreamOf is what upstream says of a few targets.
-type upstreamOf map[string]string
+type fakeRenewer map[string]string
 
-func (u upstreamOf) Renew(_ context.Context, t target.Target, number uint64) (body []byte, changed bool, err error) {
-	said, ok := u[t.String()]
+func (u fakeRenewer) Renew(_ context.Context, t target.Target, number uint64) (body []byte, changed bool, err error) {
+	text, ok := u[t.String()]
 	switch {
 	case number == 0:
 		panic("no order")
@@ -28,7 +28,7 @@ func (u upstreamOf) Renew(_ context.Context, t target.Target, number uint64) (bo
 	case !ok:
 		return nil, false, &cache.Error{Reason: cache.NotFound, Source: "upstream", Text: "no such thing"}
 	}
-	return []byte(said), true, nil
+	return []byte(text), true, nil
 }
 
 // refreshes are those of a member: n1 is followed by g1, n2 by g2.
@@ -40,19 +40,19 @@ func (c *cluster) refreshes(id string) *admin.Refreshes {
 		c.orders[id] = refresh.New()
 	}
 	return &admin.Refreshes{
-		Orders: c.orders[id], Renewer: upstreamOf{"example.com/m/@v/list": "v1.0.0\nv1.1.0\n"},
+		Orders: c.orders[id], Renewer: fakeRenewer{"example.com/m/@v/list": "v1.0.0\nv1.1.0\n"},
 		Followers: func() []string { return []string{"g" + id[1:]} },
 	}
 }
 
-func TestRefresh(t *testing.T) {
+func TestRefreshInvalidatesReachableMembersAndRefetchesObjects(t *testing.T) {
 	t.Parallel()
 	gateways := []ring.Member{entry("g1", "r", ""), entry("g2", "r", ""), entry("g3", "r", "")}
 	for i := range gateways {
 		gateways[i].Role, gateways[i].Addr = ring.Gateway, ""
 	}
 	c := newCluster(t, append(gateways, entry("n1", "r", ""), entry("n2", "r", ""), entry("n3", "r", ""))...)
-	c.moods["n3"] = dead
+	c.behaviors["n3"] = dead
 	resp, err := c.operator("n1").Refresh(t.Context(), &ringmodv1.RefreshRequest{
 		Subject: &ringmodv1.RefreshRequest_Module{Module: &ringmodv1.ModuleVersion{Path: "example.com/m", Version: "v1.2.0"}},
 	})
@@ -60,10 +60,10 @@ func TestRefresh(t *testing.T) {
 		t.Fatal(err)
 	}
 	if want := []string{"g1", "g2", "n1", "n2"}; !slices.Equal(resp.GetConfirmed(), want) {
-		t.Errorf("told %q, want %q", resp.GetConfirmed(), want)
+		t.Errorf("confirmed %q, want %q", resp.GetConfirmed(), want)
 	}
 	if want := []string{"g3", "n3"}; !slices.Equal(resp.GetUnconfirmed(), want) {
-		t.Errorf("not told %q, want %q", resp.GetUnconfirmed(), want)
+		t.Errorf("unconfirmed %q, want %q", resp.GetUnconfirmed(), want)
 	}
 	objects := resp.GetObjects()
 	if len(objects) != 2 || objects[0].GetVersions() != 2 || !objects[0].GetChanged() || objects[1].GetError().GetReason() != ringmodv1.Reason_REASON_NOT_FOUND {
@@ -74,16 +74,16 @@ func TestRefresh(t *testing.T) {
 		t.Errorf("orders are %+v and %+v", one, two)
 	}
 	if _, err := c.operator("n1").Refresh(t.Context(), &ringmodv1.RefreshRequest{Subject: &ringmodv1.RefreshRequest_Prefix{Prefix: "a b"}}); err == nil {
-		t.Error("what is no path is taken")
+		t.Error("an invalid prefix was accepted")
 	}
 }
 
 // A @latest that no client has asked for is asked for when it is named.
-func TestRefreshOfLatest(t *testing.T) {
+func TestRefreshFetchesUncachedLatestOnlyIfNamed(t *testing.T) {
 	t.Parallel()
 	const latest = "example.com/m/@latest"
 	c := newCluster(t)
-	c.filler = filler{latest: `{"Version":"v1.1.0"}`}
+	c.filler = fakeFiller{latest: `{"Version":"v1.1.0"}`}
 	c.serve(entry("n1", "eu", ""))
 	for version, want := range map[string]int{"": 1, "latest": 2} {
 		resp, err := c.operator("n1").Refresh(t.Context(), &ringmodv1.RefreshRequest{

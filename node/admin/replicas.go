@@ -21,7 +21,7 @@ const (
 
 // Replicas implements AdminService.
 func (s *service) Replicas(ctx context.Context, req *ringmodv1.ReplicasRequest) (_ *ringmodv1.ReplicasResponse, err error) {
-	defer s.end(ctx, "Replicas", &err)
+	defer s.finish(ctx, "Replicas", &err)
 	if req.Replicas == nil {
 		return s.replicas(), nil
 	}
@@ -37,7 +37,7 @@ func (s *service) Replicas(ctx context.Context, req *ringmodv1.ReplicasRequest) 
 	if err := s.cfg.SetReplicas(ctx, int(want)); err != nil {
 		return nil, err
 	}
-	s.order(ctx).InfoContext(ctx, "replication factor set", "replicas", want)
+	s.operatorLog(ctx).InfoContext(ctx, "replication factor set", "replicas", want)
 	deadline := time.Now().Add(adoptTimeout)
 	resp := s.awaitAdoption(ctx, want, deadline.Add(-probeTimeout), nil)
 	down := map[string]bool{} // gossip may not have noticed yet
@@ -90,7 +90,7 @@ func (s *service) replicas() *ringmodv1.ReplicasResponse {
 	if setting.Generation > 0 {
 		resp.Setting = &ringmodv1.ReplicaSetting{Count: uint32(setting.Count), Generation: setting.Generation}
 	}
-	up := s.ups(members)
+	up := s.liveness(members)
 	for _, m := range members {
 		if e := m.Entry; spec.Places(e) {
 			count, _ := spec.ReplicasOf(e.Spec)

@@ -11,11 +11,11 @@ import (
 func TestReplicasReportsUnresponsiveNodesAsDown(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := &scrubbed{cluster: newCluster(t, entry("n1", "eu", ""), entry("n2", "eu", ""), entry("n3", "eu", ""))}
-		c.moods["n2"] = dead
+		c := &scrubCluster{cluster: newCluster(t, entry("n1", "eu", ""), entry("n2", "eu", ""), entry("n3", "eu", ""))}
+		c.behaviors["n2"] = dead
 		cfg := c.config("n1")
 		cfg.SetReplicas = func(context.Context, int) error { return nil }
-		c.reserve("n1", cfg)
+		c.replaceMember("n1", cfg)
 		r, err := c.operator("n1").Replicas(t.Context(), &ringmodv1.ReplicasRequest{Replicas: new(uint32(3))})
 		if err != nil || len(r.GetNodes()) < 3 {
 			t.Fatal(r, err)

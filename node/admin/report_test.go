@@ -17,7 +17,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-func TestLocalReport(t *testing.T) {
+func TestLocalReportCombinesItsSourcesAndCountsOnlyGetStreams(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, entry("a", "eu", ""))
 	mem := store.NewMem()
@@ -31,7 +31,7 @@ func TestLocalReport(t *testing.T) {
 			u.LastEvicted, u.Unused = time.Now(), time.Hour
 			return u
 		},
-		Fills: func() int { return 2 }, Copies: waiting{}, Compared: lacking{}, Replicas: 3,
+		Fills: func() int { return 2 }, Copies: fakeCopies{}, Compared: fakeComparer{}, Replicas: 3,
 		Certificates: func() []*ringmodv1.CertificateStatus { return []*ringmodv1.CertificateStatus{{Use: "member"}} },
 		Gateways:     func() []*ringmodv1.GatewayReport { return []*ringmodv1.GatewayReport{{Id: "g1"}} },
 	}
@@ -42,10 +42,10 @@ func TestLocalReport(t *testing.T) {
 		ViewDigest: c.view.Digest(), ViewSeq: c.view.Seq(), Replicas: 3,
 		Certificates: []*ringmodv1.CertificateStatus{{Use: "member"}}, Gateways: []*ringmodv1.GatewayReport{{Id: "g1"}},
 	}
-	ask := func(method string, seen func()) {
+	intercept := func(method string, during func()) {
 		info := &grpc.StreamServerInfo{FullMethod: method}
 		_ = streams.Intercept(nil, nil, info, func(any, grpc.ServerStream) error {
-			seen()
+			during()
 			return context.Canceled
 		})
 	}
@@ -55,31 +55,31 @@ func TestLocalReport(t *testing.T) {
 			t.Errorf("uptime: got %v, want an hour", up)
 		}
 		if ago := time.Since(got.GetClock().AsTime()); ago < 0 || ago > time.Hour {
-			t.Errorf("clock: got %v, want that of now", got.GetClock())
+			t.Errorf("clock: got %v, want the current time", got.GetClock())
 		}
 		if got.Uptime, got.Clock = nil, nil; !proto.Equal(got, want) {
 			t.Errorf("got %v, want %v", got, want)
 		}
 	}
-	ask(ringmodv1.CacheService_Get_FullMethodName, func() {
-		ask(ringmodv1.ClusterService_WatchView_FullMethodName, check)
+	intercept(ringmodv1.CacheService_Get_FullMethodName, func() {
+		intercept(ringmodv1.ClusterService_WatchView_FullMethodName, check)
 	})
 	want.Streams = 0
 	check()
 }
 
-type waiting struct{}
+type fakeCopies struct{}
 
-func (waiting) Hints() int         { return 7 }
-func (waiting) Lag() time.Duration { return time.Minute }
+func (fakeCopies) Hints() int         { return 7 }
+func (fakeCopies) Lag() time.Duration { return time.Minute }
 
-type lacking struct{}
+type fakeComparer struct{}
 
-func (lacking) Progress() (antientropy.Progress, bool) {
+func (fakeComparer) Progress() (antientropy.Progress, bool) {
 	return antientropy.Progress{Missing: 100, Total: 1000, Partitions: 4}, true
 }
 
-func TestReportOfAGateway(t *testing.T) {
+func TestLocalReportOmitsMissingSources(t *testing.T) {
 	t.Parallel()
 	got := (&admin.Local{Version: "v1", Started: time.Now(), View: func() *ring.View { return nil }}).Report()
 	got.Uptime, got.Clock = nil, nil

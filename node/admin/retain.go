@@ -23,7 +23,7 @@ import (
 
 // importPatience is how long an import waits without progress for the archive, or for the disk
 // space that archiving frees. After that, each remaining file gets one attempt.
-const importPatience = 2 * time.Minute
+const importStallTimeout = 2 * time.Minute
 
 var importBackoff = work.Backoff{Min: 200 * time.Millisecond, Max: 5 * time.Second}
 
@@ -46,15 +46,15 @@ type retention struct {
 
 func (i *importer) measureRoom(ctx context.Context) (err error) {
 	if i.cfg.Archive != nil {
-		i.keep.secure = i.cfg.Archive.Secure
+		i.retention.secure = i.cfg.Archive.Secure
 	}
-	if i.keep.secure != nil || i.cfg.Room == nil {
+	if i.retention.secure != nil || i.cfg.Room == nil {
 		return nil
 	}
-	if i.keep.room, i.keep.perObject, err = i.cfg.Room(ctx); err != nil {
+	if i.retention.room, i.retention.perObject, err = i.cfg.Room(ctx); err != nil {
 		return fault.Unreadable(err)
 	}
-	i.keep.limited, i.keep.share = true, i.ownShare()
+	i.retention.limited, i.retention.share = true, i.ownShare()
 	return nil
 }
 
@@ -78,26 +78,26 @@ func (s *service) ownShare() float64 {
 }
 
 // retain calls store, which stores the file of b, under the rules of retention.
-func (i *importer) retain(ctx context.Context, b *brought, store func() (held bool, err error)) (held bool, err error) {
-	cost := float64(b.size+i.keep.perObject) * i.keep.share
-	if !i.keep.charge(cost) {
+func (i *importer) retain(ctx context.Context, b *importedFile, store func() (existed bool, err error)) (existed bool, err error) {
+	cost := float64(b.size+i.retention.perObject) * i.retention.share
+	if !i.retention.charge(cost) {
 		if h, err := i.cfg.Holder.Holding(ctx, b.target); err != nil || h.GetCopy() == nil {
 			return false, &cache.Error{Reason: cache.Busy, Text: "the import does not fit: node " + i.cfg.Self + " had room for " +
-				plain.Size(uint64(max(0, i.keep.room))) + " without evicting recently used modules; raise --disk-limit, add nodes or configure --archive"}
+				plain.Size(uint64(max(0, i.retention.room))) + " without evicting recently used modules; raise --disk-limit, add nodes or configure --archive"}
 		}
 		cost = 0
 	}
-	held, err = store()
-	for failures := 0; i.keep.mayRetry(err) && work.Sleep(ctx, importBackoff.Delay(failures)) == nil; failures++ {
+	existed, err = store()
+	for failures := 0; i.retention.mayRetry(err) && work.Sleep(ctx, importBackoff.Delay(failures)) == nil; failures++ {
 		_, err = store()
 	}
-	if err != nil || held {
-		i.keep.charge(-cost)
+	if err != nil || existed {
+		i.retention.charge(-cost)
 	}
 	if err == nil {
-		i.keep.acknowledge(b.target)
+		i.retention.acknowledge(b.target)
 	}
-	return held, err
+	return existed, err
 }
 
 func (r *retention) charge(cost float64) bool {
@@ -122,7 +122,7 @@ func (r *retention) mayRetry(err error) bool {
 	if r.stalledSince.IsZero() {
 		r.stalledSince = time.Now()
 	}
-	return time.Since(r.stalledSince) < importPatience
+	return time.Since(r.stalledSince) < importStallTimeout
 }
 
 func (r *retention) acknowledge(t target.Target) {
@@ -138,23 +138,23 @@ func (r *retention) acknowledge(t target.Target) {
 // estimate in retain does not cover concurrent downloads or the other nodes' disks.
 func (i *importer) checkRetained(ctx context.Context) error {
 	var evicted []string
-	for _, name := range i.keep.acknowledged {
+	for _, name := range i.retention.acknowledged {
 		if h, err := i.cfg.Holder.Holding(ctx, target.MustParse(name)); err != nil || h.GetCopy() == nil {
 			evicted = append(evicted, name)
 		}
 	}
 	lost := map[string]bool{}
-	for some := range slices.Chunk(evicted, wire.MaxStatTargets) {
-		for _, name := range some {
+	for batch := range slices.Chunk(evicted, wire.MaxStatTargets) {
+		for _, name := range batch {
 			lost[name] = true
 		}
-		answers := collect(ctx, i.service, i.otherNodeIDs(), fanout.Call[*ringmodv1.StatResponse]{
+		responses := collect(ctx, i.service, i.otherNodeIDs(), fanout.Call[*ringmodv1.StatResponse]{
 			Remote: func(ctx context.Context, conn grpc.ClientConnInterface, _ string) (*ringmodv1.StatResponse, error) {
-				return ringmodv1.NewCacheServiceClient(conn).Stat(ctx, &ringmodv1.StatRequest{Targets: some})
+				return ringmodv1.NewCacheServiceClient(conn).Stat(ctx, &ringmodv1.StatRequest{Targets: batch})
 			},
 		})
-		for _, answer := range answers {
-			for _, h := range answer.GetHoldings() {
+		for _, resp := range responses {
+			for _, h := range resp.GetHoldings() {
 				if h.GetCopy() != nil {
 					delete(lost, h.GetTarget())
 				}

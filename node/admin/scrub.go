@@ -22,10 +22,10 @@ type Scrubber interface {
 var errStopping = &cache.Error{Reason: cache.Busy, Text: "the member is stopping"}
 
 func (s *service) Scrub(req *ringmodv1.ScrubRequest, stream grpc.ServerStreamingServer[ringmodv1.ScrubResponse]) (err error) {
-	ctx, cancel := s.untilEnding(stream.Context())
+	ctx, cancel := s.withShutdown(stream.Context())
 	defer cancel()
-	defer s.end(ctx, "Scrub", &err)
-	ids, err := s.toScrub(req)
+	defer s.finish(ctx, "Scrub", &err)
+	ids, err := s.nodesToScrub(req)
 	if err != nil {
 		return err
 	}
@@ -65,7 +65,7 @@ func (s *service) scrubCall(req *ringmodv1.ScrubRequest) streamCall[ringmodv1.Sc
 }
 
 // untilEnding returns a context that is also canceled when this member stops.
-func (s *service) untilEnding(parent context.Context) (context.Context, func()) {
+func (s *service) withShutdown(parent context.Context) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(parent)
 	go func() {
 		select {
@@ -78,7 +78,7 @@ func (s *service) untilEnding(parent context.Context) (context.Context, func()) 
 }
 
 // toScrub returns the nodes that a request is about, sorted.
-func (s *service) toScrub(req *ringmodv1.ScrubRequest) ([]string, error) {
+func (s *service) nodesToScrub(req *ringmodv1.ScrubRequest) ([]string, error) {
 	if req.GetLocal() {
 		if !slices.Equal(req.GetNodeIds(), []string{s.cfg.Self}) || s.cfg.Scrubber == nil {
 			return nil, malformed("this is " + s.cfg.Self + ", not the node to scrub")
@@ -108,17 +108,17 @@ func malformed(text string) error { return &cache.Error{Reason: cache.Malformed,
 
 // scrubResult returns the final message for a node, from the last one that it sent and its error.
 func scrubResult(id string, last *ringmodv1.ScrubResponse, err error) *ringmodv1.ScrubResponse {
-	end := &ringmodv1.ScrubResponse{
+	result := &ringmodv1.ScrubResponse{
 		NodeId: id, ObjectsChecked: last.GetObjectsChecked(), ObjectsTotal: last.GetObjectsTotal(),
 		BytesChecked: last.GetBytesChecked(), BytesTotal: last.GetBytesTotal(), Done: true, Error: last.GetError(),
 	}
 	if last.GetDone() { // else its findings have been sent
-		end.Findings = last.GetFindings()
+		result.Findings = last.GetFindings()
 	}
 	if err != nil {
-		end.Error = detailOf(err)
+		result.Error = detailOf(err)
 	}
-	return end
+	return result
 }
 
 func detailOf(err error) *ringmodv1.ErrorDetail {
@@ -136,7 +136,7 @@ func (s *service) scrubLocal(ctx context.Context, req *ringmodv1.ScrubRequest, s
 	if s.cfg.Scrubber == nil {
 		return s.errGateway()
 	}
-	s.order(ctx).InfoContext(ctx, "scrub requested", "all", req.GetAll())
+	s.operatorLog(ctx).InfoContext(ctx, "scrub requested", "all", req.GetAll())
 	rate := int64(min(req.GetBytesPerSecond(), 1<<40))
 	return s.cfg.Scrubber.ScrubNow(ctx, rate, req.GetAll(), func(p scrub.Progress) error {
 		r := &ringmodv1.ScrubResponse{

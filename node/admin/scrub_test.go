@@ -22,24 +22,24 @@ import (
 )
 
 // scrubber finds one bad object, unless err says that it cannot work.
-type scrubber struct {
-	id     string
-	err    error
-	begun  chan struct{} // nil, or closed when it has begun and then waits for the end
-	ended  chan struct{}
-	rate   int64
-	all    bool
-	called int
+type fakeScrubber struct {
+	id      string
+	err     error
+	started chan struct{} // nil, or closed when it has begun and then waits for the end
+	ended   chan struct{}
+	rate    int64
+	all     bool
+	calls   int
 }
 
-func (s *scrubber) ScrubNow(ctx context.Context, rate int64, all bool, report func(scrub.Progress) error) error {
+func (s *fakeScrubber) ScrubNow(ctx context.Context, rate int64, all bool, report func(scrub.Progress) error) error {
 	s.rate, s.all = rate, all
-	s.called++
+	s.calls++
 	if s.err != nil {
 		return s.err
 	}
-	if s.begun != nil {
-		close(s.begun)
+	if s.started != nil {
+		close(s.started)
 		<-ctx.Done()
 		close(s.ended)
 		return context.Cause(ctx)
@@ -57,31 +57,31 @@ func (s *scrubber) ScrubNow(ctx context.Context, rate int64, all bool, report fu
 }
 
 // scrubbed are nodes that can scrub, and gateways that cannot.
-type scrubbed struct {
+type scrubCluster struct {
 	*cluster
 
-	scrubbers map[string]*scrubber
+	scrubbers map[string]*fakeScrubber
 }
 
-func newScrubbed(t *testing.T) *scrubbed {
+func newScrubCluster(t *testing.T) *scrubCluster {
 	t.Helper()
 	gateway := entry("g1", "eu", "")
 	gateway.Role = ring.Gateway
-	c := &scrubbed{newCluster(t, entry("n1", "eu", ""), entry("n2", "eu", ""), entry("n3", "us", ""), gateway), map[string]*scrubber{}}
+	c := &scrubCluster{newCluster(t, entry("n1", "eu", ""), entry("n2", "eu", ""), entry("n3", "us", ""), gateway), map[string]*fakeScrubber{}}
 	for _, e := range c.entries {
 		if e.Role != ring.Node {
 			continue
 		}
 		cfg := c.config(e.ID)
-		c.scrubbers[e.ID] = &scrubber{id: e.ID}
+		c.scrubbers[e.ID] = &fakeScrubber{id: e.ID}
 		cfg.Scrubber = c.scrubbers[e.ID]
-		c.reserve(e.ID, cfg)
+		c.replaceMember(e.ID, cfg)
 	}
 	return c
 }
 
 // reserve replaces a member by one with that configuration.
-func (c *scrubbed) reserve(id string, cfg admin.Config) {
+func (c *scrubCluster) replaceMember(id string, cfg admin.Config) {
 	listener := memconn.Listen(64 << 10)
 	server := grpc.NewServer(wire.ServerOptions(new(wire.Pool))...)
 	admin.Register(server, cfg)
@@ -100,7 +100,7 @@ func (c *scrubbed) reserve(id string, cfg admin.Config) {
 }
 
 // scrub returns the last message of each node, and what was found.
-func (c *scrubbed) scrub(via string, req *ringmodv1.ScrubRequest) (last map[string]*ringmodv1.ScrubResponse, findings []string, err error) {
+func (c *scrubCluster) scrub(via string, req *ringmodv1.ScrubRequest) (last map[string]*ringmodv1.ScrubResponse, findings []string, err error) {
 	stream, err := c.operator(via).Scrub(c.t.Context(), req)
 	if err != nil {
 		return nil, nil, err
@@ -115,21 +115,21 @@ func (c *scrubbed) scrub(via string, req *ringmodv1.ScrubRequest) (last map[stri
 			return last, findings, err
 		}
 		if last[r.GetNodeId()].GetDone() {
-			c.t.Errorf("%s goes on after its end", r.GetNodeId())
+			c.t.Errorf("%s sent a message after its final one", r.GetNodeId())
 		}
 		last[r.GetNodeId()] = r
 		for _, f := range r.GetFindings() {
 			if strings.Contains(f.GetText(), "\n") {
-				c.t.Errorf("finding of two lines: %q", f.GetText())
+				c.t.Errorf("finding contains a newline: %q", f.GetText())
 			}
 			findings = append(findings, f.GetTarget())
 		}
 	}
 }
 
-func TestScrubAllNodes(t *testing.T) {
+func TestScrubRunsOnAllNodesByDefault(t *testing.T) {
 	t.Parallel()
-	c := newScrubbed(t)
+	c := newScrubCluster(t)
 	last, findings, err := c.scrub("n2", &ringmodv1.ScrubRequest{BytesPerSecond: 5, All: true})
 	if err != nil || len(last) != 3 || len(findings) != 3 {
 		t.Fatalf("%v, %q, %v, want three nodes with a finding each", last, findings, err)
@@ -138,28 +138,28 @@ func TestScrubAllNodes(t *testing.T) {
 		if !r.GetDone() || r.GetError() != nil || r.GetObjectsChecked() != 1 || r.GetBytesTotal() != 10 {
 			t.Errorf("%s: %v", id, r)
 		}
-		if s := c.scrubbers[id]; s.rate != 5 || !s.all || s.called != 1 {
-			t.Errorf("%s was asked for rate %d, all %v, %d times", id, s.rate, s.all, s.called)
+		if s := c.scrubbers[id]; s.rate != 5 || !s.all || s.calls != 1 {
+			t.Errorf("%s was asked for rate %d, all %v, %d times", id, s.rate, s.all, s.calls)
 		}
 	}
 }
 
-func TestScrubSomeOfWhichOneCannot(t *testing.T) {
+func TestScrubOfNamedNodesContinuesIfOneIsBusy(t *testing.T) {
 	t.Parallel()
-	c := newScrubbed(t)
+	c := newScrubCluster(t)
 	c.scrubbers["n1"].err = scrub.ErrBusy
 	last, findings, err := c.scrub("n2", &ringmodv1.ScrubRequest{NodeIds: []string{"n3", "n1", "n3"}})
 	if err != nil || len(last) != 2 || len(findings) != 1 {
 		t.Fatalf("%v, %q, %v, want two nodes and a finding", last, findings, err)
 	}
 	if r := last["n1"]; !r.GetDone() || r.GetError().GetText() != scrub.ErrBusy.Error() {
-		t.Errorf("n1: %v, want that it is busy", r)
+		t.Errorf("n1: %v, want ErrBusy", r)
 	}
 }
 
-func TestScrubRefuses(t *testing.T) {
+func TestScrubRejectsInvalidNodeIDs(t *testing.T) {
 	t.Parallel()
-	c := newScrubbed(t)
+	c := newScrubCluster(t)
 	for _, req := range []*ringmodv1.ScrubRequest{
 		{NodeIds: []string{"n9"}},
 		{NodeIds: []string{"n1", "g1"}},
@@ -172,46 +172,46 @@ func TestScrubRefuses(t *testing.T) {
 		}
 	}
 	for id, s := range c.scrubbers {
-		if s.called > 0 {
-			t.Errorf("%s scrubs", id)
+		if s.calls > 0 {
+			t.Errorf("%s started a scrub", id)
 		}
 	}
 }
 
 // TestScrubEndsWithItsCaller leaves while two nodes are at it.
-func TestScrubEndsWithItsCaller(t *testing.T) {
+func TestScrubStopsOnAllNodesWhenClientDisconnects(t *testing.T) {
 	t.Parallel()
-	c := newScrubbed(t)
+	c := newScrubCluster(t)
 	for _, id := range []string{"n1", "n2"} {
-		c.scrubbers[id].begun, c.scrubbers[id].ended = make(chan struct{}), make(chan struct{})
+		c.scrubbers[id].started, c.scrubbers[id].ended = make(chan struct{}), make(chan struct{})
 	}
-	ctx, leave := context.WithCancel(t.Context())
-	defer leave()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
 	if _, err := c.operator("n1").Scrub(ctx, &ringmodv1.ScrubRequest{}); err != nil {
 		t.Fatal(err)
 	}
-	<-c.scrubbers["n1"].begun
-	<-c.scrubbers["n2"].begun
-	leave()
+	<-c.scrubbers["n1"].started
+	<-c.scrubbers["n2"].started
+	cancel()
 	<-c.scrubbers["n1"].ended
 	<-c.scrubbers["n2"].ended
 }
 
 // TestScrubEndsWithTheMember stops the asked one.
-func TestScrubEndsWithTheMember(t *testing.T) {
+func TestScrubFailsWhenTheServingMemberShutsDown(t *testing.T) {
 	t.Parallel()
-	c := newScrubbed(t)
+	c := newScrubCluster(t)
 	ending := make(chan struct{})
-	s := &scrubber{begun: make(chan struct{}), ended: make(chan struct{})}
+	s := &fakeScrubber{started: make(chan struct{}), ended: make(chan struct{})}
 	cfg := c.config("n1")
 	cfg.Scrubber, cfg.Ending = s, ending
-	c.reserve("n1", cfg)
+	c.replaceMember("n1", cfg)
 	go func() {
-		<-s.begun
+		<-s.started
 		close(ending)
 	}()
 	_, _, err := c.scrub("n1", &ringmodv1.ScrubRequest{NodeIds: []string{"n1"}})
 	if status.Code(err) != codes.ResourceExhausted {
-		t.Errorf("%v, want that the member stops", err)
+		t.Errorf("got %v, want ResourceExhausted", err)
 	}
 }

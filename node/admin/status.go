@@ -25,9 +25,9 @@ import (
 )
 
 func (s *service) Status(ctx context.Context, req *ringmodv1.StatusRequest) (_ *ringmodv1.StatusResponse, err error) {
-	defer s.end(ctx, "Status", &err)
-	view, known := s.cfg.Membership.Snapshot(), s.cfg.Membership.Members()
-	up := s.ups(known)
+	defer s.finish(ctx, "Status", &err)
+	view, statuses := s.cfg.Membership.Snapshot(), s.cfg.Membership.Members()
+	up := s.liveness(statuses)
 	resp := &ringmodv1.StatusResponse{MemberId: s.cfg.Self}
 	for _, m := range view.GetMembers() {
 		if !req.GetLocal() || m.GetId() == s.cfg.Self {
@@ -38,21 +38,21 @@ func (s *service) Status(ctx context.Context, req *ringmodv1.StatusRequest) (_ *
 		x, y := a.GetMember(), b.GetMember()
 		return cmp.Or(cmp.Compare(x.GetRegion(), y.GetRegion()), cmp.Compare(x.GetZone(), y.GetZone()), cmp.Compare(x.GetId(), y.GetId()))
 	})
-	describe(resp.GetMembers(), known)
+	addGossipStatus(resp.GetMembers(), statuses)
 	if !req.GetLocal() {
 		resp.View = view
 		resp.Regions = Regions(s.cfg.Membership.View(), up)
 	}
-	s.report(ctx, resp.GetMembers())
+	s.addReports(ctx, resp.GetMembers())
 	if !req.GetLocal() {
 		resp.Health = health.Judge(resp, time.Now())
 	}
 	return resp, nil
 }
 
-func describe(members []*ringmodv1.MemberStatus, known []member.Status) {
-	byID := make(map[string]member.Status, len(known))
-	for _, m := range known {
+func addGossipStatus(members []*ringmodv1.MemberStatus, statuses []member.Status) {
+	byID := make(map[string]member.Status, len(statuses))
+	for _, m := range statuses {
 		byID[m.Entry.ID] = m
 	}
 	for _, m := range members {
@@ -68,7 +68,7 @@ func describe(members []*ringmodv1.MemberStatus, known []member.Status) {
 }
 
 // report adds each member's own report, except for removed members and those without an address.
-func (s *service) report(ctx context.Context, members []*ringmodv1.MemberStatus) {
+func (s *service) addReports(ctx context.Context, members []*ringmodv1.MemberStatus) {
 	var ids []string
 	for _, m := range members {
 		e := m.GetMember()
@@ -137,8 +137,8 @@ func Regions(v *ring.View, up func(id string) bool) []*ringmodv1.RegionStatus {
 				r.NodesUp++
 			}
 		}
-		short, lost := v.Current().CountMissing(name, func(m ring.Member) bool { return up(m.ID) })
-		r.PartitionsBelowReplicas, r.PartitionsUnavailable = uint32(short), uint32(lost)
+		belowReplicas, unavailable := v.Current().CountMissing(name, func(m ring.Member) bool { return up(m.ID) })
+		r.PartitionsBelowReplicas, r.PartitionsUnavailable = uint32(belowReplicas), uint32(unavailable)
 		all = append(all, r)
 	}
 	return all
@@ -252,13 +252,13 @@ func (l *Local) Report() *ringmodv1.MemberReport {
 		}
 	}
 	if l.Hosts != nil {
-		r.Hosts = hosts(l.Hosts)
+		r.Hosts = hostReports(l.Hosts)
 		for _, h := range r.GetHosts() {
 			h.Upstream = slices.Contains(l.Upstreams, h.GetHost())
 		}
 	}
 	for _, db := range l.Databases {
-		r.ChecksumDatabases = append(r.ChecksumDatabases, database(db))
+		r.ChecksumDatabases = append(r.ChecksumDatabases, databaseReport(db))
 	}
 	if v := l.View(); v != nil {
 		r.ViewDigest, r.ViewSeq = v.Digest(), v.Seq()
@@ -269,7 +269,7 @@ func (l *Local) Report() *ringmodv1.MemberReport {
 // maxHosts is how many upstream hosts a report tells of (admin.proto).
 const maxHosts = 64
 
-func hosts(h *polite.Hosts) []*ringmodv1.HostReport {
+func hostReports(h *polite.Hosts) []*ringmodv1.HostReport {
 	var all []*ringmodv1.HostReport
 	for _, r := range h.Reports(maxHosts) {
 		p := &ringmodv1.HostReport{Host: wire.Line(r.Host), State: polite.WireState(r.State), Requests: r.Requests, Rate: r.Rate, LastError: wire.Line(r.Trouble)}
@@ -284,11 +284,11 @@ func hosts(h *polite.Hosts) []*ringmodv1.HostReport {
 	return all
 }
 
-func database(db *sumdb.DB) *ringmodv1.ChecksumDatabase {
-	records, trouble := db.State(context.Background()) // from memory, or a document once
+func databaseReport(db *sumdb.DB) *ringmodv1.ChecksumDatabase {
+	records, problem := db.State(context.Background()) // from memory, or a document once
 	d := &ringmodv1.ChecksumDatabase{Name: db.Name(), Key: db.Key(), Records: uint64(records)}
-	if trouble.Why != "" {
-		d.Trouble, d.Text, d.TroubleAge = trouble.Why, wire.Line(trouble.Text), durationpb.New(max(0, time.Since(trouble.At)))
+	if problem.Why != "" {
+		d.Trouble, d.Text, d.TroubleAge = problem.Why, wire.Line(problem.Text), durationpb.New(max(0, time.Since(problem.At)))
 	}
 	if since, why := db.Unreachable(); !since.IsZero() {
 		d.Unreachable, d.LastError = durationpb.New(max(0, time.Since(since))), wire.Line(why)

@@ -17,33 +17,33 @@ import (
 
 // troubled is a cluster in which most things go wrong: two regions, one node each
 // that is dead, hanging, lying, out of reach and gone, and two gateways.
-func troubled(t *testing.T) *cluster {
+func newUnhealthyCluster(t *testing.T) *cluster {
 	t.Helper()
-	gone := entry("n9", "us", "")
-	gone.State = ring.Forgotten
-	gateway, deaf := entry("g1", "eu", "a"), entry("g2", "us", "")
-	gateway.Role, deaf.Role, deaf.Addr = ring.Gateway, ring.Gateway, ""
+	forgotten := entry("n9", "us", "")
+	forgotten.State = ring.Forgotten
+	gateway, noAddr := entry("g1", "eu", "a"), entry("g2", "us", "")
+	gateway.Role, noAddr.Role, noAddr.Addr = ring.Gateway, ring.Gateway, ""
 	c := newCluster(
 		t, entry("n1", "eu", "b"), entry("n2", "eu", "a"), entry("n3", "eu", "c"), entry("n4", "us", ""),
-		entry("n5", "us", ""), entry("n6", "us", ""), gone, gateway, deaf,
+		entry("n5", "us", ""), entry("n6", "us", ""), forgotten, gateway, noAddr,
 	)
-	c.moods = map[string]mood{"n3": dead, "n4": hanging, "n5": lying, "n6": unknown}
+	c.behaviors = map[string]behavior{"n3": dead, "n4": hanging, "n5": mismatched, "n6": noConn}
 	c.down = []string{"n3", "n9"}
 	return c
 }
 
 // line is a member as a test wants it: id, up and down, whose report.
-func line(m *ringmodv1.MemberStatus) string {
+func formatMember(m *ringmodv1.MemberStatus) string {
 	return strings.Join(strings.Fields(fmt.Sprint(m.GetMember().GetId(), " ", m.GetUp(), " ", m.GetReport().GetVersion())), " ")
 }
 
-func TestStatus(t *testing.T) {
+func TestStatusListsAllMembersPromptlyDespiteFaultyNodes(t *testing.T) {
 	t.Parallel()
-	for _, asked := range []string{"n1", "g1"} {
+	for _, via := range []string{"n1", "g1"} {
 		synctest.Test(t, func(t *testing.T) {
-			c := troubled(t)
+			c := newUnhealthyCluster(t)
 			start := time.Now()
-			resp, err := c.operator(asked).Status(t.Context(), &ringmodv1.StatusRequest{})
+			resp, err := c.operator(via).Status(t.Context(), &ringmodv1.StatusRequest{})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -52,9 +52,9 @@ func TestStatus(t *testing.T) {
 			}
 			var got []string
 			for _, m := range resp.GetMembers() {
-				got = append(got, line(m))
+				got = append(got, formatMember(m))
 				if m.GetSince().AsDuration() < time.Minute || m.GetRtt().AsDuration() != 2*time.Millisecond {
-					t.Errorf("%s: since %v, rtt %v, want a minute and 2 ms", line(m), m.GetSince(), m.GetRtt())
+					t.Errorf("%s: since %v, rtt %v, want a minute and 2 ms", formatMember(m), m.GetSince(), m.GetRtt())
 				}
 			}
 			want := []string{"g1 true v1-g1", "n2 true v1-n2", "n1 true v1-n1", "n3 false", "g2 true", "n4 true", "n5 true", "n6 true", "n9 false"}
@@ -65,7 +65,7 @@ func TestStatus(t *testing.T) {
 			if r.GetFills() != 2 || r.GetViewDigest() != c.view.Digest() || r.GetViewSeq() != 1 || r.GetUptime() == nil {
 				t.Errorf("report: got %v", r)
 			}
-			if resp.GetMemberId() != asked || resp.GetView().GetViewDigest() != c.view.Digest() || len(resp.GetView().GetMembers()) != 9 {
+			if resp.GetMemberId() != via || resp.GetView().GetViewDigest() != c.view.Digest() || len(resp.GetView().GetMembers()) != 9 {
 				t.Errorf("got member %q with view %v", resp.GetMemberId(), resp.GetView())
 			}
 		})
@@ -73,14 +73,14 @@ func TestStatus(t *testing.T) {
 }
 
 // TestGatewayIsToldOfOnce has gateways tell several nodes of themselves, one after the other.
-func TestGatewayIsToldOfOnce(t *testing.T) {
+func TestStatusKeepsOnlyTheNewestReportOfEachGateway(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, entry("n1", "eu", ""), entry("n2", "eu", ""), entry("n3", "eu", ""))
-		told := func(host string, age int) *ringmodv1.GatewayReport {
+		report := func(host string, age int) *ringmodv1.GatewayReport {
 			return &ringmodv1.GatewayReport{Id: "g", Host: host, Age: seconds(age)}
 		}
-		c.gateways = map[string][]*ringmodv1.GatewayReport{"n1": {told("a", 50), told("b", 1)}, "n2": {told("a", 3)}, "n3": {told("a", 20), told("b", 9)}}
+		c.gateways = map[string][]*ringmodv1.GatewayReport{"n1": {report("a", 50), report("b", 1)}, "n2": {report("a", 3)}, "n3": {report("a", 20), report("b", 9)}}
 		resp, err := c.operator("n1").Status(t.Context(), &ringmodv1.StatusRequest{})
 		if err != nil {
 			t.Fatal(err)
@@ -92,15 +92,15 @@ func TestGatewayIsToldOfOnce(t *testing.T) {
 			}
 		}
 		if want := []string{"n1 b 1s", "n2 a 3s"}; fmt.Sprint(got) != fmt.Sprint(want) {
-			t.Errorf("got %q, want the last word of each: %q", got, want)
+			t.Errorf("got %q, want the newest report of each gateway: %q", got, want)
 		}
 	})
 }
 
-func TestStatusOfRegions(t *testing.T) {
+func TestStatusCountsUnderReplicatedAndUnavailablePartitions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := troubled(t)
+		c := newUnhealthyCluster(t)
 		c.down = append(c.down, "n4", "n5")
 		resp, err := c.operator("n1").Status(t.Context(), &ringmodv1.StatusRequest{})
 		if err != nil {
@@ -135,23 +135,23 @@ func TestStatusOfRegions(t *testing.T) {
 	})
 }
 
-func TestLocalStatusAsksNobody(t *testing.T) {
+func TestLocalStatusDoesNotContactOtherMembers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := troubled(t)
+		c := newUnhealthyCluster(t)
 		start := time.Now()
 		resp, err := c.operator("n2").Status(t.Context(), &ringmodv1.StatusRequest{Local: true})
-		if err != nil || len(resp.GetMembers()) != 1 || line(resp.GetMembers()[0]) != "n2 true v1-n2" {
+		if err != nil || len(resp.GetMembers()) != 1 || formatMember(resp.GetMembers()[0]) != "n2 true v1-n2" {
 			t.Errorf("got %v, %v, want n2 alone", resp, err)
 		}
 		if resp.GetView() != nil || resp.GetRegions() != nil || time.Since(start) != 0 {
-			t.Errorf("got %v after %v, want neither view nor regions, at once", resp, time.Since(start))
+			t.Errorf("got %v after %v, want an immediate response without view or regions", resp, time.Since(start))
 		}
 	})
 }
 
 // TestBeforeTheFirstView is a gateway that has not met anybody.
-func TestBeforeTheFirstView(t *testing.T) {
+func TestExplainFailsBeforeTheMemberHasJoined(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		gateway := entry("g1", "eu", "")
@@ -160,7 +160,7 @@ func TestBeforeTheFirstView(t *testing.T) {
 		c.view = nil
 		resp, err := c.operator("g1").Explain(t.Context(), &ringmodv1.ExplainRequest{Subject: &ringmodv1.ExplainRequest_Target{Target: "example.com/m/@latest"}})
 		if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "not joined") {
-			t.Errorf("Explain: got %v, %v, want that there is no cluster yet", resp, err)
+			t.Errorf("Explain: got %v, %v, want a 'not joined' error", resp, err)
 		}
 		if got := admin.Regions(nil, nil); got != nil {
 			t.Errorf("Regions of no view: got %v", got)

@@ -37,7 +37,7 @@ func (s *service) describeLocal(ctx context.Context, path string) (*ringmodv1.He
 
 // versions begins to ask all nodes what they hold of a module; the function that it returns waits for
 // that. There is nothing to ask where a version is named.
-func (s *service) versions(ctx context.Context, m *ringmodv1.ModuleVersion) func() *ringmodv1.HeldModule {
+func (s *service) startVersions(ctx context.Context, m *ringmodv1.ModuleVersion) func() *ringmodv1.HeldModule {
 	if m == nil || m.GetVersion() != "" {
 		return func() *ringmodv1.HeldModule { return nil }
 	}
@@ -46,26 +46,26 @@ func (s *service) versions(ctx context.Context, m *ringmodv1.ModuleVersion) func
 		defer close(found)
 		defer work.Recover(ctx, s.cfg.Logger, "serving an admin request", nil, "about", m.GetPath())
 		ids := s.nodeIDs()
-		found <- sumVersions(ids, s.collectHeld(ctx, ids, &ringmodv1.HeldRequest{Name: m.GetPath(), Local: true, Describe: true}))
+		found <- mergeVersions(ids, s.collectHeld(ctx, ids, &ringmodv1.HeldRequest{Name: m.GetPath(), Local: true, Describe: true}))
 	}()
 	return func() *ringmodv1.HeldModule { return <-found }
 }
 
 // sumVersions adds up what nodes hold, the newest version first. Older nodes only name versions.
-func sumVersions(ids []string, answers map[string]*ringmodv1.HeldResponse) *ringmodv1.HeldModule {
-	all, sum := map[string]*ringmodv1.HeldVersion{}, &ringmodv1.HeldModule{}
+func mergeVersions(ids []string, responses map[string]*ringmodv1.HeldResponse) *ringmodv1.HeldModule {
+	all, merged := map[string]*ringmodv1.HeldVersion{}, &ringmodv1.HeldModule{}
 	for _, id := range ids {
-		a := answers[id]
-		if a == nil {
-			sum.Unknown = append(sum.Unknown, id)
+		resp := responses[id]
+		if resp == nil {
+			merged.Unknown = append(merged.Unknown, id)
 			continue
 		}
-		for _, name := range a.GetVersions() {
+		for _, name := range resp.GetVersions() {
 			_, version, _ := strings.Cut(name, "@")
-			a.Described = append(a.Described, &ringmodv1.HeldVersion{Version: version})
+			resp.Described = append(resp.Described, &ringmodv1.HeldVersion{Version: version})
 		}
-		sum.More = sum.GetMore() || a.GetMore()
-		for _, d := range a.GetDescribed() {
+		merged.More = merged.GetMore() || resp.GetMore()
+		for _, d := range resp.GetDescribed() {
 			v := all[d.GetVersion()]
 			if v == nil {
 				v = &ringmodv1.HeldVersion{Version: d.GetVersion()}
@@ -77,8 +77,8 @@ func sumVersions(ids []string, answers map[string]*ringmodv1.HeldResponse) *ring
 			}
 		}
 	}
-	sum.Versions = slices.SortedFunc(maps.Values(all), func(a, b *ringmodv1.HeldVersion) int {
+	merged.Versions = slices.SortedFunc(maps.Values(all), func(a, b *ringmodv1.HeldVersion) int {
 		return cmp.Or(semver.Compare(b.GetVersion(), a.GetVersion()), cmp.Compare(b.GetVersion(), a.GetVersion()))
 	})
-	return sum
+	return merged
 }

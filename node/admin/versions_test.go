@@ -9,9 +9,9 @@ import (
 )
 
 // A node of an older version names versions, and may have left some out.
-func TestVersionsOfOlderNodesCount(t *testing.T) {
+func TestMergeVersionsIncludesNamesFromOlderNodes(t *testing.T) {
 	t.Parallel()
-	got := sumVersions([]string{"new", "old"}, map[string]*ringmodv1.HeldResponse{
+	got := mergeVersions([]string{"new", "old"}, map[string]*ringmodv1.HeldResponse{
 		"new": {Described: []*ringmodv1.HeldVersion{{Version: "v1.0.0", Size: 5, Zip: true}}},
 		"old": {Versions: []string{"a.b/c@v1.0.0", "a.b/c@v1.1.0"}, More: true},
 	})

@@ -15,42 +15,42 @@ import (
 )
 
 // wants are the files of checksum databases that an import needs and its caller is asked for.
-type wants struct {
-	ended <-chan struct{} // closed with the import
-	tell  func(*ringmodv1.ImportResponse)
+type proofRequester struct {
+	done <-chan struct{} // closed with the import
+	send func(*ringmodv1.ImportResponse)
 
-	given sync.Map // the names of databases whose files have come
+	supplied sync.Map // the names of databases whose files have come
 
 	mu      sync.Mutex
-	waiting map[string]*want
+	pending map[string]*proofRequest
 }
 
 // mayMislead reports whether an error may come from what the caller has given, which may be damaged, or of
 // another database of that name.
-func (w *wants) mayMislead(err error) bool {
+func (w *proofRequester) mayHaveCaused(err error) bool {
 	e, ok := errors.AsType[*cache.Error](err)
 	if w == nil || !ok {
 		return false
 	}
-	_, given := w.given.Load(e.Source)
-	return given
+	_, supplied := w.supplied.Load(e.Source)
+	return supplied
 }
 
-type want struct {
+type proofRequest struct {
 	done chan struct{}
 	data []byte // nil: the caller has none
 }
 
 // Fetch implements upstream.Source.
-func (w *wants) Fetch(ctx context.Context, t target.Target) (*upstream.Response, error) {
+func (w *proofRequester) Fetch(ctx context.Context, t target.Target) (*upstream.Response, error) {
 	if t.Kind == target.SumdbLookup || t.Kind == target.SumdbTile { // the head in a folder is an old one
-		data, err := w.ask(ctx, t.String())
+		data, err := w.request(ctx, t.String())
 		if err != nil {
 			return nil, err
 		}
 		if data != nil {
-			w.given.Store(t.DB, true)
-			return response(io.NopCloser(bytes.NewReader(data)), int64(len(data))), nil
+			w.supplied.Store(t.DB, true)
+			return bundleResponse(io.NopCloser(bytes.NewReader(data)), int64(len(data))), nil
 		}
 	}
 	return noProofs{}.Fetch(ctx, t)
@@ -64,41 +64,41 @@ func (noProofs) Fetch(_ context.Context, t target.Target) (*upstream.Response, e
 }
 
 // ask asks the caller once for all that wait for a file.
-func (w *wants) ask(ctx context.Context, name string) ([]byte, error) {
+func (w *proofRequester) request(ctx context.Context, name string) ([]byte, error) {
 	w.mu.Lock()
-	one, asked := w.waiting[name]
-	if !asked {
-		one = &want{done: make(chan struct{})}
-		w.waiting[name] = one
+	req, inFlight := w.pending[name]
+	if !inFlight {
+		req = &proofRequest{done: make(chan struct{})}
+		w.pending[name] = req
 	}
 	w.mu.Unlock()
-	if !asked {
-		w.tell(&ringmodv1.ImportResponse{Target: name, Wanted: true})
+	if !inFlight {
+		w.send(&ringmodv1.ImportResponse{Target: name, Wanted: true})
 	}
 	select {
-	case <-one.done:
-		return one.data, nil
+	case <-req.done:
+		return req.data, nil
 	case <-ctx.Done():
 		return nil, ctx.Err()
-	case <-w.ended:
+	case <-w.done:
 		return nil, &cache.Error{Reason: cache.NotCached, Source: "import", Text: "the import has ended"}
 	}
 }
 
 // answer takes what the caller answers; false: it is something else.
-func (w *wants) answer(req *ringmodv1.ImportRequest) bool {
+func (w *proofRequester) handleReply(req *ringmodv1.ImportRequest) bool {
 	name := req.GetTarget()
 	if !strings.HasPrefix(name, "sumdb/") {
 		return false
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if one := w.waiting[name]; one != nil {
-		delete(w.waiting, name)
+	if pending := w.pending[name]; pending != nil {
+		delete(w.pending, name)
 		if !req.GetAbsent() {
-			one.data = append([]byte{}, req.GetData()...)
+			pending.data = append([]byte{}, req.GetData()...)
 		}
-		close(one.done)
+		close(pending.done)
 	}
 	return true
 }

@@ -40,10 +40,10 @@ import (
 // Times of rounds.
 const (
 	DefaultPeriod = 5 * time.Minute
-	settle        = time.Second      // after the placement changed, or Wake was called
-	firstRetry    = 5 * time.Second  // after a round that has left something, doubling up to the period
-	handPause     = time.Second      // between rounds of a node that is Leaving
-	patience      = 15 * time.Second // after the start, for partners that are not known to be up
+	debounceDelay = time.Second      // after the placement changed, or Wake was called
+	minRetryDelay = 5 * time.Second  // after a round that has left something, doubling up to the period
+	drainInterval = time.Second      // between rounds of a node that is Leaving
+	startupGrace  = 15 * time.Second // after the start, for partners that are not known to be up
 )
 
 // Nodes connects to the other nodes; *conns.Set does.
@@ -55,7 +55,7 @@ type Nodes interface {
 // Store is what is compared; *store.Disk is one.
 type Store interface {
 	Sums(ctx context.Context) ([]store.Sum, error)
-	Keys(ctx context.Context, partition int, after store.Key, most int) ([]store.Key, error)
+	Keys(ctx context.Context, partition int, after store.Key, limit int) ([]store.Key, error)
 	Stat(name string) (store.Entry, error)
 	Backdate(name string, used time.Time) error
 	HasRoom() bool
@@ -129,13 +129,13 @@ type Comparer struct {
 
 	mem memory // of the goroutine in Run
 
-	mu       sync.Mutex
-	digest   uint64 // of the view that the rest is about
-	progress Progress
-	compared bool // with all that are there
-	leaving  bool // this node is
-	handed   bool // drain is known
-	drain    drainState
+	mu         sync.Mutex
+	digest     uint64 // of the view that the rest is about
+	progress   Progress
+	compared   bool // with all that are there
+	leaving    bool // this node is
+	drainKnown bool // drain is known
+	drain      drainState
 }
 
 // New returns a Comparer. It does no I/O. It panics when the metrics are registered
@@ -172,23 +172,23 @@ func (c *Comparer) Progress() (p Progress, known bool) {
 
 // Run compares until ctx is done.
 func (c *Comparer) Run(ctx context.Context) error {
-	c.mem.began = time.Now()
-	backoff, failures := work.Backoff{Min: firstRetry, Max: c.cfg.Period}, 0
+	c.mem.started = time.Now()
+	backoff, failures := work.Backoff{Min: minRetryDelay, Max: c.cfg.Period}, 0
 	for ctx.Err() == nil {
 		view := c.cfg.View()
 		pause := work.Jitter(c.cfg.Period, 0.2)
 		if view != nil {
-			switch settled, hands := c.round(ctx, view); {
-			case hands:
-				pause = handPause
-			case settled:
+			switch complete, leaving := c.round(ctx, view); {
+			case leaving:
+				pause = drainInterval
+			case complete:
 				failures = 0
 			default:
 				pause = min(pause, backoff.Delay(failures))
 				failures++
 			}
 		}
-		c.rest(ctx, view, pause)
+		c.waitForNextRound(ctx, view, pause)
 	}
 	return nil
 }
@@ -196,8 +196,8 @@ func (c *Comparer) Run(ctx context.Context) error {
 // rest waits for the time of the next round: at most for pause, until a little after
 // Wake was called or the placement is another one. Rounds never follow each other without a
 // rest.
-func (c *Comparer) rest(ctx context.Context, view *ring.View, pause time.Duration) {
-	over := time.After(pause)
+func (c *Comparer) waitForNextRound(ctx context.Context, view *ring.View, pause time.Duration) {
+	timeout := time.After(pause)
 	for woken := false; !woken; {
 		changed := c.cfg.Changed()
 		if c.cfg.View().Digest() != view.Digest() {
@@ -206,14 +206,14 @@ func (c *Comparer) rest(ctx context.Context, view *ring.View, pause time.Duratio
 		select {
 		case <-ctx.Done():
 			return
-		case <-over:
+		case <-timeout:
 			return
 		case <-c.wake:
 			woken = true
 		case <-changed:
 		}
 	}
-	_ = work.Sleep(ctx, settle)
+	_ = work.Sleep(ctx, debounceDelay)
 }
 
 // compareViews calls OnView if the view of a member differs from ours.

@@ -13,7 +13,7 @@ import (
 
 // Whatever was used lately and is somewhere is everywhere where it should be after one
 // round of each node; in the rounds after that nothing moves.
-func TestConverge(t *testing.T) {
+func TestRecentlyUsedObjectsConvergeOnAllReplicas(t *testing.T) {
 	t.Parallel()
 	for _, ids := range [][]string{{"a1", "a2"}, {"a1", "a2", "a3"}, {"a1", "a2", "a3", "a4", "a5"}} {
 		for seed := range uint64(4) {
@@ -28,7 +28,7 @@ func TestConverge(t *testing.T) {
 func converge(t *testing.T, ids []string, random *rand.Rand) {
 	t.Helper()
 	time.Sleep(30 * 24 * time.Hour) // so that something can be old
-	w := newWorld(t, ids...)
+	w := newCluster(t, ids...)
 	old, names := map[string]bool{}, map[string]bool{}
 	for i := range 400 {
 		name := modName(random.IntN(300))
@@ -61,12 +61,12 @@ func converge(t *testing.T, ids []string, random *rand.Rand) {
 		}
 	}
 	for _, id := range ids {
-		w.nodes[id].taken()
+		w.nodes[id].takePulled()
 	}
 	keys := w.count("/ringmod.v1.PeerService/Keys")
 	time.Sleep(time.Hour)
 	for _, id := range ids {
-		if again := w.nodes[id].taken(); len(again) > 0 {
+		if again := w.nodes[id].takePulled(); len(again) > 0 {
 			t.Errorf("%s pulled %v again", id, again)
 		}
 		if p, known := w.nodes[id].Progress(); !known || p.Missing != 0 || p.Total == 0 {
@@ -79,7 +79,7 @@ func converge(t *testing.T, ids []string, random *rand.Rand) {
 	}
 }
 
-func replicasOf(t *testing.T, w *world, name string) []string {
+func replicasOf(t *testing.T, w *cluster, name string) []string {
 	t.Helper()
 	view := w.currentView()
 	var ids []string
@@ -90,7 +90,7 @@ func replicasOf(t *testing.T, w *world, name string) []string {
 }
 
 // holders returns the nodes that hold an object, sorted.
-func holders(w *world, name string) []string {
+func holders(w *cluster, name string) []string {
 	var ids []string
 	for id, n := range w.nodes {
 		if n.holds(name) {
@@ -103,11 +103,11 @@ func holders(w *world, name string) []string {
 
 // A node that joins gets what it will hold, the most recently used first, and says how
 // far it is.
-func TestJoin(t *testing.T) {
+func TestJoiningNodePullsItsShareMostRecentlyUsedFirst(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(30 * 24 * time.Hour)
-		w := newWorld(t, "a1", "a2")
+		w := newCluster(t, "a1", "a2")
 		days := map[string]int{}
 		for i := range 200 {
 			name := modName(i)
@@ -130,9 +130,9 @@ func TestJoin(t *testing.T) {
 			t.Errorf("in the middle: %+v, %v", p, known)
 		}
 		time.Sleep(time.Minute)
-		pulled := n.taken()
+		pulled := n.takePulled()
 		if !slices.IsSortedFunc(pulled, func(a, b string) int { return (days[a] - days[b]) / 2 }) { // those that run at once
-			t.Error("what was used lately did not come first")
+			t.Error("recently used objects were not pulled first")
 		}
 		want := 0
 		for name, d := range days {
@@ -153,10 +153,10 @@ func TestJoin(t *testing.T) {
 }
 
 // Nodes that are full do not copy at each other.
-func TestFull(t *testing.T) {
+func TestEvictedObjectsAreNotPulledBack(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a1", "a2")
+		w := newCluster(t, "a1", "a2")
 		w.period = 30 * time.Minute
 		a, b := w.add("a1"), w.add("a2")
 		for i := range 100 {
@@ -170,11 +170,11 @@ func TestFull(t *testing.T) {
 		a.room = 60 // a is full, b is not
 		w.run()
 		time.Sleep(4 * time.Hour)
-		if got := append(a.taken(), b.taken()...); len(got) > 0 {
+		if got := append(a.takePulled(), b.takePulled()...); len(got) > 0 {
 			t.Errorf("pulled %v", got)
 		}
 		if p, known := b.Progress(); !known || p.Missing != 0 {
-			t.Errorf("%+v, %v: what was evicted is missed", p, known)
+			t.Errorf("%+v, %v: evicted objects count as missing", p, known)
 		}
 		calls := w.count("/ringmod.v1.PeerService/Keys")
 		if calls > 150 {
@@ -186,27 +186,27 @@ func TestFull(t *testing.T) {
 			}
 		})
 		time.Sleep(25 * time.Hour) // what was settled is looked at again
-		if got := b.taken(); len(got) != 30 {
+		if got := b.takePulled(); len(got) != 30 {
 			t.Errorf("%d objects came back, want 30", len(got))
 		}
 	})
 }
 
 // A peer that is away is not waited for, and what it has comes when it is back.
-func TestAway(t *testing.T) {
+func TestDownPartnerDelaysProgressBrieflyAndIsComparedOnReturn(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a1", "a2")
+		w := newCluster(t, "a1", "a2")
 		w.nodes["a1"].put(modName(1), "data")
 		w.set(func() { w.down["a1"] = true })
 		w.run()
 		time.Sleep(10 * time.Second)
 		if _, known := w.nodes["a2"].Progress(); known {
-			t.Error("known though a1 has not been met")
+			t.Error("progress is known during startup although a1 was never reached")
 		}
 		time.Sleep(time.Minute)
 		if p, known := w.nodes["a2"].Progress(); !known || p.Missing != 0 {
-			t.Errorf("no partner is there: %+v, %v", p, known)
+			t.Errorf("with no reachable partner: %+v, %v", p, known)
 		}
 		w.set(func() { w.down["a1"] = false })
 		w.nodes["a2"].Wake()

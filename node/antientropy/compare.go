@@ -14,34 +14,34 @@ import (
 // compare finds what a partner holds of a partition that this node does not, and where
 // the two disagree.
 func (r *round) compare(ctx context.Context, ch check) error {
-	var disagree []uint64
+	var mismatched []uint64
 	cold := int64(0)
 	err := r.merge(ctx, ch.key.peer, ch.key.partition, func(ours *store.Key, theirs *ringmodv1.Key) {
 		switch {
 		case ours != nil && unusedDays(ours.Used, r.now) >= recentDays:
 			cold += ours.Size
 		case ours == nil && theirs.GetUnusedDays() < recentDays && theirs.GetSize() <= uint64(upstream.Limit(target.Zip)):
-			r.want(&want{wantKey{ch.key.partition, theirs.GetHash()}, theirs.GetDigest(), int64(theirs.GetSize()), theirs.GetUnusedDays(), ch.key.peer})
+			r.addWant(&want{wantKey{ch.key.partition, theirs.GetHash()}, theirs.GetDigest(), int64(theirs.GetSize()), theirs.GetUnusedDays(), ch.key.peer})
 		}
-		if ours != nil && theirs != nil && ours.Digest != theirs.GetDigest() && len(disagree) < maxPage {
-			disagree = append(disagree, ours.Hash)
+		if ours != nil && theirs != nil && ours.Digest != theirs.GetDigest() && len(mismatched) < maxPage {
+			mismatched = append(mismatched, ours.Hash)
 		}
 	})
-	if err == nil && len(disagree) > 0 {
-		err = r.disagree(ctx, ch, disagree)
+	if err == nil && len(mismatched) > 0 {
+		err = r.reportConflicts(ctx, ch, mismatched)
 	}
 	if err != nil {
 		return err
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.cold[ch.key.partition] = cold
+	r.coldBytes[ch.key.partition] = cold
 	r.checks = append(r.checks, ch)
 	return nil
 }
 
 // disagree looks closer at what seems to differ.
-func (r *round) disagree(ctx context.Context, ch check, hashes []uint64) error {
+func (r *round) reportConflicts(ctx context.Context, ch check, hashes []uint64) error {
 	return r.copiesOf(ctx, ch.key.peer, ch.key.partition, hashes, func(_ uint64, theirs *ringmodv1.Copy) {
 		t, err := target.Parse(theirs.GetTarget())
 		sum, ok := digestIn(theirs)
@@ -66,24 +66,24 @@ func (r *round) disagree(ctx context.Context, ch check, hashes []uint64) error {
 func (c *Comparer) merge(ctx context.Context, id string, p ring.Partition, visit func(ours *store.Key, theirs *ringmodv1.Key)) error {
 	next, stop := iter.Pull2(c.ourKeys(ctx, p))
 	defer stop()
-	ours, err, held := next()
+	ours, err, more := next()
 	if err == nil {
 		err = c.keysOf(ctx, id, p, func(theirs *ringmodv1.Key) (err error) {
-			for ; err == nil && held && ours.Hash < theirs.GetHash(); ours, err, held = next() {
+			for ; err == nil && more && ours.Hash < theirs.GetHash(); ours, err, more = next() {
 				visit(&ours, nil)
 			}
 			switch {
 			case err != nil:
-			case !held || ours.Hash > theirs.GetHash():
+			case !more || ours.Hash > theirs.GetHash():
 				visit(nil, theirs)
 			default:
 				visit(&ours, theirs)
-				ours, err, held = next()
+				ours, err, more = next()
 			}
 			return err
 		})
 	}
-	for ; err == nil && held; ours, err, held = next() {
+	for ; err == nil && more; ours, err, more = next() {
 		visit(&ours, nil)
 	}
 	return err

@@ -27,11 +27,11 @@ import (
 const (
 	// drainGrace limits how long new and declined objects delay a drain that is otherwise complete.
 	// Without it, a node that keeps serving misses, or whose heirs keep evicting, would never leave.
-	drainGrace = 30 * time.Second
-	newFor     = 10 * time.Second // age up to which an object is new
-	stalledFor = 30 * time.Second // without progress, after which the heirs are named
+	drainGrace   = 30 * time.Second
+	recentAge    = 10 * time.Second // age up to which an object is new
+	stallTimeout = 30 * time.Second // without progress, after which the heirs are named
 
-	lossPage      = 1024
+	lossPageSize  = 1024
 	documentBatch = 32
 	maxAttached   = 1 << 20 // bytes of documents in one announcement; the heir pulls any others
 )
@@ -45,7 +45,7 @@ type documentStore interface {
 // checkedStore is an optional ability of Store.
 type checkedStore interface {
 	Open(ctx context.Context, name string) (*store.Object, error)
-	Losses(from string, most int) (all []store.Loss, next string, err error)
+	Losses(from string, limit int) (all []store.Loss, next string, err error)
 }
 
 // receiver is an optional ability of Puller.
@@ -60,20 +60,20 @@ var (
 )
 
 // remains counts the objects that heirs have not confirmed.
-type remains struct {
+type remainder struct {
 	objects, bytes int64 // pending
 	recent         int64 // pending objects that are new
 	declined       int64
 }
 
-func (a *remains) add(b remains) {
-	*a = remains{a.objects + b.objects, a.bytes + b.bytes, a.recent + b.recent, a.declined + b.declined}
+func (a *remainder) add(b remainder) {
+	*a = remainder{a.objects + b.objects, a.bytes + b.bytes, a.recent + b.recent, a.declined + b.declined}
 }
 
 // unconfirmed has one entry per object name, however many heirs lack the object.
-type unconfirmed map[string]remains
+type unconfirmed map[string]remainder
 
-func (u unconfirmed) note(c *ringmodv1.Copy, v verdict) {
+func (u unconfirmed) record(c *ringmodv1.Copy, v verdict) {
 	entry := u[c.GetTarget()]
 	switch v {
 	case confirmed:
@@ -82,23 +82,23 @@ func (u unconfirmed) note(c *ringmodv1.Copy, v verdict) {
 		entry.declined = 1
 	case pending:
 		entry.objects, entry.bytes = 1, int64(c.GetSize())
-		if c.GetStoredAge() != nil && c.GetStoredAge().AsDuration() < newFor {
+		if c.GetStoredAge() != nil && c.GetStoredAge().AsDuration() < recentAge {
 			entry.recent = 1
 		}
 	}
 	u[c.GetTarget()] = entry
 }
 
-func (u unconfirmed) remains() (sum remains) {
-	for _, each := range u {
-		sum.add(each)
+func (u unconfirmed) total() (sum remainder) {
+	for _, entry := range u {
+		sum.add(entry)
 	}
 	return sum
 }
 
 // drainState is the result of the last round of a Leaving node.
 type drainState struct {
-	remains
+	remainder
 
 	sums     []store.Sum // of the store at the start of the round
 	lost     int64       // see Lost
@@ -115,7 +115,7 @@ type drainState struct {
 func (c *Comparer) Left() (objects, bytes int64, known bool) {
 	digest := c.cfg.View().Digest()
 	c.mu.Lock()
-	d, known := c.drain, c.leaving && c.handed && c.digest == digest
+	d, known := c.drain, c.leaving && c.drainKnown && c.digest == digest
 	c.mu.Unlock()
 	switch {
 	case !known || d.caughtUp.IsZero():
@@ -158,7 +158,7 @@ func (r *round) waitFor(id, reason string) {
 }
 
 // reaches reports whether an heir is usable, and records an obstacle if it is not.
-func (r *round) reaches(id string) bool {
+func (r *round) checkReachable(id string) bool {
 	usable := r.cfg.Nodes.Usable(id)
 	if !usable {
 		r.waitFor(id, "is down or unreachable: restart it, or forget it if it will not come back")
@@ -168,7 +168,7 @@ func (r *round) reaches(id string) bool {
 
 // heirFailed excludes an heir from the rest of the round.
 func (r *round) heirFailed(id string, err error) {
-	r.bar(id)
+	r.exclude(id)
 	if s := status.Convert(err); s.Code() == codes.ResourceExhausted { // its pull queue is full
 		r.waitFor(id, "")
 	} else {
@@ -191,7 +191,7 @@ func (r *round) countLost() (lost int64, err error) {
 	s, more := r.cfg.Store.(checkedStore)
 	for from := ""; more; more = err == nil && from != "" {
 		var page []store.Loss
-		page, from, err = s.Losses(from, lossPage)
+		page, from, err = s.Losses(from, lossPageSize)
 		lost += int64(len(page))
 	}
 	return lost, err
@@ -199,7 +199,7 @@ func (r *round) countLost() (lost int64, err error) {
 
 // finishDrainRound has the heirs check their files, hands over the documents and publishes the
 // result of the round.
-func (r *round) finishDrainRound(ctx context.Context, left remains) {
+func (r *round) finishDrainRound(ctx context.Context, left remainder) {
 	// So far only indexes were compared. Files are checked last, to find damage that occurred during the drain.
 	if left.objects == left.recent {
 		r.verifying = true
@@ -207,8 +207,8 @@ func (r *round) finishDrainRound(ctx context.Context, left remains) {
 	}
 	var err error
 	if left.objects == left.recent { // an heir keeps a version in a list only if it finds the zip
-		var documents remains
-		documents, err = r.handDocuments(ctx)
+		var documents remainder
+		documents, err = r.handOverDocuments(ctx)
 		left.add(documents)
 	}
 	lost, lostErr := r.countLost()
@@ -216,7 +216,7 @@ func (r *round) finishDrainRound(ctx context.Context, left remains) {
 	c := r.Comparer
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	d := drainState{remains: left, sums: r.sums, lost: lost, changed: c.drain.changed}
+	d := drainState{remainder: left, sums: r.sums, lost: lost, changed: c.drain.changed}
 	if left.objects != c.drain.objects {
 		d.changed = time.Now()
 	}
@@ -224,7 +224,7 @@ func (r *round) finishDrainRound(ctx context.Context, left remains) {
 	for _, id := range slices.Sorted(maps.Keys(r.obstacles)) {
 		if reason := r.obstacles[id]; reason != "" {
 			waiting = append(waiting, id+" "+reason)
-		} else if left.objects > left.recent && time.Since(d.changed) >= stalledFor {
+		} else if left.objects > left.recent && time.Since(d.changed) >= stallTimeout {
 			waiting = append(waiting, id+" is making no progress: check its disk limit and its connection to this node")
 		}
 	}
@@ -237,21 +237,21 @@ func (r *round) finishDrainRound(ctx context.Context, left remains) {
 			d.caughtUp = time.Now()
 		}
 	}
-	c.drain, c.handed = d, err == nil && ctx.Err() == nil
+	c.drain, c.drainKnown = d, err == nil && ctx.Err() == nil
 }
 
 type documentKey struct{ heir, name string }
 
 // handDocuments sends each list, @latest and query to the heirs that have not confirmed its content.
 // Upstream cannot restore the imported and deleted versions in them.
-func (r *round) handDocuments(ctx context.Context) (remains, error) {
+func (r *round) handOverDocuments(ctx context.Context) (remainder, error) {
 	documents, ok := r.cfg.Store.(documentStore)
 	if !ok {
-		return remains{}, nil
+		return remainder{}, nil
 	}
 	names, err := documents.DocumentNames(ctx)
 	if err != nil {
-		return remains{}, err
+		return remainder{}, err
 	}
 	byHeir := map[string][]string{}
 	for _, name := range names {
@@ -262,22 +262,22 @@ func (r *round) handDocuments(ctx context.Context) (remains, error) {
 		}
 	}
 	var mu sync.Mutex // guards open and err
-	open := unconfirmed{}
+	outstanding := unconfirmed{}
 	for id, names := range byHeir {
-		work.Each(ctx, atOnce, slices.Collect(slices.Chunk(names, documentBatch)), func(batch []string) {
+		work.Each(ctx, concurrency, slices.Collect(slices.Chunk(names, documentBatch)), func(batch []string) {
 			req, readErr := r.documentRequest(documents, id, batch)
-			verdicts := r.tellDocuments(ctx, id, req)
+			verdicts := r.announceDocuments(ctx, id, req)
 			mu.Lock()
 			defer mu.Unlock()
 			if readErr != nil {
 				err = readErr
 			}
 			for i, c := range req.GetCopies() {
-				open.note(c, verdicts[i])
+				outstanding.record(c, verdicts[i])
 			}
 		})
 	}
-	return open.remains(), err
+	return outstanding.total(), err
 }
 
 // documentRequest returns an announcement of the named documents that an heir has not confirmed.
@@ -310,12 +310,12 @@ func (r *round) documentRequest(documents documentStore, id string, names []stri
 }
 
 // tellDocuments is tell for documents. If the call fails, all of them are pending.
-func (r *round) tellDocuments(ctx context.Context, id string, req *ringmodv1.AnnounceRequest) []verdict {
+func (r *round) announceDocuments(ctx context.Context, id string, req *ringmodv1.AnnounceRequest) []verdict {
 	allPending := slices.Repeat([]verdict{pending}, len(req.GetCopies()))
-	if len(allPending) == 0 || r.isBarred(id) || !r.reaches(id) {
+	if len(allPending) == 0 || r.isExcluded(id) || !r.checkReachable(id) {
 		return allPending
 	}
-	verdicts, err := r.tell(ctx, id, req)
+	verdicts, err := r.sendAnnouncement(ctx, id, req)
 	if err != nil {
 		r.heirFailed(id, err)
 		return allPending

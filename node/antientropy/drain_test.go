@@ -34,7 +34,7 @@ func (n *node) drainsWithin(limit time.Duration) bool {
 }
 
 // nextReplicas returns the replicas of a name in a region, once all leaving nodes have left.
-func (w *world) nextReplicas(region, name string) (replicas []*node) {
+func (w *cluster) nextReplicas(region, name string) (replicas []*node) {
 	view := w.currentView()
 	for _, i := range view.Next().Replicas(region, partition(w.t, name)) {
 		replicas = append(replicas, w.nodes[view.Member(i).ID])
@@ -46,7 +46,7 @@ func TestDrainEndsOnlyWhenEveryNewReplicaHasEachObject(t *testing.T) {
 	t.Parallel()
 	for _, leaving := range [][]string{{"a1"}, {"a1", "a2"}} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t, "a1", "a2", "a3", "a4")
+			w := newCluster(t, "a1", "a2", "a3", "a4")
 			for i := range 100 {
 				for _, n := range w.nextReplicas("a", modName(i)) {
 					n.putCold(modName(i))
@@ -74,18 +74,18 @@ func TestDrainEndsOnlyWhenEveryNewReplicaHasEachObject(t *testing.T) {
 
 func TestDrainWaitsForAndNamesAnHeirThatCannotStore(t *testing.T) {
 	t.Parallel()
-	for name, fault := range map[string]func(w *world, n *node, on bool){
-		"down":  func(w *world, n *node, on bool) { w.set(func() { w.down[n.id] = on }) },
-		"stuck": func(_ *world, n *node, on bool) { n.set(func() { n.stuck = on }) },
-		"old":   func(_ *world, n *node, on bool) { n.set(func() { n.old = on }) },
-		"read-only": func(w *world, n *node, on bool) {
+	for name, fault := range map[string]func(w *cluster, n *node, on bool){
+		"down":  func(w *cluster, n *node, on bool) { w.set(func() { w.down[n.id] = on }) },
+		"stuck": func(_ *cluster, n *node, on bool) { n.set(func() { n.stuck = on }) },
+		"old":   func(_ *cluster, n *node, on bool) { n.set(func() { n.old = on }) },
+		"read-only": func(w *cluster, n *node, on bool) {
 			n.set(func() { n.refuses = on })
 			w.set(func() { w.readOnly = map[string]bool{n.id: on} })
 			w.place(nil)
 		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t, "a1", "b1", "b2")
+			w := newCluster(t, "a1", "b1", "b2")
 			leaving, heir := w.nodes["a1"], w.nodes["b2"]
 			leaving.putCold(modName(1))
 			w.nodes["b1"].putCold(modName(1))
@@ -112,7 +112,7 @@ func TestDrainWaitsForAndNamesAnHeirThatCannotStore(t *testing.T) {
 func TestDrainCountsObjectsThatAnHeirDeclines(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a1", "a2", "a3")
+		w := newCluster(t, "a1", "a2", "a3")
 		w.nodes["a1"].putCold(modName(1))
 		w.nodes["a2"].putCold(modName(1))
 		w.nodes["a3"].refuses = true
@@ -128,7 +128,7 @@ func TestDrainCountsObjectsThatAnHeirDeclines(t *testing.T) {
 func TestDrainIncludesObjectsThatArriveLate(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a1", "a2")
+		w := newCluster(t, "a1", "a2")
 		leaving := w.nodes["a1"]
 		leaving.receiving = true
 		w.place(map[string]ring.State{"a1": ring.Leaving})
@@ -147,7 +147,7 @@ func TestDrainIncludesObjectsThatArriveLate(t *testing.T) {
 func TestDrainWaitsForUnflushedObjects(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a1", "a2")
+		w := newCluster(t, "a1", "a2")
 		leaving := w.nodes["a1"]
 		leaving.unflushed.Store(true)
 		w.place(map[string]ring.State{"a1": ring.Leaving})
@@ -165,7 +165,7 @@ func TestDrainWaitsForUnflushedObjects(t *testing.T) {
 func TestConstantArrivalsDoNotBlockADrain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a1", "b1")
+		w := newCluster(t, "a1", "b1")
 		leaving := w.nodes["a1"]
 		w.place(map[string]ring.State{"a1": ring.Leaving})
 		w.run()
@@ -182,7 +182,7 @@ func TestConstantArrivalsDoNotBlockADrain(t *testing.T) {
 func TestRetiringRegionHandsObjectsAndListsToTheirNewHome(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a1", "a2", "b1", "b2", "b3", "c1")
+		w := newCluster(t, "a1", "a2", "b1", "b2", "b3", "c1")
 		var names []string
 		for i := range 40 {
 			n, list := w.nodes[[]string{"a1", "a2"}[i%2]], fmt.Sprintf("example.com/m%d/@v/list", i)
@@ -214,7 +214,7 @@ func TestRetiringRegionAvoidsRemoteRegions(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []ring.FetchMode{ring.FetchShared, ring.FetchLocal} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t, "a1", "b1", "c1")
+			w := newCluster(t, "a1", "b1", "c1")
 			for i := range 20 {
 				w.nodes["a1"].putCold(modName(i))
 			}
@@ -233,7 +233,7 @@ func TestDrainReplacesAnHeirsDamagedFile(t *testing.T) {
 	t.Parallel()
 	for _, whileBlocked := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t, "a1", "a2", "a3")
+			w := newCluster(t, "a1", "a2", "a3")
 			for _, n := range w.nodes {
 				n.putCold(modName(1))
 			}
@@ -251,7 +251,7 @@ func TestDrainReplacesAnHeirsDamagedFile(t *testing.T) {
 				w.set(func() { w.down["a3"] = false })
 			}
 			done := w.nodes["a1"].drainsWithin(10 * time.Second)
-			if pulled := heir.taken(); !done || !slices.Equal(pulled, []string{modName(1)}) {
+			if pulled := heir.takePulled(); !done || !slices.Equal(pulled, []string{modName(1)}) {
 				t.Errorf("damaged while blocked: %v; drained: %v, and the heir pulled %v", whileBlocked, done, pulled)
 			}
 		})
@@ -261,7 +261,7 @@ func TestDrainReplacesAnHeirsDamagedFile(t *testing.T) {
 func TestDrainWaitsBrieflyForRepairsAndCountsLostObjects(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a1", "a2")
+		w := newCluster(t, "a1", "a2")
 		leaving := w.nodes["a1"]
 		leaving.losses = []store.Loss{{Entry: store.Entry{Name: modName(1)}}}
 		w.place(map[string]ring.State{"a1": ring.Leaving})

@@ -19,7 +19,7 @@ import (
 )
 
 // handBatch keeps announcements below 1 MiB.
-const handBatch = 256
+const handoverBatch = 256
 
 // Orphans are the partitions whose objects this node need not hold any more. It may be
 // asked before its Comparer is made.
@@ -28,53 +28,53 @@ type Orphans struct {
 }
 
 // ClassOf returns what objects are worth: those that need not be here the least.
-func (o *Orphans) ClassOf(others func(name string) store.Class) func(name string) store.Class {
+func (o *Orphans) ClassOf(fallback func(name string) store.Class) func(name string) store.Class {
 	return func(name string) store.Class {
 		if set := o.set.Load(); set != nil {
 			if p, _ := Place(name); p >= 0 && set[p] {
 				return store.Orphaned
 			}
 		}
-		return others(name)
+		return fallback(name)
 	}
 }
 
 // heirs are the new owners of foreign partitions that answer, with their sums of those that
 // differ.
-type heirs map[string]map[ring.Partition]store.Sum
+type heirSums map[string]map[ring.Partition]store.Sum
 
 // handOver announces to the heirs of foreign partitions what they lack, and returns what they have
 // not confirmed. It marks partitions as orphans that have long been foreign and that an heir has.
-func (r *round) handOver(ctx context.Context) (left remains) {
-	all := heirs{}
-	for _, id := range members(r.plan.heirs) {
-		theirs := slices.DeleteFunc(slices.Clone(r.plan.heirs[id]), func(p ring.Partition) bool { return r.sums[p].Objects == 0 })
-		if len(theirs) == 0 || ctx.Err() != nil || !r.reaches(id) {
+func (r *round) handOver(ctx context.Context) (left remainder) {
+	sums := heirSums{}
+	for _, id := range sortedIDs(r.plan.heirs) {
+		parts := slices.DeleteFunc(slices.Clone(r.plan.heirs[id]), func(p ring.Partition) bool { return r.sums[p].Objects == 0 })
+		if len(parts) == 0 || ctx.Err() != nil || !r.checkReachable(id) {
 			continue
 		}
-		differing, err := r.digests(ctx, id, theirs, r.sums)
+		differing, err := r.digests(ctx, id, parts, r.sums)
 		if err != nil {
-			r.failed(ctx, id, err)
+			r.peerFailed(ctx, id, err)
 			r.heirFailed(id, err)
 			continue
 		}
-		all[id] = differing
+		sums[id] = differing
 	}
 	var mu sync.Mutex
 	since, orphans := make(map[ring.Partition]time.Time), new([ring.Partitions]bool)
 	var group errgroup.Group
-	group.SetLimit(atOnce)
+	group.SetLimit(concurrency)
 	for p := range ring.Partition(ring.Partitions) {
-		if !r.plan.foreign[p] || r.sums[p].Objects == 0 {
+		if !r.plan.unowned[p] || r.sums[p].Objects == 0 {
 			continue
 		}
-		began, known := r.mem.foreign[p]
+		began, known := r.mem.unownedSince[p]
 		if !known {
 			began = r.now
 		}
 		since[p] = began
 		group.Go(func() error {
-			rest := r.hand(ctx, p, all)
+			rest := r.handOverPartition(ctx, p, sums)
 			mu.Lock()
 			defer mu.Unlock()
 			left.add(rest)
@@ -83,55 +83,55 @@ func (r *round) handOver(ctx context.Context) (left remains) {
 		})
 	}
 	_ = group.Wait()
-	r.mem.foreign = since
+	r.mem.unownedSince = since
 	r.cfg.Orphans.set.Store(orphans)
 	return left
 }
 
 // hand hands over one partition, and returns what is unconfirmed. A leaving node needs the
 // confirmation of every heir. For any other node one is enough, because it keeps its own copy.
-func (r *round) hand(ctx context.Context, p ring.Partition, all heirs) remains {
+func (r *round) handOverPartition(ctx context.Context, p ring.Partition, sums heirSums) remainder {
 	ids := r.plan.heirIDs(p)
 	groups := [][]string{ids}
 	if r.plan.leaving && len(ids) > 0 {
 		groups = slices.Collect(slices.Chunk(ids, 1))
 	}
-	open, failed := unconfirmed{}, false
+	outstanding, failed := unconfirmed{}, false
 	for _, group := range groups {
-		if err := r.handToAny(ctx, p, group, all, open); err != nil {
+		if err := r.handToAny(ctx, p, group, sums, outstanding); err != nil {
 			r.log.DebugContext(ctx, "partition handover failed", "partition", p, "err", err)
 			failed = true
 		}
 	}
 	if failed {
-		r.again()
-		return remains{objects: r.sums[p].Objects, bytes: r.sums[p].Bytes}
+		r.markIncomplete()
+		return remainder{objects: r.sums[p].Objects, bytes: r.sums[p].Bytes}
 	}
-	return open.remains()
+	return outstanding.total()
 }
 
 var errNoHeir = errors.New("no new replica is reachable")
 
 // handToAny announces the objects of a partition that none of these heirs has, and adds those that
 // none confirms to open.
-func (r *round) handToAny(ctx context.Context, p ring.Partition, ids []string, all heirs, open unconfirmed) error {
-	ids = slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return all[id] == nil || r.isBarred(id) })
+func (r *round) handToAny(ctx context.Context, p ring.Partition, ids []string, sums heirSums, outstanding unconfirmed) error {
+	ids = slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return sums[id] == nil || r.isExcluded(id) })
 	if len(ids) == 0 {
 		return errNoHeir
 	}
 	if r.verifying && !r.isVerified(ids[0], p) {
-		return r.verify(ctx, ids[0], p, open)
+		return r.verify(ctx, ids[0], p, outstanding)
 	}
 	for _, id := range ids {
-		if theirs, differs := all[id][p]; !differs || r.isSettled(check{pairKey{id, p, true}, r.sums[p], theirs}) {
+		if theirs, differs := sums[id][p]; !differs || r.isSettled(check{pairKey{id, p, true}, r.sums[p], theirs}) {
 			return nil
 		}
 	}
-	lacking, err := r.unheld(ctx, p, ids, all)
+	lacking, err := r.missingFromAll(ctx, p, ids, sums)
 	if err != nil {
 		return err
 	}
-	return r.announce(ctx, lacking, ids, open)
+	return r.announce(ctx, lacking, ids, outstanding)
 }
 
 // isVerified reports whether an heir has recently checked its files for all of this node's objects
@@ -140,12 +140,12 @@ func (r *round) isVerified(id string, p ring.Partition) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	v, ok := r.mem.verified[pairKey{id, p, true}]
-	return ok && v.ours == r.sums[p] && time.Since(v.at) < verifiedFor
+	return ok && v.ours == r.sums[p] && time.Since(v.at) < verifiedTTL
 }
 
 // verify announces every object of a partition to an heir, which checks its files, and adds those
 // that it does not confirm to open.
-func (r *round) verify(ctx context.Context, id string, p ring.Partition, open unconfirmed) error {
+func (r *round) verify(ctx context.Context, id string, p ring.Partition, outstanding unconfirmed) error {
 	var keys []store.Key
 	for k, err := range r.ourKeys(ctx, p) {
 		if err != nil {
@@ -153,7 +153,7 @@ func (r *round) verify(ctx context.Context, id string, p ring.Partition, open un
 		}
 		keys = append(keys, k)
 	}
-	if err := r.announce(ctx, keys, []string{id}, open); err != nil || len(open) > 0 {
+	if err := r.announce(ctx, keys, []string{id}, outstanding); err != nil || len(outstanding) > 0 {
 		return err
 	}
 	r.mu.Lock()
@@ -164,27 +164,27 @@ func (r *round) verify(ctx context.Context, id string, p ring.Partition, open un
 
 // unheld returns what none of these heirs holds of a partition. Where one holds all,
 // that is remembered.
-func (r *round) unheld(ctx context.Context, p ring.Partition, ids []string, all heirs) ([]store.Key, error) {
+func (r *round) missingFromAll(ctx context.Context, p ring.Partition, ids []string, sums heirSums) ([]store.Key, error) {
 	var lacking map[string]store.Key
 	for i, id := range ids {
-		not, misses := map[string]store.Key{}, 0
+		stillLacking, misses := map[string]store.Key{}, 0
 		err := r.merge(ctx, id, p, func(ours *store.Key, theirs *ringmodv1.Key) {
 			if ours == nil || theirs != nil {
 				return
 			}
 			misses++
 			if _, before := lacking[ours.Name]; i == 0 || before {
-				not[ours.Name] = *ours
+				stillLacking[ours.Name] = *ours
 			}
 		})
 		if err != nil {
 			r.heirFailed(id, err)
 			return nil, err
 		}
-		if lacking = not; misses == 0 {
+		if lacking = stillLacking; misses == 0 {
 			r.mu.Lock()
 			defer r.mu.Unlock()
-			r.mem.settled[pairKey{id, p, true}] = pair{r.sums[p], all[id][p], r.now}
+			r.mem.settled[pairKey{id, p, true}] = pair{r.sums[p], sums[id][p], r.now}
 			return nil, nil
 		}
 	}
@@ -192,11 +192,11 @@ func (r *round) unheld(ctx context.Context, p ring.Partition, ids []string, all 
 }
 
 // announce tells heirs of objects, and adds those that none confirms to open.
-func (r *round) announce(ctx context.Context, keys []store.Key, ids []string, open unconfirmed) error {
-	for some := range slices.Chunk(keys, handBatch) {
+func (r *round) announce(ctx context.Context, keys []store.Key, ids []string, outstanding unconfirmed) error {
+	for batch := range slices.Chunk(keys, handoverBatch) {
 		req := &ringmodv1.AnnounceRequest{Verify: r.verifying}
-		for _, k := range some {
-			theCopy, err := r.copyOf(k.Name)
+		for _, k := range batch {
+			c, err := r.copyOf(k.Name)
 			if errors.Is(err, fs.ErrNotExist) {
 				r.inspect(ctx, k.Name)
 				continue // evicted meanwhile, or damaged
@@ -204,14 +204,14 @@ func (r *round) announce(ctx context.Context, keys []store.Key, ids []string, op
 			if err != nil {
 				return err
 			}
-			req.Copies = append(req.Copies, theCopy)
+			req.Copies = append(req.Copies, c)
 		}
 		if len(req.GetCopies()) == 0 {
 			continue
 		}
 		best := make([]verdict, len(req.GetCopies()))
 		for _, id := range ids {
-			verdicts, err := r.tell(ctx, id, req)
+			verdicts, err := r.sendAnnouncement(ctx, id, req)
 			if err != nil {
 				r.heirFailed(id, err)
 				return err
@@ -220,8 +220,8 @@ func (r *round) announce(ctx context.Context, keys []store.Key, ids []string, op
 				best[i] = max(best[i], v)
 			}
 		}
-		for i, each := range req.GetCopies() {
-			open.note(each, best[i])
+		for i, c := range req.GetCopies() {
+			outstanding.record(c, best[i])
 		}
 	}
 	return nil
@@ -237,18 +237,18 @@ const (
 )
 
 // tell completes req, sends it to one heir and returns a verdict for each copy.
-func (r *round) tell(ctx context.Context, id string, req *ringmodv1.AnnounceRequest) ([]verdict, error) {
+func (r *round) sendAnnouncement(ctx context.Context, id string, req *ringmodv1.AnnounceRequest) ([]verdict, error) {
 	conn, err := r.cfg.Nodes.Conn(id)
 	if err != nil {
 		return nil, err
 	}
-	limit := callLimit
+	timeout := callTimeout
 	if req.GetVerify() {
 		for _, c := range req.GetCopies() {
-			limit += time.Duration(c.GetSize()) * time.Second / minVerify
+			timeout += time.Duration(c.GetSize()) * time.Second / minVerifyRate
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, limit)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	view := r.plan.view
 	req.Holder, req.ViewDigest, req.ViewSeq = r.cfg.Self, view.Digest(), view.Seq()
@@ -257,7 +257,7 @@ func (r *round) tell(ctx context.Context, id string, req *ringmodv1.AnnounceRequ
 		return nil, err
 	}
 	if len(resp.GetOutcomes()) != len(req.GetCopies()) {
-		return nil, fmt.Errorf("%w: %d outcomes for %d copies", errRules, len(resp.GetOutcomes()), len(req.GetCopies()))
+		return nil, fmt.Errorf("%w: %d outcomes for %d copies", errInvalidResponse, len(resp.GetOutcomes()), len(req.GetCopies()))
 	}
 	r.compareViews(id, resp.GetViewDigest(), resp.GetViewSeq())
 	verdicts := make([]verdict, len(resp.GetOutcomes()))

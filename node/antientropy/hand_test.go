@@ -12,10 +12,10 @@ import (
 
 // A node that leaves has nothing left when what it alone held is elsewhere, old or
 // not; and does not know that before it has asked.
-func TestLeave(t *testing.T) {
+func TestLeftReachesZeroOnlyAfterHeirsHaveTheObjects(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a1", "a2", "a3")
+		w := newCluster(t, "a1", "a2", "a3")
 		leaving := w.nodes["a1"]
 		for i := range 100 {
 			name := modName(i)
@@ -28,13 +28,13 @@ func TestLeave(t *testing.T) {
 		w.run()
 		time.Sleep(time.Minute)
 		if _, _, known := leaving.Left(); known {
-			t.Error("known of a node that stays")
+			t.Error("Left is known for a node that is not leaving")
 		}
 		w.set(func() { w.down["a2"], w.down["a3"] = true, true })
 		w.place(map[string]ring.State{"a1": ring.Leaving})
 		time.Sleep(5 * time.Second)
 		if objects, bytes, known := leaving.Left(); !known || objects != 100 || bytes != 400 {
-			t.Errorf("no heir is there: %d objects, %d bytes, %v", objects, bytes, known)
+			t.Errorf("with all heirs down: %d objects, %d bytes, %v", objects, bytes, known)
 		}
 		w.set(func() { w.down["a2"], w.down["a3"] = false, false })
 		time.Sleep(5 * time.Second)
@@ -51,10 +51,10 @@ func TestLeave(t *testing.T) {
 
 // What heirs decline although they take new objects does not hold a node back; a heir
 // that is read-only does.
-func TestDeclined(t *testing.T) {
+func TestDecliningHeirBlocksADrainOnlyWhileReadOnly(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a1", "a2")
+		w := newCluster(t, "a1", "a2")
 		w.nodes["a1"].put(modName(1), "data")
 		w.nodes["a2"].refuses = true
 		w.set(func() { w.readOnly = map[string]bool{"a2": true} })
@@ -75,40 +75,40 @@ func TestDeclined(t *testing.T) {
 }
 
 // What belongs elsewhere is the first to be evicted after a day, if it is there.
-func TestOrphans(t *testing.T) {
+func TestUnownedObjectIsOrphanedAfterADayIfAnHeirHasIt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a1", "a2", "a3")
+		w := newCluster(t, "a1", "a2", "a3")
 		w.period = 30 * time.Minute
 		n := w.add("a1")
-		var foreign, ours string
-		for i := 0; foreign == "" || ours == ""; i++ {
+		var unowned, owned string
+		for i := 0; unowned == "" || owned == ""; i++ {
 			if slices.Contains(replicasOf(t, w, modName(i)), "a1") {
-				ours = modName(i)
+				owned = modName(i)
 			} else {
-				foreign = modName(i)
+				unowned = modName(i)
 			}
 		}
 		class := n.orphans.ClassOf(func(string) store.Class { return store.Private })
-		n.put(ours, "data")
-		n.put(foreign, "data")
+		n.put(owned, "data")
+		n.put(unowned, "data")
 		w.set(func() { w.down["a2"], w.down["a3"] = true, true })
 		w.run()
 		time.Sleep(25 * time.Hour)
-		if class(foreign) != store.Private {
+		if class(unowned) != store.Private {
 			t.Error("an orphan though no other node has it")
 		}
 		w.set(func() { w.down["a2"], w.down["a3"] = false, false })
 		time.Sleep(3 * w.period) // two rounds, which may come a fifth late: one announces, one sees it held
-		if class(foreign) != store.Orphaned || class(ours) != store.Private || class("nothing") != store.Private {
-			t.Errorf("foreign: %v, ours: %v", class(foreign), class(ours))
+		if class(unowned) != store.Orphaned || class(owned) != store.Private || class("nothing") != store.Private {
+			t.Errorf("foreign: %v, ours: %v", class(unowned), class(owned))
 		}
-		if got := holders(w, foreign); !slices.Equal(got, []string{"a1", "a2", "a3"}) {
+		if got := holders(w, unowned); !slices.Equal(got, []string{"a1", "a2", "a3"}) {
 			t.Errorf("it is at %v", got)
 		}
 		w.place(map[string]ring.State{"a3": 0}) // now it is ours, too
 		time.Sleep(10 * time.Minute)
-		if class(foreign) != store.Private {
+		if class(unowned) != store.Private {
 			t.Error("still an orphan")
 		}
 	})

@@ -34,7 +34,7 @@ func partition(t testing.TB, name string) ring.Partition {
 }
 
 // world is a cluster of nodes that are nothing but stores and Comparers. The first letter of an ID is the region.
-type world struct {
+type cluster struct {
 	t      *testing.T
 	period time.Duration // of the nodes that are added from now on; 0 = the usual
 
@@ -50,9 +50,9 @@ type world struct {
 }
 
 // newWorld has nodes that are Active.
-func newWorld(t *testing.T, ids ...string) *world {
+func newCluster(t *testing.T, ids ...string) *cluster {
 	t.Helper()
-	w := &world{t: t, states: map[string]ring.State{}, nodes: map[string]*node{}, down: map[string]bool{}, calls: map[string]int{}, changed: make(chan struct{})}
+	w := &cluster{t: t, states: map[string]ring.State{}, nodes: map[string]*node{}, down: map[string]bool{}, calls: map[string]int{}, changed: make(chan struct{})}
 	for _, id := range ids {
 		w.states[id] = ring.Active
 	}
@@ -64,7 +64,7 @@ func newWorld(t *testing.T, ids ...string) *world {
 }
 
 // place changes states; 0 takes a node out.
-func (w *world) place(states map[string]ring.State) {
+func (w *cluster) place(states map[string]ring.State) {
 	w.t.Helper()
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -84,25 +84,25 @@ func (w *world) place(states map[string]ring.State) {
 	w.changed = make(chan struct{})
 }
 
-func (w *world) currentView() *ring.View {
+func (w *cluster) currentView() *ring.View {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.view
 }
 
-func (w *world) changes() <-chan struct{} {
+func (w *cluster) changes() <-chan struct{} {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.changed
 }
 
-func (w *world) set(change func()) {
+func (w *cluster) set(change func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	change()
 }
 
-func (w *world) count(method string) int {
+func (w *cluster) count(method string) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.calls[method]
@@ -113,10 +113,10 @@ type node struct {
 	*antientropy.Comparer
 	*store.Mem
 
-	w       *world
+	w       *cluster
 	id      string
 	orphans *antientropy.Orphans
-	server  node0 // what others see of it
+	server  peerServer // what others see of it
 
 	mu        sync.Mutex
 	room      int
@@ -131,21 +131,21 @@ type node struct {
 	unflushed atomic.Bool
 	damaged   map[string]bool // in the index, but the file is corrupt
 	losses    []store.Loss
-	told      map[string]bool // what was announced
-	fails     error
+	announced map[string]bool // what was announced
+	pullErr   error
 	conflicts []string
 }
 
 // node0 is the service of a node.
-type node0 interface {
+type peerServer interface {
 	Digests(ctx context.Context, req *ringmodv1.DigestsRequest) (*ringmodv1.DigestsResponse, error)
 	Keys(req *ringmodv1.KeysRequest, stream grpc.ServerStreamingServer[ringmodv1.KeysResponse]) error
 }
 
 // add makes and runs a node.
-func (w *world) add(id string) *node {
+func (w *cluster) add(id string) *node {
 	w.t.Helper()
-	n := &node{Mem: store.NewMem(), w: w, id: id, orphans: &antientropy.Orphans{}, evicted: map[string]time.Time{}, used: map[string]time.Time{}, told: map[string]bool{}}
+	n := &node{Mem: store.NewMem(), w: w, id: id, orphans: &antientropy.Orphans{}, evicted: map[string]time.Time{}, used: map[string]time.Time{}, announced: map[string]bool{}}
 	n.Place = antientropy.Place
 	n.Comparer = antientropy.New(antientropy.Config{
 		Self: id, Region: id[:1], Period: w.period, View: w.currentView, Changed: w.changes, Nodes: w, Store: n, Pulls: n, Orphans: n.orphans, Declines: n.declines, Unflushed: n.unflushed.Load,
@@ -162,7 +162,7 @@ func (w *world) add(id string) *node {
 }
 
 // run runs the Comparers of all nodes until the test ends.
-func (w *world) run() {
+func (w *cluster) run() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, n := range w.nodes {
@@ -170,7 +170,7 @@ func (w *world) run() {
 	}
 }
 
-func (w *world) start(n *node) {
+func (w *cluster) start(n *node) {
 	ctx, cancel := context.WithCancel(w.t.Context())
 	done := make(chan struct{})
 	go func() {
@@ -220,7 +220,7 @@ func (n *node) set(change func()) {
 }
 
 // taken returns what has been pulled since the last call.
-func (n *node) taken() []string {
+func (n *node) takePulled() []string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	pulled := n.pulled
@@ -229,8 +229,8 @@ func (n *node) taken() []string {
 }
 
 // Keys implements antientropy.Store.
-func (n *node) Keys(ctx context.Context, p int, after store.Key, most int) ([]store.Key, error) {
-	keys, err := n.Mem.Keys(ctx, p, after, most)
+func (n *node) Keys(ctx context.Context, p int, after store.Key, limit int) ([]store.Key, error) {
+	keys, err := n.Mem.Keys(ctx, p, after, limit)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for i, k := range keys {
@@ -243,18 +243,18 @@ func (n *node) Keys(ctx context.Context, p int, after store.Key, most int) ([]st
 
 // HasRoom implements antientropy.Store.
 func (n *node) HasRoom() bool {
-	held := len(n.names())
+	count := len(n.names())
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.room == 0 || held < n.room
+	return n.room == 0 || count < n.room
 }
 
 // declines tells of what was evicted while the other node had it.
 func (n *node) declines(t target.Target, theirs *ringmodv1.Copy) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	gone, ok := n.evicted[t.String()]
-	return ok && theirs.GetStoredAge().AsDuration() >= time.Since(gone)
+	evictedAt, ok := n.evicted[t.String()]
+	return ok && theirs.GetStoredAge().AsDuration() >= time.Since(evictedAt)
 }
 
 func (n *node) Receiving() bool {
@@ -279,11 +279,11 @@ func (n *node) evict(name string) {
 func (n *node) Pull(ctx context.Context, t target.Target, sum [32]byte, holder string) (bool, error) {
 	n.mu.Lock()
 	n.pulling++
-	most, err := n.pulling, n.fails
+	running, err := n.pulling, n.pullErr
 	n.mu.Unlock()
 	defer n.set(func() { n.pulling-- })
-	if most > 4 {
-		n.w.t.Errorf("%d pulls at once", most)
+	if running > 4 {
+		n.w.t.Errorf("%d concurrent pulls", running)
 	}
 	time.Sleep(time.Millisecond)
 	if err != nil {
@@ -292,7 +292,7 @@ func (n *node) Pull(ctx context.Context, t target.Target, sum [32]byte, holder s
 	if n.holds(t.String()) {
 		n.mu.Lock()
 		defer n.mu.Unlock()
-		if !n.told[t.String()] {
+		if !n.announced[t.String()] {
 			n.w.t.Errorf("%s is pulled by %s, which holds it", t, n.id)
 		}
 		return false, nil // it was announced meanwhile
@@ -315,7 +315,7 @@ func (n *node) fetch(ctx context.Context, t target.Target, sum [32]byte, holder 
 		return err
 	}
 	if obj.SHA256 != sum {
-		return errors.New("other bytes")
+		return errors.New("content differs")
 	}
 	n.put(t.String(), string(data))
 	n.set(func() { n.pulled = append(n.pulled, t.String()) })
@@ -351,7 +351,7 @@ func (n *node) announce(ctx context.Context, req *ringmodv1.AnnounceRequest) *ri
 				outcome = ringmodv1.Outcome_OUTCOME_HELD
 			}
 		default:
-			n.set(func() { n.told[t.String()] = true })
+			n.set(func() { n.announced[t.String()] = true })
 			_ = n.fetch(ctx, t, [32]byte(c.GetSha256()), req.GetHolder())
 		}
 		resp.Outcomes = append(resp.Outcomes, outcome)

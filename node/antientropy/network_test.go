@@ -13,18 +13,18 @@ import (
 )
 
 // Usable implements antientropy.Nodes.
-func (w *world) Usable(id string) bool {
+func (w *cluster) Usable(id string) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.nodes[id] != nil && !w.down[id]
 }
 
 // Conn implements antientropy.Nodes.
-func (w *world) Conn(id string) (grpc.ClientConnInterface, error) { return &conn{w: w, id: id}, nil }
+func (w *cluster) Conn(id string) (grpc.ClientConnInterface, error) { return &conn{w: w, id: id}, nil }
 
 // conn calls a node in this process. It sees to the limits of peer.proto.
 type conn struct {
-	w  *world
+	w  *cluster
 	id string
 }
 
@@ -61,12 +61,12 @@ func (c *conn) Invoke(ctx context.Context, method string, args, reply any, _ ...
 	if err != nil {
 		return err
 	}
-	c.measure(args.(proto.Message), resp)
+	c.checkSize(args.(proto.Message), resp)
 	proto.Merge(reply.(proto.Message), resp)
 	return nil
 }
 
-func (c *conn) measure(messages ...proto.Message) {
+func (c *conn) checkSize(messages ...proto.Message) {
 	for _, m := range messages {
 		if proto.Size(m) > 1<<20 {
 			c.w.t.Errorf("a message of %d bytes", proto.Size(m))
@@ -97,7 +97,7 @@ type stream struct {
 func (s *stream) SendMsg(m any) error {
 	req, ok := m.(*ringmodv1.KeysRequest)
 	if !ok || len(req.GetHashes()) > 1024 {
-		s.conn.w.t.Errorf("keys are asked for with %v", m)
+		s.conn.w.t.Errorf("invalid Keys request: %v", m)
 	}
 	go func() {
 		s.done <- s.node.server.Keys(req, &serverStream{stream: s})
@@ -111,7 +111,7 @@ func (s *stream) CloseSend() error { return nil }
 func (s *stream) RecvMsg(m any) error {
 	select {
 	case page := <-s.pages:
-		s.conn.measure(page)
+		s.conn.checkSize(page)
 		proto.Merge(m.(proto.Message), page)
 		return nil
 	case err := <-s.done:

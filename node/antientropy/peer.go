@@ -15,15 +15,15 @@ import (
 
 // Limits of what a peer can make us do.
 const (
-	callLimit = 30 * time.Second // for a call of Digests or Announce
-	listLimit = 2 * time.Minute  // for all keys of a partition
-	peerLimit = 5 * time.Minute  // for all partitions of a peer
-	minVerify = 4 << 20          // bytes per second at which an heir checks its files, beyond callLimit
-	maxPage   = 1024             // keys in a message (peer.proto)
-	maxKeys   = 1 << 20          // of a partition
+	callTimeout   = 30 * time.Second // for a call of Digests or Announce
+	listTimeout   = 2 * time.Minute  // for all keys of a partition
+	peerTimeout   = 5 * time.Minute  // for all partitions of a peer
+	minVerifyRate = 4 << 20          // bytes per second at which an heir checks its files, beyond callLimit
+	maxPage       = 1024             // keys in a message (peer.proto)
+	maxKeys       = 1 << 20          // of a partition
 )
 
-var errRules = errors.New("invalid response")
+var errInvalidResponse = errors.New("invalid response")
 
 func digestOf(p ring.Partition, s store.Sum) *ringmodv1.PartitionDigest {
 	return &ringmodv1.PartitionDigest{
@@ -50,12 +50,12 @@ func (c *Comparer) digests(ctx context.Context, id string, parts []ring.Partitio
 	req := &ringmodv1.DigestsRequest{
 		Caller: c.cfg.Self, Unannounced: c.cfg.Hints != nil && c.cfg.Hints.Unsynced(id), ViewDigest: view.Digest(), ViewSeq: view.Seq(),
 	}
-	asked := make(map[ring.Partition]bool, len(parts))
+	requested := make(map[ring.Partition]bool, len(parts))
 	for _, p := range parts {
-		asked[p] = true
+		requested[p] = true
 		req.Digests = append(req.Digests, digestOf(p, sums[p]))
 	}
-	ctx, cancel := context.WithTimeout(ctx, callLimit)
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	resp, err := ringmodv1.NewPeerServiceClient(conn).Digests(ctx, req)
 	if err != nil {
@@ -68,8 +68,8 @@ func (c *Comparer) digests(ctx context.Context, id string, parts []ring.Partitio
 	differing := make(map[ring.Partition]store.Sum, len(resp.GetDigests()))
 	for _, d := range resp.GetDigests() {
 		p, s, ok := sumOf(d)
-		if !ok || !asked[p] {
-			return nil, fmt.Errorf("%w: digest of a partition that was not requested", errRules)
+		if !ok || !requested[p] {
+			return nil, fmt.Errorf("%w: digest of a partition that was not requested", errInvalidResponse)
 		}
 		if differing[p] = s; s == sums[p] {
 			delete(differing, p)
@@ -84,7 +84,7 @@ func (c *Comparer) keysOf(ctx context.Context, id string, p ring.Partition, visi
 	last, n := uint64(0), 0
 	return c.keys(ctx, id, p, nil, func(k *ringmodv1.Key) error {
 		if n++; k.GetHash() < last || n > maxKeys {
-			return fmt.Errorf("%w: keys are out of order or too many", errRules)
+			return fmt.Errorf("%w: keys are out of order or too many", errInvalidResponse)
 		}
 		last = k.GetHash()
 		return visit(k)
@@ -96,7 +96,7 @@ func (c *Comparer) copiesOf(ctx context.Context, id string, p ring.Partition, ha
 	n := 0
 	return c.keys(ctx, id, p, hashes, func(k *ringmodv1.Key) error {
 		if n++; n > 2*maxPage {
-			return fmt.Errorf("%w: more copies than requested", errRules)
+			return fmt.Errorf("%w: more copies than requested", errInvalidResponse)
 		}
 		visit(k.GetHash(), k.GetCopy())
 		return nil
@@ -108,7 +108,7 @@ func (c *Comparer) keys(ctx context.Context, id string, p ring.Partition, hashes
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, listLimit)
+	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
 	view := c.cfg.View()
 	req := &ringmodv1.KeysRequest{Partition: uint32(p), Hashes: hashes, ViewDigest: view.Digest(), ViewSeq: view.Seq()}
@@ -125,7 +125,7 @@ func (c *Comparer) keys(ctx context.Context, id string, p ring.Partition, hashes
 			return err
 		}
 		if len(resp.GetKeys()) > maxPage {
-			return fmt.Errorf("%w: a page of %d keys", errRules, len(resp.GetKeys()))
+			return fmt.Errorf("%w: a page of %d keys", errInvalidResponse, len(resp.GetKeys()))
 		}
 		for _, k := range resp.GetKeys() {
 			if err := visit(k); err != nil {

@@ -20,10 +20,10 @@ import (
 )
 
 // Two copies that differ stay, and that is reported, once.
-func TestConflict(t *testing.T) {
+func TestConflictingCopiesAreKeptAndReportedOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a1", "a2")
+		w := newCluster(t, "a1", "a2")
 		a, b := w.nodes["a1"], w.nodes["a2"]
 		lookup := "sumdb/sum.example.com/lookup/example.com/m@v1.0.0"
 		for i, n := range []*node{a, b} {
@@ -50,19 +50,19 @@ func TestConflict(t *testing.T) {
 }
 
 // What fails is tried again later, and counts as missing.
-func TestFailedPull(t *testing.T) {
+func TestFailedPullCountsAsMissingAndIsRetried(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a1", "a2")
+		w := newCluster(t, "a1", "a2")
 		a, b := w.nodes["a1"], w.nodes["a2"]
 		a.put(modName(1), "data")
-		b.set(func() { b.fails = errors.New("the disk is full") })
+		b.set(func() { b.pullErr = errors.New("the disk is full") })
 		w.run()
 		time.Sleep(time.Hour)
 		if p, known := b.Progress(); !known || p.Missing != 4 || p.Partitions != 1 {
 			t.Errorf("%+v, %v", p, known)
 		}
-		b.set(func() { b.fails = nil })
+		b.set(func() { b.pullErr = nil })
 		time.Sleep(2 * time.Hour)
 		if p, _ := b.Progress(); !b.holds(modName(1)) || p.Missing != 0 {
 			t.Errorf("not pulled, %+v", p)
@@ -71,10 +71,10 @@ func TestFailedPull(t *testing.T) {
 }
 
 // A member whose hints were lost is asked to compare.
-func TestUnannounced(t *testing.T) {
+func TestDigestsWithUnannouncedFlagTriggersARound(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a1", "a2")
+		w := newCluster(t, "a1", "a2")
 		w.run()
 		time.Sleep(time.Second)
 		w.nodes["a1"].put(modName(1), "data")
@@ -89,9 +89,9 @@ func TestUnannounced(t *testing.T) {
 }
 
 // What a caller may not send is refused.
-func TestBadCalls(t *testing.T) {
+func TestInvalidDigestsAndKeysRequestsAreRejected(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, "a1")
+	w := newCluster(t, "a1")
 	n := w.nodes["a1"]
 	digest := func(p uint32, count uint64) *ringmodv1.PartitionDigest {
 		return &ringmodv1.PartitionDigest{Partition: p, Count: count}
@@ -111,13 +111,13 @@ func TestBadCalls(t *testing.T) {
 }
 
 // liar answers with what its random numbers make of the truth.
-type liar struct {
+type faultyPeer struct {
 	*node
 
 	random *rand.Rand
 }
 
-func (l liar) Digests(ctx context.Context, req *ringmodv1.DigestsRequest) (*ringmodv1.DigestsResponse, error) {
+func (l faultyPeer) Digests(ctx context.Context, req *ringmodv1.DigestsRequest) (*ringmodv1.DigestsResponse, error) {
 	resp, err := l.node.Comparer.Digests(ctx, req)
 	if err != nil {
 		return nil, err
@@ -132,7 +132,7 @@ func (l liar) Digests(ctx context.Context, req *ringmodv1.DigestsRequest) (*ring
 	return resp, nil
 }
 
-func (l liar) Keys(req *ringmodv1.KeysRequest, to grpc.ServerStreamingServer[ringmodv1.KeysResponse]) error {
+func (l faultyPeer) Keys(req *ringmodv1.KeysRequest, to grpc.ServerStreamingServer[ringmodv1.KeysResponse]) error {
 	l.mu.Lock()
 	pages := l.pages(req)
 	l.mu.Unlock()
@@ -144,7 +144,7 @@ func (l liar) Keys(req *ringmodv1.KeysRequest, to grpc.ServerStreamingServer[rin
 	return nil
 }
 
-func (l liar) pages(req *ringmodv1.KeysRequest) (pages []*ringmodv1.KeysResponse) {
+func (l faultyPeer) pages(req *ringmodv1.KeysRequest) (pages []*ringmodv1.KeysResponse) {
 	names := []string{modName(1), modName(l.random.IntN(100)), "../../etc/passwd", "", "example.com/m/@v/list"}
 	for range l.random.IntN(3) {
 		page := &ringmodv1.KeysResponse{}
@@ -172,10 +172,10 @@ func (l liar) pages(req *ringmodv1.KeysRequest) (pages []*ringmodv1.KeysResponse
 
 // A peer that lies costs calls. It brings nothing here, takes nothing away, and does
 // not keep others from bringing.
-func TestLiar(t *testing.T) {
+func TestFaultyPeerDoesNotAffectStoredObjectsOrOtherPulls(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(8) {
-		synctest.Test(t, func(t *testing.T) { lie(t, seed) })
+		synctest.Test(t, func(t *testing.T) { runWithFaultyPeer(t, seed) })
 	}
 }
 
@@ -185,13 +185,13 @@ func FuzzPeer(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, seed uint64) {
-		synctest.Test(t, func(t *testing.T) { lie(t, seed) })
+		synctest.Test(t, func(t *testing.T) { runWithFaultyPeer(t, seed) })
 	})
 }
 
-func lie(t *testing.T, seed uint64) {
+func runWithFaultyPeer(t *testing.T, seed uint64) {
 	t.Helper()
-	w := newWorld(t, "a1", "a2", "a3")
+	w := newCluster(t, "a1", "a2", "a3")
 	n := w.nodes["a1"]
 	for i := range 50 {
 		n.put(modName(i), "data")
@@ -199,7 +199,7 @@ func lie(t *testing.T, seed uint64) {
 	for i := 50; i < 60; i++ {
 		w.nodes["a3"].put(modName(i), "data")
 	}
-	l := liar{w.nodes["a2"], rand.New(rand.NewPCG(seed, 1))}
+	l := faultyPeer{w.nodes["a2"], rand.New(rand.NewPCG(seed, 1))}
 	l.server = l
 	w.start(n)
 	time.Sleep(30 * time.Minute)

@@ -19,75 +19,75 @@ import (
 
 // pullAll gets what is wanted, until the placement or the room is another one.
 func (r *round) pullAll(ctx context.Context) {
-	all := r.sorted()
+	wants := r.sorted()
 	var group errgroup.Group
-	group.SetLimit(pullsAt)
-	for len(all) > 0 && r.goesOn(ctx) {
+	group.SetLimit(pullConcurrency)
+	for len(wants) > 0 && r.canContinue(ctx) {
 		n := 1
-		for n < min(len(all), maxPage) && all[n].partition == all[0].partition && all[n].holder == all[0].holder {
+		for n < min(len(wants), maxPage) && wants[n].partition == wants[0].partition && wants[n].holder == wants[0].holder {
 			n++
 		}
-		some := all[:n]
-		all = all[n:]
-		if r.isBarred(some[0].holder) {
+		batch := wants[:n]
+		wants = wants[n:]
+		if r.isExcluded(batch[0].holder) {
 			continue
 		}
 		group.Go(func() error {
-			r.pullSome(ctx, some)
+			r.pullBatch(ctx, batch)
 			return nil
 		})
 	}
 	_ = group.Wait()
-	if len(all) > 0 {
-		r.again()
+	if len(wants) > 0 {
+		r.markIncomplete()
 	}
 }
 
 // goesOn reports whether to pull on.
-func (r *round) goesOn(ctx context.Context) bool {
+func (r *round) canContinue(ctx context.Context) bool {
 	return ctx.Err() == nil && r.cfg.View().Digest() == r.plan.view.Digest() && r.cfg.Store.HasRoom()
 }
 
-func (r *round) again() {
+func (r *round) markIncomplete() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.unsettled = true
+	r.incomplete = true
 }
 
-func (r *round) isBarred(holder string) bool {
+func (r *round) isExcluded(holder string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.barred[holder]
+	return r.excluded[holder]
 }
 
-func (r *round) bar(holder string) {
+func (r *round) exclude(holder string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.barred[holder] = true
+	r.excluded[holder] = true
 }
 
 // pullSome gets objects of one partition from one holder.
-func (r *round) pullSome(ctx context.Context, some []*want) {
-	byHash := make(map[uint64]*want, len(some))
-	hashes := make([]uint64, 0, len(some))
-	for _, w := range some {
+func (r *round) pullBatch(ctx context.Context, batch []*want) {
+	byHash := make(map[uint64]*want, len(batch))
+	hashes := make([]uint64, 0, len(batch))
+	for _, w := range batch {
 		byHash[w.hash] = w
 		hashes = append(hashes, w.hash)
 	}
-	copies := make(map[uint64]*ringmodv1.Copy, len(some))
-	err := r.copiesOf(ctx, some[0].holder, some[0].partition, hashes, func(hash uint64, theirs *ringmodv1.Copy) {
+	copies := make(map[uint64]*ringmodv1.Copy, len(batch))
+	err := r.copiesOf(ctx, batch[0].holder, batch[0].partition, hashes, func(hash uint64, theirs *ringmodv1.Copy) {
 		if byHash[hash] != nil {
 			copies[hash] = theirs
 		}
 	})
 	if err != nil {
-		r.failed(ctx, some[0].holder, err)
-		r.bar(some[0].holder)
+		r.peerFailed(ctx, batch[0].holder, err)
+		r.exclude(batch[0].holder)
 		return
 	}
-	for _, w := range some {
-		if !r.goesOn(ctx) {
-			r.again()
+	for _, w := range batch {
+		if !r.canContinue(ctx) {
+			r.markIncomplete()
 			return
 		}
 		r.pullOne(ctx, w, copies[w.hash])
@@ -96,17 +96,17 @@ func (r *round) pullSome(ctx context.Context, some []*want) {
 
 // pullOne gets an object, unless it is not what it was said to be or not welcome.
 func (r *round) pullOne(ctx context.Context, w *want, theirs *ringmodv1.Copy) {
-	t, sum, ok := w.read(theirs)
+	t, sum, ok := w.match(theirs)
 	if !ok || r.cfg.Declines != nil && r.cfg.Declines(t, theirs) {
-		r.came(w.size)
+		r.reduceMissing(w.size)
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.open[w.partition]--
+		r.openWants[w.partition]--
 		return
 	}
 	pulled, err := r.cfg.Pulls.Pull(ctx, t, sum, w.holder)
-	if err == nil && pulled && w.days > 0 {
-		err = r.cfg.Store.Backdate(t.String(), r.now.Add(-time.Duration(w.days)*day))
+	if err == nil && pulled && w.unusedDays > 0 {
+		err = r.cfg.Store.Backdate(t.String(), r.now.Add(-time.Duration(w.unusedDays)*day))
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		if ctx.Err() == nil {
@@ -114,13 +114,13 @@ func (r *round) pullOne(ctx context.Context, w *want, theirs *ringmodv1.Copy) {
 		}
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if trouble, ok := errors.AsType[*wire.PeerError](err); !ok || trouble.Code != codes.Unavailable { // else another may have it: the holder may just have left
-			r.mem.fail(w.hash)
+		if peerErr, ok := errors.AsType[*wire.PeerError](err); !ok || peerErr.Code != codes.Unavailable { // else another may have it: the holder may just have left
+			r.mem.recordFailure(w.hash)
 		}
-		r.unsettled = true
+		r.incomplete = true
 		return
 	}
-	r.came(w.size)
+	r.reduceMissing(w.size)
 	if pulled {
 		r.metrics.pulled.Inc()
 		r.metrics.bytes.Add(float64(w.size))
@@ -128,7 +128,7 @@ func (r *round) pullOne(ctx context.Context, w *want, theirs *ringmodv1.Copy) {
 }
 
 // read returns what a copy is of, if it is what was wanted.
-func (w *want) read(theirs *ringmodv1.Copy) (t target.Target, sum [32]byte, ok bool) {
+func (w *want) match(theirs *ringmodv1.Copy) (t target.Target, sum [32]byte, ok bool) {
 	t, err := target.Parse(theirs.GetTarget())
 	sum, ok = digestIn(theirs)
 	if err != nil || !ok || !t.Kind.Immutable() || ring.OfTarget(t) != w.partition || xxhash.Sum64String(t.String()) != w.hash {

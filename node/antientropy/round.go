@@ -15,33 +15,33 @@ import (
 )
 
 const (
-	recentDays = 7 // what was used within them is pulled
-	maxWants   = 1 << 17
-	atOnce     = 8 // comparisons of partitions
-	pullsAt    = 4 // pulls, which Puller bounds as well
+	recentDays      = 7 // what was used within them is pulled
+	maxWants        = 1 << 17
+	concurrency     = 8 // comparisons of partitions
+	pullConcurrency = 4 // pulls, which Puller bounds as well
 )
 
 // round is one comparison with all partners.
 type round struct {
 	*Comparer
 
-	plan *plan
-	sums []store.Sum
-	now  time.Time
-	room bool
+	plan    *plan
+	sums    []store.Sum
+	now     time.Time
+	hasRoom bool
 
 	verifying bool // handOver makes the heirs check their files
 
-	mu        sync.Mutex // also held to use mem
-	wants     map[wantKey]*want
-	missing   int64 // bytes of the wants and of what has failed
-	cold      map[ring.Partition]int64
-	checks    []check
-	open      map[ring.Partition]int // wants of each, those that were refused left out
-	barred    map[string]bool        // peers that have failed, of which nothing more is asked
-	obstacles map[string]string      // by heir, see waitFor
-	alone     bool                   // a partner that can be reached was not compared
-	unsettled bool                   // there is a reason to come back soon
+	mu             sync.Mutex // also held to use mem
+	wants          map[wantKey]*want
+	missing        int64 // bytes of the wants and of what has failed
+	coldBytes      map[ring.Partition]int64
+	checks         []check
+	openWants      map[ring.Partition]int // wants of each, those that were refused left out
+	excluded       map[string]bool        // peers that have failed, of which nothing more is asked
+	obstacles      map[string]string      // by heir, see waitFor
+	partnerSkipped bool                   // a partner that can be reached was not compared
+	incomplete     bool                   // there is a reason to come back soon
 }
 
 type wantKey struct {
@@ -52,10 +52,10 @@ type wantKey struct {
 // want is an object that a partner holds and this node does not.
 type want struct {
 	wantKey
-	digest uint64
-	size   int64
-	days   uint32
-	holder string
+	digest     uint64
+	size       int64
+	unusedDays uint32
+	holder     string
 }
 
 // check is a comparison of one partition with one partner.
@@ -66,14 +66,14 @@ type check struct {
 
 // round compares once, and reports whether all has come that should, and whether the
 // node is Leaving.
-func (c *Comparer) round(ctx context.Context, view *ring.View) (settled, hands bool) {
+func (c *Comparer) round(ctx context.Context, view *ring.View) (complete, leaving bool) {
 	if c.mem.plan == nil || c.mem.plan.view != view {
 		c.mem.plan = newPlan(view, c.cfg.Self, c.cfg.Region)
 		c.mem.prune()
 	}
 	r := &round{
-		Comparer: c, plan: c.mem.plan, now: time.Now(), room: c.cfg.Store.HasRoom(),
-		wants: map[wantKey]*want{}, open: map[ring.Partition]int{}, cold: map[ring.Partition]int64{}, barred: map[string]bool{},
+		Comparer: c, plan: c.mem.plan, now: time.Now(), hasRoom: c.cfg.Store.HasRoom(),
+		wants: map[wantKey]*want{}, openWants: map[ring.Partition]int{}, coldBytes: map[ring.Partition]int64{}, excluded: map[string]bool{},
 		obstacles: map[string]string{},
 	}
 	var err error
@@ -83,59 +83,59 @@ func (c *Comparer) round(ctx context.Context, view *ring.View) (settled, hands b
 		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.handed = false
+		c.drainKnown = false
 		return false, false
 	}
-	for _, id := range members(r.plan.partners) {
+	for _, id := range sortedIDs(r.plan.partners) {
 		switch {
 		case ctx.Err() != nil:
 		case c.cfg.Nodes.Usable(id):
 			r.compareWith(ctx, id)
 		default: // it may have been met in the view only
-			r.unsettled = true
-			r.alone = r.alone || r.now.Sub(c.mem.began) < patience
+			r.incomplete = true
+			r.partnerSkipped = r.partnerSkipped || r.now.Sub(c.mem.started) < startupGrace
 		}
 	}
-	r.publish(ctx.Err() == nil && !r.alone)
+	r.publish(ctx.Err() == nil && !r.partnerSkipped)
 	r.pullAll(ctx)
-	r.settle()
+	r.recordSettled()
 	left := r.handOver(ctx)
 	if r.plan.leaving {
 		r.finishDrainRound(ctx, left)
 	}
 	c.metrics.rounds.Inc()
-	return !r.unsettled && ctx.Err() == nil, r.plan.leaving
+	return !r.incomplete && ctx.Err() == nil, r.plan.leaving
 }
 
 func (r *round) compareWith(ctx context.Context, id string) {
-	ctx, cancel := context.WithTimeout(ctx, peerLimit)
+	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
 	parts := r.plan.partners[id]
 	differing, err := r.digests(ctx, id, parts, r.sums)
 	if err != nil {
-		r.failed(ctx, id, err)
+		r.peerFailed(ctx, id, err)
 		return
 	}
 	r.metrics.compared.Add(float64(len(parts)))
 	r.metrics.differing.Add(float64(len(differing)))
 	// Without the end of ctx: a partition for which there was no time counts as one that has failed.
-	work.Each(context.WithoutCancel(ctx), atOnce, slices.Collect(maps.Keys(differing)), func(p ring.Partition) {
+	work.Each(context.WithoutCancel(ctx), concurrency, slices.Collect(maps.Keys(differing)), func(p ring.Partition) {
 		ch := check{pairKey{id, p, false}, r.sums[p], differing[p]}
-		if !r.room || r.isSettled(ch) {
+		if !r.hasRoom || r.isSettled(ch) {
 			return
 		}
 		if err := r.compare(ctx, ch); err != nil {
-			r.failed(ctx, id, err)
+			r.peerFailed(ctx, id, err)
 		}
 	})
 }
 
 // failed notes that a partner could not be compared.
-func (r *round) failed(ctx context.Context, id string, err error) {
+func (r *round) peerFailed(ctx context.Context, id string, err error) {
 	r.log.DebugContext(ctx, "anti-entropy comparison failed", "peer", id, "err", err)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.alone, r.unsettled = true, true
+	r.partnerSkipped, r.incomplete = true, true
 }
 
 func (r *round) isSettled(ch check) bool {
@@ -145,7 +145,7 @@ func (r *round) isSettled(ch check) bool {
 }
 
 // want notes an object that a partner alone holds.
-func (r *round) want(w *want) {
+func (r *round) addWant(w *want) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if other := r.wants[w.wantKey]; other != nil {
@@ -155,24 +155,24 @@ func (r *round) want(w *want) {
 		return
 	}
 	r.missing += w.size
-	r.open[w.partition]++
-	if r.mem.hasFailed(w.hash) {
-		r.unsettled = true
+	r.openWants[w.partition]++
+	if r.mem.inBackoff(w.hash) {
+		r.incomplete = true
 		return
 	}
 	r.wants[w.wantKey] = w
 	if len(r.wants) > maxWants {
-		r.shorten()
+		r.trimWants()
 	}
 }
 
 // shorten drops the half of the wants that were not used for longest: the next round
 // finds them again.
-func (r *round) shorten() {
+func (r *round) trimWants() {
 	for _, w := range r.sorted()[maxWants/2:] {
 		delete(r.wants, w.wantKey)
 	}
-	r.unsettled = true
+	r.incomplete = true
 }
 
 // sorted returns the wants in the order in which they are pulled: the most recently
@@ -184,7 +184,7 @@ func (r *round) sorted() []*want {
 	}
 	slices.SortFunc(all, func(a, b *want) int {
 		return cmp.Or(
-			cmp.Compare(a.days, b.days), cmp.Compare(a.partition, b.partition), cmp.Compare(a.holder, b.holder), cmp.Compare(a.hash, b.hash),
+			cmp.Compare(a.unusedDays, b.unusedDays), cmp.Compare(a.partition, b.partition), cmp.Compare(a.holder, b.holder), cmp.Compare(a.hash, b.hash),
 		)
 	})
 	return all
@@ -192,22 +192,22 @@ func (r *round) sorted() []*want {
 
 // publish makes what is known by now Progress.
 func (r *round) publish(compared bool) {
-	p := Progress{Missing: r.missing, Total: r.missing, Partitions: len(r.open)}
-	for part, ours := range r.plan.ours {
-		if ours {
-			p.Total += r.sums[part].Bytes - r.cold[ring.Partition(part)]
+	p := Progress{Missing: r.missing, Total: r.missing, Partitions: len(r.openWants)}
+	for part, owned := range r.plan.owned {
+		if owned {
+			p.Total += r.sums[part].Bytes - r.coldBytes[ring.Partition(part)]
 		}
 	}
 	c := r.Comparer
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	digest := r.plan.view.Digest()
-	c.handed = c.handed && c.digest == digest
+	c.drainKnown = c.drainKnown && c.digest == digest
 	c.digest, c.leaving, c.progress, c.compared = digest, r.plan.leaving, p, compared
 }
 
 // came notes that n bytes are not missing any more.
-func (c *Comparer) came(n int64) {
+func (c *Comparer) reduceMissing(n int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.progress.Missing = max(0, c.progress.Missing-n)
@@ -218,14 +218,14 @@ func (c *Comparer) came(n int64) {
 
 // settle remembers the comparisons that have nothing more to bring. What was refused for
 // want of room has more.
-func (r *round) settle() {
+func (r *round) recordSettled() {
 	if !r.cfg.Store.HasRoom() {
 		return
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, ch := range r.checks {
-		if r.open[ch.key.partition] == 0 {
+		if r.openWants[ch.key.partition] == 0 {
 			r.mem.settled[ch.key] = pair{ch.ours, ch.theirs, r.now}
 		}
 	}

@@ -23,7 +23,7 @@ import (
 
 // Digests is that of PeerService.
 func (c *Comparer) Digests(ctx context.Context, req *ringmodv1.DigestsRequest) (_ *ringmodv1.DigestsResponse, err error) {
-	defer c.end(ctx, &err)
+	defer c.convertError(ctx, &err)
 	defer work.Recover(ctx, c.log, "serving Digests", &err)
 	if n := len(req.GetDigests()); n > ring.Partitions {
 		return nil, status.Errorf(codes.InvalidArgument, "got digests of %d partitions, the limit is %d", n, ring.Partitions)
@@ -65,14 +65,14 @@ func (c *Comparer) sums(ctx context.Context) ([]store.Sum, error) {
 // Keys is that of PeerService.
 func (c *Comparer) Keys(req *ringmodv1.KeysRequest, stream grpc.ServerStreamingServer[ringmodv1.KeysResponse]) (err error) {
 	ctx := stream.Context()
-	defer c.end(ctx, &err)
+	defer c.convertError(ctx, &err)
 	defer work.Recover(ctx, c.log, "serving Keys", &err)
 	if req.GetPartition() >= ring.Partitions || len(req.GetHashes()) > maxPage {
 		return status.Errorf(codes.InvalidArgument, "got partition %d and %d hashes, want a partition below %d and at most %d hashes",
 			req.GetPartition(), len(req.GetHashes()), ring.Partitions, maxPage)
 	}
 	c.compareViews(c.cfg.Caller(ctx), req.GetViewDigest(), req.GetViewSeq())
-	pages := &pages{c: c, stream: stream, size: maxPage}
+	pages := &keyPager{c: c, stream: stream, size: maxPage}
 	if len(req.GetHashes()) > 0 {
 		pages.size = copyBatch
 		for _, hash := range req.GetHashes() {
@@ -92,7 +92,7 @@ func (c *Comparer) Keys(req *ringmodv1.KeysRequest, stream grpc.ServerStreamingS
 }
 
 // pages sends keys, so many in a message.
-type pages struct {
+type keyPager struct {
 	c      *Comparer
 	stream grpc.ServerStreamingServer[ringmodv1.KeysResponse]
 	size   int
@@ -100,14 +100,14 @@ type pages struct {
 	err    error // of the last message
 }
 
-func (p *pages) add(k *ringmodv1.Key) error {
+func (p *keyPager) add(k *ringmodv1.Key) error {
 	if p.keys = append(p.keys, k); len(p.keys) == p.size {
 		return p.send()
 	}
 	return nil
 }
 
-func (p *pages) send() error {
+func (p *keyPager) send() error {
 	if len(p.keys) > 0 {
 		view := p.c.cfg.View()
 		p.err = p.stream.Send(&ringmodv1.KeysResponse{Keys: p.keys, ViewDigest: view.Digest(), ViewSeq: view.Seq()})
@@ -155,12 +155,12 @@ func (c *Comparer) find(ctx context.Context, p ring.Partition, hash uint64) (*ri
 	if err != nil || len(page) == 0 || page[0].Hash != hash {
 		return nil, err
 	}
-	theCopy, err := c.copyOf(page[0].Name)
+	stored, err := c.copyOf(page[0].Name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil // removed meanwhile
 	}
 	key := describe(page[0], time.Now())
-	key.Copy = theCopy
+	key.Copy = stored
 	return key, err
 }
 
@@ -184,7 +184,7 @@ func digestIn(c *ringmodv1.Copy) (sum [sha256.Size]byte, ok bool) {
 }
 
 // end makes trouble with the index a status that does not tell the caller more.
-func (c *Comparer) end(ctx context.Context, err *error) {
+func (c *Comparer) convertError(ctx context.Context, err *error) {
 	_, isStatus := status.FromError(*err)
 	_, hasPanicked := errors.AsType[*cache.Error](*err)
 	switch {

@@ -92,7 +92,7 @@ func Open(cfg Config) (Store, error) {
 	case u.Scheme != "s3" && cfg.Encryption+cfg.KMSKeyID != "":
 		return nil, errors.New("--archive-encryption and --archive-kms-key-id require an s3:// archive")
 	case u.Scheme == "file" && u.Host == "" && filepath.IsAbs(sysfile.FromURL(u.Path)):
-		return openFolder(sysfile.FromURL(u.Path)), nil
+		return openDir(sysfile.FromURL(u.Path)), nil
 	case u.Scheme == "s3" && u.Host != "":
 		return openBucket(u.Host, strings.Trim(u.Path, "/"), cfg)
 	case u.Scheme == "gs":
@@ -104,12 +104,14 @@ func Open(cfg Config) (Store, error) {
 
 // A call may take baseTime, and a second more for each slowest bytes.
 const (
-	baseTime = 30 * time.Second
-	slowest  = 64 << 10
+	baseTimeout       = 30 * time.Second
+	minBytesPerSecond = 64 << 10
 )
 
 // Patience returns how long to wait for a call that moves size bytes.
-func Patience(size int64) time.Duration { return baseTime + time.Duration(size/slowest)*time.Second }
+func Patience(size int64) time.Duration {
+	return baseTimeout + time.Duration(size/minBytesPerSecond)*time.Second
+}
 
 // Bytes returns data as content for Create.
 func Bytes(data []byte) *io.SectionReader {
@@ -141,18 +143,18 @@ func Same(ctx context.Context, s Store, name string, content *io.SectionReader) 
 		return false, nil
 	}
 	theirs, ours := make([]byte, 64<<10), make([]byte, 64<<10)
-	for at := int64(0); at < content.Size(); {
-		some := min(int64(len(ours)), content.Size()-at)
-		if _, err := content.ReadAt(ours[:some], at); err != nil && !errors.Is(err, io.EOF) {
+	for off := int64(0); off < content.Size(); {
+		n := min(int64(len(ours)), content.Size()-off)
+		if _, err := content.ReadAt(ours[:n], off); err != nil && !errors.Is(err, io.EOF) {
 			return false, err
 		}
-		if _, err := io.ReadFull(file.Body, theirs[:some]); err != nil {
+		if _, err := io.ReadFull(file.Body, theirs[:n]); err != nil {
 			return false, err
 		}
-		if !bytes.Equal(theirs[:some], ours[:some]) {
+		if !bytes.Equal(theirs[:n], ours[:n]) {
 			return false, nil
 		}
-		at += some
+		off += n
 	}
 	return true, nil
 }

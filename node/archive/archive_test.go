@@ -21,8 +21,8 @@ var server *archivetest.Server
 // of the machine.
 func TestMain(m *testing.M) {
 	server = archivetest.Start()
-	for _, each := range server.Environ() {
-		name, value, _ := strings.Cut(each, "=")
+	for _, kv := range server.Environ() {
+		name, value, _ := strings.Cut(kv, "=")
 		os.Setenv(name, value) //nolint:errcheck // for all tests
 	}
 	code := m.Run()
@@ -46,26 +46,26 @@ func bucketURL() string {
 	return "s3://modules/prefix-" + strings.Repeat("x", int(buckets.Add(1)))
 }
 
-func TestBucketKeepsWhatStoresPromise(t *testing.T) {
+func TestBucketPassesStoreConformanceSuite(t *testing.T) {
 	t.Parallel()
 	archivetest.Run(t, func(t *testing.T) archive.Store { t.Helper(); return open(t, bucketURL()) })
 }
 
-func TestRealServerKeepsWhatStoresPromise(t *testing.T) { //nolint:paralleltest // it sets the environment
+func TestRealServerPassesStoreConformanceSuite(t *testing.T) { //nolint:paralleltest // it sets the environment
 	gateway := archivetest.NewReal(t)
-	for _, each := range gateway.Environ(gateway.URL) {
-		name, value, _ := strings.Cut(each, "=")
+	for _, kv := range gateway.Environ(gateway.URL) {
+		name, value, _ := strings.Cut(kv, "=")
 		t.Setenv(name, value)
 	}
 	archivetest.Run(t, func(t *testing.T) archive.Store { t.Helper(); return open(t, bucketURL()) })
 }
 
-func TestFolderKeepsWhatStoresPromise(t *testing.T) {
+func TestDirectoryPassesStoreConformanceSuite(t *testing.T) {
 	t.Parallel()
 	archivetest.Run(t, func(t *testing.T) archive.Store { t.Helper(); return open(t, "file://"+t.TempDir()) })
 }
 
-func TestWriterWhoseAnswerIsLostHasWon(t *testing.T) { //nolint:paralleltest // the server has one mood
+func TestCreateRecognizesItsOwnWriteAfterALostResponse(t *testing.T) { //nolint:paralleltest // the server has one mood
 	defer server.Trouble(nil)
 	lost := 0
 	server.Trouble(func(s *archivetest.Server, w http.ResponseWriter, r *http.Request) bool {
@@ -73,14 +73,14 @@ func TestWriterWhoseAnswerIsLostHasWon(t *testing.T) { //nolint:paralleltest // 
 			return false
 		}
 		lost++
-		s.Apply(discard{http.Header{}}, r)
+		s.Apply(discardWriter{http.Header{}}, r)
 		w.WriteHeader(http.StatusGatewayTimeout)
 		return true
 	})
 	s := open(t, bucketURL())
 	existing, err := s.Create(t.Context(), "example.com/m/@v/v1.0.0.zip", archive.Bytes([]byte("first")))
 	if err != nil || existing != nil || lost == 0 {
-		t.Errorf("got %v, %v after %d lost answers, want a success", existing, err, lost)
+		t.Errorf("got %v, %v after %d lost responses, want success", existing, err, lost)
 	}
 	existing, err = s.Create(t.Context(), "example.com/m/@v/v1.0.0.zip", archive.Bytes([]byte("second")))
 	if err != nil || existing == nil {
@@ -88,41 +88,41 @@ func TestWriterWhoseAnswerIsLostHasWon(t *testing.T) { //nolint:paralleltest // 
 	}
 }
 
-type discard struct{ header http.Header }
+type discardWriter struct{ header http.Header }
 
-func (d discard) Header() http.Header       { return d.header }
-func (discard) Write(p []byte) (int, error) { return len(p), nil }
-func (discard) WriteHeader(int)             {}
+func (d discardWriter) Header() http.Header       { return d.header }
+func (discardWriter) Write(p []byte) (int, error) { return len(p), nil }
+func (discardWriter) WriteHeader(int)             {}
 
-func TestTrialFindsAStoreThatOverwrites(t *testing.T) { //nolint:paralleltest // it sets the environment
+func TestProbeDetectsStoresWithoutConditionalWrites(t *testing.T) { //nolint:paralleltest // it sets the environment
 	for name, set := range map[string]func(*archivetest.Server){
-		"ignores": func(s *archivetest.Server) { s.Overwrites = true },
-		"refuses": func(s *archivetest.Server) { s.Refuses = true },
-		"hasty":   func(s *archivetest.Server) { s.Hasty = true },
+		"ignores":      func(s *archivetest.Server) { s.Overwrites = true },
+		"refuses":      func(s *archivetest.Server) { s.Refuses = true },
+		"checks early": func(s *archivetest.Server) { s.Hasty = true },
 	} {
-		careless := archivetest.NewServer(t)
-		set(careless)
-		t.Setenv("AWS_ENDPOINT_URL", careless.URL)
+		srv := archivetest.NewServer(t)
+		set(srv)
+		t.Setenv("AWS_ENDPOINT_URL", srv.URL)
 		s := open(t, "s3://modules")
 		if err := archive.TryCreate(t.Context(), s); !errors.Is(err, archive.ErrOverwrites) {
 			t.Errorf("%s: got %v, want ErrOverwrites", name, err)
 		}
-		if left := careless.Files(); len(left) > 0 {
-			t.Errorf("the trial has left %v", left)
+		if left := srv.Files(); len(left) > 0 {
+			t.Errorf("the probe left %v", left)
 		}
 		var adding sync.WaitGroup // it is an archive all the same
 		for _, version := range []string{"v1.0.0", "v1.1.0", "v1.2.0", "v1.3.0", "v1.4.0"} {
-			adding.Go(func() { add(t, s, version) })
+			adding.Go(func() { addVersions(t, s, version) })
 		}
 		adding.Wait()
 		wantLists(t, s, "v1.0.0 v1.1.0 v1.2.0 v1.3.0 v1.4.0", "v1.4.0")
 		if existing, err := s.Create(t.Context(), "example.com/!lib/@v/v1.0.0.info", archive.Bytes([]byte("x"))); existing == nil || err != nil {
-			t.Errorf("%s: got %v, %v for a file that is there, want it kept", name, existing, err)
+			t.Errorf("%s: got %v, %v for an existing file, want it kept", name, existing, err)
 		}
 	}
 }
 
-func TestMissingFolderIsTroubleAndNotAbsence(t *testing.T) {
+func TestMissingDirectoryIsAFailureNotAnAbsentFile(t *testing.T) {
 	t.Parallel()
 	root := filepath.Join(t.TempDir(), "not mounted")
 	s := open(t, "file://"+root)
@@ -130,15 +130,15 @@ func TestMissingFolderIsTroubleAndNotAbsence(t *testing.T) {
 	_, createErr := s.Create(t.Context(), "example.com/m/@v/list", archive.Bytes(nil))
 	for _, err := range []error{openErr, createErr} {
 		if err == nil || errors.Is(err, os.ErrNotExist) {
-			t.Errorf("got %v, want an error that says that the folder is missing", err)
+			t.Errorf("got %v, want an error other than ErrNotExist", err)
 		}
 	}
 	if _, err := os.Stat(root); err == nil {
-		t.Error("the folder was created: where a disk is not mounted, files would lie in its place")
+		t.Error("the archive directory was created, although it may be an unmounted volume")
 	}
 }
 
-func TestAddressesAreCheckedBeforeAnythingIsAsked(t *testing.T) {
+func TestOpenValidatesTheURL(t *testing.T) {
 	t.Parallel()
 	for url, want := range map[string]string{
 		"s3://bucket": "", "s3://bucket/a/b/": "", "file:///mnt/archive": "",
@@ -154,9 +154,9 @@ func TestAddressesAreCheckedBeforeAnythingIsAsked(t *testing.T) {
 }
 
 // Operators read where the trouble is, what it is, and what to do.
-func TestRefusalsSayWhatToDo(t *testing.T) { //nolint:paralleltest // the server has one mood
+func TestS3ErrorsIncludeEndpointCodeAndFix(t *testing.T) { //nolint:paralleltest // the server has one mood
 	defer server.Trouble(nil)
-	for code, cure := range map[string]string{
+	for code, fix := range map[string]string{
 		"InvalidAccessKeyId": "check AWS_ACCESS_KEY_ID", "SignatureDoesNotMatch": "AWS_SECRET_ACCESS_KEY", "AccessDenied": "s3:ListBucket",
 		"NoSuchBucket": "--archive", "AuthorizationHeaderMalformed": "AWS_REGION", "RequestTimeTooSkewed": "clock",
 	} {
@@ -164,23 +164,23 @@ func TestRefusalsSayWhatToDo(t *testing.T) { //nolint:paralleltest // the server
 		s := open(t, bucketURL())
 		_, readErr := s.Open(t.Context(), "example.com/m/@v/list")
 		for _, err := range []error{readErr, archive.TryCreate(t.Context(), s)} {
-			if err == nil || strings.Count(err.Error(), code) != 2 || !strings.Contains(err.Error(), "bucket modules at "+server.URL) || !strings.Contains(err.Error(), cure) {
-				t.Errorf("got %v, want the server, the code and %q", err, cure)
+			if err == nil || strings.Count(err.Error(), code) != 2 || !strings.Contains(err.Error(), "bucket modules at "+server.URL) || !strings.Contains(err.Error(), fix) {
+				t.Errorf("got %v, want the server, the code and %q", err, fix)
 			}
 		}
 	}
 }
 
-func TestTrialFindsAHastyStoreThatIsSlowToBeginARequest(t *testing.T) {
-	hasty := archivetest.NewServer(t)
-	hasty.Hasty = true
-	hasty.Trouble(func(_ *archivetest.Server, _ http.ResponseWriter, r *http.Request) bool {
+func TestProbeDetectsEarlyConditionCheckWhenFirstWriteIsDelayed(t *testing.T) {
+	srv := archivetest.NewServer(t)
+	srv.Hasty = true
+	srv.Trouble(func(_ *archivetest.Server, _ http.ResponseWriter, r *http.Request) bool {
 		if r.ContentLength > 64<<10 { // the first writer
 			<-time.After(20 * time.Millisecond)
 		}
 		return false
 	})
-	t.Setenv("AWS_ENDPOINT_URL", hasty.URL)
+	t.Setenv("AWS_ENDPOINT_URL", srv.URL)
 	if err := archive.TryCreate(t.Context(), open(t, "s3://modules")); !errors.Is(err, archive.ErrOverwrites) {
 		t.Errorf("got %v, want ErrOverwrites", err)
 	}

@@ -27,17 +27,17 @@ type bucket struct {
 	prefix     string             // "" or ending in a slash
 	encryption encrypt.ServerSide // nil = the bucket's default
 
-	careless atomic.Bool // the server refuses conditions, or ignores them
-	verified atomic.Bool // TryCreate found that the server enforces If-None-Match
-	unquoted atomic.Bool // the server accepts If-Match only without quotes
-	writing  work.KeyLock
+	unconditional atomic.Bool // the server refuses conditions, or ignores them
+	verified      atomic.Bool // TryCreate found that the server enforces If-None-Match
+	unquoted      atomic.Bool // the server accepts If-Match only without quotes
+	writing       work.KeyLock
 }
 
 const (
 	// writerKey is metadata by which a writer whose answer was lost knows its own file.
 	writerKey = "Ringmod-Writer"
 	// lookTime is for a look whether a file has been created, also when the caller has given up.
-	lookTime = 10 * time.Second
+	cleanupTimeout = 10 * time.Second
 	// maxMismatches is how often a server may reject the current ETag before an update omits If-Match.
 	maxMismatches = 6
 )
@@ -89,8 +89,8 @@ func (b *bucket) Create(ctx context.Context, name string, content *io.SectionRea
 	if err := checkName("create", name); err != nil {
 		return nil, err
 	}
-	if !b.careless.Load() {
-		if existing, err := b.create(ctx, name, content, true); !isUnknown(err) {
+	if !b.unconditional.Load() {
+		if existing, err := b.create(ctx, name, content, true); !isNotImplemented(err) {
 			return existing, b.failure(err)
 		}
 	}
@@ -101,30 +101,30 @@ func (b *bucket) Create(ctx context.Context, name string, content *io.SectionRea
 	defer release()
 	existing, err := b.create(ctx, name, content, false)
 	if err == nil && existing == nil { // so the 501 was about the condition, and not about encryption
-		b.careless.Store(true)
+		b.unconditional.Store(true)
 	}
 	return existing, b.failure(err)
 }
 
 // create is Create with or without If-None-Match. It reports an existing object only after reading it.
 func (b *bucket) create(ctx context.Context, name string, content *io.SectionReader, conditional bool) (*Info, error) {
-	key, writer, probe := b.prefix+name, crand.Text(), strings.HasPrefix(name, trialName)
+	key, writer, probe := b.prefix+name, crand.Text(), strings.HasPrefix(name, probeName)
 	opts := minio.PutObjectOptions{UserMetadata: map[string]string{writerKey: writer}}
 	if conditional {
 		opts.SetMatchETagExcept("*")
 	}
-	existing := func(there minio.ObjectInfo) *Info {
-		if there.UserMetadata[writerKey] == writer { // the response to an earlier attempt was lost
+	existing := func(info minio.ObjectInfo) *Info {
+		if info.UserMetadata[writerKey] == writer { // the response to an earlier attempt was lost
 			return nil
 		}
-		return &Info{Name: name, Size: there.Size, Modified: there.LastModified}
+		return &Info{Name: name, Size: info.Size, Modified: info.LastModified}
 	}
 	for retry := new(retrier); ; {
 		if !conditional || !probe && !b.verified.Load() { // the PUT may overwrite
-			there, err := b.stat(ctx, key)
+			info, err := b.stat(ctx, key)
 			switch {
 			case err == nil:
-				return existing(there), nil
+				return existing(info), nil
 			case isAbsent(err):
 			case retry.after(ctx, err):
 				continue
@@ -133,22 +133,22 @@ func (b *bucket) create(ctx context.Context, name string, content *io.SectionRea
 			}
 		}
 		err := b.put(ctx, key, content, &opts)
-		if err == nil || isUnknown(err) {
+		if err == nil || isNotImplemented(err) {
 			return nil, err
 		}
-		lookCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lookTime)
-		there, lookErr := b.stat(lookCtx, key)
+		statCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+		info, statErr := b.stat(statCtx, key)
 		cancel()
 		switch {
-		case lookErr == nil && (existing(there) == nil || isConflict(err)):
-			return existing(there), nil
+		case statErr == nil && (existing(info) == nil || isConflict(err)):
+			return existing(info), nil
 		case isThrottled(err): // the server has not evaluated the condition
 		case probe && !isConflict(err): // a retry would not race with the probe's other writer
 			return nil, err
-		case lookErr == nil:
-			return existing(there), nil
-		case isConflict(err) && !isAbsent(lookErr):
-			err = lookErr
+		case statErr == nil:
+			return existing(info), nil
+		case isConflict(err) && !isAbsent(statErr):
+			err = statErr
 		}
 		if !retry.after(ctx, err) {
 			return nil, err
@@ -163,7 +163,7 @@ func (b *bucket) Update(ctx context.Context, name string, change func([]byte) []
 		return err
 	}
 	defer release()
-	conditional, unquoted := !b.careless.Load(), b.unquoted.Load()
+	conditional, unquoted := !b.unconditional.Load(), b.unquoted.Load()
 	rejected, mismatches := "", 0 // the ETag that got 412, and how often it was current afterwards
 	for retry := new(retrier); ; {
 		var old []byte
@@ -179,8 +179,8 @@ func (b *bucket) Update(ctx context.Context, name string, change func([]byte) []
 			}
 			return err
 		}
-		now := change(old)
-		if !absent && bytes.Equal(now, old) || absent && now == nil {
+		updated := change(old)
+		if !absent && bytes.Equal(updated, old) || absent && updated == nil {
 			return nil
 		}
 		if rejected != "" && info.ETag == rejected { // no other writer came between: Ceph rejects quoted ETags
@@ -200,7 +200,7 @@ func (b *bucket) Update(ctx context.Context, name string, change func([]byte) []
 		default:
 			opts.SetMatchETag(info.ETag)
 		}
-		err = b.put(putCtx, b.prefix+name, Bytes(now), &opts)
+		err = b.put(putCtx, b.prefix+name, Bytes(updated), &opts)
 		rejected = ""
 		if statusOf(err) == http.StatusPreconditionFailed {
 			rejected = info.ETag
@@ -210,7 +210,7 @@ func (b *bucket) Update(ctx context.Context, name string, change func([]byte) []
 			b.unquoted.Store(unquoted)
 			return nil
 		case err == nil:
-		case isUnknown(err) && conditional:
+		case isNotImplemented(err) && conditional:
 			conditional = false
 		case isAbsent(err) && retry.pause(ctx): // removed since it was read
 		case !retry.after(ctx, err):
@@ -241,15 +241,15 @@ func (b *bucket) List(ctx context.Context, prefix, after string) iter.Seq2[Info,
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		err := b.inRegion(func(c minio.Core) error {
-			for each := range c.ListObjectsIter(ctx, b.name, opts) {
-				if each.Err != nil {
-					return each.Err
+			for obj := range c.ListObjectsIter(ctx, b.name, opts) {
+				if obj.Err != nil {
+					return obj.Err
 				}
-				name := strings.TrimPrefix(each.Key, b.prefix)
+				name := strings.TrimPrefix(obj.Key, b.prefix)
 				if name <= after || strings.HasPrefix(name, ".") || strings.HasSuffix(name, "/") { // a folder of some consoles
 					continue
 				}
-				if !yield(Info{Name: name, Size: each.Size, Modified: each.LastModified}, nil) {
+				if !yield(Info{Name: name, Size: obj.Size, Modified: obj.LastModified}, nil) {
 					return nil
 				}
 			}

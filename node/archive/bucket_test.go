@@ -32,7 +32,7 @@ func onPut(f fault) fault {
 	}
 }
 
-func page(status int, contentType, body string) fault {
+func respondWith(status int, contentType, body string) fault {
 	return func(_ *archivetest.Server, w http.ResponseWriter, _ *http.Request) bool {
 		w.Header().Set("Content-Type", contentType)
 		w.WriteHeader(status)
@@ -41,7 +41,7 @@ func page(status int, contentType, body string) fault {
 	}
 }
 
-func set(ctx context.Context, s archive.Store, text string) error {
+func setFile(ctx context.Context, s archive.Store, text string) error {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 	return s.Update(ctx, "file", func([]byte) []byte { return []byte(text) })
@@ -76,7 +76,7 @@ func TestBucketWorksWithQuirksOfRealStores(t *testing.T) { //nolint:paralleltest
 		t.Run(name, func(t *testing.T) {
 			serverWith(t, f)
 			s := open(t, "s3://modules")
-			if err := errors.Join(listError(t.Context(), s), archive.TryCreate(t.Context(), s), set(t.Context(), s, "1"), set(t.Context(), s, "2")); err != nil {
+			if err := errors.Join(listError(t.Context(), s), archive.TryCreate(t.Context(), s), setFile(t.Context(), s, "1"), setFile(t.Context(), s, "2")); err != nil {
 				t.Error(err)
 			}
 			wantFile(t, s, "2")
@@ -87,9 +87,9 @@ func TestBucketWorksWithQuirksOfRealStores(t *testing.T) { //nolint:paralleltest
 func TestUpdateWithUnquotedETagIsStillConditional(t *testing.T) { //nolint:paralleltest // it sets the environment
 	serverWith(t, archivetest.RejectQuotedETags)
 	s, other := open(t, "s3://modules"), open(t, "s3://modules")
-	err := errors.Join(set(t.Context(), s, "1"), set(t.Context(), s, "2"), s.Update(t.Context(), "file", func(old []byte) []byte {
+	err := errors.Join(setFile(t.Context(), s, "1"), setFile(t.Context(), s, "2"), s.Update(t.Context(), "file", func(old []byte) []byte {
 		if string(old) == "2" {
-			if err := set(t.Context(), other, "3"); err != nil {
+			if err := setFile(t.Context(), other, "3"); err != nil {
 				t.Error(err)
 			}
 		}
@@ -108,7 +108,7 @@ func TestProbePassesOnlyWhenTheConditionFails(t *testing.T) { //nolint:parallelt
 			return puts.Add(1) > 1 && archivetest.Refuse(status)(s, w, r)
 		})).Overwrites = true
 		if err := archive.TryCreate(t.Context(), open(t, "s3://modules")); err == nil || errors.Is(err, archive.ErrOverwrites) {
-			t.Errorf("status %d: got %v, want no verdict", status, err)
+			t.Errorf("status %d: got %v, want an error other than ErrOverwrites", status, err)
 		}
 	}
 	serverWith(t, archivetest.OneWritePerSecond()).Overwrites = true
@@ -121,7 +121,7 @@ func TestCreateDoesNotOverwriteWithoutConditions(t *testing.T) { //nolint:parall
 	server := serverWith(t, nil)
 	server.Overwrites = true
 	unprobed, probed := open(t, "s3://modules"), open(t, "s3://modules")
-	if err := errors.Join(set(t.Context(), probed, "first"), archive.TryCreate(t.Context(), probed)); !errors.Is(err, archive.ErrOverwrites) {
+	if err := errors.Join(setFile(t.Context(), probed, "first"), archive.TryCreate(t.Context(), probed)); !errors.Is(err, archive.ErrOverwrites) {
 		t.Fatal(err)
 	}
 	if existing, err := unprobed.Create(t.Context(), "file", archive.Bytes([]byte("second"))); existing == nil {
@@ -149,19 +149,19 @@ func TestCreateRetriesTransientErrors(t *testing.T) { //nolint:paralleltest // i
 	wantFile(t, s, "1")
 }
 
-func TestProbeVerdictStandsWithoutDeletes(t *testing.T) { //nolint:paralleltest // it sets the environment
+func TestProbeResultIsStableWhenDeletesAreDenied(t *testing.T) { //nolint:paralleltest // it sets the environment
 	for _, row := range []struct {
-		fault fault
-		hasty bool
-		want  error
-		left  int
+		fault       fault
+		checksEarly bool
+		want        error
+		left        int
 	}{
 		{archivetest.DenyDeletes, false, nil, 1},
 		{archivetest.DenyDeletes, true, archive.ErrOverwrites, 1},
 		{archivetest.RetainObjects, false, nil, 3},
 	} {
 		server := serverWith(t, row.fault)
-		server.Hasty = row.hasty
+		server.Hasty = row.checksEarly
 		for restart := range 5 {
 			if err := archive.TryCreate(t.Context(), open(t, "s3://modules")); !errors.Is(err, row.want) {
 				t.Errorf("start %d: got %v, want %v", restart, err, row.want)
@@ -175,9 +175,9 @@ func TestProbeVerdictStandsWithoutDeletes(t *testing.T) { //nolint:paralleltest 
 
 func TestOnlyNoSuchKeyMeansAbsent(t *testing.T) { //nolint:paralleltest // it sets the environment
 	for name, f := range map[string]fault{
-		"error page":     page(http.StatusNotFound, "text/html", "<html><body>Not Found</body></html>"),
-		"empty 404":      page(http.StatusNotFound, "text/plain", ""),
-		"login page":     page(http.StatusOK, "text/html", "<html><body>Sign in</body></html>"),
+		"error page":     respondWith(http.StatusNotFound, "text/html", "<html><body>Not Found</body></html>"),
+		"empty 404":      respondWith(http.StatusNotFound, "text/plain", ""),
+		"login page":     respondWith(http.StatusOK, "text/html", "<html><body>Sign in</body></html>"),
 		"missing bucket": archivetest.RefuseWith(http.StatusNotFound, "NoSuchBucket"),
 		"other code":     archivetest.RefuseWith(http.StatusNotFound, "NoSuchAccessPoint"),
 	} {
@@ -186,7 +186,7 @@ func TestOnlyNoSuchKeyMeansAbsent(t *testing.T) { //nolint:paralleltest // it se
 		_, openErr := s.Open(t.Context(), "file")
 		_, createErr := s.Create(t.Context(), "file", archive.Bytes(nil))
 		for op, err := range map[string]error{
-			"open": openErr, "create": createErr, "update": set(t.Context(), s, "1"), "remove": s.Remove(t.Context(), "file"),
+			"open": openErr, "create": createErr, "update": setFile(t.Context(), s, "1"), "remove": s.Remove(t.Context(), "file"),
 			"list": listError(t.Context(), s), "probe": archive.TryCreate(t.Context(), s),
 		} {
 			if err == nil || errors.Is(err, fs.ErrNotExist) || errors.Is(err, archive.ErrOverwrites) {
@@ -210,20 +210,20 @@ func TestWritesRequestEncryption(t *testing.T) { //nolint:paralleltest // it set
 		{"sse-s3", "", "AES256"}, {"sse-kms", "", "aws:kms"}, {"aws:kms", "alias/modules", "aws:kms"},
 	} {
 		serverWith(t, archivetest.RequireEncryption(row.header, row.keyID))
-		if err := set(t.Context(), open(t, "s3://modules"), "1"); err == nil || !strings.Contains(err.Error(), "--archive-encryption") {
+		if err := setFile(t.Context(), open(t, "s3://modules"), "1"); err == nil || !strings.Contains(err.Error(), "--archive-encryption") {
 			t.Errorf("without the setting: got %v, want its name", err)
 		}
 		s, err := archive.Open(archive.Config{URL: "s3://modules", Encryption: row.mode, KMSKeyID: row.keyID})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := errors.Join(archive.TryCreate(t.Context(), s), set(t.Context(), s, "1")); err != nil {
+		if err := errors.Join(archive.TryCreate(t.Context(), s), setFile(t.Context(), s, "1")); err != nil {
 			t.Errorf("%v: %v", row, err)
 		}
 	}
 }
 
-func TestUnsupportedEncryptionIsNoVerdict(t *testing.T) { //nolint:paralleltest // it sets the environment
+func TestProbeDoesNotMistakeUnsupportedEncryptionForOverwrites(t *testing.T) { //nolint:paralleltest // it sets the environment
 	serverWith(t, onPut(archivetest.Refuse(http.StatusNotImplemented)))
 	s, err := archive.Open(archive.Config{URL: "s3://modules", Encryption: "sse-s3"})
 	if err != nil {

@@ -14,49 +14,49 @@ import (
 )
 
 // roleTime is how long what knows the role of a machine, container or service account may take.
-const roleTime = 10 * time.Second
+const credentialsTimeout = 10 * time.Second
 
 // sources finds credentials in the environment, the AWS profile, or the role of the service account,
 // container or machine, in that order. Without any, requests are unsigned, unless the user has named
 // a source. It implements credentials.Provider.
-type sources struct {
+type credentialChain struct {
 	env     credentials.EnvAWS
 	profile profile
 	role    *credentials.IAM // nil = disabled
-	named   string           // the variable that names the role; "" = none does
+	roleEnv string           // the variable that names the role; "" = none does
 	expired func() bool      // of the source in use
 }
 
-func newSources(store *url.URL, transport *http.Transport) *sources {
-	s := &sources{profile: profile{tls: transport.TLSClientConfig.Clone()}}
+func newCredentialChain(store *url.URL, transport *http.Transport) *credentialChain {
+	s := &credentialChain{profile: profile{tls: transport.TLSClientConfig.Clone()}}
 	for _, name := range []string{"AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", "AWS_CONTAINER_CREDENTIALS_FULL_URI"} {
-		if s.named == "" && os.Getenv(name) != "" {
-			s.named = name
+		if s.roleEnv == "" && os.Getenv(name) != "" {
+			s.roleEnv = name
 		}
 	}
-	if s.named != "" || !strings.EqualFold(os.Getenv("AWS_EC2_METADATA_DISABLED"), "true") {
-		s.role = &credentials.IAM{Client: &http.Client{Timeout: roleTime, Transport: transport}}
+	if s.roleEnv != "" || !strings.EqualFold(os.Getenv("AWS_EC2_METADATA_DISABLED"), "true") {
+		s.role = &credentials.IAM{Client: &http.Client{Timeout: credentialsTimeout, Transport: transport}}
 	}
-	if s.named == "AWS_WEB_IDENTITY_TOKEN_FILE" {
-		s.role.Endpoint = exchange(store)
+	if s.roleEnv == "AWS_WEB_IDENTITY_TOKEN_FILE" {
+		s.role.Endpoint = stsEndpoint(store)
 	}
 	return s
 }
 
 // exchange returns where a service account gets credentials for its token: at the store itself, but for Amazon's; "" =
 // at Amazon's service for that.
-func exchange(store *url.URL) string {
-	at := os.Getenv("AWS_ENDPOINT_URL_STS")
-	if at == "" && !strings.Contains(store.Hostname(), ".amazonaws.com") {
-		at = store.String()
+func stsEndpoint(store *url.URL) string {
+	endpoint := os.Getenv("AWS_ENDPOINT_URL_STS")
+	if endpoint == "" && !strings.Contains(store.Hostname(), ".amazonaws.com") {
+		endpoint = store.String()
 	}
-	return at
+	return endpoint
 }
 
 // RetrieveWithCredContext implements credentials.Provider.
-func (s *sources) RetrieveWithCredContext(about *credentials.CredContext) (credentials.Value, error) {
+func (s *credentialChain) RetrieveWithCredContext(cc *credentials.CredContext) (credentials.Value, error) {
 	s.expired = nil
-	if value, _ := s.env.RetrieveWithCredContext(about); hasKeys(value) {
+	if value, _ := s.env.RetrieveWithCredContext(cc); hasKeys(value) {
 		s.expired = s.env.IsExpired
 		return value, nil
 	}
@@ -70,15 +70,15 @@ func (s *sources) RetrieveWithCredContext(about *credentials.CredContext) (crede
 		return value, fmt.Errorf("no credentials from AWS profile %q: %v", cmp.Or(name, "default"), err) //nolint:errorlint // an address in it is not the store's
 	}
 	if s.role != nil {
-		if value, err = s.role.RetrieveWithCredContext(about); hasKeys(value) {
+		if value, err = s.role.RetrieveWithCredContext(cc); hasKeys(value) {
 			s.expired = s.role.IsExpired
 			return value, nil
 		}
 	}
-	if s.named == "" {
+	if s.roleEnv == "" {
 		return credentials.Value{SignerType: credentials.SignatureAnonymous}, nil
 	}
-	return credentials.Value{}, fmt.Errorf("no credentials from %s: %v", s.named, cmp.Or(err, errNoKeys)) //nolint:errorlint // see above
+	return credentials.Value{}, fmt.Errorf("no credentials from %s: %v", s.roleEnv, cmp.Or(err, errNoKeys)) //nolint:errorlint // see above
 }
 
 func hasKeys(v credentials.Value) bool { return v.AccessKeyID != "" && v.SecretAccessKey != "" }
@@ -86,7 +86,9 @@ func hasKeys(v credentials.Value) bool { return v.AccessKeyID != "" && v.SecretA
 var errNoKeys = errors.New("the response has no keys")
 
 // Retrieve implements credentials.Provider.
-func (s *sources) Retrieve() (credentials.Value, error) { return s.RetrieveWithCredContext(nil) }
+func (s *credentialChain) Retrieve() (credentials.Value, error) {
+	return s.RetrieveWithCredContext(nil)
+}
 
 // IsExpired implements credentials.Provider.
-func (s *sources) IsExpired() bool { return s.expired == nil || s.expired() }
+func (s *credentialChain) IsExpired() bool { return s.expired == nil || s.expired() }

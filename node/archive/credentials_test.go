@@ -18,7 +18,7 @@ import (
 )
 
 // believe has the server refuse all keys but one, as stores do with those that were renewed.
-func believe(t *testing.T, key string) {
+func acceptOnlyKey(t *testing.T, key string) {
 	t.Helper()
 	t.Cleanup(func() { server.Trouble(nil) })
 	server.Trouble(func(s *archivetest.Server, w http.ResponseWriter, r *http.Request) bool {
@@ -27,7 +27,7 @@ func believe(t *testing.T, key string) {
 	})
 }
 
-func write(t *testing.T, file, text string) {
+func writeFile(t *testing.T, file, text string) {
 	t.Helper()
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
@@ -37,7 +37,7 @@ func write(t *testing.T, file, text string) {
 // Stores of one's own exchange the tokens of service accounts themselves.
 func TestServiceAccountGetsCredentialsFromTheStore(t *testing.T) {
 	token := filepath.Join(t.TempDir(), "token")
-	write(t, token, "who I am")
+	writeFile(t, token, "who I am")
 	t.Setenv("AWS_ACCESS_KEY_ID", "")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "")
 	t.Setenv("AWS_WEB_IDENTITY_TOKEN_FILE", token)
@@ -54,10 +54,10 @@ func TestServiceAccountGetsCredentialsFromTheStore(t *testing.T) {
 	}
 	other := httptest.NewServer(http.HandlerFunc(exchange))
 	defer other.Close()
-	for _, at := range []string{"", other.URL} {
-		t.Setenv("AWS_ENDPOINT_URL_STS", at)
-		believe(t, "role")
-		if at == "" {
+	for _, endpoint := range []string{"", other.URL} {
+		t.Setenv("AWS_ENDPOINT_URL_STS", endpoint)
+		acceptOnlyKey(t, "role")
+		if endpoint == "" {
 			server.Trouble(func(_ *archivetest.Server, w http.ResponseWriter, r *http.Request) bool {
 				if r.Method == http.MethodPost {
 					exchange(w, r)
@@ -66,18 +66,18 @@ func TestServiceAccountGetsCredentialsFromTheStore(t *testing.T) {
 			})
 		}
 		if _, err := open(t, bucketURL()).Open(t.Context(), "absent"); !errors.Is(err, fs.ErrNotExist) {
-			t.Errorf("AWS_ENDPOINT_URL_STS=%s: got %v, want the store's answer", at, err)
+			t.Errorf("AWS_ENDPOINT_URL_STS=%s: got %v, want fs.ErrNotExist", endpoint, err)
 		}
 	}
 	refused = true
 	if _, err := open(t, bucketURL()).Open(t.Context(), "absent"); err == nil || !strings.Contains(err.Error(), "AWS_WEB_IDENTITY_TOKEN_FILE: AccessDenied") {
-		t.Errorf("got %v, want what the exchange has said", err)
+		t.Errorf("got %v, want the error from the token exchange", err)
 	}
 }
 
-func TestNamedProfileWithoutKeysIsTold(t *testing.T) {
+func TestProfileWithoutCredentialsIsNamedInTheError(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "config")
-	write(t, file, "[profile role]\nrole_arn = arn:aws:iam::123456789012:role/ringmod\nsource_profile = default\n")
+	writeFile(t, file, "[profile role]\nrole_arn = arn:aws:iam::123456789012:role/ringmod\nsource_profile = default\n")
 	t.Setenv("AWS_ACCESS_KEY_ID", "")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "")
 	t.Setenv("AWS_CONFIG_FILE", file)
@@ -93,7 +93,7 @@ func TestNamedProfileWithoutKeysIsTold(t *testing.T) {
 func useConfig(t *testing.T, text string) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "config")
-	write(t, file, text)
+	writeFile(t, file, text)
 	t.Setenv("AWS_ACCESS_KEY_ID", "")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "")
 	t.Setenv("AWS_PROFILE", "")
@@ -116,7 +116,7 @@ func TestProfileAssumesItsRoleOnce(t *testing.T) {
 	t.Setenv("AWS_ENDPOINT_URL_STS", sts.URL)
 	useConfig(t, "[default]\nrole_arn = arn:aws:iam::123456789012:role/ringmod\nsource_profile = base\n"+
 		"[profile base]\naws_access_key_id = base\naws_secret_access_key = s\n")
-	believe(t, "role")
+	acceptOnlyKey(t, "role")
 	s := open(t, bucketURL())
 	for range 3 {
 		if _, err := s.Open(t.Context(), "absent"); !errors.Is(err, fs.ErrNotExist) {
@@ -128,14 +128,14 @@ func TestProfileAssumesItsRoleOnce(t *testing.T) {
 	}
 }
 
-func TestCredentialProcessOfOneWord(t *testing.T) { //nolint:paralleltest // it sets environment variables
+func TestCredentialProcessNeedsNoShellAndLeaksNoSecret(t *testing.T) { //nolint:paralleltest // it sets environment variables
 	shell, err := exec.LookPath("sh")
 	if err != nil {
 		t.Fatal(err)
 	}
 	script := filepath.Join(t.TempDir(), "credentials")
 	useConfig(t, "[default]\ncredential_process = "+script+"\n")
-	believe(t, "process")
+	acceptOnlyKey(t, "process")
 	for _, path := range []string{os.Getenv("PATH"), t.TempDir()} { // with and without a shell
 		t.Setenv("PATH", path)
 		for end, valid := range map[string]bool{"}": true, "": false} {
@@ -155,8 +155,8 @@ func TestRotatedProfileKeysNeedNoRestart(t *testing.T) { //nolint:paralleltest /
 	file := useConfig(t, "")
 	s := open(t, bucketURL())
 	for _, key := range []string{"old", "new"} {
-		write(t, file, "[default]\naws_secret_access_key = s\naws_access_key_id = "+key+"\n")
-		believe(t, key)
+		writeFile(t, file, "[default]\naws_secret_access_key = s\naws_access_key_id = "+key+"\n")
+		acceptOnlyKey(t, key)
 		if _, err := s.Open(t.Context(), "absent"); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("key %s: got %v, want fs.ErrNotExist", key, err)
 		}
@@ -170,7 +170,7 @@ func TestNamedProfileNeverFallsBackToARole(t *testing.T) {
 	defer role.Close()
 	useConfig(t, "[default]\nregion = us-east-1\n[profile empty]\nregion = us-east-1\n")
 	t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", role.URL)
-	believe(t, "container")
+	acceptOnlyKey(t, "container")
 	for profile, usesRole := range map[string]bool{"": true, "empty": false, "typo": false} {
 		t.Setenv("AWS_PROFILE", profile)
 		if _, err := open(t, bucketURL()).Open(t.Context(), "absent"); errors.Is(err, fs.ErrNotExist) != usesRole {

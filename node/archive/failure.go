@@ -12,7 +12,7 @@ import (
 )
 
 // cures are what to do about codes that no later attempt mends.
-var cures = map[string]string{ //nolint:gochecknoglobals // constant
+var fixes = map[string]string{ //nolint:gochecknoglobals // constant
 	minio.AccessDenied:             checkCredentials + ", and allow s3:GetObject, s3:PutObject, s3:DeleteObject and s3:ListBucket on the bucket",
 	"InvalidAccessKeyId":           checkCredentials,
 	"SignatureDoesNotMatch":        checkCredentials,
@@ -31,9 +31,9 @@ func (b *bucket) failure(err error) error {
 	}
 	endpoint, resp := b.settings.endpoint, responseOf(err)
 	if resp.StatusCode == 0 {
-		if request, ok := errors.AsType[*url.Error](err); ok {
-			err = request.Err
-			if used, bad := url.Parse(request.URL); bad == nil { // it may be a regional or virtual host
+		if urlErr, ok := errors.AsType[*url.Error](err); ok {
+			err = urlErr.Err
+			if used, parseErr := url.Parse(urlErr.URL); parseErr == nil { // it may be a regional or virtual host
 				endpoint = &url.URL{Scheme: used.Scheme, Host: used.Host}
 			}
 		}
@@ -43,14 +43,14 @@ func (b *bucket) failure(err error) error {
 		return fmt.Errorf("bucket %s at %s: %w", b.name, endpoint, err)
 	}
 	text := fmt.Sprintf("bucket %s at %s: %s (%d %s)", b.name, endpoint, strings.TrimSuffix(err.Error(), "."), resp.StatusCode, resp.Code)
-	if cure := b.cure(err); cure != "" {
-		text += ": " + cure
+	if fix := b.fix(err); fix != "" {
+		text += ": " + fix
 	}
 	return &responseError{text: text, cause: err}
 }
 
 // cure returns the fix for an error response, or "".
-func (b *bucket) cure(err error) string {
+func (b *bucket) fix(err error) string {
 	resp := responseOf(err)
 	if resp.StatusCode == http.StatusForbidden {
 		if used, err := b.settings.creds.GetWithContext(nil); err == nil && used.AccessKeyID == "" {
@@ -64,13 +64,13 @@ func (b *bucket) cure(err error) string {
 	case resp.StatusCode/100 == 3:
 		return "set AWS_REGION and AWS_ENDPOINT_URL to the bucket's region and endpoint"
 	case put && resp.Code == minio.AccessDenied && b.encryption == nil:
-		return cures[resp.Code] + "; if the bucket policy requires server-side encryption, set --archive-encryption"
+		return fixes[resp.Code] + "; if the bucket policy requires server-side encryption, set --archive-encryption"
 	case put && resp.Code == minio.AccessDenied:
-		return cures[resp.Code] + "; check that the bucket and key policies allow --archive-encryption and --archive-kms-key-id"
-	case put && b.encryption != nil && (isUnknown(err) || strings.HasPrefix(strings.ToLower(resp.Code), "kms")):
+		return fixes[resp.Code] + "; check that the bucket and key policies allow --archive-encryption and --archive-kms-key-id"
+	case put && b.encryption != nil && (isNotImplemented(err) || strings.HasPrefix(strings.ToLower(resp.Code), "kms")):
 		return "check that the store supports --archive-encryption and --archive-kms-key-id"
 	}
-	return cures[resp.Code]
+	return fixes[resp.Code]
 }
 
 // responseError is an error response of the server, with its description.

@@ -24,25 +24,25 @@ import (
 
 // folder is a Store in a folder, which several machines may have mounted. Files are written
 // beside it and linked to their names.
-type folder struct {
-	root string
-	tidy func() // removes what writers have left behind that died
+type dirStore struct {
+	root      string
+	cleanOnce func() // removes what writers have left behind that died
 }
 
 // leftover is how old a file of a writer is that no longer lives.
-const leftover = 24 * time.Hour
+const staleTempAge = 24 * time.Hour
 
-func openFolder(root string) Store {
-	f := &folder{root: filepath.Clean(root)}
-	f.tidy = sync.OnceFunc(f.removeLeftovers)
+func openDir(root string) Store {
+	f := &dirStore{root: filepath.Clean(root)}
+	f.cleanOnce = sync.OnceFunc(f.removeStaleTemps)
 	return f
 }
 
-func (f *folder) path(op, name string) (string, error) {
+func (f *dirStore) path(op, name string) (string, error) {
 	return filepath.Join(f.root, filepath.FromSlash(name)), checkName(op, name)
 }
 
-func (f *folder) Open(_ context.Context, name string) (*Object, error) {
+func (f *dirStore) Open(_ context.Context, name string) (*Object, error) {
 	path, err := f.path("open", name)
 	if err != nil {
 		return nil, err
@@ -67,47 +67,47 @@ func infoOf(name string, info fs.FileInfo) Info {
 }
 
 // failure says of a folder that is missing as a whole that it is, which is no absence of a file.
-func (f *folder) failure(err error) error {
+func (f *dirStore) failure(err error) error {
 	if errors.Is(err, syscall.EROFS) {
 		return fmt.Errorf("%w: mount it read-write; under systemd, add ReadWritePaths=%s to the unit", err, f.root)
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if _, missing := os.Stat(f.root); missing != nil {
-		return fmt.Errorf("the archive directory does not exist; create or mount it: %v", missing) //nolint:errorlint // it is no ErrNotExist
+	if _, statErr := os.Stat(f.root); statErr != nil {
+		return fmt.Errorf("the archive directory does not exist; create or mount it: %v", statErr) //nolint:errorlint // it is no ErrNotExist
 	}
 	return err
 }
 
-func (f *folder) Create(ctx context.Context, name string, content *io.SectionReader) (*Info, error) {
+func (f *dirStore) Create(ctx context.Context, name string, content *io.SectionReader) (*Info, error) {
 	path, err := f.path("create", name)
 	if err != nil {
 		return nil, err
 	}
 	if info, err := os.Stat(path); err == nil {
-		there := infoOf(name, info)
-		return &there, nil
+		existing := infoOf(name, info)
+		return &existing, nil
 	}
-	temp, err := f.write(io.NewSectionReader(content, 0, content.Size()))
+	temp, err := f.writeTemp(io.NewSectionReader(content, 0, content.Size()))
 	if err != nil {
 		return nil, err
 	}
 	defer sysfile.Remove(temp) //nolint:errcheck // else it is a leftover
-	if err := makeFolders(filepath.Dir(path)); err != nil {
+	if err := mkdirAll(filepath.Dir(path)); err != nil {
 		return nil, err
 	}
 	err = os.Link(temp, path)
 	if err != nil && !errors.Is(err, fs.ErrExist) { // a file system without links, or a lost answer
 		err = f.renameNew(ctx, temp, path)
 	}
-	there, statErr := os.Stat(path)
-	mine, _ := os.Stat(temp) // gone when it was renamed
+	pathInfo, statErr := os.Stat(path)
+	tempInfo, _ := os.Stat(temp) // gone when it was renamed
 	switch {
-	case err == nil, statErr == nil && mine != nil && os.SameFile(there, mine):
-		return nil, syncFolder(filepath.Dir(path))
+	case err == nil, statErr == nil && tempInfo != nil && os.SameFile(pathInfo, tempInfo):
+		return nil, syncDir(filepath.Dir(path))
 	case statErr == nil:
-		existing := infoOf(name, there)
+		existing := infoOf(name, pathInfo)
 		return &existing, nil
 	default:
 		return nil, err
@@ -115,7 +115,7 @@ func (f *folder) Create(ctx context.Context, name string, content *io.SectionRea
 }
 
 // renameNew renames a file to a name that no other has.
-func (f *folder) renameNew(ctx context.Context, temp, path string) error {
+func (f *dirStore) renameNew(ctx context.Context, temp, path string) error {
 	unlock, err := f.lock(ctx)
 	if err != nil {
 		return err
@@ -128,12 +128,12 @@ func (f *folder) renameNew(ctx context.Context, temp, path string) error {
 }
 
 // write puts content into a new file among the aids, durably.
-func (f *folder) write(content io.Reader) (temp string, err error) {
-	if err := f.makeAids(); err != nil {
+func (f *dirStore) writeTemp(content io.Reader) (temp string, err error) {
+	if err := f.makeAuxDir(); err != nil {
 		return "", err
 	}
-	f.tidy()
-	temp = filepath.Join(f.root, aids, "new-"+rand.Text())
+	f.cleanOnce()
+	temp = filepath.Join(f.root, auxDir, "new-"+rand.Text())
 	file, err := sysfile.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o666) // by the umask: a web server may read it
 	if err != nil {
 		return "", f.failure(err)
@@ -147,41 +147,41 @@ func (f *folder) write(content io.Reader) (temp string, err error) {
 
 // makeAids creates the folder of aids, but not the one of the archive: where a disk is not
 // mounted, files would lie in its place.
-func (f *folder) makeAids() error {
-	if err := os.Mkdir(filepath.Join(f.root, aids), 0o777); err != nil && !errors.Is(err, fs.ErrExist) {
+func (f *dirStore) makeAuxDir() error {
+	if err := os.Mkdir(filepath.Join(f.root, auxDir), 0o777); err != nil && !errors.Is(err, fs.ErrExist) {
 		return f.failure(err)
 	}
 	return nil
 }
 
-func (f *folder) removeLeftovers() {
-	entries, _ := os.ReadDir(filepath.Join(f.root, aids))
+func (f *dirStore) removeStaleTemps() {
+	entries, _ := os.ReadDir(filepath.Join(f.root, auxDir))
 	for _, e := range entries {
-		if info, err := e.Info(); err == nil && e.Name() != lockName && time.Since(info.ModTime()) > leftover {
-			_ = sysfile.Remove(filepath.Join(f.root, aids, e.Name()))
+		if info, err := e.Info(); err == nil && e.Name() != lockName && time.Since(info.ModTime()) > staleTempAge {
+			_ = sysfile.Remove(filepath.Join(f.root, auxDir, e.Name()))
 		}
 	}
 }
 
 // makeFolders is os.MkdirAll, durably.
-func makeFolders(dir string) error {
+func mkdirAll(dir string) error {
 	err := os.Mkdir(dir, 0o777)
 	switch {
 	case errors.Is(err, fs.ErrExist):
 		return nil
 	case errors.Is(err, fs.ErrNotExist) && filepath.Dir(dir) != dir:
-		if err := makeFolders(filepath.Dir(dir)); err != nil {
+		if err := mkdirAll(filepath.Dir(dir)); err != nil {
 			return err
 		}
-		return makeFolders(dir)
+		return mkdirAll(dir)
 	case err != nil:
 		return err
 	}
-	return syncFolder(filepath.Dir(dir))
+	return syncDir(filepath.Dir(dir))
 }
 
 // syncFolder makes the names in a folder durable.
-func syncFolder(name string) error {
+func syncDir(name string) error {
 	if err := sysfile.SyncFolder(name); !errors.Is(err, syscall.EINVAL) { // which some network file systems answer
 		return err
 	}
@@ -189,16 +189,16 @@ func syncFolder(name string) error {
 }
 
 const (
-	lockName  = "lock" // of the file that is locked for updates
-	lockPause = 2 * time.Millisecond
+	lockName         = "lock" // of the file that is locked for updates
+	lockPollInterval = 2 * time.Millisecond
 )
 
 // lock keeps all others from updating, on other machines, too, where the file system has locks.
-func (f *folder) lock(ctx context.Context) (unlock func(), err error) {
-	if err := f.makeAids(); err != nil {
+func (f *dirStore) lock(ctx context.Context) (unlock func(), err error) {
+	if err := f.makeAuxDir(); err != nil {
 		return nil, err
 	}
-	file, err := sysfile.OpenFile(filepath.Join(f.root, aids, lockName), os.O_RDWR|os.O_CREATE, 0o666)
+	file, err := sysfile.OpenFile(filepath.Join(f.root, auxDir, lockName), os.O_RDWR|os.O_CREATE, 0o666)
 	if err != nil {
 		return nil, f.failure(err)
 	}
@@ -212,7 +212,7 @@ func (f *folder) lock(ctx context.Context) (unlock func(), err error) {
 			return func() { _ = file.Close() }, nil
 		}
 		select {
-		case <-time.After(lockPause):
+		case <-time.After(lockPollInterval):
 		case <-ctx.Done():
 			_ = file.Close()
 			return nil, ctx.Err()
@@ -220,7 +220,7 @@ func (f *folder) lock(ctx context.Context) (unlock func(), err error) {
 	}
 }
 
-func (f *folder) Update(ctx context.Context, name string, change func([]byte) []byte) error {
+func (f *dirStore) Update(ctx context.Context, name string, change func([]byte) []byte) error {
 	path, err := f.path("update", name)
 	if err != nil {
 		return err
@@ -234,24 +234,24 @@ func (f *folder) Update(ctx context.Context, name string, change func([]byte) []
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	now := change(old)
-	if err == nil && bytes.Equal(now, old) || err != nil && now == nil {
+	updated := change(old)
+	if err == nil && bytes.Equal(updated, old) || err != nil && updated == nil {
 		return nil
 	}
-	temp, err := f.write(bytes.NewReader(now))
+	temp, err := f.writeTemp(bytes.NewReader(updated))
 	if err != nil {
 		return err
 	}
-	if err = makeFolders(filepath.Dir(path)); err == nil {
+	if err = mkdirAll(filepath.Dir(path)); err == nil {
 		err = sysfile.Rename(temp, path)
 	}
 	if err != nil {
 		return errors.Join(err, sysfile.Remove(temp))
 	}
-	return syncFolder(filepath.Dir(path))
+	return syncDir(filepath.Dir(path))
 }
 
-func (f *folder) Remove(_ context.Context, name string) error {
+func (f *dirStore) Remove(_ context.Context, name string) error {
 	path, err := f.path("remove", name)
 	if err == nil {
 		err = f.failure(sysfile.Remove(path))
@@ -262,14 +262,14 @@ func (f *folder) Remove(_ context.Context, name string) error {
 	return err
 }
 
-func (f *folder) List(ctx context.Context, prefix, after string) iter.Seq2[Info, error] {
+func (f *dirStore) List(ctx context.Context, prefix, after string) iter.Seq2[Info, error] {
 	return func(yield func(Info, error) bool) {
 		w := &walk{ctx, f.root, prefix, after, yield}
 		if _, err := os.Stat(f.root); err != nil {
 			yield(Info{}, f.failure(err))
 			return
 		}
-		w.folder("")
+		w.dir("")
 	}
 }
 
@@ -283,7 +283,7 @@ type walk struct {
 
 // folder visits what is below a folder, whose name is "" or ends in a slash. It reports whether
 // to go on.
-func (w *walk) folder(name string) bool {
+func (w *walk) dir(name string) bool {
 	entries, err := os.ReadDir(filepath.Join(w.root, filepath.FromSlash(name)))
 	if err == nil {
 		err = w.ctx.Err()
@@ -299,8 +299,8 @@ func (w *walk) folder(name string) bool {
 		}
 	}
 	slices.Sort(names)
-	for _, each := range names {
-		if !w.visit(each) {
+	for _, child := range names {
+		if !w.visit(child) {
 			return false
 		}
 	}
@@ -313,13 +313,13 @@ func (w *walk) fail(err error) bool {
 }
 
 func (w *walk) visit(name string) bool {
-	isFolder := strings.HasSuffix(name, "/")
+	isDir := strings.HasSuffix(name, "/")
 	switch {
 	case strings.HasPrefix(name, "."):
 		return true
-	case isFolder && (strings.HasPrefix(name, w.prefix) || strings.HasPrefix(w.prefix, name)) && (name > w.after || strings.HasPrefix(w.after, name)):
-		return w.folder(name)
-	case isFolder || !strings.HasPrefix(name, w.prefix) || name <= w.after:
+	case isDir && (strings.HasPrefix(name, w.prefix) || strings.HasPrefix(w.prefix, name)) && (name > w.after || strings.HasPrefix(w.after, name)):
+		return w.dir(name)
+	case isDir || !strings.HasPrefix(name, w.prefix) || name <= w.after:
 		return true
 	}
 	info, err := os.Stat(filepath.Join(w.root, filepath.FromSlash(name)))

@@ -19,7 +19,7 @@ func info(version string) []byte {
 }
 
 // add stores the files of versions and names them.
-func add(t *testing.T, s archive.Store, versions ...string) {
+func addVersions(t *testing.T, s archive.Store, versions ...string) {
 	t.Helper()
 	for _, v := range versions {
 		mod := "module example.com/Lib\n\ngo 1.20\n"
@@ -49,29 +49,29 @@ func wantLists(t *testing.T, s archive.Store, list, latest string) {
 	}
 }
 
-func TestListsAndLatestFollowTheVersions(t *testing.T) {
+func TestListAndLatestReflectAddedAndDroppedVersions(t *testing.T) {
 	t.Parallel()
 	const pseudo, older = "v0.0.0-20260102030405-abcdefabcdef", "v0.0.0-20250102030405-abcdefabcdef"
 	for name, row := range map[string]struct {
 		add, drop    []string
 		list, latest string
 	}{
-		"sorted":                       {add: []string{"v1.10.0", "v1.2.0"}, list: "v1.2.0 v1.10.0", latest: "v1.10.0"},
-		"twice":                        {add: []string{"v1.0.0", "v1.0.0"}, list: "v1.0.0", latest: "v1.0.0"},
-		"release before prerelease":    {add: []string{"v1.0.0", "v1.1.0-rc.1"}, list: "v1.0.0 v1.1.0-rc.1", latest: "v1.0.0"},
-		"pseudo-versions are no lines": {add: []string{pseudo, older}, latest: pseudo},
-		"+incompatible with go.mod":    {add: []string{"v1.0.0", "v2.0.0+incompatible"}, list: "v1.0.0", latest: "v1.0.0"},
-		"+incompatible without go.mod": {add: []string{"v2.0.0+incompatible", "v1.9.0"}, list: "v1.9.0 v2.0.0+incompatible", latest: "v2.0.0+incompatible"},
-		"latest dropped":               {add: []string{"v1.0.0", "v1.1.0"}, drop: []string{"v1.1.0"}, list: "v1.0.0", latest: "v1.0.0"},
-		"another dropped":              {add: []string{"v1.0.0", "v1.1.0"}, drop: []string{"v1.0.0"}, list: "v1.1.0", latest: "v1.1.0"},
-		"releases dropped":             {add: []string{"v1.0.0", older, pseudo}, drop: []string{"v1.0.0"}, latest: pseudo},
-		"all dropped":                  {add: []string{"v1.0.0"}, drop: []string{"v1.0.0"}},
-		"dropped from nothing":         {drop: []string{"v1.0.0"}},
+		"sorted":                         {add: []string{"v1.10.0", "v1.2.0"}, list: "v1.2.0 v1.10.0", latest: "v1.10.0"},
+		"twice":                          {add: []string{"v1.0.0", "v1.0.0"}, list: "v1.0.0", latest: "v1.0.0"},
+		"release before prerelease":      {add: []string{"v1.0.0", "v1.1.0-rc.1"}, list: "v1.0.0 v1.1.0-rc.1", latest: "v1.0.0"},
+		"pseudo-versions are not listed": {add: []string{pseudo, older}, latest: pseudo},
+		"+incompatible with go.mod":      {add: []string{"v1.0.0", "v2.0.0+incompatible"}, list: "v1.0.0", latest: "v1.0.0"},
+		"+incompatible without go.mod":   {add: []string{"v2.0.0+incompatible", "v1.9.0"}, list: "v1.9.0 v2.0.0+incompatible", latest: "v2.0.0+incompatible"},
+		"latest dropped":                 {add: []string{"v1.0.0", "v1.1.0"}, drop: []string{"v1.1.0"}, list: "v1.0.0", latest: "v1.0.0"},
+		"another dropped":                {add: []string{"v1.0.0", "v1.1.0"}, drop: []string{"v1.0.0"}, list: "v1.1.0", latest: "v1.1.0"},
+		"releases dropped":               {add: []string{"v1.0.0", older, pseudo}, drop: []string{"v1.0.0"}, latest: pseudo},
+		"all dropped":                    {add: []string{"v1.0.0"}, drop: []string{"v1.0.0"}},
+		"dropped from an empty archive":  {drop: []string{"v1.0.0"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			for _, s := range []archive.Store{open(t, bucketURL()), open(t, "file://"+t.TempDir())} {
-				add(t, s, row.add...)
+				addVersions(t, s, row.add...)
 				if len(row.drop) > 0 {
 					gone := func(v string) bool { return v == row.drop[0] }
 					if err := archive.DropVersions(t.Context(), s, path, gone); err != nil {
@@ -84,7 +84,7 @@ func TestListsAndLatestFollowTheVersions(t *testing.T) {
 	}
 }
 
-func TestRemovedListsComeBackWithTheNextVersion(t *testing.T) {
+func TestAddVersionRestoresARemovedListOrLatest(t *testing.T) {
 	t.Parallel()
 	for _, lost := range []string{"@v/list", "@latest"} {
 		s := open(t, "file://"+t.TempDir())
@@ -93,11 +93,11 @@ func TestRemovedListsComeBackWithTheNextVersion(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		add(t, s, "v1.0.0", "v1.2.0")
+		addVersions(t, s, "v1.0.0", "v1.2.0")
 		if err := s.Remove(t.Context(), "example.com/!lib/"+lost); err != nil {
 			t.Fatal(err)
 		}
-		add(t, s, "v1.1.0")
+		addVersions(t, s, "v1.1.0")
 		wantLists(t, s, "v1.0.0 v1.1.0 v1.2.0", "v1.2.0")
 	}
 }
@@ -106,7 +106,7 @@ func TestListsHonorAnArchivedRetraction(t *testing.T) {
 	t.Parallel()
 	for retracted, list := range map[string]string{"[v1.0.0, v1.0.1]": "v0.2.0 v1.0.0 v1.0.1", "v1.0.0": "v0.2.0"} {
 		s := open(t, "file://"+t.TempDir())
-		add(t, s, "v0.2.0", "v1.0.0")
+		addVersions(t, s, "v0.2.0", "v1.0.0")
 		for name, text := range map[string]string{".info": string(info("v1.0.1")), ".mod": "module " + path + "\nretract " + retracted + "\n"} {
 			if _, err := s.Create(t.Context(), "example.com/!lib/@v/v1.0.1"+name, archive.Bytes([]byte(text))); err != nil {
 				t.Fatal(err)
@@ -116,7 +116,7 @@ func TestListsHonorAnArchivedRetraction(t *testing.T) {
 			t.Fatal(err)
 		}
 		wantLists(t, s, list, "v0.2.0")
-		add(t, s, "v1.0.0")
+		addVersions(t, s, "v1.0.0")
 		wantLists(t, s, list, "v0.2.0")
 	}
 }

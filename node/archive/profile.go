@@ -43,7 +43,7 @@ func (p *profile) expired() bool { return !time.Now().Before(p.refresh) }
 
 // retrieve returns errNoSource if the profile configures no credentials.
 func (p *profile) retrieve(name string) (credentials.Value, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), roleTime)
+	ctx, cancel := context.WithTimeout(context.Background(), credentialsTimeout)
 	defer cancel()
 	fresh, err := p.load(ctx, name)
 	switch {

@@ -69,7 +69,7 @@ func (b *bucket) put(ctx context.Context, key string, content *io.SectionReader,
 	}
 	size := content.Size()
 	opts.DisableContentSha256 = size == 0 // its signed end would be left over, and taken for the next request
-	opts.ContentType = typeOf(key)
+	opts.ContentType = contentType(key)
 	opts.ServerSideEncryption = b.encryption
 	return b.inRegion(func(c minio.Core) error {
 		info, err := c.PutObject(ctx, b.name, key, io.NewSectionReader(content, 0, size), size, sum, "", *opts)
@@ -85,7 +85,7 @@ func (b *bucket) put(ctx context.Context, key string, content *io.SectionReader,
 
 func contentMD5(content *io.SectionReader) (string, error) {
 	var source io.ReaderAt = content
-	if outer, _, _ := content.Outer(); isHalting(outer) { // it must halt during the request, not before
+	if outer, _, _ := content.Outer(); isStalling(outer) { // it must halt during the request, not before
 		source = zeros{}
 	}
 	sum := md5.New()
@@ -94,7 +94,7 @@ func contentMD5(content *io.SectionReader) (string, error) {
 }
 
 // typeOf returns what the GOPROXY protocol has for a file of that name.
-func typeOf(name string) string {
+func contentType(name string) string {
 	switch path.Ext(name) {
 	case ".zip":
 		return "application/zip"
@@ -126,7 +126,7 @@ func isConflict(err error) bool {
 }
 
 // isUnknown reports whether the server does not implement a header of the request.
-func isUnknown(err error) bool { return statusOf(err) == http.StatusNotImplemented }
+func isNotImplemented(err error) bool { return statusOf(err) == http.StatusNotImplemented }
 
 func isThrottled(err error) bool { return statusOf(err) == http.StatusTooManyRequests }
 
@@ -157,7 +157,7 @@ func (r *retrier) after(ctx context.Context, err error) bool {
 	case isThrottled(err):
 		return work.Sleep(ctx, throttlePause+rand.N(throttlePause/2)) == nil
 	default:
-		return statusOf(err) >= http.StatusInternalServerError && !isUnknown(err) && r.pause(ctx)
+		return statusOf(err) >= http.StatusInternalServerError && !isNotImplemented(err) && r.pause(ctx)
 	}
 }
 

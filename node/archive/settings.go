@@ -31,7 +31,7 @@ type settings struct {
 	transport *http.Transport // to the store, and to what has credentials
 }
 
-func readSettings(secure *tls.Config) (*settings, error) {
+func readSettings(tlsConfig *tls.Config) (*settings, error) {
 	if err := checkFileSizes(); err != nil {
 		return nil, err
 	}
@@ -45,7 +45,7 @@ func readSettings(secure *tls.Config) (*settings, error) {
 	if err != nil {
 		return nil, err
 	}
-	if transport.TLSClientConfig, err = trust(secure, cmp.Or(os.Getenv("AWS_CA_BUNDLE"), profile["ca_bundle"])); err != nil {
+	if transport.TLSClientConfig, err = withCABundle(tlsConfig, cmp.Or(os.Getenv("AWS_CA_BUNDLE"), profile["ca_bundle"])); err != nil {
 		return nil, err
 	}
 	lookup, known := map[string]minio.BucketLookupType{"": minio.BucketLookupAuto, "auto": minio.BucketLookupAuto, "path": minio.BucketLookupPath, "virtual": minio.BucketLookupDNS}[profile["addressing_style"]]
@@ -53,7 +53,7 @@ func readSettings(secure *tls.Config) (*settings, error) {
 		return nil, fmt.Errorf("addressing_style in the AWS configuration must be auto, path or virtual, not %q", profile["addressing_style"])
 	}
 	return &settings{
-		endpoint: endpoint, lookup: lookup, transport: transport, creds: credentials.New(newSources(endpoint, transport)),
+		endpoint: endpoint, lookup: lookup, transport: transport, creds: credentials.New(newCredentialChain(endpoint, transport)),
 		region: cmp.Or(os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION"), profile["region"]),
 		dualStack: strings.Contains(endpoint.Host, ".dualstack.") ||
 			strings.EqualFold(cmp.Or(os.Getenv("AWS_USE_DUALSTACK_ENDPOINT"), profile["use_dualstack_endpoint"]), "true"),
@@ -93,16 +93,16 @@ func readProfile() map[string]string {
 	if err != nil {
 		section = config.Section(name)
 	}
-	said := section.KeysHash()
-	for _, of := range []*ini.Section{section, config.Section("services " + said["services"])} { // what is said of S3 alone
-		for _, line := range of.Key("s3").NestedValues() {
+	values := section.KeysHash()
+	for _, sec := range []*ini.Section{section, config.Section("services " + values["services"])} { // what is said of S3 alone
+		for _, line := range sec.Key("s3").NestedValues() {
 			name, value, _ := strings.Cut(line, "=")
 			if name = strings.TrimSpace(name); name == "endpoint_url" || name == "addressing_style" || name == "use_dualstack_endpoint" {
-				said[name] = strings.TrimSpace(value)
+				values[name] = strings.TrimSpace(value)
 			}
 		}
 	}
-	return said
+	return values
 }
 
 func (s *settings) client() (*minio.Client, error) {
@@ -141,27 +141,27 @@ func parseEncryption(mode, keyID string) (encrypt.ServerSide, error) {
 }
 
 // trust adds the authorities of a file.
-func trust(secure *tls.Config, file string) (*tls.Config, error) {
+func withCABundle(tlsConfig *tls.Config, file string) (*tls.Config, error) {
 	if file == "" {
-		return secure, nil
+		return tlsConfig, nil
 	}
 	data, err := textfile.PEM.ReadFile(file)
 	if err != nil {
 		return nil, fmt.Errorf("AWS_CA_BUNDLE: %w", err)
 	}
-	if secure == nil {
-		secure = &tls.Config{MinVersion: tls.VersionTLS12}
+	if tlsConfig == nil {
+		tlsConfig = &tls.Config{MinVersion: tls.VersionTLS12}
 	}
-	secure = secure.Clone()
-	if secure.RootCAs == nil {
-		if secure.RootCAs, err = x509.SystemCertPool(); err != nil {
-			secure.RootCAs = x509.NewCertPool()
+	tlsConfig = tlsConfig.Clone()
+	if tlsConfig.RootCAs == nil {
+		if tlsConfig.RootCAs, err = x509.SystemCertPool(); err != nil {
+			tlsConfig.RootCAs = x509.NewCertPool()
 		}
 	} else {
-		secure.RootCAs = secure.RootCAs.Clone()
+		tlsConfig.RootCAs = tlsConfig.RootCAs.Clone()
 	}
-	if !secure.RootCAs.AppendCertsFromPEM(data) {
+	if !tlsConfig.RootCAs.AppendCertsFromPEM(data) {
 		return nil, fmt.Errorf("AWS_CA_BUNDLE: %s has no certificate", file)
 	}
-	return secure, nil
+	return tlsConfig, nil
 }

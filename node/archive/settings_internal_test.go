@@ -11,7 +11,7 @@ import (
 )
 
 // The endpoint is where the aws command has it, in each of the ways that its files have.
-func TestEndpointComesFromTheFilesOfTheAwsCommand(t *testing.T) {
+func TestEndpointIsReadFromTheAWSConfigFile(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "config")
 	err := os.WriteFile(file, []byte(`[default]
 region = eu-1
@@ -59,14 +59,14 @@ sqs =
 		if err != nil {
 			t.Fatal(err)
 		}
-		asked, err := client.PresignedGetObject(t.Context(), "modules", "go/a", time.Minute, nil)
-		if err != nil || !strings.HasPrefix(asked.String(), want+"?") {
-			t.Errorf("profile %q: got %v, %v, want %s", profile, asked, err, want)
+		signed, err := client.PresignedGetObject(t.Context(), "modules", "go/a", time.Minute, nil)
+		if err != nil || !strings.HasPrefix(signed.String(), want+"?") {
+			t.Errorf("profile %q: got %v, %v, want %s", profile, signed, err, want)
 		}
 	}
 }
 
-func TestAuthoritiesComeFromTheFilesOfTheAwsCommand(t *testing.T) {
+func TestCABundleIsReadFromTheAWSConfigFile(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "config")
 	if err := os.WriteFile(file, []byte("[default]\nca_bundle = /missing.pem\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -105,7 +105,7 @@ func TestDualStackIsOffUnlessRequested(t *testing.T) {
 
 func TestReadOnlyDirectoryNamesTheSystemdSetting(t *testing.T) {
 	t.Parallel()
-	err := (&folder{root: "/mnt/archive"}).failure(&fs.PathError{Op: "mkdir", Path: "/mnt/archive/.ringmod", Err: syscall.EROFS})
+	err := (&dirStore{root: "/mnt/archive"}).failure(&fs.PathError{Op: "mkdir", Path: "/mnt/archive/.ringmod", Err: syscall.EROFS})
 	if !strings.Contains(err.Error(), "ReadWritePaths=/mnt/archive") {
 		t.Errorf("got %v, want the setting", err)
 	}

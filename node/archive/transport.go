@@ -29,7 +29,7 @@ func (t s3Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	switch {
 	case err != nil:
 		return nil, err
-	case resp.StatusCode == http.StatusOK && isPage(resp) && (req.Method == http.MethodDelete || req.URL.Query().Has("list-type")):
+	case resp.StatusCode == http.StatusOK && isHTML(resp) && (req.Method == http.MethodDelete || req.URL.Query().Has("list-type")):
 		_ = resp.Body.Close()
 		return nil, notS3("an HTML page")
 	case resp.StatusCode != http.StatusNotFound:
@@ -51,7 +51,7 @@ func (t s3Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-func isPage(resp *http.Response) bool {
+func isHTML(resp *http.Response) bool {
 	return resp.ContentLength != 0 && strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html")
 }
 

@@ -17,15 +17,15 @@ import (
 
 const (
 	// aids is where a store keeps what is none of its files.
-	aids = ".ringmod/"
+	auxDir = ".ringmod/"
 	// trialName is the name, or name prefix, of the objects that TryCreate races for.
-	trialName = aids + "trial"
+	probeName = auxDir + "trial"
 	// deleteCheck is deleted before each probe, to find out whether the store allows deletes.
-	deleteCheck = aids + "delete-check"
+	deleteCheck = auxDir + "delete-check"
 	// trialSize is more than lies in buffers on the way to a store.
-	trialSize = 256 << 10
+	probeSize = 256 << 10
 	// overtaken is how long a writer waits for another to come before it: some stores have that one wait.
-	overtaken = time.Second + headStart
+	maxStall = time.Second + headStart
 	// headStart lets a bucket begin the first writer's request, which may still be in network buffers.
 	headStart = 250 * time.Millisecond
 )
@@ -39,9 +39,9 @@ var ErrOverwrites = errors.New("the store ignores If-None-Match and overwrites e
 func TryCreate(ctx context.Context, s Store) error {
 	var err error
 	if s.Remove(ctx, deleteCheck) == nil {
-		name := trialName + "-" + rand.Text()
+		name := probeName + "-" + rand.Text()
 		err = race(ctx, s, name)
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lookTime)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 		defer cancel()
 		if s.Remove(ctx, name) != nil {
 			_, _ = s.Create(ctx, deleteCheck, Bytes(nil)) // some stores deny only deletes of existing objects
@@ -50,7 +50,7 @@ func TryCreate(ctx context.Context, s Store) error {
 		err = raceInPlace(ctx, s)
 	}
 	if b, ok := s.(*bucket); ok && (err == nil || errors.Is(err, ErrOverwrites)) {
-		b.careless.Store(err != nil)
+		b.unconditional.Store(err != nil)
 		b.verified.Store(err == nil)
 	}
 	return err
@@ -60,15 +60,15 @@ func TryCreate(ctx context.Context, s Store) error {
 // so it records a failure in the object.
 func raceInPlace(ctx context.Context, s Store) error {
 	const overwrites = "overwrites\n"
-	recorded, err := Read(ctx, s, trialName, trialSize)
+	recorded, err := Read(ctx, s, probeName, probeSize)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	if string(recorded) == overwrites {
-		return fmt.Errorf("%w; to probe it again, delete %s", ErrOverwrites, trialName)
+		return fmt.Errorf("%w; to probe it again, delete %s", ErrOverwrites, probeName)
 	}
-	if err = race(ctx, s, trialName); errors.Is(err, ErrOverwrites) {
-		err = errors.Join(err, s.Update(ctx, trialName, func([]byte) []byte { return []byte(overwrites) }))
+	if err = race(ctx, s, probeName); errors.Is(err, ErrOverwrites) {
+		err = errors.Join(err, s.Update(ctx, probeName, func([]byte) []byte { return []byte(overwrites) }))
 	}
 	return err
 }
@@ -84,14 +84,14 @@ func race(ctx context.Context, s Store, name string) error {
 		}
 		return err
 	}
-	first := &halting{halted: make(chan struct{}), resumed: make(chan struct{})}
+	first := &stallingReader{stalled: make(chan struct{}), resumed: make(chan struct{})}
 	failed := make(chan error, 1)
 	go func() {
-		err := create(io.NewSectionReader(first, 0, trialSize))
-		first.halt.Do(func() { close(first.halted) }) // it has failed before
+		err := create(io.NewSectionReader(first, 0, probeSize))
+		first.once.Do(func() { close(first.stalled) }) // it has failed before
 		failed <- err
 	}()
-	<-first.halted
+	<-first.stalled
 	if _, remote := s.(*bucket); remote {
 		_ = work.Sleep(ctx, headStart) // if ctx ends, the write below fails
 	}
@@ -101,31 +101,31 @@ func race(ctx context.Context, s Store, name string) error {
 	if wins.Load() == 1 {
 		err = cmp.Or(err, create(Bytes([]byte("third"))))
 	}
-	if b, ok := s.(*bucket); wins.Load() > 1 || ok && b.careless.Load() {
+	if b, ok := s.(*bucket); wins.Load() > 1 || ok && b.unconditional.Load() {
 		return errors.Join(ErrOverwrites, err)
 	}
 	return err
 }
 
 // halting is content of which the second half comes late.
-type halting struct {
-	halt            sync.Once
-	halted, resumed chan struct{}
+type stallingReader struct {
+	once             sync.Once
+	stalled, resumed chan struct{}
 }
 
-func (h *halting) ReadAt(p []byte, at int64) (int, error) {
-	if at >= trialSize/2 {
-		h.halt.Do(func() { close(h.halted) })
+func (h *stallingReader) ReadAt(p []byte, off int64) (int, error) {
+	if off >= probeSize/2 {
+		h.once.Do(func() { close(h.stalled) })
 		select {
 		case <-h.resumed:
-		case <-time.After(overtaken):
+		case <-time.After(maxStall):
 		}
 	}
-	return zeros{}.ReadAt(p, at)
+	return zeros{}.ReadAt(p, off)
 }
 
-func isHalting(r io.ReaderAt) bool {
-	_, ok := r.(*halting)
+func isStalling(r io.ReaderAt) bool {
+	_, ok := r.(*stallingReader)
 	return ok
 }
 

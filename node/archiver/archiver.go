@@ -35,18 +35,18 @@ import (
 )
 
 const (
-	writers    = 8                      // jobs at once
-	gather     = 6 * time.Second        // the files of a version come one after the other; small ones are stored 5 s late
-	othersLook = 15 * time.Minute       // after it was stored, at what another node should have written
-	sweepEvery = 10 * time.Minute       // through the index
-	knownKept  = 1 << 14                // names in each cache of files known to be archived
-	hurryEvery = 250 * time.Millisecond // between sweeps while the disk is waiting for space
+	writers             = 8                      // jobs at once
+	batchDelay          = 6 * time.Second        // the files of a version come one after the other; small ones are stored 5 s late
+	takeoverDelay       = 15 * time.Minute       // after it was stored, at what another node should have written
+	sweepInterval       = 10 * time.Minute       // through the index
+	knownCacheSize      = 1 << 14                // names in each cache of files known to be archived
+	urgentSweepInterval = 250 * time.Millisecond // between sweeps while the disk is waiting for space
 )
 
 // Disk is what the node holds; *store.Disk is one.
 type Disk interface {
 	Open(ctx context.Context, name string) (*store.Object, error)
-	Unarchived(from string, most int) (all []store.Entry, next string, err error)
+	Unarchived(from string, limit int) (all []store.Entry, next string, err error)
 	IsArchived(name string) bool
 	Archived(all ...store.Entry) error
 }
@@ -96,17 +96,17 @@ type Keeper struct {
 
 	queue     *queue
 	deletions deletions
-	listed    *listings
-	texts     *texts
+	listings  *listings
+	texts     *textCache
 	fetched   *lru.Cache[string, int64]    // sizes of files just read from the archive, which need no write
 	proofs    *lru.Cache[string, struct{}] // checksum database files known to be archived
 
-	writing, reading, deleting *troubles
+	writing, reading, deleting *failureTracker
 	problems                   problems
 	failedJob                  atomic.Pointer[string] // key of the last write, if it failed
 	writesDown                 atomic.Bool            // consecutive writes of different versions failed
 	foreign                    atomic.Pointer[string] // see layoutCheck
-	recheck, hurry             work.Signal
+	recheck, urgent            work.Signal
 }
 
 // New returns a Keeper. It reads the catalog file but does not contact the archive. It panics if
@@ -117,21 +117,21 @@ func New(cfg Config) *Keeper {
 		cfg.Verifier = verify.New(1)
 	}
 	k := &Keeper{
-		cfg: cfg, log: cfg.Logger, queue: newQueue(), texts: newTexts(), recheck: work.NewSignal(), hurry: work.NewSignal(),
+		cfg: cfg, log: cfg.Logger, queue: newQueue(), texts: newTextCache(), recheck: work.NewSignal(), urgent: work.NewSignal(),
 		database:  func(string) Database { return Database{} },
 		catalog:   loadCatalog(cfg.Catalog, cfg.URL, cfg.Logger),
 		contents:  newContents(cfg),
 		deletions: deletions{wake: work.NewSignal(), pending: map[purge.Name]deletion{}},
 		problems:  problems{files: map[string]problem{}},
-		writing:   &troubles{log: cfg.Logger.With("what", "writes")},
-		reading:   &troubles{log: cfg.Logger.With("what", "reads")},
-		deleting:  &troubles{log: cfg.Logger.With("what", "deletes")},
+		writing:   &failureTracker{log: cfg.Logger.With("what", "writes")},
+		reading:   &failureTracker{log: cfg.Logger.With("what", "reads")},
+		deleting:  &failureTracker{log: cfg.Logger.With("what", "deletes")},
 	}
 	k.store = &guard{store: cfg.Archive, catalog: k.catalog, contents: k.contents, readOnly: cfg.ReadOnly, mountable: strings.HasPrefix(strings.ToLower(cfg.URL), "file:")}
 	k.files = archivefile.Files{Store: k.store, Verifier: cfg.Verifier}
-	k.listed = newListings(k.store)
-	k.fetched, _ = lru.New[string, int64](knownKept)
-	k.proofs, _ = lru.New[string, struct{}](knownKept)
+	k.listings = newListings(k.store)
+	k.fetched, _ = lru.New[string, int64](knownCacheSize)
+	k.proofs, _ = lru.New[string, struct{}](knownCacheSize)
 	k.metrics = newMetrics(cfg.Metrics, k)
 	return k
 }
@@ -147,28 +147,28 @@ func (k *Keeper) Archive() archive.Store { return k.store }
 func (k *Keeper) Run(ctx context.Context) error {
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
-	for _, task := range []func(context.Context){k.probe, k.scans, k.catalog.persist, k.contents.persist, k.watchPurges} {
+	for _, task := range []func(context.Context){k.probe, k.scanLoop, k.catalog.persist, k.contents.persist, k.watchPurges} {
 		tasks.Go(func() { task(ctx) })
 	}
 	if k.cfg.ReadOnly || k.cfg.Ready != nil && k.cfg.Ready(ctx) != nil {
 		return nil
 	}
 	for range writers {
-		tasks.Go(func() { k.write(ctx) })
+		tasks.Go(func() { k.writeLoop(ctx) })
 	}
 	tasks.Go(func() { k.deletePurged(ctx) })
 	for urgent := false; ctx.Err() == nil; {
-		delay := sweepEvery
+		delay := sweepInterval
 		if !k.sweep(ctx, urgent) {
-			delay = gather
+			delay = batchDelay
 		}
 		if urgent {
 			k.queue.expedite()
-			_ = work.Sleep(ctx, hurryEvery)
+			_ = work.Sleep(ctx, urgentSweepInterval)
 		}
-		urgent = wait(ctx, k.hurry, delay)
-		for k.queue.isFull() && ctx.Err() == nil {
-			_ = work.Sleep(ctx, gather)
+		urgent = wait(ctx, k.urgent, delay)
+		for k.queue.isHalfFull() && ctx.Err() == nil {
+			_ = work.Sleep(ctx, batchDelay)
 		}
 	}
 	return nil
@@ -177,30 +177,30 @@ func (k *Keeper) Run(ctx context.Context) error {
 // Hurry asks for all pending files to be archived now, because the disk needs their space. It
 // reports whether the archive is accepting writes, and does not block.
 func (k *Keeper) Hurry() bool {
-	if why, _ := k.reading.now(); why != "" || k.writePause() > 0 {
+	if why, _ := k.reading.status(); why != "" || k.writePause() > 0 {
 		return false
 	}
-	k.hurry.Notify()
+	k.urgent.Notify()
 	return true
 }
 
 // sweep queues the unarchived files that this node should write, or all of them if urgent. It
 // reports false if the queue had no room for some.
-func (k *Keeper) sweep(ctx context.Context, urgent bool) (all bool) {
+func (k *Keeper) sweep(ctx context.Context, urgent bool) (complete bool) {
 	const page = 2048
 	for next, more := "", true; more && ctx.Err() == nil; more = next != "" {
-		var lacking []store.Entry
+		var pending []store.Entry
 		var err error
-		if lacking, next, err = k.cfg.Disk.Unarchived(next, page); err != nil {
+		if pending, next, err = k.cfg.Disk.Unarchived(next, page); err != nil {
 			k.log.WarnContext(ctx, "cannot read the index to find unarchived files", "err", err)
 			return true
 		}
-		for _, e := range lacking {
+		for _, e := range pending {
 			t, err := target.Parse(e.Name)
 			if err != nil {
 				continue
 			}
-			if (urgent || k.cfg.Mine(t) || time.Since(e.Stored) > othersLook) && !k.queue.add(e, time.Now(), true) {
+			if (urgent || k.cfg.Mine(t) || time.Since(e.Stored) > takeoverDelay) && !k.queue.add(e, time.Now(), true) {
 				return false
 			}
 		}
@@ -225,8 +225,8 @@ func (k *Keeper) State() State {
 	s := k.queue.state()
 	s.BadFiles, s.BadFile = k.problems.summary()
 	s.ForeignFile, s.ID = *cmp.Or(k.foreign.Load(), new(string)), *cmp.Or(k.store.id.Load(), new(string))
-	for _, t := range []*troubles{k.writing, k.reading, k.deleting} {
-		if why, since := t.now(); why != "" && s.Trouble == "" {
+	for _, t := range []*failureTracker{k.writing, k.reading, k.deleting} {
+		if why, since := t.status(); why != "" && s.Trouble == "" {
 			s.Trouble, s.Since = why, since
 		}
 	}
@@ -234,12 +234,12 @@ func (k *Keeper) State() State {
 }
 
 // Store returns s, of which the Keeper hears what is committed.
-func (k *Keeper) Store(s store.Store) store.Store { return store.Watch(s, k.stored) }
+func (k *Keeper) Store(s store.Store) store.Store { return store.Watch(s, k.onCommit) }
 
 // stored has e written, if that is up to this node. The next sweeps see to the rest. Proofs are
 // written with the versions that they are for.
-func (k *Keeper) stored(e store.Entry) {
+func (k *Keeper) onCommit(e store.Entry) {
 	if t, err := target.Parse(e.Name); err == nil && !t.Kind.Sumdb() && !k.cfg.ReadOnly && (k.cfg.Mine(t) || k.problems.isDamaged(e.Name)) {
-		k.queue.add(e, time.Now().Add(gather), false)
+		k.queue.add(e, time.Now().Add(batchDelay), false)
 	}
 }

@@ -25,23 +25,23 @@ import (
 )
 
 // world is a node's disk beside an archive.
-type world struct {
+type fixture struct {
 	t       *testing.T
 	disk    *store.Disk
 	archive *archivetest.Moody
 	purges  *purge.Set
 	mine    bool
 	keeper  *Keeper
-	end     func()
+	stop    func()
 }
 
-func newWorld(t *testing.T) *world {
+func newFixture(t *testing.T) *fixture {
 	t.Helper()
-	place, err := archive.Open(archive.Config{URL: "file://" + t.TempDir()})
+	dir, err := archive.Open(archive.Config{URL: "file://" + t.TempDir()})
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := &world{t: t, archive: &archivetest.Moody{Store: place}, purges: purge.NewSet(), mine: true}
+	w := &fixture{t: t, archive: &archivetest.Moody{Store: dir}, purges: purge.NewSet(), mine: true}
 	if w.disk, err = store.OpenDisk(store.DiskConfig{Dir: t.TempDir(), Purged: w.purges.Purged, Archive: "file:///archive"}); err != nil {
 		t.Fatal(err)
 	}
@@ -50,24 +50,24 @@ func newWorld(t *testing.T) *world {
 }
 
 // start starts a keeper, as a process does.
-func (w *world) start() {
+func (w *fixture) start() {
 	ctx, cancel := context.WithCancel(context.Background())
 	w.keeper = New(Config{Archive: w.archive, Disk: w.disk, Purges: w.purges, Mine: func(target.Target) bool { return w.mine }})
-	w.keeper.Use(upstream{}, func(string) Database { return Database{} })
+	w.keeper.Use(stubNode{}, func(string) Database { return Database{} })
 	done := make(chan struct{})
 	go func() { defer close(done); _ = w.keeper.Run(ctx) }()
-	w.end = func() { cancel(); <-done }
+	w.stop = func() { cancel(); <-done }
 }
 
-func (w *world) close() {
-	w.end()
+func (w *fixture) close() {
+	w.stop()
 	w.disk.Close()
 }
 
 // upstream has the small files of any version.
-type upstream struct{}
+type stubNode struct{}
 
-func (upstream) Get(_ context.Context, req cache.Request) (*cache.Object, error) {
+func (stubNode) Get(_ context.Context, req cache.Request) (*cache.Object, error) {
 	text := "module " + req.Target.Path + "\n\ngo 1.20\n"
 	if req.Target.Kind == target.Info {
 		text = fmt.Sprintf(`{"Version":%q}`, req.Target.Version)
@@ -75,7 +75,7 @@ func (upstream) Get(_ context.Context, req cache.Request) (*cache.Object, error)
 	return &cache.Object{Size: int64(len(text)), Body: io.NopCloser(strings.NewReader(text))}, nil
 }
 
-func (w *world) fetch(names ...string) {
+func (w *fixture) storeFiles(names ...string) {
 	w.t.Helper()
 	for _, name := range names {
 		p, err := w.keeper.Store(w.disk).Create(name)
@@ -93,7 +93,7 @@ func (w *world) fetch(names ...string) {
 
 const lib = "example.com/lib/"
 
-func (w *world) want(names ...string) {
+func (w *fixture) wantArchived(names ...string) {
 	w.t.Helper()
 	var got []string
 	for file, err := range w.archive.List(w.t.Context(), "", "") {
@@ -107,7 +107,7 @@ func (w *world) want(names ...string) {
 	}
 }
 
-func (w *world) read(name string) string {
+func (w *fixture) read(name string) string {
 	w.t.Helper()
 	data, err := archive.Read(w.t.Context(), w.archive.Store, lib+name, 1<<20)
 	if err != nil {
@@ -116,7 +116,7 @@ func (w *world) read(name string) string {
 	return string(data)
 }
 
-func (w *world) wantNothingWaits() {
+func (w *fixture) wantNoBacklog() {
 	w.t.Helper()
 	left, _, err := w.disk.Unarchived("", 1000)
 	if s := w.keeper.State(); err != nil || len(left) > 0 || s != (State{}) {
@@ -124,46 +124,46 @@ func (w *world) wantNothingWaits() {
 	}
 }
 
-func TestVersionIsArchivedWholeAndListed(t *testing.T) {
+func TestVersionWithAZipIsCompletedAndListed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		defer w.close()
-		w.fetch(lib+"@v/v1.0.0.zip", lib+"@v/v1.1.0.mod")
+		w.storeFiles(lib+"@v/v1.0.0.zip", lib+"@v/v1.1.0.mod")
 		if s := w.keeper.State(); s.Objects != 2 {
 			t.Errorf("%d objects wait, want 2", s.Objects)
 		}
 		time.Sleep(10 * time.Second)
-		w.want("@latest", "@v/list", "@v/v1.0.0.info", "@v/v1.0.0.mod", "@v/v1.0.0.zip", "@v/v1.1.0.mod")
+		w.wantArchived("@latest", "@v/list", "@v/v1.0.0.info", "@v/v1.0.0.mod", "@v/v1.0.0.zip", "@v/v1.1.0.mod")
 		if list := w.read("@v/list"); list != "v1.0.0\n" {
 			t.Errorf("the list is %q: a version without a zip cannot be used", list)
 		}
-		w.wantNothingWaits()
+		w.wantNoBacklog()
 	})
 }
 
-func TestEverythingIsWrittenOnceBehindFailuresAndRestarts(t *testing.T) {
+func TestFilesAreWrittenOnceDespiteFailuresAndRestarts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		defer w.close()
 		w.archive.Is(func(string, string) error { return errors.New("503 Slow Down") })
 		var names []string
 		for i := range 50 {
 			names = append(names, fmt.Sprintf("%s@v/v1.%d.0.zip", lib, i))
 		}
-		w.fetch(names[:25]...)
+		w.storeFiles(names[:25]...)
 		time.Sleep(3 * time.Hour)
 		if s := w.keeper.State(); s.Objects != 25 || s.Oldest < 3*time.Hour || s.Trouble != "503 Slow Down" || s.Since < 2*time.Hour {
 			t.Errorf("the state is %+v, want 25 objects that wait for 3 hours", s)
 		}
-		w.fetch(names[25:]...)
-		w.end()
+		w.storeFiles(names[25:]...)
+		w.stop()
 		w.start()
 		time.Sleep(time.Minute)
 		w.archive.Is(nil)
 		time.Sleep(30 * time.Minute)
-		w.wantNothingWaits()
+		w.wantNoBacklog()
 		for _, name := range names {
 			if n := w.archive.Created()[name]; n != 1 {
 				t.Errorf("%s was written %d times, want once", name, n)
@@ -175,27 +175,27 @@ func TestEverythingIsWrittenOnceBehindFailuresAndRestarts(t *testing.T) {
 	})
 }
 
-func TestOtherNodesWriteWhatTheFirstHasNot(t *testing.T) {
+func TestOtherReplicasArchiveAFileAfterTheTakeoverDelay(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		defer w.close()
 		w.mine = false
-		w.fetch(lib + "@v/v1.0.0.mod")
-		time.Sleep(othersLook - time.Minute)
-		w.want()
-		time.Sleep(2 * sweepEvery)
-		w.want("@v/v1.0.0.mod")
-		w.wantNothingWaits()
+		w.storeFiles(lib + "@v/v1.0.0.mod")
+		time.Sleep(takeoverDelay - time.Minute)
+		w.wantArchived()
+		time.Sleep(2 * sweepInterval)
+		w.wantArchived("@v/v1.0.0.mod")
+		w.wantNoBacklog()
 	})
 }
 
-func TestPurgedVersionLeavesTheArchiveForGood(t *testing.T) {
+func TestPurgedVersionIsDeletedAndNotArchivedAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		defer w.close()
-		w.fetch(lib+"@v/v1.0.0.zip", lib+"@v/v1.1.0.zip")
+		w.storeFiles(lib+"@v/v1.0.0.zip", lib+"@v/v1.1.0.zip")
 		time.Sleep(time.Minute)
 		names, err := purge.Names(module.Version{Path: "example.com/lib", Version: "v1.1.0"})
 		if err == nil {
@@ -205,17 +205,17 @@ func TestPurgedVersionLeavesTheArchiveForGood(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Hour)
-		w.want("@latest", "@v/list", "@v/v1.0.0.info", "@v/v1.0.0.mod", "@v/v1.0.0.zip")
+		w.wantArchived("@latest", "@v/list", "@v/v1.0.0.info", "@v/v1.0.0.mod", "@v/v1.0.0.zip")
 		if list, latest := w.read("@v/list"), w.read("@latest"); list != "v1.0.0\n" || latest != `{"Version":"v1.0.0"}` {
 			t.Errorf("the list is %q and @latest %q, want v1.0.0 alone", list, latest)
 		}
 	})
 }
 
-func TestArchiveThatHangsDelaysNoReaderForLong(t *testing.T) {
+func TestQuickReadsFailFastWhileTheArchiveHangs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		defer w.close()
 		wake := make(chan struct{})
 		w.archive.Is(func(string, string) error { <-wake; return nil })
@@ -223,13 +223,13 @@ func TestArchiveThatHangsDelaysNoReaderForLong(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for i, most := range []time.Duration{quickly, 0} { // once the probe has failed, it is skipped
+		for i, limit := range []time.Duration{quickTimeout, 0} { // once the probe has failed, it is skipped
 			start := time.Now()
 			_, err := w.keeper.Open(t.Context(), zip, false)
-			if took := time.Since(start); err == nil || errors.Is(err, fs.ErrNotExist) || took > most {
-				t.Errorf("read %d: got %v after %v, want trouble within %v", i, err, took, most)
+			if took := time.Since(start); err == nil || errors.Is(err, fs.ErrNotExist) || took > limit {
+				t.Errorf("read %d: got %v after %v, want a failure within %v", i, err, took, limit)
 			}
-			time.Sleep(probeEvery)
+			time.Sleep(probeInterval)
 		}
 		close(wake)
 		time.Sleep(maxBackoff)
@@ -239,12 +239,12 @@ func TestArchiveThatHangsDelaysNoReaderForLong(t *testing.T) {
 	})
 }
 
-func TestVersionsInTheArchiveAreTold(t *testing.T) {
+func TestVersionsListsArchivedVersionsOrTimesOut(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		defer w.close()
-		w.fetch(lib+"@v/v1.0.0.zip", lib+"@v/v1.1.0.zip")
+		w.storeFiles(lib+"@v/v1.0.0.zip", lib+"@v/v1.1.0.zip")
 		time.Sleep(time.Minute)
 		for text, want := range map[string]string{
 			"example.com/lib": "[example.com/lib@v1.0.0 example.com/lib@v1.1.0]", "example.com/lib@v1.1.0": "[example.com/lib@v1.1.0]", "example.com/...": "[example.com/lib@v1.0.0 example.com/lib@v1.1.0]",
@@ -261,53 +261,53 @@ func TestVersionsInTheArchiveAreTold(t *testing.T) {
 		wake := make(chan struct{})
 		w.archive.Is(func(string, string) error { <-wake; return nil })
 		start := time.Now()
-		if got := w.keeper.Versions(t.Context(), modname.Name{Path: "example.com/lib"}); got != nil || time.Since(start) != quickly {
-			t.Errorf("of an archive that hangs: %q after %v", got, time.Since(start))
+		if got := w.keeper.Versions(t.Context(), modname.Name{Path: "example.com/lib"}); got != nil || time.Since(start) != quickTimeout {
+			t.Errorf("hung archive: got %q after %v", got, time.Since(start))
 		}
 		close(wake)
 	})
 }
 
 // Operators are told of an archive that cannot be read, and of its end, though no client asks for anything.
-func TestTroubleIsKnownWithoutClients(t *testing.T) {
+func TestOutageAndRecoveryAreDetectedWithoutClientRequests(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		defer func() { w.close() }()
-		w.end()
+		w.stop()
 		w.archive.Is(func(string, string) error { return errors.New("access denied") })
 		w.start()
-		time.Sleep(2 * quickly)
+		time.Sleep(2 * quickTimeout)
 		if s := w.keeper.State(); s.Trouble != "access denied" {
 			t.Errorf("at the start the state is %+v", s)
 		}
-		for _, trouble := range []string{"", "refused", ""} {
+		for _, failure := range []string{"", "refused", ""} {
 			w.archive.Is(func(string, string) error {
-				if trouble == "" {
+				if failure == "" {
 					return nil
 				}
-				return errors.New(trouble)
+				return errors.New(failure)
 			})
 			time.Sleep(2 * maxBackoff)
-			if s := w.keeper.State(); s.Trouble != trouble || s.Since > 2*maxBackoff {
-				t.Errorf("the state is %+v, want trouble %q", s, trouble)
+			if s := w.keeper.State(); s.Trouble != failure || s.Since > 2*maxBackoff {
+				t.Errorf("the state is %+v, want failure %q", s, failure)
 			}
 		}
 	})
 }
 
-func TestBodyThatStopsEndsWithAnError(t *testing.T) {
+func TestStalledBodyFailsAfterTheStallTimeout(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r, w := io.Pipe()
 		defer w.Close()
 		go w.Write([]byte("begin")) //nolint:errcheck // of a test
-		s := newSteady(r, func() { r.Close() })
+		s := newStallReader(r, func() { r.Close() })
 		defer s.Close()
 		start := time.Now()
 		got, err := io.ReadAll(s)
-		if string(got) != "begin" || cache.ReasonOf(err) != cache.Slow || time.Since(start) != stalled {
-			t.Errorf("got %q, %v after %v, want what came and an error after %v", got, err, time.Since(start), stalled)
+		if string(got) != "begin" || cache.ReasonOf(err) != cache.Slow || time.Since(start) != stallTimeout {
+			t.Errorf("got %q, %v after %v, want the partial data and an error after %v", got, err, time.Since(start), stallTimeout)
 		}
 	})
 }
@@ -316,17 +316,17 @@ func TestBodyThatStopsEndsWithAnError(t *testing.T) {
 func TestConcurrentTileWritesCanFail(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		defer w.close()
 		w.archive.Is(func(string, string) error {
 			time.Sleep(time.Second) // so that the writes overlap
 			return errors.New("503 Slow Down")
 		})
-		r := &reading{ctx: t.Context(), keeper: w.keeper, db: Database{Name: "sum.example.com"}}
+		r := &proofOps{ctx: t.Context(), keeper: w.keeper, db: Database{Name: "sum.example.com"}}
 		var tiles sync.WaitGroup
 		for i := range 8 {
 			tiles.Go(func() {
-				if r.keep(fmt.Sprintf("/tile/8/0/%03d", i), nil) == nil {
+				if r.save(fmt.Sprintf("/tile/8/0/%03d", i), nil) == nil {
 					t.Errorf("tile %d: the write succeeded", i)
 				}
 			})

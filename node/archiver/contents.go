@@ -279,7 +279,7 @@ func (c *Contents) reconcile(ctx context.Context, store archive.Store, seen []ui
 			if failed.Load() != nil {
 				return
 			}
-			ctx, cancel := timed(ctx, 0)
+			ctx, cancel := withTransferTimeout(ctx, 0)
 			defer cancel()
 			if info, err := archive.Read(ctx, store, key+".info", maxInfo); err == nil {
 				c.add(archive.Info{Name: key + ".info", Modified: time.Now()}, provenanceOf(info))

@@ -16,9 +16,9 @@ type metrics struct {
 }
 
 func newMetrics(reg prometheus.Registerer, k *Keeper) *metrics {
-	in := promauto.With(reg)
-	gauge := func(name, help string, of func(State) float64) {
-		in.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 { return of(k.State()) })
+	factory := promauto.With(reg)
+	gauge := func(name, help string, value func(State) float64) {
+		factory.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 { return value(k.State()) })
 	}
 	gauge("ringmod_archive_waiting_objects", "Objects waiting to be archived by this node.", func(s State) float64 { return float64(s.Objects) })
 	gauge("ringmod_archive_waiting_bytes", "Bytes waiting to be archived by this node.", func(s State) float64 { return float64(s.Bytes) })
@@ -31,11 +31,11 @@ func newMetrics(reg prometheus.Registerer, k *Keeper) *metrics {
 	})
 	gauge("ringmod_archive_bad_files", "Archived files that this node found damaged, unreadable or in conflict with a cached copy.", func(s State) float64 { return float64(s.BadFiles) })
 	m := &metrics{
-		written: in.NewCounter(prometheus.CounterOpts{Name: "ringmod_archive_written_total", Help: "Objects written to the archive by this node."}),
-		bytes:   in.NewCounter(prometheus.CounterOpts{Name: "ringmod_archive_written_bytes_total", Help: "Bytes written to the archive by this node."}),
-		reads:   in.NewCounterVec(prometheus.CounterOpts{Name: "ringmod_archive_reads_total", Help: "Archive reads, by result (ok, absent, failed)."}, []string{"result"}),
+		written: factory.NewCounter(prometheus.CounterOpts{Name: "ringmod_archive_written_total", Help: "Objects written to the archive by this node."}),
+		bytes:   factory.NewCounter(prometheus.CounterOpts{Name: "ringmod_archive_written_bytes_total", Help: "Bytes written to the archive by this node."}),
+		reads:   factory.NewCounterVec(prometheus.CounterOpts{Name: "ringmod_archive_reads_total", Help: "Archive reads, by result (ok, absent, failed)."}, []string{"result"}),
 	}
-	counts.Begin(m.reads, "ok", "absent", "failed")
+	counts.Init(m.reads, "ok", "absent", "failed")
 	return m
 }
 

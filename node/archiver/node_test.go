@@ -25,7 +25,7 @@ var libTargets = []string{libZip, libFiles + ".mod", libFiles + ".info", "corp.t
 func TestTransientErrorsAreRetried(t *testing.T) {
 	t.Parallel()
 	for _, failure := range []time.Duration{time.Millisecond, 5 * time.Second} {
-		withSite(t, func(s *site) {
+		withTestNode(t, func(s *testNode) {
 			s.archiveOnly()
 			for _, name := range libTargets {
 				until := time.Now().Add(failure)
@@ -42,11 +42,11 @@ func TestTransientErrorsAreRetried(t *testing.T) {
 	}
 }
 
-func TestOutageIsNotAbsenceAndIsNotRemembered(t *testing.T) {
+func TestOutageIsNotReportedAsAbsenceOrCached(t *testing.T) {
 	t.Parallel()
 	for _, offline := range []bool{false, true} {
-		withSite(t, func(s *site) {
-			s.upstream.off = offline
+		withTestNode(t, func(s *testNode) {
+			s.upstream.offline = offline
 			s.archiveOnly()
 			s.outage()
 			for _, name := range libTargets {
@@ -62,7 +62,7 @@ func TestOutageIsNotAbsenceAndIsNotRemembered(t *testing.T) {
 
 func TestOneFailingFileDoesNotMarkTheArchiveDown(t *testing.T) {
 	t.Parallel()
-	withSite(t, func(s *site) {
+	withTestNode(t, func(s *testNode) {
 		s.archiveOnly()
 		s.archive.Is(func(op, name string) error {
 			if name == libZip || op == "list" {
@@ -83,14 +83,14 @@ func TestOneFailingFileDoesNotMarkTheArchiveDown(t *testing.T) {
 
 func TestCatalogsConfirmAbsenceDuringAnOutage(t *testing.T) {
 	t.Parallel()
-	withSite(t, func(s *site) {
+	withTestNode(t, func(s *testNode) {
 		s.archiveOnly()
 		s.upstream.texts.Store("example.com/m", "public")
 		s.upstream.texts.Store("corp.test/new", "private")
 		s.outage()
 		s.stop()
 		s.start() // the catalog survives
-		time.Sleep(probeEvery)
+		time.Sleep(probeInterval)
 		start := time.Now()
 		s.wantText("example.com/m/@v/v1.0.0.zip", "public")
 		s.wantText("corp.test/new/@v/v1.0.0.zip", "private")
@@ -115,12 +115,12 @@ func TestCatalogsConfirmAbsenceDuringAnOutage(t *testing.T) {
 
 func TestArchivedContentWinsOverAMovedTag(t *testing.T) {
 	t.Parallel()
-	withSite(t, func(s *site) {
+	withTestNode(t, func(s *testNode) {
 		s.archiveOnly()
 		s.upstream.texts.Store(privateLib.Path, "moved")
 		s.outage()
 		s.wantUnknown(libZip)
-		s.archive.Is(func(string, string) error { time.Sleep(2 * quickly); return nil })
+		s.archive.Is(func(string, string) error { time.Sleep(2 * quickTimeout); return nil })
 		time.Sleep(time.Minute)
 		s.wantText(libFiles+".mod", "archived")
 		s.archive.Is(nil)
@@ -130,7 +130,7 @@ func TestArchivedContentWinsOverAMovedTag(t *testing.T) {
 
 func TestCachedCopyThatDiffersIsReplacedAndReported(t *testing.T) {
 	t.Parallel()
-	withSite(t, func(s *site) {
+	withTestNode(t, func(s *testNode) {
 		s.upstream.texts.Store(privateLib.Path, "cached__")
 		s.wantText(libZip, "cached__")
 		_, err := s.archive.Create(s.t.Context(), libZip, archive.Bytes(zipOf(privateLib, "archived"))) // of the same size
@@ -143,7 +143,7 @@ func TestCachedCopyThatDiffersIsReplacedAndReported(t *testing.T) {
 	})
 }
 
-func TestDamagedFileIsRepairedOnlyByItsOwnContent(t *testing.T) {
+func TestDamagedFileIsRepairedOnlyWithItsOriginalContent(t *testing.T) {
 	t.Parallel()
 	for name, damage := range map[string]func(path string) error{
 		libZip:             func(path string) error { return os.Truncate(path, 100) },
@@ -151,7 +151,7 @@ func TestDamagedFileIsRepairedOnlyByItsOwnContent(t *testing.T) {
 		libFiles + ".zip ": os.Remove,
 	} {
 		name = strings.TrimSpace(name)
-		withSite(t, func(s *site) {
+		withTestNode(t, func(s *testNode) {
 			s.archiveOnly()
 			s.must(damage(filepath.Join(s.dir, name)))
 			s.wantUnknown(name)
@@ -176,7 +176,7 @@ func TestDamagedFileIsRepairedOnlyByItsOwnContent(t *testing.T) {
 
 func TestUnmountedDirectoryIsUnavailableAcrossRestarts(t *testing.T) {
 	t.Parallel()
-	withSite(t, func(s *site) {
+	withTestNode(t, func(s *testNode) {
 		s.archiveOnly()
 		s.must(errors.Join(os.Rename(s.dir, s.dir+".away"), os.Mkdir(s.dir, 0o777)))
 		for range 2 {
@@ -194,7 +194,7 @@ func TestUnmountedDirectoryIsUnavailableAcrossRestarts(t *testing.T) {
 
 func TestReadOnlyArchiveIsNeverWritten(t *testing.T) {
 	t.Parallel()
-	withSite(t, func(s *site) {
+	withTestNode(t, func(s *testNode) {
 		s.readOnly = true
 		s.archiveOnly()
 		s.archive.Is(func(op, name string) error {
@@ -209,7 +209,7 @@ func TestReadOnlyArchiveIsNeverWritten(t *testing.T) {
 		if _, err := s.publish("archived"); cache.ReasonOf(err) != cache.Denied {
 			t.Errorf("publishing: got %v, want a refusal", err)
 		}
-		if err := s.keeper.Purge(s.t.Context(), s.order(false)); !errors.Is(err, errReadOnly) {
+		if err := s.keeper.Purge(s.t.Context(), s.writeTombstones(false)); !errors.Is(err, errReadOnly) {
 			t.Errorf("purging: got %v, want errReadOnly", err)
 		}
 		time.Sleep(time.Hour)
@@ -218,7 +218,7 @@ func TestReadOnlyArchiveIsNeverWritten(t *testing.T) {
 
 func TestRefusedDeleteIsReportedAndRetried(t *testing.T) {
 	t.Parallel()
-	withSite(t, func(s *site) {
+	withTestNode(t, func(s *testNode) {
 		s.archiveOnly()
 		s.archive.Is(func(op, _ string) error {
 			if op == "remove" {
@@ -226,7 +226,7 @@ func TestRefusedDeleteIsReportedAndRetried(t *testing.T) {
 			}
 			return nil
 		})
-		tombstones := s.order(false)
+		tombstones := s.writeTombstones(false)
 		if s.keeper.Purge(s.t.Context(), tombstones) == nil || s.keeper.Lift(s.t.Context(), tombstones) == nil {
 			t.Error("the purge or its lift succeeded although the files remain")
 		}
@@ -242,14 +242,14 @@ func TestRefusedDeleteIsReportedAndRetried(t *testing.T) {
 	})
 }
 
-func TestQuickLiftBringsNothingBack(t *testing.T) {
+func TestLiftDoesNotRestorePurgedFilesAndAllowsRepublishing(t *testing.T) {
 	t.Parallel()
-	withSite(t, func(s *site) {
+	withTestNode(t, func(s *testNode) {
 		s.archiveOnly()
 		s.wantText(libFiles+".mod", "archived") // it waits in memory for the disk
-		tombstones := s.order(false)
+		tombstones := s.writeTombstones(false)
 		s.must(errors.Join(s.keeper.Purge(s.t.Context(), tombstones), s.keeper.Lift(s.t.Context(), tombstones)))
-		s.order(true)
+		s.writeTombstones(true)
 		time.Sleep(time.Hour)
 		for _, name := range libTargets {
 			s.wantAbsent(name)
@@ -275,7 +275,7 @@ func TestQuickLiftBringsNothingBack(t *testing.T) {
 
 func TestListKeepsArchivedVersionsDuringAnOutage(t *testing.T) {
 	t.Parallel()
-	withSite(t, func(s *site) {
+	withTestNode(t, func(s *testNode) {
 		s.archiveOnly()
 		s.upstream.texts.Store(privateLib.Path, "upstream")
 		s.wantText("corp.test/lib/@v/list", "v1.0.0")
@@ -326,7 +326,7 @@ func FuzzCatalog(f *testing.F) {
 
 func TestImportThatJoinsAFailingFillUsesItsOwnFile(t *testing.T) {
 	t.Parallel()
-	withSite(t, func(s *site) {
+	withTestNode(t, func(s *testNode) {
 		s.archive.Is(func(string, string) error { time.Sleep(10 * time.Millisecond); return nil })
 		var client sync.WaitGroup
 		client.Go(func() { s.wantAbsent(libZip) })

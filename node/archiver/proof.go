@@ -23,18 +23,18 @@ type Database struct{ Name, Key string }
 // of that name, by letting its own client read it: once as if it knew nothing before, and once after all that was
 // archived before, whose newest tree head the archive keeps. So the archive proves its versions in
 // whatever order they are asked for.
-func (k *Keeper) prove(ctx context.Context, t target.Target) error {
+func (k *Keeper) archiveProofs(ctx context.Context, t target.Target) error {
 	db, m := k.database(t.Path), t.Module()
 	if db.Name == "" {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, bringTime)
+	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
-	r := &reading{ctx: ctx, keeper: k, db: db}
-	if err := r.keep("supported", nil); err != nil { //nolint:contextcheck // it has the one of this lookup
+	r := &proofOps{ctx: ctx, keeper: k, db: db}
+	if err := r.save("supported", nil); err != nil { //nolint:contextcheck // it has the one of this lookup
 		return err
 	}
-	for _, r.chained = range []bool{false, true} {
+	for _, r.fromArchivedHead = range []bool{false, true} {
 		_, err := sumdb.NewClient(r).Lookup(m.Path, m.Version)
 		if failed := r.failed.Load(); failed != nil {
 			return *failed
@@ -48,25 +48,25 @@ func (k *Keeper) prove(ctx context.Context, t target.Target) error {
 }
 
 // reading is what one client of a checksum database reads. It implements sumdb.ClientOps.
-type reading struct {
-	ctx     context.Context //nolint:containedctx // of one lookup
-	keeper  *Keeper
-	db      Database
-	chained bool                  // it goes on from the tree head in the archive
-	failed  atomic.Pointer[error] // what the archive has failed with
+type proofOps struct {
+	ctx              context.Context //nolint:containedctx // of one lookup
+	keeper           *Keeper
+	db               Database
+	fromArchivedHead bool                  // it goes on from the tree head in the archive
+	failed           atomic.Pointer[error] // what the archive has failed with
 }
 
-func (r *reading) name(file string) string {
+func (r *proofOps) name(file string) string {
 	return "sumdb/" + r.db.Name + "/" + strings.TrimPrefix(file, "/")
 }
 
 // keep writes a file of the database, unless it is known to be there.
-func (r *reading) keep(file string, data []byte) error {
+func (r *proofOps) save(file string, data []byte) error {
 	name := r.name(file)
 	if r.keeper.proofs.Contains(name) {
 		return nil
 	}
-	ctx, cancel := timed(r.ctx, int64(len(data)))
+	ctx, cancel := withTransferTimeout(r.ctx, int64(len(data)))
 	defer cancel()
 	if _, err := r.keeper.store.Create(ctx, name, archive.Bytes(data)); err != nil {
 		r.failed.Store(&err)
@@ -76,7 +76,7 @@ func (r *reading) keep(file string, data []byte) error {
 	return nil
 }
 
-func (r *reading) ReadRemote(path string) ([]byte, error) {
+func (r *proofOps) ReadRemote(path string) ([]byte, error) {
 	t, err := target.Parse(r.name(path))
 	if err != nil {
 		return nil, err
@@ -90,17 +90,17 @@ func (r *reading) ReadRemote(path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return data, r.keep(path, data)
+	return data, r.save(path, data)
 }
 
-func (r *reading) ReadConfig(file string) ([]byte, error) {
+func (r *proofOps) ReadConfig(file string) ([]byte, error) {
 	switch {
 	case file == "key":
 		return []byte(r.db.Key), nil
-	case !r.chained:
+	case !r.fromArchivedHead:
 		return nil, nil
 	}
-	ctx, cancel := timed(r.ctx, 0)
+	ctx, cancel := withTransferTimeout(r.ctx, 0)
 	defer cancel()
 	head, err := archive.Read(ctx, r.keeper.store, r.name("latest"), maxText)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -112,16 +112,16 @@ func (r *reading) ReadConfig(file string) ([]byte, error) {
 	return head, err
 }
 
-func (r *reading) WriteConfig(_ string, old, head []byte) error {
-	if !r.chained {
+func (r *proofOps) WriteConfig(_ string, old, head []byte) error {
+	if !r.fromArchivedHead {
 		return nil
 	}
-	ctx, cancel := timed(r.ctx, 0)
+	ctx, cancel := withTransferTimeout(r.ctx, 0)
 	defer cancel()
 	conflict := false
-	err := r.keeper.store.Update(ctx, r.name("latest"), func(now []byte) []byte {
-		if conflict = !bytes.Equal(now, old) && !bytes.Equal(now, head); conflict {
-			return now
+	err := r.keeper.store.Update(ctx, r.name("latest"), func(current []byte) []byte {
+		if conflict = !bytes.Equal(current, old) && !bytes.Equal(current, head); conflict {
+			return current
 		}
 		return head
 	})
@@ -136,12 +136,12 @@ func (r *reading) WriteConfig(_ string, old, head []byte) error {
 }
 
 // ReadCache implements sumdb.ClientOps: all is read anew, so that all is written.
-func (r *reading) ReadCache(string) ([]byte, error) { return nil, fs.ErrNotExist }
+func (r *proofOps) ReadCache(string) ([]byte, error) { return nil, fs.ErrNotExist }
 
-func (r *reading) WriteCache(string, []byte) {}
+func (r *proofOps) WriteCache(string, []byte) {}
 
-func (r *reading) Log(msg string) { r.keeper.log.DebugContext(r.ctx, "reading proofs", "text", msg) }
+func (r *proofOps) Log(msg string) { r.keeper.log.DebugContext(r.ctx, "reading proofs", "text", msg) }
 
-func (r *reading) SecurityError(msg string) {
+func (r *proofOps) SecurityError(msg string) {
 	r.keeper.log.ErrorContext(r.ctx, "archived proof conflicts with the checksum database", "err", fmt.Errorf("%s", msg))
 }

@@ -31,7 +31,7 @@ type deletion struct {
 	tombstone purge.Tombstone
 	due       time.Time
 	failures  int
-	ordered   bool // on this node
+	local     bool // on this node
 }
 
 // deletions holds the pending deletions by name.
@@ -46,7 +46,7 @@ func (d *deletions) add(next deletion) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	old, ok := d.pending[next.tombstone.Name]
-	if !ok || old.tombstone.Epoch < next.tombstone.Epoch || old.tombstone.Epoch == next.tombstone.Epoch && next.ordered {
+	if !ok || old.tombstone.Epoch < next.tombstone.Epoch || old.tombstone.Epoch == next.tombstone.Epoch && next.local {
 		d.pending[next.tombstone.Name] = next
 		d.wake.Notify()
 	}
@@ -57,12 +57,12 @@ func (d *deletions) take() (due []deletion, delay time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	delay = time.Hour
-	for name, each := range d.pending {
-		if left := time.Until(each.due); left > 0 {
+	for name, del := range d.pending {
+		if left := time.Until(del.due); left > 0 {
 			delay = min(delay, left)
 			continue
 		}
-		due = append(due, each)
+		due = append(due, del)
 		delete(d.pending, name)
 	}
 	return due, delay
@@ -73,7 +73,7 @@ func (k *Keeper) Purge(ctx context.Context, tombstones []purge.Tombstone) error 
 	err := k.deleteNow(ctx, tombstones, func(context.Context, purge.Tombstone) error { return nil })
 	if err != nil && !k.cfg.ReadOnly {
 		for _, t := range tombstones {
-			k.deletions.add(deletion{tombstone: t, due: time.Now(), ordered: true})
+			k.deletions.add(deletion{tombstone: t, due: time.Now(), local: true})
 		}
 	}
 	return err
@@ -113,9 +113,9 @@ func (k *Keeper) deleteNow(ctx context.Context, tombstones []purge.Tombstone, th
 func (k *Keeper) watchPurges(ctx context.Context) {
 	for seq := uint64(0); ctx.Err() == nil; {
 		changed := k.cfg.Purges.Changed()
-		var news []purge.Tombstone
-		news, seq = k.cfg.Purges.Since(seq)
-		for _, t := range news {
+		var updates []purge.Tombstone
+		updates, seq = k.cfg.Purges.Since(seq)
+		for _, t := range updates {
 			k.forget(t.Name)
 			if !t.Lifted && !k.cfg.ReadOnly {
 				k.deletions.add(deletion{tombstone: t, due: time.Now().Add(purgeCheckDelay)})
@@ -133,10 +133,10 @@ func (k *Keeper) deletePurged(ctx context.Context) {
 		for _, d := range due {
 			name := d.tombstone.Name
 			delete(failing, name)
-			if !k.inForce(d.tombstone) {
+			if !k.isActive(d.tombstone) {
 				continue
 			}
-			if _, err := within(ctx, k, purgeTimeout, func(ctx context.Context) (any, error) { return nil, k.delete(ctx, d.tombstone, d.ordered) }); err != nil {
+			if _, err := within(ctx, k, purgeTimeout, func(ctx context.Context) (any, error) { return nil, k.delete(ctx, d.tombstone, d.local) }); err != nil {
 				k.deleting.failed(ctx, err)
 				failing[name] = true
 				d.due, d.failures = time.Now().Add(backoff.Delay(d.failures)), d.failures+1
@@ -144,20 +144,20 @@ func (k *Keeper) deletePurged(ctx context.Context) {
 			}
 		}
 		if len(failing) == 0 {
-			k.deleting.worked(ctx)
+			k.deleting.succeeded(ctx)
 		}
 		wait(ctx, k.deletions.wake, delay)
 	}
 }
 
-func (k *Keeper) inForce(t purge.Tombstone) bool {
-	now, _ := k.cfg.Purges.Get(t.Name)
-	return !now.Lifted && k.cfg.Purges.Purged(t.Name.Name)
+func (k *Keeper) isActive(t purge.Tombstone) bool {
+	current, _ := k.cfg.Purges.Get(t.Name)
+	return !current.Lifted && k.cfg.Purges.Purged(t.Name.Name)
 }
 
 // delete removes the files that t covers and takes their versions out of the module's list.
 // ordered says that an operator gave the order on this node, so any fence is from an earlier purge.
-func (k *Keeper) delete(ctx context.Context, t purge.Tombstone, ordered bool) error {
+func (k *Keeper) delete(ctx context.Context, t purge.Tombstone, local bool) error {
 	names, err := k.covered(ctx, t.Name)
 	if err != nil || k.cfg.ReadOnly && len(names) == 0 {
 		return err
@@ -167,7 +167,7 @@ func (k *Keeper) delete(ctx context.Context, t purge.Tombstone, ordered bool) er
 	switch {
 	case err != nil:
 		return err
-	case !k.inForce(t), lifted >= t.Epoch && !ordered:
+	case !k.isActive(t), lifted >= t.Epoch && !local:
 		return nil
 	case lifted >= t.Epoch:
 		if err := k.store.Update(ctx, fenceName(t.Name), func([]byte) []byte { return []byte("0\n") }); err != nil {
@@ -211,7 +211,7 @@ func (k *Keeper) covered(ctx context.Context, n purge.Name) (names []string, err
 			names = append(names, file.Name)
 		}
 	}
-	if t, invalid := target.Parse(n.Name); invalid == nil && len(names) == 0 {
+	if t, parseErr := target.Parse(n.Name); parseErr == nil && len(names) == 0 {
 		if h1, err := k.files.Recorded(ctx, t); err != nil || h1 != "" {
 			return []string{n.Name}, err
 		}
@@ -229,7 +229,7 @@ func fenceName(n purge.Name) string {
 }
 
 func (k *Keeper) fence(ctx context.Context, n purge.Name) (epoch uint64, err error) {
-	data, err := archive.Read(ctx, k.store, fenceName(n), readWhole)
+	data, err := archive.Read(ctx, k.store, fenceName(n), maxBuffered)
 	if errors.Is(err, fs.ErrNotExist) {
 		return 0, nil
 	}
@@ -245,6 +245,6 @@ func (k *Keeper) forget(n purge.Name) {
 		}
 	}
 	k.problems.removeFunc(func(name string) bool { return covers(n, name) })
-	k.listed.kept.Purge()
+	k.listings.cache.Purge()
 	k.texts.Purge()
 }

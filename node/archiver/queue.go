@@ -21,7 +21,7 @@ type job struct {
 	due   time.Time
 	tries int
 	// unsure: the archive may have them, from another node or from before a restart.
-	unsure bool
+	maybeArchived bool
 }
 
 // keyOf returns the key of a file's job.
@@ -33,7 +33,7 @@ type queue struct {
 
 	mu      sync.Mutex
 	byKey   map[string]*job
-	waiting jobs
+	waiting jobHeap
 	running map[*job]bool
 }
 
@@ -42,14 +42,14 @@ func newQueue() *queue {
 }
 
 // isFull reports whether more than half of the room is taken.
-func (q *queue) isFull() bool {
+func (q *queue) isHalfFull() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return len(q.byKey) > maxJobs/2
 }
 
 // add has a file written, unless there is no room. One that is being written is left as it is.
-func (q *queue) add(e store.Entry, due time.Time, unsure bool) (ok bool) {
+func (q *queue) add(e store.Entry, due time.Time, maybeArchived bool) (ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for running := range q.running {
@@ -63,12 +63,12 @@ func (q *queue) add(e store.Entry, due time.Time, unsure bool) (ok bool) {
 		if len(q.byKey) >= maxJobs {
 			return false
 		}
-		j = &job{key: key, files: map[string]store.Entry{}, due: due, unsure: unsure}
+		j = &job{key: key, files: map[string]store.Entry{}, due: due, maybeArchived: maybeArchived}
 		q.byKey[key] = j
 		heap.Push(&q.waiting, j)
 	}
 	j.files[e.Name] = e
-	j.unsure = j.unsure || unsure
+	j.maybeArchived = j.maybeArchived || maybeArchived
 	q.wake.Notify()
 	return true
 }
@@ -112,11 +112,11 @@ func (q *queue) take() (next *job, pause time.Duration) {
 }
 
 // done ends a job. One that has failed comes back after a pause.
-func (q *queue) done(j *job, again time.Duration) {
+func (q *queue) done(j *job, retryAfter time.Duration) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	delete(q.running, j)
-	if again == 0 {
+	if retryAfter == 0 {
 		return
 	}
 	if newer := q.byKey[j.key]; newer != nil { // more of it has come meanwhile
@@ -125,10 +125,10 @@ func (q *queue) done(j *job, again time.Duration) {
 				newer.files[name] = e
 			}
 		}
-		newer.unsure = true
+		newer.maybeArchived = true
 		return
 	}
-	j.tries, j.unsure, j.due = j.tries+1, true, time.Now().Add(again)
+	j.tries, j.maybeArchived, j.due = j.tries+1, true, time.Now().Add(retryAfter)
 	q.byKey[j.key] = j
 	heap.Push(&q.waiting, j)
 	q.wake.Notify()
@@ -154,15 +154,15 @@ func (q *queue) state() State {
 }
 
 // jobs is a heap, the one that is due first in front.
-type jobs []*job
+type jobHeap []*job
 
-func (h *jobs) Len() int           { return len(*h) }
-func (h *jobs) Less(a, b int) bool { return (*h)[a].due.Before((*h)[b].due) }
-func (h *jobs) Swap(a, b int)      { (*h)[a], (*h)[b] = (*h)[b], (*h)[a] }
+func (h *jobHeap) Len() int           { return len(*h) }
+func (h *jobHeap) Less(a, b int) bool { return (*h)[a].due.Before((*h)[b].due) }
+func (h *jobHeap) Swap(a, b int)      { (*h)[a], (*h)[b] = (*h)[b], (*h)[a] }
 
-func (h *jobs) Push(x any) { *h = append(*h, x.(*job)) } //nolint:errcheck,forcetypeassert // see take
+func (h *jobHeap) Push(x any) { *h = append(*h, x.(*job)) } //nolint:errcheck,forcetypeassert // see take
 
-func (h *jobs) Pop() any {
+func (h *jobHeap) Pop() any {
 	last := len(*h) - 1
 	j := (*h)[last]
 	(*h)[last] = nil

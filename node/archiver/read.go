@@ -19,12 +19,12 @@ import (
 
 // Time limits of a read, including retries.
 const (
-	quickly   = time.Second      // until the first byte, while another source remains
-	patiently = 10 * time.Second // until the first byte, when the answer depends on the archive
-	stalled   = 10 * time.Second // between later bytes
+	quickTimeout = time.Second      // until the first byte, while another source remains
+	slowTimeout  = 10 * time.Second // until the first byte, when the answer depends on the archive
+	stallTimeout = 10 * time.Second // between later bytes
 
 	quickAttempts = 3
-	readWhole     = 64 << 10 // files up to this size are buffered, so that retries cover their body
+	maxBuffered   = 64 << 10 // files up to this size are buffered, so that retries cover their body
 )
 
 var (
@@ -34,12 +34,12 @@ var (
 
 // Open returns an immutable object that is still to be verified, with its recorded hash in H1.
 // fs.ErrNotExist confirms absence. While the archive is down, only patient calls contact it.
-func (k *Keeper) Open(ctx context.Context, t target.Target, patient bool) (*cache.Object, error) {
+func (k *Keeper) Open(ctx context.Context, t target.Target, required bool) (*cache.Object, error) {
 	type result struct {
 		file *archive.Object // nil if absent
 		h1   string
 	}
-	got, err := read(ctx, k, t.String(), patient, func(ctx context.Context) (r result, err error) {
+	got, err := read(ctx, k, t.String(), required, func(ctx context.Context) (r result, err error) {
 		if k.database(t.Path).Name == "" {
 			if r.h1, err = k.files.Recorded(ctx, t); err != nil {
 				return r, err
@@ -75,7 +75,7 @@ func (k *Keeper) Refuse(ctx context.Context, t target.Target, cause error) {
 // Hash returns the hash that the archive has fixed for a go.mod or zip. It returns "" if the file
 // is absent.
 func (k *Keeper) Hash(ctx context.Context, t target.Target) (string, error) {
-	h1, err := within(ctx, k, bringTime, func(ctx context.Context) (string, error) { return k.files.Hash(ctx, t) })
+	h1, err := within(ctx, k, fetchTimeout, func(ctx context.Context) (string, error) { return k.files.Hash(ctx, t) })
 	if errors.Is(err, archivefile.ErrDamaged) {
 		return "", &cache.Error{Reason: cache.Mismatch, Source: "archive", Text: t.String() + " is damaged in the archive and its hash is unknown: " +
 			"restore it from a backup, or delete it there and repeat the import"}
@@ -99,26 +99,26 @@ func unavailable(err error) error {
 }
 
 // read runs do for a client. A failure does not mark the archive down; it only triggers the probe.
-func read[T any](ctx context.Context, k *Keeper, name string, patient bool, do func(context.Context) (T, error), late func(T)) (value T, err error) {
-	why, downFor := k.reading.now()
-	limit, attempts := quickly, quickAttempts
+func read[T any](ctx context.Context, k *Keeper, name string, required bool, do func(context.Context) (T, error), late func(T)) (value T, err error) {
+	reason, downFor := k.reading.status()
+	limit, attempts := quickTimeout, quickAttempts
 	switch {
-	case patient && downFor < patiently-quickly:
-		limit, attempts = patiently-downFor, 0
-	case !patient && why != "":
-		return value, unavailable(errDown(why))
+	case required && downFor < slowTimeout-quickTimeout:
+		limit, attempts = slowTimeout-downFor, 0
+	case !required && reason != "":
+		return value, unavailable(errDown(reason))
 	}
 	value, err = retry(ctx, k, limit, attempts, do, late)
 	k.metrics.read(err)
-	answered := err == nil || errors.Is(err, fs.ErrNotExist)
-	if answered == (why != "") {
+	conclusive := err == nil || errors.Is(err, fs.ErrNotExist)
+	if conclusive == (reason != "") {
 		k.recheck.Notify()
 	}
-	if answered {
+	if conclusive {
 		k.problems.remove(name)
 		return value, err
 	}
-	if down, _ := k.reading.now(); patient && down == "" && ctx.Err() == nil {
+	if down, _ := k.reading.status(); required && down == "" && ctx.Err() == nil {
 		k.problems.add(name, err)
 	}
 	return value, unavailable(err)
@@ -140,7 +140,7 @@ func retry[T any](ctx context.Context, k *Keeper, limit time.Duration, attempts 
 			}
 		})
 		cancel()
-		if errors.Is(err, work.ErrLate) {
+		if errors.Is(err, work.ErrTimeout) {
 			return value, errSlow
 		}
 		delay := readBackoff.Delay(n - 1)
@@ -161,12 +161,12 @@ func within[T any](ctx context.Context, k *Keeper, limit time.Duration, do func(
 
 // open opens a file whose body outlives ctx. Small files are read completely.
 func (k *Keeper) open(ctx context.Context, name string) (*archive.Object, error) {
-	reading, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	readCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	detach := context.AfterFunc(ctx, cancel)
-	file, err := k.store.Open(reading, name)
-	if err == nil && file.Size > readWhole {
+	file, err := k.store.Open(readCtx, name)
+	if err == nil && file.Size > maxBuffered {
 		detach()
-		file.Body = newSteady(file.Body, cancel)
+		file.Body = newStallReader(file.Body, cancel)
 		return file, nil
 	}
 	defer cancel()
@@ -182,21 +182,21 @@ func (k *Keeper) open(ctx context.Context, name string) (*archive.Object, error)
 }
 
 const (
-	probed     = ".ringmod/probe" // never exists
-	probeEvery = 15 * time.Second
+	probeName     = ".ringmod/probe" // never exists
+	probeInterval = 15 * time.Second
 )
 
 // probe alone decides whether the archive is down. It runs periodically, and early when a read
 // contradicts the current state.
 func (k *Keeper) probe(ctx context.Context) {
 	for ctx.Err() == nil {
-		_, err := retry(ctx, k, patiently, quickAttempts+2, func(ctx context.Context) ([]byte, error) {
-			return archive.Read(ctx, k.store, probed, readWhole)
+		_, err := retry(ctx, k, slowTimeout, quickAttempts+2, func(ctx context.Context) ([]byte, error) {
+			return archive.Read(ctx, k.store, probeName, maxBuffered)
 		}, nil)
-		delay := probeEvery
+		delay := probeInterval
 		if err == nil || errors.Is(err, fs.ErrNotExist) {
-			k.reading.worked(ctx)
-			k.mark(ctx)
+			k.reading.succeeded(ctx)
+			k.createMarker(ctx)
 		} else {
 			k.reading.failed(ctx, err)
 			delay = min(delay, k.reading.pause())
@@ -207,14 +207,14 @@ func (k *Keeper) probe(ctx context.Context) {
 }
 
 // mark creates the marker of a new directory archive, so that it is protected before the first write.
-func (k *Keeper) mark(ctx context.Context) {
+func (k *Keeper) createMarker(ctx context.Context) {
 	if k.cfg.ReadOnly || !k.store.mountable || k.catalog.contains(factMarked) {
 		return
 	}
-	if _, err := within(ctx, k, patiently, func(ctx context.Context) (any, error) { return nil, k.store.check(ctx, true) }); err != nil {
+	if _, err := within(ctx, k, slowTimeout, func(ctx context.Context) (any, error) { return nil, k.store.check(ctx, true) }); err != nil {
 		k.writing.failed(ctx, err)
 	} else {
-		k.writing.worked(ctx)
+		k.writing.succeeded(ctx)
 	}
 }
 

@@ -20,13 +20,13 @@ const (
 )
 
 // scans lists the whole archive into the catalog, at startup and then periodically.
-func (k *Keeper) scans(ctx context.Context) {
+func (k *Keeper) scanLoop(ctx context.Context) {
 	for failures := 0; ctx.Err() == nil; {
 		files, err := k.scan(ctx)
 		delay := min(max(minScanInterval, time.Duration(files)*scanIntervalPerFile), maxScanInterval)
 		if err != nil {
 			k.log.DebugContext(ctx, "cannot list the archive, retrying", "err", err)
-			delay = work.Backoff{Min: time.Second, Max: max(probeEvery, time.Duration(files)*scanIntervalPerFile)}.Delay(failures)
+			delay = work.Backoff{Min: time.Second, Max: max(probeInterval, time.Duration(files)*scanIntervalPerFile)}.Delay(failures)
 			failures++
 		} else {
 			failures = 0

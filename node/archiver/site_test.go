@@ -30,7 +30,7 @@ import (
 )
 
 // site is a real node with a directory archive that can fail. Modules below corp.test are private.
-type site struct {
+type testNode struct {
 	t         *testing.T
 	dir, data string // of the archive and the node
 	archive   *archivetest.Moody
@@ -47,15 +47,15 @@ type site struct {
 }
 
 // withSite runs test in a synctest bubble.
-func withSite(t *testing.T, test func(s *site)) {
+func withTestNode(t *testing.T, test func(s *testNode)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		s := &site{t: t, dir: t.TempDir(), data: t.TempDir(), upstream: &fakeUpstream{}, purges: purge.NewSet()}
-		place, err := archive.Open(archive.Config{URL: "file://" + s.dir})
+		s := &testNode{t: t, dir: t.TempDir(), data: t.TempDir(), upstream: &fakeUpstream{}, purges: purge.NewSet()}
+		dirStore, err := archive.Open(archive.Config{URL: "file://" + s.dir})
 		if err != nil {
 			t.Fatal(err)
 		}
-		s.archive = &archivetest.Moody{Store: place}
+		s.archive = &archivetest.Moody{Store: dirStore}
 		s.start()
 		defer func() { s.stop() }()
 		test(s)
@@ -66,7 +66,7 @@ type readyPurges struct{ *purge.Set }
 
 func (readyPurges) Wait(context.Context) error { return nil }
 
-func (s *site) start() {
+func (s *testNode) start() {
 	var err error
 	if s.disk, err = store.OpenDisk(store.DiskConfig{Dir: s.data, Purged: s.purges.Purged, Archive: "file://" + s.dir}); err != nil {
 		s.t.Fatal(err)
@@ -93,7 +93,7 @@ func (s *site) start() {
 }
 
 // replaceDisk restarts the node with an empty data directory.
-func (s *site) replaceDisk() {
+func (s *testNode) replaceDisk() {
 	s.stop()
 	s.data = s.t.TempDir()
 	s.start()
@@ -101,11 +101,11 @@ func (s *site) replaceDisk() {
 
 // fakeUpstream serves the same text for every version of the modules that were set.
 type fakeUpstream struct {
-	texts sync.Map // by module path
-	off   bool
+	texts   sync.Map // by module path
+	offline bool
 }
 
-func (u *fakeUpstream) Offline() bool { return u.off }
+func (u *fakeUpstream) Offline() bool { return u.offline }
 
 func (u *fakeUpstream) Fetch(ctx context.Context, t target.Target, _ origin.Validators) (*origin.Response, error) {
 	text, ok := u.texts.Load(t.Path)
@@ -140,7 +140,7 @@ const (
 	libZip   = libFiles + ".zip"
 )
 
-func (s *site) get(name string) (string, error) {
+func (s *testNode) get(name string) (string, error) {
 	obj, err := s.node.Get(s.t.Context(), cache.Request{Target: target.MustParse(name), Whole: true})
 	if err != nil {
 		return "", err
@@ -150,14 +150,14 @@ func (s *site) get(name string) (string, error) {
 	return string(data), err
 }
 
-func (s *site) wantText(name, text string) {
+func (s *testNode) wantText(name, text string) {
 	s.t.Helper()
 	if got, err := s.get(name); err != nil || !strings.Contains(got, text) {
 		s.t.Errorf("%s: got %.60q, %v; want content with %q", name, got, err, text)
 	}
 }
 
-func (s *site) wantUnknown(name string) {
+func (s *testNode) wantUnknown(name string) {
 	s.t.Helper()
 	_, err := s.get(name)
 	if e, ok := errors.AsType[*cache.Error](err); !ok || e.Reason.Absent() || e.Source != "archive" {
@@ -165,21 +165,21 @@ func (s *site) wantUnknown(name string) {
 	}
 }
 
-func (s *site) wantAbsent(name string) {
+func (s *testNode) wantAbsent(name string) {
 	s.t.Helper()
 	if _, err := s.get(name); err == nil || !cache.ReasonOf(err).Absent() {
 		s.t.Errorf("%s: got %v, want absence", name, err)
 	}
 }
 
-func (s *site) publish(text string) (ringmodv1.PublishOutcome, error) {
+func (s *testNode) publish(text string) (ringmodv1.PublishOutcome, error) {
 	content := zipOf(privateLib, text)
 	resp, err := s.publisher.Publish(s.t.Context(), privateLib, bytes.NewReader(content), int64(len(content)))
 	return resp.GetOutcome(), err
 }
 
 // archiveOnly leaves privateLib with the text "archived" in the archive and nowhere else.
-func (s *site) archiveOnly() {
+func (s *testNode) archiveOnly() {
 	s.t.Helper()
 	if _, err := s.publish("archived"); err != nil {
 		s.t.Fatal(err)
@@ -189,16 +189,16 @@ func (s *site) archiveOnly() {
 
 var errSlowDown = errors.New("503 SlowDown")
 
-func (s *site) outage() { s.archive.Is(func(string, string) error { return errSlowDown }) }
+func (s *testNode) outage() { s.archive.Is(func(string, string) error { return errSlowDown }) }
 
-func (s *site) must(err error) {
+func (s *testNode) must(err error) {
 	s.t.Helper()
 	if err != nil {
 		s.t.Fatal(err)
 	}
 }
 
-func (s *site) order(lift bool) []purge.Tombstone {
+func (s *testNode) writeTombstones(lift bool) []purge.Tombstone {
 	s.t.Helper()
 	names, err := purge.Names(privateLib)
 	s.must(err)

@@ -12,62 +12,62 @@ import (
 
 // steady reads on a goroutine of its own, so that a reader is told when an archive hangs: a
 // folder of another machine cannot be interrupted.
-type steady struct {
+type stallReader struct {
 	free, full chan []byte
-	ended      chan struct{} // by Close
+	closed     chan struct{} // by Close
 	cancel     func()
 	err        error  // why there is no more in full, once that is closed
 	buf, rest  []byte // what is being read
 }
 
 const (
-	steadyBuffers = 4
-	steadyBuffer  = 128 << 10
+	readaheadBuffers    = 4
+	readaheadBufferSize = 128 << 10
 )
 
-func newSteady(body io.ReadCloser, cancel context.CancelFunc) *steady {
-	s := &steady{free: make(chan []byte, steadyBuffers), full: make(chan []byte, steadyBuffers), ended: make(chan struct{})}
-	s.cancel = sync.OnceFunc(func() { close(s.ended); cancel() })
-	for range steadyBuffers {
-		s.free <- make([]byte, steadyBuffer)
+func newStallReader(body io.ReadCloser, cancel context.CancelFunc) *stallReader {
+	s := &stallReader{free: make(chan []byte, readaheadBuffers), full: make(chan []byte, readaheadBuffers), closed: make(chan struct{})}
+	s.cancel = sync.OnceFunc(func() { close(s.closed); cancel() })
+	for range readaheadBuffers {
+		s.free <- make([]byte, readaheadBufferSize)
 	}
 	go s.pump(body)
 	return s
 }
 
-func (s *steady) pump(body io.ReadCloser) {
+func (s *stallReader) pump(body io.ReadCloser) {
 	defer body.Close()
 	defer close(s.full)
 	for {
 		select {
 		case buf := <-s.free:
-			n, err := body.Read(buf[:steadyBuffer])
+			n, err := body.Read(buf[:readaheadBufferSize])
 			s.full <- buf[:n] // there are no more buffers than that has room for
 			if err != nil {
 				s.err = err
 				return
 			}
-		case <-s.ended:
+		case <-s.closed:
 			s.err = fs.ErrClosed
 			return
 		}
 	}
 }
 
-func (s *steady) Read(p []byte) (int, error) {
+func (s *stallReader) Read(p []byte) (int, error) {
 	for len(s.rest) == 0 {
 		if s.buf != nil {
 			s.free <- s.buf
 			s.buf = nil
 		}
-		timer := time.NewTimer(stalled)
+		timer := time.NewTimer(stallTimeout)
 		select {
-		case some, more := <-s.full:
+		case buf, ok := <-s.full:
 			timer.Stop()
-			if !more {
+			if !ok {
 				return 0, s.err
 			}
-			s.buf, s.rest = some, some
+			s.buf, s.rest = buf, buf
 		case <-timer.C:
 			return 0, &cache.Error{Reason: cache.Slow, Source: "archive", Text: errSlow.Error(), Err: errSlow}
 		}
@@ -77,7 +77,7 @@ func (s *steady) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-func (s *steady) Close() error {
+func (s *stallReader) Close() error {
 	s.cancel()
 	return nil
 }

@@ -17,40 +17,40 @@ import (
 // What the archive says of lists and the like is remembered for a moment, that it has none too:
 // a go command asks for all that a path may mean.
 const (
-	textFor   = 30 * time.Second
-	textsKept = 4096
+	textTTL       = 30 * time.Second
+	textCacheSize = 4096
 )
 
 // texts are lists and @latest as they were read last.
-type texts struct{ *lru.Cache[string, text] }
+type textCache struct{ *lru.Cache[string, textEntry] }
 
-type text struct {
-	data []byte // nil = there is none
-	read time.Time
+type textEntry struct {
+	data   []byte // nil = there is none
+	readAt time.Time
 }
 
-func newTexts() *texts {
-	kept, _ := lru.New[string, text](textsKept)
-	return &texts{kept}
+func newTextCache() *textCache {
+	c, _ := lru.New[string, textEntry](textCacheSize)
+	return &textCache{c}
 }
 
 // load returns the text remembered under name if it is recent and was read at since or later. Otherwise it
 // calls read and remembers the result.
-func (t *texts) load(name string, since time.Time, read func() ([]byte, error)) ([]byte, error) {
+func (t *textCache) load(name string, since time.Time, read func() ([]byte, error)) ([]byte, error) {
 	now := time.Now()
-	if known, ok := t.Get(name); ok && now.Sub(known.read) < textFor && !known.read.Before(since) {
-		return known.data, nil
+	if entry, ok := t.Get(name); ok && now.Sub(entry.readAt) < textTTL && !entry.readAt.Before(since) {
+		return entry.data, nil
 	}
 	data, err := read()
 	if err != nil {
 		return nil, err
 	}
-	t.Add(name, text{data, now})
+	t.Add(name, textEntry{data, now})
 	return data, nil
 }
 
 // forget is for a module of which there is something new.
-func (t *texts) forget(path string) {
+func (t *textCache) forget(path string) {
 	for _, kind := range []target.Kind{target.List, target.Latest} {
 		if name, err := target.ForModule(path, kind); err == nil {
 			t.Remove(name.String())
@@ -67,12 +67,12 @@ func (k *Keeper) Text(ctx context.Context, t target.Target, since time.Time) []b
 
 // ReadText returns a list, an @latest or another small file, as archived at since or later. Its
 // errors are those of Open.
-func (k *Keeper) ReadText(ctx context.Context, t target.Target, since time.Time, patient bool) ([]byte, error) {
+func (k *Keeper) ReadText(ctx context.Context, t target.Target, since time.Time, required bool) ([]byte, error) {
 	if t.Kind != target.List && t.Kind != target.Latest {
-		return k.text(ctx, t.String(), patient)
+		return k.readSmall(ctx, t.String(), required)
 	}
 	data, err := k.texts.load(t.String(), since, func() ([]byte, error) {
-		data, err := k.text(ctx, t.String(), patient)
+		data, err := k.readSmall(ctx, t.String(), required)
 		if errors.Is(err, fs.ErrNotExist) { // absence is remembered too
 			return nil, nil
 		}
@@ -85,10 +85,10 @@ func (k *Keeper) ReadText(ctx context.Context, t target.Target, since time.Time,
 }
 
 // Files returns the names of all files of a module's versions, as archived at since or later.
-func (k *Keeper) Files(ctx context.Context, path string, since time.Time, patient bool) ([]string, error) {
+func (k *Keeper) Files(ctx context.Context, path string, since time.Time, required bool) ([]string, error) {
 	prefix := modname.Name{Path: path}.Escaped() + "/@v/"
 	data, err := k.texts.load(prefix, since, func() ([]byte, error) {
-		return read(ctx, k, prefix, patient, func(ctx context.Context) (names []byte, _ error) {
+		return read(ctx, k, prefix, required, func(ctx context.Context) (names []byte, _ error) {
 			for file, err := range k.store.List(ctx, prefix, "") {
 				if err != nil {
 					return nil, err
@@ -101,19 +101,19 @@ func (k *Keeper) Files(ctx context.Context, path string, since time.Time, patien
 	return strings.Fields(string(data)), err
 }
 
-func (k *Keeper) text(ctx context.Context, name string, patient bool) ([]byte, error) {
-	return read(ctx, k, name, patient, func(ctx context.Context) ([]byte, error) { return archive.Read(ctx, k.store, name, maxText) }, nil)
+func (k *Keeper) readSmall(ctx context.Context, name string, required bool) ([]byte, error) {
+	return read(ctx, k, name, required, func(ctx context.Context) ([]byte, error) { return archive.Read(ctx, k.store, name, maxText) }, nil)
 }
 
 // Wider returns the first bytes of a hash tile out of one that is wider, of those of a checksum
 // database that the archive has; nil without any. Trees grow while tiles are archived.
 func (k *Keeper) Wider(ctx context.Context, t target.Target, size int) []byte {
-	folder, _, partial := strings.Cut(t.String(), ".p/")
+	tile, _, partial := strings.Cut(t.String(), ".p/")
 	if !partial {
 		return nil
 	}
-	data, _ := read(ctx, k, folder, false, func(ctx context.Context) ([]byte, error) {
-		for file, err := range k.store.List(ctx, folder+".p/", "") {
+	data, _ := read(ctx, k, tile, false, func(ctx context.Context) ([]byte, error) {
+		for file, err := range k.store.List(ctx, tile+".p/", "") {
 			if err != nil {
 				return nil, err
 			}

@@ -23,60 +23,60 @@ const (
 
 var backoff = work.Backoff{Min: minBackoff, Max: maxBackoff}
 
-func errDown(why string) error { return fmt.Errorf("%w: %s", route.ErrArchiveDown, why) }
+func errDown(reason string) error { return fmt.Errorf("%w: %s", route.ErrArchiveDown, reason) }
 
 // troubles tracks whether one kind of operation is failing, and when to retry it.
-type troubles struct {
+type failureTracker struct {
 	log *slog.Logger
 
-	mu    sync.Mutex
-	why   string // "" while nothing fails
-	since time.Time
-	until time.Time
-	fails int
+	mu      sync.Mutex
+	reason  string // "" while nothing fails
+	since   time.Time
+	retryAt time.Time
+	fails   int
 }
 
 // pause returns the time until the next retry.
-func (t *troubles) pause() time.Duration {
+func (t *failureTracker) pause() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return max(0, time.Until(t.until))
+	return max(0, time.Until(t.retryAt))
 }
 
-func (t *troubles) now() (why string, since time.Duration) {
+func (t *failureTracker) status() (reason string, since time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.why == "" {
+	if t.reason == "" {
 		return "", 0
 	}
-	return t.why, time.Since(t.since)
+	return t.reason, time.Since(t.since)
 }
 
-func (t *troubles) failed(ctx context.Context, err error) {
+func (t *failureTracker) failed(ctx context.Context, err error) {
 	if ctx.Err() != nil {
 		return // the caller has left
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := time.Now()
-	if t.why == "" {
+	if t.reason == "" {
 		t.since = now
 		t.log.WarnContext(ctx, "archive operation failed, retrying", "err", err)
 	}
-	t.why = plain.Line(err.Error(), maxReason)
-	if !now.Before(t.until) { // concurrent failures count once
-		t.until = now.Add(backoff.Delay(t.fails))
+	t.reason = plain.Line(err.Error(), maxReason)
+	if !now.Before(t.retryAt) { // concurrent failures count once
+		t.retryAt = now.Add(backoff.Delay(t.fails))
 		t.fails++
 	}
 }
 
-func (t *troubles) worked(ctx context.Context) {
+func (t *failureTracker) succeeded(ctx context.Context) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.why != "" {
+	if t.reason != "" {
 		t.log.InfoContext(ctx, "archive recovered", "duration_ms", time.Since(t.since).Milliseconds())
 	}
-	t.why, t.fails, t.until = "", 0, time.Time{}
+	t.reason, t.fails, t.retryAt = "", 0, time.Time{}
 }
 
 const (
@@ -131,9 +131,9 @@ func (p *problems) isDamaged(name string) bool {
 func (p *problems) summary() (count int, example string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	maps.DeleteFunc(p.files, func(_ string, each problem) bool { return time.Now().After(each.expires) })
-	for name, each := range p.files {
-		if text := name + ": " + each.err.Error(); example == "" || text < example {
+	maps.DeleteFunc(p.files, func(_ string, pr problem) bool { return time.Now().After(pr.expires) })
+	for name, pr := range p.files {
+		if text := name + ": " + pr.err.Error(); example == "" || text < example {
 			example = text
 		}
 	}

@@ -37,7 +37,7 @@ func (k *Keeper) Matching(ctx context.Context, name string, prefix bool) (versio
 // Published returns the versions of Matching that were published to the archive and so have no other source.
 func (k *Keeper) Published(ctx context.Context, name string, prefix bool) (published []string) {
 	versions, _, _ := k.Matching(ctx, name, prefix)
-	ctx, cancel := context.WithTimeout(ctx, 3*quickly)
+	ctx, cancel := context.WithTimeout(ctx, 3*quickTimeout)
 	defer cancel()
 	var mu sync.Mutex
 	work.Each(ctx, 4*writers, versions, func(version string) {
@@ -56,17 +56,17 @@ func (k *Keeper) Published(ctx context.Context, name string, prefix bool) (publi
 	return published
 }
 
-func (k *Keeper) matching(ctx context.Context, prefix string, wanted func(target.Target) bool) (versions []string, more bool, err error) {
-	if why, _ := k.reading.now(); why != "" {
-		return nil, false, unavailable(errDown(why))
+func (k *Keeper) matching(ctx context.Context, prefix string, match func(target.Target) bool) (versions []string, more bool, err error) {
+	if reason, _ := k.reading.status(); reason != "" {
+		return nil, false, unavailable(errDown(reason))
 	}
-	versions, err = retry(ctx, k, quickly, quickAttempts, func(ctx context.Context) (found []string, _ error) {
+	versions, err = retry(ctx, k, quickTimeout, quickAttempts, func(ctx context.Context) (found []string, _ error) {
 		for file, err := range k.store.List(ctx, prefix, "") {
 			if err != nil {
 				return nil, err
 			}
 			t, err := target.Parse(file.Name)
-			if err != nil || t.Version == "" || !wanted(t) || slices.Contains(found, t.Module().String()) {
+			if err != nil || t.Version == "" || !match(t) || slices.Contains(found, t.Module().String()) {
 				continue
 			}
 			if found = append(found, t.Module().String()); len(found) > maxVersions {

@@ -21,17 +21,17 @@ import (
 
 const (
 	// bringTime limits fetching the files of a version that no client has requested.
-	bringTime = 5 * time.Minute
-	maxText   = 16 << 20 // size of any file except a zip
+	fetchTimeout = 5 * time.Minute
+	maxText      = 16 << 20 // size of any file except a zip
 )
 
 var (
 	errConflict = errors.New("the archive has different content")
-	jobBackoff  = work.Backoff{Min: minBackoff, Max: sweepEvery}
+	jobBackoff  = work.Backoff{Min: minBackoff, Max: sweepInterval}
 )
 
 // write runs queued jobs until ctx is done.
-func (k *Keeper) write(ctx context.Context) {
+func (k *Keeper) writeLoop(ctx context.Context) {
 	for ctx.Err() == nil {
 		if pause := k.writePause(); pause > 0 {
 			_ = work.Sleep(ctx, pause)
@@ -46,9 +46,9 @@ func (k *Keeper) write(ctx context.Context) {
 		var err error
 		func() {
 			defer work.Recover(ctx, k.log, "archiving", &err, "key", j.key)
-			err = k.do(ctx, j)
+			err = k.runJob(ctx, j)
 		}()
-		k.wrote(ctx, j.key, err)
+		k.recordWrite(ctx, j.key, err)
 		if err == nil {
 			k.queue.done(j, 0)
 		} else {
@@ -58,11 +58,11 @@ func (k *Keeper) write(ctx context.Context) {
 }
 
 // wrote records the outcome of a write for the version with the given key.
-func (k *Keeper) wrote(ctx context.Context, key string, err error) {
+func (k *Keeper) recordWrite(ctx context.Context, key string, err error) {
 	if err == nil {
 		k.failedJob.Store(nil)
 		k.writesDown.Store(false)
-		k.writing.worked(ctx)
+		k.writing.succeeded(ctx)
 		return
 	}
 	k.log.DebugContext(ctx, "failed to archive version, retrying", "key", key, "err", err)
@@ -81,7 +81,7 @@ func (k *Keeper) writePause() time.Duration {
 }
 
 // do writes the files of j and their proofs, then adds the version to the list of its module.
-func (k *Keeper) do(ctx context.Context, j *job) error {
+func (k *Keeper) runJob(ctx context.Context, j *job) error {
 	var done []store.Entry
 	var version target.Target
 	proven, changed := false, false
@@ -96,7 +96,7 @@ func (k *Keeper) do(ctx context.Context, j *job) error {
 			continue
 		}
 		version, changed = t, true
-		if j.unsure {
+		if j.maybeArchived {
 			if same, err := k.hasSame(ctx, t, e); err != nil {
 				return err
 			} else if same {
@@ -105,7 +105,7 @@ func (k *Keeper) do(ctx context.Context, j *job) error {
 			}
 		}
 		if !proven {
-			if err := k.prove(ctx, t); err != nil {
+			if err := k.archiveProofs(ctx, t); err != nil {
 				return err
 			}
 			proven = true
@@ -126,21 +126,21 @@ func (k *Keeper) do(ctx context.Context, j *job) error {
 
 // hasSame reports whether the archive has the content of e, without transferring it.
 func (k *Keeper) hasSame(ctx context.Context, t target.Target, e store.Entry) (bool, error) {
-	size, listed, err := k.listed.size(ctx, e.Name)
+	size, listed, err := k.listings.size(ctx, e.Name)
 	if err != nil || !listed || size != e.Size || k.problems.isDamaged(e.Name) {
 		return false, err
 	}
 	if e.Verified || t.Kind == target.Info {
 		return true, nil
 	}
-	ctx, cancel := timed(ctx, 0)
+	ctx, cancel := withTransferTimeout(ctx, 0)
 	defer cancel()
 	h1, err := k.files.Recorded(ctx, t)
 	return h1 != "" && h1 == e.H1, err
 }
 
 // timed bounds a transfer of size bytes.
-func timed(ctx context.Context, size int64) (context.Context, context.CancelFunc) {
+func withTransferTimeout(ctx context.Context, size int64) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, archive.Patience(size))
 }
 
@@ -148,7 +148,7 @@ var errNotCached = errors.New("no longer cached")
 
 // putCached archives the node's copy of t and returns its entry.
 func (k *Keeper) putCached(ctx context.Context, t target.Target) (store.Entry, error) {
-	ordered := k.cfg.Purges.Ordered(t.Module())
+	lastPurge := k.cfg.Purges.Ordered(t.Module())
 	obj, err := k.cfg.Disk.Open(store.Unused(ctx), t.String())
 	if errors.Is(err, fs.ErrNotExist) {
 		err = errNotCached
@@ -157,18 +157,18 @@ func (k *Keeper) putCached(ctx context.Context, t target.Target) (store.Entry, e
 		return store.Entry{}, err
 	}
 	defer obj.File.Close()
-	return obj.Entry, k.put(ctx, t, obj.Entry, obj.File, ordered)
+	return obj.Entry, k.put(ctx, t, obj.Entry, obj.File, lastPurge)
 }
 
 // put archives the content of e. If the archive has other content, that replaces the node's copy and
 // the error is errConflict. ordered is the time of the version's last purge or lift before the content was opened.
-func (k *Keeper) put(ctx context.Context, t target.Target, e store.Entry, content io.ReaderAt, ordered time.Time) error {
-	ctx, cancel := timed(ctx, 2*e.Size)
+func (k *Keeper) put(ctx context.Context, t target.Target, e store.Entry, content io.ReaderAt, lastPurge time.Time) error {
+	ctx, cancel := withTransferTimeout(ctx, 2*e.Size)
 	defer cancel()
 	result, err := k.files.Put(ctx, archivefile.File{
 		Target: t, Content: io.NewSectionReader(content, 0, e.Size), H1: e.H1, Verified: e.Verified, Cached: true, Suspect: k.problems.isDamaged(e.Name),
 	})
-	if result.Written && (k.cfg.Purges.Purged(e.Name) || !k.cfg.Purges.Ordered(t.Module()).Equal(ordered)) {
+	if result.Written && (k.cfg.Purges.Purged(e.Name) || !k.cfg.Purges.Ordered(t.Module()).Equal(lastPurge)) {
 		if err := k.files.Remove(ctx, e.Name); err != nil {
 			return err
 		}
@@ -178,7 +178,7 @@ func (k *Keeper) put(ctx context.Context, t target.Target, e store.Entry, conten
 		return err
 	}
 	if result.H1 != e.H1 {
-		return k.yield(ctx, t, fmt.Errorf("%w: %s, not %s", errConflict, result.H1, e.H1))
+		return k.replaceCached(ctx, t, fmt.Errorf("%w: %s, not %s", errConflict, result.H1, e.H1))
 	}
 	k.problems.remove(e.Name)
 	if result.Written {
@@ -193,7 +193,7 @@ type replacer interface {
 }
 
 // yield replaces the node's copy of t with the archived one and returns conflict.
-func (k *Keeper) yield(ctx context.Context, t target.Target, conflict error) error {
+func (k *Keeper) replaceCached(ctx context.Context, t target.Target, conflict error) error {
 	k.log.ErrorContext(ctx, "cached file differs from the archive, replacing the cached copy", "key", t.String(), "err", conflict)
 	if node, ok := k.node.(replacer); ok {
 		obj, err := k.Open(ctx, t, true)
@@ -217,14 +217,14 @@ func (k *Keeper) Secure(ctx context.Context, t target.Target, obj *cache.Object)
 		return &cache.Error{Reason: cache.Internal, Text: t.Describe() + " is not completely cached"}
 	}
 	e := store.Entry{Name: t.String(), Size: obj.Size, SHA256: obj.SHA256, Proof: store.Proof{H1: obj.H1, Verified: obj.Verified}}
-	ordered := k.cfg.Purges.Ordered(t.Module())
-	_, err := within(ctx, k, bringTime+archive.Patience(2*e.Size), func(ctx context.Context) (any, error) {
+	lastPurge := k.cfg.Purges.Ordered(t.Module())
+	_, err := within(ctx, k, fetchTimeout+archive.Patience(2*e.Size), func(ctx context.Context) (any, error) {
 		if t.Kind != target.Info {
-			if err := k.prove(ctx, t); err != nil {
+			if err := k.archiveProofs(ctx, t); err != nil {
 				return nil, err
 			}
 		}
-		if err := k.put(ctx, t, e, content, ordered); err != nil {
+		if err := k.put(ctx, t, e, content, lastPurge); err != nil {
 			return nil, err
 		}
 		return nil, k.addToList(ctx, t, []store.Entry{e}, false)
@@ -235,7 +235,7 @@ func (k *Keeper) Secure(ctx context.Context, t target.Target, obj *cache.Object)
 	case errors.Is(err, errNotCached):
 		return &cache.Error{Reason: cache.Purged, Text: t.Describe() + " was purged while it was being archived"}
 	}
-	k.wrote(ctx, keyOf(e.Name), err)
+	k.recordWrite(ctx, keyOf(e.Name), err)
 	if err != nil {
 		return unavailable(err)
 	}
@@ -257,7 +257,7 @@ func (k *Keeper) addToList(ctx context.Context, t target.Target, done []store.En
 		}
 		has, err := k.has(ctx, file, done)
 		if err == nil && !has && fetch && kind != target.Zip {
-			has, err = k.bring(ctx, file)
+			has, err = k.ensureArchived(ctx, file)
 		}
 		if err != nil {
 			return err
@@ -270,7 +270,7 @@ func (k *Keeper) addToList(ctx context.Context, t target.Target, done []store.En
 	if k.cfg.Purges.CheckVersion(t.Module()) != nil {
 		return nil
 	}
-	ctx, cancel := timed(ctx, 0)
+	ctx, cancel := withTransferTimeout(ctx, 0)
 	defer cancel()
 	data, err := archive.Read(ctx, k.store, info.String(), maxText)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -293,7 +293,7 @@ func (k *Keeper) applyRetractions(ctx context.Context, t target.Target, done []s
 	if has, err := k.has(ctx, mod, done); err != nil || !has {
 		return err
 	}
-	ctx, cancel := timed(ctx, 0)
+	ctx, cancel := withTransferTimeout(ctx, 0)
 	defer cancel()
 	var data []byte
 	if obj, notCached := k.cfg.Disk.Open(store.Unused(ctx), mod.String()); notCached == nil {
@@ -318,7 +318,7 @@ func (k *Keeper) has(ctx context.Context, t target.Target, done []store.Entry) (
 	if !k.catalog.contains(name) {
 		return false, nil
 	}
-	ctx, cancel := timed(ctx, 0)
+	ctx, cancel := withTransferTimeout(ctx, 0)
 	defer cancel()
 	for file, err := range k.store.List(ctx, name, "") {
 		if err != nil || file.Name == name {
@@ -329,7 +329,7 @@ func (k *Keeper) has(ctx context.Context, t target.Target, done []store.Entry) (
 }
 
 // bring archives a .mod or .info, from wherever the node gets it. It reports false if no source has it.
-func (k *Keeper) bring(ctx context.Context, t target.Target) (bool, error) {
+func (k *Keeper) ensureArchived(ctx context.Context, t target.Target) (bool, error) {
 	_, err := k.putCached(ctx, t)
 	if errors.Is(err, errNotCached) {
 		err = k.putFetched(ctx, t)
@@ -344,10 +344,10 @@ func (k *Keeper) bring(ctx context.Context, t target.Target) (bool, error) {
 }
 
 func (k *Keeper) putFetched(ctx context.Context, t target.Target) error {
-	ordered := k.cfg.Purges.Ordered(t.Module())
-	fetching, cancel := context.WithTimeout(ctx, bringTime)
+	lastPurge := k.cfg.Purges.Ordered(t.Module())
+	fetchCtx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
-	obj, err := k.node.Get(fetching, cache.Request{Target: t, Whole: true})
+	obj, err := k.node.Get(fetchCtx, cache.Request{Target: t, Whole: true})
 	var data []byte
 	if err == nil {
 		defer obj.Body.Close()
@@ -358,7 +358,7 @@ func (k *Keeper) putFetched(ctx context.Context, t target.Target) error {
 		return errNotCached
 	}
 	e := store.Entry{Name: t.String(), Size: int64(len(data)), Proof: store.Proof{H1: obj.H1, Verified: obj.Verified}}
-	if err := k.put(ctx, t, e, archive.Bytes(data), ordered); err != nil {
+	if err := k.put(ctx, t, e, archive.Bytes(data), lastPurge); err != nil {
 		return err
 	}
 	k.fetched.Add(e.Name, e.Size) // the node is about to store it, and need not write it again

@@ -52,16 +52,16 @@ const (
 	// DefaultRest is how long the auditor rests after each request, in the background.
 	DefaultRest = 5 * time.Second
 
-	openPeriod  = 24 * time.Hour      // the same for what there is a finding about, and after a failure
-	keepClosed  = 30 * 24 * time.Hour // findings that are closed, or about what is not held
-	operator    = 100 * time.Millisecond
-	startPause  = 10 * time.Minute // leaves a process alone that has just begun
-	idlePause   = time.Hour        // choosing reads the index
-	batch       = 1024             // versions of a round
-	maxNow      = 1 << 16          // versions that are looked at for an operator at once
-	maxFindings = 10_000           // that are kept
-	maxTroubles = 5                // in a row, that end a round
-	lookLimit   = 3 * time.Minute  // for one version
+	recheckPeriod    = 24 * time.Hour      // the same for what there is a finding about, and after a failure
+	findingRetention = 30 * 24 * time.Hour // findings that are closed, or about what is not held
+	manualDelay      = 100 * time.Millisecond
+	startupDelay     = 10 * time.Minute // leaves a process alone that has just begun
+	idleInterval     = time.Hour        // choosing reads the index
+	batchSize        = 1024             // versions of a round
+	maxManual        = 1 << 16          // versions that are looked at for an operator at once
+	maxFindings      = 10_000           // that are kept
+	maxFailures      = 5                // in a row, that end a round
+	checkTimeout     = 3 * time.Minute  // for one version
 )
 
 // Disk is what is audited; *store.Disk is one.
@@ -75,14 +75,14 @@ type Disk interface {
 // Versions knows what is held, and when it was looked at.
 type Versions interface {
 	Open(ctx context.Context, name string) (*store.Object, error)
-	Unaudited(ctx context.Context, before time.Time, most int, wanted func(name string) bool) (store.Backlog, error)
+	Unaudited(ctx context.Context, before time.Time, limit int, wanted func(name string) bool) (store.Backlog, error)
 	Audited(at time.Time, names ...string) error
 }
 
 // Findings keeps what was found.
 type Findings interface {
 	Finding(name string) (store.Finding, error)
-	Findings(from string, most int) (all []store.Finding, next string, err error)
+	Findings(from string, limit int) (all []store.Finding, next string, err error)
 	PutFinding(f store.Finding) error
 	DropFinding(name string) error
 }
@@ -115,8 +115,8 @@ type Auditor struct {
 	metrics *metrics
 	busy    chan struct{} // holds a value while an operator's audit runs
 
-	mu   sync.Mutex // held to change a finding
-	kept int        // findings, closed ones included
+	mu          sync.Mutex // held to change a finding
+	numFindings int        // findings, closed ones included
 }
 
 // New returns an Auditor. It does no I/O. It panics when the metrics are registered already.
@@ -128,16 +128,16 @@ func New(cfg Config) *Auditor {
 
 // Run audits until ctx is done.
 func (a *Auditor) Run(ctx context.Context) error {
-	a.tidy(ctx, time.Now())
-	pause := startPause + rand.N(startPause)
+	a.deleteExpired(ctx, time.Now())
+	pause := startupDelay + rand.N(startupDelay)
 	for work.Sleep(ctx, pause) == nil {
-		pause = idlePause
+		pause = idleInterval
 		if a.cfg.Disk.ReadOnly() != nil || a.cfg.Upstream.Offline() {
 			continue
 		}
 		now := time.Now()
-		a.tidy(ctx, now)
-		if a.auditDue(ctx, now) > batch/2 {
+		a.deleteExpired(ctx, now)
+		if a.auditDue(ctx, now) > batchSize/2 {
 			pause = 0
 		}
 	}
@@ -147,7 +147,7 @@ func (a *Auditor) Run(ctx context.Context) error {
 // auditDue looks at some of what is due, and returns how much that was.
 func (a *Auditor) auditDue(ctx context.Context, now time.Time) (done int) {
 	ctx = polite.WithBackground(ctx)
-	names, err := a.due(ctx, now.Add(-Period), batch, nil, now.Add(-openPeriod))
+	names, err := a.due(ctx, now.Add(-Period), batchSize, nil, now.Add(-recheckPeriod))
 	if err != nil {
 		if ctx.Err() == nil {
 			a.log.WarnContext(ctx, "audit cannot read the index", "err", err)
@@ -155,21 +155,21 @@ func (a *Auditor) auditDue(ctx context.Context, now time.Time) (done int) {
 		return 0
 	}
 	r := a.newRound(a.cfg.Rest)
-	troubles := 0
+	failures := 0
 	for _, name := range names {
-		if ctx.Err() != nil || a.cfg.Disk.ReadOnly() != nil || troubles >= maxTroubles {
+		if ctx.Err() != nil || a.cfg.Disk.ReadOnly() != nil || failures >= maxFailures {
 			break
 		}
-		v, err := r.look(ctx, name)
+		v, err := r.check(ctx, name)
 		done++
-		troubles++
-		if v != troubled {
-			troubles = 0
+		failures++
+		if v != failed {
+			failures = 0
 		} else if ctx.Err() == nil {
 			a.log.DebugContext(ctx, "failed to audit version", "key", name, "err", err)
-			r.mark(now.Add(openPeriod-Period), name)
+			r.markChecked(now.Add(recheckPeriod-Period), name)
 		}
-		r.rest(ctx)
+		r.throttle(ctx)
 	}
 	return done
 }
@@ -177,8 +177,8 @@ func (a *Auditor) auditDue(ctx context.Context, now time.Time) (done int) {
 // due returns the versions of modules that are this node's to look at and were not since before, at
 // most most of them, and those with an open finding that was not looked at since open. Those of a
 // repository stand together.
-func (a *Auditor) due(ctx context.Context, before time.Time, most int, modules []string, open time.Time) ([]string, error) {
-	b, err := a.cfg.Disk.Unaudited(ctx, before, most, func(name string) bool {
+func (a *Auditor) due(ctx context.Context, before time.Time, limit int, modules []string, openBefore time.Time) ([]string, error) {
+	b, err := a.cfg.Disk.Unaudited(ctx, before, limit, func(name string) bool {
 		t, err := target.Parse(name)
 		return err == nil && t.Kind == target.Info && Match(modules, t.Path) && a.cfg.Mine(t)
 	})
@@ -186,11 +186,11 @@ func (a *Auditor) due(ctx context.Context, before time.Time, most int, modules [
 		return nil, err
 	}
 	var names []string
-	for _, each := range b.Oldest {
-		names = append(names, each.Name)
+	for _, entry := range b.Oldest {
+		names = append(names, entry.Name)
 	}
 	for _, f := range a.List(ctx, modules) {
-		if f.IsOpen() && !isPlace(f) && !f.Looked.After(open) {
+		if f.IsOpen() && !isRepositoryChange(f) && !f.Looked.After(openBefore) {
 			names = append(names, f.Name)
 		}
 	}
@@ -199,7 +199,7 @@ func (a *Auditor) due(ctx context.Context, before time.Time, most int, modules [
 }
 
 type metrics struct {
-	looks  *prometheus.CounterVec
+	checks *prometheus.CounterVec
 	events *prometheus.CounterVec
 	open   *prometheus.GaugeVec
 }
@@ -207,9 +207,9 @@ type metrics struct {
 func newMetrics(reg prometheus.Registerer) *metrics {
 	to := counts.To(reg)
 	return &metrics{
-		looks: to.Counters("ringmod_audit_looks_total",
+		checks: to.Counters("ringmod_audit_looks_total",
 			"Versions audited against upstream, by result (same, there: exists but the commit is unknown, untold: no source has information, moved, vanished, gone: no longer cached, trouble: upstream error).",
-			"result", string(same), string(there), string(untold), string(moved), string(vanished), string(gone), string(troubled)),
+			"result", string(same), string(exists), string(inconclusive), string(moved), string(vanished), string(notCached), string(failed)),
 		events: to.Counters("ringmod_audit_events_total",
 			"Upstream changes to cached versions, by change (moved, vanished, restored).",
 			"change", string(moved), string(vanished), string(restored)),

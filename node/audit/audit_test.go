@@ -26,40 +26,40 @@ import (
 
 // world is a disk and an upstream, which tells of versions by a proxy or by version
 // control.
-type world struct {
+type fakeEnv struct {
 	t *testing.T
 
 	mu       sync.Mutex
-	held     map[string]string // .info by name
+	cached   map[string]string // .info by name
 	stored   time.Time
 	audited  map[string]time.Time
 	findings map[string]store.Finding
 	upstream map[string]string // .info by name; not there: 404
-	broken   error             // of upstream
+	fetchErr error             // of upstream
 	vcs      bool
 	tags     map[string]string // commits by ref
 	vcsErr   error
-	asked    []string // of upstream, and repositories
-	foreign  bool     // nothing is ours to look at
+	requests []string // of upstream, and repositories
+	notMine  bool     // nothing is ours to look at
 	log      strings.Builder
 }
 
-func newWorld(t *testing.T) *world {
+func newFakeEnv(t *testing.T) *fakeEnv {
 	t.Helper()
-	return &world{
-		t: t, held: map[string]string{}, stored: time.Now(), audited: map[string]time.Time{}, findings: map[string]store.Finding{},
+	return &fakeEnv{
+		t: t, cached: map[string]string{}, stored: time.Now(), audited: map[string]time.Time{}, findings: map[string]store.Finding{},
 		upstream: map[string]string{}, tags: map[string]string{},
 	}
 }
 
-func (w *world) change(f func()) {
+func (w *fakeEnv) change(f func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	f()
 }
 
 // Write collects the log.
-func (w *world) Write(p []byte) (int, error) { return w.log.Write(p) }
+func (w *fakeEnv) Write(p []byte) (int, error) { return w.log.Write(p) }
 
 func name(version string) string { return "example.com/m/@v/" + version + ".info" }
 
@@ -68,22 +68,22 @@ func info(version, commit string) string {
 }
 
 // hold stores a version, which is upstream, too.
-func (w *world) hold(version, commit string) {
+func (w *fakeEnv) addVersion(version, commit string) {
 	text := info(version, commit)
-	w.held[name(version)], w.upstream[name(version)], w.tags["refs/tags/"+version] = text, text, commit
+	w.cached[name(version)], w.upstream[name(version)], w.tags["refs/tags/"+version] = text, text, commit
 }
 
 // auditor starts an auditor of this world.
-func (w *world) auditor() *audit.Auditor {
+func (w *fakeEnv) auditor() *audit.Auditor {
 	a := audit.New(audit.Config{
-		Disk: w, Upstream: w, Mine: func(target.Target) bool { return !w.foreign },
+		Disk: w, Upstream: w, Mine: func(target.Target) bool { return !w.notMine },
 		Metrics: prometheus.NewRegistry(), Logger: slog.New(slog.NewTextHandler(w, nil)),
 	})
 	return a
 }
 
 // now has everything audited.
-func (w *world) now(a *audit.Auditor, modules ...string) audit.Progress {
+func (w *fakeEnv) auditNow(a *audit.Auditor, modules ...string) audit.Progress {
 	w.t.Helper()
 	time.Sleep(time.Second)
 	var last audit.Progress
@@ -94,7 +94,7 @@ func (w *world) now(a *audit.Auditor, modules ...string) audit.Progress {
 }
 
 // finds wants these findings, in words.
-func (w *world) finds(a *audit.Auditor, when string, want ...string) {
+func (w *fakeEnv) wantFindings(a *audit.Auditor, when string, want ...string) {
 	w.t.Helper()
 	var got []string
 	for _, f := range a.List(w.t.Context(), nil) {
@@ -109,8 +109,8 @@ func (w *world) finds(a *audit.Auditor, when string, want ...string) {
 	}
 }
 
-func (w *world) Open(_ context.Context, name string) (*store.Object, error) {
-	text, ok := w.held[name]
+func (w *fakeEnv) Open(_ context.Context, name string) (*store.Object, error) {
+	text, ok := w.cached[name]
 	if !ok {
 		return nil, fs.ErrNotExist
 	}
@@ -121,22 +121,22 @@ type file struct{ *strings.Reader }
 
 func (file) Close() error { return nil }
 
-func (w *world) Unaudited(_ context.Context, before time.Time, most int, wanted func(string) bool) (b store.Backlog, _ error) {
+func (w *fakeEnv) Unaudited(_ context.Context, before time.Time, limit int, wanted func(string) bool) (b store.Backlog, _ error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for _, name := range slices.Sorted(maps.Keys(w.held)) {
+	for _, name := range slices.Sorted(maps.Keys(w.cached)) {
 		at := w.stored
 		if w.audited[name].After(at) {
 			at = w.audited[name]
 		}
-		if at.Before(before) && wanted(name) && len(b.Oldest) < most {
+		if at.Before(before) && wanted(name) && len(b.Oldest) < limit {
 			b.Oldest = append(b.Oldest, store.Stale{Entry: store.Entry{Name: name}, Checked: at})
 		}
 	}
 	return b, nil
 }
 
-func (w *world) Audited(at time.Time, names ...string) error {
+func (w *fakeEnv) Audited(at time.Time, names ...string) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, name := range names {
@@ -145,7 +145,7 @@ func (w *world) Audited(at time.Time, names ...string) error {
 	return nil
 }
 
-func (w *world) Finding(name string) (store.Finding, error) {
+func (w *fakeEnv) Finding(name string) (store.Finding, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	f, ok := w.findings[name]
@@ -155,14 +155,14 @@ func (w *world) Finding(name string) (store.Finding, error) {
 	return f, nil
 }
 
-func (w *world) Findings(from string, most int) (all []store.Finding, next string, err error) {
+func (w *fakeEnv) Findings(from string, limit int) (all []store.Finding, next string, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(w.findings)) {
 		if name < from {
 			continue
 		}
-		if len(all) == most {
+		if len(all) == limit {
 			return all, name, nil
 		}
 		all = append(all, w.findings[name])
@@ -170,32 +170,32 @@ func (w *world) Findings(from string, most int) (all []store.Finding, next strin
 	return all, "", nil
 }
 
-func (w *world) PutFinding(f store.Finding) error {
+func (w *fakeEnv) PutFinding(f store.Finding) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.findings[f.Name] = f
 	return nil
 }
 
-func (w *world) DropFinding(name string) error {
+func (w *fakeEnv) DropFinding(name string) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	delete(w.findings, name)
 	return nil
 }
 
-func (w *world) ReadOnly() error { return nil }
-func (w *world) Offline() bool   { return false }
+func (w *fakeEnv) ReadOnly() error { return nil }
+func (w *fakeEnv) Offline() bool   { return false }
 
-func (w *world) FetchListed(_ context.Context, t target.Target) (*upstream.Response, bool, error) {
+func (w *fakeEnv) FetchListed(_ context.Context, t target.Target) (*upstream.Response, bool, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.vcs {
-		return nil, true, w.broken
+		return nil, true, w.fetchErr
 	}
-	w.asked = append(w.asked, t.String())
-	if w.broken != nil {
-		return nil, false, w.broken
+	w.requests = append(w.requests, t.String())
+	if w.fetchErr != nil {
+		return nil, false, w.fetchErr
 	}
 	text, ok := w.upstream[t.String()]
 	if !ok {
@@ -204,42 +204,42 @@ func (w *world) FetchListed(_ context.Context, t target.Target) (*upstream.Respo
 	return &upstream.Response{Body: io.NopCloser(strings.NewReader(text)), Source: "proxy.test"}, false, nil
 }
 
-func (w *world) Refs(_ context.Context, path, url string) (map[string]string, error) {
+func (w *fakeEnv) Refs(_ context.Context, path, url string) (map[string]string, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.asked = append(w.asked, path+" "+url)
+	w.requests = append(w.requests, path+" "+url)
 	return maps.Clone(w.tags), w.vcsErr
 }
 
-var errAway = &cache.Error{Reason: cache.Broken, Source: "proxy.test", Text: "connection refused"}
+var errUnreachable = &cache.Error{Reason: cache.Broken, Source: "proxy.test", Text: "connection refused"}
 
 // TestMovedAndVanished goes through what can become of versions, by a proxy and by version
 // control.
-func TestMovedAndVanished(t *testing.T) {
+func TestMovedAndVanishedVersionsAreFindingsUntilRestored(t *testing.T) {
 	t.Parallel()
 	for _, vcs := range []bool{false, true} {
 		t.Run(fmt.Sprintf("vcs %v", vcs), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t)
+				w := newFakeEnv(t)
 				w.vcs = vcs
-				w.hold("v1.0.0", "c1")
-				w.hold("v1.1.0", "c2")
-				w.hold("v1.2.0", "c3")
+				w.addVersion("v1.0.0", "c1")
+				w.addVersion("v1.1.0", "c2")
+				w.addVersion("v1.2.0", "c3")
 				a := w.auditor()
-				if p := w.now(a); p.Looked != 3 || p.Total != 3 || p.Troubled != 0 {
+				if p := w.auditNow(a); p.Looked != 3 || p.Total != 3 || p.Troubled != 0 {
 					t.Errorf("progress %+v, want 3 of 3", p)
 				}
-				w.finds(a, "without a change")
+				w.wantFindings(a, "without a change")
 
-				w.upstream[name("v1.0.0")], w.tags["refs/tags/v1.0.0"] = strings.ReplaceAll(w.held[name("v1.0.0")], "c1", "c9"), "c9"
+				w.upstream[name("v1.0.0")], w.tags["refs/tags/v1.0.0"] = strings.ReplaceAll(w.cached[name("v1.0.0")], "c1", "c9"), "c9"
 				delete(w.upstream, name("v1.1.0"))
 				delete(w.tags, "refs/tags/v1.1.0")
-				w.now(a)
-				w.finds(a, "changed", "v1.0.0 c1>c9", "v1.1.0 c2>")
+				w.auditNow(a)
+				w.wantFindings(a, "changed", "v1.0.0 c1>c9", "v1.1.0 c2>")
 				time.Sleep(time.Hour)
 				first := w.findings[name("v1.0.0")].First
-				w.now(a)
+				w.auditNow(a)
 				if f := w.findings[name("v1.0.0")]; !f.First.Equal(first) || !f.Looked.After(first) {
 					t.Errorf("first seen %v, looked %v, want %v and later", f.First, f.Looked, first)
 				}
@@ -247,17 +247,17 @@ func TestMovedAndVanished(t *testing.T) {
 					t.Errorf("%d events, want 2:\n%s", got, w.log.String())
 				}
 
-				w.broken, w.vcsErr = errAway, errAway
-				if p := w.now(a); p.Troubled != 3 || !strings.Contains(p.Trouble, "connection refused") {
-					t.Errorf("with upstream away: %+v", p)
+				w.fetchErr, w.vcsErr = errUnreachable, errUnreachable
+				if p := w.auditNow(a); p.Troubled != 3 || !strings.Contains(p.Trouble, "connection refused") {
+					t.Errorf("with upstream down: %+v", p)
 				}
-				w.finds(a, "with upstream away", "v1.0.0 c1>c9", "v1.1.0 c2>")
-				w.broken, w.vcsErr = nil, nil
+				w.wantFindings(a, "with upstream down", "v1.0.0 c1>c9", "v1.1.0 c2>")
+				w.fetchErr, w.vcsErr = nil, nil
 
-				w.hold("v1.1.0", "c2")
-				w.upstream[name("v1.0.0")], w.tags["refs/tags/v1.0.0"] = strings.ReplaceAll(w.held[name("v1.0.0")], "c1", "c8"), "c8"
-				w.now(a)
-				w.finds(a, "restored, and moved again", "v1.0.0 c1>c8", "v1.1.0 c2> closed")
+				w.addVersion("v1.1.0", "c2")
+				w.upstream[name("v1.0.0")], w.tags["refs/tags/v1.0.0"] = strings.ReplaceAll(w.cached[name("v1.0.0")], "c1", "c8"), "c8"
+				w.auditNow(a)
+				w.wantFindings(a, "restored, and moved again", "v1.0.0 c1>c8", "v1.1.0 c2> closed")
 				if !strings.Contains(w.log.String(), "upstream version matches the cached copy again") {
 					t.Errorf("no event:\n%s", w.log.String())
 				}
@@ -270,23 +270,23 @@ func TestMovedAndVanished(t *testing.T) {
 }
 
 // TestRepositoryIsAskedOnce has 60 tags of one repository.
-func TestRepositoryIsAskedOnce(t *testing.T) {
+func TestOneRequestCoversAllTagsOfARepository(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFakeEnv(t)
 		w.vcs = true
 		for i := range 60 {
-			w.hold(fmt.Sprintf("v1.%d.0", i), "c")
+			w.addVersion(fmt.Sprintf("v1.%d.0", i), "c")
 		}
-		w.held["example.com/m/@v/v0.0.0-20240102030405-0123456789ab.info"] = `{"Origin":{"VCS":"git","URL":"https://example.com/m","Hash":"0123456789ab"}}`
-		w.held["example.com/m/@v/v1.0.0.mod"] = "module example.com/m\n"
+		w.cached["example.com/m/@v/v0.0.0-20240102030405-0123456789ab.info"] = `{"Origin":{"VCS":"git","URL":"https://example.com/m","Hash":"0123456789ab"}}`
+		w.cached["example.com/m/@v/v1.0.0.mod"] = "module example.com/m\n"
 		a := w.auditor()
-		if p := w.now(a); p.Looked != 61 || len(w.asked) != 1 {
-			t.Errorf("%+v, asked %q, want 61 looks and one request", p, w.asked)
+		if p := w.auditNow(a); p.Looked != 61 || len(w.requests) != 1 {
+			t.Errorf("%+v, requests %q, want 61 checks and one request", p, w.requests)
 		}
-		w.finds(a, "without a change")
+		w.wantFindings(a, "without a change")
 		w.vcsErr = &cache.Error{Reason: cache.NotFound, Source: "direct", Text: "repository not found"}
-		w.now(w.auditor())
+		w.auditNow(w.auditor())
 		if got := len(w.findings); got != 60 {
 			t.Errorf("%d versions of a repository that is gone have vanished, want 60", got)
 		}
@@ -294,34 +294,34 @@ func TestRepositoryIsAskedOnce(t *testing.T) {
 }
 
 // TestSourcesThatSayLess must not make findings of what they do not tell.
-func TestSourcesThatSayLess(t *testing.T) {
+func TestInconclusiveOrSkippedChecksCreateNoFindings(t *testing.T) {
 	t.Parallel()
-	for what, set := range map[string]func(*world){
-		"a proxy without Origin":    func(w *world) { w.upstream[name("v1.0.0")] = `{"Version":"v1.0.0"}` },
-		"held without Origin":       func(w *world) { w.held[name("v1.0.0")] = `{"Version":"v1.0.0"}` },
-		"held without Origin, vcs":  func(w *world) { w.held[name("v1.0.0")], w.vcs = `{"Version":"v1.0.0"}`, true },
-		"HTML":                      func(w *world) { w.upstream[name("v1.0.0")] = `<html>` },
-		"denied":                    func(w *world) { w.broken = &cache.Error{Reason: cache.Denied} },
-		"off":                       func(w *world) { w.broken = &cache.Error{Reason: cache.NotCached} },
-		"another repository":        func(w *world) { w.vcs, w.vcsErr = true, &cache.Error{Reason: cache.Broken} },
-		"absent after trouble":      func(w *world) { w.vcs, w.broken, w.tags = true, errAway, nil },
-		"not ours":                  func(w *world) { w.foreign = true; delete(w.upstream, name("v1.0.0")) },
-		"another module was wanted": func(w *world) {},
+	for what, set := range map[string]func(*fakeEnv){
+		"a proxy without Origin":            func(w *fakeEnv) { w.upstream[name("v1.0.0")] = `{"Version":"v1.0.0"}` },
+		"cached without Origin":             func(w *fakeEnv) { w.cached[name("v1.0.0")] = `{"Version":"v1.0.0"}` },
+		"cached without Origin, vcs":        func(w *fakeEnv) { w.cached[name("v1.0.0")], w.vcs = `{"Version":"v1.0.0"}`, true },
+		"HTML":                              func(w *fakeEnv) { w.upstream[name("v1.0.0")] = `<html>` },
+		"denied":                            func(w *fakeEnv) { w.fetchErr = &cache.Error{Reason: cache.Denied} },
+		"off":                               func(w *fakeEnv) { w.fetchErr = &cache.Error{Reason: cache.NotCached} },
+		"another repository":                func(w *fakeEnv) { w.vcs, w.vcsErr = true, &cache.Error{Reason: cache.Broken} },
+		"tag missing after a proxy failure": func(w *fakeEnv) { w.vcs, w.fetchErr, w.tags = true, errUnreachable, nil },
+		"not ours":                          func(w *fakeEnv) { w.notMine = true; delete(w.upstream, name("v1.0.0")) },
+		"another module was wanted":         func(w *fakeEnv) {},
 	} {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t)
-				w.hold("v1.0.0", "c1")
+				w := newFakeEnv(t)
+				w.addVersion("v1.0.0", "c1")
 				set(w)
 				a := w.auditor()
 				if what == "another module was wanted" {
 					delete(w.upstream, name("v1.0.0"))
-					w.now(a, "example.com/other", "example.com/m/...x", "example.com/m2/...")
+					w.auditNow(a, "example.com/other", "example.com/m/...x", "example.com/m2/...")
 				} else {
-					w.now(a)
+					w.auditNow(a)
 				}
-				w.finds(a, what)
+				w.wantFindings(a, what)
 			})
 		})
 	}
@@ -329,23 +329,23 @@ func TestSourcesThatSayLess(t *testing.T) {
 
 // TestBackground looks at everything within the period, and no more, at its rate, and
 // goes on behind what cannot be asked.
-func TestBackground(t *testing.T) {
+func TestBackgroundAuditChecksEachVersionOncePerPeriod(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFakeEnv(t)
 		for i := range 20 {
-			w.hold(fmt.Sprintf("v1.%d.0", i), "c")
+			w.addVersion(fmt.Sprintf("v1.%d.0", i), "c")
 		}
 		ctx, stop := context.WithCancel(t.Context())
 		var running sync.WaitGroup
 		running.Go(func() { _ = w.auditor().Run(ctx) })
 		count := func() (n int) {
-			w.change(func() { n, w.asked = len(w.asked), nil })
+			w.change(func() { n, w.requests = len(w.requests), nil })
 			return n
 		}
 		time.Sleep(13 * 24 * time.Hour)
 		if n := count(); n != 0 {
-			t.Errorf("%d requests about what has just come", n)
+			t.Errorf("%d requests for recently cached versions", n)
 		}
 		time.Sleep(24*time.Hour + 2*time.Hour)
 		if n := count(); n != 20 {
@@ -358,22 +358,22 @@ func TestBackground(t *testing.T) {
 		}
 		time.Sleep(3 * 24 * time.Hour)
 		if n := count(); n < 2 || n > 4 {
-			t.Errorf("%d requests in three days about what is open, want 3", n)
+			t.Errorf("%d requests in three days for an open finding, want 3", n)
 		}
-		w.change(func() { w.broken = errAway; w.stored = time.Time{}; clear(w.audited) })
+		w.change(func() { w.fetchErr = errUnreachable; w.stored = time.Time{}; clear(w.audited) })
 		time.Sleep(time.Hour)
 		if n := count(); n > 6 {
-			t.Errorf("%d requests in an hour to an upstream that is away", n)
+			t.Errorf("%d requests in an hour while upstream is down", n)
 		}
 		time.Sleep(6 * time.Hour)
 		if n := count(); n < 10 {
-			t.Errorf("%d requests in six hours, want that others than the first are tried", n)
+			t.Errorf("%d requests in six hours, want later rounds to try other versions", n)
 		}
-		w.change(func() { w.broken = nil; delete(w.held, name("v1.3.0")) })
+		w.change(func() { w.fetchErr = nil; delete(w.cached, name("v1.3.0")) })
 		time.Sleep(40 * 24 * time.Hour)
 		w.change(func() {
 			if len(w.findings) != 0 {
-				t.Errorf("a finding about what is not held stays: %v", w.findings)
+				t.Errorf("a finding remains for a version that is no longer cached: %v", w.findings)
 			}
 		})
 		stop()
@@ -382,27 +382,27 @@ func TestBackground(t *testing.T) {
 }
 
 // TestAuditNowEnds ends with its caller, and only one runs.
-func TestAuditNowEnds(t *testing.T) {
+func TestAuditNowIsExclusiveAndStopsOnAReportError(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFakeEnv(t)
 		for i := range 1000 {
-			w.hold(fmt.Sprintf("v1.%d.0", i), "c")
+			w.addVersion(fmt.Sprintf("v1.%d.0", i), "c")
 		}
 		a := w.auditor()
 		time.Sleep(time.Second)
-		left := errors.New("left")
+		errStop := errors.New("left")
 		err := a.AuditNow(t.Context(), nil, func(p audit.Progress) error {
 			if err := a.AuditNow(t.Context(), nil, func(audit.Progress) error { return nil }); !errors.Is(err, audit.ErrBusy) {
 				t.Errorf("a second one: %v", err)
 			}
 			if p.Looked > 10 {
-				return left
+				return errStop
 			}
 			return nil
 		})
-		if !errors.Is(err, left) || len(w.asked) > 30 {
-			t.Errorf("%v after %d requests, want that it ends", err, len(w.asked))
+		if !errors.Is(err, errStop) || len(w.requests) > 30 {
+			t.Errorf("%v after %d requests, want an early stop", err, len(w.requests))
 		}
 	})
 }

@@ -13,18 +13,18 @@ import (
 )
 
 // page is how many findings are read at a time.
-const page = 256
+const pageSize = 256
 
 // List returns the findings about modules, those that are closed, too, sorted by name.
 // Without modules it is all. An index that cannot be read ends it early.
 func (a *Auditor) List(ctx context.Context, modules []string) (all []store.Finding) {
 	for from, more := "", true; more; more = from != "" {
-		some, next, err := a.cfg.Disk.Findings(from, page)
+		page, next, err := a.cfg.Disk.Findings(from, pageSize)
 		if err != nil {
 			a.log.WarnContext(ctx, "failed to read audit findings", "err", err)
 			return all
 		}
-		for _, f := range some {
+		for _, f := range page {
 			if t, err := target.Parse(f.Name); err == nil && Match(modules, t.Path) {
 				all = append(all, f)
 			}
@@ -44,7 +44,7 @@ func Match(modules []string, path string) bool {
 }
 
 // record keeps what a look has shown, and logs what is new of it.
-func (a *Auditor) record(ctx context.Context, t target.Target, v verdict, held origin, says said) {
+func (a *Auditor) record(ctx context.Context, t target.Target, v verdict, cached origin, reply upstreamReply) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	old, err := a.cfg.Disk.Finding(t.String())
@@ -54,12 +54,12 @@ func (a *Auditor) record(ctx context.Context, t target.Target, v verdict, held o
 	switch {
 	case v == moved || v == vanished:
 		f = store.Finding{
-			Name: t.String(), Old: held.Hash, New: says.hash, Repository: held.URL, Ref: held.Ref,
-			Source: says.source, Text: says.text, First: now, Looked: now,
+			Name: t.String(), Old: cached.Hash, New: reply.hash, Repository: cached.URL, Ref: cached.Ref,
+			Source: reply.source, Text: reply.text, First: now, Looked: now,
 		}
 		if known {
 			f.First = old.First
-		} else if a.kept >= maxFindings {
+		} else if a.numFindings >= maxFindings {
 			a.log.WarnContext(ctx, "too many audit findings, discarding this one", "module", t.Path, "version", t.Version)
 			return
 		}
@@ -70,42 +70,42 @@ func (a *Auditor) record(ctx context.Context, t target.Target, v verdict, held o
 		}
 	case !known:
 		return
-	case v == same || v == there && old.New == "":
+	case v == same || v == exists && old.New == "":
 		f.Closed, event = now, restored
 		a.log.InfoContext(ctx, "upstream version matches the cached copy again", "module", t.Path, "version", t.Version,
-			"commit", old.Old, "first_seen", old.First, "upstream", says.source)
+			"commit", old.Old, "first_seen", old.First, "upstream", reply.source)
 	}
 	if err := a.cfg.Disk.PutFinding(f); err != nil { // it is found again
 		a.log.WarnContext(ctx, "failed to save audit finding", "key", f.Name, "err", err)
 	}
 	if event != "" {
 		a.metrics.events.WithLabelValues(string(event)).Inc()
-		a.count(ctx)
+		a.recount(ctx)
 	}
 }
 
 // tidy forgets what is closed, or about what is not held, for long.
-func (a *Auditor) tidy(ctx context.Context, now time.Time) {
+func (a *Auditor) deleteExpired(ctx context.Context, now time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, f := range a.List(ctx, nil) {
-		if now.Sub(f.Looked) < keepClosed {
+		if now.Sub(f.Looked) < findingRetention {
 			continue
 		}
-		if _, err := a.held(ctx, f.Name); f.IsOpen() && !isPlace(f) && !errors.Is(err, fs.ErrNotExist) {
+		if _, err := a.cachedOrigin(ctx, f.Name); f.IsOpen() && !isRepositoryChange(f) && !errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
 		if err := a.cfg.Disk.DropFinding(f.Name); err != nil {
 			a.log.WarnContext(ctx, "failed to delete audit finding", "key", f.Name, "err", err)
 		}
 	}
-	a.count(ctx)
+	a.recount(ctx)
 }
 
 // count counts the findings. a.mu is held.
-func (a *Auditor) count(ctx context.Context) {
+func (a *Auditor) recount(ctx context.Context) {
 	all := a.List(ctx, nil)
-	a.kept = len(all)
+	a.numFindings = len(all)
 	open := map[verdict]int{moved: 0, vanished: 0}
 	for _, f := range all {
 		switch {

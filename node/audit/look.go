@@ -18,30 +18,30 @@ import (
 )
 
 const (
-	maxInfo   = 1 << 20          // bytes of a .info that are read
-	refsKept  = 8                // repositories whose tags a round remembers
-	refsFresh = 10 * time.Minute // for which it believes them
+	maxInfoSize   = 1 << 20          // bytes of a .info that are read
+	refsCacheSize = 8                // repositories whose tags a round remembers
+	refsTTL       = 10 * time.Minute // for which it believes them
 )
 
 // verdict is what a look has shown.
 type verdict string
 
 const (
-	same     verdict = "same"
-	there    verdict = "there"    // it has the version, and does not say which commit that is
-	untold   verdict = "untold"   // no source could say anything of this version
-	moved    verdict = "moved"    // it is another commit
-	vanished verdict = "vanished" // there is no such version
-	gone     verdict = "gone"     // it is not held any more
-	troubled verdict = "trouble"  // upstream could not be asked
-	restored verdict = "restored" // of a finding: upstream says what it said before
+	same         verdict = "same"
+	exists       verdict = "there"    // it has the version, and does not say which commit that is
+	inconclusive verdict = "untold"   // no source could say anything of this version
+	moved        verdict = "moved"    // it is another commit
+	vanished     verdict = "vanished" // there is no such version
+	notCached    verdict = "gone"     // it is not held any more
+	failed       verdict = "trouble"  // upstream could not be asked
+	restored     verdict = "restored" // of a finding: upstream says what it said before
 )
 
 // origin is where a version comes from, as the go command writes it into .info.
 type origin struct{ VCS, URL, Ref, Hash string }
 
 // said is what upstream says of a version.
-type said struct {
+type upstreamReply struct {
 	absent       bool
 	hash         string // of its commit; "" = not told
 	source, text string
@@ -50,9 +50,9 @@ type said struct {
 type round struct {
 	*Auditor
 
-	pause time.Duration
-	free  bool // the last look has made no request
-	refs  map[string]refs
+	pause     time.Duration
+	noRequest bool // the last look has made no request
+	refs      map[string]refs
 }
 
 // refs are the tags of a repository, or why they could not be had.
@@ -66,65 +66,65 @@ func (a *Auditor) newRound(pause time.Duration) *round {
 	return &round{Auditor: a, pause: pause, refs: map[string]refs{}}
 }
 
-func (r *round) rest(ctx context.Context) {
-	if !r.free {
+func (r *round) throttle(ctx context.Context) {
+	if !r.noRequest {
 		_ = work.Sleep(ctx, r.pause)
 	}
 }
 
 // look looks at one version and keeps what it finds. The error is that of trouble.
-func (r *round) look(ctx context.Context, name string) (verdict, error) {
-	ctx, cancel := context.WithTimeout(ctx, lookLimit)
+func (r *round) check(ctx context.Context, name string) (verdict, error) {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	r.free = true
-	v, err := r.judge(ctx, name)
+	r.noRequest = true
+	v, err := r.compare(ctx, name)
 	if errors.Is(err, fs.ErrNotExist) {
-		v, err = gone, nil
+		v, err = notCached, nil
 	}
-	if v != troubled && v != gone {
-		r.mark(time.Now(), name)
+	if v != failed && v != notCached {
+		r.markChecked(time.Now(), name)
 	}
-	r.metrics.looks.WithLabelValues(string(v)).Inc()
+	r.metrics.checks.WithLabelValues(string(v)).Inc()
 	return v, err
 }
 
 // mark keeps when a version was looked at.
-func (r *round) mark(at time.Time, name string) {
+func (r *round) markChecked(at time.Time, name string) {
 	if err := r.cfg.Disk.Audited(at, name); err != nil {
 		r.log.Warn("failed to save audit time", "key", name, "err", err)
 	}
 }
 
-func (r *round) judge(ctx context.Context, name string) (verdict, error) {
+func (r *round) compare(ctx context.Context, name string) (verdict, error) {
 	t, err := target.Parse(name)
 	if err != nil {
-		return gone, nil //nolint:nilerr // of another program
+		return notCached, nil //nolint:nilerr // of another program
 	}
-	held, err := r.held(ctx, name)
+	cached, err := r.cachedOrigin(ctx, name)
 	if err != nil {
-		return troubled, err
+		return failed, err
 	}
-	if held.VCS == verify.Published { // upstream never had it
+	if cached.VCS == verify.Published { // upstream never had it
 		return same, nil
 	}
-	says, err := r.ask(ctx, t, held)
+	reply, err := r.queryUpstream(ctx, t, cached)
 	if err != nil {
-		return troubled, err
+		return failed, err
 	}
-	v := verdictOf(held, says)
-	r.record(ctx, t, v, held, says)
+	v := verdictOf(cached, reply)
+	r.record(ctx, t, v, cached, reply)
 	return v, nil
 }
 
-func verdictOf(held origin, says said) verdict {
+func verdictOf(cached origin, reply upstreamReply) verdict {
 	switch {
-	case says.absent:
+	case reply.absent:
 		return vanished
-	case says.source == "":
-		return untold
-	case says.hash == "" || held.Hash == "":
-		return there
-	case says.hash == held.Hash:
+	case reply.source == "":
+		return inconclusive
+	case reply.hash == "" || cached.Hash == "":
+		return exists
+	case reply.hash == cached.Hash:
 		return same
 	default:
 		return moved
@@ -132,7 +132,7 @@ func verdictOf(held origin, says said) verdict {
 }
 
 // held reads what upstream said when the version came.
-func (a *Auditor) held(ctx context.Context, name string) (origin, error) {
+func (a *Auditor) cachedOrigin(ctx context.Context, name string) (origin, error) {
 	obj, err := a.cfg.Disk.Open(store.Unused(ctx), name)
 	if err != nil {
 		return origin{}, err
@@ -142,7 +142,7 @@ func (a *Auditor) held(ctx context.Context, name string) (origin, error) {
 }
 
 func readOrigin(from io.Reader) (origin, error) {
-	data, err := io.ReadAll(io.LimitReader(from, maxInfo))
+	data, err := io.ReadAll(io.LimitReader(from, maxInfoSize))
 	if err != nil {
 		return origin{}, err
 	}
@@ -153,54 +153,54 @@ func readOrigin(from io.Reader) (origin, error) {
 	return info.Origin, nil
 }
 
-func (r *round) ask(ctx context.Context, t target.Target, held origin) (said, error) {
+func (r *round) queryUpstream(ctx context.Context, t target.Target, cached origin) (upstreamReply, error) {
 	resp, vcs, err := r.cfg.Upstream.FetchListed(ctx, t)
-	r.free = vcs && err == nil
+	r.noRequest = vcs && err == nil
 	switch {
 	case vcs:
-		return r.askRepository(ctx, t, held, err)
+		return r.queryRepository(ctx, t, cached, err)
 	case isAbsent(err):
-		return denied(err), nil
+		return absentReply(err), nil
 	case err != nil:
-		return said{}, err
+		return upstreamReply{}, err
 	}
 	defer resp.Body.Close()
-	now, err := readOrigin(resp.Body)
-	return said{hash: now.Hash, source: resp.Source}, err
+	current, err := readOrigin(resp.Body)
+	return upstreamReply{hash: current.Hash, source: resp.Source}, err
 }
 
 // askRepository asks version control, which the list has come to after before, what was
 // said by then.
-func (r *round) askRepository(ctx context.Context, t target.Target, held origin, before error) (said, error) {
-	if before != nil && !isAbsent(before) {
-		return said{}, before
+func (r *round) queryRepository(ctx context.Context, t target.Target, cached origin, proxyErr error) (upstreamReply, error) {
+	if proxyErr != nil && !isAbsent(proxyErr) {
+		return upstreamReply{}, proxyErr
 	}
-	if held.VCS != "git" || !strings.HasPrefix(held.Ref, "refs/tags/") {
-		return said{}, nil
+	if cached.VCS != "git" || !strings.HasPrefix(cached.Ref, "refs/tags/") {
+		return upstreamReply{}, nil
 	}
-	tags := r.tagsOf(ctx, t.Path, held.URL)
-	switch hash, ok := tags.commits[held.Ref]; {
+	tags := r.tagsOf(ctx, t.Path, cached.URL)
+	switch hash, ok := tags.commits[cached.Ref]; {
 	case isAbsent(tags.err):
-		return denied(tags.err), nil
+		return absentReply(tags.err), nil
 	case errors.Is(tags.err, polite.ErrDisallowed): // and will be tomorrow
-		return said{}, nil
+		return upstreamReply{}, nil
 	case tags.err != nil:
-		return said{}, tags.err
+		return upstreamReply{}, tags.err
 	case !ok:
-		return said{absent: true, source: held.URL, text: "there is no tag " + strings.TrimPrefix(held.Ref, "refs/tags/")}, nil
+		return upstreamReply{absent: true, source: cached.URL, text: "there is no tag " + strings.TrimPrefix(cached.Ref, "refs/tags/")}, nil
 	default:
-		return said{hash: hash, source: held.URL}, nil
+		return upstreamReply{hash: hash, source: cached.URL}, nil
 	}
 }
 
 // tagsOf asks a repository for its tags, once for all of its versions.
 func (r *round) tagsOf(ctx context.Context, path, url string) refs {
 	known, ok := r.refs[url]
-	if ok && time.Since(known.at) < refsFresh {
+	if ok && time.Since(known.at) < refsTTL {
 		return known
 	}
-	r.free = false
-	if len(r.refs) >= refsKept {
+	r.noRequest = false
+	if len(r.refs) >= refsCacheSize {
 		clear(r.refs)
 	}
 	known.commits, known.err = r.cfg.Upstream.Refs(ctx, path, url)
@@ -214,8 +214,8 @@ func (r *round) tagsOf(ctx context.Context, path, url string) refs {
 // isAbsent reports whether upstream has said that there is no such thing.
 func isAbsent(err error) bool { return cache.ReasonOf(err).Missing() }
 
-func denied(err error) said {
-	s := said{absent: true, source: "upstream", text: err.Error()}
+func absentReply(err error) upstreamReply {
+	s := upstreamReply{absent: true, source: "upstream", text: err.Error()}
 	if e, ok := errors.AsType[*cache.Error](err); ok {
 		s.text = e.Text
 		if e.Source != "" {

@@ -7,7 +7,7 @@ import (
 )
 
 // reportPause is how often progress is reported.
-const reportPause = time.Second
+const reportInterval = time.Second
 
 // Progress is how far an operator's audit has come.
 type Progress struct {
@@ -37,26 +37,26 @@ func (a *Auditor) AuditNow(ctx context.Context, modules []string, report func(Pr
 		return ErrOffline
 	}
 	now := time.Now()
-	names, err := a.due(ctx, now, maxNow, modules, now)
+	names, err := a.due(ctx, now, maxManual, modules, now)
 	if err != nil {
 		return err
 	}
-	r, p, reported := a.newRound(operator), Progress{Total: len(names)}, time.Time{}
+	r, p, reported := a.newRound(manualDelay), Progress{Total: len(names)}, time.Time{}
 	for _, name := range names {
-		if time.Since(reported) >= reportPause {
+		if time.Since(reported) >= reportInterval {
 			if err := report(p); err != nil {
 				return err
 			}
 			reported = time.Now()
 		}
-		v, err := r.look(ctx, name)
+		v, err := r.check(ctx, name)
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		if p.Looked++; v == troubled {
+		if p.Looked++; v == failed {
 			p.Troubled, p.Trouble = p.Troubled+1, err.Error()
 		}
-		r.rest(ctx)
+		r.throttle(ctx)
 	}
 	return report(p)
 }

@@ -30,7 +30,7 @@ func (a *Auditor) Leads(ctx context.Context, root, before, now string) {
 		a.log.InfoContext(ctx, "module path resolves to its original repository again", "module", root, "upstream", now)
 	case before == now:
 		return
-	case !known && a.kept >= maxFindings:
+	case !known && a.numFindings >= maxFindings:
 		a.log.WarnContext(ctx, "too many audit findings, discarding this one", "module", root)
 		return
 	default:
@@ -50,8 +50,8 @@ func (a *Auditor) Leads(ctx context.Context, root, before, now string) {
 		a.log.WarnContext(ctx, "failed to save audit finding", "key", f.Name, "err", err)
 	}
 	a.metrics.events.WithLabelValues(string(event)).Inc()
-	a.count(ctx)
+	a.recount(ctx)
 }
 
 // isPlace reports whether a finding is one of Leads, which no look at a version can close.
-func isPlace(f store.Finding) bool { return strings.HasSuffix(f.Name, "/@v/list") }
+func isRepositoryChange(f store.Finding) bool { return strings.HasSuffix(f.Name, "/@v/list") }

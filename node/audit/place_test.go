@@ -2,9 +2,9 @@ package audit_test
 
 import "testing"
 
-func TestHostThatLeadsElsewhereIsAFindingUntilItLeadsBack(t *testing.T) {
+func TestRepositoryChangeIsAFindingUntilItIsReverted(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFakeEnv(t)
 	a := w.auditor()
 	for _, step := range []struct{ before, now, want string }{
 		{"https://one", "https://two", "list https://one>https://two"},
@@ -16,6 +16,6 @@ func TestHostThatLeadsElsewhereIsAFindingUntilItLeadsBack(t *testing.T) {
 		{"https://one", "https://one", "list https://one> closed"},
 	} {
 		a.Leads(t.Context(), "example.com/m", step.before, step.now)
-		w.finds(a, step.now, step.want)
+		w.wantFindings(a, step.now, step.want)
 	}
 }

@@ -19,7 +19,7 @@ import (
 )
 
 // outside reaches a code host as a node does.
-func outside(t *testing.T, s *gitserver.Server) *upstream.Client {
+func newUpstream(t *testing.T, s *gitserver.Server) *upstream.Client {
 	t.Helper()
 	ca, err := os.ReadFile(s.CAFile)
 	if err != nil {
@@ -45,26 +45,26 @@ func outside(t *testing.T, s *gitserver.Server) *upstream.Client {
 }
 
 // TestBackgroundAuditHeedsRobotsTxt counts the visits to a code host.
-func TestBackgroundAuditHeedsRobotsTxt(t *testing.T) {
+func TestOnlyBackgroundAuditsObeyRobotsTxt(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
-		robots string
-		visits bool
+		robots  string
+		allowed bool
 	}{
-		"no robots.txt":  {"", true},
-		"others are not": {"User-agent: *\nDisallow: /\n\nUser-agent: ringmod\nAllow: /\n", true},
-		"all are not":    {"User-agent: *\nDisallow: /\n", false},
-		"ringmod is not": {"User-agent: ringmod\nDisallow: /m\n", false},
+		"no robots.txt":        {"", true},
+		"only ringmod allowed": {"User-agent: *\nDisallow: /\n\nUser-agent: ringmod\nAllow: /\n", true},
+		"all disallowed":       {"User-agent: *\nDisallow: /\n", false},
+		"ringmod disallowed":   {"User-agent: ringmod\nDisallow: /m\n", false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := gitserver.New(t)
 			s.Robots = test.robots
 			commit := s.Repo("git.example.com/m").Commit(map[string]string{"go.mod": "module git.example.com/m\n"}, "v1.0.0")
-			w := newWorld(t)
+			w := newFakeEnv(t)
 			file := "git.example.com/m/@v/v1.0.0.info"
-			w.held[file] = strings.ReplaceAll(info("v1.0.0", commit), "https://example.com/m", "https://git.example.com/m.git")
-			a := audit.New(audit.Config{Disk: w, Upstream: outside(t, s), Mine: func(target.Target) bool { return true }, Rest: time.Nanosecond})
+			w.cached[file] = strings.ReplaceAll(info("v1.0.0", commit), "https://example.com/m", "https://git.example.com/m.git")
+			a := audit.New(audit.Config{Disk: w, Upstream: newUpstream(t, s), Mine: func(target.Target) bool { return true }, Rest: time.Nanosecond})
 			count := func() (robots, others int) {
 				for _, r := range s.Requests() {
 					if r.Path == "/robots.txt" {
@@ -77,18 +77,18 @@ func TestBackgroundAuditHeedsRobotsTxt(t *testing.T) {
 			}
 			for range 2 {
 				if done := audit.AuditDue(a, t.Context(), time.Now().Add(2*audit.Period)); done != 1 || w.audited[file].IsZero() {
-					t.Errorf("looked at %d versions, the last time at %v", done, w.audited[file])
+					t.Errorf("checked %d versions, last at %v", done, w.audited[file])
 				}
 			}
 			robots, others := count()
-			if robots != 1 || (others > 0) != test.visits {
-				t.Errorf("robots.txt was read %d times, want once; %d other requests, want some: %v", robots, others, test.visits)
+			if robots != 1 || (others > 0) != test.allowed {
+				t.Errorf("robots.txt was read %d times, want once; %d other requests, want some: %v", robots, others, test.allowed)
 			}
-			if p := w.now(a); p.Looked != 1 || p.Troubled != 0 {
+			if p := w.auditNow(a); p.Looked != 1 || p.Troubled != 0 {
 				t.Errorf("an operator's audit: %+v", p)
 			}
 			if _, after := count(); after <= others {
-				t.Error("what an operator waits for is held back by robots.txt")
+				t.Error("robots.txt blocked an operator's audit")
 			}
 			if len(w.findings) != 0 {
 				t.Errorf("found %v", w.findings)

@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	announceLimit = 5 * time.Second // for one call
-	downPause     = time.Second     // before a look whether a member is up again
-	maxCallBytes  = 1 << 20         // of a request, about; a message may have four times that
+	announceTimeout  = 5 * time.Second // for one call
+	downPollInterval = time.Second     // before a look whether a member is up again
+	maxCallBytes     = 1 << 20         // of a request, about; a message may have four times that
 
 	// membershipWait is how long hints for an unknown member are kept while the view has no other node.
 	membershipWait = time.Minute
@@ -29,17 +29,17 @@ var callBackoff = work.Backoff{Min: time.Second, Max: 15 * time.Second}
 func (k *Keeper) deliver(ctx context.Context, b *backlog) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if ctx.Err() != nil || b.delivered {
+	if ctx.Err() != nil || b.delivering {
 		return
 	}
-	b.delivered = true
+	b.delivering = true
 	k.running.Go(func() {
 		failures := 0
-		for work.Sleep(ctx, gather) == nil {
-			if b.wasMember = b.wasMember || k.isIn(b.id); k.isRemoved(b) {
-				b.forget()
+		for work.Sleep(ctx, batchDelay) == nil {
+			if b.wasMember = b.wasMember || k.inView(b.id); k.isRemoved(b) {
+				b.discard()
 			}
-			b.settle()
+			b.persistIfEmpty()
 			batch, pause, empty := b.due()
 			switch {
 			case empty:
@@ -50,11 +50,11 @@ func (k *Keeper) deliver(ctx context.Context, b *backlog) {
 				case <-time.After(pause):
 				case <-b.wake:
 				}
-			case !k.isIn(b.id) || !k.cfg.Nodes.Usable(b.id):
-				b.hint()
-				_ = work.Sleep(ctx, downPause)
+			case !k.inView(b.id) || !k.cfg.Nodes.Usable(b.id):
+				b.persistThrottled()
+				_ = work.Sleep(ctx, downPollInterval)
 			case k.announce(ctx, b, batch) != nil:
-				b.hint()
+				b.persistThrottled()
 				_ = work.Sleep(ctx, callBackoff.Delay(failures))
 				failures++
 			default:
@@ -76,7 +76,7 @@ func (k *Keeper) isRemoved(b *backlog) bool {
 // says that the member has not heard of it.
 func (k *Keeper) announce(ctx context.Context, b *backlog, batch []string) (err error) {
 	defer work.Recover(ctx, b.log, "announcing copies", &err)
-	req := k.request(ctx, b, batch)
+	req := k.buildRequest(ctx, b, batch)
 	if len(req.GetCopies()) == 0 {
 		return nil
 	}
@@ -84,7 +84,7 @@ func (k *Keeper) announce(ctx context.Context, b *backlog, batch []string) (err 
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, announceLimit)
+	ctx, cancel := context.WithTimeout(ctx, announceTimeout)
 	defer cancel()
 	resp, err := ringmodv1.NewPeerServiceClient(conn).Announce(ctx, req)
 	if err == nil && len(resp.GetOutcomes()) != len(req.GetCopies()) {
@@ -94,19 +94,19 @@ func (k *Keeper) announce(ctx context.Context, b *backlog, batch []string) (err 
 		b.log.DebugContext(ctx, "announcement failed", "err", err)
 		return err
 	}
-	k.compare(b.id, resp.GetViewDigest(), resp.GetViewSeq())
-	agreed := resp.GetViewSeq() > 0 && resp.GetViewDigest() == req.GetViewDigest()
+	k.compareViews(b.id, resp.GetViewDigest(), resp.GetViewSeq())
+	sameView := resp.GetViewSeq() > 0 && resp.GetViewDigest() == req.GetViewDigest()
 	retries := retryTimes{}
 	for i, c := range req.GetCopies() {
 		k.metrics.announced(resp.GetOutcomes()[i])
-		k.answered(b, c.GetTarget(), resp.GetOutcomes()[i], agreed, retries)
+		k.handleOutcome(b, c.GetTarget(), resp.GetOutcomes()[i], sameView, retries)
 	}
 	return nil
 }
 
 // request describes what of a batch is still here and the member should still hold.
 // The rest is dropped, or goes with the next call.
-func (k *Keeper) request(ctx context.Context, b *backlog, batch []string) *ringmodv1.AnnounceRequest {
+func (k *Keeper) buildRequest(ctx context.Context, b *backlog, batch []string) *ringmodv1.AnnounceRequest {
 	view := k.cfg.View()
 	req := &ringmodv1.AnnounceRequest{Holder: k.cfg.Self, ViewDigest: view.Digest(), ViewSeq: view.Seq()}
 	size := 0
@@ -132,22 +132,22 @@ func (k *Keeper) request(ctx context.Context, b *backlog, batch []string) *ringm
 
 // answered does what a member's outcome for an object asks for. Where the views of the
 // two differ, a no may be a yes soon.
-func (k *Keeper) answered(b *backlog, name string, outcome ringmodv1.Outcome, agreed bool, retries retryTimes) {
+func (k *Keeper) handleOutcome(b *backlog, name string, outcome ringmodv1.Outcome, sameView bool, retries retryTimes) {
 	t, err := target.Parse(name)
-	light := err != nil || !t.Kind.Immutable()
+	bestEffort := err != nil || !t.Kind.Immutable()
 	switch {
 	case outcome == ringmodv1.Outcome_OUTCOME_CONFLICT:
 		b.log.Error("replica has different content", "key", name)
 		b.drop(name)
-	case light, outcome == ringmodv1.Outcome_OUTCOME_HELD, outcome != ringmodv1.Outcome_OUTCOME_WANTED && agreed:
+	case bestEffort, outcome == ringmodv1.Outcome_OUTCOME_HELD, outcome != ringmodv1.Outcome_OUTCOME_WANTED && sameView:
 		b.drop(name)
-	case b.again(name, retries):
+	case b.scheduleRetry(name, retries):
 		b.log.Warn("replica did not pull object, giving up", "key", name)
 	}
 }
 
 // compare calls OnView if the view of a member differs from ours.
-func (k *Keeper) compare(id string, digest, seq uint64) {
+func (k *Keeper) compareViews(id string, digest, seq uint64) {
 	if k.cfg.OnView != nil && seq > 0 && digest != k.cfg.View().Digest() {
 		k.cfg.OnView(id, digest, seq)
 	}

@@ -27,7 +27,7 @@ const (
 )
 
 // What comes together goes together, once, and no call has too much.
-func TestAnnouncementsAreGathered(t *testing.T) {
+func TestAnnouncementsAreBatchedWithinTheCallLimits(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, viewOf(t, "a1", "a2", "b1"), copies.Config{})
@@ -36,7 +36,7 @@ func TestAnnouncementsAreGathered(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 		}
 		time.Sleep(time.Second)
-		if got := r.others.calls(); got != 1 {
+		if got := r.peers.calls(); got != 1 {
 			t.Errorf("%d calls, want 1", got)
 		}
 		long := strings.Repeat("x", 1500)
@@ -48,8 +48,8 @@ func TestAnnouncementsAreGathered(t *testing.T) {
 			r.put(name)
 		}
 		time.Sleep(time.Hour)
-		if got := len(r.others.names()); got != 3003 {
-			t.Errorf("told of %d objects, want 3003", got)
+		if got := len(r.peers.names()); got != 3003 {
+			t.Errorf("announced %d objects, want 3003", got)
 		}
 		if r.Lag() != 0 || r.Hints() != 0 {
 			t.Errorf("lag of %v, %d hints", r.Lag(), r.Hints())
@@ -58,7 +58,7 @@ func TestAnnouncementsAreGathered(t *testing.T) {
 }
 
 // What does not belong to other nodes is not told to anybody.
-func TestWhatIsNotAnnounced(t *testing.T) {
+func TestNothingIsAnnouncedAcrossRegionsOrForUnreplicatedKinds(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, viewOf(t, "a1", "b1", "b2"), copies.Config{}) // alone in its region
@@ -69,14 +69,14 @@ func TestWhatIsNotAnnounced(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
-		if got := append(r.others.names(), two.others.names()...); len(got) > 0 {
-			t.Errorf("told of %v", got)
+		if got := append(r.peers.names(), two.peers.names()...); len(got) > 0 {
+			t.Errorf("announced %v", got)
 		}
 	})
 }
 
 // The replicas of the region are told, whatever rank has stored the object.
-func TestWhoIsTold(t *testing.T) {
+func TestObjectIsAnnouncedOncePerOtherReplicaInTheRegion(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		view := viewOf(t, "a1", "a2", "a3", "a4", "b1")
@@ -91,21 +91,21 @@ func TestWhoIsTold(t *testing.T) {
 			}
 		}
 		time.Sleep(time.Second)
-		if got := len(r.others.names()); got != want {
-			t.Errorf("told %d times, want %d", got, want)
+		if got := len(r.peers.names()); got != want {
+			t.Errorf("got %d announcements, want %d", got, want)
 		}
 	})
 }
 
 // What each answer is followed by, in a minute.
-func TestOutcomes(t *testing.T) {
+func TestAnnouncementIsRetriedOnlyIfWantedOrViewsDiffer(t *testing.T) {
 	t.Parallel()
 	name := modName(1)
 	for _, test := range []struct {
-		outcome ringmodv1.Outcome
-		view    uint64
-		told    int
-		lag     bool
+		outcome       ringmodv1.Outcome
+		view          uint64
+		announcements int
+		lag           bool
 	}{
 		{held, 0, 1, false},
 		{declined, 0, 1, false},
@@ -117,23 +117,23 @@ func TestOutcomes(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var seen atomic.Uint64
 			r := newRig(t, viewOf(t, "a1", "a2"), copies.Config{OnView: func(_ string, digest, _ uint64) { seen.Store(digest) }})
-			r.others.set(func() {
-				r.others.view, r.others.answer = test.view, func(string) ringmodv1.Outcome { return test.outcome }
+			r.peers.set(func() {
+				r.peers.view, r.peers.outcome = test.view, func(string) ringmodv1.Outcome { return test.outcome }
 			})
 			r.put(name)
 			time.Sleep(time.Minute)
-			if got := r.others.names(); len(got) != test.told && (!test.lag || len(got) != test.told+1) { // jitter
-				t.Errorf("%v: told %d times, want %d", test.outcome, len(got), test.told)
+			if got := r.peers.names(); len(got) != test.announcements && (!test.lag || len(got) != test.announcements+1) { // jitter
+				t.Errorf("%v: announced %d times, want %d", test.outcome, len(got), test.announcements)
 			}
 			if got := r.Lag(); got > 0 != test.lag {
 				t.Errorf("%v: lag of %v", test.outcome, got)
 			}
 			if got := seen.Load(); got != test.view {
-				t.Errorf("heard of view %d, want %d", got, test.view)
+				t.Errorf("OnView got digest %d, want %d", got, test.view)
 			}
 			time.Sleep(time.Hour)
-			if got := r.others.names(); r.Lag() != 0 || len(got) > 29 {
-				t.Errorf("%v: told %d times in an hour, lag of %v", test.outcome, len(got), r.Lag())
+			if got := r.peers.names(); r.Lag() != 0 || len(got) > 29 {
+				t.Errorf("%v: announced %d times in an hour, lag of %v", test.outcome, len(got), r.Lag())
 			}
 		})
 	}
@@ -143,13 +143,13 @@ func TestRetriesOfABatchStayTogether(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, viewOf(t, "a1", "a2"), copies.Config{})
-		r.others.set(func() { r.others.answer = func(string) ringmodv1.Outcome { return wanted } })
+		r.peers.set(func() { r.peers.outcome = func(string) ringmodv1.Outcome { return wanted } })
 		for i := range 50 {
 			r.put(modName(i))
 		}
 		time.Sleep(time.Minute)
-		r.others.set(func() {
-			if calls := len(r.others.told); calls < 16 || calls > 17 {
+		r.peers.set(func() {
+			if calls := len(r.peers.requests); calls < 16 || calls > 17 {
 				t.Errorf("got %d calls in a minute, want 16 or 17", calls)
 			}
 		})
@@ -157,12 +157,12 @@ func TestRetriesOfABatchStayTogether(t *testing.T) {
 }
 
 // An object that is here no more is not announced, and a list only once.
-func TestWhatIsGoneOrLight(t *testing.T) {
+func TestRemovedObjectIsNotAnnouncedAndListIsNotRetried(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const list = "example.com/m/@v/list"
 		r := newRig(t, viewOf(t, "a1", "a2"), copies.Config{})
-		r.others.set(func() { r.others.answer = func(string) ringmodv1.Outcome { return wanted } })
+		r.peers.set(func() { r.peers.outcome = func(string) ringmodv1.Outcome { return wanted } })
 		r.put(modName(1))
 		if err := r.node.mem.Remove(modName(1)); err != nil {
 			t.Fatal(err)
@@ -171,30 +171,30 @@ func TestWhatIsGoneOrLight(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
-		if got := r.others.names(); !slices.Equal(got, []string{list}) {
-			t.Errorf("told of %v", got)
+		if got := r.peers.names(); !slices.Equal(got, []string{list}) {
+			t.Errorf("announced %v", got)
 		}
-		r.others.set(func() { r.others.down = true })
+		r.peers.set(func() { r.peers.down = true })
 		if err := r.Documents().PutDocument(list, store.Document{Fetched: time.Now()}); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
 		if r.Hints() != 0 || r.Lag() != 0 {
-			t.Errorf("a list waits: %d hints, lag of %v", r.Hints(), r.Lag())
+			t.Errorf("a list stayed in the backlog: %d hints, lag of %v", r.Hints(), r.Lag())
 		}
 	})
 }
 
 // A member that is down, or whose calls fail, is told when it can be, and not asked
 // all the time until then.
-func TestHints(t *testing.T) {
+func TestHintsAreDeliveredWhenTheMemberRecovers(t *testing.T) {
 	t.Parallel()
 	for _, down := range []bool{true, false} {
 		dir := t.TempDir()
 		synctest.Test(t, func(t *testing.T) {
 			reg := prometheus.NewRegistry()
 			r := newRig(t, viewOf(t, "a1", "a2"), copies.Config{Dir: dir, Metrics: reg})
-			r.others.set(func() { r.others.down, r.others.fails = down, errDown })
+			r.peers.set(func() { r.peers.down, r.peers.callErr = down, errDown })
 			for i := range 10 {
 				r.put(modName(i))
 				time.Sleep(10 * time.Second)
@@ -204,12 +204,12 @@ func TestHints(t *testing.T) {
 				t.Errorf("%d hints, want 10, lag of %v", r.Hints(), r.Lag())
 			}
 			if got := gauge(t, reg, "ringmod_replication_hints"); got != 10 {
-				t.Errorf("the metric says %v hints, want 10", got)
+				t.Errorf("the metric reports %v hints, want 10", got)
 			}
-			r.others.set(func() { r.others.down, r.others.fails = false, nil })
+			r.peers.set(func() { r.peers.down, r.peers.callErr = false, nil })
 			time.Sleep(16 * time.Second)
-			if got := r.others.names(); len(got) != 10 || r.Hints() != 0 || r.Lag() != 0 {
-				t.Errorf("told of %v, %d hints, lag of %v", got, r.Hints(), r.Lag())
+			if got := r.peers.names(); len(got) != 10 || r.Hints() != 0 || r.Lag() != 0 {
+				t.Errorf("announced %v, %d hints, lag of %v", got, r.Hints(), r.Lag())
 			}
 			if files, _ := os.ReadDir(dir); len(files) != 0 {
 				t.Errorf("%v is left", files)
@@ -234,17 +234,17 @@ func gauge(t *testing.T, reg *prometheus.Registry, name string) float64 {
 
 // Hints outlive the process, as does what was not confirmed when it ended, and lines
 // that are no hints, or cut short, harm nothing.
-func TestHintsOfAnotherProcess(t *testing.T) {
+func TestHintsSurviveRestartsAndMalformedLines(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		view := viewOf(t, "a1", "a2")
 		r := newRig(t, view, copies.Config{Dir: dir})
-		r.others.set(func() { r.others.answer = func(string) ringmodv1.Outcome { return wanted } })
+		r.peers.set(func() { r.peers.outcome = func(string) ringmodv1.Outcome { return wanted } })
 		r.put(modName(1))
 		time.Sleep(500 * time.Millisecond)
 		r.put(modName(2)) // not told yet
-		r.end()
+		r.stop()
 		path := filepath.Join(dir, "a2.hints")
 		data, err := os.ReadFile(path)
 		if err != nil || strings.Count(string(data), "\n") != 2 {
@@ -261,20 +261,20 @@ func TestHintsOfAnotherProcess(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		o := r.others
+		o := r.peers
 		before := len(o.names())
-		o.set(func() { o.down, o.answer = true, func(string) ringmodv1.Outcome { return held } })
+		o.set(func() { o.down, o.outcome = true, func(string) ringmodv1.Outcome { return held } })
 		r = newRigOn(t, view, copies.Config{Dir: dir}, o, r.node.mem)
 		time.Sleep(time.Second)
 		r.put(modName(4)) // goes into the file behind a line that was cut short
 		time.Sleep(3 * time.Second)
-		r.end()
+		r.stop()
 		o.set(func() { o.down = false })
 		r = newRigOn(t, view, copies.Config{Dir: dir}, o, r.node.mem)
 		time.Sleep(5 * time.Second)
 		want := []string{modName(1), modName(2), modName(3), modName(4)}
 		if got := slices.Compact(o.names()); len(o.names())-before != 4 || !slices.Equal(got, want) {
-			t.Errorf("told of %v, want %v", o.names(), want)
+			t.Errorf("announced %v, want %v", o.names(), want)
 		}
 		if _, err := os.Stat(path); err == nil || r.Hints() != 0 {
 			t.Errorf("%d hints are left", r.Hints())
@@ -283,12 +283,12 @@ func TestHintsOfAnotherProcess(t *testing.T) {
 }
 
 // Too many hints are dropped, which is remembered.
-func TestTooManyHints(t *testing.T) {
+func TestOverflowingBacklogIsDroppedAndMarkedUnsynced(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	const most = 100_000
+	const limit = 100_000
 	var lines strings.Builder
-	for i := range most - 1 {
+	for i := range limit - 1 {
 		fmt.Fprintf(&lines, "1 %s\n", modName(i))
 	}
 	path := filepath.Join(dir, "a2.hints")
@@ -297,14 +297,14 @@ func TestTooManyHints(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		view := viewOf(t, "a1", "a2")
-		o := &others{t: t, down: true, answer: func(string) ringmodv1.Outcome { return held }}
+		o := &fakePeers{t: t, down: true, outcome: func(string) ringmodv1.Outcome { return held }}
 		r := newRigOn(t, view, copies.Config{Dir: dir}, o, store.NewMem())
 		time.Sleep(time.Second)
-		if got := r.Hints(); got != most-1 {
-			t.Errorf("%d hints, want %d", got, most-1)
+		if got := r.Hints(); got != limit-1 {
+			t.Errorf("%d hints, want %d", got, limit-1)
 		}
 		for i := range 3 {
-			r.put(modName(most + i))
+			r.put(modName(limit + i))
 		}
 		time.Sleep(2 * time.Second)
 		if got := r.Hints(); got > 3 {
@@ -315,7 +315,7 @@ func TestTooManyHints(t *testing.T) {
 		if got, err := os.ReadFile(path); string(got) != "unsynced\n" {
 			t.Errorf("the file holds %.100q, %v", got, err)
 		}
-		r.end()
+		r.stop()
 		r = newRigOn(t, view, copies.Config{Dir: dir}, o, r.node.mem)
 		o.set(func() { o.down = true })
 		r.put(modName(1))
@@ -331,7 +331,7 @@ func TestTooManyHints(t *testing.T) {
 		o.set(func() { o.down = false })
 		time.Sleep(10 * time.Second)
 		if _, err := os.Stat(path); err == nil || r.Unsynced("a2") {
-			t.Error("the mark outlives the comparison")
+			t.Error("the unsynced mark remains after Synced")
 		}
 	})
 }
@@ -358,8 +358,8 @@ func TestHintsOfARemovedMemberAreDroppedAtStart(t *testing.T) {
 				t.Errorf("%v: file: %v, %d hints, lag of %v", test.members, err, r.Hints(), r.Lag())
 			}
 			time.Sleep(2 * time.Minute)
-			if _, err := os.Stat(path); err == nil || r.Unsynced("a9") || len(r.others.names()) != 0 {
-				t.Errorf("%v: file: %v, announced %v", test.members, err, r.others.names())
+			if _, err := os.Stat(path); err == nil || r.Unsynced("a9") || len(r.peers.names()) != 0 {
+				t.Errorf("%v: file: %v, announced %v", test.members, err, r.peers.names())
 			}
 		})
 	}
@@ -372,7 +372,7 @@ func TestHintsAreDroppedWhenTheirMemberIsRemoved(t *testing.T) {
 		var view atomic.Pointer[ring.View]
 		view.Store(viewOf(t, "a1", "a2"))
 		r := newRig(t, view.Load(), copies.Config{Dir: dir, View: view.Load})
-		r.others.set(func() { r.others.down = true })
+		r.peers.set(func() { r.peers.down = true })
 		r.put(modName(1))
 		time.Sleep(5 * time.Second)
 		if r.Hints() != 1 {
@@ -388,14 +388,14 @@ func TestHintsAreDroppedWhenTheirMemberIsRemoved(t *testing.T) {
 
 // What a replica has pulled waits no longer than it must: the lag is that of the copy
 // and not of the news.
-func TestLagEndsWithThePull(t *testing.T) {
+func TestLagDropsToZeroSoonAfterThePullEnds(t *testing.T) {
 	t.Parallel()
-	for _, takes := range []time.Duration{time.Second, 2500 * time.Millisecond, 3500 * time.Millisecond, 4700 * time.Millisecond} {
+	for _, pullTime := range []time.Duration{time.Second, 2500 * time.Millisecond, 3500 * time.Millisecond, 4700 * time.Millisecond} {
 		synctest.Test(t, func(t *testing.T) {
 			r := newRig(t, viewOf(t, "a1", "a2", "b1"), copies.Config{})
-			pulled := time.Now().Add(takes)
-			r.others.set(func() {
-				r.others.answer = func(string) ringmodv1.Outcome {
+			pulled := time.Now().Add(pullTime)
+			r.peers.set(func() {
+				r.peers.outcome = func(string) ringmodv1.Outcome {
 					if time.Now().Before(pulled) {
 						return wanted
 					}
@@ -403,13 +403,13 @@ func TestLagEndsWithThePull(t *testing.T) {
 				}
 			})
 			r.put(modName(0))
-			time.Sleep(takes)
-			if got := r.Lag(); got != takes {
-				t.Errorf("a lag of %v while the pull of %v runs", got, takes)
+			time.Sleep(pullTime)
+			if got := r.Lag(); got != pullTime {
+				t.Errorf("a lag of %v while the pull of %v runs", got, pullTime)
 			}
 			time.Sleep(1200 * time.Millisecond)
 			if got := r.Lag(); got != 0 {
-				t.Errorf("a lag of %v, %v after the end of a pull of %v", got, 1200*time.Millisecond, takes)
+				t.Errorf("a lag of %v, %v after the end of a pull of %v", got, 1200*time.Millisecond, pullTime)
 			}
 		})
 	}

@@ -22,8 +22,8 @@ import (
 
 // Times of announcements.
 const (
-	gather   = 100 * time.Millisecond // what comes together goes together
-	maxBatch = 1024                   // objects in a call (peer.proto)
+	batchDelay = 100 * time.Millisecond // what comes together goes together
+	maxBatch   = 1024                   // objects in a call (peer.proto)
 
 	maxRetryDelay = time.Minute
 	quickRetries  = 10 // before the delay grows, so that a pull of up to 6 s is confirmed within a second
@@ -32,8 +32,8 @@ const (
 
 // Limits of what waits for one member.
 const (
-	maxWaiting      = 100_000
-	maxWaitingBytes = 64 << 20 // of names, as in the file
+	maxBacklog      = 100_000
+	maxBacklogBytes = 64 << 20 // of names, as in the file
 )
 
 // backlog is what waits for one member to confirm it, and its file of hints. One goroutine
@@ -46,47 +46,47 @@ type backlog struct {
 
 	wasMember bool // id has been in the view; used only by the delivering goroutine
 
-	mu        sync.Mutex // guards what follows
-	delivered bool       // a goroutine delivers it
-	waiting   map[string]*waiting
-	bytes     int64
-	unsynced  bool      // something was dropped
-	changed   bool      // the file is not what waits
-	hinted    int       // objects in the file
-	exists    bool      // the file does
-	rest      time.Time // until when the file is not written again
+	mu         sync.Mutex // guards what follows
+	delivering bool       // a goroutine delivers it
+	entries    map[string]*backlogEntry
+	bytes      int64
+	unsynced   bool      // something was dropped
+	dirty      bool      // the file is not what waits
+	hinted     int       // objects in the file
+	fileExists bool      // the file does
+	nextSave   time.Time // until when the file is not written again
 }
 
-type waiting struct {
-	since time.Time // when it was stored here
-	due   time.Time // when to tell, or tell again
-	tells int       // so far
-	light bool      // it is no hint when the member is down
+type backlogEntry struct {
+	since      time.Time // when it was stored here
+	due        time.Time // when to tell, or tell again
+	attempts   int       // so far
+	bestEffort bool      // it is no hint when the member is down
 }
 
 func (k *Keeper) newBacklog(id string) *backlog {
-	return &backlog{id: id, log: k.log.With("peer", id), path: k.hintPath(id), wake: work.NewSignal(), waiting: map[string]*waiting{}}
+	return &backlog{id: id, log: k.log.With("peer", id), path: k.hintPath(id), wake: work.NewSignal(), entries: map[string]*backlogEntry{}}
 }
 
-func (b *backlog) add(name string, light bool) {
+func (b *backlog) add(name string, bestEffort bool) {
 	now := time.Now()
-	b.put(name, waiting{since: now, due: now, light: light})
+	b.put(name, backlogEntry{since: now, due: now, bestEffort: bestEffort})
 	b.wake.Notify()
 }
 
 // put adds w, or tells again of what waits already. When there is too much, all is dropped
 // and left to the comparison.
-func (b *backlog) put(name string, w waiting) {
+func (b *backlog) put(name string, w backlogEntry) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if old := b.waiting[name]; old != nil {
-		old.due, old.tells = w.due, 0
+	if old := b.entries[name]; old != nil {
+		old.due, old.attempts = w.due, 0
 		return
 	}
-	b.waiting[name], b.changed = &w, true
-	if b.bytes += lineSize(name); len(b.waiting) > maxWaiting || b.bytes > maxWaitingBytes {
-		b.log.Warn("replication backlog is full, dropping it", "objects", len(b.waiting))
-		clear(b.waiting)
+	b.entries[name], b.dirty = &w, true
+	if b.bytes += lineSize(name); len(b.entries) > maxBacklog || b.bytes > maxBacklogBytes {
+		b.log.Warn("replication backlog is full, dropping it", "objects", len(b.entries))
+		clear(b.entries)
 		b.bytes, b.unsynced = 0, true
 	}
 }
@@ -96,13 +96,13 @@ func (b *backlog) put(name string, w waiting) {
 func (b *backlog) due() (batch []string, pause time.Duration, empty bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if len(b.waiting) == 0 {
-		b.delivered = false
+	if len(b.entries) == 0 {
+		b.delivering = false
 		return nil, 0, true
 	}
 	now := time.Now()
 	pause = maxRetryDelay
-	for name, w := range b.waiting {
+	for name, w := range b.entries {
 		if wait := w.due.Sub(now); wait > 0 {
 			pause = min(pause, wait)
 		} else if len(batch) < maxBatch {
@@ -115,15 +115,15 @@ func (b *backlog) due() (batch []string, pause time.Duration, empty bool) {
 func (b *backlog) drop(name string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.remove(name)
+	b.dropLocked(name)
 }
 
 // remove is drop with mu held.
-func (b *backlog) remove(name string) {
-	if b.waiting[name] != nil {
+func (b *backlog) dropLocked(name string) {
+	if b.entries[name] != nil {
 		b.bytes -= lineSize(name)
-		b.changed = true
-		delete(b.waiting, name)
+		b.dirty = true
+		delete(b.entries, name)
 	}
 }
 
@@ -139,16 +139,16 @@ func (r retryTimes) after(earlier int) time.Time {
 }
 
 // again schedules another announcement of an object, or drops it and returns true after maxRetries.
-func (b *backlog) again(name string, retries retryTimes) (tooOften bool) {
+func (b *backlog) scheduleRetry(name string, retries retryTimes) (gaveUp bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	w := b.waiting[name]
+	w := b.entries[name]
 	if w == nil {
 		return false
 	}
-	w.due = retries.after(w.tells)
-	if w.tells++; w.tells > maxRetries {
-		b.remove(name)
+	w.due = retries.after(w.attempts)
+	if w.attempts++; w.attempts > maxRetries {
+		b.dropLocked(name)
 		return true
 	}
 	return false
@@ -158,27 +158,27 @@ func (b *backlog) again(name string, retries retryTimes) (tooOften bool) {
 func (b *backlog) postpone(name string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if w := b.waiting[name]; w != nil {
+	if w := b.entries[name]; w != nil {
 		w.due = time.Now().Add(maxRetryDelay)
 	}
 }
 
 // oldest returns since when the object waits that waits longest.
-func (b *backlog) oldest() (since time.Time, waits bool) {
+func (b *backlog) oldest() (since time.Time, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for _, w := range b.waiting {
-		if !w.light && (!waits || w.since.Before(since)) {
-			since, waits = w.since, true
+	for _, w := range b.entries {
+		if !w.bestEffort && (!ok || w.since.Before(since)) {
+			since, ok = w.since, true
 		}
 	}
-	return since, waits
+	return since, ok
 }
 
 func (b *backlog) hints() int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return min(b.hinted, len(b.waiting))
+	return min(b.hinted, len(b.entries))
 }
 
 func (b *backlog) isUnsynced() bool {
@@ -187,33 +187,33 @@ func (b *backlog) isUnsynced() bool {
 	return b.unsynced
 }
 
-func (b *backlog) synced() {
+func (b *backlog) markSynced() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.unsynced, b.changed = false, true
+	b.unsynced, b.dirty = false, true
 }
 
 // forget drops everything, as the member is gone for good.
-func (b *backlog) forget() {
+func (b *backlog) discard() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	clear(b.waiting)
-	b.bytes, b.unsynced, b.changed = 0, false, true
+	clear(b.entries)
+	b.bytes, b.unsynced, b.dirty = 0, false, true
 }
 
 // hint is persist while a member is down: it leaves the disk twenty times as long alone as
 // the last time took.
-func (b *backlog) hint() {
-	if start := time.Now(); start.After(b.rest) {
+func (b *backlog) persistThrottled() {
+	if start := time.Now(); start.After(b.nextSave) {
 		b.persist()
-		b.rest = start.Add(20 * time.Since(start))
+		b.nextSave = start.Add(20 * time.Since(start))
 	}
 }
 
 // settle clears the file when nothing waits.
-func (b *backlog) settle() {
+func (b *backlog) persistIfEmpty() {
 	b.mu.Lock()
-	empty := len(b.waiting) == 0
+	empty := len(b.entries) == 0
 	b.mu.Unlock()
 	if empty {
 		b.persist()
@@ -223,7 +223,7 @@ func (b *backlog) settle() {
 // persist makes the file hold all that waits, durably, and drops what need not be kept.
 func (b *backlog) persist() {
 	b.mu.Lock()
-	if !b.changed {
+	if !b.dirty {
 		b.mu.Unlock()
 		return
 	}
@@ -231,30 +231,30 @@ func (b *backlog) persist() {
 	if b.unsynced {
 		text = append(text, unsyncedMark+"\n"...)
 	}
-	for name, w := range b.waiting {
-		if w.light {
-			b.remove(name)
+	for name, w := range b.entries {
+		if w.bestEffort {
+			b.dropLocked(name)
 		} else {
 			text = fmt.Appendf(text, "%d %s\n", w.since.Unix(), name)
 		}
 	}
-	b.hinted, b.changed = len(b.waiting), false
+	b.hinted, b.dirty = len(b.entries), false
 	b.mu.Unlock()
 	if err := b.write(text); err != nil {
 		b.log.Error("failed to save replication hints", "path", b.path, "err", err)
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		b.changed = true
+		b.dirty = true
 	}
 }
 
 // write replaces the file, or removes it if it is to be empty.
 func (b *backlog) write(text []byte) error {
 	switch {
-	case b.path == "", len(text) == 0 && !b.exists:
+	case b.path == "", len(text) == 0 && !b.fileExists:
 		return nil
 	case len(text) > 0:
-		b.exists = true
+		b.fileExists = true
 		if err := os.MkdirAll(filepath.Dir(b.path), 0o777); err != nil {
 			return err
 		}
@@ -263,7 +263,7 @@ func (b *backlog) write(text []byte) error {
 	if err := os.Remove(b.path); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	b.exists = false
+	b.fileExists = false
 	return nil
 }
 
@@ -286,7 +286,7 @@ func (k *Keeper) hintPath(id string) string {
 }
 
 // recall reads what an earlier process has left.
-func (k *Keeper) recall(ctx context.Context) {
+func (k *Keeper) loadHints(ctx context.Context) {
 	if k.cfg.Dir == "" {
 		return
 	}
@@ -299,13 +299,13 @@ func (k *Keeper) recall(ctx context.Context) {
 		if !ok || ring.CheckName("node id", id, 1, ring.MaxIDLen) != nil {
 			continue
 		}
-		if err := k.recallOf(id); err != nil {
+		if err := k.loadHintFile(id); err != nil {
 			k.log.ErrorContext(ctx, "failed to read replication hints", "peer", id, "err", err)
 		}
 	}
 }
 
-func (k *Keeper) recallOf(id string) error {
+func (k *Keeper) loadHintFile(id string) error {
 	f, err := os.Open(k.hintPath(id))
 	if err != nil {
 		return err
@@ -319,12 +319,12 @@ func (k *Keeper) recallOf(id string) error {
 		if lines.Text() == unsyncedMark {
 			unsynced = true
 		} else if name, since, ok := parseHint(lines.Text()); ok {
-			b.put(name, waiting{since: since, due: time.Now()})
+			b.put(name, backlogEntry{since: since, due: time.Now()})
 		}
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.hinted, b.exists, b.changed = len(b.waiting), true, true
+	b.hinted, b.fileExists, b.dirty = len(b.entries), true, true
 	b.unsynced = b.unsynced || unsynced || lines.Err() != nil
 	return lines.Err()
 }
@@ -332,9 +332,9 @@ func (k *Keeper) recallOf(id string) error {
 func parseHint(line string) (name string, since time.Time, ok bool) {
 	number, name, _ := strings.Cut(line, " ")
 	seconds, err := strconv.ParseInt(number, 10, 64)
-	t, bad := target.Parse(name)
+	t, parseErr := target.Parse(name)
 	if since = time.Unix(seconds, 0); since.After(time.Now()) { // the clock was set back
 		since = time.Now()
 	}
-	return name, since, err == nil && bad == nil && travels(t.Kind)
+	return name, since, err == nil && parseErr == nil && isReplicated(t.Kind)
 }

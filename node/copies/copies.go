@@ -85,11 +85,11 @@ type Keeper struct {
 	pulls   *pulls
 	started time.Time
 
-	mu       sync.Mutex           // guards what follows
-	backlogs map[string]*backlog  // by member
-	mute     map[string]time.Time // when members did not answer
-	life     context.Context      //nolint:containedctx // of Run; nil before it
-	running  sync.WaitGroup       // of deliver; grows under mu, while life lasts
+	mu             sync.Mutex           // guards what follows
+	backlogs       map[string]*backlog  // by member
+	unresponsiveAt map[string]time.Time // when members did not answer
+	runCtx         context.Context      //nolint:containedctx // of Run; nil before it
+	running        sync.WaitGroup       // of deliver; grows under mu, while life lasts
 }
 
 // New returns a Keeper. It does no I/O. It panics when the metrics are registered
@@ -103,7 +103,7 @@ func New(cfg Config) *Keeper {
 	if cfg.Caller == nil {
 		cfg.Caller = func(context.Context) string { return "" }
 	}
-	k := &Keeper{cfg: cfg, log: cfg.Logger, backlogs: map[string]*backlog{}, mute: map[string]time.Time{}, pulls: newPulls(cfg.Rate), started: time.Now()}
+	k := &Keeper{cfg: cfg, log: cfg.Logger, backlogs: map[string]*backlog{}, unresponsiveAt: map[string]time.Time{}, pulls: newPulls(cfg.Rate), started: time.Now()}
 	k.metrics = newMetrics(cfg.Metrics, k)
 	return k
 }
@@ -115,19 +115,19 @@ func (k *Keeper) Use(n Node) { k.node = n }
 // Run announces and pulls until ctx is done, and keeps what is not delivered by then
 // as hints.
 func (k *Keeper) Run(ctx context.Context) error {
-	k.recall(ctx)
+	k.loadHints(ctx)
 	k.mu.Lock()
-	k.life = ctx
+	k.runCtx = ctx
 	for _, b := range k.backlogs {
 		k.deliver(ctx, b)
 	}
 	k.mu.Unlock()
 	var pulling sync.WaitGroup
-	for range pullers {
-		pulling.Go(func() { k.pullAll(ctx) })
+	for range pullWorkers {
+		pulling.Go(func() { k.runPulls(ctx) })
 	}
-	for range hurriers {
-		pulling.Go(func() { k.pullSoon(ctx) })
+	for range urgentWorkers {
+		pulling.Go(func() { k.runUrgentPulls(ctx) })
 	}
 	<-ctx.Done()
 	pulling.Wait()
@@ -142,38 +142,38 @@ func (k *Keeper) Run(ctx context.Context) error {
 
 // stored announces what was stored under that name to the replicas that should have
 // it, too.
-func (k *Keeper) stored(name string) {
+func (k *Keeper) onStored(name string) {
 	t, err := target.Parse(name)
-	if err == nil && travels(t.Kind) && !k.pulls.isTaking(name) {
-		k.spread(t)
+	if err == nil && isReplicated(t.Kind) && !k.pulls.isStoring(name) {
+		k.announceToReplicas(t)
 	}
 }
 
 // spread announces what is stored here to its replicas.
-func (k *Keeper) spread(t target.Target) {
+func (k *Keeper) announceToReplicas(t target.Target) {
 	view := k.cfg.View()
 	for _, i := range view.Next().Replicas(k.cfg.Region, ring.OfTarget(t)) {
 		if id := view.Member(i).ID; id != k.cfg.Self {
-			k.tell(id, t.String(), !t.Kind.Immutable())
+			k.enqueue(id, t.String(), !t.Kind.Immutable())
 		}
 	}
 }
 
 // travels reports whether objects of that kind are copied to other nodes.
-func travels(k target.Kind) bool {
+func isReplicated(k target.Kind) bool {
 	return k.Immutable() || k == target.List || k == target.Latest || k == target.Query
 }
 
 // Tell announces an object that is stored here to one member. It does not block.
-func (k *Keeper) Tell(member, name string) { k.tell(member, name, false) }
+func (k *Keeper) Tell(member, name string) { k.enqueue(member, name, false) }
 
-func (k *Keeper) tell(id, name string, light bool) {
+func (k *Keeper) enqueue(id, name string, bestEffort bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	b := k.backlog(id)
-	b.add(name, light)
-	if k.life != nil {
-		k.deliver(k.life, b)
+	b.add(name, bestEffort)
+	if k.runCtx != nil {
+		k.deliver(k.runCtx, b)
 	}
 }
 
@@ -191,15 +191,15 @@ func (k *Keeper) backlog(id string) *backlog {
 // to confirm it, 0 where none does. Members that are not in do not count.
 func (k *Keeper) Lag() time.Duration {
 	var lag time.Duration
-	for _, b := range k.all() {
-		if since, waits := b.oldest(); waits && k.isIn(b.id) {
+	for _, b := range k.allBacklogs() {
+		if since, ok := b.oldest(); ok && k.inView(b.id) {
 			lag = max(lag, time.Since(since))
 		}
 	}
 	return lag
 }
 
-func (k *Keeper) isIn(id string) bool {
+func (k *Keeper) inView(id string) bool {
 	_, in := k.cfg.View().Find(id)
 	return in
 }
@@ -207,8 +207,8 @@ func (k *Keeper) isIn(id string) bool {
 // Hints returns how many objects wait for members that were down. Removed members do not count.
 func (k *Keeper) Hints() int {
 	n := 0
-	for _, b := range k.all() {
-		if k.isIn(b.id) {
+	for _, b := range k.allBacklogs() {
+		if k.inView(b.id) {
 			n += b.hints()
 		}
 	}
@@ -231,14 +231,14 @@ func (k *Keeper) Synced(id string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if b := k.backlogs[id]; b != nil {
-		b.synced()
-		if k.life != nil {
-			k.deliver(k.life, b) // which has the file
+		b.markSynced()
+		if k.runCtx != nil {
+			k.deliver(k.runCtx, b) // which has the file
 		}
 	}
 }
 
-func (k *Keeper) all() []*backlog {
+func (k *Keeper) allBacklogs() []*backlog {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return slices.Collect(maps.Values(k.backlogs))

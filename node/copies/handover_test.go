@@ -66,7 +66,7 @@ func TestVerifyingAnnouncementConfirmsOnlyIntactFiles(t *testing.T) {
 	defer disk.Close()
 	view := viewOf(t, "a1", "a2")
 	k := copies.New(copies.Config{Self: "a1", Region: "a", View: func() *ring.View { return view }, Store: disk, Documents: disk})
-	k.Use(&holder{mem: store.NewMem()})
+	k.Use(&fakeNode{mem: store.NewMem()})
 	for i, test := range []struct {
 		name   string
 		damage func(path string) error

@@ -41,96 +41,96 @@ func viewOf(t testing.TB, ids ...string) *ring.View {
 }
 
 // others are the nodes of a test that are no Keepers: they note what they are told.
-type others struct {
+type fakePeers struct {
 	t *testing.T
 
-	mu       sync.Mutex
-	down     bool
-	fails    error
-	view     uint64 // digest of theirs, 0 = that of the caller
-	answer   func(name string) ringmodv1.Outcome
-	told     []*ringmodv1.AnnounceRequest
-	last     string            // node that was told last
-	held     map[string][]byte // what can be pulled
-	silent   bool              // nodes that are told of something
-	downOnly string            // the one that is down
-	takes    time.Duration     // until something is there to be pulled
-	panics   bool              // a pull does
-	asked    int
-	from     []string // which ones, in this order
-	most     int      // asked at the same time
-	now      int
+	mu           sync.Mutex
+	down         bool
+	callErr      error
+	view         uint64 // digest of theirs, 0 = that of the caller
+	outcome      func(name string) ringmodv1.Outcome
+	requests     []*ringmodv1.AnnounceRequest
+	lastPeer     string            // node that was told last
+	objects      map[string][]byte // what can be pulled
+	unresponsive bool              // nodes that are told of something
+	downOnly     string            // the one that is down
+	getDelay     time.Duration     // until something is there to be pulled
+	panics       bool              // a pull does
+	gets         int
+	from         []string // which ones, in this order
+	maxInFlight  int      // asked at the same time
+	inFlight     int
 }
 
-func (o *others) Usable(id string) bool {
+func (o *fakePeers) Usable(id string) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return !o.down && id != o.downOnly
 }
 
-func (o *others) Answers(context.Context, string) bool {
+func (o *fakePeers) Answers(context.Context, string) bool {
 	o.mu.Lock()
-	silent := o.silent
+	unresponsive := o.unresponsive
 	o.mu.Unlock()
-	if silent {
+	if unresponsive {
 		time.Sleep(1500 * time.Millisecond)
 	}
-	return !silent
+	return !unresponsive
 }
 
-func (o *others) Conn(id string) (grpc.ClientConnInterface, error) {
-	return &conn{others: o, id: id}, nil
+func (o *fakePeers) Conn(id string) (grpc.ClientConnInterface, error) {
+	return &conn{peers: o, id: id}, nil
 }
 
 // Get implements copies.Nodes.
-func (o *others) Get(_ context.Context, id string, req cache.Request, _ wire.Options) (*cache.Object, error) {
-	time.Sleep(o.takes)
+func (o *fakePeers) Get(_ context.Context, id string, req cache.Request, _ wire.Options) (*cache.Object, error) {
+	time.Sleep(o.getDelay)
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.from = append(o.from, id)
 	if req.Mode != cache.Peek || req.Hops != 1 {
 		o.t.Errorf("pulled with %+v", req)
 	}
-	o.asked++
-	o.now++
-	o.most = max(o.most, o.now)
+	o.gets++
+	o.inFlight++
+	o.maxInFlight = max(o.maxInFlight, o.inFlight)
 	if o.panics {
-		o.now--
+		o.inFlight--
 		panic("a bad answer")
 	}
-	data, ok := o.held[req.Target.String()]
+	data, ok := o.objects[req.Target.String()]
 	if !ok {
-		o.now--
+		o.inFlight--
 		return nil, &cache.Error{Reason: cache.NotCached}
 	}
-	return &cache.Object{Size: int64(len(data)), SHA256: sha256.Sum256(data), Body: &body{Reader: bytes.NewReader(data), others: o}}, nil
+	return &cache.Object{Size: int64(len(data)), SHA256: sha256.Sum256(data), Body: &body{Reader: bytes.NewReader(data), peers: o}}, nil
 }
 
 type body struct {
 	io.Reader
 
-	others *others
+	peers *fakePeers
 }
 
 func (b *body) Close() error {
-	b.others.mu.Lock()
-	defer b.others.mu.Unlock()
-	b.others.now--
+	b.peers.mu.Lock()
+	defer b.peers.mu.Unlock()
+	b.peers.inFlight--
 	return nil
 }
 
 type conn struct {
 	grpc.ClientConnInterface
 
-	others *others
-	id     string
+	peers *fakePeers
+	id    string
 }
 
 // Invoke implements grpc.ClientConnInterface.
 func (c *conn) Invoke(ctx context.Context, method string, args, reply any, _ ...grpc.CallOption) error {
-	o := c.others
+	o := c.peers
 	o.mu.Lock()
-	if o.silent {
+	if o.unresponsive {
 		o.mu.Unlock()
 		<-ctx.Done()
 		return status.FromContextError(ctx.Err()).Err()
@@ -143,33 +143,33 @@ func (c *conn) Invoke(ctx context.Context, method string, args, reply any, _ ...
 	if n := len(req.GetCopies()); n == 0 || n > 1024 || proto.Size(req) > 4<<20 {
 		o.t.Errorf("a call with %d copies of %d bytes", n, proto.Size(req))
 	}
-	if o.fails != nil {
-		return o.fails
+	if o.callErr != nil {
+		return o.callErr
 	}
-	o.told, o.last = append(o.told, req), c.id
+	o.requests, o.lastPeer = append(o.requests, req), c.id
 	resp := &ringmodv1.AnnounceResponse{ViewDigest: req.GetViewDigest(), ViewSeq: req.GetViewSeq()}
 	if o.view != 0 {
 		resp.ViewDigest = o.view
 	}
-	for _, each := range req.GetCopies() {
-		resp.Outcomes = append(resp.Outcomes, o.answer(each.GetTarget()))
+	for _, announced := range req.GetCopies() {
+		resp.Outcomes = append(resp.Outcomes, o.outcome(announced.GetTarget()))
 	}
 	proto.Merge(reply.(proto.Message), resp)
 	return nil
 }
 
-func (o *others) calls() int {
+func (o *fakePeers) calls() int {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return len(o.told)
+	return len(o.requests)
 }
 
 // names returns what was told, sorted, with repetitions.
-func (o *others) names() []string {
+func (o *fakePeers) names() []string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	var names []string
-	for _, req := range o.told {
+	for _, req := range o.requests {
 		for _, c := range req.GetCopies() {
 			names = append(names, c.GetTarget())
 		}
@@ -179,20 +179,20 @@ func (o *others) names() []string {
 }
 
 // pulls returns how often it was pulled from, and how many did so at a time.
-func (o *others) pulls() (asked, most int) {
+func (o *fakePeers) pulls() (total, peak int) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.asked, o.most
+	return o.gets, o.maxInFlight
 }
 
-func (o *others) set(change func()) {
+func (o *fakePeers) set(change func()) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	change()
 }
 
 // holder is the node of a Keeper: it takes what comes.
-type holder struct {
+type fakeNode struct {
 	mem    *store.Mem
 	keeper *copies.Keeper
 
@@ -201,31 +201,31 @@ type holder struct {
 	fail  error
 }
 
-func (h *holder) set(fills int, fail error) {
+func (h *fakeNode) set(fills int, fail error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.fills, h.fail = fills, fail
 }
 
-func (h *holder) Fills() int {
+func (h *fakeNode) Fills() int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.fills
 }
 
 // Holding implements copies.Node.
-func (h *holder) Holding(_ context.Context, t target.Target) (*ringmodv1.Holding, error) {
-	held := &ringmodv1.Holding{Target: t.String()}
+func (h *fakeNode) Holding(_ context.Context, t target.Target) (*ringmodv1.Holding, error) {
+	holding := &ringmodv1.Holding{Target: t.String()}
 	if entry, err := h.mem.Stat(t.String()); err == nil {
-		held.Copy = &ringmodv1.Copy{Target: t.String(), Size: uint64(entry.Size), Sha256: entry.SHA256[:]}
+		holding.Copy = &ringmodv1.Copy{Target: t.String(), Size: uint64(entry.Size), Sha256: entry.SHA256[:]}
 	} else if doc, err := h.mem.Document(t.String()); err == nil {
-		held.Copy = &ringmodv1.Copy{Target: t.String(), Size: uint64(len(doc.Body)), Sha256: make([]byte, 32)}
+		holding.Copy = &ringmodv1.Copy{Target: t.String(), Size: uint64(len(doc.Body)), Sha256: make([]byte, 32)}
 	}
-	return held, nil
+	return holding, nil
 }
 
 // Take implements copies.Node.
-func (h *holder) Take(_ context.Context, t target.Target, obj *cache.Object) error {
+func (h *fakeNode) Take(_ context.Context, t target.Target, obj *cache.Object) error {
 	defer obj.Body.Close()
 	h.mu.Lock()
 	err := h.fail
@@ -260,28 +260,28 @@ func put(s store.Store, name, data string) error {
 type rig struct {
 	*copies.Keeper
 
-	t      *testing.T
-	others *others
-	node   *holder
-	view   *ring.View
-	end    func()
+	t     *testing.T
+	peers *fakePeers
+	node  *fakeNode
+	view  *ring.View
+	stop  func()
 }
 
 // newRig makes a Keeper of a view with a1 and runs it unless cfg is incomplete.
 func newRig(t *testing.T, view *ring.View, cfg copies.Config) *rig {
 	t.Helper()
-	o := &others{t: t, held: map[string][]byte{}, answer: func(string) ringmodv1.Outcome { return ringmodv1.Outcome_OUTCOME_HELD }}
+	o := &fakePeers{t: t, objects: map[string][]byte{}, outcome: func(string) ringmodv1.Outcome { return ringmodv1.Outcome_OUTCOME_HELD }}
 	return newRigOn(t, view, cfg, o, store.NewMem())
 }
 
-func newRigOn(t *testing.T, view *ring.View, cfg copies.Config, o *others, mem *store.Mem) *rig {
+func newRigOn(t *testing.T, view *ring.View, cfg copies.Config, o *fakePeers, mem *store.Mem) *rig {
 	t.Helper()
 	cfg.Self, cfg.Region, cfg.Nodes = "a1", "a", o
 	if cfg.View == nil {
 		cfg.View = func() *ring.View { return view }
 	}
 	cfg.Store, cfg.Documents = mem, mem
-	r := &rig{Keeper: copies.New(cfg), t: t, others: o, node: &holder{mem: mem}, view: view}
+	r := &rig{Keeper: copies.New(cfg), t: t, peers: o, node: &fakeNode{mem: mem}, view: view}
 	r.node.keeper = r.Keeper
 	r.Use(r.node)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -290,11 +290,11 @@ func newRigOn(t *testing.T, view *ring.View, cfg copies.Config, o *others, mem *
 		defer close(done)
 		_ = r.Run(ctx)
 	}()
-	r.end = sync.OnceFunc(func() {
+	r.stop = sync.OnceFunc(func() {
 		cancel()
 		<-done
 	})
-	t.Cleanup(r.end)
+	t.Cleanup(r.stop)
 	return r
 }
 
@@ -306,9 +306,9 @@ func (r *rig) put(name string) {
 	}
 }
 
-func (r *rig) asked() int {
-	asked, _ := r.others.pulls()
-	return asked
+func (r *rig) pullCount() int {
+	total, _ := r.peers.pulls()
+	return total
 }
 
 // announce calls the service of the Keeper as another node does.

@@ -18,13 +18,13 @@ type metrics struct {
 
 func newMetrics(reg prometheus.Registerer, k *Keeper) *metrics {
 	to := counts.To(reg)
-	to.Add(counts.Live(k.tellHints))
+	to.Add(counts.Live(k.collectHints))
 	to.Gauge("ringmod_replication_lag_seconds", "Age of the oldest stored object that a replica has not confirmed.", func() float64 { return k.Lag().Seconds() })
 	return &metrics{
 		announcements: to.Counters("ringmod_replication_announcements_total",
 			"Objects announced to replicas, by outcome (held, wanted, declined, conflict).", "outcome", "held", "wanted", "declined", "conflict"),
 		pulls: to.Counters("ringmod_replication_pulls_total", "Pulls of objects from other nodes, by result (ok, held, changed, failed).", "result",
-			pulledOK, pulledNothing, pulledOther, pulledFailed),
+			pulledOK, pulledSkipped, pulledChanged, pulledFailed),
 		secures: to.Counters("ringmod_replication_secured_total",
 			"Synchronous replications for --durability 2, by result (ok, alone: no other replica was reachable, failed).", "result", "ok", "alone", "failed"),
 		bytes: to.Counter("ringmod_replication_pulled_bytes_total", "Bytes pulled from other nodes."),
@@ -50,10 +50,10 @@ func (m *metrics) secured(err error) {
 	m.secures.WithLabelValues(result).Inc()
 }
 
-func (k *Keeper) tellHints(tell counts.Tell) {
-	for _, b := range k.all() {
+func (k *Keeper) collectHints(emit counts.Emit) {
+	for _, b := range k.allBacklogs() {
 		if n := b.hints(); n > 0 {
-			tell("ringmod_replication_hints", "Objects waiting to be replicated to a member that was down.", float64(n), "member", b.id)
+			emit("ringmod_replication_hints", "Objects waiting to be replicated to a member that was down.", float64(n), "member", b.id)
 		}
 	}
 }

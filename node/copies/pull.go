@@ -21,16 +21,16 @@ import (
 
 // Limits of pulls.
 const (
-	pullers   = 4
-	hurriers  = 8       // beside them, for what a holder waits for
-	maxPulls  = 1 << 14 // that wait
-	pullLimit = 10 * time.Minute
-	pullRead  = 64 << 10 // bytes at a time, so that the rate is kept finely
+	pullWorkers   = 4
+	urgentWorkers = 8       // beside them, for what a holder waits for
+	maxPulls      = 1 << 14 // that wait
+	pullTimeout   = 10 * time.Minute
+	pullChunkSize = 64 << 10 // bytes at a time, so that the rate is kept finely
 
 	// While more than busyFills run, a pull waits for them, at most yieldLimit.
-	busyFills  = 16
-	yieldLimit = 5 * time.Second
-	yieldPause = 100 * time.Millisecond
+	busyFills         = 16
+	maxYield          = 5 * time.Second
+	yieldPollInterval = 100 * time.Millisecond
 )
 
 // pull is an object that was announced, or that Pull is to get.
@@ -38,100 +38,100 @@ type pull struct {
 	target target.Target
 	digest [32]byte // as announced
 	holder string
-	done   chan outcome // of one; nil = not of Pull
+	done   chan pullResult // of one; nil = not of Pull
 
 	// Guarded by pulls.mu.
-	urgent bool // the holder waits for it
-	begun  bool
-	taking bool    // it is being stored
-	then   []*pull // of a document that was announced meanwhile, one of each holder
+	urgent    bool // the holder waits for it
+	started   bool
+	storing   bool    // it is being stored
+	followUps []*pull // of a document that was announced meanwhile, one of each holder
 }
 
-type outcome struct {
+type pullResult struct {
 	result string
 	err    error
 }
 
 // pulls are those that wait or run.
 type pulls struct {
-	rate  *rate.Limiter
-	queue chan *pull // announced
-	soon  chan *pull // the urgent ones, which may be in queue, too
-	later chan *pull // of Pull
+	rate        *rate.Limiter
+	queue       chan *pull // announced
+	urgentQueue chan *pull // the urgent ones, which may be in queue, too
+	lowPriority chan *pull // of Pull
 
-	mu    sync.Mutex
-	known map[string]*pull // by target
+	mu     sync.Mutex
+	active map[string]*pull // by target
 }
 
 func newPulls(bytesPerSecond int64) *pulls {
 	return &pulls{
-		rate:  rate.NewLimiter(rate.Limit(bytesPerSecond), pullRead),
-		queue: make(chan *pull, maxPulls), soon: make(chan *pull, maxPulls), later: make(chan *pull), known: map[string]*pull{},
+		rate:  rate.NewLimiter(rate.Limit(bytesPerSecond), pullChunkSize),
+		queue: make(chan *pull, maxPulls), urgentQueue: make(chan *pull, maxPulls), lowPriority: make(chan *pull), active: map[string]*pull{},
 	}
 }
 
 func (p *pulls) hasRoom(n int) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return len(p.known)+n <= maxPulls
+	return len(p.active)+n <= maxPulls
 }
 
-func (p *pulls) add(each *pull, urgent bool) {
+func (p *pulls) add(item *pull, urgent bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	name, queue := each.target.String(), p.queue
-	known := p.known[name]
+	name, queue := item.target.String(), p.queue
+	existing := p.active[name]
 	switch {
-	case known != nil && !each.target.Kind.Immutable() && (known.begun || known.holder != each.holder):
-		known.later(each)
+	case existing != nil && !item.target.Kind.Immutable() && (existing.started || existing.holder != item.holder):
+		existing.addFollowUp(item)
 		return
-	case known == nil && len(p.known) >= maxPulls, known != nil && (!urgent || known.begun || known.urgent):
+	case existing == nil && len(p.active) >= maxPulls, existing != nil && (!urgent || existing.started || existing.urgent):
 		return
-	case known != nil:
-		each = known
+	case existing != nil:
+		item = existing
 	}
 	if urgent {
-		queue = p.soon
+		queue = p.urgentQueue
 	}
 	select {
-	case queue <- each:
-		p.known[name], each.urgent = each, urgent
+	case queue <- item:
+		p.active[name], item.urgent = item, urgent
 	default: // it waits, if it did; urgent ones are still in queue, too
 	}
 }
 
 // later has a document pulled once more, or from another holder, which may have another one. pulls.mu is held.
-func (p *pull) later(next *pull) {
-	if !slices.ContainsFunc(p.then, func(each *pull) bool { return each.holder == next.holder }) {
-		p.then = append(p.then, next)
+func (p *pull) addFollowUp(next *pull) {
+	if !slices.ContainsFunc(p.followUps, func(item *pull) bool { return item.holder == next.holder }) {
+		p.followUps = append(p.followUps, next)
 	}
 }
 
 // begin reports whether a pull is to be made: no other one of its object is known, and it
 // was not made already.
-func (p *pulls) begin(each *pull) bool {
+func (p *pulls) begin(item *pull) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	name := each.target.String()
-	if known := p.known[name]; each.begun || known != nil && known != each {
+	name := item.target.String()
+	if existing := p.active[name]; item.started || existing != nil && existing != item {
 		return false
 	}
-	each.begun, p.known[name] = true, each
+	item.started, p.active[name] = true, item
 	return true
 }
 
-func (p *pulls) end(each *pull) {
+func (p *pulls) end(item *pull) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	delete(p.known, each.target.String())
-	if len(each.then) == 0 {
+	delete(p.active, item.target.String())
+	if len(item.followUps) == 0 {
 		return
 	}
-	next := each.then[0]
-	next.then = each.then[1:]
+	next := item.followUps[0]
+	next.followUps = item.followUps[1:]
 	select {
 	case p.queue <- next:
-		p.known[next.target.String()] = next
+		p.active[next.target.String()] = next
 	default: // the next refresh brings it
 	}
 }
@@ -139,25 +139,25 @@ func (p *pulls) end(each *pull) {
 func (p *pulls) has(name string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.known[name] != nil
+	return p.active[name] != nil
 }
 
 // take notes that an object is being stored, which isTaking reports until the pull ends.
-func (p *pulls) take(each *pull) {
+func (p *pulls) markStoring(item *pull) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	each.taking = true
+	item.storing = true
 }
 
-func (p *pulls) isTaking(name string) bool {
+func (p *pulls) isStoring(name string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	known := p.known[name]
-	return known != nil && known.taking
+	existing := p.active[name]
+	return existing != nil && existing.storing
 }
 
 // pullAll pulls one object after the other, those of Pull last.
-func (k *Keeper) pullAll(ctx context.Context) {
+func (k *Keeper) runPulls(ctx context.Context) {
 	for {
 		select {
 		case p := <-k.pulls.queue:
@@ -170,18 +170,18 @@ func (k *Keeper) pullAll(ctx context.Context) {
 			return
 		case p := <-k.pulls.queue:
 			k.pullOne(ctx, p)
-		case p := <-k.pulls.later:
+		case p := <-k.pulls.lowPriority:
 			k.pullOne(ctx, p)
 		}
 	}
 }
 
-func (k *Keeper) pullSoon(ctx context.Context) {
+func (k *Keeper) runUrgentPulls(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case p := <-k.pulls.soon:
+		case p := <-k.pulls.urgentQueue:
 			k.pullOne(ctx, p)
 		}
 	}
@@ -190,9 +190,9 @@ func (k *Keeper) pullSoon(ctx context.Context) {
 // Pull gets an object from a holder and stores it, when its turn has come, unless it is
 // here by then, or comes because it was announced.
 func (k *Keeper) Pull(ctx context.Context, t target.Target, sha256 [32]byte, holder string) (pulled bool, err error) {
-	p := &pull{target: t, digest: sha256, holder: holder, done: make(chan outcome, 1)}
+	p := &pull{target: t, digest: sha256, holder: holder, done: make(chan pullResult, 1)}
 	select {
-	case k.pulls.later <- p:
+	case k.pulls.lowPriority <- p:
 	case <-ctx.Done():
 		return false, ctx.Err()
 	}
@@ -205,11 +205,11 @@ func (k *Keeper) Pull(ctx context.Context, t target.Target, sha256 [32]byte, hol
 }
 
 func (k *Keeper) pullOne(ctx context.Context, p *pull) {
-	o := outcome{result: pulledNothing}
+	o := pullResult{result: pulledSkipped}
 	if k.pulls.begin(p) {
 		defer k.pulls.end(p)
-		for waited := time.Duration(0); !p.urgent && waited < yieldLimit && k.node.Fills() > busyFills && work.Sleep(ctx, yieldPause) == nil; {
-			waited += yieldPause
+		for waited := time.Duration(0); !p.urgent && waited < maxYield && k.node.Fills() > busyFills && work.Sleep(ctx, yieldPollInterval) == nil; {
+			waited += yieldPollInterval
 		}
 		o.result, o.err = k.pull(ctx, p)
 		k.metrics.pulls.WithLabelValues(cmp.Or(o.result, pulledFailed)).Inc() // after a panic there is none
@@ -225,8 +225,8 @@ func (k *Keeper) pullOne(ctx context.Context, p *pull) {
 // Results of pulls, for metrics.
 const (
 	pulledOK      = "ok"
-	pulledNothing = "held"    // it had come meanwhile
-	pulledOther   = "changed" // the holder has other bytes than were announced
+	pulledSkipped = "held"    // it had come meanwhile
+	pulledChanged = "changed" // the holder has other bytes than were announced
 	pulledFailed  = "failed"
 )
 
@@ -235,34 +235,34 @@ var errChanged = errors.New("content differs from the announced hash")
 // pull gets an object and hands it to the node.
 func (k *Keeper) pull(ctx context.Context, p *pull) (result string, err error) {
 	defer work.Recover(ctx, k.log, "pulling a copy", &err, "peer", p.holder)
-	if k.isHere(ctx, p.target) || k.isIntact(ctx, p.target) {
-		return pulledNothing, nil
+	if k.isStoredOrFilling(ctx, p.target) || k.isIntact(ctx, p.target) {
+		return pulledSkipped, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, pullLimit)
+	ctx, cancel := context.WithTimeout(ctx, pullTimeout)
 	defer cancel()
 	obj, err := k.cfg.Nodes.Get(ctx, p.holder, cache.Request{Target: p.target, Mode: cache.Peek, Hops: 1}, wire.Options{})
 	if err != nil {
 		return pulledFailed, err
 	}
-	if fixed(p.target.Kind) && obj.SHA256 != p.digest {
+	if hasFixedContent(p.target.Kind) && obj.SHA256 != p.digest {
 		obj.Body.Close()
-		return pulledOther, errChanged
+		return pulledChanged, errChanged
 	}
-	obj.Body = &paced{obj.Body, ctx, k, p.urgent}
-	k.pulls.take(p)
+	obj.Body = &throttledBody{obj.Body, ctx, k, p.urgent}
+	k.pulls.markStoring(p)
 	if err := k.node.Take(ctx, p.target, obj); err != nil {
 		return pulledFailed, err
 	}
 	if p.target.Kind == target.List {
 		if doc, err := k.cfg.Documents.Document(p.target.String()); err == nil && sha256.Sum256(doc.Body) != p.digest {
-			k.spread(p.target) // it has versions that the holder's lacks
+			k.announceToReplicas(p.target) // it has versions that the holder's lacks
 		}
 	}
 	return pulledOK, nil
 }
 
 // isHere reports whether an object has come, or comes, by another way.
-func (k *Keeper) isHere(ctx context.Context, t target.Target) bool {
+func (k *Keeper) isStoredOrFilling(ctx context.Context, t target.Target) bool {
 	if !t.Kind.Immutable() {
 		return false
 	}
@@ -286,24 +286,24 @@ func (k *Keeper) isIntact(ctx context.Context, t target.Target) bool {
 
 // fixed reports whether two copies of a target must have the same bytes. The answer to
 // a lookup holds the tree head of its time.
-func fixed(kind target.Kind) bool { return kind.Immutable() && kind != target.SumdbLookup }
+func hasFixedContent(kind target.Kind) bool { return kind.Immutable() && kind != target.SumdbLookup }
 
 // paced is a body that is read no faster than the rate allows.
-type paced struct {
+type throttledBody struct {
 	io.ReadCloser
 
-	ctx    context.Context //nolint:containedctx // of the pull
-	keeper *Keeper
-	free   bool // of the rate
+	ctx       context.Context //nolint:containedctx // of the pull
+	keeper    *Keeper
+	unlimited bool // of the rate
 }
 
 // Read implements io.Reader.
-func (b *paced) Read(p []byte) (int, error) {
-	n, err := b.ReadCloser.Read(p[:min(len(p), pullRead)])
+func (b *throttledBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p[:min(len(p), pullChunkSize)])
 	b.keeper.metrics.bytes.Add(float64(n))
-	if !b.free {
-		if late := b.keeper.pulls.rate.WaitN(b.ctx, n); late != nil {
-			return n, late
+	if !b.unlimited {
+		if waitErr := b.keeper.pulls.rate.WaitN(b.ctx, n); waitErr != nil {
+			return n, waitErr
 		}
 	}
 	return n, err

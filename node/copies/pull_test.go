@@ -33,14 +33,14 @@ func replicas(t testing.TB, view *ring.View, name string) []string {
 }
 
 // What is announced is pulled, and not announced again.
-func TestPull(t *testing.T) {
+func TestAnnouncedObjectsArePulledAndNotAnnouncedAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, viewOf(t, "a1", "a2", "b1"), copies.Config{})
 		req := &ringmodv1.AnnounceRequest{Holder: "a2"}
 		for i := range 50 {
 			name, data := modName(i), fmt.Sprint("mod ", i)
-			r.others.held[name] = []byte(data)
+			r.peers.objects[name] = []byte(data)
 			req.Copies = append(req.Copies, copyOf(name, data))
 		}
 		resp, err := r.announce(t.Context(), req)
@@ -53,11 +53,11 @@ func TestPull(t *testing.T) {
 			t.Fatalf("%v, %v, want all held", resp, err)
 		}
 		time.Sleep(time.Minute)
-		if asked, most := r.others.pulls(); asked != 50 || most > 4 {
-			t.Errorf("%d pulls, want 50, of which %d at once, want 4 at most", asked, most)
+		if total, peak := r.peers.pulls(); total != 50 || peak > 4 {
+			t.Errorf("%d pulls, want 50; %d concurrently, want at most 4", total, peak)
 		}
-		if got := r.others.names(); len(got) > 0 {
-			t.Errorf("what was pulled was announced: %v", got)
+		if got := r.peers.names(); len(got) > 0 {
+			t.Errorf("pulled objects were announced again: %v", got)
 		}
 		if resp.GetViewDigest() != r.view.Digest() || resp.GetViewSeq() != r.view.Seq() {
 			t.Errorf("view %d %d", resp.GetViewDigest(), resp.GetViewSeq())
@@ -66,7 +66,7 @@ func TestPull(t *testing.T) {
 }
 
 // How announcements are judged.
-func TestConsidered(t *testing.T) {
+func TestAnnounceClassifiesCopiesAndRejectsInvalidRequests(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		view := viewOf(t, "a1", "a2", "a3", "a4", "b1")
@@ -100,15 +100,15 @@ func TestConsidered(t *testing.T) {
 			want   ringmodv1.Outcome
 		}{
 			{"held", "a2", copyOf(ours, "x"), held},
-			{"other bytes", "a2", copyOf(ours, "y"), conflict},
-			{"other head of a lookup", "a2", copyOf(lookup, "y"), held},
-			{"not ours", "a2", copyOf(theirs, "x"), declined},
+			{"different content", "a2", copyOf(ours, "y"), conflict},
+			{"lookup with a different tree head", "a2", copyOf(lookup, "y"), held},
+			{"not a replica", "a2", copyOf(theirs, "x"), declined},
 			{"unknown holder", "a9", copyOf(ours, "y"), declined},
-			{"holder far away", "b1", copyOf(ours, "y"), declined},
-			{"nothing", "a2", &ringmodv1.Copy{}, declined},
+			{"holder in another region", "b1", copyOf(ours, "y"), declined},
+			{"empty copy", "a2", &ringmodv1.Copy{}, declined},
 			{"no digest", "a2", bad(func(c *ringmodv1.Copy) { c.Sha256 = nil }), declined},
 			{"too large", "a2", bad(func(c *ringmodv1.Copy) { c.Size = 1 << 40 }), declined},
-			{"way out", "a2", bad(func(c *ringmodv1.Copy) { c.Target = "../../etc/passwd" }), declined},
+			{"path traversal", "a2", bad(func(c *ringmodv1.Copy) { c.Target = "../../etc/passwd" }), declined},
 			{"tree head", "a2", bad(func(c *ringmodv1.Copy) { c.Target = "sumdb/sum.example.com/latest" }), declined},
 		} {
 			resp, err := r.announce(t.Context(), &ringmodv1.AnnounceRequest{Holder: test.holder, Copies: []*ringmodv1.Copy{test.copy}})
@@ -126,15 +126,15 @@ func TestConsidered(t *testing.T) {
 				t.Errorf("%d copies of %q: %v, %v", len(req.GetCopies()), req.GetHolder(), resp, err)
 			}
 		}
-		if entry, err := r.node.mem.Stat(ours); err != nil || entry.Size != 1 || r.asked() != 0 {
-			t.Errorf("%+v, %v, %d pulls", entry, err, r.asked())
+		if entry, err := r.node.mem.Stat(ours); err != nil || entry.Size != 1 || r.pullCount() != 0 {
+			t.Errorf("%+v, %v, %d pulls", entry, err, r.pullCount())
 		}
 	})
 }
 
 // What the node does not want is declined, unless it is held anyway, and of what differs
 // OnConflict hears.
-func TestDeclines(t *testing.T) {
+func TestDeclinesAppliesToMissingObjectsAndConflictsAreReported(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		unwanted, other := modName(1), modName(2)
@@ -145,63 +145,63 @@ func TestDeclines(t *testing.T) {
 				conflicts = append(conflicts, t.String()+" "+holder)
 			},
 		})
-		ask := func(name, data string, want ringmodv1.Outcome) {
+		announce := func(name, data string, want ringmodv1.Outcome) {
 			t.Helper()
 			resp, err := r.announce(t.Context(), &ringmodv1.AnnounceRequest{Holder: "a2", Copies: []*ringmodv1.Copy{copyOf(name, data)}})
 			if err != nil || resp.GetOutcomes()[0] != want {
 				t.Errorf("%s: %v, %v, want %v", name, resp, err, want)
 			}
 		}
-		ask(unwanted, "x", declined)
+		announce(unwanted, "x", declined)
 		for _, name := range []string{unwanted, other} {
 			if err := put(r.node.mem, name, "x"); err != nil {
 				t.Fatal(err)
 			}
 		}
-		ask(unwanted, "x", held)
-		ask(other, "y", conflict)
-		if want := []string{other + " a2"}; !slices.Equal(conflicts, want) || r.asked() != 0 {
-			t.Errorf("conflicts %q, want %q, and %d pulls", conflicts, want, r.asked())
+		announce(unwanted, "x", held)
+		announce(other, "y", conflict)
+		if want := []string{other + " a2"}; !slices.Equal(conflicts, want) || r.pullCount() != 0 {
+			t.Errorf("conflicts %q, want %q, and %d pulls", conflicts, want, r.pullCount())
 		}
 	})
 }
 
 // Pull shares the limits of announced pulls, and does not get what is here.
-func TestPullForOthers(t *testing.T) {
+func TestPullLimitsConcurrencyAndSkipsStoredObjects(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, viewOf(t, "a1", "a2"), copies.Config{})
-		var all sync.WaitGroup
+		var wg sync.WaitGroup
 		for i := range 20 {
 			name, data := modName(i), fmt.Sprint("mod ", i)
-			r.others.set(func() { r.others.held[name] = []byte(data) })
-			all.Go(func() {
+			r.peers.set(func() { r.peers.objects[name] = []byte(data) })
+			wg.Go(func() {
 				if pulled, err := r.Pull(t.Context(), target.MustParse(name), sha256.Sum256([]byte(data)), "a2"); !pulled || err != nil {
 					t.Errorf("%s: %v, %v", name, pulled, err)
 				}
 			})
 		}
-		all.Wait()
-		if asked, most := r.others.pulls(); asked != 20 || most > 4 {
-			t.Errorf("%d pulls, %d at once", asked, most)
+		wg.Wait()
+		if total, peak := r.peers.pulls(); total != 20 || peak > 4 {
+			t.Errorf("%d pulls, %d concurrently", total, peak)
 		}
 		if pulled, err := r.Pull(t.Context(), target.MustParse(modName(1)), [32]byte{}, "a2"); pulled || err != nil {
-			t.Errorf("of what is here: %v, %v", pulled, err)
+			t.Errorf("stored object: %v, %v", pulled, err)
 		}
 		if pulled, err := r.Pull(t.Context(), target.MustParse(modName(99)), [32]byte{}, "a2"); pulled || err == nil {
-			t.Errorf("of what no node has: %v, %v", pulled, err)
+			t.Errorf("object that no node has: %v, %v", pulled, err)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
-		r.end()
+		r.stop()
 		cancel()
 		if pulled, err := r.Pull(ctx, target.MustParse(modName(98)), [32]byte{}, "a2"); pulled || !errors.Is(err, context.Canceled) {
-			t.Errorf("in the end: %v, %v", pulled, err)
+			t.Errorf("canceled after shutdown: %v, %v", pulled, err)
 		}
 	})
 }
 
 // A younger document is pulled, an older one is not, unless it is a list with other versions.
-func TestPullOfDocuments(t *testing.T) {
+func TestDocumentIsWantedIfNewerOrADifferentList(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const list, latest, ours, other = "example.com/m/@v/list", "example.com/m/@latest", "v1.0.0\n", "v1.1.0\n"
@@ -235,13 +235,13 @@ func TestPullOfDocuments(t *testing.T) {
 
 // A list that is announced while it is pulled may have more: it is pulled once more, from each holder.
 // Other files are the same everywhere.
-func TestPullOfWhatIsAnnouncedMeanwhile(t *testing.T) {
+func TestListAnnouncedDuringItsPullIsPulledAgain(t *testing.T) {
 	t.Parallel()
 	for name, want := range map[string][]string{"example.com/m/@v/list": {"a2", "a3", "a2"}, modName(1): {"a2"}} {
 		synctest.Test(t, func(t *testing.T) {
 			r := newRig(t, viewOf(t, "a1", "a2", "a3"), copies.Config{})
-			r.others.takes = time.Second
-			r.others.held[name] = []byte("v1.0.0\n")
+			r.peers.getDelay = time.Second
+			r.peers.objects[name] = []byte("v1.0.0\n")
 			for _, holder := range []string{"a2", "a3", "a3", "a2"} {
 				c := copyOf(name, "v1.0.0\n")
 				if _, err := r.announce(t.Context(), &ringmodv1.AnnounceRequest{Holder: holder, Copies: []*ringmodv1.Copy{c}}); err != nil {
@@ -250,23 +250,23 @@ func TestPullOfWhatIsAnnouncedMeanwhile(t *testing.T) {
 				time.Sleep(100 * time.Millisecond)
 			}
 			time.Sleep(time.Minute)
-			r.others.mu.Lock()
-			defer r.others.mu.Unlock()
-			if !slices.Equal(r.others.from, want) {
-				t.Errorf("%s was pulled from %q, want %q", name, r.others.from, want)
+			r.peers.mu.Lock()
+			defer r.peers.mu.Unlock()
+			if !slices.Equal(r.peers.from, want) {
+				t.Errorf("%s was pulled from %q, want %q", name, r.peers.from, want)
 			}
 		})
 	}
 }
 
 // A caller that waits is told what has come in the end.
-func TestWait(t *testing.T) {
+func TestWaitingAnnounceReturnsOutcomesAfterThePulls(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, viewOf(t, "a1", "a2"), copies.Config{})
 		data := string(make([]byte, 5000))
-		r.others.takes = 5 * time.Second
-		r.others.held[modName(1)] = []byte(data)
+		r.peers.getDelay = 5 * time.Second
+		r.peers.objects[modName(1)] = []byte(data)
 		req := &ringmodv1.AnnounceRequest{Holder: "a2", Wait: true, Copies: []*ringmodv1.Copy{
 			copyOf(modName(1), data), copyOf(modName(2), "not to be had"),
 		}}
@@ -278,7 +278,7 @@ func TestWait(t *testing.T) {
 		if took := time.Since(start); took < 4*time.Second || took > 6*time.Second {
 			t.Errorf("took %v, want about 5 s", took)
 		}
-		r.others.set(func() { r.others.held[modName(3)] = []byte(data) })
+		r.peers.set(func() { r.peers.objects[modName(3)] = []byte(data) })
 		req.Copies = []*ringmodv1.Copy{copyOf(modName(3), data)}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -290,11 +290,11 @@ func TestWait(t *testing.T) {
 
 // Pulls wait while many fills run, but not for ever; those that fail are left to
 // the next announcement; other bytes than announced are not taken.
-func TestPullsYieldAndFail(t *testing.T) {
+func TestPullsYieldToFillsAndRetryOnlyWhenAnnouncedAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, viewOf(t, "a1", "a2"), copies.Config{})
-		r.others.held[modName(1)] = []byte("x")
+		r.peers.objects[modName(1)] = []byte("x")
 		r.node.set(40, nil)
 		req := &ringmodv1.AnnounceRequest{Holder: "a2", Copies: []*ringmodv1.Copy{copyOf(modName(1), "x")}}
 		announce := func(want ringmodv1.Outcome) {
@@ -306,23 +306,23 @@ func TestPullsYieldAndFail(t *testing.T) {
 		}
 		announce(wanted)
 		time.Sleep(4 * time.Second)
-		if r.asked() != 0 {
+		if r.pullCount() != 0 {
 			t.Error("pulled while many fills run")
 		}
 		announce(wanted)
 		r.node.set(40, errFull)
 		time.Sleep(4 * time.Second)
-		if r.asked() != 1 {
-			t.Errorf("%d pulls, want 1", r.asked())
+		if r.pullCount() != 1 {
+			t.Errorf("%d pulls, want 1", r.pullCount())
 		}
 		r.node.set(0, nil)
-		r.others.set(func() { r.others.held[modName(1)] = []byte("y") })
+		r.peers.set(func() { r.peers.objects[modName(1)] = []byte("y") })
 		announce(wanted)
 		time.Sleep(time.Second)
 		if _, err := r.node.mem.Stat(modName(1)); err == nil {
-			t.Error("other bytes than announced were taken")
+			t.Error("stored content that differs from the announced hash")
 		}
-		r.others.set(func() { r.others.held[modName(1)] = []byte("x") })
+		r.peers.set(func() { r.peers.objects[modName(1)] = []byte("x") })
 		announce(wanted)
 		time.Sleep(time.Second)
 		announce(held)
@@ -330,7 +330,7 @@ func TestPullsYieldAndFail(t *testing.T) {
 }
 
 // No more waits than there is room for.
-func TestPullsAreBounded(t *testing.T) {
+func TestAnnounceIsRejectedWhenThePullQueueIsFull(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, viewOf(t, "a1", "a2"), copies.Config{})
@@ -348,12 +348,12 @@ func TestPullsAreBounded(t *testing.T) {
 			}
 		}
 		if !full {
-			t.Error("20 × 1024 pulls wait")
+			t.Error("the queue accepted 20 × 1024 pulls")
 		}
 		if _, err := r.announce(t.Context(), &ringmodv1.AnnounceRequest{Holder: "a2", Copies: make([]*ringmodv1.Copy, 1024)}); err == nil {
 			t.Error("there is room for more")
 		}
-		r.end()
+		r.stop()
 	})
 }
 
@@ -378,7 +378,7 @@ func FuzzAnnounce(f *testing.F) {
 		}
 		req.Wait = false
 		r := newRig(t, view, copies.Config{})
-		defer r.end()
+		defer r.stop()
 		resp, err := r.announce(t.Context(), req)
 		switch code := status.Code(err); {
 		case err == nil && len(resp.GetOutcomes()) != len(req.GetCopies()):
@@ -396,20 +396,20 @@ func FuzzAnnounce(f *testing.F) {
 }
 
 // A panic over what a holder sends ends that pull and nothing else.
-func TestPullsOutliveABadAnswer(t *testing.T) {
+func TestPanicInAPullDoesNotStopLaterPulls(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, viewOf(t, "a1", "a2", "b1"), copies.Config{})
-		r.others.held[modName(0)] = []byte("mod 0")
+		r.peers.objects[modName(0)] = []byte("mod 0")
 		req := &ringmodv1.AnnounceRequest{Holder: "a2", Copies: []*ringmodv1.Copy{copyOf(modName(0), "mod 0")}}
-		r.others.panics = true
+		r.peers.panics = true
 		for range 10 { // more than pull at a time
 			if _, err := r.announce(t.Context(), req); err != nil {
 				t.Fatal(err)
 			}
 			synctest.Wait()
 		}
-		r.others.panics = false
+		r.peers.panics = false
 		if _, err := r.announce(t.Context(), req); err != nil {
 			t.Fatal(err)
 		}

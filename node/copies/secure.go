@@ -20,18 +20,18 @@ import (
 
 // How long Secure waits for one replica.
 const (
-	secureLimit = 5 * time.Second  // and for its bytes
-	secureRate  = 20 << 20         // of bytes per second, at least
-	unanswered  = 10 * time.Second // for which a member is left out that has not answered
-	attendEvery = 250 * time.Millisecond
+	secureTimeout       = 5 * time.Second  // and for its bytes
+	secureRate          = 20 << 20         // of bytes per second, at least
+	skipUnresponsiveFor = 10 * time.Second // for which a member is left out that has not answered
+	healthCheckInterval = 250 * time.Millisecond
 )
 
 // ErrAlone is returned when there is no node to ask for a second copy.
 var ErrAlone = errors.New("no other node is reachable")
 
 var (
-	errNotTaken = errors.New("the node did not store the object")
-	errMute     = errors.New("the node is unresponsive")
+	errNotStored    = errors.New("the node did not store the object")
+	errUnresponsive = errors.New("the node is unresponsive")
 )
 
 // Secure returns nil when another node has t durably, which is stored here: another
@@ -46,7 +46,7 @@ func (k *Keeper) Secure(ctx context.Context, t target.Target) error {
 }
 
 func (k *Keeper) secure(ctx context.Context, t target.Target) error {
-	ids := k.present(t)
+	ids := k.candidates(t)
 	if len(ids) == 0 {
 		return ErrAlone // before anything is read
 	}
@@ -57,13 +57,13 @@ func (k *Keeper) secure(ctx context.Context, t target.Target) error {
 	if h.GetCopy() == nil {
 		return fmt.Errorf("%s is not cached on this node", t)
 	}
-	ctx, cancel := context.WithTimeout(ctx, secureLimit+time.Duration(float64(h.GetCopy().GetSize())/secureRate*float64(time.Second)))
+	ctx, cancel := context.WithTimeout(ctx, secureTimeout+time.Duration(float64(h.GetCopy().GetSize())/secureRate*float64(time.Second)))
 	defer cancel()
 	for tried := ids; len(ids) > 0; tried = append(tried, ids...) {
 		if err = k.secureAtAny(ctx, ids, h.GetCopy()); err == nil || ctx.Err() != nil {
 			break
 		}
-		ids = k.present(t, tried...)
+		ids = k.candidates(t, tried...)
 	}
 	return err
 }
@@ -73,19 +73,19 @@ func (k *Keeper) secureAtAny(ctx context.Context, ids []string, c *ringmodv1.Cop
 	call := fanout.Call[struct{}]{Conns: k.cfg.Nodes, Logger: k.log, Remote: func(ctx context.Context, conn grpc.ClientConnInterface, id string) (struct{}, error) {
 		return struct{}{}, k.secureAt(ctx, conn, id, c)
 	}}
-	var all []error
+	var errs []error
 	for r := range fanout.Stream(ctx, ids, call) {
 		if r.Err == nil {
 			return nil
 		}
-		all = append(all, r.Err)
+		errs = append(errs, r.Err)
 	}
-	return errors.Join(all...)
+	return errors.Join(errs...)
 }
 
 // present returns the other replicas of t that can be asked, else a spare rank, but for
 // those that were.
-func (k *Keeper) present(t target.Target, but ...string) []string {
+func (k *Keeper) candidates(t target.Target, exclude ...string) []string {
 	view := k.cfg.View()
 	var ids []string
 	replicas := view.Next().ReplicaCount(k.cfg.Region)
@@ -94,7 +94,7 @@ func (k *Keeper) present(t target.Target, but ...string) []string {
 		if rank >= replicas && len(ids) > 0 {
 			break
 		}
-		if id != k.cfg.Self && !slices.Contains(but, id) && k.cfg.Nodes.Usable(id) && !k.isMute(id) {
+		if id != k.cfg.Self && !slices.Contains(exclude, id) && k.cfg.Nodes.Usable(id) && !k.isUnresponsive(id) {
 			ids = append(ids, id)
 		}
 	}
@@ -108,46 +108,46 @@ func (k *Keeper) secureAt(ctx context.Context, conn grpc.ClientConnInterface, id
 		if errors.Is(ctx.Err(), context.Canceled) { // not the node's fault
 			return ctx.Err()
 		}
-		return k.noteMute(id)
+		return k.markUnresponsive(id)
 	}
 	view := k.cfg.View()
 	req := &ringmodv1.AnnounceRequest{Holder: k.cfg.Self, Copies: []*ringmodv1.Copy{c}, Wait: true, ViewDigest: view.Digest(), ViewSeq: view.Seq()}
-	attended, cancel := context.WithCancelCause(ctx)
+	callCtx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	go k.attend(attended, id, cancel)
-	resp, err := ringmodv1.NewPeerServiceClient(conn).Announce(attended, req)
+	go k.watchHealth(callCtx, id, cancel)
+	resp, err := ringmodv1.NewPeerServiceClient(conn).Announce(callCtx, req)
 	switch {
-	case err != nil && context.Cause(attended) == errMute, status.Code(err) == codes.Unavailable && ctx.Err() == nil: //nolint:errorlint // the cause itself
-		return k.noteMute(id)
+	case err != nil && context.Cause(callCtx) == errUnresponsive, status.Code(err) == codes.Unavailable && ctx.Err() == nil: //nolint:errorlint // the cause itself
+		return k.markUnresponsive(id)
 	case err != nil:
 		return err
 	case len(resp.GetOutcomes()) != 1 || resp.GetOutcomes()[0] != ringmodv1.Outcome_OUTCOME_HELD:
-		return errNotTaken
+		return errNotStored
 	default:
 		return nil
 	}
 }
 
 // attend ends the wait for a member that stops meanwhile.
-func (k *Keeper) attend(ctx context.Context, id string, end context.CancelCauseFunc) {
+func (k *Keeper) watchHealth(ctx context.Context, id string, cancel context.CancelCauseFunc) {
 	defer work.Recover(ctx, k.log, "monitoring a replica", nil, "peer", id)
-	for work.Sleep(ctx, attendEvery) == nil {
+	for work.Sleep(ctx, healthCheckInterval) == nil {
 		if !k.cfg.Nodes.Answers(ctx, id) && ctx.Err() == nil {
-			end(errMute)
+			cancel(errUnresponsive)
 		}
 	}
 }
 
 // isMute reports whether a member has not answered lately.
-func (k *Keeper) isMute(id string) bool {
+func (k *Keeper) isUnresponsive(id string) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return time.Since(k.mute[id]) < unanswered
+	return time.Since(k.unresponsiveAt[id]) < skipUnresponsiveFor
 }
 
-func (k *Keeper) noteMute(id string) error {
+func (k *Keeper) markUnresponsive(id string) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.mute[id] = time.Now()
-	return errMute
+	k.unresponsiveAt[id] = time.Now()
+	return errUnresponsive
 }

@@ -17,36 +17,36 @@ import (
 )
 
 // TestSecure has another replica take a copy, or not.
-func TestSecure(t *testing.T) {
+func TestSecureSucceedsOnlyIfAnotherReplicaConfirms(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
-		name   string
-		set    func(*others)
-		ok     bool
-		alone  bool
-		within time.Duration
+		name     string
+		set      func(*fakePeers)
+		ok       bool
+		alone    bool
+		duration time.Duration
 	}{
-		{"it has it", func(*others) {}, true, false, 0},
-		{"it gets it when it is waited for", func(o *others) {
-			o.answer = func(string) ringmodv1.Outcome {
-				if o.told[len(o.told)-1].GetWait() {
+		{"replica already has the object", func(*fakePeers) {}, true, false, 0},
+		{"replica confirms only a waiting announcement", func(o *fakePeers) {
+			o.outcome = func(string) ringmodv1.Outcome {
+				if o.requests[len(o.requests)-1].GetWait() {
 					return held
 				}
 				return wanted
 			}
 		}, true, false, 0},
-		{"it wants it and cannot get it", func(o *others) { o.answer = func(string) ringmodv1.Outcome { return wanted } }, false, false, 0},
-		{"it does not want it", func(o *others) { o.answer = func(string) ringmodv1.Outcome { return declined } }, false, false, 0},
-		{"it has other bytes", func(o *others) { o.answer = func(string) ringmodv1.Outcome { return conflict } }, false, false, 0},
-		{"it is down", func(o *others) { o.down = true }, false, true, 0},
-		{"it fails", func(o *others) { o.fails = status.Error(codes.Unavailable, "gone") }, false, false, 0},
-		{"it is silent", func(o *others) { o.silent = true }, false, false, 1500 * time.Millisecond},
+		{"replica cannot pull the object", func(o *fakePeers) { o.outcome = func(string) ringmodv1.Outcome { return wanted } }, false, false, 0},
+		{"replica declines", func(o *fakePeers) { o.outcome = func(string) ringmodv1.Outcome { return declined } }, false, false, 0},
+		{"replica has different content", func(o *fakePeers) { o.outcome = func(string) ringmodv1.Outcome { return conflict } }, false, false, 0},
+		{"replica is down", func(o *fakePeers) { o.down = true }, false, true, 0},
+		{"call fails", func(o *fakePeers) { o.callErr = status.Error(codes.Unavailable, "gone") }, false, false, 0},
+		{"replica is unresponsive", func(o *fakePeers) { o.unresponsive = true }, false, false, 1500 * time.Millisecond},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				r := newRig(t, viewOf(t, "a1", "a2", "b1"), copies.Config{})
-				test.set(r.others)
+				test.set(r.peers)
 				r.put(modName(0))
 				start := time.Now()
 				err := r.Secure(t.Context(), target.MustParse(modName(0)))
@@ -54,8 +54,8 @@ func TestSecure(t *testing.T) {
 				if (err == nil) != test.ok || errors.Is(err, copies.ErrAlone) != test.alone {
 					t.Errorf("got %v, want it secured: %t, alone: %t", err, test.ok, test.alone)
 				}
-				if took != test.within {
-					t.Errorf("took %v, want %v", took, test.within)
+				if took != test.duration {
+					t.Errorf("took %v, want %v", took, test.duration)
 				}
 			})
 		})
@@ -64,29 +64,29 @@ func TestSecure(t *testing.T) {
 
 // A node that has not answered is not waited for again at once, and what was not secured is
 // told as ever.
-func TestSecureLeavesOutTheMute(t *testing.T) {
+func TestSecureTemporarilySkipsAnUnresponsiveReplica(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, viewOf(t, "a1", "a2", "b1"), copies.Config{})
-		r.others.silent = true
+		r.peers.unresponsive = true
 		r.put(modName(0))
 		if err := r.Secure(t.Context(), target.MustParse(modName(0))); err == nil || errors.Is(err, copies.ErrAlone) {
-			t.Errorf("got %v, want its silence", err)
+			t.Errorf("got %v, want an error for the unresponsive node", err)
 		}
 		start := time.Now()
 		if err := r.Secure(t.Context(), target.MustParse(modName(0))); !errors.Is(err, copies.ErrAlone) || time.Since(start) > 0 {
-			t.Errorf("right after: %v after %v, want %v at once", err, time.Since(start), copies.ErrAlone)
+			t.Errorf("second call: %v after %v, want %v immediately", err, time.Since(start), copies.ErrAlone)
 		}
-		r.others.mu.Lock()
-		r.others.silent = false
-		r.others.mu.Unlock()
+		r.peers.mu.Lock()
+		r.peers.unresponsive = false
+		r.peers.mu.Unlock()
 		time.Sleep(11 * time.Second)
 		if err := r.Secure(t.Context(), target.MustParse(modName(0))); err != nil {
-			t.Errorf("when it answers again: %v", err)
+			t.Errorf("after the node recovered: %v", err)
 		}
 		time.Sleep(time.Minute)
 		if lag := r.Lag(); lag > 0 {
-			t.Errorf("it still waits after %v", lag)
+			t.Errorf("the object is still unconfirmed after %v", lag)
 		}
 	})
 }
@@ -95,14 +95,14 @@ func TestCanceledSecureDoesNotExcludeTheReplica(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, viewOf(t, "a1", "a2", "b1"), copies.Config{})
-		r.others.silent = true
+		r.peers.unresponsive = true
 		r.put(modName(0))
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(time.Millisecond, cancel)
 		if err := r.Secure(ctx, target.MustParse(modName(0))); !errors.Is(err, context.Canceled) {
 			t.Errorf("got %v, want context.Canceled", err)
 		}
-		r.others.set(func() { r.others.silent = false })
+		r.peers.set(func() { r.peers.unresponsive = false })
 		if err := r.Secure(t.Context(), target.MustParse(modName(0))); err != nil {
 			t.Errorf("the next call: %v", err)
 		}
@@ -110,27 +110,27 @@ func TestCanceledSecureDoesNotExcludeTheReplica(t *testing.T) {
 }
 
 // What a holder waits for goes before all else, however much that is.
-func TestUrgentPullsGoFirst(t *testing.T) {
+func TestUrgentPullsBypassTheQueueAndTheRateLimit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, viewOf(t, "a1", "a2", "b1"), copies.Config{Rate: 1 << 10})
-		much := &ringmodv1.AnnounceRequest{Holder: "a2"}
+		bulk := &ringmodv1.AnnounceRequest{Holder: "a2"}
 		for i := range 100 {
 			data := make([]byte, 10<<10)
-			r.others.held[modName(i)] = data
-			much.Copies = append(much.Copies, copyOf(modName(i), string(data)))
+			r.peers.objects[modName(i)] = data
+			bulk.Copies = append(bulk.Copies, copyOf(modName(i), string(data)))
 		}
-		if _, err := r.announce(t.Context(), much); err != nil {
+		if _, err := r.announce(t.Context(), bulk); err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()
 		start := time.Now()
 		for _, name := range []string{modName(99), modName(1000)} { // one that is queued and one that is new
-			r.others.mu.Lock()
-			r.others.held[name] = make([]byte, 10<<10)
-			r.others.mu.Unlock()
-			one := &ringmodv1.AnnounceRequest{Holder: "a2", Wait: true, Copies: []*ringmodv1.Copy{copyOf(name, string(make([]byte, 10<<10)))}}
-			resp, err := r.announce(t.Context(), one)
+			r.peers.mu.Lock()
+			r.peers.objects[name] = make([]byte, 10<<10)
+			r.peers.mu.Unlock()
+			urgent := &ringmodv1.AnnounceRequest{Holder: "a2", Wait: true, Copies: []*ringmodv1.Copy{copyOf(name, string(make([]byte, 10<<10)))}}
+			resp, err := r.announce(t.Context(), urgent)
 			if err != nil || resp.GetOutcomes()[0] != held {
 				t.Errorf("%s: %v, %v, want it held", name, resp, err)
 			}
@@ -139,23 +139,23 @@ func TestUrgentPullsGoFirst(t *testing.T) {
 			t.Errorf("took %v while 1 MiB waited for a rate of 1 KiB/s", took)
 		}
 		time.Sleep(time.Hour)
-		if asked := r.asked(); asked != 101 {
-			t.Errorf("%d pulls, want each object once: 101", asked)
+		if pulls := r.pullCount(); pulls != 101 {
+			t.Errorf("%d pulls, want each object once: 101", pulls)
 		}
 	})
 }
 
 // Where no replica takes a copy, a spare rank does.
-func TestSecureAtASpareRank(t *testing.T) {
+func TestSecureFallsBackToASpareRank(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name string
-		set  func(o *others, replica string)
+		set  func(o *fakePeers, replica string)
 	}{
-		{"the replica is down", func(o *others, replica string) { o.downOnly = replica }},
-		{"it does not want it", func(o *others, replica string) {
-			o.answer = func(string) ringmodv1.Outcome {
-				if o.last == replica {
+		{"the replica is down", func(o *fakePeers, replica string) { o.downOnly = replica }},
+		{"the replica declines", func(o *fakePeers, replica string) {
+			o.outcome = func(string) ringmodv1.Outcome {
+				if o.lastPeer == replica {
 					return declined
 				}
 				return held
@@ -171,7 +171,7 @@ func TestSecureAtASpareRank(t *testing.T) {
 			r := newRig(t, view, copies.Config{})
 			for _, id := range replicas(t, view, name) {
 				if id != "a1" {
-					test.set(r.others, id)
+					test.set(r.peers, id)
 				}
 			}
 			r.put(name)
@@ -183,7 +183,7 @@ func TestSecureAtASpareRank(t *testing.T) {
 }
 
 // A spare rank takes what a holder waits for, and nothing else that is not its own.
-func TestSpareRankTakesWhatIsNeeded(t *testing.T) {
+func TestSpareRankAcceptsOnlyWaitingAnnouncements(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		view := viewOf(t, "a1", "a2", "a3", "b1")
@@ -192,7 +192,7 @@ func TestSpareRankTakesWhatIsNeeded(t *testing.T) {
 			name = modName(i)
 		}
 		r := newRig(t, view, copies.Config{})
-		r.others.held[name] = []byte("data")
+		r.peers.objects[name] = []byte("data")
 		for _, wait := range []bool{false, true} {
 			req := &ringmodv1.AnnounceRequest{Holder: "a2", Wait: wait, Copies: []*ringmodv1.Copy{copyOf(name, "data")}}
 			want := map[bool]ringmodv1.Outcome{false: declined, true: held}[wait]

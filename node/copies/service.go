@@ -38,10 +38,10 @@ func (k *Keeper) Announce(ctx context.Context, req *ringmodv1.AnnounceRequest) (
 	case !k.pulls.hasRoom(n):
 		return nil, status.Error(codes.ResourceExhausted, "the replication queue is full")
 	}
-	k.compare(k.cfg.Caller(ctx), req.GetViewDigest(), req.GetViewSeq())
+	k.compareViews(k.cfg.Caller(ctx), req.GetViewDigest(), req.GetViewSeq())
 	resp := &ringmodv1.AnnounceResponse{Outcomes: make([]ringmodv1.Outcome, n), SupportsHandover: true}
 	for i, c := range req.GetCopies() {
-		resp.Outcomes[i] = k.consider(ctx, c, req)
+		resp.Outcomes[i] = k.handleCopy(ctx, c, req)
 	}
 	if req.GetWait() {
 		if err := k.await(ctx, req, resp.GetOutcomes()); err != nil {
@@ -54,10 +54,10 @@ func (k *Keeper) Announce(ctx context.Context, req *ringmodv1.AnnounceRequest) (
 }
 
 // consider decides about an announced object, and queues it where it is wanted.
-func (k *Keeper) consider(ctx context.Context, c *ringmodv1.Copy, req *ringmodv1.AnnounceRequest) ringmodv1.Outcome {
+func (k *Keeper) handleCopy(ctx context.Context, c *ringmodv1.Copy, req *ringmodv1.AnnounceRequest) ringmodv1.Outcome {
 	holder := req.GetHolder()
 	t, err := target.Parse(c.GetTarget())
-	if err != nil || !travels(t.Kind) || len(c.GetSha256()) != sha256.Size || c.GetSize() > uint64(upstream.Limit(t.Kind)) ||
+	if err != nil || !isReplicated(t.Kind) || len(c.GetSha256()) != sha256.Size || c.GetSize() > uint64(upstream.Limit(t.Kind)) ||
 		!k.mayHold(t, req.GetWait()) || !k.isHolder(holder) {
 		return ringmodv1.Outcome_OUTCOME_DECLINED
 	}
@@ -76,7 +76,7 @@ func (k *Keeper) consider(ctx context.Context, c *ringmodv1.Copy, req *ringmodv1
 		return ringmodv1.Outcome_OUTCOME_DECLINED
 	case outcome == ringmodv1.Outcome_OUTCOME_WANTED && attached && !t.Kind.Immutable() && cmp.Or(k.cfg.Caller(ctx), holder) == holder:
 		return k.takeDocument(ctx, t, c, body)
-	case outcome == ringmodv1.Outcome_OUTCOME_WANTED && !k.isHere(ctx, t):
+	case outcome == ringmodv1.Outcome_OUTCOME_WANTED && !k.isStoredOrFilling(ctx, t):
 		k.pulls.add(&pull{target: t, digest: digest, holder: holder}, req.GetWait())
 		return outcome
 	default:
@@ -116,7 +116,7 @@ func (k *Keeper) outcome(t target.Target, c *ringmodv1.Copy, digest [32]byte) ri
 	case err != nil:
 		k.log.Error("failed to read index entry", "key", t.String(), "err", err)
 		return ringmodv1.Outcome_OUTCOME_WANTED // nothing can be said of it now
-	case entry.SHA256 == digest || !fixed(t.Kind):
+	case entry.SHA256 == digest || !hasFixedContent(t.Kind):
 		return ringmodv1.Outcome_OUTCOME_HELD
 	default:
 		return ringmodv1.Outcome_OUTCOME_CONFLICT
@@ -131,8 +131,8 @@ func (k *Keeper) await(ctx context.Context, req *ringmodv1.AnnounceRequest, outc
 			continue
 		}
 		for polls := 0; ; polls++ {
-			comes := k.pulls.has(t.String()) || k.isHere(ctx, t)
-			if outcomes[i] = k.outcome(t, c, [32]byte(c.GetSha256())); outcomes[i] != ringmodv1.Outcome_OUTCOME_WANTED || !comes {
+			arriving := k.pulls.has(t.String()) || k.isStoredOrFilling(ctx, t)
+			if outcomes[i] = k.outcome(t, c, [32]byte(c.GetSha256())); outcomes[i] != ringmodv1.Outcome_OUTCOME_WANTED || !arriving {
 				break
 			}
 			if err := work.Sleep(ctx, pollBackoff.Delay(polls)); err != nil {
@@ -145,10 +145,10 @@ func (k *Keeper) await(ctx context.Context, req *ringmodv1.AnnounceRequest, outc
 
 // mayHold reports whether this node takes t: as a replica, or as a spare rank from a holder
 // that finds no other place for a second copy.
-func (k *Keeper) mayHold(t target.Target, needed bool) bool {
+func (k *Keeper) mayHold(t target.Target, urgent bool) bool {
 	view := k.cfg.View()
 	i, in := view.Find(k.cfg.Self)
-	return k.isReplica(t, k.cfg.Self) || needed && in && slices.Contains(view.Next().Ranks(k.cfg.Region, ring.OfTarget(t)), i)
+	return k.isReplica(t, k.cfg.Self) || urgent && in && slices.Contains(view.Next().Ranks(k.cfg.Region, ring.OfTarget(t)), i)
 }
 
 // isReplica reports whether a member of this region should hold t, now or soon.

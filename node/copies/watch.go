@@ -4,7 +4,7 @@ import "github.com/ringmod/ringmod/node/store"
 
 // Store returns Config.Store, of which the Keeper hears what is committed.
 func (k *Keeper) Store() store.Store {
-	return store.Watch(k.cfg.Store, func(e store.Entry) { k.stored(e.Name) })
+	return store.Watch(k.cfg.Store, func(e store.Entry) { k.onStored(e.Name) })
 }
 
 // Documents returns Config.Documents, of which the Keeper hears what is put.
@@ -20,7 +20,7 @@ type watchedDocuments struct {
 func (d watchedDocuments) PutDocument(name string, doc store.Document) error {
 	err := d.Documents.PutDocument(name, doc)
 	if err == nil {
-		d.keeper.stored(name)
+		d.keeper.onStored(name)
 	}
 	return err
 }

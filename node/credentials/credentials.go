@@ -78,11 +78,11 @@ func Open(cfg Config) (_ *Credentials, err error) {
 	c := &Credentials{private: cfg.Private}
 	if cfg.File != "" {
 		r := &reader{file: cfg.File, private: cfg.Private, log: log, warned: make(map[string]bool)}
-		c.entries, err = reload.Open(reload.Config[[]Entry]{File: cfg.File, Max: maxFile, Parse: r.parse, Logger: log, Always: true})
+		c.entries, err = reload.Open(reload.Config[[]Entry]{File: cfg.File, Max: maxFileSize, Parse: r.parse, Logger: log, Always: true})
 	}
 	if cfg.GitConfig != "" && err == nil {
 		check := func(data []byte) ([]byte, error) { return data, checkGit(cfg.GitConfig, data) }
-		c.git, err = reload.Open(reload.Config[[]byte]{File: cfg.GitConfig, Max: maxFile, Parse: check, Logger: log})
+		c.git, err = reload.Open(reload.Config[[]byte]{File: cfg.GitConfig, Max: maxFileSize, Parse: check, Logger: log})
 	}
 	return c, err
 }
@@ -93,7 +93,7 @@ func (c *Credentials) For(ctx context.Context, path string) (Entry, bool) {
 		return Entry{}, false
 	}
 	var best Entry
-	for _, e := range c.entries.Now(ctx) {
+	for _, e := range c.entries.Current(ctx) {
 		if module.MatchPrefixPatterns(e.Pattern, path) && (best.Pattern == "" || moreSpecific(e.Pattern, best.Pattern)) {
 			best = e
 		}
@@ -106,7 +106,7 @@ func (c *Credentials) GitConfig(ctx context.Context) []byte {
 	if c == nil {
 		return nil
 	}
-	return c.git.Now(ctx)
+	return c.git.Current(ctx)
 }
 
 // checkGit has git read a configuration.

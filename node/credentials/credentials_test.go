@@ -31,7 +31,7 @@ func open(t *testing.T, text string) (*credentials.Credentials, error) {
 }
 
 // The most specific pattern decides alone, and only for what is private.
-func TestFor(t *testing.T) {
+func TestMostSpecificPatternAppliesToPrivateModules(t *testing.T) {
 	t.Parallel()
 	c, err := open(t, `
 # a comment
@@ -74,11 +74,11 @@ github.com/acme: {login: acme, password: p}
 	}
 	var none *credentials.Credentials
 	if _, ok := none.For(t.Context(), "git.example.com/x"); ok || none.GitConfig(t.Context()) != nil {
-		t.Error("nil knows something")
+		t.Error("a nil *Credentials returned data")
 	}
 }
 
-func TestEntry(t *testing.T) {
+func TestEntriesGetDefaultsAndSecretsFromFiles(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	write(t, filepath.Join(dir, "key"), key)
@@ -107,7 +107,7 @@ git.example.com/d: {ssh-key: "file:key", ssh-user: gogs, ssh-host: "src.example.
 }
 
 // What is wrong is one line that names the file and never cites it.
-func TestBadFiles(t *testing.T) {
+func TestInvalidFileIsRejectedWithoutRevealingSecrets(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct{ text, want string }{
 		{"hunter2", "line 1: expected KEY: VALUE"},
@@ -165,7 +165,7 @@ func TestBadFiles(t *testing.T) {
 }
 
 // However a key of the file is written, it is for the same modules.
-func TestPatternsAreReadAsTheyAreMeant(t *testing.T) {
+func TestEquivalentPatternSpellingsMatchTheSameModule(t *testing.T) {
 	t.Parallel()
 	for _, key := range []string{
 		"git.example.com/team", "git.example.com/team/...", "Git.Example.com/team", `"git.example.com/team"`, "git.example.com/team/*",
@@ -182,7 +182,7 @@ func TestPatternsAreReadAsTheyAreMeant(t *testing.T) {
 }
 
 // The URL of a repository names its module without .git, too, unless that has its own key.
-func TestRepositoryWithAndWithoutGit(t *testing.T) {
+func TestGitPatternCoversThePlainPathUnlessItHasItsOwnKey(t *testing.T) {
 	t.Parallel()
 	c, err := open(t, "git.example.com/a.git: {token: a}\ngit.example.com/b.git: {token: b.git}\ngit.example.com/b: {token: b}\n---\n")
 	if err != nil {
@@ -198,7 +198,7 @@ func TestRepositoryWithAndWithoutGit(t *testing.T) {
 }
 
 // What a secret's file says holds however it was saved, and nothing else may be there.
-func TestSecretsInFiles(t *testing.T) {
+func TestSecretFilesAreNormalizedOrRejected(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct{ key, text, want string }{ // want "": it is refused
 		{"token", "hunter2", "hunter2"},
@@ -232,7 +232,7 @@ func TestSecretsInFiles(t *testing.T) {
 
 // A file that everybody may read is refused when it holds a secret, and warned of when
 // it is one.
-func TestReadableByAll(t *testing.T) {
+func TestWorldReadableSecretsCauseAnErrorOrAWarning(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	inline := write(t, filepath.Join(dir, "inline"), "git.example.com: {token: hunter2}")
@@ -244,7 +244,7 @@ func TestReadableByAll(t *testing.T) {
 		}
 	}
 	if _, err := credentials.Open(credentials.Config{File: inline, Private: private}); err == nil || !strings.Contains(err.Error(), "chmod o= "+inline) {
-		t.Errorf("got %v, want that everybody may read it", err)
+		t.Errorf("got %v, want an error about a world-readable file", err)
 	}
 	var out strings.Builder
 	c, err := credentials.Open(credentials.Config{File: names, Private: private, Logger: slog.New(slog.NewTextHandler(&out, nil))})
@@ -258,7 +258,7 @@ func TestReadableByAll(t *testing.T) {
 }
 
 // A change counts at once; what is broken does not, and is told once.
-func TestFilesAreReadAgain(t *testing.T) {
+func TestValidChangesApplyImmediatelyAndInvalidOnesAreIgnored(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("git"); err != nil {
 		t.Skip("git is missing")
@@ -296,8 +296,8 @@ func TestFilesAreReadAgain(t *testing.T) {
 	}
 	check("gone", "second", "second")
 	if got := strings.Count(out.String(), "level=ERROR"); got != 3 || strings.Count(out.String(), "hunter2") > 0 {
-		t.Errorf("told %d times, want 3:\n%s", got, &out)
+		t.Errorf("logged %d errors, want 3:\n%s", got, &out)
 	}
 	write(t, file, "git.example.com/x: {token: third}")
-	check("mended", "third", "second")
+	check("fixed", "third", "second")
 }

@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	maxFile = 1 << 20 // bytes of any of our files
+	maxFileSize = 1 << 20 // bytes of any of our files
 	// tokenLogin is what hosts that want a token accept for a login, as far as they
 	// look at it.
 	tokenLogin = "x-access-token"
@@ -42,7 +42,7 @@ func (r *reader) parse(data []byte) ([]Entry, error) {
 	if err != nil {
 		return nil, err
 	}
-	var entries, others []Entry // others have a second spelling, for which a key of its own counts first
+	var entries, aliases []Entry // others have a second spelling, for which a key of its own counts first
 	seen := make(map[string]bool)
 	for i := 0; i+1 < len(nodes); i += 2 {
 		key := nodes[i]
@@ -52,7 +52,7 @@ func (r *reader) parse(data []byte) ([]Entry, error) {
 		}
 		e := Entry{Pattern: spellings[0]}
 		if seen[e.Pattern] {
-			return nil, wrong(key, "duplicate pattern "+e.Pattern)
+			return nil, lineError(key, "duplicate pattern "+e.Pattern)
 		}
 		seen[e.Pattern] = true
 		if err := r.entry(&e, key, nodes[i+1]); err != nil {
@@ -60,27 +60,27 @@ func (r *reader) parse(data []byte) ([]Entry, error) {
 		}
 		entries = append(entries, e)
 		for _, e.Pattern = range spellings[1:] {
-			others = append(others, e)
+			aliases = append(aliases, e)
 		}
 	}
 	if r.inline && reload.ReadableByAll(r.file) {
 		return nil, errors.New("contains secrets but is world-readable; run chmod o= " + r.file)
 	}
-	return append(entries, others...), nil
+	return append(entries, aliases...), nil
 }
 
-func wrong(at *yaml.Node, text string) error { return fmt.Errorf("line %d: %s", at.Line, text) }
+func lineError(node *yaml.Node, text string) error { return fmt.Errorf("line %d: %s", node.Line, text) }
 
 // pattern returns the spellings of a key, the one that the key has first.
 func (r *reader) pattern(key *yaml.Node) ([]string, error) {
-	spellings, err := patterns.One(key.Value)
+	spellings, err := patterns.ParseOne(key.Value)
 	switch {
 	case key.Kind != yaml.ScalarNode, err != nil && !strings.Contains(key.Value, "."): // which may be a secret that has lost its key
-		return nil, wrong(key, "expected a single GOPRIVATE pattern, such as git.example.com/team")
+		return nil, lineError(key, "expected a single GOPRIVATE pattern, such as git.example.com/team")
 	case err != nil:
-		return nil, wrong(key, "expected a single GOPRIVATE pattern: "+err.Error())
+		return nil, lineError(key, "expected a single GOPRIVATE pattern: "+err.Error())
 	case !module.MatchPrefixPatterns(r.private, spellings[0]):
-		return nil, wrong(key, "pattern "+spellings[0]+" is not private: add it to --private so that its module paths are not sent to proxies and checksum databases")
+		return nil, lineError(key, "pattern "+spellings[0]+" is not private: add it to --private so that its module paths are not sent to proxies and checksum databases")
 	}
 	return spellings, nil
 }
@@ -88,7 +88,7 @@ func (r *reader) pattern(key *yaml.Node) ([]string, error) {
 // entry reads what is to be shown for a pattern.
 func (r *reader) entry(e *Entry, key, fields *yaml.Node) error {
 	if fields.Kind != yaml.MappingNode {
-		return wrong(fields, "expected login and password, token or ssh-key for "+e.Pattern)
+		return lineError(fields, "expected login and password, token or ssh-key for "+e.Pattern)
 	}
 	token := ""
 	secrets := map[string]*string{"password": &e.Password, "token": &token, "ssh-key": &e.SSHKey, "known-hosts": &e.KnownHosts}
@@ -97,7 +97,7 @@ func (r *reader) entry(e *Entry, key, fields *yaml.Node) error {
 	for i := 0; i+1 < len(fields.Content); i += 2 {
 		name, value := fields.Content[i], fields.Content[i+1]
 		if seen[name.Value] {
-			return wrong(name, "duplicate key")
+			return lineError(name, "duplicate key")
 		}
 		seen[name.Value] = true
 		var err error
@@ -108,14 +108,14 @@ func (r *reader) entry(e *Entry, key, fields *yaml.Node) error {
 		} else if name.Value == "host" {
 			e.Hosts, err = r.hosts(value)
 		} else { // the key may be a secret that has lost its key
-			err = wrong(name, "unknown key; expected login, password, token, host, ssh-key, ssh-user, ssh-host or known-hosts")
+			err = lineError(name, "unknown key; expected login, password, token, host, ssh-key, ssh-user, ssh-host or known-hosts")
 		}
 		if err != nil {
 			return err
 		}
 	}
 	if seen["password"] && seen["token"] {
-		return wrong(key, e.Pattern+" has both a password and a token")
+		return lineError(key, e.Pattern+" has both a password and a token")
 	}
 	if seen["token"] {
 		e.Password = token
@@ -137,17 +137,17 @@ func (r *reader) complete(e *Entry, key *yaml.Node) error {
 	e.SSHUser = cmp.Or(e.SSHUser, "git")
 	switch {
 	case e.Password == "" && e.SSHKey == "":
-		return wrong(key, e.Pattern+" needs a password, a token or an ssh-key")
+		return lineError(key, e.Pattern+" needs a password, a token or an ssh-key")
 	case (e.Password == "") != (e.Login == ""):
-		return wrong(key, e.Pattern+": login and password must be set together")
-	case strings.ContainsFunc(e.Login, unusable):
-		return wrong(key, e.Pattern+": login must not contain spaces or control characters")
+		return lineError(key, e.Pattern+": login and password must be set together")
+	case strings.ContainsFunc(e.Login, isInvalidChar):
+		return lineError(key, e.Pattern+": login must not contain spaces or control characters")
 	case len(e.Hosts) == 0:
-		return wrong(key, "the host in "+e.Pattern+" contains a wildcard: set host to the hosts that may receive the credentials")
+		return lineError(key, "the host in "+e.Pattern+" contains a wildcard: set host to the hosts that may receive the credentials")
 	case e.SSHKey != "" && !hostPort.MatchString(e.SSHHost):
-		return wrong(key, e.Pattern+": ssh-host must be a host or host:port")
+		return lineError(key, e.Pattern+": ssh-host must be a host or host:port")
 	case e.SSHKey != "" && !user.MatchString(e.SSHUser):
-		return wrong(key, e.Pattern+": ssh-user is not a valid user name")
+		return lineError(key, e.Pattern+": ssh-user is not a valid user name")
 	}
 	return nil
 }
@@ -163,11 +163,11 @@ func (r *reader) hosts(value *yaml.Node) ([]string, error) {
 		all = value.Content
 	}
 	var hosts []string
-	for _, each := range all {
-		if each.Kind != yaml.ScalarNode || !hostPort.MatchString(each.Value) {
-			return nil, wrong(each, "expected a host or host:port, or a list of them")
+	for _, item := range all {
+		if item.Kind != yaml.ScalarNode || !hostPort.MatchString(item.Value) {
+			return nil, lineError(item, "expected a host or host:port, or a list of them")
 		}
-		hosts = append(hosts, strings.ToLower(each.Value))
+		hosts = append(hosts, strings.ToLower(item.Value))
 	}
 	return hosts, nil
 }
@@ -195,17 +195,17 @@ func literals(pattern string) (n int) {
 
 // elsewhere matches what is written in place of a secret and says where one is. A token
 // that does begin like that can be given in a file; a password may, unless it is all path.
-var elsewhere = map[string]*regexp.Regexp{
+var looksLikeReference = map[string]*regexp.Regexp{
 	"token":    regexp.MustCompile(`^(/|~/|\$)`),
 	"password": regexp.MustCompile(`^(~?/[\w.-]+/[\w./-]+|~/[\w.-]+|\$[A-Z_]+|\$\{\w+\})$`),
 }
 
 // unusable reports what a netrc file cannot hold, and what no editor shows.
-func unusable(c rune) bool { return unicode.IsSpace(c) || !unicode.IsGraphic(c) }
+func isInvalidChar(c rune) bool { return unicode.IsSpace(c) || !unicode.IsGraphic(c) }
 
 func (r *reader) text(value *yaml.Node) (string, error) {
 	if value.Kind != yaml.ScalarNode || value.Value == "" || value.Tag == "!!null" {
-		return "", wrong(value, "expected a non-empty string")
+		return "", lineError(value, "expected a non-empty string")
 	}
 	return value.Value, nil
 }
@@ -216,29 +216,29 @@ func (r *reader) secret(name string, value *yaml.Node) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	place := "the " + name
+	subject := "the " + name
 	if file, ok := strings.CutPrefix(text, "file:"); ok {
 		if text, file, err = r.secretFile(name, file, value); err != nil {
 			return "", err
 		}
-		place += " in " + file
-	} else if p := elsewhere[name]; p != nil && p.MatchString(text) {
-		return "", wrong(value, "a "+name+" that starts with /, ~/ or $ looks like a path or variable: use file:PATH; if this is the actual "+name+", store it in a file")
+		subject += " in " + file
+	} else if p := looksLikeReference[name]; p != nil && p.MatchString(text) {
+		return "", lineError(value, "a "+name+" that starts with /, ~/ or $ looks like a path or variable: use file:PATH; if this is the actual "+name+", store it in a file")
 	} else {
 		r.inline = r.inline || name != "known-hosts"
 	}
-	text, problem := usable(name, text)
+	text, problem := normalizeSecret(name, text)
 	if problem != "" {
-		return "", wrong(value, place+problem)
+		return "", lineError(value, subject+problem)
 	}
 	return text, nil
 }
 
 // usable returns a secret in the form that git and ssh take, or what is wrong with it.
-func usable(name, text string) (secret, problem string) {
+func normalizeSecret(name, text string) (secret, problem string) {
 	switch name {
 	case "password", "token":
-		if strings.ContainsFunc(text, unusable) {
+		if strings.ContainsFunc(text, isInvalidChar) {
 			return "", " contains whitespace or a control character: it must be the " + name + " alone, without comments or extra lines"
 		}
 	case "ssh-key":
@@ -260,9 +260,9 @@ func (r *reader) secretFile(name, file string, value *yaml.Node) (text, path str
 	if !filepath.IsAbs(file) {
 		file = filepath.Join(filepath.Dir(r.file), file)
 	}
-	data, err := reload.Read(file, maxFile)
+	data, err := reload.Read(file, maxFileSize)
 	if err != nil {
-		return "", "", wrong(value, err.Error())
+		return "", "", lineError(value, err.Error())
 	}
 	if name != "known-hosts" && reload.ReadableByAll(file) && !r.warned[file] {
 		r.warned[file] = true
@@ -273,7 +273,7 @@ func (r *reader) secretFile(name, file string, value *yaml.Node) (text, path str
 		text = strings.TrimRight(text, "\n")
 	}
 	if text == "" {
-		return "", "", wrong(value, file+" is empty")
+		return "", "", lineError(value, file+" is empty")
 	}
 	return text, file, nil
 }

@@ -25,8 +25,8 @@ func FuzzParse(f *testing.F) {
 		r := &reader{file: "c.yaml", private: "git.example.com,github.com/acme", log: slog.New(slog.DiscardHandler)}
 		entries, err := r.parse(data)
 		for _, e := range entries {
-			if e.Password+e.SSHKey == "" || strings.ContainsFunc(e.Password, unusable) || len(e.Hosts) == 0 {
-				t.Errorf("%q: %+v opens nothing", data, e)
+			if e.Password+e.SSHKey == "" || strings.ContainsFunc(e.Password, isInvalidChar) || len(e.Hosts) == 0 {
+				t.Errorf("%q: %+v has no usable credentials", data, e)
 			}
 		}
 		var doc map[string]map[string]string

@@ -26,15 +26,15 @@ import (
 
 const (
 	maxOutput = 16 << 20 // bytes of what a command prints; the longest list of versions has 400 KiB
-	maxErrors = 64 << 10 // bytes of what it complains about
+	maxStderr = 64 << 10 // bytes of what it complains about
 
 	// afterKill is how long the pipes of a killed command may stay open.
-	afterKill = 2 * time.Second
+	killWaitDelay = 2 * time.Second
 )
 
 // handedOn are the variables of our own environment that the go command needs to
 // reach the world as its operator has set it up (Environ).
-var handedOn = []string{ //nolint:gochecknoglobals // never written
+var inheritedEnv = []string{ //nolint:gochecknoglobals // never written
 	"PATH", "TMPDIR", "TMP", "TEMP", "LANG", "SSL_CERT_FILE", "SSL_CERT_DIR",
 	"HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "http_proxy", "https_proxy", "no_proxy",
 	"GOVCS", "GOINSECURE", "SSH_AUTH_SOCK", "GIT_SSH", "GIT_SSH_COMMAND",
@@ -44,7 +44,7 @@ var handedOn = []string{ //nolint:gochecknoglobals // never written
 // the network, keys of an ssh agent, GOVCS and GOINSECURE.
 func Environ() []string {
 	var env []string
-	for _, name := range handedOn {
+	for _, name := range inheritedEnv {
 		if value, ok := os.LookupEnv(name); ok {
 			env = append(env, name+"="+value)
 		}
@@ -56,24 +56,24 @@ func Environ() []string {
 func (d *Direct) prepare() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.made {
+	if d.prepared {
 		return nil
 	}
 	// Without this file the go command leaves a child behind that counts
 	// (golang.org/x/telemetry).
 	telemetry := filepath.Join(d.home(), ".config", "go", "telemetry")
-	err := os.RemoveAll(d.visits())                                             // of a process that was killed
-	if _, missing := os.Stat(d.private()); errors.Is(missing, fs.ErrNotExist) { // or the folder is of a version that kept all clones in one place
-		err = errors.Join(err, os.RemoveAll(filepath.Join(d.open(), "cache")))
+	err := os.RemoveAll(d.visitsDir())                                                // of a process that was killed
+	if _, statErr := os.Stat(d.privateCaches()); errors.Is(statErr, fs.ErrNotExist) { // or the folder is of a version that kept all clones in one place
+		err = errors.Join(err, os.RemoveAll(filepath.Join(d.publicCache(), "cache")))
 	}
-	for _, dir := range []string{telemetry, d.open(), d.private(), d.work()} {
+	for _, dir := range []string{telemetry, d.publicCache(), d.privateCaches(), d.workDir()} {
 		err = errors.Join(err, os.MkdirAll(dir, 0o755))
 	}
-	for name, text := range map[string]string{filepath.Join(telemetry, "mode"): "off\n", filepath.Join(d.work(), "go.mod"): "module work\n"} {
+	for name, text := range map[string]string{filepath.Join(telemetry, "mode"): "off\n", filepath.Join(d.workDir(), "go.mod"): "module work\n"} {
 		err = errors.Join(err, os.WriteFile(name, []byte(text), 0o600))
 	}
-	err = errors.Join(err, os.Mkdir(d.visits(), 0o700), d.linkNetrc())
-	d.made = err == nil
+	err = errors.Join(err, os.Mkdir(d.visitsDir(), 0o700), d.linkNetrc())
+	d.prepared = err == nil
 	return err
 }
 
@@ -93,7 +93,7 @@ func (d *Direct) linkNetrc() error {
 func (d *Direct) home() string { return filepath.Join(d.cfg.Dir, "home") }
 
 // work is where commands run: a module that requires nothing, as the data folder may be below one that does.
-func (d *Direct) work() string { return filepath.Join(d.cfg.Dir, "work") }
+func (d *Direct) workDir() string { return filepath.Join(d.cfg.Dir, "work") }
 
 // environ is the environment of a command; the last of a name wins.
 func (d *Direct) environ(v *visit) []string {
@@ -105,7 +105,7 @@ func (d *Direct) environ(v *visit) []string {
 		env = append(env, "NETRC="+d.cfg.Netrc)
 	}
 	env = append(env,
-		"HOME="+d.home(), "XDG_CONFIG_HOME="+filepath.Join(d.home(), ".config"), "PWD="+d.work(),
+		"HOME="+d.home(), "XDG_CONFIG_HOME="+filepath.Join(d.home(), ".config"), "PWD="+d.workDir(),
 		"GOPATH="+filepath.Join(d.cfg.Dir, "gopath"), "GOMODCACHE="+v.modCache, "GOCACHE="+filepath.Join(d.cfg.Dir, "build"),
 		"GOENV=off", "GOFLAGS=-modcacherw", "GOTOOLCHAIN=local", "GOWORK=off", "GO111MODULE=on",
 		"GOPROXY=direct", "GONOPROXY=none", "GOSUMDB=off", "GOPRIVATE="+d.cfg.Private,
@@ -115,114 +115,114 @@ func (d *Direct) environ(v *visit) []string {
 	return append(env, v.env...)
 }
 
-var errLimit = errors.New("the go command timed out")
+var errTimeout = errors.New("the go command timed out")
 
-var errOutput = &cache.Error{Reason: cache.Broken, Source: source, Text: "go command output exceeds the size limit"}
+var errOutputTooLarge = &cache.Error{Reason: cache.Broken, Source: source, Text: "go command output exceeds the size limit"}
 
 // run runs the go command for t and reads the one JSON document that it prints.
-func (d *Direct) run(ctx context.Context, t target.Target, args ...string) (*found, error) {
-	v, err := d.equip(ctx, t)
+func (d *Direct) run(ctx context.Context, t target.Target, args ...string) (*moduleInfo, error) {
+	v, err := d.startVisit(ctx, t)
 	if err != nil {
-		return nil, internal("preparing the go command's environment", err)
+		return nil, internalError("preparing the go command's environment", err)
 	}
-	defer d.leave(ctx, v)
+	defer d.endVisit(ctx, v)
 	out, text, err := d.execute(ctx, t, v, d.cfg.Go, args...)
 	if errors.Is(err, exec.ErrNotFound) {
 		return nil, &cache.Error{Reason: cache.Broken, Source: source, Err: err, Text: "fetching from version control (direct) requires the go command, which was not found: " +
 			"install go on this node, or put a module proxy before \"direct\" in --upstream"}
 	}
-	if ended, ok := errors.AsType[*cache.Error](err); ok {
-		return nil, ended
+	if aborted, ok := errors.AsType[*cache.Error](err); ok {
+		return nil, aborted
 	}
 	tag, text := cutTag(text, t.Path)
-	var f found
-	if decoded := json.Unmarshal(out, &f); err == nil && decoded != nil {
-		return nil, internal("parsing go command output", decoded)
+	var f moduleInfo
+	if decodeErr := json.Unmarshal(out, &f); err == nil && decodeErr != nil {
+		return nil, internalError("parsing go command output", decodeErr)
 	}
 	if err == nil && f.Error == "" || f.Zip != "" { // of go mod download, which may then fail to unpack it
-		d.origins.learn(t.Path, f.origin().URL)
-		d.remember(ctx, t.Path, tag, f.Version != "" || len(f.Versions) > 0)
+		d.origins.record(t.Path, f.origin().URL)
+		d.storeImport(ctx, t.Path, tag, f.Version != "" || len(f.Versions) > 0)
 		return &f, nil
 	}
 	if _, failed := errors.AsType[*exec.ExitError](err); !failed && err != nil {
-		return nil, internal("running the go command", err)
+		return nil, internalError("running the go command", err)
 	}
 	if f.Error != "" { // of go mod download
 		text = f.Error
 	}
 	if strings.Contains(text, noProtocol) {
-		text += "\n" + d.whyNot(ctx, t, v, "https")
+		text += "\n" + d.diagnose(ctx, t, v, "https")
 	}
 	err = d.classify(ctx, t, v, text)
 	if !errors.Is(err, errDiscovery) { // the tag is valid, even if the path is only a package
-		d.remember(ctx, t.Path, tag, false)
+		d.storeImport(ctx, t.Path, tag, false)
 	}
 	return nil, err
 }
 
 // execute runs a program in the sandbox, with what v gives it, and returns what it prints
 // and the beginning of its complaints. Errors are those of pipe.
-func (d *Direct) execute(ctx context.Context, t target.Target, v *visit, program string, args ...string) (out []byte, complaints string, err error) {
-	var printed bytes.Buffer
-	complaints, err = d.pipe(ctx, t, command{program: program, args: args, env: d.environ(v), to: &printed, limit: maxOutput, beyond: errOutput})
-	return printed.Bytes(), complaints, err
+func (d *Direct) execute(ctx context.Context, t target.Target, v *visit, program string, args ...string) (out []byte, stderr string, err error) {
+	var stdout bytes.Buffer
+	stderr, err = d.pipe(ctx, t, command{program: program, args: args, env: d.environ(v), stdout: &stdout, limit: maxOutput, limitErr: errOutputTooLarge})
+	return stdout.Bytes(), stderr, err
 }
 
 // command is a program that runs in the sandbox.
 type command struct {
-	program string
-	args    []string
-	env     []string
-	from    io.Reader // what it reads; nil = nothing
-	to      io.Writer // gets what it prints
-	limit   int64     // bytes of that
-	beyond  error     // what it means that there is more; a *cache.Error
+	program  string
+	args     []string
+	env      []string
+	stdin    io.Reader // what it reads; nil = nothing
+	stdout   io.Writer // gets what it prints
+	limit    int64     // bytes of that
+	limitErr error     // what it means that there is more; a *cache.Error
 }
 
 // pipe runs c for t and returns the beginning of its complaints. The error is a
 // *cache.Error where ctx ended the command, with all its children, or it printed too much.
-func (d *Direct) pipe(ctx context.Context, t target.Target, c command) (complaints string, err error) {
+func (d *Direct) pipe(ctx context.Context, t target.Target, c command) (stderr string, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	cmd := exec.CommandContext(ctx, c.program, c.args...)
-	cmd.Dir, cmd.Env, cmd.Stdin, cmd.WaitDelay = d.work(), c.env, c.from, afterKill
+	cmd.Dir, cmd.Env, cmd.Stdin, cmd.WaitDelay = d.workDir(), c.env, c.stdin, killWaitDelay
 	killTogether(cmd)
-	var complained bytes.Buffer
-	cmd.Stdout = &bounded{to: c.to, left: c.limit, exceeded: func() { cancel(c.beyond) }}
-	cmd.Stderr = &bounded{to: &complained, left: maxErrors, exceeded: func() {}}
+	var errBuf bytes.Buffer
+	cmd.Stdout = &limitWriter{w: c.stdout, remaining: c.limit, exceeded: func() { cancel(c.limitErr) }}
+	cmd.Stderr = &limitWriter{w: &errBuf, remaining: maxStderr, exceeded: func() {}}
 	_, span := spans.Start(ctx, trace.SpanKindInternal, filepath.Base(c.program), spans.Key.String(t.String()))
 	start := time.Now()
 	err = cmd.Run()
 	spans.End(span, err)
 	d.log.DebugContext(ctx, "command", "key", t.String(), "program", c.program, "duration_ms", time.Since(start).Milliseconds(), "err", err)
 	if ctx.Err() != nil && !errors.Is(err, exec.ErrNotFound) {
-		err = d.ended(ctx)
+		err = d.contextError(ctx)
 	}
-	return complained.String(), err
+	return errBuf.String(), err
 }
 
 // whyNot asks git what stands in the way where the go command has tried one protocol after
 // the other, and says of each attempt nothing.
-func (d *Direct) whyNot(ctx context.Context, t target.Target, v *visit, scheme string) string {
+func (d *Direct) diagnose(ctx context.Context, t target.Target, v *visit, scheme string) string {
 	root, _, ok := strings.Cut(t.Path+"/", ".git/")
 	if !ok {
 		return ""
 	}
-	_, complaints, err := d.execute(ctx, t, v, "git", "ls-remote", "-q", scheme+"://"+root, "HEAD")
+	_, stderr, err := d.execute(ctx, t, v, "git", "ls-remote", "-q", scheme+"://"+root, "HEAD")
 	if err == nil {
 		return ""
 	}
-	return complaints
+	return stderr
 }
 
 // ended is the error of a command that ctx has ended.
-func (d *Direct) ended(ctx context.Context) error {
+func (d *Direct) contextError(ctx context.Context) error {
 	cause := context.Cause(ctx)
 	if e, ok := errors.AsType[*cache.Error](cause); ok {
 		copied := *e
 		return &copied
 	}
-	if errors.Is(cause, errLimit) {
+	if errors.Is(cause, errTimeout) {
 		return &cache.Error{Reason: cache.Slow, Source: source, Text: "version control command timed out", Err: context.DeadlineExceeded}
 	}
 	return &cache.Error{Reason: cache.Slow, Source: source, Text: "request canceled before a response arrived", Err: ctx.Err()}
@@ -230,33 +230,33 @@ func (d *Direct) ended(ctx context.Context) error {
 
 // bounded passes on the first bytes that are written to it. More of them are no failure, so
 // that a command is not held up.
-type bounded struct {
-	to       io.Writer
-	left     int64
-	exceeded func()
+type limitWriter struct {
+	w         io.Writer
+	remaining int64
+	exceeded  func()
 }
 
-func (b *bounded) Write(p []byte) (int, error) {
-	n := min(int64(len(p)), b.left)
+func (b *limitWriter) Write(p []byte) (int, error) {
+	n := min(int64(len(p)), b.remaining)
 	if n < int64(len(p)) {
 		b.exceeded()
 	}
-	b.left -= n
-	if _, err := b.to.Write(p[:n]); err != nil {
+	b.remaining -= n
+	if _, err := b.w.Write(p[:n]); err != nil {
 		return 0, err
 	}
 	return len(p), nil
 }
 
-func internal(doing string, err error) error {
-	return &cache.Error{Reason: cache.Internal, Source: source, Text: "internal error while fetching from version control", Err: errors.Join(errors.New(doing), err)}
+func internalError(op string, err error) error {
+	return &cache.Error{Reason: cache.Internal, Source: source, Text: "internal error while fetching from version control", Err: errors.Join(errors.New(op), err)}
 }
 
 func asError(err error) error {
 	if e, ok := errors.AsType[*cache.Error](err); ok {
 		return e
 	}
-	return internal("reading the downloaded file", err)
+	return internalError("reading the downloaded file", err)
 }
 
 // modCache returns the module cache for a module. Clones that were opened with the credentials
@@ -266,22 +266,22 @@ func (d *Direct) modCache(ctx context.Context, path string) string {
 	if e, ok := d.cfg.Credentials.For(ctx, path); ok {
 		return d.cacheOf(&e)
 	}
-	return d.open()
+	return d.publicCache()
 }
 
 func (d *Direct) cacheOf(e *credentials.Entry) string {
-	return filepath.Join(d.private(), fmt.Sprintf("%x", sha256.Sum256([]byte(e.Pattern)))[:16])
+	return filepath.Join(d.privateCaches(), fmt.Sprintf("%x", sha256.Sum256([]byte(e.Pattern)))[:16])
 }
 
 // open is the module cache for what has no credentials of its own.
-func (d *Direct) open() string { return filepath.Join(d.cfg.Dir, "mod") }
+func (d *Direct) publicCache() string { return filepath.Join(d.cfg.Dir, "mod") }
 
 // private has the other module caches.
-func (d *Direct) private() string { return filepath.Join(d.cfg.Dir, "private") }
+func (d *Direct) privateCaches() string { return filepath.Join(d.cfg.Dir, "private") }
 
 const cloneKey = "git3:"
 
 // clone is where the go command has its clone of the git repository at url, for the module at path.
-func (d *Direct) clone(ctx context.Context, path, url string) string {
+func (d *Direct) cloneDir(ctx context.Context, path, url string) string {
 	return filepath.Join(d.modCache(ctx, path), "cache", "vcs", fmt.Sprintf("%x", sha256.Sum256([]byte(cloneKey+url))))
 }

@@ -66,8 +66,8 @@ const (
 	// DefaultSilence is half of what a host has to say where a repository is.
 	DefaultSilence = 10 * time.Second
 
-	askLimit = 2 * time.Minute  // for a command that fetches no zip; the first clone of a repository is in it
-	zipLimit = 10 * time.Minute // for one that does
+	queryTimeout = 2 * time.Minute  // for a command that fetches no zip; the first clone of a repository is in it
+	zipTimeout   = 10 * time.Minute // for one that does
 )
 
 // Config says how to run the go command.
@@ -107,15 +107,15 @@ type Config struct {
 
 // Direct runs go commands. Its methods may be called at any time from any goroutine.
 type Direct struct {
-	cfg    Config
-	log    *slog.Logger
-	places chan struct{} // taken by each command
+	cfg   Config
+	log   *slog.Logger
+	slots chan struct{} // taken by each command
 
 	sweeping sync.Mutex // two sweeps that each took some of the slots would deadlock
 
-	mu    sync.Mutex
-	made  bool      // the sandbox
-	swept time.Time // when the size of the clones was looked at last
+	mu        sync.Mutex
+	prepared  bool      // the sandbox
+	lastSweep time.Time // when the size of the clones was looked at last
 
 	origins   origins
 	confirmed sync.Map // module paths and the guessed places that contain them
@@ -136,7 +136,7 @@ func New(cfg Config) *Direct {
 	if cfg.Hosts == nil {
 		cfg.Hosts = polite.New(polite.Config{Logger: cfg.Logger})
 	}
-	d := &Direct{cfg: cfg, log: cfg.Logger, places: make(chan struct{}, cfg.AtOnce)}
+	d := &Direct{cfg: cfg, log: cfg.Logger, slots: make(chan struct{}, cfg.AtOnce)}
 	if cfg.Status == nil {
 		d.cfg.Status = d.status
 	}
@@ -145,36 +145,36 @@ func New(cfg Config) *Direct {
 
 // Fetch gets t, which is no target of a checksum database. Errors are *cache.Error.
 func (d *Direct) Fetch(ctx context.Context, t target.Target) (*upstream.Response, error) {
-	if err := check(t); err != nil {
+	if err := checkTarget(t); err != nil {
 		return nil, err
 	}
-	limit := askLimit
+	limit := queryTimeout
 	if t.Kind == target.Zip {
-		limit = zipLimit
+		limit = zipTimeout
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, limit, errLimit)
+	ctx, cancel := context.WithTimeoutCause(ctx, limit, errTimeout)
 	defer cancel()
-	discovers := !static.MatchString(t.Path)
-	resp, err := d.politely(ctx, t, discovers, func() (*upstream.Response, error) {
-		minded, done := ctx, func() {}
-		if discovers && !d.isInsecure(t.Path) { // which may be by http alone
-			minded, done = d.mind(ctx, t)
+	needsDiscovery := !staticPath.MatchString(t.Path)
+	resp, err := d.withHostLimits(ctx, t, needsDiscovery, func() (*upstream.Response, error) {
+		cmdCtx, done := ctx, func() {}
+		if needsDiscovery && !d.isInsecure(t.Path) { // which may be by http alone
+			cmdCtx, done = d.watchDiscovery(ctx, t)
 		}
 		defer done()
-		return d.ask(minded, t)
+		return d.fetch(cmdCtx, t)
 	})
-	if discovers {
-		d.watch(ctx, t, err)
+	if needsDiscovery {
+		d.detectLostTag(ctx, t, err)
 	}
-	if discovers && (errors.Is(err, errDiscovery) || errors.Is(err, errNotAsked)) && !cache.ReasonOf(err).Absent() && cache.ReasonOf(err) != cache.Denied {
-		return d.throughPlace(ctx, t, err)
+	if needsDiscovery && (errors.Is(err, errDiscovery) || errors.Is(err, errNotSent)) && !cache.ReasonOf(err).Absent() && cache.ReasonOf(err) != cache.Denied {
+		return d.fetchFromLastLocation(ctx, t, err)
 	}
 	return resp, err
 }
 
 // ask runs the commands for t.
-func (d *Direct) ask(ctx context.Context, t target.Target) (*upstream.Response, error) {
-	defer d.sweepSometimes(ctx)
+func (d *Direct) fetch(ctx context.Context, t target.Target) (*upstream.Response, error) {
+	defer d.maybeSweep(ctx)
 	switch t.Kind {
 	case target.List:
 		return d.list(ctx, t)
@@ -186,21 +186,21 @@ func (d *Direct) ask(ctx context.Context, t target.Target) (*upstream.Response, 
 }
 
 // take runs a command in the sandbox when there is a place for it.
-func (d *Direct) take(ctx context.Context, command func() (*upstream.Response, error)) (*upstream.Response, error) {
+func (d *Direct) withSlot(ctx context.Context, fn func() (*upstream.Response, error)) (*upstream.Response, error) {
 	select {
-	case d.places <- struct{}{}:
-		defer func() { <-d.places }()
+	case d.slots <- struct{}{}:
+		defer func() { <-d.slots }()
 	case <-ctx.Done():
-		return nil, d.ended(ctx)
+		return nil, d.contextError(ctx)
 	}
 	if err := d.prepare(); err != nil {
-		return nil, internal("preparing the go command's sandbox", err)
+		return nil, internalError("preparing the go command's sandbox", err)
 	}
-	return command()
+	return fn()
 }
 
 // check refuses what the go command would take for something else than a name.
-func check(t target.Target) error {
+func checkTarget(t target.Target) error {
 	if t.Path == "" || t.Kind.Sumdb() {
 		return &cache.Error{Reason: cache.Malformed, Text: "not a module file: " + t.String()}
 	}
@@ -216,7 +216,7 @@ func check(t target.Target) error {
 const source = "direct"
 
 // found is what the go command prints of a module version.
-type found struct {
+type moduleInfo struct {
 	Version  string
 	Time     *time.Time
 	Origin   json.RawMessage
@@ -228,7 +228,7 @@ type found struct {
 }
 
 // isOther is the error when a version that has to be canonical is not f's.
-func (f *found) isOther() error {
+func (f *moduleInfo) nonCanonicalError() error {
 	return &cache.Error{Reason: cache.NotFound, Source: source, Text: "the canonical version is " + f.Version}
 }
 
@@ -243,7 +243,7 @@ func (d *Direct) list(ctx context.Context, t target.Target) (*upstream.Response,
 			return nil, err
 		}
 	}
-	return answer([]byte(strings.Join(append(f.Versions, ""), "\n"))), nil
+	return bytesResponse([]byte(strings.Join(append(f.Versions, ""), "\n"))), nil
 }
 
 // describe gets what needs no zip: .info, .mod, latest and queries.
@@ -257,14 +257,14 @@ func (d *Direct) describe(ctx context.Context, t target.Target) (*upstream.Respo
 		return nil, err
 	}
 	if (t.Kind == target.Info || t.Kind == target.Mod) && f.Version != t.Version {
-		return nil, f.isOther()
+		return nil, f.nonCanonicalError()
 	}
 	if t.Kind == target.Mod {
 		data, err := os.ReadFile(f.GoMod)
 		if err != nil {
-			return nil, internal("reading the downloaded file", err)
+			return nil, internalError("reading the downloaded file", err)
 		}
-		return answer(data), nil
+		return bytesResponse(data), nil
 	}
 	data, err := json.Marshal(struct {
 		Version string
@@ -272,22 +272,22 @@ func (d *Direct) describe(ctx context.Context, t target.Target) (*upstream.Respo
 		Origin  json.RawMessage `json:",omitempty"`
 	}{f.Version, f.Time, f.Origin})
 	if err != nil {
-		return nil, internal("parsing go command output", err)
+		return nil, internalError("parsing go command output", err)
 	}
-	return answer(data), nil
+	return bytesResponse(data), nil
 }
 
-func answer(data []byte) *upstream.Response {
+func bytesResponse(data []byte) *upstream.Response {
 	return &upstream.Response{Body: io.NopCloser(bytes.NewReader(data)), Size: int64(len(data)), Source: source}
 }
 
 // below reports whether name is a path in the sandbox.
-func (d *Direct) below(name string) bool {
+func (d *Direct) inSandbox(name string) bool {
 	rel, err := filepath.Rel(d.cfg.Dir, name)
 	return err == nil && filepath.IsLocal(rel) && rel != "."
 }
 
 // goList runs go list -m with those arguments. With -v it logs the go-import tag.
-func (d *Direct) goList(ctx context.Context, t target.Target, args ...string) (*found, error) {
+func (d *Direct) goList(ctx context.Context, t target.Target, args ...string) (*moduleInfo, error) {
 	return d.run(ctx, t, append([]string{"list", "-m", "-json", "-v"}, args...)...)
 }

@@ -145,7 +145,7 @@ func zips(t *testing.T, dir string) (found []string) {
 
 // A repository with tags, a module in a folder, a commit without a tag: everything
 // that the protocol can ask for, and a zip only where a zip is asked for.
-func TestFetch(t *testing.T) {
+func TestFetchServesEveryKindAndLeavesNoZipsBehind(t *testing.T) {
 	t.Parallel()
 	r := newRepository(t)
 	r.commit(map[string]string{"go.mod": mod1, "a.go": "package repo\n"}, "v1.0.0")
@@ -159,7 +159,7 @@ func TestFetch(t *testing.T) {
 		t.Errorf("list: got %q, want %q", got, want)
 	}
 	if got, want := mustFetch(t, d, repo+"/sub/@v/list"), "v0.1.0\n"; got != want {
-		t.Errorf("list of the folder: got %q, want %q", got, want)
+		t.Errorf("list of the subdirectory: got %q, want %q", got, want)
 	}
 	if got := mustFetch(t, d, repo+"/@v/v1.0.0.mod"); got != mod1 {
 		t.Errorf("mod: got %q, want %q", got, mod1)
@@ -190,7 +190,7 @@ func TestFetch(t *testing.T) {
 		t.Errorf("mod of a commit: got %q, want %q", got, mod1)
 	}
 	if got := zips(t, dir); len(got) > 0 {
-		t.Errorf("made without being asked for: %v", got)
+		t.Errorf("zips were built without being requested: %v", got)
 	}
 	for range 2 {
 		data := []byte(mustFetch(t, d, repo+"/@v/v1.1.0.zip"))
@@ -208,7 +208,7 @@ func TestFetch(t *testing.T) {
 	}
 }
 
-func TestAbsence(t *testing.T) {
+func TestMissingVersionsAreNotFoundButFailuresAreNot(t *testing.T) {
 	t.Parallel()
 	r := newRepository(t)
 	r.commit(map[string]string{"go.mod": mod1}, "v1.0.0")
@@ -236,7 +236,7 @@ func TestAbsence(t *testing.T) {
 
 // A module without tags has an empty list. The go command says the same of a folder that is
 // no module.
-func TestListOfWhatIsNoModuleIsAbsent(t *testing.T) {
+func TestListOfANonModuleDirectoryIsNotFound(t *testing.T) {
 	t.Parallel()
 	r := newRepository(t)
 	r.commit(map[string]string{"go.mod": mod1, "sub/go.mod": "module " + repo + "/sub\n", "folder/a.go": "package folder\n"}, "unrelated", "sub/unrelated")
@@ -256,11 +256,11 @@ func TestListOfWhatIsNoModuleIsAbsent(t *testing.T) {
 // script makes a program that stands for the go command.
 func script(t *testing.T, text string) func(*direct.Config) {
 	t.Helper()
-	name := programOf(t, text)
+	name := writeScript(t, text)
 	return func(cfg *direct.Config) { cfg.Go = name }
 }
 
-func programOf(t *testing.T, text string) string {
+func writeScript(t *testing.T, text string) string {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), "go")
 	gitserver.WriteProgram(t, name, "#!/bin/sh\n"+text+"\n")
@@ -269,7 +269,7 @@ func programOf(t *testing.T, text string) string {
 
 // TestDataFolderWithinAModule has the folder where developers mostly try things: below a go.mod, whose requirements
 // are none of ours.
-func TestDataFolderWithinAModule(t *testing.T) {
+func TestFetchWorksWithTheDataDirectoryInsideAModule(t *testing.T) {
 	t.Parallel()
 	r := newRepository(t)
 	r.commit(map[string]string{"go.mod": mod1}, "v1.0.0")
@@ -286,7 +286,7 @@ func TestDataFolderWithinAModule(t *testing.T) {
 }
 
 // The sandbox has nothing of ours.
-func TestSandbox(t *testing.T) {
+func TestGoCommandDoesNotInheritTheProcessEnvironment(t *testing.T) {
 	t.Setenv("GOFLAGS", "-mod=vendor")
 	t.Setenv("SECRET_TOKEN", "hunter2")
 	out := filepath.Join(t.TempDir(), "env")
@@ -306,20 +306,20 @@ func TestSandbox(t *testing.T) {
 		}
 	}
 	if strings.Contains(got, "hunter2") || strings.Contains(got, "vendor") {
-		t.Errorf("our own environment is handed on:\n%s", got)
+		t.Errorf("the process environment was inherited:\n%s", got)
 	}
 }
 
 // A caller that leaves ends the command and what it has started.
-func TestEnd(t *testing.T) {
+func TestCancellationKillsTheCommandAndItsChildren(t *testing.T) {
 	t.Parallel()
 	pid := filepath.Join(t.TempDir(), "pid")
 	d, _ := newDirect(t, nil, script(t, "sleep 1000 & echo $! > "+pid+".new; mv "+pid+".new "+pid+"; wait"))
 	ctx, cancel := context.WithCancel(t.Context())
-	ended := make(chan error, 1)
+	done := make(chan error, 1)
 	go func() {
 		_, err := d.Fetch(ctx, target.MustParse(repo+"/@latest"))
-		ended <- err
+		done <- err
 	}()
 	var child []byte
 	eventually(t, "the child runs", func() bool {
@@ -327,8 +327,8 @@ func TestEnd(t *testing.T) {
 		return len(child) > 0
 	})
 	cancel()
-	if err := <-ended; cache.ReasonOf(err) != cache.Slow || !errors.Is(err, context.Canceled) {
-		t.Errorf("got %v, want that it was given up", err)
+	if err := <-done; cache.ReasonOf(err) != cache.Slow || !errors.Is(err, context.Canceled) {
+		t.Errorf("got %v, want a cancellation error", err)
 	}
 	eventually(t, "the child is gone", func() bool { return !alive(strings.TrimSpace(string(child))) })
 }
@@ -351,12 +351,12 @@ func eventually(t *testing.T, what string, check func() bool) {
 }
 
 // A go command that is missing, mad or endless.
-func TestGoCommandInTrouble(t *testing.T) {
+func TestMissingOrMisbehavingGoCommandIsReported(t *testing.T) {
 	t.Parallel()
 	missing, _ := newDirect(t, nil, func(cfg *direct.Config) { cfg.Go = "there-is-no-such-go" })
 	endless, _ := newDirect(t, nil, script(t, "exec cat /dev/zero"))
-	mad, _ := newDirect(t, nil, script(t, "echo '<html>'"))
-	mute, _ := newDirect(t, nil, script(t, "exit 3"))
+	garbled, _ := newDirect(t, nil, script(t, "echo '<html>'"))
+	noOutput, _ := newDirect(t, nil, script(t, "exit 3"))
 	for _, test := range []struct {
 		d    *direct.Direct
 		want cache.Reason
@@ -364,8 +364,8 @@ func TestGoCommandInTrouble(t *testing.T) {
 	}{
 		{missing, cache.Broken, "requires the go command, which was not found: install go"},
 		{endless, cache.Broken, "exceeds the size limit"},
-		{mad, cache.Internal, "internal error"},
-		{mute, cache.Broken, "no output"},
+		{garbled, cache.Internal, "internal error"},
+		{noOutput, cache.Broken, "no output"},
 	} {
 		_, err := fetch(t, test.d, repo+"/@latest")
 		if e, ok := errors.AsType[*cache.Error](err); !ok || e.Reason != test.want || !strings.Contains(e.Text, test.text) {
@@ -375,7 +375,7 @@ func TestGoCommandInTrouble(t *testing.T) {
 }
 
 // Clones that take too much go, those with nothing new for long first.
-func TestKeep(t *testing.T) {
+func TestClonesOverTheSizeLimitAreRemoved(t *testing.T) {
 	t.Parallel()
 	r := newRepository(t)
 	r.commit(map[string]string{"go.mod": mod1, "a.go": "package repo\n"}, "v1.0.0")

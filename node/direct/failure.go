@@ -32,16 +32,16 @@ const (
 )
 
 var (
-	errAway      = egress.ErrUnreachable
-	errDiscovery = errors.New("go-import discovery failed")
+	errUnreachable = egress.ErrUnreachable
+	errDiscovery   = errors.New("go-import discovery failed")
 )
 
 // classify makes an error of what a go command for t complains about.
 func (d *Direct) classify(ctx context.Context, t target.Target, v *visit, text string) error {
 	text = v.scrub(text)
 	a := d.assess(ctx, t, v, strings.ReplaceAll(text, t.Path+"@"+t.Version, "")) // which may be words that a developer has typed
-	e := &cache.Error{Reason: a.reason, Source: source, Text: d.line(t, text), Err: d.cause(ctx, a)}
-	if a.cure != "" && a.reason == cache.Broken { // which is the fault of no host
+	e := &cache.Error{Reason: a.reason, Source: source, Text: d.summarize(t, text), Err: d.cause(ctx, a)}
+	if a.hint != "" && a.reason == cache.Broken { // which is the fault of no host
 		e.Source = ""
 	}
 	if advice := a.advice(); advice != "" {
@@ -52,19 +52,19 @@ func (d *Direct) classify(ctx context.Context, t target.Target, v *visit, text s
 
 // assess judges a complaint. Where the words leave it open whether a repository exists, the
 // answer is "denied" if the host may hide it from this node, as it is final otherwise.
-func (d *Direct) assess(ctx context.Context, t target.Target, v *visit, said string) assessment {
-	if remote := d.remote(ctx, t, said); remote != "" {
-		d.origins.learn(t.Path, remote)
+func (d *Direct) assess(ctx context.Context, t target.Target, v *visit, output string) assessment {
+	if remote := d.remote(ctx, t, output); remote != "" {
+		d.origins.record(t.Path, remote)
 	}
-	a := assessment{judge(said), t.Path, said, module.MatchPrefixPatterns(d.cfg.Private, t.Path), v}
+	a := assessment{matchVerdict(output), t.Path, output, module.MatchPrefixPatterns(d.cfg.Private, t.Path), v}
 	switch {
-	case a.unsure && a.reason == cache.Denied && !a.private && d.isMissing(ctx, d.origins.find(t.Path)):
+	case a.ambiguous && a.reason == cache.Denied && !a.private && d.isMissing(ctx, d.origins.find(t.Path)):
 		a.reason = cache.NotFound
-	case a.unsure && a.reason == cache.NotFound && a.private && a.known():
+	case a.ambiguous && a.reason == cache.NotFound && a.private && a.authenticated():
 		a.reason = cache.Denied
-	case a.away && strings.Contains(said, noProtocol):
-		if bySSH := d.whyNot(ctx, t, v, "ssh"); !judge(bySSH).away { // so the host is there
-			a.away, a.cure = false, "the host is unreachable over HTTPS, and SSH failed with: "+d.line(t, v.scrub(bySSH))
+	case a.unreachable && strings.Contains(output, noProtocol):
+		if sshOutput := d.diagnose(ctx, t, v, "ssh"); !matchVerdict(sshOutput).unreachable { // so the host is there
+			a.unreachable, a.hint = false, "the host is unreachable over HTTPS, and SSH failed with: "+d.summarize(t, v.scrub(sshOutput))
 		}
 	}
 	return a
@@ -73,33 +73,33 @@ func (d *Direct) assess(ctx context.Context, t target.Target, v *visit, said str
 // cause tells what a failure says of the hosts that were asked.
 func (d *Direct) cause(ctx context.Context, a assessment) error {
 	err := errors.New("go command failed")
-	if a.away {
-		err = errAway
+	if a.unreachable {
+		err = errUnreachable
 	}
-	if noHost.MatchString(a.said) {
+	if noHost.MatchString(a.output) {
 		host, _, _ := strings.Cut(a.path, "/")
-		_, lookup := d.cfg.LookupHost(ctx, host)
-		if dns, ok := errors.AsType[*net.DNSError](lookup); ok && dns.IsNotFound {
+		_, lookupErr := d.cfg.LookupHost(ctx, host)
+		if dns, ok := errors.AsType[*net.DNSError](lookupErr); ok && dns.IsNotFound {
 			err = upstream.ErrNoHost
 		}
 	}
-	if strings.Contains(a.said, unrecognized) {
+	if strings.Contains(a.output, unrecognized) {
 		err = fmt.Errorf("%w: %w", errDiscovery, err)
 	}
 	return err
 }
 
 var (
-	noHost = anyOf(`no such host`, `Could not resolve host`)
-	inVCS  = regexp.MustCompile(`cache/vcs/([0-9a-f]{64})`)
+	noHost    = anyOf(`no such host`, `Could not resolve host`)
+	cloneHash = regexp.MustCompile(`cache/vcs/([0-9a-f]{64})`)
 )
 
 // remote returns the URL of the repository that a complaint is about, "" where it names none.
-func (d *Direct) remote(ctx context.Context, t target.Target, said string) string {
-	if root, _, ok := strings.Cut(t.Path+"/", ".git/"); ok && strings.Contains(said, noProtocol) {
+func (d *Direct) remote(ctx context.Context, t target.Target, output string) string {
+	if root, _, ok := strings.Cut(t.Path+"/", ".git/"); ok && strings.Contains(output, noProtocol) {
 		return "https://" + root
 	}
-	clone := inVCS.FindStringSubmatch(said)
+	clone := cloneHash.FindStringSubmatch(output)
 	if clone == nil {
 		return ""
 	}
@@ -113,15 +113,15 @@ type assessment struct {
 	verdict
 
 	path    string // of the module
-	said    string
+	output  string
 	private bool
 	visit   *visit
 }
 
 // known reports whether the host was shown some credentials. One that tells a
 // stranger that there is no repository hides none.
-func (a assessment) known() bool {
-	return a.visit.entry != nil || a.visit.login || strings.Contains(a.said, "Could not read from remote repository") // by ssh
+func (a assessment) authenticated() bool {
+	return a.visit.entry != nil || a.visit.hasLogin || strings.Contains(a.output, "Could not read from remote repository") // by ssh
 }
 
 // advice says what whoever runs this node can do about it.
@@ -131,29 +131,29 @@ func (a assessment) advice() string {
 	parts := strings.SplitN(a.path, "/", 3)
 	pattern := strings.Join(parts[:min(2, len(parts))], "/") // the host and what mostly is a team
 	switch {
-	case a.cure != "":
-		return a.cure
-	case a.reason == cache.NotFound && a.private && !a.known():
+	case a.hint != "":
+		return a.hint
+	case a.reason == cache.NotFound && a.private && !a.authenticated():
 		return "no credentials were sent because the module has no entry" + file
-	case a.reason == cache.NotFound && a.unsure && !a.private:
+	case a.reason == cache.NotFound && a.ambiguous && !a.private:
 		return "repository not found or not visible; if it is private, ask the proxy operator to add " + pattern + " to --private"
-	case a.reason != cache.Denied || strings.Contains(a.said, notAllowed):
+	case a.reason != cache.Denied || strings.Contains(a.output, notAllowed):
 		return ""
 	case !a.private:
 		return "the host denied access; if the module is private, ask the proxy operator to add " + pattern + " to --private and a token, " +
 			"password or SSH key for it to the --credentials file"
-	case e == nil && a.known():
+	case e == nil && a.authenticated():
 		return "repository not found or not visible to this node's account; ask the proxy operator to add " + pattern +
 			" with a token, password or SSH key to the --credentials file"
 	case e == nil:
 		return "this node has no credentials for the repository; ask the proxy operator to add " + pattern + " with a token, password or SSH key to the --credentials file"
-	case e.Password == "" && strings.Contains(a.said, "go-get=1"):
+	case e.Password == "" && strings.Contains(a.output, "go-get=1"):
 		return e.Pattern + " has an SSH key" + file + ", but the host requires HTTPS authentication to locate the repository; " +
 			"add a token or password to that entry"
-	case a.unsure && e.Password == "":
+	case a.ambiguous && e.Password == "":
 		return "repository not found, or the SSH key for " + e.Pattern + file + " has no read access; to locate repositories in GitLab subgroups, " +
 			"add a token to that entry"
-	case a.unsure:
+	case a.ambiguous:
 		return "repository not found, or the credentials for " + e.Pattern + file + " have no access to it"
 	default:
 		return "the host rejected the credentials for " + e.Pattern + file
@@ -164,28 +164,28 @@ const maxLine = 300 // bytes of a complaint that developers see
 
 var (
 	// login is user and password in a URL.
-	login = regexp.MustCompile(`://[^/\s]*@`)
+	urlCredentials = regexp.MustCompile(`://[^/\s]*@`)
 	// inClone is what the go command says of a command that has failed in a clone.
 	inClone = regexp.MustCompile(`\b(git|hg|svn|bzr|fossil) [^\n]* in \S*/vcs/[0-9a-f]{64}: exit status \d+`)
 	// idle are lines of no use here: frames, and what git and the go command say after each failure.
-	idle = regexp.MustCompile(`^(remote: *)?=*$|^downloading |^Please make sure you have the correct|^and the repository exists|^Confirm the import path|^If this is a private repo`)
+	boilerplate = regexp.MustCompile(`^(remote: *)?=*$|^downloading |^Please make sure you have the correct|^and the repository exists|^Confirm the import path|^If this is a private repo`)
 )
 
 // line is what a command for t complains about in one line, without what is ours alone.
-func (d *Direct) line(t target.Target, text string) string {
+func (d *Direct) summarize(t target.Target, text string) string {
 	text = strings.ReplaceAll(inClone.ReplaceAllString(text, "$1"), d.cfg.Dir, "…")
 	var parts []string
 	for part := range strings.Lines(text) {
 		part = strings.TrimPrefix(strings.TrimSpace(part), "go: ")
-		if part = strings.TrimPrefix(part, t.Path+"@"+t.Version+": "); !idle.MatchString(part) {
+		if part = strings.TrimPrefix(part, t.Path+"@"+t.Version+": "); !boilerplate.MatchString(part) {
 			parts = append(parts, strings.TrimRight(strings.TrimPrefix(part, "remote: "), ".:"))
 		}
 	}
-	line := plain.Line(login.ReplaceAllString(strings.ToValidUTF8(strings.Join(parts, ": "), ""), "://"), maxLine)
+	line := plain.Line(urlCredentials.ReplaceAllString(strings.ToValidUTF8(strings.Join(parts, ": "), ""), "://"), maxLine)
 	return cmp.Or(line, "the go command failed with no output")
 }
 
-const pageLimit = 20 * time.Second
+const pageTimeout = 20 * time.Second
 
 // isMissing reports whether page does not exist for a client without a login, by which the go
 // command decides where git was asked for one (codehost, loadRefs): hosts that hide
@@ -200,7 +200,7 @@ func (d *Direct) isMissing(ctx context.Context, page *url.URL) bool {
 
 // status gets the page at url.
 func (d *Direct) status(ctx context.Context, url string) (int, error) {
-	ctx, cancel := context.WithTimeout(ctx, pageLimit)
+	ctx, cancel := context.WithTimeout(ctx, pageTimeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
@@ -209,8 +209,8 @@ func (d *Direct) status(ctx context.Context, url string) (int, error) {
 	if d.cfg.Agent != "" {
 		req.Header.Set("User-Agent", d.cfg.Agent)
 	}
-	once := http.Client{Transport: &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true}}
-	resp, err := once.Do(req)
+	client := http.Client{Transport: &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true}}
+	resp, err := client.Do(req)
 	if err != nil {
 		return 0, err
 	}

@@ -100,8 +100,8 @@ func (d *Direct) loadImport(path string) (r importRecord, ok bool) {
 
 // remember stores the tag that the go command accepted for path. The go command has checked that the page of the
 // prefix serves the same tag, so it is stored for the prefix too.
-func (d *Direct) remember(ctx context.Context, path string, tag goImport, isModule bool) {
-	if tag.Prefix == "" || wayOf(ctx) != nil {
+func (d *Direct) storeImport(ctx context.Context, path string, tag goImport, isModule bool) {
+	if tag.Prefix == "" || replayFrom(ctx) != nil {
 		return
 	}
 	before, known := d.loadImport(tag.Prefix)

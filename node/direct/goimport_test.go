@@ -46,7 +46,7 @@ func polyglotHost(t *testing.T) *gitserver.Server {
 func TestTagWithSubdirectoryDoesNotCoverSiblings(t *testing.T) {
 	t.Parallel()
 	s := polyglotHost(t)
-	d, _ := newDirect(t, nil, at(s, func(*direct.Config) {}))
+	d, _ := newDirect(t, nil, withServer(s, func(*direct.Config) {}))
 	mustFetch(t, d, "go.example.com/bind/@v/v1.0.0.zip")
 	s.Down("go.example.com")
 	mustFetch(t, d, "go.example.com/bind/@v/list")
@@ -56,7 +56,7 @@ func TestTagWithSubdirectoryDoesNotCoverSiblings(t *testing.T) {
 func TestLongerPathKeepsItsOwnTag(t *testing.T) {
 	t.Parallel()
 	s, _ := vanityHost(t)
-	d, _ := newDirect(t, nil, at(s, func(*direct.Config) {}))
+	d, _ := newDirect(t, nil, withServer(s, func(*direct.Config) {}))
 	mustFetch(t, d, vanityLib+"/@v/v1.0.0.info")
 	s.Repo("code.example.com/next").Commit(map[string]string{"go.mod": "module " + vanityLib + "/v2\n"}, "v2.5.0")
 	s.Answer("go.example.com", metaTag(vanityLib+"/v2 git https://code.example.com/next.git"))
@@ -69,11 +69,11 @@ func TestLongerPathKeepsItsOwnTag(t *testing.T) {
 	}
 }
 
-func TestTagOfAWholeHostDoesNotCoverOtherPaths(t *testing.T) {
+func TestTagForAWholeHostDoesNotCoverOtherPaths(t *testing.T) {
 	t.Parallel()
 	s := polyglotHost(t)
 	s.Answer("go.example.com", metaTag("go.example.com git https://code.example.com/poly.git"))
-	d, _ := newDirect(t, nil, at(s, func(*direct.Config) {}))
+	d, _ := newDirect(t, nil, withServer(s, func(*direct.Config) {}))
 	mustFetch(t, d, "go.example.com/bind/@v/v1.0.0.info")
 	s.Down("go.example.com")
 	mustFetch(t, d, "go.example.com/bind/@v/list")
@@ -88,9 +88,9 @@ func TestChangedTagIsNotReplayed(t *testing.T) {
 			s, _ := vanityHost(t)
 			s.Repo("code.example.com/fork").Commit(map[string]string{"go.mod": "module " + vanityLib + "\n"}, "v1.9.0")
 			s.Answer("proxy.example.com", http.NotFound)
-			other, _ := newDirect(t, nil, at(s, func(*direct.Config) {}))
-			d, _ := newDirect(t, nil, at(s, func(cfg *direct.Config) {
-				cfg.Others = func() []grpc.ClientConnInterface { return []grpc.ClientConnInterface{toNode{other}} }
+			other, _ := newDirect(t, nil, withServer(s, func(*direct.Config) {}))
+			d, _ := newDirect(t, nil, withServer(s, func(cfg *direct.Config) {
+				cfg.Others = func() []grpc.ClientConnInterface { return []grpc.ClientConnInterface{peerConn{other}} }
 			}))
 			mustFetch(t, d, vanityLib+"/sub/@v/v0.1.0.info")
 			s.Answer("go.example.com", metaTag(vanityLib+" "+tag))
@@ -107,7 +107,7 @@ func TestChangedTagIsNotReplayed(t *testing.T) {
 }
 
 // olderNode answers every Place request with a guessed root.
-type olderNode struct{ toNode }
+type olderNode struct{ peerConn }
 
 func (olderNode) Invoke(_ context.Context, _ string, _, reply any, _ ...grpc.CallOption) error {
 	resp := reply.(*ringmodv1.PlaceResponse)
@@ -122,7 +122,7 @@ func TestGuessedRootServesOnlyModulesThatTheRepositoryDeclares(t *testing.T) {
 			t.Parallel()
 			s := polyglotHost(t)
 			s.Down("go.example.com")
-			d, dir := newDirect(t, nil, at(s, func(cfg *direct.Config) {
+			d, dir := newDirect(t, nil, withServer(s, func(cfg *direct.Config) {
 				if from == "node" {
 					cfg.Others = func() []grpc.ClientConnInterface { return []grpc.ClientConnInterface{olderNode{}} }
 				}
@@ -142,10 +142,10 @@ func TestGuessedRootServesOnlyModulesThatTheRepositoryDeclares(t *testing.T) {
 	}
 }
 
-func TestOlderNodesGetNoRootToGeneralize(t *testing.T) {
+func TestOlderReleasesAreGivenNoRepositoryRoot(t *testing.T) {
 	t.Parallel()
 	s, _ := vanityHost(t)
-	d, dir := newDirect(t, nil, at(s, func(*direct.Config) {}))
+	d, dir := newDirect(t, nil, withServer(s, func(*direct.Config) {}))
 	mustFetch(t, d, vanityLib+"/@v/v1.0.0.info")
 	if resp, err := d.Place(t.Context(), &ringmodv1.PlaceRequest{Path: vanityLib}); err != nil || resp.GetRoot() != "" {
 		t.Errorf("got %v, %v, want no root", resp, err)

@@ -21,25 +21,25 @@ import (
 // were written, and their root may be shorter than the prefix of the tag.
 const guessesDir = "places"
 
-func (d *Direct) loadGuess(root string) (p place, ok bool) {
+func (d *Direct) loadGuess(root string) (p location, ok bool) {
 	ok = d.readRecord(guessesDir, root, &p) && p.Root == root
 	return p, ok
 }
 
 // confirm returns nil if the repository of a guessed place, which is the way of ctx, contains the module of t.
 func (d *Direct) confirm(ctx context.Context, t target.Target) error {
-	w := *wayOf(ctx)
-	key := [2]any{t.Path, w.place}
+	w := *replayFrom(ctx)
+	key := [2]any{t.Path, w.location}
 	if _, ok := d.confirmed.Load(key); ok || w.Root == t.Path && d.fetchedFrom(ctx, t.Path, w.URL) {
 		return nil
 	}
-	_, err := d.politely(ctx, t, false, func() (_ *upstream.Response, err error) {
+	_, err := d.withHostLimits(ctx, t, false, func() (_ *upstream.Response, err error) {
 		// The go command caches versions by module path, so a wrong repository must not reach the shared module cache.
-		if w.modCache, err = os.MkdirTemp(d.visits(), ""); err != nil {
-			return nil, internal("creating a temporary module cache", err)
+		if w.modCache, err = os.MkdirTemp(d.visitsDir(), ""); err != nil {
+			return nil, internalError("creating a temporary module cache", err)
 		}
 		defer func() { _ = os.RemoveAll(w.modCache) }()
-		return nil, d.checkDeclared(withWay(ctx, &w), t)
+		return nil, d.checkDeclared(withReplay(ctx, &w), t)
 	})
 	if err == nil {
 		d.confirmed.Store(key, true)
@@ -62,7 +62,7 @@ func (d *Direct) checkDeclared(ctx context.Context, t target.Target) error {
 	}
 	// For other paths it synthesizes one in any directory.
 	o := f.origin()
-	clone := filepath.Join(wayOf(ctx).modCache, "cache", "vcs", fmt.Sprintf("%x", sha256.Sum256([]byte(cloneKey+o.URL))))
+	clone := filepath.Join(replayFrom(ctx).modCache, "cache", "vcs", fmt.Sprintf("%x", sha256.Sum256([]byte(cloneKey+o.URL))))
 	if _, _, err := d.execute(ctx, t, &visit{}, "git", "--git-dir", clone, "cat-file", "-e", o.Hash+":"+path.Join(o.Subdir, "go.mod")); err != nil {
 		return undeclared
 	}
@@ -82,7 +82,7 @@ func (d *Direct) fetchedFrom(ctx context.Context, modPath, url string) bool {
 		if filepath.Ext(file.Name()) != ".info" {
 			continue
 		}
-		var f found
+		var f moduleInfo
 		if data, err := os.ReadFile(filepath.Join(dir, file.Name())); err == nil && json.Unmarshal(data, &f) == nil && f.origin().URL == url {
 			return true
 		}

@@ -19,54 +19,54 @@ import (
 )
 
 const (
-	patience   = 10 * time.Second // for a host that wants to be left alone
-	maxOrigins = 4096             // modules whose host is remembered
+	maxHostWait = 10 * time.Second // for a host that wants to be left alone
+	maxOrigins  = 4096             // modules whose host is remembered
 )
 
 // errNotAsked is of a host that is left alone for now.
-var errNotAsked = errors.New("no request was sent to the host")
+var errNotSent = errors.New("no request was sent to the host")
 
 // politely runs a command for t when the hosts that it asks may be asked, and tells how that
 // went. One of them says by HTTPS where the repository is, if discovers is true. It has a
 // state of its own: many hosts have git by SSH only.
-func (d *Direct) politely(ctx context.Context, t target.Target, discovers bool, ask func() (*upstream.Response, error)) (*upstream.Response, error) {
-	if err := d.crawl(ctx, t.Path, discovers); err != nil {
-		return nil, d.noTurn(ctx, err)
+func (d *Direct) withHostLimits(ctx context.Context, t target.Target, needsDiscovery bool, fn func() (*upstream.Response, error)) (*upstream.Response, error) {
+	if err := d.checkRobots(ctx, t.Path, needsDiscovery); err != nil {
+		return nil, d.waitError(ctx, err)
 	}
 	host := d.host(t.Path)
 	hosts := []*polite.Host{host}
-	if discovers {
+	if needsDiscovery {
 		site, _, _ := strings.Cut(t.Path, "/")
 		hosts = []*polite.Host{d.cfg.Hosts.Host(site+":443", polite.Repository), host}
 	}
-	leave, err := d.enter(ctx, hosts, t.Kind == target.Zip)
+	release, err := d.acquire(ctx, hosts, t.Kind == target.Zip)
 	if e, ok := errors.AsType[*cache.Error](err); ok {
 		refused := *e
-		refused.Err = errors.Join(errNotAsked, e.Err)
+		refused.Err = errors.Join(errNotSent, e.Err)
 		return nil, &refused
 	}
-	defer leave()
+	defer release()
 	began := time.Now()
-	resp, err := d.take(ctx, ask)
-	undiscovered := errors.Is(err, errDiscovery)
-	if discovers {
-		report(ctx, t, hosts[0], began, err, undiscovered)
+	resp, err := d.withSlot(ctx, fn)
+	discoveryFailed := errors.Is(err, errDiscovery)
+	if needsDiscovery {
+		report(ctx, t, hosts[0], began, err, discoveryFailed)
 	}
-	if now := d.host(t.Path); now != host { // the command has found the repository elsewhere
+	if actual := d.host(t.Path); actual != host { // the command has found the repository elsewhere
 		host.Dropped()
-		host = now
+		host = actual
 	}
-	report(ctx, t, host, began, err, !undiscovered)
+	report(ctx, t, host, began, err, !discoveryFailed)
 	return resp, err
 }
 
 // crawl returns nil when robots.txt allows what a command for a module asks by HTTPS: the page
 // that says where the repository is, and the repository as far as its place is known.
-func (d *Direct) crawl(ctx context.Context, module string, discovers bool) error {
+func (d *Direct) checkRobots(ctx context.Context, module string, needsDiscovery bool) error {
 	remote := d.origins.find(module)
-	if discovers || remote == nil {
+	if needsDiscovery || remote == nil {
 		site, path, _ := strings.Cut(module, "/")
-		if discovers {
+		if needsDiscovery {
 			path += "?go-get=1"
 		}
 		if err := d.cfg.Hosts.Host(site, polite.Repository).Crawl(ctx, "/"+path); err != nil || remote == nil {
@@ -90,48 +90,48 @@ func (d *Direct) host(module string) *polite.Host {
 
 // enter waits until all hosts may be asked. It is one request, which goes by the rate of the
 // last of them.
-func (d *Direct) enter(ctx context.Context, hosts []*polite.Host, large bool) (leave func(), err error) {
-	deadline := time.Now().Add(patience)
-	leave = func() {}
+func (d *Direct) acquire(ctx context.Context, hosts []*polite.Host, large bool) (release func(), err error) {
+	deadline := time.Now().Add(maxHostWait)
+	release = func() {}
 	for i, h := range hosts {
-		out, err := h.Enter(ctx, large, deadline)
+		releaseHost, err := h.Enter(ctx, large, deadline)
 		if err == nil {
-			before := leave
-			leave = func() {
-				out()
-				before()
+			releasePrev := release
+			release = func() {
+				releaseHost()
+				releasePrev()
 			}
-			turn := h.Turn
+			wait := h.Turn
 			if i < len(hosts)-1 {
-				turn = h.Pass
+				wait = h.Pass
 			}
-			err = turn(ctx, deadline)
+			err = wait(ctx, deadline)
 		}
 		if err != nil {
 			for _, entered := range hosts[:i] {
 				entered.Dropped()
 			}
-			leave()
-			return nil, d.noTurn(ctx, err)
+			release()
+			return nil, d.waitError(ctx, err)
 		}
 	}
-	return leave, nil
+	return release, nil
 }
 
-var errSilent = &cache.Error{
-	Reason: cache.Slow, Source: source, Err: errors.Join(errDiscovery, errAway),
+var errDiscoveryTimeout = &cache.Error{
+	Reason: cache.Slow, Source: source, Err: errors.Join(errDiscovery, errUnreachable),
 	Text: "timed out looking up the module's repository (go-import discovery)",
 }
 
 // mind ends a command for t when the host in t's path hangs, for which the go command waits as long as it takes: after a
 // while that host is asked for the same page. done ends the watch.
-func (d *Direct) mind(ctx context.Context, t target.Target) (minded context.Context, done func()) {
+func (d *Direct) watchDiscovery(ctx context.Context, t target.Target) (cmdCtx context.Context, done func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	timer := time.AfterFunc(d.cfg.Silence, func() {
-		asked, end := context.WithTimeout(ctx, d.cfg.Silence)
-		defer end()
-		if _, err := d.cfg.Status(asked, "https://"+t.Path+"?go-get=1"); err != nil && errors.Is(asked.Err(), context.DeadlineExceeded) {
-			cancel(errSilent)
+		probeCtx, stop := context.WithTimeout(ctx, d.cfg.Silence)
+		defer stop()
+		if _, err := d.cfg.Status(probeCtx, "https://"+t.Path+"?go-get=1"); err != nil && errors.Is(probeCtx.Err(), context.DeadlineExceeded) {
+			cancel(errDiscoveryTimeout)
 		}
 	})
 	return ctx, func() {
@@ -141,15 +141,15 @@ func (d *Direct) mind(ctx context.Context, t target.Target) (minded context.Cont
 }
 
 func (d *Direct) isInsecure(path string) bool {
-	return slices.ContainsFunc(d.cfg.Env, func(each string) bool {
-		patterns, ok := strings.CutPrefix(each, "GOINSECURE=")
+	return slices.ContainsFunc(d.cfg.Env, func(kv string) bool {
+		patterns, ok := strings.CutPrefix(kv, "GOINSECURE=")
 		return ok && module.MatchPrefixPatterns(patterns, path)
 	})
 }
 
-func (d *Direct) noTurn(ctx context.Context, err error) error {
+func (d *Direct) waitError(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
-		return d.ended(ctx)
+		return d.contextError(ctx)
 	}
 	return asError(err)
 }
@@ -157,7 +157,7 @@ func (d *Direct) noTurn(ctx context.Context, err error) error {
 // report tells a host's state by the end of a command; guilty says that trouble was its own. A
 // host that does not exist is none that is down, nor is one whose repository is too large
 // to be had in time.
-func report(ctx context.Context, t target.Target, host *polite.Host, began time.Time, err error, guilty bool) {
+func report(ctx context.Context, t target.Target, host *polite.Host, began time.Time, err error, responsible bool) {
 	e, ok := errors.AsType[*cache.Error](err)
 	switch {
 	case err == nil:
@@ -166,11 +166,11 @@ func report(ctx context.Context, t target.Target, host *polite.Host, began time.
 		host.Dropped()
 	case e.Reason.Absent(), e.Reason == cache.Denied:
 		host.Answered()
-	case !guilty:
+	case !responsible:
 		host.Dropped()
 	case e.Reason == cache.Busy:
 		e.Source, e.RetryAfter = host.Name(), host.Refused(0, false, e.Text)
-	case errors.Is(err, errAway):
+	case errors.Is(err, errUnreachable):
 		host.Failed(t.String(), began, false, e)
 	default:
 		host.Dropped()
@@ -179,31 +179,31 @@ func report(ctx context.Context, t target.Target, host *polite.Host, began time.
 
 // static are the module paths whose repository the go command finds without asking for it
 // (cmd/go/internal/vcs, vcsPaths).
-var static = regexp.MustCompile(`^(github\.com|bitbucket\.org)(/|$)|\.(bzr|fossil|git|hg|svn)(/|$)`)
+var staticPath = regexp.MustCompile(`^(github\.com|bitbucket\.org)(/|$)|\.(bzr|fossil|git|hg|svn)(/|$)`)
 
 // origins are where the repositories of modules are.
 type origins struct {
-	mu sync.Mutex
-	of map[string]*url.URL // by module path
+	mu   sync.Mutex
+	urls map[string]*url.URL // by module path
 }
 
 // learn notes where the repository of a module is.
-func (o *origins) learn(module, remote string) {
+func (o *origins) record(module, remote string) {
 	u, err := url.Parse(remote)
 	if err != nil || u.Hostname() == "" {
 		return
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.of == nil || len(o.of) >= maxOrigins {
-		o.of = make(map[string]*url.URL) // they are learned again
+	if o.urls == nil || len(o.urls) >= maxOrigins {
+		o.urls = make(map[string]*url.URL) // they are learned again
 	}
-	o.of[module] = u
+	o.urls[module] = u
 }
 
 // find returns where the repository of a module is, nil where that is not known.
 func (o *origins) find(module string) *url.URL {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.of[module]
+	return o.urls[module]
 }

@@ -15,14 +15,14 @@ import (
 
 // finding is a go command that finds the repositories of paths with those words, and says of
 // others why it does not.
-func finding(words, why string) string {
+func discoveryScript(match, message string) string {
 	return fmt.Sprintf(`case "$*" in *%s*) echo '{"Version":"v1.0.0","Origin":{"VCS":"git","URL":"https://github.com/a/b"}}';; `+
-		`*) echo 'go: unrecognized import path "x": %s' >&2; exit 1;; esac`, words, why)
+		`*) echo 'go: unrecognized import path "x": %s' >&2; exit 1;; esac`, match, message)
 }
 
-func TestHostWithoutHTTPSKeepsItsRepositories(t *testing.T) {
+func TestDiscoveryBackoffDoesNotBlockGitPathsOnTheHost(t *testing.T) {
 	t.Parallel()
-	d, _ := newDirect(t, nil, script(t, finding(".git",
+	d, _ := newDirect(t, nil, script(t, discoveryScript(".git",
 		`https fetch: Get "https://git.example.com/x?go-get=1": dial tcp 192.0.2.1:443: connect: connection refused`)))
 	for i := range 5 { // go get asks for each parent of a path
 		_, err := fetch(t, d, fmt.Sprintf("git.example.com/team%d/@v/list", i))
@@ -31,20 +31,20 @@ func TestHostWithoutHTTPSKeepsItsRepositories(t *testing.T) {
 		}
 	}
 	if _, err := fetch(t, d, "git.example.com/other/@v/list"); !errors.Is(err, polite.ErrLeftAlone) {
-		t.Errorf("its HTTPS is not left alone: %v", err)
+		t.Errorf("no backoff from the HTTPS server: %v", err)
 	}
 	mustFetch(t, d, "git.example.com/team/x.git/@v/v1.0.0.info")
 }
 
 // The go command says nothing of what it has tried for a path with .git in it.
-func TestHostWithoutHTTPSThatAnswersBySSHIsNotDown(t *testing.T) {
+func TestHostReachableOnlyOverSSHIsNotMarkedDown(t *testing.T) {
 	programs, path := t.TempDir(), os.Getenv("PATH")
 	t.Setenv("PATH", programs+":"+path)
-	for _, test := range []struct{ bySSH, want string }{
+	for _, test := range []struct{ sshOutput, want string }{
 		{"root@git.example.com: Permission denied (publickey).", "SSH failed with: root@git.example.com: Permission denied (publickey)"},
 		{"ssh: connect to host git.example.com port 22: Connection refused", "Failed to connect"},
 	} {
-		git := "#!/bin/sh\ncase \"$*\" in *ssh://*) echo '" + test.bySSH + "' >&2;; *) echo 'fatal: Failed to connect to git.example.com port 443' >&2;; esac\nexit 128\n"
+		git := "#!/bin/sh\ncase \"$*\" in *ssh://*) echo '" + test.sshOutput + "' >&2;; *) echo 'fatal: Failed to connect to git.example.com port 443' >&2;; esac\nexit 128\n"
 		gitserver.WriteProgram(t, filepath.Join(programs, "git"), git)
 		d, _ := newDirect(t, nil, script(t, "echo 'go: no secure protocol found for repository' >&2; exit 1"))
 		var err error
@@ -54,15 +54,15 @@ func TestHostWithoutHTTPSThatAnswersBySSHIsNotDown(t *testing.T) {
 				t.Errorf("got %v, want %q", err, test.want)
 			}
 		}
-		if alone, down := errors.Is(err, polite.ErrLeftAlone), strings.Contains(test.bySSH, "refused"); alone != down {
-			t.Errorf("%s: backing off from the host: %v", test.bySSH, alone)
+		if backoff, down := errors.Is(err, polite.ErrLeftAlone), strings.Contains(test.sshOutput, "refused"); backoff != down {
+			t.Errorf("%s: backing off from the host: %v", test.sshOutput, backoff)
 		}
 	}
 }
 
-func TestHostThatNamesARepositoryIsNotThatOfIt(t *testing.T) {
+func TestThrottledVanityHostDoesNotThrottleTheCodeHost(t *testing.T) {
 	t.Parallel()
-	d, _ := newDirect(t, nil, script(t, finding("@v1.0.0", "reading https://vanity.example.com/x?go-get=1: 429 Too Many Requests")))
+	d, _ := newDirect(t, nil, script(t, discoveryScript("@v1.0.0", "reading https://vanity.example.com/x?go-get=1: 429 Too Many Requests")))
 	mustFetch(t, d, "vanity.example.com/x/@v/v1.0.0.info") // which is at github.com
 	if _, err := fetch(t, d, "vanity.example.com/x/@v/v1.0.1.info"); cache.ReasonOf(err) != cache.Busy || !strings.Contains(err.Error(), "vanity.example.com") {
 		t.Errorf("got %v", err)

@@ -22,12 +22,12 @@ func FuzzLine(f *testing.F) {
 	d := New(Config{Dir: "/d"})
 	t := target.Target{Path: "example.com/m", Version: "v1.0.0"}
 	f.Fuzz(func(tt *testing.T, text string) {
-		line := d.line(t, text)
+		line := d.summarize(t, text)
 		if line == "" || len(line) > maxLine+len("…") || !utf8.ValidString(line) || strings.ContainsFunc(line, func(r rune) bool { return !unicode.IsPrint(r) }) {
 			tt.Errorf("%q becomes %q", text, line)
 		}
-		if login.MatchString(line) {
-			tt.Errorf("%q tells a login: %q", text, line)
+		if urlCredentials.MatchString(line) {
+			tt.Errorf("%q reveals credentials: %q", text, line)
 		}
 	})
 }

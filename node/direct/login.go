@@ -19,20 +19,20 @@ import (
 )
 
 // fillLimit is how long a credential helper may take.
-const fillLimit = 10 * time.Second
+const helperTimeout = 10 * time.Second
 
 // logins writes the netrc file of a command for a module that has no entry in the file of
 // --credentials: what the operator's has and, for a private module, what a credential helper knows of
 // its host. The go command would ask helpers only where it is refused; but GitLab names the
 // wrong repository to strangers for what is in a subgroup, and refuses nothing.
-func (d *Direct) logins(ctx context.Context, t target.Target, v *visit, helped bool) error {
+func (d *Direct) writeLogins(ctx context.Context, t target.Target, v *visit, useHelpers bool) error {
 	data, _ := textfile.Netrc.ReadFile(d.cfg.Netrc) // it may be missing
 	machines := netrc.Parse(data)
 	host, _, _ := strings.Cut(t.Path, "/")
-	_, v.login = machines.For(&url.URL{Scheme: "https", Host: host})
-	if !v.login && helped && module.MatchPrefixPatterns(d.cfg.Private, t.Path) {
+	_, v.hasLogin = machines.For(&url.URL{Scheme: "https", Host: host})
+	if !v.hasLogin && useHelpers && module.MatchPrefixPatterns(d.cfg.Private, t.Path) {
 		var m netrc.Machine
-		if m, v.login = d.fill(ctx, t, v, host); v.login {
+		if m, v.hasLogin = d.credentialFill(ctx, t, v, host); v.hasLogin {
 			machines = append(machines, m)
 		}
 	}
@@ -41,7 +41,7 @@ func (d *Direct) logins(ctx context.Context, t target.Target, v *visit, helped b
 		if !strings.ContainsAny(m.Login+m.Password, " \t") { // which the go command cannot read
 			fmt.Fprintf(&text, "machine %s login %s password %s\n", m.Name, m.Login, m.Password)
 		}
-		v.hide(m.Login, m.Password)
+		v.addSecret(m.Login, m.Password)
 	}
 	if text.Len() == 0 {
 		return nil
@@ -51,14 +51,14 @@ func (d *Direct) logins(ctx context.Context, t target.Target, v *visit, helped b
 }
 
 // fill asks git's credential helpers for the login at a host.
-func (d *Direct) fill(ctx context.Context, t target.Target, v *visit, host string) (m netrc.Machine, ok bool) {
-	ctx, cancel := context.WithTimeout(ctx, fillLimit)
+func (d *Direct) credentialFill(ctx context.Context, t target.Target, v *visit, host string) (m netrc.Machine, ok bool) {
+	ctx, cancel := context.WithTimeout(ctx, helperTimeout)
 	defer cancel()
 	_, path, _ := strings.Cut(t.Path, "/")
 	var out strings.Builder
 	_, err := d.pipe(ctx, t, command{
-		program: "git", args: []string{"credential", "fill"}, env: d.environ(v), to: &out, limit: maxErrors, beyond: errOutput,
-		from: strings.NewReader("protocol=https\nhost=" + host + "\npath=" + path + "\n\n"),
+		program: "git", args: []string{"credential", "fill"}, env: d.environ(v), stdout: &out, limit: maxStderr, limitErr: errOutputTooLarge,
+		stdin: strings.NewReader("protocol=https\nhost=" + host + "\npath=" + path + "\n\n"),
 	})
 	m.Name = host
 	for line := range strings.Lines(out.String()) {

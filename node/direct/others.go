@@ -35,7 +35,7 @@ func (d *Direct) Place(_ context.Context, req *ringmodv1.PlaceRequest) (*ringmod
 }
 
 // askOthers stores the records that other nodes have for path and its parents, where they are newer than the local ones.
-func (d *Direct) askOthers(ctx context.Context, path string) {
+func (d *Direct) syncRecords(ctx context.Context, path string) {
 	if d.cfg.Others == nil {
 		return
 	}
@@ -53,7 +53,7 @@ func (d *Direct) askOthers(ctx context.Context, path string) {
 		}
 		p := r.Value
 		if len(p.GetRoot()) > len(d.longestGuess(path).Root) && hasPathPrefix(path, p.GetRoot()) && isRemote(p.GetUrl()) {
-			d.writeRecord(ctx, guessesDir, p.GetRoot(), place{Root: p.GetRoot(), URL: p.GetUrl(), Subdir: p.GetSubdir()})
+			d.writeRecord(ctx, guessesDir, p.GetRoot(), location{Root: p.GetRoot(), URL: p.GetUrl(), Subdir: p.GetSubdir()})
 		}
 		for _, m := range p.GetImports() {
 			if !hasPathPrefix(path, m.GetPath()) || !hasPathPrefix(m.GetPath(), m.GetPrefix()) {

@@ -16,9 +16,9 @@ import (
 )
 
 // page answers ?go-get=1 as a host does that has one page for all paths.
-func page(status int, kind, body string) http.HandlerFunc {
+func page(status int, contentType, body string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Content-Type", kind)
+		w.Header().Set("Content-Type", contentType)
 		w.WriteHeader(status)
 		fmt.Fprint(w, body)
 	}
@@ -26,12 +26,12 @@ func page(status int, kind, body string) http.HandlerFunc {
 
 func html(body string) http.HandlerFunc { return page(http.StatusOK, "text/html; charset=utf-8", body) }
 
-func leadTo(url string) http.HandlerFunc {
+func redirectTo(url string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) { http.Redirect(w, r, url, http.StatusFound) }
 }
 
 // found returns what a go command says of a version, nil where it finds none.
-func found(t *testing.T, s *gitserver.Server, version string) json.RawMessage {
+func goListOrigin(t *testing.T, s *gitserver.Server, version string) json.RawMessage {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "go", "list", "-m", "-json", version)
 	cmd.Dir = t.TempDir()
@@ -55,14 +55,14 @@ func originOf(t *testing.T, data []byte) json.RawMessage {
 
 // TestPagesMeanWhatTheyMeanToAGoCommand has pages as generators, hosts and gateways write them. What a go command takes
 // for the absence of a module must not be trouble: 'go get' looks for the module of a package at the longest path first.
-func TestPagesMeanWhatTheyMeanToAGoCommand(t *testing.T) {
+func TestGoImportPagesAreInterpretedLikeTheGoCommand(t *testing.T) {
 	t.Parallel()
 	const (
-		lib, deep     = vanityLib + "@v1.0.0", "go.example.com/deep"
-		tag           = `<meta name="go-import" content="go.example.com/lib git https://code.example.com/lib.git">`
-		sub           = `<meta name="go-import" content="go.example.com/deep git https://code.example.com/mono.git go/deep">`
-		code          = `<script>if (a < b && c) { x = '</' + y }</script>`
-		there, absent = cache.Internal, cache.NotFound
+		lib, deep      = vanityLib + "@v1.0.0", "go.example.com/deep"
+		tag            = `<meta name="go-import" content="go.example.com/lib git https://code.example.com/lib.git">`
+		sub            = `<meta name="go-import" content="go.example.com/deep git https://code.example.com/mono.git go/deep">`
+		code           = `<script>if (a < b && c) { x = '</' + y }</script>`
+		exists, absent = cache.Internal, cache.NotFound
 	)
 	for _, tt := range []struct {
 		name, version string
@@ -70,27 +70,27 @@ func TestPagesMeanWhatTheyMeanToAGoCommand(t *testing.T) {
 		want          cache.Reason
 	}{
 		{"govanityurls", lib, html("<!DOCTYPE html>\n<html>\n<head>\n<meta http-equiv=\"Content-Type\" content=\"text/html; charset=utf-8\"/>\n" + tag +
-			"\n<meta name=\"go-source\" content=\"go.example.com/lib _ _ _\">\n</head>\n<body>\nNothing to see here\n</body>\n</html>"), there},
-		{"a 404 page with the tag", lib, page(http.StatusNotFound, "text/html", "<html><head>"+tag+"</head></html>"), there},
-		{"a script behind the tag", lib, html("<html><head>" + tag + code + "</head></html>"), there},
-		{"tags of all modules", lib, html(tag + `<meta name="go-import" content="go.example.com/other git https://code.example.com/other.git">`), there},
-		{"a folder", deep + "@v1.0.0", html(sub), there},
-		{"a major version in a folder", deep + "/v2@v2.0.0", html(sub), there},
+			"\n<meta name=\"go-source\" content=\"go.example.com/lib _ _ _\">\n</head>\n<body>\nNothing to see here\n</body>\n</html>"), exists},
+		{"a 404 page with the tag", lib, page(http.StatusNotFound, "text/html", "<html><head>"+tag+"</head></html>"), exists},
+		{"a script after the tag", lib, html("<html><head>" + tag + code + "</head></html>"), exists},
+		{"tags of all modules", lib, html(tag + `<meta name="go-import" content="go.example.com/other git https://code.example.com/other.git">`), exists},
+		{"a subdirectory", deep + "@v1.0.0", html(sub), exists},
+		{"a major version in a subdirectory", deep + "/v2@v2.0.0", html(sub), exists},
 		{"minified without quotes", lib, html(`<!doctype html><html><head><link rel=canonical href=https://go.example.com/lib/>` + tag), absent},
 		{"a script before the tag", lib, html("<html><head>" + code + tag + "</head></html>"), absent},
 		{"a tag in the body", lib, html("<html><body>" + tag + "</body></html>"), absent},
 		{"the same tag twice", lib, html(tag + tag), absent},
 		{"another charset", lib, html(`<?xml version="1.0" encoding="iso-8859-1"?>` + tag), absent},
-		{"another system", lib, html(`<meta name="go-import" content="go.example.com/lib pijul https://code.example.com/lib">`), absent},
+		{"an unknown VCS", lib, html(`<meta name="go-import" content="go.example.com/lib pijul https://code.example.com/lib">`), absent},
 		{"a repository without https://", lib, html(`<meta name="go-import" content="go.example.com/lib git code.example.com/lib">`), absent},
-		{"a module's page that says otherwise", vanityLib + "/v2@v2.0.0", func(w http.ResponseWriter, r *http.Request) {
+		{"a conflicting tag on the prefix page", vanityLib + "/v2@v2.0.0", func(w http.ResponseWriter, r *http.Request) {
 			fmt.Fprintf(w, `<meta name="go-import" content="go.example.com/lib git https://code.example.com%s.git">`, r.URL.Path)
 		}, absent},
 		{"a parked domain", lib, html("<html><head><title>go.example.com is for sale</title></head><body></body></html>"), absent},
-		{"a login page", lib, leadTo("https://sso.example.com/login?go-get=1"), absent},
-		{"http alone", lib, leadTo("http://go.example.com/lib?go-get=1"), absent},
-		{"no query wanted", lib, page(http.StatusBadRequest, "text/html", "<html></html>"), absent},
-		{"a network's error page", lib, page(522, "text/html", "<html><head><title>522</title></head></html>"), cache.Broken},
+		{"a login page", lib, redirectTo("https://sso.example.com/login?go-get=1"), absent},
+		{"a redirect to http", lib, redirectTo("http://go.example.com/lib?go-get=1"), absent},
+		{"a server that rejects the query", lib, page(http.StatusBadRequest, "text/html", "<html></html>"), absent},
+		{"a CDN error page", lib, page(522, "text/html", "<html><head><title>522</title></head></html>"), cache.Broken},
 		{"a challenge for browsers", lib, page(http.StatusForbidden, "text/html", "<html><head><title>Just a moment...</title></head></html>"), cache.Denied},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -101,10 +101,10 @@ func TestPagesMeanWhatTheyMeanToAGoCommand(t *testing.T) {
 			}, "go/deep/v1.0.0", "go/deep/v2.0.0")
 			s.Answer("go.example.com", tt.page)
 			s.Answer("sso.example.com", html("<html><head><title>Sign in</title></head></html>"))
-			d, _ := newDirect(t, nil, at(s, func(*direct.Config) {}))
+			d, _ := newDirect(t, nil, withServer(s, func(*direct.Config) {}))
 			path, version, _ := strings.Cut(tt.version, "@")
 			data, err := fetch(t, d, path+"/@v/"+version+".info")
-			if want := found(t, s, tt.version); (err == nil) != (want != nil) || err != nil && cache.ReasonOf(err) != tt.want {
+			if want := goListOrigin(t, s, tt.version); (err == nil) != (want != nil) || err != nil && cache.ReasonOf(err) != tt.want {
 				t.Fatalf("got %s, %v, want reason %v; a go command says %s", data, err, tt.want, want)
 			} else if err != nil {
 				return

@@ -14,7 +14,7 @@ import (
 )
 
 // place is the git repository that is used for a module while its vanity host is down.
-type place struct {
+type location struct {
 	Root   string // of the modules in the repository
 	URL    string // of the repository, which is one of git
 	Subdir string // of Root in the repository
@@ -35,11 +35,11 @@ func (d *Direct) moved(ctx context.Context, root, before, now string) {
 
 // watch notes by the end of a fetch of t, err, whether the host of a module that it has led to a repository still
 // does. Only lists show it: for a version that it knows the go command asks no host, and one node has them all.
-func (d *Direct) watch(ctx context.Context, t target.Target, err error) {
+func (d *Direct) detectLostTag(ctx context.Context, t target.Target, err error) {
 	if t.Kind != target.List || !errors.Is(err, errDiscovery) || !cache.ReasonOf(err).Absent() {
 		return
 	}
-	d.askOthers(ctx, t.Path)
+	d.syncRecords(ctx, t.Path)
 	if r, ok := d.loadImport(t.Path); ok {
 		if r.Prefix == t.Path && !r.Lost {
 			r.Lost = true
@@ -54,17 +54,17 @@ func (d *Direct) watch(ctx context.Context, t target.Target, err error) {
 }
 
 // longestGuess returns the guessed place with the longest root that covers path.
-func (d *Direct) longestGuess(path string) place {
+func (d *Direct) longestGuess(path string) location {
 	for root := range prefixes(path) {
 		if p, ok := d.loadGuess(root); ok {
 			return p
 		}
 	}
-	return place{}
+	return location{}
 }
 
 // locate returns the repository for path, or the zero value if it is uncertain. A guessed place must be confirmed.
-func (d *Direct) locate(path string) (p place, guessed bool) {
+func (d *Direct) locate(path string) (p location, guessed bool) {
 	own, known := d.loadImport(path)
 	// The tag of the nearest parent covers its packages. A prefix that is a whole host does not: the
 	// paths of such a host commonly have tags of their own.
@@ -77,16 +77,16 @@ func (d *Direct) locate(path string) (p place, guessed bool) {
 	case !known:
 		p = d.longestGuess(path)
 	case own.VCS == "git":
-		p = place{Root: own.Prefix, URL: own.URL, Subdir: own.Subdir}
+		p = location{Root: own.Prefix, URL: own.URL, Subdir: own.Subdir}
 	}
 	if !isRemote(p.URL) {
-		return place{}, false
+		return location{}, false
 	}
 	// A different tag that was served later for a parent path within the root may apply to this path too.
 	for parent := range prefixes(path) {
 		r, ok := d.loadImport(parent)
 		if ok && len(parent) >= len(p.Root) && (known && r.Seen > own.Seen && r.goImport != own.goImport || !known && r.URL != p.URL) {
-			return place{}, false
+			return location{}, false
 		}
 	}
 	return p, !known
@@ -94,32 +94,32 @@ func (d *Direct) locate(path string) (p place, guessed bool) {
 
 // throughPlace asks the repository of t where it was, after err: the host that would say where it
 // is does not answer. Trouble there leaves err as it is.
-func (d *Direct) throughPlace(ctx context.Context, t target.Target, err error) (*upstream.Response, error) {
+func (d *Direct) fetchFromLastLocation(ctx context.Context, t target.Target, err error) (*upstream.Response, error) {
 	site, _, _ := strings.Cut(t.Path, "/")
-	d.askOthers(ctx, t.Path)
+	d.syncRecords(ctx, t.Path)
 	p, guessed := d.locate(t.Path)
-	if u, bad := url.Parse(p.URL); p.URL == "" || bad != nil || u.Hostname() == site || ctx.Err() != nil {
+	if u, parseErr := url.Parse(p.URL); p.URL == "" || parseErr != nil || u.Hostname() == site || ctx.Err() != nil {
 		return nil, err
 	}
-	w, bad := d.openWay(ctx, p, module.MatchPrefixPatterns(d.cfg.Private, t.Path))
-	if bad != nil {
-		d.log.WarnContext(ctx, "failed to bypass unresponsive module host", "module", t.Path, "err", bad)
+	w, fallbackErr := d.startReplay(ctx, p, module.MatchPrefixPatterns(d.cfg.Private, t.Path))
+	if fallbackErr != nil {
+		d.log.WarnContext(ctx, "failed to bypass unresponsive module host", "module", t.Path, "err", fallbackErr)
 		return nil, err
 	}
 	defer w.close()
-	d.origins.learn(t.Path, p.URL)
+	d.origins.record(t.Path, p.URL)
 	d.log.InfoContext(ctx, "module host is unresponsive, using last known repository", "module", t.Path, "upstream", p.URL, "err", err)
-	ctx = withWay(ctx, w)
+	ctx = withReplay(ctx, w)
 	if guessed {
-		if bad := d.confirm(ctx, t); bad != nil {
-			d.log.InfoContext(ctx, "cannot confirm that the repository contains the module", "module", t.Path, "upstream", p.URL, "err", bad)
+		if confirmErr := d.confirm(ctx, t); confirmErr != nil {
+			d.log.InfoContext(ctx, "cannot confirm that the repository contains the module", "module", t.Path, "upstream", p.URL, "err", confirmErr)
 			return nil, err
 		}
 	}
-	resp, bad := d.politely(ctx, t, false, func() (*upstream.Response, error) { return d.ask(ctx, t) })
-	if bad == nil || cache.ReasonOf(bad).Absent() {
-		return resp, bad
+	resp, fallbackErr := d.withHostLimits(ctx, t, false, func() (*upstream.Response, error) { return d.fetch(ctx, t) })
+	if fallbackErr == nil || cache.ReasonOf(fallbackErr).Absent() {
+		return resp, fallbackErr
 	}
-	d.log.InfoContext(ctx, "last known repository also failed", "module", t.Path, "upstream", p.URL, "err", bad)
+	d.log.InfoContext(ctx, "last known repository also failed", "module", t.Path, "upstream", p.URL, "err", fallbackErr)
 	return nil, err
 }

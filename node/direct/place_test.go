@@ -36,17 +36,17 @@ func vanityHost(t *testing.T) (*gitserver.Server, *gitserver.Repo) {
 }
 
 // at runs go commands that reach s, and no other host.
-func at(s *gitserver.Server, more func(*direct.Config)) func(*direct.Config) {
+func withServer(s *gitserver.Server, more func(*direct.Config)) func(*direct.Config) {
 	return func(cfg *direct.Config) {
 		cfg.Env, cfg.CAFile, cfg.Credentials = append(s.Env(), "PATH="+os.Getenv("PATH")), s.CAFile, nil
 		more(cfg)
 	}
 }
 
-func TestRepositoryIsFoundWhileTheHostInAPathIsDown(t *testing.T) {
+func TestLastKnownRepositoryIsUsedWhileTheVanityHostIsDown(t *testing.T) {
 	t.Parallel()
 	s, r := vanityHost(t)
-	d, _ := newDirect(t, nil, at(s, func(cfg *direct.Config) { cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), nil)) }))
+	d, _ := newDirect(t, nil, withServer(s, func(cfg *direct.Config) { cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), nil)) }))
 	mustFetch(t, d, vanityLib+"/sub/@v/v0.1.0.info")
 	s.Down("go.example.com")
 	r.Commit(map[string]string{"pkg/a.go": "package a // newer\n"}, "v1.1.0")
@@ -59,22 +59,22 @@ func TestRepositoryIsFoundWhileTheHostInAPathIsDown(t *testing.T) {
 		}
 	}
 	if _, err := fetch(t, d, vanityLib+"/pkg/@v/list"); cache.ReasonOf(err) != cache.NotFound {
-		t.Errorf("a package: got %v, want that it is no module", err)
+		t.Errorf("a package: got %v, want NotFound", err)
 	}
 	if _, err := fetch(t, d, "go.example.com/other/@v/list"); cache.ReasonOf(err).Absent() || err == nil {
-		t.Errorf("a module that was never asked for: got %v, want trouble", err)
+		t.Errorf("a module that was never fetched: got %v, want an upstream failure", err)
 	}
 }
 
-func TestRepositoryIsFoundWhileTheHostInAPathHangs(t *testing.T) {
+func TestLastKnownRepositoryIsUsedWhileTheVanityHostHangs(t *testing.T) {
 	t.Parallel()
 	s, _ := vanityHost(t)
-	known := t.TempDir()
-	change := func(cfg *direct.Config) { cfg.Dir = known }
-	before, _ := newDirect(t, nil, at(s, change))
+	dir := t.TempDir()
+	change := func(cfg *direct.Config) { cfg.Dir = dir }
+	before, _ := newDirect(t, nil, withServer(s, change))
 	mustFetch(t, before, vanityLib+"/@v/v1.0.0.info")
 	s.Answer("go.example.com", func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
-	d, _ := newDirect(t, nil, at(s, func(cfg *direct.Config) {
+	d, _ := newDirect(t, nil, withServer(s, func(cfg *direct.Config) {
 		change(cfg)
 		cfg.Silence = time.Millisecond
 		cfg.Status = func(ctx context.Context, _ string) (int, error) {
@@ -86,45 +86,45 @@ func TestRepositoryIsFoundWhileTheHostInAPathHangs(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 	if _, err := fetch(t, d, "go.example.com/other/@v/list"); cache.ReasonOf(err) != cache.Slow {
-		t.Errorf("a module that was never asked for: got %v, want that the host is slow", err)
+		t.Errorf("a module that was never fetched: got %v, want Slow", err)
 	}
 }
 
 // toNode is a connection to the node of a Direct.
-type toNode struct{ *direct.Direct }
+type peerConn struct{ *direct.Direct }
 
-func (n toNode) Invoke(ctx context.Context, _ string, args, reply any, _ ...grpc.CallOption) error {
+func (n peerConn) Invoke(ctx context.Context, _ string, args, reply any, _ ...grpc.CallOption) error {
 	resp, err := n.Place(ctx, args.(*ringmodv1.PlaceRequest))
 	proto.Merge(reply.(*ringmodv1.PlaceResponse), resp)
 	return err
 }
 
-func (toNode) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.CallOption) (grpc.ClientStream, error) {
+func (peerConn) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.CallOption) (grpc.ClientStream, error) {
 	return nil, errors.ErrUnsupported
 }
 
-func TestNodeAsksTheOthersWhereARepositoryWas(t *testing.T) {
+func TestRepositoryLocationIsLearnedFromOtherNodes(t *testing.T) {
 	t.Parallel()
 	s, _ := vanityHost(t)
-	knows, _ := newDirect(t, nil, at(s, func(*direct.Config) {}))
-	mustFetch(t, knows, vanityLib+"/@v/v1.0.0.info")
+	peer, _ := newDirect(t, nil, withServer(s, func(*direct.Config) {}))
+	mustFetch(t, peer, vanityLib+"/@v/v1.0.0.info")
 	s.Down("go.example.com")
-	others := []grpc.ClientConnInterface{toNode{direct.New(direct.Config{Dir: t.TempDir()})}, toNode{knows}}
-	d, _ := newDirect(t, nil, at(s, func(cfg *direct.Config) { cfg.Others = func() []grpc.ClientConnInterface { return others } }))
+	others := []grpc.ClientConnInterface{peerConn{direct.New(direct.Config{Dir: t.TempDir()})}, peerConn{peer}}
+	d, _ := newDirect(t, nil, withServer(s, func(cfg *direct.Config) { cfg.Others = func() []grpc.ClientConnInterface { return others } }))
 	if _, err := fetch(t, d, vanityLib+"/pkg/@v/list"); cache.ReasonOf(err) != cache.NotFound {
-		t.Errorf("a package: got %v, want that it is no module", err)
+		t.Errorf("a package: got %v, want NotFound", err)
 	}
 	others = nil
 	if got := mustFetch(t, d, vanityLib+"/@v/list"); got != "v1.0.0\n" {
-		t.Errorf("got %q from a node that was told before", got)
+		t.Errorf("got %q from the record copied from a peer", got)
 	}
 }
 
-func TestHostThatLeadsElsewhereIsTold(t *testing.T) {
+func TestMovedIsCalledWhenTheRepositoryChanges(t *testing.T) {
 	t.Parallel()
 	s, _ := vanityHost(t)
 	var moves []string
-	d, _ := newDirect(t, nil, at(s, func(cfg *direct.Config) {
+	d, _ := newDirect(t, nil, withServer(s, func(cfg *direct.Config) {
 		cfg.Moved = func(_ context.Context, root, before, now string) { moves = append(moves, root+" "+before+" "+now) }
 	}))
 	for _, name := range []string{"/@v/list", "/v2/@v/list", "/@v/v1.0.0.info"} {
@@ -139,25 +139,25 @@ func TestHostThatLeadsElsewhereIsTold(t *testing.T) {
 	}
 }
 
-func TestHostThatLeadsNowhereIsToldUntilItLeadsBack(t *testing.T) {
+func TestMovedIsCalledWhenTheTagDisappearsAndReturns(t *testing.T) {
 	t.Parallel()
 	s, _ := vanityHost(t)
 	var moves []string
-	d, _ := newDirect(t, nil, at(s, func(cfg *direct.Config) {
+	d, _ := newDirect(t, nil, withServer(s, func(cfg *direct.Config) {
 		cfg.Moved = func(_ context.Context, root, before, now string) { moves = append(moves, root+" "+before+" "+now) }
 	}))
 	mustFetch(t, d, vanityLib+"/@v/v1.0.0.info")
 	s.Answer("go.example.com", html("<html><head><title>go.example.com is for sale</title></head></html>"))
 	for _, path := range []string{vanityLib + "/pkg", vanityLib, vanityLib} {
 		if _, err := fetch(t, d, path+"/@v/list"); cache.ReasonOf(err) != cache.NotFound {
-			t.Errorf("%s: got %v, want that there is none", path, err)
+			t.Errorf("%s: got %v, want NotFound", path, err)
 		}
 	}
 	s.Answer("go.example.com", nil)
 	mustFetch(t, d, vanityLib+"/@v/list")
 	mustFetch(t, d, vanityLib+"/@v/list")
-	const place = "https://code.example.com/lib.git"
-	if want := []string{vanityLib + " " + place + " ", vanityLib + " " + place + " " + place}; !slices.Equal(moves, want) {
+	const repoURL = "https://code.example.com/lib.git"
+	if want := []string{vanityLib + " " + repoURL + " ", vanityLib + " " + repoURL + " " + repoURL}; !slices.Equal(moves, want) {
 		t.Errorf("got %q, want %q", moves, want)
 	}
 }

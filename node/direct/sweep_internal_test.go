@@ -11,7 +11,7 @@ func TestOverlappingSweepsReleaseAllCommandSlots(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := New(Config{Dir: t.TempDir(), Keep: 1, AtOnce: 2})
-		clone := filepath.Join(d.open(), "cache", "vcs", "clone")
+		clone := filepath.Join(d.publicCache(), "cache", "vcs", "clone")
 		if err := os.MkdirAll(clone, 0o700); err != nil {
 			t.Fatal(err)
 		}
@@ -19,17 +19,17 @@ func TestOverlappingSweepsReleaseAllCommandSlots(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range 2 { // long commands
-			d.places <- struct{}{}
+			d.slots <- struct{}{}
 		}
 		for range 2 {
 			go d.sweep(t.Context())
 			synctest.Wait()
 		}
 		for range 2 {
-			<-d.places
+			<-d.slots
 			synctest.Wait()
 		}
-		if taken := len(d.places); taken != 0 {
+		if taken := len(d.slots); taken != 0 {
 			t.Errorf("%d slots are still taken", taken)
 		}
 	})

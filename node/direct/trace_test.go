@@ -9,7 +9,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-func TestCommandsAreSpans(t *testing.T) {
+func TestGoCommandIsTracedAsAChildSpan(t *testing.T) {
 	t.Parallel()
 	r := newRepository(t)
 	r.commit(map[string]string{"go.mod": mod1}, "v1.0.0")

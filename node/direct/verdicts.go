@@ -9,14 +9,14 @@ import (
 
 // verdict is what a complaint means: what is to blame, and so whether the answer is final.
 type verdict struct {
-	reason cache.Reason
-	words  *regexp.Regexp
+	reason  cache.Reason
+	pattern *regexp.Regexp
 	// unsure is of what hosts say of a repository that is not there as of one that they hide.
-	unsure bool
+	ambiguous bool
 	// away is of a host that cannot be reached at all.
-	away bool
+	unreachable bool
 	// cure is for whoever runs this node, where that is where the trouble is. $1 is from words.
-	cure string
+	hint string
 }
 
 // verdicts has all complaints that are known: of the go command (1.26, cmd/go/internal/modfetch
@@ -25,7 +25,7 @@ type verdict struct {
 // chosen must not pass for a host's trouble, nor that for absence.
 var verdicts = []verdict{
 	// The author's, or a name that nothing has. No trouble on the way ends in these words.
-	{reason: cache.NotFound, words: anyOf(
+	{reason: cache.NotFound, pattern: anyOf(
 		`unknown revision `, `ambiguous revision `, `no matching versions for query`, `: no commits`,
 		`invalid module version`, `version "[^"]*" invalid`, `version \S+ is not canonical`, `resolves to version `,
 		`is missing module path`, ` has (post|non)-\S+ module path`, ` has malformed module path`, ` both have \.\.\.\S+ module paths`,
@@ -39,25 +39,25 @@ var verdicts = []verdict{
 	)},
 
 	// This node's.
-	{reason: cache.Broken, words: anyOf(`No user exists for uid (\d+)`), cure: "ssh requires a user name for UID $1 on this node: " +
+	{reason: cache.Broken, pattern: anyOf(`No user exists for uid (\d+)`), hint: "ssh requires a user name for UID $1 on this node: " +
 		"ask the proxy operator to add it to /etc/passwd or to use a token instead of the SSH key"},
-	{reason: cache.Broken, words: anyOf(
+	{reason: cache.Broken, pattern: anyOf(
 		`exec: "(\S+)": executable file not found`, `cannot run (\S+): No such file`, `\b(ssh|git|hg): (?:command )?not found`, `'(remote-\w+)' is not a git command`,
-	), cure: "$1$2$3$4 is not installed on this node; ask the proxy operator to install it"},
-	{reason: cache.Broken, words: anyOf(`[Nn]o space left on device`, `[Dd]isk quota exceeded`, `[Rr]ead-only file system`), cure: "this node cannot write to its --data-dir"},
-	{reason: cache.Broken, words: anyOf(
+	), hint: "$1$2$3$4 is not installed on this node; ask the proxy operator to install it"},
+	{reason: cache.Broken, pattern: anyOf(`[Nn]o space left on device`, `[Dd]isk quota exceeded`, `[Rr]ead-only file system`), hint: "this node cannot write to its --data-dir"},
+	{reason: cache.Broken, pattern: anyOf(
 		`[Tt]oo many open files`, `(unable to|cannot) fork`, `fork/exec \S+: resource temporarily unavailable`, `[Cc]annot allocate memory`,
-	), cure: "this node ran out of file descriptors, processes or memory; ask the proxy operator to raise its limits"},
-	{reason: cache.Broken, words: anyOf(`requires (go >= \S+) \(running`), cure: "this module is not in a git repository and requires $1 on this node; ask the proxy operator to upgrade Go"},
-	{reason: cache.Broken, words: anyOf(
+	), hint: "this node ran out of file descriptors, processes or memory; ask the proxy operator to raise its limits"},
+	{reason: cache.Broken, pattern: anyOf(`requires (go >= \S+) \(running`), hint: "this module is not in a git repository and requires $1 on this node; ask the proxy operator to upgrade Go"},
+	{reason: cache.Broken, pattern: anyOf(
 		`CONNECT tunnel failed`, `from proxy after CONNECT`, `Could not resolve proxy`, `proxyconnect tcp`, `Proxy Authentication Required`,
-	), cure: "this node cannot reach the host through its forward proxy (HTTPS_PROXY)"},
+	), hint: "this node cannot reach the host through its forward proxy (HTTPS_PROXY)"},
 
 	// A missing right.
-	{reason: cache.Denied, words: anyOf(notAllowed)},
-	{reason: cache.Denied, words: anyOf(hostUnknown), cure: "unknown SSH host key; ask the proxy operator to verify the output of 'ssh-keyscan HOST' " +
+	{reason: cache.Denied, pattern: anyOf(notAllowed)},
+	{reason: cache.Denied, pattern: anyOf(hostUnknown), hint: "unknown SSH host key; ask the proxy operator to verify the output of 'ssh-keyscan HOST' " +
 		"against the host's published keys and add it to known-hosts in the --credentials file or to ~/.ssh/known_hosts"},
-	{reason: cache.Denied, unsure: true, words: anyOf(
+	{reason: cache.Denied, ambiguous: true, pattern: anyOf(
 		`could not read (Username|Password)`, `terminal prompts disabled`, // nothing was shown: GitHub asks so for what is not there
 		`could not be found or you don't have permission`, `GitLab: The project you were looking for could not be found`, // GitLab
 		`TF401019`, `TF200016`, `do not have permissions? `, // Azure DevOps, Bitbucket Data Center
@@ -65,31 +65,31 @@ var verdicts = []verdict{
 		`does not exist or you do not have access`, `Cannot find repository`, // Gogs, Gitea, Forgejo
 		`DENIED by fallthru`, `access denied or repository not exported`, // gitolite, git daemon
 	)},
-	{reason: cache.Busy, words: anyOf(`429 Too Many Requests`, `returned error: 429`, `503 Service Unavailable`, `returned error: 503`, `HTTP Error (429|503)`, `[Rr]ate limit`)},
-	{reason: cache.Denied, words: anyOf(
+	{reason: cache.Busy, pattern: anyOf(`429 Too Many Requests`, `returned error: 429`, `503 Service Unavailable`, `returned error: 503`, `HTTP Error (429|503)`, `[Rr]ate limit`)},
+	{reason: cache.Denied, pattern: anyOf(
 		`Authentication failed`, `Permission denied (\(|, please try)`, `Too many authentication failures`, `Access denied`, `not authorized to`, `SAML SSO`,
 		`returned error: 40[13]`, `401 Unauthorized`, `403 Forbidden`, `HTTP Error 40[13]`, `authorization failed`, `http authorization required`,
 	)},
 
 	// Trouble.
-	{reason: cache.Slow, away: true, words: anyOf(`i/o timeout`, `onnection timed out`, `Timeout was reached`, `TLS handshake timeout`, `Operation timed out`)},
-	{reason: cache.Slow, words: anyOf(`timed out`, `deadline exceeded`, `Operation too slow`)},
-	{reason: cache.Broken, away: true, words: anyOf(
+	{reason: cache.Slow, unreachable: true, pattern: anyOf(`i/o timeout`, `onnection timed out`, `Timeout was reached`, `TLS handshake timeout`, `Operation timed out`)},
+	{reason: cache.Slow, pattern: anyOf(`timed out`, `deadline exceeded`, `Operation too slow`)},
+	{reason: cache.Broken, unreachable: true, pattern: anyOf(
 		`Could not resolve host`, `no such host`, `server misbehaving`, `onnection refused`, `Failed to connect`, `Couldn't connect`,
 		`is unreachable`, `No route to host`, `no route to host`, `onnection reset`, `Connection closed by `, `kex_exchange_identification`,
 	)},
-	{reason: cache.Broken, words: anyOf(
+	{reason: cache.Broken, pattern: anyOf(
 		`unexpected disconnect`, `early EOF`, `hung up unexpectedly`, `RPC failed`, `x509: `, `SSL certificate`, `certificate verif`, `tls: `, `TLS handshake`, `gnutls_handshake`,
 		`unexpected EOF`, `SSL_(ERROR|connect)`, `returned error: 5`, `HTTP Error 5`, `50\d (Internal Server Error|Bad Gateway|Gateway Time-?out)`,
 	)},
 
 	// Nobody's.
-	{reason: cache.Gone, words: anyOf(`410 Gone`, `returned error: 410`)},
-	{reason: cache.NotFound, words: anyOf(
+	{reason: cache.Gone, pattern: anyOf(`410 Gone`, `returned error: 410`)},
+	{reason: cache.NotFound, pattern: anyOf(
 		`404 Not Found`, `no go-import meta tag`, `XML syntax error`, `can't decode XML`, `go-get=1: (400|451) `, `returned error: 451`, `invalid pseudo-version`, `create zip: `, `zip file too large`,
 	)},
-	{reason: cache.NotFound, unsure: true, words: anyOf(`' not found`, `epository not found`, `returned error: 404`, `HTTP Error 404`, `does not appear to be a git repository`)},
-	{reason: cache.Denied, unsure: true, words: anyOf(`correct access rights`)}, // ssh has said no more
+	{reason: cache.NotFound, ambiguous: true, pattern: anyOf(`' not found`, `epository not found`, `returned error: 404`, `HTTP Error 404`, `does not appear to be a git repository`)},
+	{reason: cache.Denied, ambiguous: true, pattern: anyOf(`correct access rights`)}, // ssh has said no more
 }
 
 const (
@@ -99,21 +99,21 @@ const (
 	hostUnknown = "Host key verification failed"
 )
 
-func anyOf(words ...string) *regexp.Regexp { return regexp.MustCompile(strings.Join(words, "|")) }
+func anyOf(patterns ...string) *regexp.Regexp { return regexp.MustCompile(strings.Join(patterns, "|")) }
 
 // byHost are the lines of a complaint in which git passes on what the host has said.
-var byHost = regexp.MustCompile(`(?m)^\s*remote: .*$`)
+var remoteLines = regexp.MustCompile(`(?m)^\s*remote: .*$`)
 
 // judge returns what a complaint means. Nothing known is trouble.
-func judge(said string) verdict {
-	own := byHost.ReplaceAllString(said, "")
+func matchVerdict(output string) verdict {
+	local := remoteLines.ReplaceAllString(output, "")
 	for _, v := range verdicts {
-		text := said
-		if v.cure != "" { // a host may have such troubles, too
-			text = own
+		text := output
+		if v.hint != "" { // a host may have such troubles, too
+			text = local
 		}
-		if match := v.words.FindStringSubmatchIndex(text); match != nil {
-			v.cure = string(v.words.ExpandString(nil, v.cure, text, match))
+		if match := v.pattern.FindStringSubmatchIndex(text); match != nil {
+			v.hint = string(v.pattern.ExpandString(nil, v.hint, text, match))
 			return v
 		}
 	}

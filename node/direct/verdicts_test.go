@@ -19,29 +19,29 @@ import (
 // Who is to blame for what the go command, git, ssh and the hosts of repositories say. Each text
 // is judged for a public module, whose repository strangers are told not to exist, and for a
 // private one, for which this node has credentials.
-func TestVerdicts(t *testing.T) {
+func TestErrorOutputIsClassifiedForPublicAndPrivateModules(t *testing.T) {
 	t.Parallel()
 	const (
-		author, absent, right   = cache.NotFound, cache.NotFound, cache.Denied
-		broken, slow, busy, off = cache.Broken, cache.Slow, cache.Busy, cache.Gone
-		git                     = inClone
-		ssh                     = "\n\tfatal: Could not read from remote repository.\n\t\n\tPlease make sure you have the correct access rights\n\tand the repository exists."
-		discovery               = "unrecognized import path \"git.example.com/team/x\": "
+		invalid, absent, denied  = cache.NotFound, cache.NotFound, cache.Denied
+		broken, slow, busy, gone = cache.Broken, cache.Slow, cache.Busy, cache.Gone
+		git                      = inClone
+		ssh                      = "\n\tfatal: Could not read from remote repository.\n\t\n\tPlease make sure you have the correct access rights\n\tand the repository exists."
+		discovery                = "unrecognized import path \"git.example.com/team/x\": "
 	)
 	for _, test := range []struct {
-		said            string
+		output          string
 		public, private cache.Reason
 	}{
-		{"invalid version: go.mod is missing module path at revision v1.0.0", author, author},
-		{"invalid version: sub/go.mod has malformed module path \"503 Service Unavailable\" at revision sub/v1.0.0", author, author},
-		{"invalid version: go.mod has post-v1 module path \"git.example.com/team/x/v2\" at revision v1.0.0", author, author},
-		{"invalid version: git.example.com/team/x/v4/go.mod has non-.../v4 module path \"git.example.com/team/x/v5\" at revision v4.0.0", author, author},
-		{"invalid version: git.example.com/team/x/go.mod and .../v2/go.mod both have .../v2 module paths at revision v2.0.0", author, author},
-		{"invalid version: missing git.example.com/team/x/go.mod at revision 0123456789ab", author, author},
-		{"invalid version: missing git.example.com/team/x/go.mod and .../v2/go.mod at revision v2.0.0", author, author},
-		{"invalid version: module contains a go.mod file, so module path must match major version (\"git.example.com/team/x/v2\")", author, author},
+		{"invalid version: go.mod is missing module path at revision v1.0.0", invalid, invalid},
+		{"invalid version: sub/go.mod has malformed module path \"503 Service Unavailable\" at revision sub/v1.0.0", invalid, invalid},
+		{"invalid version: go.mod has post-v1 module path \"git.example.com/team/x/v2\" at revision v1.0.0", invalid, invalid},
+		{"invalid version: git.example.com/team/x/v4/go.mod has non-.../v4 module path \"git.example.com/team/x/v5\" at revision v4.0.0", invalid, invalid},
+		{"invalid version: git.example.com/team/x/go.mod and .../v2/go.mod both have .../v2 module paths at revision v2.0.0", invalid, invalid},
+		{"invalid version: missing git.example.com/team/x/go.mod at revision 0123456789ab", invalid, invalid},
+		{"invalid version: missing git.example.com/team/x/go.mod and .../v2/go.mod at revision v2.0.0", invalid, invalid},
+		{"invalid version: module contains a go.mod file, so module path must match major version (\"git.example.com/team/x/v2\")", invalid, invalid},
 		{"invalid version: +incompatible suffix not allowed: major version v1 is compatible", absent, absent},
-		{"create zip: a:b.go: malformed file path \"a:b.go\": invalid char ':'", author, author},
+		{"create zip: a:b.go: malformed file path \"a:b.go\": invalid char ':'", invalid, invalid},
 		{"create zip: write DIR/mod/x.tmp: no space left on device", broken, broken},
 		{"reading git.example.com/team/x/go.mod at revision v1.0.0: git fetch: fatal: early EOF", broken, broken},
 
@@ -54,36 +54,36 @@ func TestVerdicts(t *testing.T) {
 		{discovery + "import path does not begin with hostname", absent, absent},
 		{discovery + "reading https://git.example.com/team/x?go-get=1: 404 Not Found", absent, absent},
 		{discovery + "parse https://git.example.com/login?return_to=%2Fteam%2Fx: no go-import meta tags ()", absent, absent},
-		{discovery + "reading https://git.example.com/team/x?go-get=1: 410 Gone", off, off},
+		{discovery + "reading https://git.example.com/team/x?go-get=1: 410 Gone", gone, gone},
 		{discovery + "reading https://git.example.com/team/x?go-get=1: 500 Internal Server Error", broken, broken},
 		{git + "fatal: unable to access 'https://github.com/x/y/': The requested URL returned error: 451", absent, absent},
 
 		// GitHub
-		{git + "fatal: could not read Username for 'https://github.com': terminal prompts disabled\nConfirm the import path was entered correctly.", absent, right},
-		{git + "remote: Repository not found.\n\tfatal: repository 'https://github.com/x/y/' not found", absent, right},
-		{git + "ERROR: Repository not found." + ssh, absent, right},
-		{git + "remote: Invalid username or token. Password authentication is not supported for Git operations.\n\tfatal: Authentication failed for 'https://github.com/x/y/'", right, right},
-		{git + "remote: The 'x' organization has enabled or enforced SAML SSO. To access\n\tfatal: unable to access 'https://github.com/x/y/': The requested URL returned error: 403", right, right},
-		{git + "git@github.com: Permission denied (publickey)." + ssh, right, right},
+		{git + "fatal: could not read Username for 'https://github.com': terminal prompts disabled\nConfirm the import path was entered correctly.", absent, denied},
+		{git + "remote: Repository not found.\n\tfatal: repository 'https://github.com/x/y/' not found", absent, denied},
+		{git + "ERROR: Repository not found." + ssh, absent, denied},
+		{git + "remote: Invalid username or token. Password authentication is not supported for Git operations.\n\tfatal: Authentication failed for 'https://github.com/x/y/'", denied, denied},
+		{git + "remote: The 'x' organization has enabled or enforced SAML SSO. To access\n\tfatal: unable to access 'https://github.com/x/y/': The requested URL returned error: 403", denied, denied},
+		{git + "git@github.com: Permission denied (publickey)." + ssh, denied, denied},
 		// GitLab
-		{git + "remote: \n\tremote: ====\n\tremote: \n\tremote: ERROR: The project you were looking for could not be found or you don't have permission to view it.\n\tremote: " + ssh, absent, right},
-		{git + "remote: The project you were looking for could not be found or you don't have permission to view it.\n\tfatal: repository 'https://gitlab.com/x/y.git/' not found", absent, right},
-		{git + "remote: HTTP Basic: Access denied. The provided password or token is incorrect\n\tfatal: Authentication failed for 'https://gitlab.com/x/y.git/'", right, right},
+		{git + "remote: \n\tremote: ====\n\tremote: \n\tremote: ERROR: The project you were looking for could not be found or you don't have permission to view it.\n\tremote: " + ssh, absent, denied},
+		{git + "remote: The project you were looking for could not be found or you don't have permission to view it.\n\tfatal: repository 'https://gitlab.com/x/y.git/' not found", absent, denied},
+		{git + "remote: HTTP Basic: Access denied. The provided password or token is incorrect\n\tfatal: Authentication failed for 'https://gitlab.com/x/y.git/'", denied, denied},
 		// Azure DevOps
-		{git + "remote: TF401019: The Git repository with name or identifier y does not exist or you do not have permissions for the operation you are attempting." + ssh, absent, right},
-		{git + "remote: TF200016: The following project does not exist: x. Verify that the name of the project is correct." + ssh, absent, right},
+		{git + "remote: TF401019: The Git repository with name or identifier y does not exist or you do not have permissions for the operation you are attempting." + ssh, absent, denied},
+		{git + "remote: TF200016: The following project does not exist: x. Verify that the name of the project is correct." + ssh, absent, denied},
 		// Bitbucket
-		{git + "remote: You may not have access to this repository or it no longer exists in this workspace.\n\tfatal: Authentication failed for 'https://bitbucket.org/x/y'", absent, right},
-		{git + "remote: The requested repository either does not exist or you do not have access.\n\tfatal: unable to access 'https://bitbucket.org/x/y/': The requested URL returned error: 403", absent, right},
-		{git + "Repository not found\n\tThe requested repository does not exist, or you do not have permission to access it." + ssh, absent, right},
+		{git + "remote: You may not have access to this repository or it no longer exists in this workspace.\n\tfatal: Authentication failed for 'https://bitbucket.org/x/y'", absent, denied},
+		{git + "remote: The requested repository either does not exist or you do not have access.\n\tfatal: unable to access 'https://bitbucket.org/x/y/': The requested URL returned error: 403", absent, denied},
+		{git + "Repository not found\n\tThe requested repository does not exist, or you do not have permission to access it." + ssh, absent, denied},
 		// Gitea, Forgejo, Gogs, gitolite, git daemon, a bare server with SSH
-		{git + "Gitea: Cannot find repository: x/y" + ssh, absent, right},
-		{git + "Gitea: Unauthorized\n\tUser: 1:u with Key: 2:k is not authorized to read x/y." + ssh, right, right},
-		{git + "Gogs: Repository does not exist or you do not have access" + ssh, absent, right},
-		{git + "FATAL: R any y u DENIED by fallthru\n\t(or you mis-spelled the reponame)" + ssh, absent, right},
-		{git + "fatal: remote error: access denied or repository not exported: /y.git", absent, right},
-		{git + "fatal: '/x/y.git' does not appear to be a git repository" + ssh, absent, right},
-		{git + ssh, absent, right},
+		{git + "Gitea: Cannot find repository: x/y" + ssh, absent, denied},
+		{git + "Gitea: Unauthorized\n\tUser: 1:u with Key: 2:k is not authorized to read x/y." + ssh, denied, denied},
+		{git + "Gogs: Repository does not exist or you do not have access" + ssh, absent, denied},
+		{git + "FATAL: R any y u DENIED by fallthru\n\t(or you mis-spelled the reponame)" + ssh, absent, denied},
+		{git + "fatal: remote error: access denied or repository not exported: /y.git", absent, denied},
+		{git + "fatal: '/x/y.git' does not appear to be a git repository" + ssh, absent, denied},
+		{git + ssh, absent, denied},
 
 		// This node
 		{git + "No user exists for uid 123456" + ssh, broken, broken},
@@ -95,8 +95,8 @@ func TestVerdicts(t *testing.T) {
 		{git + "error: cannot fork to run index-pack: Resource temporarily unavailable", broken, broken},
 		{git + "fatal: unable to access 'https://x/': CONNECT tunnel failed, response 403", broken, broken},
 		{git + "fatal: unable to access 'https://x/': Received HTTP code 407 from proxy after CONNECT", broken, broken},
-		{git + "No ED25519 host key is known for x and you have requested strict checking.\n\tHost key verification failed." + ssh, right, right},
-		{"GOVCS disallows using svn for public git.example.com/team/x; see 'go help vcs'", right, right},
+		{git + "No ED25519 host key is known for x and you have requested strict checking.\n\tHost key verification failed." + ssh, denied, denied},
+		{"GOVCS disallows using svn for public git.example.com/team/x; see 'go help vcs'", denied, denied},
 
 		// The way and the host
 		{"unknown words", broken, broken},
@@ -114,22 +114,22 @@ func TestVerdicts(t *testing.T) {
 		{discovery + "https fetch: Get \"https://git.example.com/team/x?go-get=1\": net/http: TLS handshake timeout", slow, slow},
 	} {
 		for private, want := range map[string]cache.Reason{"": test.public, "git.example.com": test.private} {
-			d := complaining(t, test.said, func(cfg *direct.Config) {
+			d := failingDirect(t, test.output, func(cfg *direct.Config) {
 				cfg.Private, cfg.Credentials = private, token(t, private)
 				cfg.Status = func(_ context.Context, url string) (int, error) {
 					if url != "https://git.example.com/team/x" {
-						t.Errorf("%q: the page at %s was asked for", test.said, url)
+						t.Errorf("%q: the page at %s was asked for", test.output, url)
 					}
 					return 404, nil
 				}
 			})
 			_, err := fetch(t, d, "git.example.com/team/x/@v/v1.0.0.mod")
 			e, ok := errors.AsType[*cache.Error](err)
-			if strings.Contains(test.said, "remote: ") && ok && e.Source == "" {
-				t.Errorf("%q: a host's trouble passes for this node's: %v", test.said, err)
+			if strings.Contains(test.output, "remote: ") && ok && e.Source == "" {
+				t.Errorf("%q: a host's failure is attributed to this node: %v", test.output, err)
 			}
 			if !ok || e.Reason != want || strings.Contains(e.Text, "\n") || strings.Contains(e.Text, "/mod/cache/vcs") {
-				t.Errorf("private %q: %q: got %v (%v), want %v", private, test.said, err, cache.ReasonOf(err), want)
+				t.Errorf("private %q: %q: got %v (%v), want %v", private, test.output, err, cache.ReasonOf(err), want)
 			}
 		}
 	}
@@ -137,14 +137,14 @@ func TestVerdicts(t *testing.T) {
 
 // A host that asks a stranger for a login may have the repository; one that tells a stranger that
 // there is none hides none.
-func TestVerdictsWithoutCredentials(t *testing.T) {
+func TestDenialAndAbsenceAreDistinguishedWithoutCredentials(t *testing.T) {
 	t.Parallel()
 	const login, absent = "fatal: could not read Username for 'https://git.example.com'", "fatal: repository 'https://git.example.com/team/x/' not found"
 	for _, test := range []struct {
-		said, private string
-		page          int
-		want          cache.Reason
-		text          string
+		output, private string
+		page            int
+		want            cache.Reason
+		text            string
 	}{
 		{login, "git.example.com", 404, cache.Denied, "this node has no credentials"},
 		{login, "", 404, cache.NotFound, "add git.example.com/team to --private"},
@@ -152,7 +152,7 @@ func TestVerdictsWithoutCredentials(t *testing.T) {
 		{login, "", 0, cache.Denied, "add git.example.com/team to --private"},
 		{absent, "git.example.com", 404, cache.NotFound, "no credentials were sent"},
 	} {
-		d := complaining(t, inClone+test.said, func(cfg *direct.Config) {
+		d := failingDirect(t, inClone+test.output, func(cfg *direct.Config) {
 			cfg.Private = test.private
 			cfg.Status = func(context.Context, string) (int, error) {
 				if test.page == 0 {
@@ -163,23 +163,23 @@ func TestVerdictsWithoutCredentials(t *testing.T) {
 		})
 		_, err := fetch(t, d, "git.example.com/team/x/@v/list")
 		if cache.ReasonOf(err) != test.want || !strings.Contains(err.Error(), test.text) {
-			t.Errorf("private %q, page %d: %q: got %v (%v), want %v with %q", test.private, test.page, test.said, err, cache.ReasonOf(err), test.want, test.text)
+			t.Errorf("private %q, page %d: %q: got %v (%v), want %v with %q", test.private, test.page, test.output, err, cache.ReasonOf(err), test.want, test.text)
 		}
 	}
 }
 
 // Fills go on to another source where DNS knows no such host. Logins and our folders are not told.
-func TestHostThatDNSDoesNotKnowIsToldFromOneThatIsDown(t *testing.T) {
+func TestNonexistentHostIsDistinguishedFromAnUnreachableOne(t *testing.T) {
 	t.Parallel()
-	for said, unknown := range map[string]bool{
+	for output, unknown := range map[string]bool{
 		"unrecognized import path: https fetch: Get \"https://git.example.com/x?go-get=1\": dial tcp: lookup git.example.com: no such host":   true,
 		"git ls-remote in DIR/mod/cache/vcs/0a:\n\tfatal: unable to access 'https://u:hunter2@git.example.com/': Could not resolve host: git": true,
 		"unrecognized import path: https fetch: Get \"https://git.example.com/x?go-get=1\": dial tcp: lookup git.example.com: i/o timeout":    false,
 	} {
-		d := complaining(t, said, func(*direct.Config) {})
+		d := failingDirect(t, output, func(*direct.Config) {})
 		_, err := fetch(t, d, "git.example.com/team/x/@v/v1.0.0.mod")
 		if errors.Is(err, upstream.ErrNoHost) != unknown || strings.Contains(err.Error(), "hunter2") || strings.Contains(err.Error(), os.TempDir()) {
-			t.Errorf("%q: got %v, want that there is no such host: %v", said, err, unknown)
+			t.Errorf("%q: got %v, want that there is no such host: %v", output, err, unknown)
 		}
 	}
 }
@@ -188,7 +188,7 @@ func TestHostThatDNSDoesNotKnowIsToldFromOneThatIsDown(t *testing.T) {
 const inClone = "invalid version: git ls-remote -q --end-of-options origin in DIR/mod/cache/vcs/KEY: exit status 128:\n\t"
 
 // complaining returns a Direct whose go command says that of https://git.example.com/team/x.
-func complaining(t *testing.T, said string, change func(*direct.Config)) *direct.Direct {
+func failingDirect(t *testing.T, output string, change func(*direct.Config)) *direct.Direct {
 	t.Helper()
 	const remote = "https://git.example.com/team/x"
 	key := fmt.Sprintf("%x", sha256.Sum256([]byte("git3:"+remote)))
@@ -198,7 +198,7 @@ func complaining(t *testing.T, said string, change func(*direct.Config)) *direct
 		script(t, "cat "+file+" >&2; exit 1")(cfg)
 	})
 	info := filepath.Join(dir, "mod", "cache", "vcs", key+".info")
-	text := "go: git.example.com/team/x@v1.0.0: " + strings.NewReplacer("DIR", dir, "KEY", key).Replace(said)
+	text := "go: git.example.com/team/x@v1.0.0: " + strings.NewReplacer("DIR", dir, "KEY", key).Replace(output)
 	if err := errors.Join(os.MkdirAll(filepath.Dir(info), 0o755), os.Mkdir(filepath.Join(dir, "private"), 0o755), os.WriteFile(info, []byte("git3:"+remote), 0o600), os.WriteFile(file, []byte(text), 0o600)); err != nil {
 		t.Fatal(err)
 	}

@@ -26,42 +26,42 @@ type visit struct {
 	env      []string
 	modCache string
 	entry    *credentials.Entry // nil: there is none
-	login    bool               // the host is shown another one
+	hasLogin bool               // the host is shown another one
 	secrets  []string           // that must not be told
 }
 
 // visits is where visits have their folders.
-func (d *Direct) visits() string { return filepath.Join(d.cfg.Dir, "visits") }
+func (d *Direct) visitsDir() string { return filepath.Join(d.cfg.Dir, "visits") }
 
 // equip makes a visit for t. The caller ends it.
-func (d *Direct) equip(ctx context.Context, t target.Target) (*visit, error) {
-	dir, err := os.MkdirTemp(d.visits(), "")
+func (d *Direct) startVisit(ctx context.Context, t target.Target) (*visit, error) {
+	dir, err := os.MkdirTemp(d.visitsDir(), "")
 	if err != nil {
 		return nil, err
 	}
-	v := &visit{dir: dir, modCache: d.open()}
+	v := &visit{dir: dir, modCache: d.publicCache()}
 	v.env = append(v.env, "GIT_CONFIG_GLOBAL="+v.file("gitconfig"))
-	configured := d.cfg.Credentials.GitConfig(ctx)
+	operatorConfig := d.cfg.Credentials.GitConfig(ctx)
 	auth := "netrc"
-	if len(configured) > 0 && !strings.ContainsAny(d.work(), unreadable) {
-		auth += "; git " + d.work()
+	if len(operatorConfig) > 0 && !strings.ContainsAny(d.workDir(), unsafeInGOAUTH) {
+		auth += "; git " + d.workDir()
 	}
 	if e, ok := d.cfg.Credentials.For(ctx, t.Path); ok {
 		v.entry, v.modCache = &e, d.cacheOf(&e)
-		err = errors.Join(v.basic(), v.ssh())
+		err = errors.Join(v.writePassword(), v.writeSSH())
 	}
-	around := ""
-	if w := wayOf(ctx); w != nil {
-		v.env, around = append(v.env, w.environ()...), w.gitConfig()
+	proxyConfig := ""
+	if w := replayFrom(ctx); w != nil {
+		v.env, proxyConfig = append(v.env, w.environ()...), w.gitConfig()
 		v.modCache = cmp.Or(w.modCache, v.modCache)
 	}
-	err = errors.Join(err, v.write("gitconfig", around+v.gitConfig(d.cfg.CAFile, string(configured))))
+	err = errors.Join(err, v.write("gitconfig", proxyConfig+v.gitConfig(d.cfg.CAFile, string(operatorConfig))))
 	if err == nil && v.entry == nil {
-		err = errors.Join(v.decodeNetrc(d.cfg.Netrc), d.logins(ctx, t, v, len(configured) > 0))
+		err = errors.Join(v.decodeNetrc(d.cfg.Netrc), d.writeLogins(ctx, t, v, len(operatorConfig) > 0))
 	}
-	if d.cfg.Via != "" && !static.MatchString(t.Path) && !strings.ContainsAny(v.dir, unreadable) {
-		err = errors.Join(err, v.introduce(t, d.cfg.Via))
-		auth = printer() + " " + v.file("via") + "; " + auth
+	if d.cfg.Via != "" && !staticPath.MatchString(t.Path) && !strings.ContainsAny(v.dir, unsafeInGOAUTH) {
+		err = errors.Join(err, v.writeVia(t, d.cfg.Via))
+		auth = catCommand() + " " + v.file("via") + "; " + auth
 	}
 	v.env = append(v.env, "GOAUTH="+auth)
 	if err != nil {
@@ -72,7 +72,7 @@ func (d *Direct) equip(ctx context.Context, t target.Target) (*visit, error) {
 }
 
 // printer is the command that prints a file.
-func printer() string {
+func catCommand() string {
 	if runtime.GOOS == "windows" {
 		return "cmd /c type"
 	}
@@ -80,11 +80,11 @@ func printer() string {
 }
 
 // unreadable is what the go command cannot read in a path in GOAUTH.
-const unreadable = " \t\n;'\""
+const unsafeInGOAUTH = " \t\n;'\""
 
 // introduce writes what the go command adds to its requests to the host of a module: a Via header,
 // and the login for the host, which it would leave out then.
-func (v *visit) introduce(t target.Target, via string) error {
+func (v *visit) writeVia(t target.Target, via string) error {
 	site, _, _ := strings.Cut(t.Path, "/")
 	text := "https://" + site + "\n\nVia: " + via + "\n"
 	data, _ := os.ReadFile(v.file("netrc")) // it may be missing
@@ -95,7 +95,7 @@ func (v *visit) introduce(t target.Target, via string) error {
 }
 
 // leave ends a visit.
-func (d *Direct) leave(ctx context.Context, v *visit) {
+func (d *Direct) endVisit(ctx context.Context, v *visit) {
 	if err := os.RemoveAll(v.dir); err != nil {
 		d.log.ErrorContext(ctx, "failed to remove temporary credential files", "err", err)
 	}
@@ -110,12 +110,12 @@ func (v *visit) write(name, content string) error {
 // gitConfig is the configuration of git: what the operator has configured may overrule what is
 // before it. With an entry, git goes to the host that takes its key, and asks no credential
 // helpers of the operator, which would keep what they are told.
-func (v *visit) gitConfig(caFile, configured string) string {
+func (v *visit) gitConfig(caFile, operatorConfig string) string {
 	text := "[core]\n\tsshCommand = ssh -o BatchMode=yes -o ControlMaster=no\n"
 	if caFile != "" {
 		text += "[http]\n\tsslCAInfo = " + quoteGit(caFile) + "\n"
 	}
-	text += configured
+	text += operatorConfig
 	e := v.entry
 	if e == nil {
 		return text
@@ -136,12 +136,12 @@ func (v *visit) gitConfig(caFile, configured string) string {
 // basic makes the files for login and password: a netrc file for the go command, and for
 // git, which would send what that says by http, too, and to any port, one of its own.
 // The go command's home is the folder of the visit then, where no other netrc file is.
-func (v *visit) basic() error {
+func (v *visit) writePassword() error {
 	e := v.entry
 	if e.Password == "" {
 		return nil
 	}
-	v.hide(e.Login, e.Password)
+	v.addSecret(e.Login, e.Password)
 	var netrc, store strings.Builder
 	for _, host := range e.Hosts {
 		fmt.Fprintf(&netrc, "machine %s login %s password %s\n", host, e.Login, e.Password)
@@ -153,13 +153,13 @@ func (v *visit) basic() error {
 }
 
 // hide keeps a password out of what is told, in each form that it may take.
-func (v *visit) hide(login, password string) {
+func (v *visit) addSecret(login, password string) {
 	_, escaped, _ := strings.Cut(url.UserPassword(login, password).String(), ":")
 	v.secrets = append(v.secrets, password, escaped, url.QueryEscape(password), base64.StdEncoding.EncodeToString([]byte(login+":"+password)))
 }
 
 // ssh makes the files for an SSH key, which is offered to its host only.
-func (v *visit) ssh() error {
+func (v *visit) writeSSH() error {
 	e := v.entry
 	if e.SSHKey == "" {
 		return nil

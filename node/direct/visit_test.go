@@ -20,7 +20,7 @@ const (
 
 // guarded has credentials for two patterns, a netrc file and a git configuration whose
 // helper knows every host.
-func guarded(t *testing.T, goScript string) (*direct.Direct, string) {
+func directWithCredentials(t *testing.T, goScript string) (*direct.Direct, string) {
 	t.Helper()
 	dir := t.TempDir()
 	write := func(name, text string) string {
@@ -49,10 +49,10 @@ func guarded(t *testing.T, goScript string) (*direct.Direct, string) {
 }
 
 // ask has a go command run that does what the script says, and returns what it printed.
-func ask(t *testing.T, script, module string) string {
+func runScript(t *testing.T, script, module string) string {
 	t.Helper()
 	out := filepath.Join(t.TempDir(), "out")
-	d, dir := guarded(t, "{ "+script+"\n} > "+out+" 2>&1; echo '{\"Version\":\"v1.0.0\"}'")
+	d, dir := directWithCredentials(t, "{ "+script+"\n} > "+out+" 2>&1; echo '{\"Version\":\"v1.0.0\"}'")
 	mustFetch(t, d, module+"/@v/v1.0.0.info")
 	data, err := os.ReadFile(out)
 	if err != nil {
@@ -65,10 +65,10 @@ func ask(t *testing.T, script, module string) string {
 }
 
 // What git gets to know, asked as it asks itself.
-func TestGitAsksForCredentials(t *testing.T) {
+func TestGitGetsCredentialsOnlyForTheirPatternAndHosts(t *testing.T) {
 	t.Parallel()
 	const own, operators, nothing = "username=me\npassword=" + secret + "\n", "password=operators\n", "terminal prompts disabled"
-	for _, test := range []struct{ module, question, want string }{
+	for _, test := range []struct{ module, input, want string }{
 		{team, "protocol=https\nhost=git.example.com\npath=team/x.git\n", own},
 		{team, "protocol=https\nhost=src.example.com:8443\n", own},
 		{team + "/sub/v2", "protocol=https\nhost=git.example.com\n", own},
@@ -80,18 +80,18 @@ func TestGitAsksForCredentials(t *testing.T) {
 		{"git.example.com/ssh/x", "protocol=https\nhost=git.example.com\n", nothing},
 		{"public.example.com/team/x", "protocol=https\nhost=git.example.com\n", operators},
 	} {
-		got := ask(t, "printf '%b\\n' '"+test.question+"' | git credential fill", test.module)
+		got := runScript(t, "printf '%b\\n' '"+test.input+"' | git credential fill", test.module)
 		if !strings.Contains(got, test.want) || test.want != own && strings.Contains(got, "hunter2") {
-			t.Errorf("%s, asked for %q: got %q, want %q", test.module, test.question, got, test.want)
+			t.Errorf("%s, asked for %q: got %q, want %q", test.module, test.input, got, test.want)
 		}
 	}
 }
 
 // What git and the go command read, and that none of it is in an environment or a
 // command line.
-func TestFilesOfACommand(t *testing.T) {
+func TestSecretsArePassedOnlyInOwnerOnlyFiles(t *testing.T) {
 	t.Parallel()
-	environment := ask(t, "env; ls -ld \"$HOME\"; ls -l \"$HOME\"; git config http.sslCAInfo; cat /proc/$$/cmdline", team)
+	environment := runScript(t, "env; ls -ld \"$HOME\"; ls -l \"$HOME\"; git config http.sslCAInfo; cat /proc/$$/cmdline", team)
 	for _, want := range []string{"GOAUTH=netrc; git /", "drwx------", "/operator\n", "/netrc\n"} {
 		if !strings.Contains(environment, want) {
 			t.Errorf("%q is missing in\n%s", want, environment)
@@ -114,7 +114,7 @@ func TestFilesOfACommand(t *testing.T) {
 		{"eval $GIT_SSH_COMMAND -G other.example.com | grep identityfile", "git.example.com/ssh/x", "identityfile none\n"},
 		{"eval $GIT_SSH_COMMAND -G other.example.com | grep stricthost", "git.example.com/ssh/x", "stricthostkeychecking true\n"},
 	} {
-		if got := ask(t, test.script, test.module); !strings.HasPrefix(got, test.want) && !strings.Contains(got, test.want) {
+		if got := runScript(t, test.script, test.module); !strings.HasPrefix(got, test.want) && !strings.Contains(got, test.want) {
 			t.Errorf("%s for %s: got %q, want %q", test.script, test.module, got, test.want)
 		}
 	}
@@ -141,13 +141,13 @@ func TestGitReadsANetrcFileWithAByteOrderMark(t *testing.T) {
 
 // A host may tell a stranger something else than it tells after a login, so the go command signs
 // in at its first request, also by the operator's credential helper.
-func TestGoCommandKnowsTheLoginOfACredentialHelper(t *testing.T) {
+func TestGoCommandGetsTheLoginFromACredentialHelper(t *testing.T) {
 	t.Parallel()
 	r := &repository{t: t, home: t.TempDir()}
 	if err := os.WriteFile(r.config(), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	helper := r.configured("[credential \"https://git.example.com\"]\n\thelper = \"!f() { echo username=op; echo password=operators; }; f\"\n")
+	helper := r.withGitConfig("[credential \"https://git.example.com\"]\n\thelper = \"!f() { echo username=op; echo password=operators; }; f\"\n")
 	for _, test := range []struct{ module, netrc, want string }{
 		{"git.example.com/group/sub/x", "", "machine git.example.com login op password operators\n"},
 		{"git.example.com/group/sub/x", "machine other.example.com login a password b\n", "machine other.example.com login a password b\nmachine git.example.com login op password operators\n"},
@@ -172,10 +172,10 @@ func TestGoCommandKnowsTheLoginOfACredentialHelper(t *testing.T) {
 }
 
 // What a command says of credentials, and that it says none.
-func TestAdvice(t *testing.T) {
+func TestAuthenticationErrorsGiveAdviceWithoutSecrets(t *testing.T) {
 	t.Parallel()
 	const refused = "fatal: could not read Username for 'https://git.example.com': terminal prompts disabled"
-	for _, test := range []struct{ module, said, want string }{
+	for _, test := range []struct{ module, output, want string }{
 		{team, refused, "credentials for git.example.com/team in the --credentials file"},
 		{"git.example.com/other/x/y", refused, "add git.example.com/other with a token, password or SSH key to the --credentials file"},
 		{"public.example.com/x", refused, "if the module is private, ask the proxy operator to add public.example.com/x to --private"},
@@ -184,22 +184,22 @@ func TestAdvice(t *testing.T) {
 		{"git.example.com/other/x", "fatal: repository 'https://git.example.com/other/x/' not found", "not visible to this node's account"},
 		{team, "fatal: unable to access 'https://me:$(cat $NETRC)@git.example.com': The requested URL returned error: 403", "credentials for git.example.com/team"},
 	} {
-		d, dir := guarded(t, "echo \"example.com: "+test.said+" $(cat $HOME/store $HOME/netrc 2>/dev/null)\" >&2; exit 1")
+		d, dir := directWithCredentials(t, "echo \"example.com: "+test.output+" $(cat $HOME/store $HOME/netrc 2>/dev/null)\" >&2; exit 1")
 		_, err := fetch(t, d, test.module+"/@v/v1.0.0.info")
 		e, ok := errors.AsType[*cache.Error](err)
 		if !ok || !strings.Contains(e.Text, test.want) || len(e.Text) > 560 {
 			t.Errorf("%s: got %v, want %q in at most 560 bytes", test.module, err, test.want)
 		}
 		if strings.Contains(err.Error(), "hunter2") || strings.Contains(err.Error(), dir) {
-			t.Errorf("%s: the error tells %v", test.module, err)
+			t.Errorf("%s: the error reveals a secret or local path: %v", test.module, err)
 		}
 	}
 }
 
 // Earlier versions had one folder of clones for all, whatever had opened them.
-func TestSharedClonesGo(t *testing.T) {
+func TestSharedClonesFromOlderReleasesAreRemoved(t *testing.T) {
 	t.Parallel()
-	d, dir := guarded(t, "echo '{\"Version\":\"v1.0.0\"}'")
+	d, dir := directWithCredentials(t, "echo '{\"Version\":\"v1.0.0\"}'")
 	clone := filepath.Join(dir, "mod", "cache", "vcs", "0a")
 	for _, want := range []bool{false, true} { // not those of this version
 		if err := os.MkdirAll(clone, 0o700); err != nil {
@@ -209,14 +209,14 @@ func TestSharedClonesGo(t *testing.T) {
 		if _, err := os.Stat(clone); (err == nil) != want {
 			t.Errorf("the clone is there: %v, want %v", err == nil, want)
 		}
-		d = direct.New(direct.Config{Dir: dir, Go: programOf(t, "echo '{\"Version\":\"v1.0.0\"}'")})
+		d = direct.New(direct.Config{Dir: dir, Go: writeScript(t, "echo '{\"Version\":\"v1.0.0\"}'")})
 	}
 }
 
 // What a killed process has left goes before anything else is done.
-func TestLeftCredentials(t *testing.T) {
+func TestCredentialsLeftByAKilledProcessAreRemoved(t *testing.T) {
 	t.Parallel()
-	d, dir := guarded(t, "echo '{\"Version\":\"v1.0.0\"}'")
+	d, dir := directWithCredentials(t, "echo '{\"Version\":\"v1.0.0\"}'")
 	left := filepath.Join(dir, "visits", "killed")
 	if err := errors.Join(os.MkdirAll(left, 0o700), os.WriteFile(filepath.Join(left, "netrc"), []byte(secret), 0o600)); err != nil {
 		t.Fatal(err)

@@ -19,39 +19,41 @@ import (
 // way leads a go command to a place without the host that would name it. It is a forward proxy
 // on loopback: it answers ?go-get=1 in place of that host, which GOINSECURE has the go command ask by
 // http, and takes git to the repository, but not from a public module to the inner network.
-type way struct {
-	place
+type replayProxy struct {
+	location
 
-	private bool // the module is: its operator says where it may lead
-	lookup  func(ctx context.Context, host string) ([]string, error)
-	outer   *url.URL // the operator's own proxy to the repository; nil: there is none
-	server  *http.Server
-	addr    string
+	private       bool // the module is: its operator says where it may lead
+	lookup        func(ctx context.Context, host string) ([]string, error)
+	operatorProxy *url.URL // the operator's own proxy to the repository; nil: there is none
+	server        *http.Server
+	addr          string
 
 	modCache string // replaces the shared module cache if set
 }
 
-type wayKey struct{}
+type replayKey struct{}
 
-func withWay(ctx context.Context, w *way) context.Context { return context.WithValue(ctx, wayKey{}, w) }
+func withReplay(ctx context.Context, w *replayProxy) context.Context {
+	return context.WithValue(ctx, replayKey{}, w)
+}
 
 // wayOf returns the way that commands under ctx go, nil for that of the go command itself.
-func wayOf(ctx context.Context) *way {
-	w, _ := ctx.Value(wayKey{}).(*way)
+func replayFrom(ctx context.Context) *replayProxy {
+	w, _ := ctx.Value(replayKey{}).(*replayProxy)
 	return w
 }
 
-func (d *Direct) openWay(ctx context.Context, p place, private bool) (*way, error) {
+func (d *Direct) startReplay(ctx context.Context, p location, private bool) (*replayProxy, error) {
 	remote, err := url.Parse(p.URL)
 	if err != nil {
 		return nil, err
 	}
-	w := &way{place: p, private: private, lookup: d.cfg.LookupHost}
-	if w.outer, err = proxyIn(d.cfg.Env)(remote); err != nil {
+	w := &replayProxy{location: p, private: private, lookup: d.cfg.LookupHost}
+	if w.operatorProxy, err = proxyFromEnv(d.cfg.Env)(remote); err != nil {
 		return nil, err
 	}
 	if remote.Scheme == "ssh" { // which knows no proxy
-		if _, err := w.reach(ctx, remote.Hostname()); err != nil {
+		if _, err := w.resolve(ctx, remote.Hostname()); err != nil {
 			return nil, err
 		}
 	}
@@ -65,13 +67,13 @@ func (d *Direct) openWay(ctx context.Context, p place, private bool) (*way, erro
 	return w, nil
 }
 
-func (w *way) close() { _ = w.server.Close() }
+func (w *replayProxy) close() { _ = w.server.Close() }
 
 // proxyIn returns the function that chooses a forward proxy by the variables of an environment.
-func proxyIn(env []string) func(*url.URL) (*url.URL, error) {
+func proxyFromEnv(env []string) func(*url.URL) (*url.URL, error) {
 	values := map[string]string{}
-	for _, each := range env {
-		name, value, _ := strings.Cut(each, "=")
+	for _, kv := range env {
+		name, value, _ := strings.Cut(kv, "=")
 		if value != "" {
 			values[strings.ToUpper(name)] = value
 		}
@@ -81,7 +83,7 @@ func proxyIn(env []string) func(*url.URL) (*url.URL, error) {
 }
 
 // environ is what the go command and git need to go this way.
-func (w *way) environ() []string {
+func (w *replayProxy) environ() []string {
 	env := []string{"GOINSECURE=" + w.Root, "NO_PROXY=", "no_proxy="}
 	for _, name := range []string{"HTTP_PROXY", "HTTPS_PROXY", "http_proxy", "https_proxy"} {
 		env = append(env, name+"="+w.addr)
@@ -90,54 +92,54 @@ func (w *way) environ() []string {
 }
 
 // gitConfig has git keep to the operator's proxy.
-func (w *way) gitConfig() string {
-	if w.outer == nil {
+func (w *replayProxy) gitConfig() string {
+	if w.operatorProxy == nil {
 		return ""
 	}
-	return "[http]\n\tproxy = " + quoteGit(w.outer.String()) + "\n"
+	return "[http]\n\tproxy = " + quoteGit(w.operatorProxy.String()) + "\n"
 }
 
-func (w *way) ServeHTTP(to http.ResponseWriter, r *http.Request) {
+func (w *replayProxy) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 	site, _, _ := strings.Cut(w.Root, "/")
 	switch {
 	case r.Method == http.MethodConnect && r.URL.Hostname() != site:
-		w.connect(to, r)
+		w.connect(rw, r)
 	case r.Method == http.MethodGet && r.URL.Hostname() == site && r.URL.Query().Get("go-get") == "1":
-		fmt.Fprintf(to, "<meta name=\"go-import\" content=\"%s\">\n", html.EscapeString(strings.TrimSpace(strings.Join([]string{w.Root, "git", w.URL, w.Subdir}, " "))))
+		fmt.Fprintf(rw, "<meta name=\"go-import\" content=\"%s\">\n", html.EscapeString(strings.TrimSpace(strings.Join([]string{w.Root, "git", w.URL, w.Subdir}, " "))))
 	default:
-		http.Error(to, "requests to this host are blocked", http.StatusBadGateway)
+		http.Error(rw, "requests to this host are blocked", http.StatusBadGateway)
 	}
 }
 
 // connect joins git to the host of a repository.
-func (w *way) connect(to http.ResponseWriter, r *http.Request) {
-	addr, err := w.reach(r.Context(), r.URL.Hostname())
-	var there net.Conn
+func (w *replayProxy) connect(rw http.ResponseWriter, r *http.Request) {
+	addr, err := w.resolve(r.Context(), r.URL.Hostname())
+	var remote net.Conn
 	if err == nil {
-		there, err = (&net.Dialer{Timeout: 20 * time.Second}).DialContext(r.Context(), "tcp", net.JoinHostPort(addr, r.URL.Port()))
+		remote, err = (&net.Dialer{Timeout: 20 * time.Second}).DialContext(r.Context(), "tcp", net.JoinHostPort(addr, r.URL.Port()))
 	}
 	if err != nil {
-		http.Error(to, err.Error(), http.StatusBadGateway)
+		http.Error(rw, err.Error(), http.StatusBadGateway)
 		return
 	}
-	defer there.Close()
-	here, buffered, err := http.NewResponseController(to).Hijack()
+	defer remote.Close()
+	client, buffered, err := http.NewResponseController(rw).Hijack()
 	if err != nil {
 		return
 	}
-	defer here.Close()
-	_, _ = io.WriteString(here, "HTTP/1.1 200 OK\r\n\r\n")
+	defer client.Close()
+	_, _ = io.WriteString(client, "HTTP/1.1 200 OK\r\n\r\n")
 	go func() {
-		_, _ = io.Copy(there, buffered)
-		there.Close()
+		_, _ = io.Copy(remote, buffered)
+		remote.Close()
 	}()
-	_, _ = io.Copy(here, there)
+	_, _ = io.Copy(client, remote)
 }
 
-var errInner = errors.New("refusing to connect to a private address for a public module: if the module is private, add it to --private")
+var errInternalAddress = errors.New("refusing to connect to a private address for a public module: if the module is private, add it to --private")
 
 // reach returns an address of a host that the module may lead to.
-func (w *way) reach(ctx context.Context, host string) (string, error) {
+func (w *replayProxy) resolve(ctx context.Context, host string) (string, error) {
 	addrs, err := w.lookup(ctx, host)
 	if err != nil {
 		return "", err
@@ -147,12 +149,12 @@ func (w *way) reach(ctx context.Context, host string) (string, error) {
 			return addr, nil
 		}
 	}
-	return "", errInner
+	return "", errInternalAddress
 }
 
 // shared is the network of carriers (RFC 6598), which some companies use within.
-var shared = netip.MustParsePrefix("100.64.0.0/10") //nolint:gochecknoglobals // never written
+var sharedRange = netip.MustParsePrefix("100.64.0.0/10") //nolint:gochecknoglobals // never written
 
 func isPublic(ip netip.Addr) bool {
-	return ip.IsGlobalUnicast() && !ip.IsPrivate() && !shared.Contains(ip)
+	return ip.IsGlobalUnicast() && !ip.IsPrivate() && !sharedRange.Contains(ip)
 }

@@ -35,7 +35,7 @@ func (d *Direct) zip(ctx context.Context, t target.Target) (*upstream.Response, 
 			return nil, err
 		}
 		if f.Version != t.Version {
-			return nil, f.isOther()
+			return nil, f.nonCanonicalError()
 		}
 		if vcs := f.origin().VCS; vcs != "" && vcs != "git" {
 			break
@@ -58,7 +58,7 @@ func (d *Direct) zip(ctx context.Context, t target.Target) (*upstream.Response, 
 // origin is where a version comes from, as the go command says it.
 type origin struct{ VCS, URL, Subdir, Hash string }
 
-func (f *found) origin() (o origin) {
+func (f *moduleInfo) origin() (o origin) {
 	_ = json.Unmarshal(f.Origin, &o) // older go commands say nothing
 	return o
 }
@@ -72,20 +72,20 @@ func (d *Direct) download(ctx context.Context, t target.Target) (*upstream.Respo
 	}
 	defer d.discard(ctx, f)
 	if f.Version != t.Version {
-		return nil, f.isOther()
+		return nil, f.nonCanonicalError()
 	}
 	file, err := os.Open(f.Zip)
 	if err != nil {
-		return nil, internal("reading the downloaded file", err)
+		return nil, internalError("reading the downloaded file", err)
 	}
-	return zipped(file)
+	return zipResponse(file)
 }
 
 // discard removes the zip, which stays readable where it is open, and what was
 // unpacked of it.
-func (d *Direct) discard(ctx context.Context, f *found) {
+func (d *Direct) discard(ctx context.Context, f *moduleInfo) {
 	for _, name := range []string{f.Zip, strings.TrimSuffix(f.Zip, ".zip") + ".ziphash", f.Dir} {
-		if !d.below(name) {
+		if !d.inSandbox(name) {
 			continue
 		}
 		if err := os.RemoveAll(name); err != nil {
@@ -96,7 +96,7 @@ func (d *Direct) discard(ctx context.Context, f *found) {
 
 // archive makes the zip of a module from a clone, with the files that the go command would
 // pack (cmd/go/internal/modfetch, codeRepo.Zip), or returns errNoCommit.
-func (d *Direct) archive(ctx context.Context, t target.Target, f *found) (*upstream.Response, error) {
+func (d *Direct) archive(ctx context.Context, t target.Target, f *moduleInfo) (*upstream.Response, error) {
 	c, err := d.commit(ctx, t, f.origin())
 	if err != nil {
 		return nil, err
@@ -116,14 +116,14 @@ func (d *Direct) archive(ctx context.Context, t target.Target, f *found) (*upstr
 		return nil, err
 	}
 	if _, err := modzip.CheckFiles(files); err != nil {
-		return nil, &cache.Error{Reason: cache.NotFound, Source: source, Text: "the module contains files that the go command rejects: " + d.line(t, err.Error()), Err: err}
+		return nil, &cache.Error{Reason: cache.NotFound, Source: source, Text: "the module contains files that the go command rejects: " + d.summarize(t, err.Error()), Err: err}
 	}
 	return c.pack(ctx, files)
 }
 
 // moduleDir returns the folder of the module in the repository. That of a major version may
 // be a folder of that name (v2) where the go.mod is not in the folder before it.
-func (c *commit) moduleDir(ctx context.Context, f *found) (string, error) {
+func (c *commit) moduleDir(ctx context.Context, f *moduleInfo) (string, error) {
 	dir := f.origin().Subdir
 	_, major, _ := module.SplitPathVersion(c.t.Path)
 	if !strings.HasPrefix(major, "/") {
@@ -205,27 +205,27 @@ func (c *commit) pack(ctx context.Context, files []modzip.File) (*upstream.Respo
 	if err != nil {
 		return nil, err
 	}
-	err = modzip.Create(writer{ctx, file}, module.Version{Path: c.t.Path, Version: c.t.Version}, files)
+	err = modzip.Create(contextWriter{ctx, file}, module.Version{Path: c.t.Path, Version: c.t.Version}, files)
 	if err == nil {
 		_, err = file.Seek(0, io.SeekStart)
 	}
 	if err != nil {
 		_ = file.Close()
 		if ctx.Err() != nil {
-			err = c.d.ended(ctx)
+			err = c.d.contextError(ctx)
 		}
 		return nil, err
 	}
-	return zipped(file)
+	return zipResponse(file)
 }
 
 // writer writes until ctx is done.
-type writer struct {
+type contextWriter struct {
 	ctx context.Context //nolint:containedctx // x/mod/zip knows none
 	io.Writer
 }
 
-func (w writer) Write(p []byte) (int, error) {
+func (w contextWriter) Write(p []byte) (int, error) {
 	if err := w.ctx.Err(); err != nil {
 		return 0, err
 	}
@@ -233,7 +233,7 @@ func (w writer) Write(p []byte) (int, error) {
 }
 
 // zipped is the answer with a zip, which it closes where that is too large.
-func zipped(file *os.File) (*upstream.Response, error) {
+func zipResponse(file *os.File) (*upstream.Response, error) {
 	info, err := file.Stat()
 	if err == nil && info.Size() > upstream.Limit(target.Zip) {
 		err = errTooLarge
@@ -263,17 +263,17 @@ const attributes = "* -export-subst -export-ignore\n"
 
 // commit returns the commit that o names, or errNoCommit. The caller closes it.
 func (d *Direct) commit(ctx context.Context, t target.Target, o origin) (*commit, error) {
-	if !hash.MatchString(o.Hash) {
+	if !commitHash.MatchString(o.Hash) {
 		return nil, errNoCommit
 	}
-	dir, err := os.MkdirTemp(d.visits(), "")
+	dir, err := os.MkdirTemp(d.visitsDir(), "")
 	if err != nil {
 		return nil, err
 	}
 	c := &commit{d: d, t: t, hash: o.Hash, dir: dir}
 	c.env = append(append([]string{}, d.cfg.Env...),
 		"HOME="+dir, "XDG_CONFIG_HOME="+dir, "GIT_CONFIG_GLOBAL="+os.DevNull, "GIT_CONFIG_NOSYSTEM=1", "GIT_ATTR_NOSYSTEM=1",
-		"GIT_DIR="+dir, "GIT_OBJECT_DIRECTORY="+filepath.Join(d.clone(ctx, t.Path, o.URL), "objects"), "GIT_NO_REPLACE_OBJECTS=1", "LC_ALL=C")
+		"GIT_DIR="+dir, "GIT_OBJECT_DIRECTORY="+filepath.Join(d.cloneDir(ctx, t.Path, o.URL), "objects"), "GIT_NO_REPLACE_OBJECTS=1", "LC_ALL=C")
 	config := "[core]\n\tbare = true\n\trepositoryformatversion = 1\n"
 	if len(o.Hash) == 2*sha256.Size {
 		config += "[extensions]\n\tobjectformat = sha256\n"
@@ -291,7 +291,7 @@ func (d *Direct) commit(ctx context.Context, t target.Target, o origin) (*commit
 }
 
 // hash is a commit's, as git writes it.
-var hash = regexp.MustCompile(`^[0-9a-f]{40}([0-9a-f]{24})?$`)
+var commitHash = regexp.MustCompile(`^[0-9a-f]{40}([0-9a-f]{24})?$`)
 
 var errNoCommit = errors.New("commit not found in any clone")
 
@@ -308,10 +308,10 @@ func (c *commit) write(name, content string) error {
 }
 
 // git runs git. What it prints goes to a writer, and is too large a module beyond limit.
-func (c *commit) git(ctx context.Context, to io.Writer, limit int64, args ...string) error {
-	complaints, err := c.d.pipe(ctx, c.t, command{program: "git", args: args, env: c.env, to: to, limit: limit, beyond: errTooLarge})
+func (c *commit) git(ctx context.Context, stdout io.Writer, limit int64, args ...string) error {
+	stderr, err := c.d.pipe(ctx, c.t, command{program: "git", args: args, env: c.env, stdout: stdout, limit: limit, limitErr: errTooLarge})
 	if _, failed := errors.AsType[*exec.ExitError](err); failed {
-		return fmt.Errorf("git %s: %w: %s", args[0], err, strings.TrimSpace(complaints))
+		return fmt.Errorf("git %s: %w: %s", args[0], err, strings.TrimSpace(stderr))
 	}
 	return err
 }

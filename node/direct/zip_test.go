@@ -21,7 +21,7 @@ import (
 
 // varied is a repository with all that git can change on the way to an archive, and each
 // place in which a module can be. It returns those.
-func varied(r *repository) (modules []string) {
+func commitVariedModules(r *repository) (modules []string) {
 	for name, target := range map[string]string{"link": "a.bin", "sub/link": "../a.bin"} {
 		if err := errors.Join(os.MkdirAll(filepath.Dir(filepath.Join(r.dir, name)), 0o755), os.Symlink(target, filepath.Join(r.dir, name))); err != nil {
 			r.t.Fatal(err)
@@ -49,10 +49,10 @@ func varied(r *repository) (modules []string) {
 }
 
 // zipped is a module with the hash of its zip.
-type zipped struct{ Path, Version, Sum string }
+type moduleSum struct{ Path, Version, Sum string }
 
 // plain has the go command download modules by itself.
-func (r *repository) plain(modules []string) (all []zipped) {
+func (r *repository) goModDownload(modules []string) (all []moduleSum) {
 	r.t.Helper()
 	cmd := exec.CommandContext(r.t.Context(), "go", append([]string{"mod", "download", "-json"}, modules...)...)
 	cmd.Dir = r.t.TempDir()
@@ -62,7 +62,7 @@ func (r *repository) plain(modules []string) (all []zipped) {
 	}
 	out, err := cmd.Output()
 	for decoder := json.NewDecoder(bytes.NewReader(out)); err == nil; {
-		var got zipped
+		var got moduleSum
 		if err = decoder.Decode(&got); err == nil {
 			all = append(all, got)
 		}
@@ -88,7 +88,7 @@ func h1(t *testing.T, d *direct.Direct, module, version string) string {
 }
 
 // configured adds a text to the git configuration of a Direct.
-func (r *repository) configured(text string) func(*direct.Config) {
+func (r *repository) withGitConfig(text string) func(*direct.Config) {
 	r.t.Helper()
 	base, err := os.ReadFile(r.config())
 	name := filepath.Join(r.t.TempDir(), "gitconfig")
@@ -102,10 +102,10 @@ func (r *repository) configured(text string) func(*direct.Config) {
 	return func(cfg *direct.Config) { cfg.Credentials = c }
 }
 
-func TestZipIsThatOfPlainGoWhateverGitAndGoSay(t *testing.T) {
+func TestZipMatchesGoModDownloadWithAnyGitConfigOrGoVersion(t *testing.T) {
 	t.Parallel()
 	r := newRepository(t)
-	modules := varied(r)
+	modules := commitVariedModules(r)
 	template := t.TempDir()
 	attributes := filepath.Join(template, "info", "attributes")
 	config := "[filter \"lfs\"]\n\tsmudge = echo template\n[core]\n\tautocrlf = true\n"
@@ -120,15 +120,15 @@ func TestZipIsThatOfPlainGoWhateverGitAndGoSay(t *testing.T) {
 	)
 	nodes := map[string]func(*direct.Config){
 		"no configuration": nil,
-		"git-lfs":          r.configured(lfs),
-		"git-crypt":        r.configured(crypt),
-		"line endings":     r.configured("[core]\n\tautocrlf = true\n\teol = crlf\n\tsafecrlf = true\n"),
-		"attributes":       r.configured(fmt.Sprintf("[core]\n\tattributesFile = %q\n", attributes)),
-		"template":         r.configured(fmt.Sprintf("[init]\n\ttemplateDir = %q\n", template)),
-		"output":           r.configured("[color]\n\tui = always\n[column]\n\tui = always\n[log]\n\tshowSignature = true\n\tdate = relative\n[core]\n\tabbrev = 4\n"),
+		"git-lfs":          r.withGitConfig(lfs),
+		"git-crypt":        r.withGitConfig(crypt),
+		"line endings":     r.withGitConfig("[core]\n\tautocrlf = true\n\teol = crlf\n\tsafecrlf = true\n"),
+		"attributes":       r.withGitConfig(fmt.Sprintf("[core]\n\tattributesFile = %q\n", attributes)),
+		"template":         r.withGitConfig(fmt.Sprintf("[init]\n\ttemplateDir = %q\n", template)),
+		"output":           r.withGitConfig("[color]\n\tui = always\n[column]\n\tui = always\n[log]\n\tshowSignature = true\n\tdate = relative\n[core]\n\tabbrev = 4\n"),
 		"an older go":      script(t, older),
 	}
-	want := r.plain(modules)
+	want := r.goModDownload(modules)
 	for name, change := range nodes {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -166,11 +166,11 @@ func TestModuleThatNeedsANewerGoHasAZip(t *testing.T) {
 	t.Parallel()
 	r := newRepository(t)
 	root := map[string]string{"go.mod": "module " + repo + "\n\ngo 1.99\ntoolchain go1.99.1\n", "a.go": "package a\n"}
-	folder := map[string]string{"go.mod": "module " + repo + "/sub\n\ngo 1.99.3\n", "a.go": "package b\n"}
+	sub := map[string]string{"go.mod": "module " + repo + "/sub\n\ngo 1.99.3\n", "a.go": "package b\n"}
 	r.commit(root, "v1.0.0")
-	r.commit(map[string]string{"sub/go.mod": folder["go.mod"], "sub/a.go": folder["a.go"]}, "sub/v1.0.0")
+	r.commit(map[string]string{"sub/go.mod": sub["go.mod"], "sub/a.go": sub["a.go"]}, "sub/v1.0.0")
 	d, _ := newDirect(t, r, nil)
-	for path, files := range map[string]map[string]string{repo: root, repo + "/sub": folder} {
+	for path, files := range map[string]map[string]string{repo: root, repo + "/sub": sub} {
 		if got, want := h1(t, d, path, "v1.0.0"), hashOf(t, path+"@v1.0.0/", files); got != want {
 			t.Errorf("%s: got %s, want %s", path, got, want)
 		}
@@ -211,7 +211,7 @@ func TestRepositoryWithSHA256HashesHasAZip(t *testing.T) {
 	}
 }
 
-func TestZipIsMadeAfterItsCloneWasRemoved(t *testing.T) {
+func TestZipIsRebuiltAfterItsCloneIsRemoved(t *testing.T) {
 	t.Parallel()
 	r := newRepository(t)
 	r.commit(map[string]string{"go.mod": mod1, "a.go": "package repo\n"}, "v1.0.0")
@@ -231,7 +231,7 @@ func TestZipIsMadeAfterItsCloneWasRemoved(t *testing.T) {
 	}
 }
 
-func TestRepositoryThatNoGoCommandAcceptsIsAbsent(t *testing.T) {
+func TestZipWithFilesThatGoRejectsIsNotFound(t *testing.T) {
 	t.Parallel()
 	r := newRepository(t)
 	for i, test := range []struct{ file, content, want string }{

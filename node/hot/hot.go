@@ -43,10 +43,10 @@ const (
 	maxHot    = 256 // versions at a time
 
 	// settled is how long it takes to see what spreading over more ranks has brought.
-	settled = 2 * period
+	widenDelay = 2 * period
 	// forgotten is how long a version may not be asked for and still be hot: callers
 	// remember it for a minute.
-	forgotten = 2 * time.Minute
+	idleTimeout = 2 * time.Minute
 )
 
 // Nodes connects to the other nodes; *conns.Set does.
@@ -82,11 +82,11 @@ type Keys struct {
 
 	mu    sync.Mutex // guards changes of hot
 	swept time.Time
-	hot   atomic.Pointer[map[module.Version]*spread]
+	hot   atomic.Pointer[map[module.Version]*hotVersion]
 }
 
 // spread is a hot version.
-type spread struct {
+type hotVersion struct {
 	ranks int          // callers may spread it over
 	since time.Time    // when that was decided
 	last  atomic.Int64 // when it was asked for, in nanoseconds since 1970
@@ -101,7 +101,7 @@ func New(cfg Config) *Keys {
 		cfg: cfg, log: cfg.Logger, sketch: newSketch(time.Now()), pulls: pulls{queue: make(chan target.Target, maxPulls), known: map[string]time.Time{}},
 		pulled: to.Counters("ringmod_hot_pulls_total", "Pulls of hot objects from other nodes, by result (ok, failed).", "result", "ok", "failed"),
 	}
-	k.hot.Store(&map[module.Version]*spread{})
+	k.hot.Store(&map[module.Version]*hotVersion{})
 	to.Gauge("ringmod_hot_versions", "Number of hot module versions whose requests this node spreads over additional nodes.",
 		func() float64 { return float64(k.count()) })
 	return k
@@ -123,35 +123,35 @@ func (k *Keys) Sent(t target.Target, size int64) int {
 	}
 	key, now := t.Module(), time.Now()
 	load := k.sketch.add(key, size, now).load()
-	was := (*k.hot.Load())[key]
+	current := (*k.hot.Load())[key]
 	switch {
-	case was == nil && load <= 1:
+	case current == nil && load <= 1:
 		return 0
-	case was != nil:
-		was.last.Store(now.UnixNano())
+	case current != nil:
+		current.last.Store(now.UnixNano())
 	}
-	return k.judge(t, was, load, now)
+	return k.updateRanks(t, current, load, now)
 }
 
 // judge decides about a version that is hot or is to be.
-func (k *Keys) judge(t target.Target, was *spread, load float64, now time.Time) int {
+func (k *Keys) updateRanks(t target.Target, current *hotVersion, load float64, now time.Time) int {
 	next := k.cfg.View().Next()
-	replicas, most := next.ReplicaCount(k.cfg.Region), len(next.Ranks(k.cfg.Region, ring.OfTarget(t)))
-	if most <= replicas {
+	replicas, maxRanks := next.ReplicaCount(k.cfg.Region), len(next.Ranks(k.cfg.Region, ring.OfTarget(t)))
+	if maxRanks <= replicas {
 		return 0
 	}
-	if was == nil {
-		ranks := min(int(math.Ceil(load*float64(replicas))), most)
+	if current == nil {
+		ranks := min(int(math.Ceil(load*float64(replicas))), maxRanks)
 		return k.set(t.Module(), max(ranks, replicas+1), now)
 	}
-	all := load * float64(was.ranks) // what one node would have to do
-	switch wanted := min(int(math.Ceil(all)), most); {
-	case all < coolBelow*float64(replicas):
+	total := load * float64(current.ranks) // what one node would have to do
+	switch wanted := min(int(math.Ceil(total)), maxRanks); {
+	case total < coolBelow*float64(replicas):
 		return k.set(t.Module(), 0, now)
-	case wanted > was.ranks && now.Sub(was.since) >= settled:
+	case wanted > current.ranks && now.Sub(current.since) >= widenDelay:
 		return k.set(t.Module(), wanted, now)
 	default:
-		return min(was.ranks, most)
+		return min(current.ranks, maxRanks)
 	}
 }
 
@@ -164,17 +164,17 @@ func (k *Keys) set(key module.Version, ranks int, now time.Time) int {
 		return 0
 	}
 	k.swept = now
-	hot := make(map[module.Version]*spread, len(old)+1)
-	for other, each := range old {
-		if other != key && now.UnixNano()-each.last.Load() < int64(forgotten) {
-			hot[other] = each
+	hot := make(map[module.Version]*hotVersion, len(old)+1)
+	for other, v := range old {
+		if other != key && now.UnixNano()-v.last.Load() < int64(idleTimeout) {
+			hot[other] = v
 		}
 	}
 	if len(hot) >= maxHot {
 		ranks = 0
 	}
 	if ranks > 0 {
-		hot[key] = &spread{ranks: ranks, since: now}
+		hot[key] = &hotVersion{ranks: ranks, since: now}
 		hot[key].last.Store(now.UnixNano())
 	}
 	k.hot.Store(&hot)
@@ -185,8 +185,8 @@ func (k *Keys) set(key module.Version, ranks int, now time.Time) int {
 // count returns how many versions are hot.
 func (k *Keys) count() int {
 	n := 0
-	for _, each := range *k.hot.Load() {
-		if time.Now().UnixNano()-each.last.Load() < int64(forgotten) {
+	for _, v := range *k.hot.Load() {
+		if time.Now().UnixNano()-v.last.Load() < int64(idleTimeout) {
 			n++
 		}
 	}

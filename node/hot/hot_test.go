@@ -38,10 +38,10 @@ func newKeys(v *ring.View) *hot.Keys {
 
 // send asks for name at that rate per second, for a while, less what callers spread
 // to others, and returns what was said last.
-func send(k *hot.Keys, name target.Target, rate float64, size int64, lasts time.Duration) (fanout int) {
-	for end := time.Now().Add(lasts); time.Now().Before(end); {
-		now := rate * 2 / float64(max(2, fanout))
-		time.Sleep(time.Duration(float64(time.Second) / now))
+func send(k *hot.Keys, name target.Target, rate float64, size int64, duration time.Duration) (fanout int) {
+	for end := time.Now().Add(duration); time.Now().Before(end); {
+		localRate := rate * 2 / float64(max(2, fanout))
+		time.Sleep(time.Duration(float64(time.Second) / localRate))
 		fanout = k.Sent(name, size)
 	}
 	return fanout
@@ -50,12 +50,12 @@ func send(k *hot.Keys, name target.Target, rate float64, size int64, lasts time.
 func TestFanoutFollowsTheRate(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
-		name   string
-		nodes  int
-		rate   float64
-		size   int64
-		beside float64 // requests for another object, of 1 MiB
-		want   int
+		name      string
+		nodes     int
+		rate      float64
+		size      int64
+		otherRate float64 // requests for another object, of 1 MiB
+		want      int
 	}{
 		{"seldom", 6, 40, 1000, 0, 0},
 		{"often", 6, 60, 1000, 0, 3},
@@ -63,9 +63,9 @@ func TestFanoutFollowsTheRate(t *testing.T) {
 		{"very often", 6, 5000, 1000, 0, 5},
 		{"no spare rank", 2, 5000, 1000, 0, 0},
 		{"one spare rank", 3, 5000, 1000, 0, 3},
-		{"large, and all that is sent", 6, 10, 4 << 20, 0, 5},
+		{"large, all of the traffic", 6, 10, 4 << 20, 0, 5},
 		{"large, but seldom", 6, 1, 400 << 20, 0, 0},
-		{"a fifth of little", 6, 10, 100 << 10, 0, 0},
+		{"large share of little traffic", 6, 10, 100 << 10, 0, 0},
 		{"a small share", 6, 10, 1 << 20, 45, 0},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -73,13 +73,13 @@ func TestFanoutFollowsTheRate(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				k := newKeys(viewOf(t, test.nodes))
 				stop := make(chan struct{})
-				if test.beside > 0 {
+				if test.otherRate > 0 {
 					go func() {
 						for {
 							select {
 							case <-stop:
 								return
-							case <-time.After(time.Duration(float64(time.Second) / test.beside)):
+							case <-time.After(time.Duration(float64(time.Second) / test.otherRate)):
 								k.Sent(target.MustParse("example.com/other/@v/v1.0.0.zip"), 1<<20)
 							}
 						}
@@ -97,7 +97,7 @@ func TestFanoutFollowsTheRate(t *testing.T) {
 
 // When others help there is less to do here, which must not end the help; when fewer
 // ask, it ends.
-func TestFanoutLastsWhileItHelps(t *testing.T) {
+func TestFanoutPersistsUntilTheTotalLoadDrops(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		k, name := newKeys(viewOf(t, 6)), target.MustParse("example.com/m/@v/v1.0.0.info")
@@ -107,13 +107,13 @@ func TestFanoutLastsWhileItHelps(t *testing.T) {
 			}
 		}
 		if got := send(k, name, 5, 1000, 5*time.Second); got != 0 {
-			t.Errorf("when few ask: spread over %d ranks, want only the replicas", got)
+			t.Errorf("at a low rate: spread over %d ranks, want only the replicas", got)
 		}
 	})
 }
 
 // The files of a version are spread together, those of another one are not.
-func TestVersionsAreCountedApart(t *testing.T) {
+func TestFilesOfAVersionBecomeHotTogetherWithoutAffectingOthers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		k := newKeys(viewOf(t, 6))
@@ -135,31 +135,31 @@ func TestVersionsAreCountedApart(t *testing.T) {
 
 // fakeNodes hold what holds says, and are asked by TakeHot's owner.
 type fakeNodes struct {
-	t     *testing.T
-	holds []string // ids
-	gate  chan struct{}
+	t       *testing.T
+	holders []string // ids
+	gate    chan struct{}
 
-	mu    sync.Mutex
-	asked []string
-	took  map[string]int
-	panic bool
+	mu        sync.Mutex
+	requested []string
+	stored    map[string]int
+	panic     bool
 }
 
 func (f *fakeNodes) Usable(string) bool { return true }
 
 func (f *fakeNodes) Get(_ context.Context, id string, req cache.Request, _ wire.Options) (*cache.Object, error) {
 	if req.Mode != cache.Peek {
-		f.t.Errorf("%s is asked with mode %d, want Peek: nothing else is sure to fetch nothing", id, req.Mode)
+		f.t.Errorf("request to %s has mode %d, want Peek, the only mode that never fetches", id, req.Mode)
 	}
 	f.mu.Lock()
-	f.asked = append(f.asked, id)
+	f.requested = append(f.requested, id)
 	panics := f.panic
 	f.mu.Unlock()
 	<-f.gate
 	if panics {
 		panic("a bad answer")
 	}
-	if !slices.Contains(f.holds, id) {
+	if !slices.Contains(f.holders, id) {
 		return nil, &cache.Error{Reason: cache.NotCached}
 	}
 	return &cache.Object{Body: io.NopCloser(bytes.NewReader(nil))}, nil
@@ -168,11 +168,11 @@ func (f *fakeNodes) Get(_ context.Context, id string, req cache.Request, _ wire.
 func (f *fakeNodes) TakeHot(_ context.Context, t target.Target, obj *cache.Object) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.took[t.String()]++
+	f.stored[t.String()]++
 	return errors.Join(obj.Body.Close())
 }
 
-func TestSpareRanksGetCopies(t *testing.T) {
+func TestOnlySpareRanksWithinTheFanoutPullFromReplicas(t *testing.T) {
 	t.Parallel()
 	v := viewOf(t, 6)
 	name := target.MustParse("example.com/m/@v/v1.0.0.zip")
@@ -181,11 +181,11 @@ func TestSpareRanksGetCopies(t *testing.T) {
 		ranks = append(ranks, v.Member(i).ID)
 	}
 	for _, test := range []struct {
-		name  string
-		self  string
-		ranks int
-		holds []string
-		took  int
+		name    string
+		self    string
+		ranks   int
+		holders []string
+		stored  int
 	}{
 		{"a spare rank", ranks[2], 3, ranks[:2], 1},
 		{"the last one", ranks[4], 5, ranks[:2], 1},
@@ -199,7 +199,7 @@ func TestSpareRanksGetCopies(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				f := &fakeNodes{t: t, holds: test.holds, gate: make(chan struct{}), took: map[string]int{}}
+				f := &fakeNodes{t: t, holders: test.holders, gate: make(chan struct{}), stored: map[string]int{}}
 				k := hot.New(hot.Config{Self: test.self, Region: "eu", View: func() *ring.View { return v }, Nodes: f})
 				k.Use(f)
 				ctx, cancel := context.WithCancel(t.Context())
@@ -211,12 +211,12 @@ func TestSpareRanksGetCopies(t *testing.T) {
 				synctest.Wait()
 				close(f.gate)
 				synctest.Wait()
-				if got := f.took[name.String()]; got != test.took {
-					t.Errorf("%d copies taken, want %d (asked %q)", got, test.took, f.asked)
+				if got := f.stored[name.String()]; got != test.stored {
+					t.Errorf("%d copies taken, want %d (asked %q)", got, test.stored, f.requested)
 				}
-				for _, id := range f.asked {
+				for _, id := range f.requested {
 					if !slices.Contains(ranks[:2], id) {
-						t.Errorf("%s was asked, which is no replica", id)
+						t.Errorf("pulled from %s, which is not a replica", id)
 					}
 				}
 				cancel()
@@ -229,29 +229,29 @@ func TestSpareRanksGetCopies(t *testing.T) {
 }
 
 // What a node sends ends no more than the copy, which is not tried again at once.
-func TestBadAnswersEndOnlyThePull(t *testing.T) {
+func TestPanickingPullIsRetriedOnlyAfterADelay(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		v, name := viewOf(t, 6), target.MustParse("example.com/m/@v/v1.0.0.zip")
 		spare := v.Member(v.Next().Ranks("eu", ring.OfTarget(name))[2]).ID
-		f := &fakeNodes{t: t, gate: make(chan struct{}), took: map[string]int{}, panic: true}
+		f := &fakeNodes{t: t, gate: make(chan struct{}), stored: map[string]int{}, panic: true}
 		close(f.gate)
 		k := hot.New(hot.Config{Self: spare, Region: "eu", View: func() *ring.View { return v }, Nodes: f})
 		k.Use(f)
 		go func() { _ = k.Run(t.Context()) }()
-		ask := func() int {
+		miss := func() int {
 			k.Lacks(name, 5)
 			synctest.Wait()
-			return len(f.asked)
+			return len(f.requested)
 		}
-		if got := ask(); got != 2 {
+		if got := miss(); got != 2 {
 			t.Errorf("%d replicas were asked, want both", got)
 		}
-		if got := ask(); got != 2 {
+		if got := miss(); got != 2 {
 			t.Errorf("replicas were asked %d times, want a pause first", got)
 		}
 		time.Sleep(6 * time.Second)
-		if got := ask(); got != 4 {
+		if got := miss(); got != 4 {
 			t.Errorf("replicas were asked %d times, want once more each", got)
 		}
 	})
@@ -262,15 +262,15 @@ func BenchmarkSent(b *testing.B) {
 	for i := range 1000 {
 		names = append(names, target.MustParse(fmt.Sprintf("github.com/someone/something/v2/part%d/@v/v1.2.3.info", i)))
 	}
-	some := func() target.Target { return names[rand.IntN(len(names))] }
+	random := func() target.Target { return names[rand.IntN(len(names))] }
 	for _, bench := range []struct {
 		name string
 		view *ring.View // nil: nothing is hot
 		pick func() target.Target
 	}{
-		{"many", nil, some},
+		{"many", nil, random},
 		{"one", nil, func() target.Target { return names[0] }},
-		{"many hot", viewOf(b, 6), some},
+		{"many hot", viewOf(b, 6), random},
 		{"one hot", viewOf(b, 6), func() target.Target { return names[0] }},
 	} {
 		b.Run(bench.name, func(b *testing.B) {

@@ -18,10 +18,10 @@ import (
 )
 
 const (
-	pullers   = 2
-	maxPulls  = 256 // that wait
-	pullLimit = 5 * time.Minute
-	pullPause = 5 * time.Second // after one that failed
+	pullWorkers = 2
+	maxPulls    = 256 // that wait
+	pullTimeout = 5 * time.Minute
+	retryDelay  = 5 * time.Second // after one that failed
 )
 
 // pulls are the objects that are to be pulled, and those that failed lately.
@@ -47,7 +47,7 @@ func (p *pulls) end(t target.Target, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if delete(p.known, t.String()); err != nil {
-		p.known[t.String()] = time.Now().Add(pullPause)
+		p.known[t.String()] = time.Now().Add(retryDelay)
 	}
 }
 
@@ -67,9 +67,9 @@ func (k *Keys) Lacks(t target.Target, ranks int) {
 
 // Run pulls what is lacking until ctx is done.
 func (k *Keys) Run(ctx context.Context) error {
-	var all sync.WaitGroup
-	for range pullers {
-		all.Go(func() {
+	var wg sync.WaitGroup
+	for range pullWorkers {
+		wg.Go(func() {
 			for {
 				select {
 				case <-ctx.Done():
@@ -80,7 +80,7 @@ func (k *Keys) Run(ctx context.Context) error {
 			}
 		})
 	}
-	all.Wait()
+	wg.Wait()
 	return nil
 }
 
@@ -97,7 +97,7 @@ func (k *Keys) pull(ctx context.Context, t target.Target) {
 	}
 	rand.Shuffle(len(ids), func(i, j int) { ids[i], ids[j] = ids[j], ids[i] })
 	_, err := fanout.Any(ctx, ids, fanout.Call[struct{}]{
-		Timeout: pullLimit, Logger: k.log,
+		Timeout: pullTimeout, Logger: k.log,
 		Remote: func(ctx context.Context, _ grpc.ClientConnInterface, id string) (struct{}, error) {
 			obj, err := k.cfg.Nodes.Get(ctx, id, cache.Request{Target: t, Mode: cache.Peek, Hops: 1}, wire.Options{})
 			if err == nil {

@@ -24,9 +24,9 @@ const (
 // sketch counts requests and bytes of versions, of which it knows none by name: the
 // least of a version's places is what it has, or a little more.
 type sketch struct {
-	start time.Time
-	seed  maphash.Seed
-	now   atomic.Int64 // number of the window that counts
+	start   time.Time
+	seed    maphash.Seed
+	current atomic.Int64 // number of the window that counts
 	// windows are this one, the one before and the next one, which is empty.
 	windows [3]window
 }
@@ -39,13 +39,13 @@ type window struct {
 func newSketch(now time.Time) *sketch { return &sketch{start: now, seed: maphash.MakeSeed()} }
 
 // use is how much a version was asked for within a period.
-type use struct {
+type usage struct {
 	requests, bytes float64 // within the last period
 	share           float64 // of all bytes of the period before
 }
 
 // load returns how much that is of what makes a version hot.
-func (u use) load() float64 {
+func (u usage) load() float64 {
 	seconds := period.Seconds()
 	load := u.requests / seconds / maxRate
 	if u.requests/seconds >= minRate && u.bytes/seconds >= minBytes {
@@ -55,40 +55,40 @@ func (u use) load() float64 {
 }
 
 // add counts a request for a version, of size bytes.
-func (s *sketch) add(key module.Version, size int64, at time.Time) use {
-	passed := at.Sub(s.start)
-	number := int64(passed / period)
+func (s *sketch) add(key module.Version, size int64, at time.Time) usage {
+	elapsed := at.Sub(s.start)
+	number := int64(elapsed / period)
 	s.roll(number)
-	now, before := &s.windows[number%3], &s.windows[(number+2)%3]
-	one := 1<<requestShift | uint64(max(size, 0))&bytesMask
+	cur, prev := &s.windows[number%3], &s.windows[(number+2)%3]
+	delta := 1<<requestShift | uint64(max(size, 0))&bytesMask
 	h := maphash.Comparable(s.seed, key)
-	place, step := uint32(h), uint32(h>>32)|1
-	least, old := ^uint64(0), ^uint64(0)
+	pos, step := uint32(h), uint32(h>>32)|1
+	curMin, prevMin := ^uint64(0), ^uint64(0)
 	for row := range rows {
-		at := place & (width - 1)
-		least = min(least, now.counts[row][at].Add(one))
-		old = min(old, before.counts[row][at].Load())
-		place += step
+		col := pos & (width - 1)
+		curMin = min(curMin, cur.counts[row][col].Add(delta))
+		prevMin = min(prevMin, prev.counts[row][col].Load())
+		pos += step
 	}
-	rest := 1 - float64(passed%period)/float64(period) // of the window before that still counts
-	u := use{
-		requests: float64(least>>requestShift) + rest*float64(old>>requestShift),
-		bytes:    float64(least&bytesMask) + rest*float64(old&bytesMask),
+	prevWeight := 1 - float64(elapsed%period)/float64(period) // of the window before that still counts
+	u := usage{
+		requests: float64(curMin>>requestShift) + prevWeight*float64(prevMin>>requestShift),
+		bytes:    float64(curMin&bytesMask) + prevWeight*float64(prevMin&bytesMask),
 	}
-	if all := before.sent.Load(); all > 0 {
-		u.share = float64(old&bytesMask) / float64(all)
+	if total := prev.sent.Load(); total > 0 {
+		u.share = float64(prevMin&bytesMask) / float64(total)
 	}
 	return u
 }
 
 // roll begins the window of that number, if it has not begun.
 func (s *sketch) roll(number int64) {
-	for was := s.now.Load(); was < number; was = s.now.Load() {
-		if !s.now.CompareAndSwap(was, number) {
+	for prev := s.current.Load(); prev < number; prev = s.current.Load() {
+		if !s.current.CompareAndSwap(prev, number) {
 			continue
 		}
-		if number == was+1 {
-			s.windows[was%3].close()
+		if number == prev+1 {
+			s.windows[prev%3].close()
 		} else { // nothing was asked for a whole period
 			s.windows[number%3].clear()
 			s.windows[(number+2)%3].clear()

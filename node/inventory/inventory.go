@@ -67,10 +67,10 @@ func (i *Inventory) Versions(ctx context.Context, n modname.Name) (versions []st
 }
 
 func (i *Inventory) versions(ctx context.Context, prefix string, wanted func(target.Target) bool) (versions []string, more bool, err error) {
-	var arriving []string
+	var unwritten []string
 	for _, name := range i.pending(prefix) {
 		if t, err := target.Parse(name); err == nil && !t.Kind.Sumdb() && wanted(t) {
-			arriving = append(arriving, t.Module().String())
+			unwritten = append(unwritten, t.Module().String())
 		}
 	}
 	last := module.Version{}
@@ -86,8 +86,8 @@ func (i *Inventory) versions(ctx context.Context, prefix string, wanted func(tar
 		}
 		return !more
 	})
-	versions, others := Merge(versions, arriving)
-	return versions, more || others, err
+	versions, truncated := Merge(versions, unwritten)
+	return versions, more || truncated, err
 }
 
 // Version is what is held of a version.
@@ -162,8 +162,8 @@ func (i *Inventory) Near(ctx context.Context, n modname.Name) ([]modname.Name, e
 			}
 		}
 		err = i.disk.Modules(ctx, func(escaped string) bool {
-			path, bad := module.UnescapePath(escaped)
-			return bad != nil || yield(modname.Name{Path: path})
+			path, unescapeErr := module.UnescapePath(escaped)
+			return unescapeErr != nil || yield(modname.Name{Path: path})
 		})
 	}, MostNear)
 	return near, err

@@ -31,7 +31,7 @@ func newInventory(t *testing.T, names ...string) *inventory.Inventory {
 	return inventory.New(d)
 }
 
-func TestInventory(t *testing.T) {
+func TestInventoryListsCachedVersionsAndSuggestsSimilarNames(t *testing.T) {
 	t.Parallel()
 	i := newInventory(
 		t, "example.com/!m/@v/v1.0.0.info", "example.com/!m/@v/v1.0.0.zip", "example.com/!m/@v/v1.0.0-rc.1.zip", "example.com/!m/@v/v1.10.0.mod",
@@ -55,8 +55,8 @@ func TestInventory(t *testing.T) {
 		}
 		near, err := i.Near(t.Context(), n)
 		var names []string
-		for _, like := range near {
-			names = append(names, strings.TrimPrefix(like.String(), "example.com/"))
+		for _, similar := range near {
+			names = append(names, strings.TrimPrefix(similar.String(), "example.com/"))
 		}
 		if err != nil || strings.Join(names, " ") != row.near {
 			t.Errorf("%s: near are %q, %v, want %q", n, names, err, row.near)
@@ -83,7 +83,7 @@ func TestInventory(t *testing.T) {
 }
 
 // What was just fetched is held, though it may not be on the disk yet.
-func TestInventoryKnowsWhatIsOnItsWay(t *testing.T) {
+func TestVersionsIncludesPendingWrites(t *testing.T) {
 	t.Parallel()
 	i := newInventory(t, "example.com/m/@v/v1.0.0.mod")
 	i.Use(func(prefix string) []string {
@@ -98,7 +98,7 @@ func TestInventoryKnowsWhatIsOnItsWay(t *testing.T) {
 	}
 }
 
-func TestMergeIsBounded(t *testing.T) {
+func TestMergeDeduplicatesAndTruncates(t *testing.T) {
 	t.Parallel()
 	var one, two []string
 	for i := range inventory.Most {

@@ -11,8 +11,8 @@ import (
 // Anti-entropy ignores unreachable partners once the process has run for 15 s, so a node that was
 // blocked for longer than lateAdmission may seem to lack nothing. It waits recompare for a new round.
 const (
-	lateAdmission = 10 * time.Second
-	recompare     = 2 * wakeEvery
+	lateAdmission  = 10 * time.Second
+	recompareDelay = 2 * compareInterval
 )
 
 // admission tracks whether a Joining node can reach the cluster.
@@ -41,8 +41,8 @@ func (l *Life) admitted(ctx context.Context) bool {
 		l.admission.blockedFor = time.Since(l.started)
 		return false
 	}
-	if l.admission.blockedFor > lateAdmission && l.sinceAdmitted() < recompare && len(l.sources()) > 0 {
-		l.compare()
+	if l.admission.blockedFor > lateAdmission && l.sinceAdmitted() < recompareDelay && len(l.sources()) > 0 {
+		l.requestCompare()
 		return false
 	}
 	return true

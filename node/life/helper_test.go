@@ -39,9 +39,9 @@ type proc struct {
 	*life.Life
 
 	w      *world
-	copies *copies
-	saved  *state
-	end    func()
+	copies *fakeCopies
+	saved  *memState
+	stop   func()
 	done   chan struct{}
 }
 
@@ -52,7 +52,7 @@ func inBubble(t *testing.T, f func(w *world)) {
 		w := &world{t: t, net: membertest.New(1), all: map[string]*proc{}}
 		defer func() {
 			for _, p := range w.all {
-				p.end()
+				p.stop()
 			}
 			time.Sleep(time.Minute) // for the timers of memberlist
 		}()
@@ -61,9 +61,9 @@ func inBubble(t *testing.T, f func(w *world)) {
 }
 
 // start runs node n at its address; all know the first.
-func (w *world) start(n int, c *copies) *proc { return w.startSaved(n, c, &state{}) }
+func (w *world) start(n int, c *fakeCopies) *proc { return w.startSaved(n, c, &memState{}) }
 
-func (w *world) startSaved(n int, c *copies, saved *state) *proc {
+func (w *world) startSaved(n int, c *fakeCopies, saved *memState) *proc {
 	w.t.Helper()
 	gossip := netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(n)}), 8083)
 	transport, err := w.net.Listen(gossip)
@@ -84,7 +84,7 @@ func (w *world) startSaved(n int, c *copies, saved *state) *proc {
 	}
 	c.view = p.Membership.View
 	p.Life = life.New(life.Config{
-		Membership: p.Membership, Conns: conns{w}, Copies: c, Streams: c.running, OnReady: c.ready,
+		Membership: p.Membership, Conns: conns{w}, Copies: c, Streams: c.running, OnReady: c.onReady,
 	})
 	ctx, cancel := context.WithCancel(w.t.Context())
 	var running sync.WaitGroup
@@ -93,7 +93,7 @@ func (w *world) startSaved(n int, c *copies, saved *state) *proc {
 		defer close(p.done)
 		_ = p.Life.Run(ctx)
 	})
-	p.end = func() {
+	p.stop = func() {
 		cancel()
 		running.Wait()
 	}
@@ -103,26 +103,26 @@ func (w *world) startSaved(n int, c *copies, saved *state) *proc {
 }
 
 // copies say what a test wants of a node's data.
-type copies struct {
+type fakeCopies struct {
 	view   func() *ring.View
 	region string // of the node; "" means eu
 
-	mu      sync.Mutex
-	known   bool
-	missing int64 // of 1000 bytes
-	left    int64
-	streams int
-	wakes   int
-	told    []bool // whether the node is ready
+	mu         sync.Mutex
+	known      bool
+	missing    int64 // of 1000 bytes
+	left       int64
+	streams    int
+	wakes      int
+	readyCalls []bool // whether the node is ready
 }
 
-func (c *copies) set(change func(c *copies)) {
+func (c *fakeCopies) set(change func(c *fakeCopies)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	change(c)
 }
 
-func (c *copies) Progress() (antientropy.Progress, bool) {
+func (c *fakeCopies) Progress() (antientropy.Progress, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	parts := 0
@@ -132,48 +132,50 @@ func (c *copies) Progress() (antientropy.Progress, bool) {
 	return antientropy.Progress{Missing: c.missing, Total: 1000, Partitions: parts}, c.known
 }
 
-func (c *copies) Left() (objects, bytes int64, known bool) {
+func (c *fakeCopies) Left() (objects, bytes int64, known bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.left, 100 * c.left, c.known
 }
 
-func (c *copies) Wake() { c.set(func(c *copies) { c.wakes++ }) }
+func (c *fakeCopies) Wake() { c.set(func(c *fakeCopies) { c.wakes++ }) }
 
-func (c *copies) running() int {
+func (c *fakeCopies) running() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.streams
 }
 
 // ready is told whether the node is ready.
-func (c *copies) ready(now bool) { c.set(func(c *copies) { c.told = append(c.told, now) }) }
+func (c *fakeCopies) onReady(ready bool) {
+	c.set(func(c *fakeCopies) { c.readyCalls = append(c.readyCalls, ready) })
+}
 
 // want checks what was told so far.
-func (c *copies) want(t *testing.T, told ...bool) {
+func (c *fakeCopies) checkReadyCalls(t *testing.T, want ...bool) {
 	t.Helper()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !slices.Equal(c.told, told) {
-		t.Errorf("told to be ready: %v, want %v", c.told, told)
+	if !slices.Equal(c.readyCalls, want) {
+		t.Errorf("OnReady calls: %v, want %v", c.readyCalls, want)
 	}
 }
 
-func all() *copies { return &copies{known: true} }
+func fullyReplicated() *fakeCopies { return &fakeCopies{known: true} }
 
 // state keeps what a data folder would.
-type state struct {
+type memState struct {
 	mu    sync.Mutex
 	saved member.Saved
 }
 
-func (s *state) Load() (member.Saved, error) {
+func (s *memState) Load() (member.Saved, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.saved, nil
 }
 
-func (s *state) Save(saved member.Saved) error {
+func (s *memState) Save(saved member.Saved) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.saved = saved
@@ -205,7 +207,7 @@ func (c conn) Invoke(_ context.Context, method string, _, reply any, _ ...grpc.C
 }
 
 // is waits until every process that runs sees the node in that state.
-func (w *world) is(id string, want ring.State, limit time.Duration) time.Duration {
+func (w *world) awaitState(id string, want ring.State, limit time.Duration) time.Duration {
 	w.t.Helper()
 	start := time.Now()
 	for {

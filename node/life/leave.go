@@ -14,10 +14,10 @@ import (
 // changes nothing but how long streams that run may take to finish once
 // everything has been handed over; 0 means 30 s. The error matches ErrLast, or says
 // that the state could not be written.
-func (l *Life) Drain(ctx context.Context, streams time.Duration) error {
+func (l *Life) Drain(ctx context.Context, timeout time.Duration) error {
 	l.mu.Lock()
-	if streams > 0 {
-		l.patience = streams
+	if timeout > 0 {
+		l.streamTimeout = timeout
 	}
 	l.mu.Unlock()
 	if l.isLeaving() {
@@ -26,9 +26,9 @@ func (l *Life) Drain(ctx context.Context, streams time.Duration) error {
 	if !l.hasSuccessor() {
 		return ErrLast
 	}
-	l.moving.Lock()
+	l.stateMu.Lock()
 	err := l.cfg.Membership.SetState(ctx, ring.Leaving)
-	l.moving.Unlock()
+	l.stateMu.Unlock()
 	if err != nil {
 		return err
 	}
@@ -67,7 +67,7 @@ func (l *Life) Handover() (Handover, error) {
 }
 
 // leave goes when everything has been handed over, and tells whether it has.
-func (l *Life) leave(ctx context.Context) bool {
+func (l *Life) tryLeave(ctx context.Context) bool {
 	before, _ := l.Handover()
 	done := l.handedOver()
 	h, _ := l.Handover()
@@ -75,7 +75,7 @@ func (l *Life) leave(ctx context.Context) bool {
 		l.log.WarnContext(ctx, "drain is waiting", "reason", h.Waiting)
 	}
 	if !done {
-		l.compare()
+		l.requestCompare()
 		return false
 	}
 	l.log.InfoContext(ctx, "handover complete", "declined", h.Declined, "lost", h.Lost)
@@ -101,7 +101,7 @@ func (l *Life) hasSuccessor() bool {
 
 // handedOver updates the progress of the drain, and reports whether the node may leave.
 func (l *Life) handedOver() bool {
-	if !l.current() {
+	if !l.viewIsCurrent() {
 		return false
 	}
 	objects, bytes, known := int64(0), int64(0), true
@@ -118,7 +118,7 @@ func (l *Life) handedOver() bool {
 	l.handover.Waiting, l.handover.Declined, l.handover.Lost = waiting, declined, lost
 	if known {
 		l.handover.Known, l.handover.Objects, l.handover.Bytes = true, objects, bytes
-		l.most = max(l.most, bytes)
+		l.peakBytes = max(l.peakBytes, bytes)
 	}
 	return known && objects == 0
 }
@@ -126,11 +126,11 @@ func (l *Life) handedOver() bool {
 // finishStreams waits until no stream runs, but not for ever.
 func (l *Life) finishStreams(ctx context.Context) {
 	l.mu.Lock()
-	limit := l.patience
+	limit := l.streamTimeout
 	l.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	tick := time.NewTicker(shortLook)
+	tick := time.NewTicker(fastPollInterval)
 	defer tick.Stop()
 	for l.cfg.Streams() > 0 {
 		select {

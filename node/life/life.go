@@ -46,17 +46,17 @@ import (
 
 // Times and shares.
 const (
-	joinPatience  = 3 * time.Second  // without an answer of a seed, before a node that joins is on its own
-	seedPatience  = 15 * time.Second // and before it is ready: the first of a cluster has no other to meet
-	joinMax       = 15 * time.Minute // of joining
-	readyMax      = 15 * time.Minute // until a node is ready whatever is missing
-	joinMissing   = 50               // of 1000 bytes that may be missing when joining ends
-	readyMissing  = 10               // of 1000 partitions that may lack something when the node is ready
-	streamTimeout = 30 * time.Second // for those that run when handover complete
+	bootstrapDelay       = 3 * time.Second  // without an answer of a seed, before a node that joins is on its own
+	seedTimeout          = 15 * time.Second // and before it is ready: the first of a cluster has no other to meet
+	joinTimeout          = 15 * time.Minute // of joining
+	readyTimeout         = 15 * time.Minute // until a node is ready whatever is missing
+	joinMissingPerMille  = 50               // of 1000 bytes that may be missing when joining ends
+	readyMissingPerMille = 10               // of 1000 partitions that may lack something when the node is ready
+	defaultStreamTimeout = 30 * time.Second // for those that run when handover complete
 
-	look      = time.Second            // between looks at how far things are
-	shortLook = 100 * time.Millisecond // while the node joins: mostly there is nothing to wait for
-	wakeEvery = 5 * time.Second        // between requests to compare, while the state waits for it
+	pollInterval     = time.Second            // between looks at how far things are
+	fastPollInterval = 100 * time.Millisecond // while the node joins: mostly there is nothing to wait for
+	compareInterval  = 5 * time.Second        // between requests to compare, while the state waits for it
 )
 
 // Conns leads to the other members; *conns.Set is one.
@@ -80,7 +80,7 @@ type Config struct {
 	Conns      Conns
 	Copies     Copies                // nil: there is nothing to move
 	Streams    func() int            // that the node is answering; nil: none
-	OnReady    func(now bool)        // called when the node becomes ready, and when it is no more; nil: none
+	OnReady    func(ready bool)      // called when the node becomes ready, and when it is no more; nil: none
 	Metrics    prometheus.Registerer // nil: none
 	Logger     *slog.Logger          // nil: silent
 
@@ -101,19 +101,19 @@ type Life struct {
 	gone    chan struct{} // closed when the node has left for good
 	ended   chan struct{} // closed when Run has returned
 
-	digest uint64    // of the view when a comparison was asked for last; of Run alone
-	asked  time.Time // when that was; of Run alone
-	known  time.Time // since when other nodes have this one as active; zero: they have not; of Run alone
+	digest      uint64    // of the view when a comparison was asked for last; of Run alone
+	lastCompare time.Time // when that was; of Run alone
+	confirmedAt time.Time // since when other nodes have this one as active; zero: they have not; of Run alone
 
 	admission admission
 
-	moving sync.Mutex // held to change the state
+	stateMu sync.Mutex // held to change the state
 
-	mu       sync.Mutex // guards what follows
-	missing  error      // why the node is not ready; nil: it is, once it is Active
-	patience time.Duration
-	handover Handover
-	most     int64 // bytes that were left when they were counted first
+	mu            sync.Mutex // guards what follows
+	notReady      error      // why the node is not ready; nil: it is, once it is Active
+	streamTimeout time.Duration
+	handover      Handover
+	peakBytes     int64 // bytes that were left when they were counted first
 }
 
 // Handover is how far a node is that leaves.
@@ -156,7 +156,7 @@ func New(cfg Config) *Life {
 	}
 	own := cfg.Membership.Entry()
 	l := &Life{
-		cfg: cfg, log: cfg.Logger, self: own.ID, region: own.Region, started: time.Now(), missing: errStarting, patience: streamTimeout,
+		cfg: cfg, log: cfg.Logger, self: own.ID, region: own.Region, started: time.Now(), notReady: errStarting, streamTimeout: defaultStreamTimeout,
 		wake: work.NewSignal(), gone: make(chan struct{}), ended: make(chan struct{}),
 	}
 	l.register()
@@ -187,11 +187,11 @@ func (l *Life) Run(ctx context.Context) error {
 	defer close(l.ended)
 	for ctx.Err() == nil {
 		changed := l.cfg.Membership.Changed()
-		pause := l.step(ctx)
-		if pause == 0 {
+		delay := l.step(ctx)
+		if delay == 0 {
 			return nil
 		}
-		timer := time.NewTimer(pause)
+		timer := time.NewTimer(delay)
 		select {
 		case <-ctx.Done():
 		case <-changed:
@@ -208,33 +208,33 @@ func (l *Life) Run(ctx context.Context) error {
 func (l *Life) step(ctx context.Context) time.Duration {
 	switch l.cfg.Membership.Entry().State {
 	case ring.Joining:
-		l.join(ctx)
-		return shortLook
+		l.tryActivate(ctx)
+		return fastPollInterval
 	case ring.Active:
-		l.watch(ctx)
-		return look
+		l.updateReadiness(ctx)
+		return pollInterval
 	case ring.Leaving:
-		if l.leave(ctx) {
+		if l.tryLeave(ctx) {
 			return 0
 		}
-		return look
+		return pollInterval
 	default:
 		return 0
 	}
 }
 
 // join ends joining when its time has come.
-func (l *Life) join(ctx context.Context) {
+func (l *Life) tryActivate(ctx context.Context) {
 	if !l.admitted(ctx) {
 		return
 	}
-	why, now := l.joined()
-	if !now {
-		l.compare()
+	reason, done := l.joinComplete()
+	if !done {
+		l.requestCompare()
 		return
 	}
-	l.moving.Lock()
-	defer l.moving.Unlock()
+	l.stateMu.Lock()
+	defer l.stateMu.Unlock()
 	if l.cfg.Membership.Entry().State != ring.Joining {
 		return
 	}
@@ -242,29 +242,29 @@ func (l *Life) join(ctx context.Context) {
 		l.log.ErrorContext(ctx, "failed to become active", "err", err)
 		return
 	}
-	l.log.InfoContext(ctx, "node has joined", "reason", why, "duration_ms", time.Since(l.started).Milliseconds())
+	l.log.InfoContext(ctx, "node has joined", "reason", reason, "duration_ms", time.Since(l.started).Milliseconds())
 }
 
 // joined tells whether joining is over, and why.
-func (l *Life) joined() (why string, now bool) {
+func (l *Life) joinComplete() (reason string, done bool) {
 	switch {
-	case !l.met():
-		return "starting a new cluster", time.Since(l.started) >= joinPatience
-	case !l.current():
+	case !l.metCluster():
+		return "starting a new cluster", time.Since(l.started) >= bootstrapDelay
+	case !l.viewIsCurrent():
 		return "", false
-	case l.others(ring.Active, ring.Leaving) == 0:
+	case l.countOthers(ring.Active, ring.Leaving) == 0:
 		return "no node of the region holds anything", true
 	case l.cfg.Copies == nil:
 		return "nothing is to be moved", true
 	}
 	p, known := l.cfg.Copies.Progress()
-	if known && p.Missing*1000 <= p.Total*joinMissing {
+	if known && p.Missing*1000 <= p.Total*joinMissingPerMille {
 		return "its share is here", true
 	}
-	return "joining took too long", l.sinceAdmitted() >= joinMax
+	return "joining took too long", l.sinceAdmitted() >= joinTimeout
 }
 
-func (l *Life) met() bool {
+func (l *Life) metCluster() bool {
 	select {
 	case <-l.cfg.Membership.Joined():
 		return true
@@ -275,11 +275,11 @@ func (l *Life) met() bool {
 
 // current tells whether the view, which is built a moment later, has the nodes as they are
 // known.
-func (l *Life) current() bool {
+func (l *Life) viewIsCurrent() bool {
 	view := l.cfg.Membership.View()
 	for _, s := range l.cfg.Membership.Members() {
-		i, in := view.Find(s.Entry.ID)
-		if in != view.Spec().Places(s.Entry) || in && (view.Member(i).State != s.Entry.State || view.Member(i).Spec != s.Entry.Spec) {
+		i, inView := view.Find(s.Entry.ID)
+		if inView != view.Spec().Places(s.Entry) || inView && (view.Member(i).State != s.Entry.State || view.Member(i).Spec != s.Entry.Spec) {
 			return false
 		}
 	}
@@ -288,7 +288,7 @@ func (l *Life) current() bool {
 
 // others counts the other nodes of the region that place as we do, are up, and are in
 // one of these states.
-func (l *Life) others(states ...ring.State) int {
+func (l *Life) countOthers(states ...ring.State) int {
 	n, spec := 0, l.cfg.Membership.View().Spec()
 	for _, s := range l.cfg.Membership.Members() {
 		e := s.Entry
@@ -301,13 +301,13 @@ func (l *Life) others(states ...ring.State) int {
 
 // compare asks for a comparison, at once where the placement is another one than the
 // last time, else from time to time.
-func (l *Life) compare() {
-	if l.cfg.Copies == nil || !l.current() {
+func (l *Life) requestCompare() {
+	if l.cfg.Copies == nil || !l.viewIsCurrent() {
 		return
 	}
 	digest := l.cfg.Membership.View().Digest()
-	if digest != l.digest || time.Since(l.asked) >= wakeEvery {
-		l.digest, l.asked = digest, time.Now()
+	if digest != l.digest || time.Since(l.lastCompare) >= compareInterval {
+		l.digest, l.lastCompare = digest, time.Now()
 		l.cfg.Copies.Wake()
 	}
 }
@@ -315,16 +315,16 @@ func (l *Life) compare() {
 // Moved returns how much of what is to be moved has moved, in thousandths of its bytes.
 // ok: the node joins or leaves.
 func (l *Life) Moved() (perMille int, ok bool) {
-	var left, total int64
+	var remaining, total int64
 	switch l.cfg.Membership.Entry().State {
 	case ring.Joining:
 		if l.cfg.Copies != nil {
 			p, _ := l.cfg.Copies.Progress()
-			left, total = p.Missing, p.Total
+			remaining, total = p.Missing, p.Total
 		}
 	case ring.Leaving:
 		l.mu.Lock()
-		left, total = l.handover.Bytes, l.most
+		remaining, total = l.handover.Bytes, l.peakBytes
 		l.mu.Unlock()
 	default:
 		return 0, false
@@ -332,11 +332,11 @@ func (l *Life) Moved() (perMille int, ok bool) {
 	if total <= 0 {
 		return 0, true
 	}
-	return int(max(0, total-left) * 1000 / total), true
+	return int(max(0, total-remaining) * 1000 / total), true
 }
 
 // why says how far a state is that is not Active.
-func (l *Life) why(state ring.State) error {
+func (l *Life) progressError(state ring.State) error {
 	moved, _ := l.Moved()
 	return fmt.Errorf("the node is %s, %d%% done", state, moved/10)
 }

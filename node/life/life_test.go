@@ -13,23 +13,23 @@ import (
 
 // The first node is active at once, and so are those that start with it: none of them
 // holds anything. They know that as soon as they meet.
-func TestFreshCluster(t *testing.T) {
+func TestNodesOfANewClusterBecomeActiveAndReady(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
-		first := w.start(1, all())
-		w.start(2, all())
-		w.start(3, all())
+		first := w.start(1, fullyReplicated())
+		w.start(2, fullyReplicated())
+		w.start(3, fullyReplicated())
 		time.Sleep(time.Millisecond)
 		if got := first.Entry().State; got != ring.Active {
 			t.Errorf("the first is %s, want active", got)
 		}
 		for i := range 3 {
-			took := w.is(fmt.Sprintf("n%d", i+1), ring.Active, 5*time.Second)
+			took := w.awaitState(fmt.Sprintf("n%d", i+1), ring.Active, 5*time.Second)
 			t.Logf("n%d is active for all after %s", i+1, took)
 		}
 		for _, p := range w.all {
 			w.awaitReady(p)
-			p.copies.want(t, true)
+			p.copies.checkReadyCalls(t, true)
 		}
 	})
 }
@@ -37,12 +37,12 @@ func TestFreshCluster(t *testing.T) {
 func TestMemberThatRestartsAloneBecomesReady(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
-		saved := &state{}
+		saved := &memState{}
 		saved.saved.Epoch, saved.saved.State = 3, ring.Active
-		p := w.startSaved(2, all(), saved)
+		p := w.startSaved(2, fullyReplicated(), saved)
 		time.Sleep(4 * time.Second)
 		if err := p.Ready(); err == nil {
-			t.Error("ready without having met anybody, want 15 s of patience")
+			t.Error("ready without having reached a seed, want a 15 s wait")
 		}
 		time.Sleep(12 * time.Second)
 		if err := p.Ready(); err != nil {
@@ -53,22 +53,22 @@ func TestMemberThatRestartsAloneBecomesReady(t *testing.T) {
 
 // A node that joins others is active when it has most of what it is to hold, or after a
 // quarter of an hour.
-func TestJoin(t *testing.T) {
+func TestJoinEndsAt95PercentOfTheDataOrAfter15Minutes(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		missing int64
-		most    time.Duration
+		limit   time.Duration
 	}{{50, time.Second}, {51, 16 * time.Minute}} {
 		inBubble(t, func(w *world) {
-			w.start(1, all())
+			w.start(1, fullyReplicated())
 			time.Sleep(time.Minute)
-			c := &copies{missing: 1000}
+			c := &fakeCopies{missing: 1000}
 			p := w.start(2, c)
 			time.Sleep(time.Minute)
 			if got, err := p.Entry().State, p.Ready(); got != ring.Joining || err == nil {
-				t.Errorf("nothing is known: %s, ready %v, want joining", got, err)
+				t.Errorf("progress unknown: %s, ready %v, want joining", got, err)
 			}
-			c.set(func(c *copies) {
+			c.set(func(c *fakeCopies) {
 				if c.wakes < 5 {
 					t.Errorf("%d comparisons asked for in a minute, want more", c.wakes)
 				}
@@ -78,61 +78,61 @@ func TestJoin(t *testing.T) {
 			if moved, ok := p.Moved(); p.Entry().State != ring.Joining || !ok || moved != 300 {
 				t.Errorf("%s, %d of 1000 moved, want joining, 300", p.Entry().State, moved)
 			}
-			c.set(func(c *copies) { c.missing = test.missing })
-			took := w.is("n2", ring.Active, test.most)
+			c.set(func(c *fakeCopies) { c.missing = test.missing })
+			took := w.awaitState("n2", ring.Active, test.limit)
 			if test.missing > 50 && took < 12*time.Minute {
 				t.Errorf("%d of 1000 missing: active after %s", test.missing, took)
 			}
 			if _, ok := p.Moved(); ok {
-				t.Error("still says how much has moved")
+				t.Error("Moved still reports progress after the join")
 			}
 		})
 	}
 }
 
 // A node that joins while the only one that holds data goes down has none to wait for.
-func TestJoinWithoutOthers(t *testing.T) {
+func TestJoinEndsWhenTheOnlyNodeWithDataGoesDown(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
-		first := w.start(1, all())
+		first := w.start(1, fullyReplicated())
 		time.Sleep(time.Second)
-		p := w.start(2, &copies{})
+		p := w.start(2, &fakeCopies{})
 		time.Sleep(time.Minute)
 		if got := p.Entry().State; got != ring.Joining {
 			t.Errorf("%s, want joining", got)
 		}
 		delete(w.all, "n1")
-		first.end()
-		w.is("n2", ring.Active, 20*time.Second)
+		first.stop()
+		w.awaitState("n2", ring.Active, 20*time.Second)
 	})
 }
 
 // What a restart is ready for, and when.
-func TestReady(t *testing.T) {
+func TestRestartedNodeIsReadyOnceReplicatedOrAfter15Minutes(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
-		w.start(1, all())
-		w.start(2, all())
-		c := all()
+		w.start(1, fullyReplicated())
+		w.start(2, fullyReplicated())
+		c := fullyReplicated()
 		p := w.start(3, c)
 		w.awaitReady(p)
-		c.set(func(c *copies) { c.missing = 900 })
+		c.set(func(c *fakeCopies) { c.missing = 900 })
 		time.Sleep(time.Minute)
 		if err := p.Ready(); err != nil {
-			t.Errorf("%v: what comes later is no reason not to be ready", err)
+			t.Errorf("%v, want a ready node to stay ready", err)
 		}
-		p.end()
-		c = &copies{missing: 11}
+		p.stop()
+		c = &fakeCopies{missing: 11}
 		p = w.startSaved(3, c, p.saved)
 		for _, step := range []struct {
-			change func(c *copies)
+			change func(c *fakeCopies)
 			after  time.Duration
 			want   string // of the reason; "": ready
 		}{
-			{func(*copies) {}, 10 * time.Second, "anti-entropy"},
-			{func(c *copies) { c.known = true }, 10 * time.Second, "not yet replicated"},
-			{func(*copies) {}, 14 * time.Minute, "not yet replicated"},
-			{func(*copies) {}, time.Minute, ""},
+			{func(*fakeCopies) {}, 10 * time.Second, "anti-entropy"},
+			{func(c *fakeCopies) { c.known = true }, 10 * time.Second, "not yet replicated"},
+			{func(*fakeCopies) {}, 14 * time.Minute, "not yet replicated"},
+			{func(*fakeCopies) {}, time.Minute, ""},
 		} {
 			c.set(step.change)
 			time.Sleep(step.after)
@@ -143,8 +143,8 @@ func TestReady(t *testing.T) {
 		if got := p.Entry().State; got != ring.Active {
 			t.Errorf("a restarted node is %s", got)
 		}
-		p.end()
-		p = w.startSaved(3, all(), p.saved)
+		p.stop()
+		p = w.startSaved(3, fullyReplicated(), p.saved)
 		time.Sleep(5 * time.Second)
 		if err := p.Ready(); err != nil {
 			t.Errorf("a restart with all its data: %v after 5 s", err)
@@ -153,43 +153,43 @@ func TestReady(t *testing.T) {
 }
 
 // A node leaves when others hold what it holds, and not before; its streams may finish.
-func TestDrain(t *testing.T) {
+func TestDrainWaitsForTheHandoverAndRunningStreams(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
-		w.start(1, all())
-		w.start(2, all())
-		c := &copies{known: true, left: 10, streams: 1}
+		w.start(1, fullyReplicated())
+		w.start(2, fullyReplicated())
+		c := &fakeCopies{known: true, left: 10, streams: 1}
 		p := w.start(3, c)
 		w.awaitReady(p)
-		c.set(func(c *copies) { c.known = false })
+		c.set(func(c *fakeCopies) { c.known = false })
 		if err := p.Drain(t.Context(), time.Minute); err != nil {
 			t.Fatal(err)
 		}
-		w.is("n3", ring.Leaving, 5*time.Second)
+		w.awaitState("n3", ring.Leaving, 5*time.Second)
 		if err := p.Ready(); err == nil {
 			t.Error("ready while it leaves")
 		}
-		c.want(t, true, false)
+		c.checkReadyCalls(t, true, false)
 		h, err := p.Handover()
 		if err != nil || h.Known || h.Gone || h.Streams != 1 {
 			t.Errorf("%+v, %v, want nothing known", h, err)
 		}
-		c.set(func(c *copies) { c.known = true })
+		c.set(func(c *fakeCopies) { c.known = true })
 		time.Sleep(time.Minute)
-		c.set(func(c *copies) { c.left = 4 })
+		c.set(func(c *fakeCopies) { c.left = 4 })
 		time.Sleep(time.Minute)
 		h, err = p.Handover()
 		if moved, ok := p.Moved(); err != nil || h != (life.Handover{Known: true, Objects: 4, Bytes: 400, Streams: 1}) || moved != 600 || !ok {
 			t.Errorf("%+v, %v, %d moved, want 4 objects and 600", h, err, moved)
 		}
-		c.set(func(c *copies) { c.left = 0 })
-		took := w.is("n3", ring.Left, 10*time.Second)
+		c.set(func(c *fakeCopies) { c.left = 0 })
+		took := w.awaitState("n3", ring.Left, 10*time.Second)
 		t.Logf("left %s after all was handed over", took)
 		time.Sleep(30 * time.Second)
 		if h, _ := p.Handover(); h.Gone {
 			t.Error("gone while a stream runs")
 		}
-		c.set(func(c *copies) { c.streams = 0 })
+		c.set(func(c *fakeCopies) { c.streams = 0 })
 		time.Sleep(time.Second)
 		select {
 		case <-p.Gone():
@@ -201,17 +201,17 @@ func TestDrain(t *testing.T) {
 		}
 		<-p.done
 		if err := p.Drain(t.Context(), 0); err != nil {
-			t.Errorf("once more: %v, want nothing", err)
+			t.Errorf("repeated Drain: %v, want nil", err)
 		}
 	})
 }
 
 // The streams of a node that leaves may not take for ever.
-func TestDrainWithAnEndlessStream(t *testing.T) {
+func TestDrainStopsWaitingForStreamsAfterTheTimeout(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
-		w.start(1, all())
-		p := w.start(2, &copies{known: true, streams: 1})
+		w.start(1, fullyReplicated())
+		p := w.start(2, &fakeCopies{known: true, streams: 1})
 		time.Sleep(10 * time.Second)
 		start := time.Now()
 		if err := p.Drain(t.Context(), 5*time.Second); err != nil {
@@ -225,33 +225,33 @@ func TestDrainWithAnEndlessStream(t *testing.T) {
 }
 
 // A node that is ended while it leaves goes on with that.
-func TestDrainGoesOn(t *testing.T) {
+func TestInterruptedDrainResumesAfterARestart(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
-		w.start(1, all())
-		c := &copies{known: true, left: 3}
+		w.start(1, fullyReplicated())
+		c := &fakeCopies{known: true, left: 3}
 		p := w.start(2, c)
 		time.Sleep(10 * time.Second)
-		c.set(func(c *copies) { c.missing = 0 })
+		c.set(func(c *fakeCopies) { c.missing = 0 })
 		if err := p.Drain(t.Context(), 0); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)
-		p.end()
+		p.stop()
 		if _, err := p.Handover(); !errors.Is(err, life.ErrEnded) {
 			t.Errorf("got %v, want ErrEnded", err)
 		}
 		p = w.startSaved(2, c, p.saved)
-		w.is("n2", ring.Leaving, 10*time.Second)
+		w.awaitState("n2", ring.Leaving, 10*time.Second)
 		time.Sleep(10 * time.Minute)
 		if got := p.Entry().State; got != ring.Leaving {
 			t.Errorf("%s while others lack something, want leaving", got)
 		}
-		c.set(func(c *copies) { c.left = 0 })
+		c.set(func(c *fakeCopies) { c.left = 0 })
 		<-p.Gone()
-		p.end()
-		back := w.startSaved(2, all(), p.saved) // which is a join
-		w.is("n2", ring.Active, 10*time.Second)
+		p.stop()
+		back := w.startSaved(2, fullyReplicated(), p.saved) // which is a join
+		w.awaitState("n2", ring.Active, 10*time.Second)
 		if back.saved.saved.State != ring.Active {
 			t.Errorf("saved as %s", back.saved.saved.State)
 		}
@@ -259,27 +259,27 @@ func TestDrainGoesOn(t *testing.T) {
 }
 
 // Who is the last cannot leave, nor one whose successors all go while it leaves.
-func TestDrainTheLast(t *testing.T) {
+func TestNodeCannotLeaveWithoutAnActiveSuccessor(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
-		p := w.start(1, all())
+		p := w.start(1, fullyReplicated())
 		time.Sleep(time.Second)
 		if err := p.Drain(t.Context(), 0); !errors.Is(err, life.ErrLast) || p.Entry().State != ring.Active {
 			t.Errorf("%v, %s, want ErrLast and active", err, p.Entry().State)
 		}
-		other := w.start(2, all())
+		other := w.start(2, fullyReplicated())
 		time.Sleep(10 * time.Second)
-		p.copies.set(func(c *copies) { c.left = 1 })
+		p.copies.set(func(c *fakeCopies) { c.left = 1 })
 		if err := p.Drain(t.Context(), 0); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)
 		delete(w.all, "n2")
-		other.end()
-		p.copies.set(func(c *copies) { c.left = 0 })
+		other.stop()
+		p.copies.set(func(c *fakeCopies) { c.left = 0 })
 		time.Sleep(10 * time.Minute)
 		if got := p.Entry().State; got != ring.Leaving {
-			t.Errorf("%s though no other is there, want leaving", got)
+			t.Errorf("%s although no other node is up, want leaving", got)
 		}
 	})
 }
@@ -287,12 +287,12 @@ func TestDrainTheLast(t *testing.T) {
 func TestLastNodeOfARegionDrainsIfAnotherRegionIsUp(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
-		w.start(1, all())
-		p := w.start(2, &copies{known: true, region: "us"})
+		w.start(1, fullyReplicated())
+		p := w.start(2, &fakeCopies{known: true, region: "us"})
 		w.awaitReady(p)
 		if err := p.Drain(t.Context(), 0); err != nil {
 			t.Fatal(err)
 		}
-		w.is("n2", ring.Left, 10*time.Second)
+		w.awaitState("n2", ring.Left, 10*time.Second)
 	})
 }

@@ -17,13 +17,13 @@ import (
 )
 
 const (
-	witnesses    = 2 // other nodes that must list this one as active
-	maxQueried   = 8 // nodes queried to find them
-	queryTimeout = time.Second
+	minConfirmations = 2 // other nodes that must list this one as active
+	maxQueried       = 8 // nodes queried to find them
+	queryTimeout     = time.Second
 
 	// spread is the time that gossip needs to reach the other members, especially gateways,
 	// which cannot be queried.
-	spread = 2 * time.Second
+	gossipDelay = 2 * time.Second
 )
 
 // Ready returns nil if a rollout may continue with the next node, or else the reason to wait.
@@ -32,34 +32,34 @@ func (l *Life) Ready() error {
 		if err := l.JoinError(); err != nil && state == ring.Joining {
 			return fmt.Errorf("the node cannot join the cluster: %w", err)
 		}
-		return l.why(state)
+		return l.progressError(state)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.missing
+	return l.notReady
 }
 
 // watch updates the readiness of a node that is not ready yet.
-func (l *Life) watch(ctx context.Context) {
+func (l *Life) updateReadiness(ctx context.Context) {
 	l.mu.Lock()
-	was := l.missing
+	prev := l.notReady
 	l.mu.Unlock()
-	if was == nil {
+	if prev == nil {
 		return
 	}
-	missing := l.check(ctx)
+	reason := l.check(ctx)
 	if ctx.Err() != nil {
 		return
 	}
-	if missing != nil && l.sinceAdmitted() >= readyMax {
-		l.log.WarnContext(ctx, "readiness checks timed out, reporting ready anyway", "err", missing)
-		missing = nil
+	if reason != nil && l.sinceAdmitted() >= readyTimeout {
+		l.log.WarnContext(ctx, "readiness checks timed out, reporting ready anyway", "err", reason)
+		reason = nil
 	}
 	l.mu.Lock()
-	l.missing = missing
+	l.notReady = reason
 	l.mu.Unlock()
-	if missing != nil {
-		l.compare()
+	if reason != nil {
+		l.requestCompare()
 		return
 	}
 	l.log.InfoContext(ctx, "ready", "duration_ms", time.Since(l.started).Milliseconds())
@@ -68,23 +68,23 @@ func (l *Life) watch(ctx context.Context) {
 
 // check returns the reason why an active node is not ready, or nil.
 func (l *Life) check(ctx context.Context) error {
-	if !l.met() {
-		if time.Since(l.started) < seedPatience {
+	if !l.metCluster() {
+		if time.Since(l.started) < seedTimeout {
 			return errors.New("no node in --join has responded yet")
 		}
 		return nil
 	}
-	if !l.current() {
+	if !l.viewIsCurrent() {
 		return errors.New("the view is being built")
 	}
-	switch seen, wanted := l.seen(ctx); {
-	case seen < wanted:
-		l.known = time.Time{}
-		return fmt.Errorf("%d other nodes list this node as active, need %d", seen, wanted)
-	case wanted > 0 && l.known.IsZero():
-		l.known = time.Now()
+	switch confirmed, wanted := l.confirmations(ctx); {
+	case confirmed < wanted:
+		l.confirmedAt = time.Time{}
+		return fmt.Errorf("%d other nodes list this node as active, need %d", confirmed, wanted)
+	case wanted > 0 && l.confirmedAt.IsZero():
+		l.confirmedAt = time.Now()
 	}
-	if !l.known.IsZero() && time.Since(l.known) < spread {
+	if !l.confirmedAt.IsZero() && time.Since(l.confirmedAt) < gossipDelay {
 		return errors.New("waiting for gossip to reach the other members")
 	}
 	if l.cfg.Copies == nil {
@@ -94,7 +94,7 @@ func (l *Life) check(ctx context.Context) error {
 	switch {
 	case !known:
 		return errors.New("the first anti-entropy round has not finished")
-	case p.Partitions*1000 > l.partitions()*readyMissing:
+	case p.Partitions*1000 > l.partitions()*readyMissingPerMille:
 		return fmt.Errorf("%d bytes in %d partitions are not yet replicated to this node", p.Missing, p.Partitions)
 	}
 	return nil
@@ -103,9 +103,9 @@ func (l *Life) check(ctx context.Context) error {
 // partitions returns how many this node should hold.
 func (l *Life) partitions() int {
 	view, n := l.cfg.Membership.View(), 0
-	me, _ := view.Find(l.self)
+	self, _ := view.Find(l.self)
 	for p := range ring.Partition(ring.Partitions) {
-		if slices.Contains(view.Next().Replicas(l.region, p), me) {
+		if slices.Contains(view.Next().Replicas(l.region, p), self) {
 			n++
 		}
 	}
@@ -113,7 +113,7 @@ func (l *Life) partitions() int {
 }
 
 // seen returns how many other nodes list this one as active, and how many must.
-func (l *Life) seen(ctx context.Context) (seen, wanted int) {
+func (l *Life) confirmations(ctx context.Context) (seen, wanted int) {
 	own := l.cfg.Membership.Entry()
 	var ids []string
 	for _, s := range l.cfg.Membership.Members() {
@@ -121,7 +121,7 @@ func (l *Life) seen(ctx context.Context) (seen, wanted int) {
 			ids = append(ids, s.Entry.ID)
 		}
 	}
-	wanted = min(witnesses, len(ids))
+	wanted = min(minConfirmations, len(ids))
 	for r := range l.views(ctx, ids) {
 		if r.Err != nil {
 			l.log.DebugContext(ctx, "failed to fetch view from member", "peer", r.ID, "err", r.Err)

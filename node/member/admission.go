@@ -28,7 +28,7 @@ type seedReport struct {
 	resolved bool                       // the seeds have been looked up
 	self     bool                       // the seeds include this process
 	first    bool                       // the first seed names only this process
-	named    []netip.AddrPort           // the addresses of the seeds
+	addrs    []netip.AddrPort           // the addresses of the seeds
 	outcomes map[netip.AddrPort]outcome // of the seeds that are not up
 	failures []string                   // of all addresses, with their causes
 	blocked  bool                       // some address is unreachable or has rejected this process
@@ -49,7 +49,7 @@ func (s *seedReport) err() error {
 // publish reports the state of the attempts to join the wanted addresses.
 func (r *rejoiner) publish(wanted []netip.AddrPort) {
 	isOwn := func(a netip.AddrPort) bool { return slices.Contains(r.own, a) }
-	s := &seedReport{resolved: true, named: r.named, outcomes: make(map[netip.AddrPort]outcome), self: slices.ContainsFunc(r.named, isOwn)}
+	s := &seedReport{resolved: true, addrs: r.seedAddrs, outcomes: make(map[netip.AddrPort]outcome), self: slices.ContainsFunc(r.seedAddrs, isOwn)}
 	if len(r.seeds.all) > 0 {
 		addrs := r.seeds.all[0].addrs
 		s.first = slices.ContainsFunc(addrs, isOwn) && !slices.ContainsFunc(addrs, func(a netip.AddrPort) bool {
@@ -58,7 +58,7 @@ func (r *rejoiner) publish(wanted []netip.AddrPort) {
 	}
 	for _, addr := range slices.SortedFunc(slices.Values(wanted), netip.AddrPort.Compare) {
 		a := r.attempts[addr]
-		if slices.Contains(r.named, addr) {
+		if slices.Contains(r.seedAddrs, addr) {
 			s.outcomes[addr] = a.outcome
 		}
 		if a.cause != "" {
@@ -66,9 +66,9 @@ func (r *rejoiner) publish(wanted []netip.AddrPort) {
 		}
 		s.blocked = s.blocked || a.outcome == unreachable || a.outcome == rejected
 	}
-	for _, each := range r.seeds.all {
-		if each.err != nil {
-			s.failures = append(s.failures, each.err.Error())
+	for _, sd := range r.seeds.all {
+		if sd.err != nil {
+			s.failures = append(s.failures, sd.err.Error())
 		}
 	}
 	r.report.Store(s)
@@ -120,27 +120,27 @@ func (m *Membership) admitted(seeds *seedReport, members []Status) bool {
 			newNodes++
 		}
 	}
-	doubts := 0
+	uncertainSeeds := 0
 	for addr, result := range seeds.outcomes {
 		up := slices.ContainsFunc(members, func(s Status) bool { return s.Up && s.Gossip == addr })
 		if !up && (result == untried || result == rejected || result == unreachable && !seeds.first) {
-			doubts++
+			uncertainSeeds++
 		}
 	}
-	mayFound := seeds.self || newNodes > 1 && seeds.reachedNode(members) || len(members) > 1 && seeds.reachedAll(members)
-	return len(m.cfg.Seeds) == 0 || seeds.resolved && mayFound && newNodes > doubts
+	mayBootstrap := seeds.self || newNodes > 1 && seeds.reachedNode(members) || len(members) > 1 && seeds.reachedAll(members)
+	return len(m.cfg.Seeds) == 0 || seeds.resolved && mayBootstrap && newNodes > uncertainSeeds
 }
 
 // reachedAll reports whether every seed that has an address has responded.
 func (s *seedReport) reachedAll(members []Status) bool {
-	return !slices.ContainsFunc(s.named, func(addr netip.AddrPort) bool {
+	return !slices.ContainsFunc(s.addrs, func(addr netip.AddrPort) bool {
 		return s.outcomes[addr] != reached && !slices.ContainsFunc(members, func(m Status) bool { return m.Up && m.Gossip == addr })
 	})
 }
 
 // reachedNode reports whether a seed has responded that is not known to be a gateway.
 func (s *seedReport) reachedNode(members []Status) bool {
-	return slices.ContainsFunc(s.named, func(addr netip.AddrPort) bool {
+	return slices.ContainsFunc(s.addrs, func(addr netip.AddrPort) bool {
 		if i := slices.IndexFunc(members, func(m Status) bool { return m.Up && m.Gossip == addr }); i >= 0 {
 			return members[i].Entry.Role == ring.Node
 		}

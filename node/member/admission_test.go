@@ -15,12 +15,12 @@ import (
 func (w *world) startNew(n int, seeds ...int) *proc {
 	w.t.Helper()
 	cfg := w.config(n)
-	goesOn(&memState{})(&cfg)
+	resumeFrom(&memState{})(&cfg)
 	cfg.Seeds = nil
 	for _, seed := range seeds {
-		cfg.Seeds = append(cfg.Seeds, at(seed).String())
+		cfg.Seeds = append(cfg.Seeds, gossipAddr(seed).String())
 	}
-	return w.start(cfg, at(n))
+	return w.start(cfg, gossipAddr(n))
 }
 
 func TestNewNodeStartsAClusterOnlyIfNoneSeemsToExist(t *testing.T) {
@@ -73,7 +73,7 @@ func TestNewNodeStartsAClusterOnlyIfNoneSeemsToExist(t *testing.T) {
 						}
 						time.Sleep(50 * time.Millisecond)
 					}
-					if err := p.JoinError(); !strings.Contains(fmt.Sprint(err), at(1).String()) {
+					if err := p.JoinError(); !strings.Contains(fmt.Sprint(err), gossipAddr(1).String()) {
 						w.t.Errorf("%s: %v does not name the seed", p.id, err)
 					}
 				}
@@ -95,7 +95,7 @@ func TestFirstNodeMayJoinThroughAGateway(t *testing.T) {
 	inBubble(t, func(w *world) {
 		cfg := w.config(1)
 		cfg.Entry.Role, cfg.Entry.Addr, cfg.Seeds = ring.Gateway, "", nil
-		w.start(cfg, at(1))
+		w.start(cfg, gossipAddr(1))
 		node := w.startNew(2, 1)
 		within(w.t, 5*time.Second, func() bool { return node.JoinError() == nil })
 	})
@@ -117,9 +117,9 @@ func TestGatewayDoesNotAdmitANodeWhoseSeedIsDown(t *testing.T) {
 				var nodes []*proc
 				for i := range test.newNodes {
 					nodes = append(nodes, w.startNew(3+i, test.seed))
-					cfg.Seeds = append(cfg.Seeds, at(3+i).String())
+					cfg.Seeds = append(cfg.Seeds, gossipAddr(3+i).String())
 				}
-				w.start(cfg, at(2))
+				w.start(cfg, gossipAddr(2))
 				for range 300 {
 					time.Sleep(100 * time.Millisecond)
 					for _, p := range nodes {
@@ -128,9 +128,9 @@ func TestGatewayDoesNotAdmitANodeWhoseSeedIsDown(t *testing.T) {
 						}
 					}
 				}
-				w.start(w.config(1), at(1))
+				w.start(w.config(1), gossipAddr(1))
 				for _, p := range nodes {
-					within(w.t, repaired, func() bool { return p.Up("n2") && p.JoinError() == nil })
+					within(w.t, convergeTimeout, func() bool { return p.Up("n2") && p.JoinError() == nil })
 				}
 			})
 		})
@@ -143,31 +143,31 @@ func TestBlockedPodOfAHeadlessServiceWaits(t *testing.T) {
 	inBubble(t, func(w *world) {
 		w.net.Isolate(w.startAll(1)[0].addr)
 		cfg := w.config(2)
-		goesOn(&memState{})(&cfg)
-		cfg.Seeds, cfg.Resolver = []string{"nodes:8083"}, &names{addrs: []netip.Addr{at(2).Addr(), at(1).Addr()}}
-		p := w.start(cfg, at(2))
+		resumeFrom(&memState{})(&cfg)
+		cfg.Seeds, cfg.Resolver = []string{"nodes:8083"}, &fakeResolver{addrs: []netip.Addr{gossipAddr(2).Addr(), gossipAddr(1).Addr()}}
+		p := w.start(cfg, gossipAddr(2))
 		time.Sleep(time.Minute)
 		if p.JoinError() == nil {
 			w.t.Error("the blocked pod may become active")
 		}
 		w.net.Heal()
-		within(w.t, repaired, func() bool { return p.JoinError() == nil })
+		within(w.t, convergeTimeout, func() bool { return p.JoinError() == nil })
 		if !p.Up("n1") {
 			w.t.Error("the pod may become active before it has met the cluster")
 		}
 	})
 }
 
-func TestIsolatedMemberReportsItsSeeds(t *testing.T) {
+func TestIsolatedActiveNodeReportsAJoinErrorUntilReconnected(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		w.net.Isolate(w.startAll(1)[0].addr)
 		cfg := w.config(2)
-		goesOn(&memState{saved: Saved{Epoch: 3, State: ring.Active}})(&cfg)
-		p := w.start(cfg, at(2))
-		within(w.t, repaired, func() bool { return p.Entry().State == ring.Active && p.JoinError() != nil })
+		resumeFrom(&memState{saved: Saved{Epoch: 3, State: ring.Active}})(&cfg)
+		p := w.start(cfg, gossipAddr(2))
+		within(w.t, convergeTimeout, func() bool { return p.Entry().State == ring.Active && p.JoinError() != nil })
 		w.net.Heal()
-		within(w.t, repaired, func() bool { return p.JoinError() == nil })
+		within(w.t, convergeTimeout, func() bool { return p.JoinError() == nil })
 	})
 }
 
@@ -175,8 +175,8 @@ func TestRemovedSeedCausesOneWarning(t *testing.T) {
 	t.Parallel()
 	for _, state := range []ring.State{ring.Left, ring.Forgotten} {
 		inBubble(t, func(w *world) {
-			all := w.startAll(2, func(c *Config) { c.Seeds = append(c.Seeds, at(3).String()) })
-			w.live(3, state)
+			all := w.startAll(2, func(c *Config) { c.Seeds = append(c.Seeds, gossipAddr(3).String()) })
+			w.runUntilState(3, state)
 			all = append(all, w.startNew(4, 1, 3)) // it has never met the seed
 			time.Sleep(20 * time.Minute)
 			for _, p := range all {
@@ -191,12 +191,12 @@ func TestRemovedSeedCausesOneWarning(t *testing.T) {
 	}
 }
 
-func TestUnresolvableSeedCausesOneWarningWhateverTheError(t *testing.T) {
+func TestUnresolvableSeedWarnsOnceEvenIfTheErrorChanges(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
-		dns, cfg := &names{}, w.config(1)
+		dns, cfg := &fakeResolver{}, w.config(1)
 		cfg.Seeds, cfg.Resolver = []string{"gone:8083"}, dns
-		p := w.start(cfg, at(1))
+		p := w.start(cfg, gossipAddr(1))
 		for port := range 10 {
 			dns.set(&net.DNSError{Name: "gone", Err: fmt.Sprintf("read udp 10.0.0.1:%d: i/o timeout", 40000+port)})
 			time.Sleep(time.Minute)

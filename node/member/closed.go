@@ -23,12 +23,12 @@ const (
 )
 
 const (
-	portTick    = 5 * time.Second        // between looks at what is due; ports that fail are at each
-	portEvery   = 15 * time.Second       // that each member is tried, or more seldom where there are many
-	portSpacing = 500 * time.Millisecond // between members, on average
-	portsAtOnce = 16
-	closedFails = 4                // in a row: fewer may be chance
-	closedAfter = 20 * time.Second // by then a member that has died is known to be down
+	portProbeTick       = 5 * time.Second        // between looks at what is due; ports that fail are at each
+	portProbeInterval   = 15 * time.Second       // that each member is tried, or more seldom where there are many
+	portProbeSpacing    = 500 * time.Millisecond // between members, on average
+	maxConcurrentProbes = 16
+	closedMinFailures   = 4                // in a row: fewer may be chance
+	closedAfter         = 20 * time.Second // by then a member that has died is known to be down
 )
 
 // ClosedPort is one of another member that cannot be reached though the member is up.
@@ -40,19 +40,19 @@ type ClosedPort struct {
 
 // portWatch knows the ports of the other members. Gossip gets along with UDP or TCP alone, and tells
 // neither: it only becomes slow.
-type portWatch struct {
+type portMonitor struct {
 	mu  sync.Mutex
-	all map[port]*tried
+	all map[portKey]*portState
 }
 
-type port struct{ name, kind string } // name is that in gossip
+type portKey struct{ name, kind string } // name is that in gossip
 
-type tried struct {
+type portState struct {
 	member, addr string
-	last         time.Time // when it was tried
-	good         time.Time // when it could be reached last, or was tried first
-	fails        int       // since then
-	failing      time.Time // when the first of them was
+	lastProbe    time.Time // when it was tried
+	lastOK       time.Time // when it could be reached last, or was tried first
+	failures     int       // since then
+	failingSince time.Time // when the first of them was
 	err          error
 }
 
@@ -62,8 +62,8 @@ func (m *Membership) Closed() []ClosedPort {
 	defer m.ports.mu.Unlock()
 	var closed []ClosedPort
 	for p, t := range m.ports.all {
-		if t.fails >= closedFails && time.Since(t.failing) >= closedAfter && m.Up(t.member) {
-			closed = append(closed, ClosedPort{t.member, p.kind, t.addr, t.good, t.err})
+		if t.failures >= closedMinFailures && time.Since(t.failingSince) >= closedAfter && m.Up(t.member) {
+			closed = append(closed, ClosedPort{t.member, p.kind, t.addr, t.lastOK, t.err})
 		}
 	}
 	slices.SortFunc(closed, func(a, b ClosedPort) int { return cmp.Or(cmp.Compare(a.Member, b.Member), cmp.Compare(a.Port, b.Port)) })
@@ -71,15 +71,15 @@ func (m *Membership) Closed() []ClosedPort {
 }
 
 // tryPorts tries the ports of all members that are alive, again and again until ctx is done.
-func (m *Membership) tryPorts(ctx context.Context, list *memberlist.Memberlist) {
-	for work.Sleep(ctx, portTick) == nil {
-		var trying errgroup.Group
-		trying.SetLimit(portsAtOnce)
+func (m *Membership) probePorts(ctx context.Context, list *memberlist.Memberlist) {
+	for work.Sleep(ctx, portProbeTick) == nil {
+		var probes errgroup.Group
+		probes.SetLimit(maxConcurrentProbes)
 		others := m.others()
-		m.ports.forget(others)
+		m.ports.retain(others)
 		for _, in := range others {
 			to := gossipName(in.id, in.boot)
-			for kind, try := range map[string]func() error{
+			for kind, probe := range map[string]func() error{
 				GossipUDP: func() error {
 					_, err := list.Ping(to, net.UDPAddrFromAddrPort(in.gossip))
 					return err
@@ -90,62 +90,62 @@ func (m *Membership) tryPorts(ctx context.Context, list *memberlist.Memberlist) 
 						claim{m.id, bootNumber(m.boot), bootNumber(in.boot), time.Since(m.started)}.encode())
 				},
 			} {
-				if p := (port{to, kind}); m.ports.due(p, max(portEvery, time.Duration(len(others))*portSpacing)) {
-					trying.Go(func() error {
-						m.ports.note(p, in, try())
+				if p := (portKey{to, kind}); m.ports.due(p, max(portProbeInterval, time.Duration(len(others))*portProbeSpacing)) {
+					probes.Go(func() error {
+						m.ports.record(p, in, probe())
 						return nil
 					})
 				}
 			}
 		}
-		_ = trying.Wait()
+		_ = probes.Wait()
 	}
 }
 
 // forget leaves what is known of these.
-func (ps *portWatch) forget(others []instance) {
+func (ps *portMonitor) retain(others []instance) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	maps.DeleteFunc(ps.all, func(p port, _ *tried) bool {
+	maps.DeleteFunc(ps.all, func(p portKey, _ *portState) bool {
 		return !slices.ContainsFunc(others, func(in instance) bool { return gossipName(in.id, in.boot) == p.name })
 	})
 }
 
-func (ps *portWatch) due(p port, every time.Duration) bool {
+func (ps *portMonitor) due(p portKey, interval time.Duration) bool {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	t := ps.all[p]
-	return t == nil || t.fails > 0 || time.Since(t.last) >= every
+	return t == nil || t.failures > 0 || time.Since(t.lastProbe) >= interval
 }
 
 // note keeps what came of a try.
-func (ps *portWatch) note(p port, in instance, err error) {
+func (ps *portMonitor) record(p portKey, in instance, err error) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	now := time.Now()
 	t := ps.all[p]
 	if t == nil {
-		t = &tried{good: now}
+		t = &portState{lastOK: now}
 		if ps.all == nil {
-			ps.all = make(map[port]*tried)
+			ps.all = make(map[portKey]*portState)
 		}
 		ps.all[p] = t
 	}
-	t.member, t.addr, t.last = in.id, in.gossip.String(), now
+	t.member, t.addr, t.lastProbe = in.id, in.gossip.String(), now
 	if err == nil {
-		t.good, t.fails, t.err = now, 0, nil
+		t.lastOK, t.failures, t.err = now, 0, nil
 		return
 	}
-	if t.fails++; t.fails == 1 {
-		t.failing = now
+	if t.failures++; t.failures == 1 {
+		t.failingSince = now
 	}
-	if t.err = err; isSilence(err) {
+	if t.err = err; isTimeout(err) {
 		t.err = nil
 	}
 }
 
 // isSilence tells of an error that says only that nothing came back.
-func isSilence(err error) bool {
+func isTimeout(err error) bool {
 	_, unanswered := errors.AsType[memberlist.NoPingResponseError](err)
 	timeout, ok := errors.AsType[net.Error](err)
 	return unanswered || ok && timeout.Timeout()

@@ -9,17 +9,17 @@ import (
 	"github.com/ringmod/ringmod/node/member/membertest"
 )
 
-func TestClosedPortsAreFound(t *testing.T) {
+func TestClosedReportsBlockedPortsOfLiveMembersOnly(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name string
 		cut  func(n *membertest.Network, a, b netip.AddrPort)
 		want string // of the first member
 	}{
-		{"UDP alone", func(n *membertest.Network, a, b netip.AddrPort) {
+		{"UDP blocked", func(n *membertest.Network, a, b netip.AddrPort) {
 			n.Split([]netip.AddrPort{a}, []netip.AddrPort{b}, membertest.Packets)
 		}, "[n2 gossip-udp]"},
-		{"TCP alone", func(n *membertest.Network, a, b netip.AddrPort) {
+		{"TCP blocked", func(n *membertest.Network, a, b netip.AddrPort) {
 			n.Split([]netip.AddrPort{a}, []netip.AddrPort{b}, membertest.Streams)
 		}, "[n2 gossip-tcp]"},
 		{"a member that dies", func(n *membertest.Network, _, b netip.AddrPort) { n.Isolate(b) }, "[]"},
@@ -37,12 +37,12 @@ func TestClosedPortsAreFound(t *testing.T) {
 				}
 				return fmt.Sprint(found)
 			}
-			watch := func(what string, d time.Duration, allowed string) {
+			watch := func(phase string, d time.Duration, allowed string) {
 				t.Helper()
 				for range int(d / time.Second) {
 					time.Sleep(time.Second)
 					if got := closed(); got != "[]" && got != allowed {
-						t.Fatalf("%s, %s: got %s, want %s at most", tt.name, what, got, allowed)
+						t.Fatalf("%s, %s: got %s, want %s at most", tt.name, phase, got, allowed)
 					}
 				}
 			}
@@ -55,7 +55,7 @@ func TestClosedPortsAreFound(t *testing.T) {
 			w.net.Heal()
 			time.Sleep(15 * time.Second)
 			if got := closed(); got != "[]" {
-				t.Errorf("%s: then it is open, and got %s", tt.name, got)
+				t.Errorf("%s: after unblocking, got %s", tt.name, got)
 			}
 		})
 	}

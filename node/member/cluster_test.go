@@ -13,7 +13,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-func TestJoinsConverge(t *testing.T) {
+func TestMembersStartedInSequenceConverge(t *testing.T) {
 	t.Parallel()
 	for _, n := range []int{1, 2, 3, 8, 16} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
@@ -22,10 +22,10 @@ func TestJoinsConverge(t *testing.T) {
 				t := w.t
 				var all []*proc
 				for i := range n {
-					all = append(all, w.start(w.config(i+1), at(i+1)))
+					all = append(all, w.start(w.config(i+1), gossipAddr(i+1)))
 					time.Sleep(100 * time.Millisecond)
 				}
-				took := within(t, repaired, func() bool { return converged(all...) })
+				took := within(t, convergeTimeout, func() bool { return converged(all...) })
 				t.Logf("%d members see each other %s after the last start", n, took)
 				if got := len(all[0].View().Members()); got != n {
 					t.Errorf("view has %d members, want %d", got, n)
@@ -35,18 +35,18 @@ func TestJoinsConverge(t *testing.T) {
 	}
 }
 
-func TestGatewayJoins(t *testing.T) {
+func TestGatewayJoinsWithoutOwningPartitions(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
 		nodes := w.startAll(2)
 		cfg := w.config(9)
 		cfg.Entry.Role, cfg.Entry.Addr = ring.Gateway, ""
-		g := w.start(cfg, at(9))
+		g := w.start(cfg, gossipAddr(9))
 		<-g.Joined()
-		within(t, repaired, func() bool { return converged(nodes[0], nodes[1], g) })
-		if g.owns("n9") || !g.owns("n1") {
-			t.Error("gateway is an owner, or does not know one")
+		within(t, convergeTimeout, func() bool { return converged(nodes[0], nodes[1], g) })
+		if g.inView("n9") || !g.inView("n1") {
+			t.Error("the gateway's view contains the gateway or lacks n1")
 		}
 		if addr, ok := g.Addr("n2"); addr != "10.0.0.2:8082" || !ok {
 			t.Errorf("address of n2: %q, %v", addr, ok)
@@ -57,27 +57,27 @@ func TestGatewayJoins(t *testing.T) {
 	})
 }
 
-func TestGatewayWaitsForNodes(t *testing.T) {
+func TestGatewayJoinsANodeThatStartsAnHourLater(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
 		cfg := w.config(9)
 		cfg.Entry.Role, cfg.Entry.Addr = ring.Gateway, ""
-		g := w.start(cfg, at(9))
+		g := w.start(cfg, gossipAddr(9))
 		time.Sleep(time.Hour)
 		select {
 		case <-g.Joined():
-			t.Error("has met a member where none is")
+			t.Error("Joined is closed although no other member exists")
 		default:
 		}
-		w.start(w.config(1), at(1))
-		took := within(t, 15*time.Second, func() bool { return g.owns("n1") && g.Up("n1") })
+		w.start(w.config(1), gossipAddr(1))
+		took := within(t, 15*time.Second, func() bool { return g.inView("n1") && g.Up("n1") })
 		t.Logf("knows the first node %s after its start", took)
 		<-g.Joined()
 	})
 }
 
-func TestDeadMemberGoesDownThenOut(t *testing.T) {
+func TestDeadMemberIsMarkedDownThenForgottenAndCanRejoin(t *testing.T) {
 	t.Parallel()
 	for _, n := range []int{3, 5, 16} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
@@ -91,7 +91,7 @@ func TestDeadMemberGoesDownThenOut(t *testing.T) {
 				down := func(p *proc) bool { return !p.Up(dead.id) }
 				took := within(t, 20*time.Second, func() bool { return slices.ContainsFunc(rest, down) })
 				t.Logf("first notice after %s", took)
-				took += within(t, repaired, func() bool {
+				took += within(t, convergeTimeout, func() bool {
 					return !slices.ContainsFunc(rest, func(p *proc) bool { return !down(p) })
 				})
 				t.Logf("all notice after %s", took)
@@ -102,39 +102,39 @@ func TestDeadMemberGoesDownThenOut(t *testing.T) {
 						t.Errorf("%s has moved data already", p.id)
 					}
 				}
-				took = within(t, time.Minute, func() bool { return !rest[0].owns(dead.id) && converged(rest...) })
+				took = within(t, time.Minute, func() bool { return !rest[0].inView(dead.id) && converged(rest...) })
 				t.Logf("forgotten by all 9m30s and %s later", took)
 				if got := rest[0].status(dead.id).Entry.State; got != ring.Forgotten {
 					t.Errorf("state is %s, want forgotten", got)
 				}
 				// It returns, sees what was written, and outranks it.
-				w.net.Join(at(n))
-				back := w.start(w.config(n), at(n))
-				took = within(t, repaired, func() bool { return converged(append(rest, back)...) })
+				w.net.Join(gossipAddr(n))
+				back := w.start(w.config(n), gossipAddr(n))
+				took = within(t, convergeTimeout, func() bool { return converged(append(rest, back)...) })
 				t.Logf("back with all after %s", took)
 				if got := rest[0].View().Digest(); got != digest {
-					t.Error("placement is another one than before")
+					t.Error("the placement differs from the original one")
 				}
 			})
 		})
 	}
 }
 
-func TestMinorityForgetsNobody(t *testing.T) {
+func TestOnlyTheMajoritySideOfAPartitionForgetsNodes(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
 		all := w.startAll(5)
-		few, many := all[:2], all[2:]
-		w.net.Split(addrs(few), addrs(many), membertest.All)
+		minority, majority := all[:2], all[2:]
+		w.net.Split(addrs(minority), addrs(majority), membertest.All)
 		time.Sleep(20 * time.Minute)
-		for _, p := range few {
-			if !p.owns("n5") {
+		for _, p := range minority {
+			if !p.inView("n5") {
 				t.Errorf("%s has forgotten n5", p.id)
 			}
 		}
-		for _, p := range many {
-			if p.owns("n1") {
+		for _, p := range majority {
+			if p.inView("n1") {
 				t.Errorf("%s has not forgotten n1", p.id)
 			}
 		}
@@ -144,7 +144,7 @@ func TestMinorityForgetsNobody(t *testing.T) {
 	})
 }
 
-func TestRestartElsewhereMovesNothing(t *testing.T) {
+func TestRestartAtANewAddressKeepsThePlacement(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
@@ -158,7 +158,7 @@ func TestRestartElsewhereMovesNothing(t *testing.T) {
 		all[2].kill()
 		cfg := w.config(3)
 		cfg.Entry.Addr, cfg.State = "10.0.0.77:8082", state
-		back := w.start(cfg, at(77))
+		back := w.start(cfg, gossipAddr(77))
 		took := within(t, 5*time.Second, func() bool {
 			a1, _ := all[0].Addr("n3")
 			a2, _ := all[1].Addr("n3")
@@ -180,7 +180,7 @@ func TestRestartElsewhereMovesNothing(t *testing.T) {
 	})
 }
 
-func TestStopStaysIn(t *testing.T) {
+func TestStoppedNodeIsMarkedDownButKeepsItsPartitions(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
@@ -198,7 +198,7 @@ func TestStopStaysIn(t *testing.T) {
 	})
 }
 
-func TestLeave(t *testing.T) {
+func TestLeaveRemovesANodeFromPlacementUntilItRejoins(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
@@ -214,8 +214,8 @@ func TestLeave(t *testing.T) {
 			t.Error(err)
 		}
 		for _, p := range all[:3] {
-			if s := p.status("n4"); s.Entry.State != ring.Left || s.Up || p.owns("n4") {
-				t.Errorf("%s: n4 is %s, up %v, owns %v", p.id, s.Entry.State, s.Up, p.owns("n4"))
+			if s := p.status("n4"); s.Entry.State != ring.Left || s.Up || p.inView("n4") {
+				t.Errorf("%s: n4 is %s, up %v, owns %v", p.id, s.Entry.State, s.Up, p.inView("n4"))
 			}
 		}
 		all[3].stop()
@@ -223,17 +223,17 @@ func TestLeave(t *testing.T) {
 		if got := all[0].status("n4").Entry.State; got != ring.Left {
 			t.Errorf("n4 is %s, want left", got)
 		}
-		back := w.start(w.config(4), at(4))
-		within(t, repaired, func() bool { return converged(all[0], all[1], all[2], back) })
+		back := w.start(w.config(4), gossipAddr(4))
+		within(t, convergeTimeout, func() bool { return converged(all[0], all[1], all[2], back) })
 	})
 }
 
-func TestEntryChangesSpread(t *testing.T) {
+func TestEntryAndLoadChangesReachAllMembers(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
 		version := "v1.2.3-0.20261122034240-0123456789ab" // the longest that a build has
-		all := w.startAll(8, func(c *Config) { c.Entry.State, c.Version = ring.Joining, version+strings.Repeat(" ", maxVersion) })
+		all := w.startAll(8, func(c *Config) { c.Entry.State, c.Version = ring.Joining, version+strings.Repeat(" ", maxVersionLen) })
 		if err := all[7].SetState(t.Context(), ring.Active); err != nil {
 			t.Fatal(err)
 		}
@@ -241,16 +241,16 @@ func TestEntryChangesSpread(t *testing.T) {
 			t.Fatal(err)
 		}
 		all[7].SetLoad(3, 11)
-		took := within(t, repaired, func() bool {
+		took := within(t, convergeTimeout, func() bool {
 			return !slices.ContainsFunc(all, func(p *proc) bool {
 				s := p.status("n8")
-				return s.Entry.State != ring.Active || !s.Entry.ReadOnly || s.Disk != 3 || s.Load != 8 || strings.TrimSpace(s.Version) != version || len(s.Version) != maxVersion
+				return s.Entry.State != ring.Active || !s.Entry.ReadOnly || s.Disk != 3 || s.Load != 8 || strings.TrimSpace(s.Version) != version || len(s.Version) != maxVersionLen
 			})
 		})
 		t.Logf("known to all after %s", took)
 		epoch := all[7].Entry().Epoch
 		if err := all[7].SetReadOnly(t.Context(), true); err != nil || all[7].Entry().Epoch != epoch {
-			t.Errorf("saying the same again: %v, epoch %d, want %d", err, all[7].Entry().Epoch, epoch)
+			t.Errorf("repeated SetReadOnly: %v, epoch %d, want %d", err, all[7].Entry().Epoch, epoch)
 		}
 		if err := all[7].SetState(t.Context(), ring.Forgotten); err == nil {
 			t.Error("a member has forgotten itself")
@@ -258,7 +258,7 @@ func TestEntryChangesSpread(t *testing.T) {
 	})
 }
 
-func TestForget(t *testing.T) {
+func TestForgetRemovesALiveMemberOnlyWithForce(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
@@ -268,7 +268,7 @@ func TestForget(t *testing.T) {
 		if err := rest[0].Forget(t.Context(), "n4", false); !errors.Is(err, ErrUp) {
 			t.Errorf("member that seems up: got %v, want ErrUp", err)
 		}
-		within(t, repaired, func() bool { return !rest[0].Up("n4") })
+		within(t, convergeTimeout, func() bool { return !rest[0].Up("n4") })
 		for id, want := range map[string]error{"n9": ErrUnknown, "n1": ErrSelf, "n2": ErrUp} {
 			if err := rest[0].Forget(t.Context(), id, false); !errors.Is(err, want) {
 				t.Errorf("%s: got %v, want %v", id, err, want)
@@ -280,19 +280,19 @@ func TestForget(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		took := within(t, repaired, func() bool {
+		took := within(t, convergeTimeout, func() bool {
 			return !slices.ContainsFunc(rest, func(p *proc) bool {
-				return p.owns("n4") || p.status("n4").Entry.State != ring.Forgotten
+				return p.inView("n4") || p.status("n4").Entry.State != ring.Forgotten
 			})
 		})
 		t.Logf("forgotten by all after %s", took)
 		if rest[0].View().Digest() == digest || rest[0].logs.count("forgotten by operator") != 1 {
-			t.Error("placement is as before, or it was not logged once")
+			t.Error("the placement is unchanged, or Forget was not logged exactly once")
 		}
-		back := w.start(w.config(4), at(4))
-		within(t, repaired, func() bool { return converged(append(rest, back)...) })
+		back := w.start(w.config(4), gossipAddr(4))
+		within(t, convergeTimeout, func() bool { return converged(append(rest, back)...) })
 		if rest[0].View().Digest() != digest {
-			t.Error("back, but placement is another one")
+			t.Error("after rejoining, the placement differs from the original one")
 		}
 		w.net.Isolate(back.addr) // still up for all others
 		if err := rest[0].Forget(t.Context(), "n4", true); err != nil || rest[0].status("n4").Entry.State != ring.Forgotten {

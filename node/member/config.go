@@ -16,29 +16,29 @@ import (
 // complete checks the configuration, fills in the entry, and returns the address
 // to advertise.
 func (c *Config) complete() (netip.AddrPort, error) {
-	var none netip.AddrPort
+	var zero netip.AddrPort
 	if n := len(c.Cluster); n < 1 || n > memberlist.LabelMaxSize {
-		return none, fmt.Errorf("cluster name %q is %d bytes long, must be 1 to %d", c.Cluster, n, memberlist.LabelMaxSize)
+		return zero, fmt.Errorf("cluster name %q is %d bytes long, must be 1 to %d", c.Cluster, n, memberlist.LabelMaxSize)
 	}
 	if c.Transport == nil {
-		return none, errors.New("membership needs a transport")
+		return zero, errors.New("membership needs a transport")
 	}
 	if err := c.Spec.Validate(); err != nil {
-		return none, err
+		return zero, err
 	}
 	c.Entry.Boot = bootString(max(rand.Uint64(), 1))
 	c.Entry.Epoch = 1
 	c.Entry.Spec = c.Spec.Hash()
 	c.Entry.Weight = cmp.Or(c.Entry.Weight, 1)
 	if err := c.Entry.Check(); err != nil {
-		return none, err
+		return zero, err
 	}
 	if c.Entry.State.IsTombstone() {
-		return none, fmt.Errorf("member %s: cannot start in state %s", c.Entry.ID, c.Entry.State)
+		return zero, fmt.Errorf("member %s: cannot start in state %s", c.Entry.ID, c.Entry.State)
 	}
-	c.Version = c.Version[:min(len(c.Version), maxVersion)]
+	c.Version = c.Version[:min(len(c.Version), maxVersionLen)]
 	if err := checkMetaSize(c.Entry, c.Version); err != nil {
-		return none, err
+		return zero, err
 	}
 	return c.advertise()
 }
@@ -59,7 +59,7 @@ func (c *Config) advertise() (netip.AddrPort, error) {
 }
 
 // maxVersion bounds the version in gossip, in bytes (NodeMeta).
-const maxVersion = 48
+const maxVersionLen = 48
 
 // checkMetaSize refuses an entry that could outgrow memberlist's metadata:
 // memberlist would panic.

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-const refusedTable = "rejected member table"
+const msgRejectedTable = "rejected member table"
 
 // delegate is called by memberlist, mostly with its lock held: nothing here calls
 // memberlist or keeps what it was given.
@@ -50,7 +50,7 @@ func (d delegate) NotifyUpdate(n *memberlist.Node) {
 		return // NotifyAlive has counted it
 	}
 	if err := d.m.join(n.Name, addr, md); err != nil {
-		d.m.refuse("rejected member entry", err)
+		d.m.reject("rejected member entry", err)
 	}
 }
 
@@ -63,7 +63,7 @@ func (d delegate) NotifyMsg(b []byte) {
 		d.m.refused.Add(1)
 		return
 	}
-	if err := d.m.judge(c, time.Since(d.m.started)); err != nil {
+	if err := d.m.handleClaim(c, time.Since(d.m.started)); err != nil {
 		select {
 		case d.m.fatal <- err:
 		default:
@@ -80,11 +80,11 @@ func (d delegate) LocalState(bool) []byte { return d.encode(d.m.Snapshot()) }
 func (d delegate) MergeRemoteState(b []byte, _ bool) {
 	v, err := decodeView(b)
 	if err != nil {
-		d.m.refuse(refusedTable, err)
+		d.m.reject(msgRejectedTable, err)
 		return
 	}
 	if err := d.m.Merge(v); err != nil {
-		d.m.complain(refusedTable, err)
+		d.m.warnLimited(msgRejectedTable, err)
 	}
 }
 

@@ -16,29 +16,29 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-func TestSplitHeals(t *testing.T) {
+func TestClusterConvergesWithin30sAfterAPartitionHeals(t *testing.T) {
 	t.Parallel()
-	cuts := []time.Duration{20 * time.Second, time.Minute, 5 * time.Minute, 20 * time.Minute}
+	durations := []time.Duration{20 * time.Second, time.Minute, 5 * time.Minute, 20 * time.Minute}
 	if testing.Short() {
-		cuts = cuts[:3] // TestMinorityForgetsNobody has one of the longest kind
+		durations = durations[:3] // TestMinorityForgetsNobody has one of the longest kind
 	}
-	for _, cut := range cuts {
-		t.Run(cut.String(), func(t *testing.T) {
+	for _, duration := range durations {
+		t.Run(duration.String(), func(t *testing.T) {
 			t.Parallel()
 			inBubble(t, func(w *world) {
 				t := w.t
 				all := w.startAll(6)
 				digest := all[0].View().Digest()
 				w.net.Split(addrs(all[:3]), addrs(all[3:]), membertest.All)
-				time.Sleep(cut)
-				if cut < outAfter {
+				time.Sleep(duration)
+				if duration < defaultOutAfter {
 					for _, p := range all {
 						if p.View().Digest() != digest {
 							t.Errorf("%s has moved data", p.id)
 						}
 					}
 				}
-				t.Logf("n1 sees %d, n6 sees %d", len(all[0].sees()), len(all[5].sees()))
+				t.Logf("n1 sees %d, n6 sees %d", len(all[0].upIDs()), len(all[5].upIDs()))
 				w.net.Heal()
 				took := within(t, 30*time.Second, func() bool { return converged(all...) })
 				t.Logf("one cluster %s after healing", took)
@@ -47,7 +47,7 @@ func TestSplitHeals(t *testing.T) {
 	}
 }
 
-func TestLoneMemberHeals(t *testing.T) {
+func TestIsolatedMemberRejoinsAfterTheNetworkHeals(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
@@ -61,9 +61,9 @@ func TestLoneMemberHeals(t *testing.T) {
 }
 
 // What one direction or one kind of traffic loses, the rest carries.
-func TestPartialCuts(t *testing.T) {
+func TestPartialNetworkFailuresMarkNoMemberDown(t *testing.T) {
 	t.Parallel()
-	a, b := at(1), at(2)
+	a, b := gossipAddr(1), gossipAddr(2)
 	for _, tt := range []struct {
 		name string
 		cut  func(n *membertest.Network)
@@ -91,19 +91,19 @@ func TestPartialCuts(t *testing.T) {
 				all := w.startAll(5)
 				digest := all[0].View().Digest()
 				tt.cut(w.net)
-				deaths := 0
+				falseDowns := 0
 				for range 300 {
 					time.Sleep(time.Second)
 					for _, p := range all {
 						if p.View().Digest() != digest {
 							t.Fatal("placement changed")
 						}
-						deaths += len(all) - len(p.sees())
+						falseDowns += len(all) - len(p.upIDs())
 					}
 				}
-				t.Logf("%d times in 7500 one did not see another", deaths)
-				if deaths > 0 {
-					t.Error("a member was taken for dead")
+				t.Logf("%d times in 7500 one did not see another", falseDowns)
+				if falseDowns > 0 {
+					t.Error("a live member was marked down")
 				}
 				if err := all[4].SetState(t.Context(), ring.Leaving); err != nil {
 					t.Fatal(err)
@@ -119,7 +119,7 @@ func TestPartialCuts(t *testing.T) {
 	}
 }
 
-func TestForeignersAreRefused(t *testing.T) {
+func TestProcessWithAnotherClusterNameOrKeyIsRejected(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	key := func(name string, fill ...byte) string {
@@ -135,14 +135,14 @@ func TestForeignersAreRefused(t *testing.T) {
 	}
 	ours := key("ours", 1)
 	for _, tt := range []struct {
-		name           string
-		edit           func(*Config)
-		we, theForeign string // say once
+		name                   string
+		edit                   func(*Config)
+		memberLog, outsiderLog string // say once
 	}{
-		{"another cluster", func(c *Config) { c.Cluster = "other" }, "the peer belongs to another cluster", hungUp},
+		{"another cluster", func(c *Config) { c.Cluster = "other" }, "the peer belongs to another cluster", hintPeerClosed},
 		{"another key", func(c *Config) { c.KeyFile = key("theirs", 2) }, "the peer has a different gossip key", "the peer has a different gossip key"},
 		{"no key", func(c *Config) { c.KeyFile = "" }, "the peer has no gossip key", "the peer has a gossip key and this process has none"},
-		{"another cluster and no key", func(c *Config) { c.Cluster, c.KeyFile = "other", "" }, "the peer belongs to another cluster", hungUp},
+		{"another cluster and no key", func(c *Config) { c.Cluster, c.KeyFile = "other", "" }, "the peer belongs to another cluster", hintPeerClosed},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
@@ -152,21 +152,21 @@ func TestForeignersAreRefused(t *testing.T) {
 				cfg := w.config(9)
 				cfg.KeyFile = ours
 				tt.edit(&cfg)
-				foreigner := w.start(cfg, at(9))
+				outsider := w.start(cfg, gossipAddr(9))
 				time.Sleep(10 * time.Minute)
-				if got := foreigner.sees(); len(got) != 1 || foreigner.owns("n1") {
-					t.Errorf("foreigner sees %v", got)
+				if got := outsider.upIDs(); len(got) != 1 || outsider.inView("n1") {
+					t.Errorf("the outsider sees %v", got)
 				}
-				if foreigner.Stats().JoinFailures < 10 {
-					t.Errorf("foreigner has given up: %+v", foreigner.Stats())
+				if outsider.Stats().JoinFailures < 10 {
+					t.Errorf("the outsider stopped retrying: %+v", outsider.Stats())
 				}
-				if !converged(all...) || all[0].owns("n9") {
-					t.Error("others are disturbed")
+				if !converged(all...) || all[0].inView("n9") {
+					t.Error("the outsider affected the cluster")
 				}
-				if n, m := all[0].logs.count(tt.we), foreigner.logs.count(tt.theForeign); n != 1 || m != 1 {
-					t.Errorf("said %d times here and %d times there what is wrong, want once each", n, m)
+				if n, m := all[0].logs.count(tt.memberLog), outsider.logs.count(tt.outsiderLog); n != 1 || m != 1 {
+					t.Errorf("the member logged the cause %d times and the outsider %d times, want once each", n, m)
 				}
-				if n, m := all[0].logs.count("level=ERROR"), foreigner.logs.count("level=WARN"); n != 1 || m != 1 {
+				if n, m := all[0].logs.count("level=ERROR"), outsider.logs.count("level=WARN"); n != 1 || m != 1 {
 					t.Errorf("%d errors and %d warnings, want one line each", n, m)
 				}
 			})
@@ -175,30 +175,32 @@ func TestForeignersAreRefused(t *testing.T) {
 }
 
 // One of the seeds belongs to others. What it says about itself is not believed.
-func TestSeedOfAnotherCluster(t *testing.T) {
+func TestSeedOfAnotherClusterDoesNotMergeTheClusters(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
 		other := w.config(7)
 		other.Cluster, other.Seeds = "other", nil
-		foreign := w.start(other, at(7))
-		all := w.startAll(2, func(c *Config) { c.Seeds = []string{at(7).String(), at(1).String(), at(99).String()} })
+		foreign := w.start(other, gossipAddr(7))
+		all := w.startAll(2, func(c *Config) {
+			c.Seeds = []string{gossipAddr(7).String(), gossipAddr(1).String(), gossipAddr(99).String()}
+		})
 		time.Sleep(3 * time.Minute)
-		if !converged(all...) || len(foreign.sees()) != 1 {
+		if !converged(all...) || len(foreign.upIDs()) != 1 {
 			t.Error("one cluster knows of the other")
 		}
 		for _, p := range all {
 			if got := p.logs.count("--gossip-key-file"); got != 1 {
-				t.Errorf("%s said %d times that a seed hangs up, want once", p.id, got)
+				t.Errorf("%s logged the rejecting seed %d times, want once", p.id, got)
 			}
 			if got := p.logs.count("i/o timeout"); got != 1 {
-				t.Errorf("%s said %d times that a seed does not answer, want once", p.id, got)
+				t.Errorf("%s logged the unreachable seed %d times, want once", p.id, got)
 			}
 		}
 	})
 }
 
-func TestKeysRotate(t *testing.T) {
+func TestClusterStaysConnectedDuringKeyRotation(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "keys")
 	write := func(fill ...byte) {
@@ -227,7 +229,7 @@ func TestKeysRotate(t *testing.T) {
 				}
 			}
 			if !converged(all...) {
-				t.Errorf("not all are there with %v", keys)
+				t.Errorf("not converged with keys %v", keys)
 			}
 		}
 		if err := os.WriteFile(path, []byte("nonsense\n"), 0o600); err != nil {
@@ -238,12 +240,12 @@ func TestKeysRotate(t *testing.T) {
 			t.Errorf("reloading nonsense: %v", err)
 		}
 		if !converged(all...) || all[0].logs.count("failed to reload") != 1 {
-			t.Error("a bad file has changed something, or was not said once")
+			t.Error("an invalid key file disrupted gossip or was not logged exactly once")
 		}
 	})
 }
 
-func TestDuplicateStops(t *testing.T) {
+func TestYoungerProcessWithADuplicateIDStops(t *testing.T) {
 	t.Parallel()
 	for _, saved := range []uint64{0, 1 << 20} {
 		t.Run(fmt.Sprint("epoch ", saved), func(t *testing.T) {
@@ -255,26 +257,26 @@ func TestDuplicateStops(t *testing.T) {
 				cfg := w.config(3)
 				cfg.Entry.Addr = "10.0.0.9:8082"
 				cfg.State = &memState{saved: Saved{Epoch: saved}}
-				double := w.start(cfg, at(9))
+				younger := w.start(cfg, gossipAddr(9))
 				start := time.Now()
-				<-double.done
-				t.Logf("stopped after %s: %v", time.Since(start), double.err)
-				if !errors.Is(double.err, ErrDuplicate) || time.Since(start) > 5*time.Second {
-					t.Errorf("after %s: %v", time.Since(start), double.err)
+				<-younger.done
+				t.Logf("stopped after %s: %v", time.Since(start), younger.err)
+				if !errors.Is(younger.err, ErrDuplicate) || time.Since(start) > 5*time.Second {
+					t.Errorf("after %s: %v", time.Since(start), younger.err)
 				}
-				within(t, repaired, func() bool {
+				within(t, convergeTimeout, func() bool {
 					addr, _ := all[0].Addr("n3")
 					return addr == "10.0.0.3:8082" && converged(all...)
 				})
 				if all[2].logs.count(`level=WARN msg="another process with this node ID`) != 1 {
-					t.Error("the older one has not said so")
+					t.Error("the older process did not warn exactly once")
 				}
 			})
 		})
 	}
 }
 
-func TestEpochsSurvive(t *testing.T) {
+func TestRestartedNodeRejoinsWithSavedOrCorruptState(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "members.json")
 	inBubble(t, func(w *world) {
@@ -282,8 +284,8 @@ func TestEpochsSurvive(t *testing.T) {
 		all := w.startAll(3)
 		cfg := w.config(4)
 		cfg.State = FileState(path)
-		p := w.start(cfg, at(4))
-		within(t, repaired, func() bool { return converged(append(all, p)...) })
+		p := w.start(cfg, gossipAddr(4))
+		within(t, convergeTimeout, func() bool { return converged(append(all, p)...) })
 		for range 50 {
 			if err := p.SetState(t.Context(), ring.Active); err != nil {
 				t.Fatal(err)
@@ -298,8 +300,8 @@ func TestEpochsSurvive(t *testing.T) {
 		}
 		// Without its seeds it finds the others by what it has saved.
 		cfg.Seeds = nil
-		p = w.start(cfg, at(5))
-		within(t, repaired, func() bool { return converged(append(all, p)...) })
+		p = w.start(cfg, gossipAddr(5))
+		within(t, convergeTimeout, func() bool { return converged(append(all, p)...) })
 		if got := p.Entry().Epoch; got <= epoch {
 			t.Errorf("epoch %d after the restart, want above %d", got, epoch)
 		}
@@ -308,9 +310,9 @@ func TestEpochsSurvive(t *testing.T) {
 			t.Fatal(err)
 		}
 		cfg.Seeds = w.config(4).Seeds
-		p = w.start(cfg, at(6))
-		within(t, repaired, func() bool {
-			return converged(append(all, p)...) && all[0].status("n4").Gossip == at(6)
+		p = w.start(cfg, gossipAddr(6))
+		within(t, convergeTimeout, func() bool {
+			return converged(append(all, p)...) && all[0].status("n4").Gossip == gossipAddr(6)
 		})
 		if p.logs.count("failed to read membership state") != 1 {
 			t.Error("the broken file was not logged")

@@ -29,16 +29,16 @@ const (
 var followBackoff = work.Backoff{Min: 500 * time.Millisecond, Max: 5 * time.Second}
 
 var (
-	errSilent    = errors.New("no heartbeat received")
-	errOvertaken = errors.New("another member responded first")
+	errNoHeartbeat = errors.New("no heartbeat received")
+	errLostRace    = errors.New("another member responded first")
 )
 
 // Watch subscribes to WatchView on conn and calls hear with each message, until the member stops
 // responding, hear fails or ctx is done. self is the caller's ID.
-func Watch(ctx context.Context, conn grpc.ClientConnInterface, self string, hear func(*ringmodv1.WatchViewResponse) error) error {
+func Watch(ctx context.Context, conn grpc.ClientConnInterface, self string, handle func(*ringmodv1.WatchViewResponse) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	watchdog := time.AfterFunc(firstMessageTimeout, func() { cancel(errSilent) })
+	watchdog := time.AfterFunc(firstMessageTimeout, func() { cancel(errNoHeartbeat) })
 	defer watchdog.Stop()
 	stream, err := ringmodv1.NewClusterServiceClient(conn).WatchView(ctx, &ringmodv1.WatchViewRequest{Caller: self})
 	for {
@@ -47,26 +47,26 @@ func Watch(ctx context.Context, conn grpc.ClientConnInterface, self string, hear
 			msg, err = stream.Recv()
 		}
 		switch {
-		case errors.Is(context.Cause(ctx), errSilent):
-			return errSilent
+		case errors.Is(context.Cause(ctx), errNoHeartbeat):
+			return errNoHeartbeat
 		case err != nil:
 			return wire.FromStatus(err, "")
 		}
 		watchdog.Reset(messageTimeout)
-		if err := hear(msg); err != nil {
+		if err := handle(msg); err != nil {
 			return err
 		}
 	}
 }
 
 // try is what is known of an address.
-type try struct {
+type followAttempt struct {
 	last time.Time
 	err  string // of the last attempt, logged once
 }
 
 // lead is a member that may be followed.
-type lead struct {
+type candidate struct {
 	addr string
 	id   string    // empty: not known
 	role ring.Role // 0: not known
@@ -88,7 +88,7 @@ func (f *Follower) Run(ctx context.Context) error {
 }
 
 // followText adds to why a member could not be asked what is wrong with its address.
-func followText(text string) string {
+func explainFollowError(text string) string {
 	switch {
 	case strings.Contains(text, "server preface"), strings.Contains(text, "HTTP/1"):
 		return text + ": not a gRPC port: --view-from needs the port of a node's --grpc-addr, 8082 by default"
@@ -104,16 +104,16 @@ func followText(text string) string {
 func (f *Follower) round(ctx context.Context) bool {
 	r := &race{won: work.NewLatch()}
 	var attempts sync.WaitGroup
-	for _, l := range f.leads(ctx) {
+	for _, c := range f.candidates(ctx) {
 		if ctx.Err() != nil || r.isOver() {
 			break
 		}
-		t, done := f.tries[l.addr], make(chan struct{})
+		t, done := f.history[c.addr], make(chan struct{})
 		t.last = time.Now()
 		f.attempts.Add(1)
 		attempts.Go(func() {
 			defer close(done)
-			f.attempt(ctx, r, l, t)
+			f.attempt(ctx, r, c, t)
 		})
 		select {
 		case <-done:
@@ -141,11 +141,11 @@ func (r *race) isOver() bool {
 }
 
 // claim calls accept unless another attempt has won. The caller wins if the result is nil.
-func (r *race) claim(accept func() error) error {
+func (r *race) tryWin(accept func() error) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.isOver() {
-		return errOvertaken
+		return errLostRace
 	}
 	if err := accept(); err != nil {
 		return err
@@ -155,51 +155,51 @@ func (r *race) claim(accept func() error) error {
 }
 
 // attempt follows l if it responds first, and logs the outcome.
-func (f *Follower) attempt(ctx context.Context, r *race, l lead, t *try) {
-	followed, err := f.follow(ctx, r, l)
+func (f *Follower) attempt(ctx context.Context, r *race, c candidate, t *followAttempt) {
+	followed, err := f.follow(ctx, r, c)
 	switch {
-	case ctx.Err() != nil, errors.Is(err, errOvertaken):
+	case ctx.Err() != nil, errors.Is(err, errLostRace):
 	case followed:
 		t.err = ""
-		f.log.WarnContext(ctx, "lost connection to the followed member", "addr", l.addr, "err", err)
+		f.log.WarnContext(ctx, "lost connection to the followed member", "addr", c.addr, "err", err)
 	default:
 		f.failed.Add(1)
 		if text := err.Error(); text != t.err {
 			t.err = text
-			f.log.WarnContext(ctx, "failed to follow member, trying another", "addr", l.addr, "err", followText(text))
+			f.log.WarnContext(ctx, "failed to follow member, trying another", "addr", c.addr, "err", explainFollowError(text))
 		}
 	}
 }
 
 // leads returns the nodes that are in and the seeds: those last that are down, and those
 // first whose last try is the longest ago.
-func (f *Follower) leads(ctx context.Context) []lead {
-	var all []lead
+func (f *Follower) candidates(ctx context.Context) []candidate {
+	var all []candidate
 	for _, a := range f.seeds.resolve(ctx) {
-		all = append(all, lead{addr: a.String()})
+		all = append(all, candidate{addr: a.String()})
 	}
 	members := f.Members()
 	if len(members) == 0 {
 		for _, addr := range f.cfg.Saved {
-			all = append(all, lead{addr: addr})
+			all = append(all, candidate{addr: addr})
 		}
 	}
 	for _, i := range rand.Perm(len(members)) {
 		if e := members[i].Entry; e.Role == ring.Node && !e.State.IsTombstone() {
-			all = append(all, lead{e.Addr, e.ID, e.Role, !members[i].Up})
+			all = append(all, candidate{e.Addr, e.ID, e.Role, !members[i].Up})
 		}
 	}
-	tries := make(map[string]*try, len(all))
-	all = slices.DeleteFunc(all, func(l lead) bool {
-		known := tries[l.addr] != nil
-		tries[l.addr] = cmp.Or(tries[l.addr], f.tries[l.addr], &try{})
-		return known
+	history := make(map[string]*followAttempt, len(all))
+	all = slices.DeleteFunc(all, func(c candidate) bool {
+		seen := history[c.addr] != nil
+		history[c.addr] = cmp.Or(history[c.addr], f.history[c.addr], &followAttempt{})
+		return seen
 	})
-	f.tries = tries
-	slices.SortStableFunc(all, func(a, b lead) int {
+	f.history = history
+	slices.SortStableFunc(all, func(a, b candidate) int {
 		switch {
 		case a.down == b.down:
-			return tries[a.addr].last.Compare(tries[b.addr].last)
+			return history[a.addr].last.Compare(history[b.addr].last)
 		case b.down:
 			return -1
 		}
@@ -210,20 +210,20 @@ func (f *Follower) leads(ctx context.Context) []lead {
 
 // follow listens to one member until it falls silent, and reports whether it has said
 // anything of use.
-func (f *Follower) follow(ctx context.Context, r *race, l lead) (followed bool, err error) {
-	conn, err := f.dial(l)
+func (f *Follower) follow(ctx context.Context, r *race, c candidate) (followed bool, err error) {
+	conn, err := f.dial(c)
 	if err != nil {
 		return false, err
 	}
 	defer func() { _ = conn.Close() }() // it says only that it was closed already
-	t := telling{began: time.Now()}
+	ws := watchState{started: time.Now()}
 	err = Watch(ctx, conn, f.cfg.Self, func(msg *ringmodv1.WatchViewResponse) error {
-		take := func() error { return f.take(&t, msg) }
+		apply := func() error { return f.applyMessage(&ws, msg) }
 		var err error
 		if followed {
-			err = take()
+			err = apply()
 		} else {
-			err = r.claim(take)
+			err = r.tryWin(apply)
 		}
 		if err != nil {
 			return err
@@ -231,8 +231,8 @@ func (f *Follower) follow(ctx context.Context, r *race, l lead) (followed bool, 
 		f.cfg.OnMessage(ctx, msg)
 		if !followed {
 			followed = true
-			f.log.InfoContext(ctx, "following a member", "addr", l.addr)
-			f.begin(ctx)
+			f.log.InfoContext(ctx, "following a member", "addr", c.addr)
+			f.markJoined(ctx)
 		}
 		return nil
 	})
@@ -240,25 +240,25 @@ func (f *Follower) follow(ctx context.Context, r *race, l lead) (followed bool, 
 }
 
 // begin publishes the first view before Joined says that there is one.
-func (f *Follower) begin(ctx context.Context) {
+func (f *Follower) markJoined(ctx context.Context) {
 	select {
 	case <-f.joined.Opened():
 	default:
-		f.replace(ctx)
+		f.rebuild(ctx)
 		f.joined.Open()
 	}
 }
 
 // dial prepares a connection.
-func (f *Follower) dial(l lead) (*grpc.ClientConn, error) {
+func (f *Follower) dial(c candidate) (*grpc.ClientConn, error) {
 	options := wire.DialOptions(&wire.Pool{}, wire.Near)
 	creds := insecure.NewCredentials()
 	if f.cfg.Credentials != nil {
-		creds = f.cfg.Credentials(l.id, l.role)
+		creds = f.cfg.Credentials(c.id, c.role)
 	}
 	options = append(options, grpc.WithTransportCredentials(creds))
 	if f.cfg.Dial != nil {
 		options = append(options, grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) { return f.cfg.Dial(ctx, addr) }))
 	}
-	return grpc.NewClient("passthrough:///"+l.addr, options...)
+	return grpc.NewClient("passthrough:///"+c.addr, options...)
 }

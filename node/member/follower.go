@@ -22,7 +22,7 @@ import (
 )
 
 // believeAfter is how long a member has to be followed before it is believed alone.
-const believeAfter = 5 * time.Minute
+const authoritativeAfter = 5 * time.Minute
 
 // FollowerConfig configures a Follower.
 type FollowerConfig struct {
@@ -44,7 +44,7 @@ type FollowerConfig struct {
 	// Self is the own id, which Membership.Watchers shows; "" is not shown.
 	Self string
 	// OnTombstones is called with what the followed member tells of purges; nil: not called.
-	OnTombstones func(ctx context.Context, told []*ringmodv1.Tombstone)
+	OnTombstones func(ctx context.Context, tombstones []*ringmodv1.Tombstone)
 	// Refreshes take in the orders that the followed member sends; nil: these are ignored.
 	Refreshes *refresh.Orders
 	// OnPrivate is called, again and again, with what is private to the followed member; nil:
@@ -75,9 +75,9 @@ type Follower struct {
 	joined   *work.Latch
 	seeds    *seeds
 	attempts atomic.Uint64
-	failed   atomic.Uint64   // attempts
-	spec     ring.Spec       // guarded by mu
-	tries    map[string]*try // by address; of Run alone
+	failed   atomic.Uint64             // attempts
+	spec     ring.Spec                 // guarded by mu
+	history  map[string]*followAttempt // by address; of Run alone
 }
 
 // NewFollower checks cfg. It sends nothing before Run; until then, and
@@ -125,36 +125,36 @@ func (f *Follower) Merge(v *ringmodv1.View) error {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	t := telling{began: time.Now(), spec: f.spec}
-	f.decode(&t, v)
-	f.adopt(&t, nil)
+	ws := watchState{started: time.Now(), spec: f.spec}
+	f.addEntries(&ws, v)
+	f.commit(&ws, nil)
 	return nil
 }
 
 // telling is what one member has told in one watch.
-type telling struct {
-	began   time.Time
-	whole   bool // the first message was taken
-	spec    ring.Spec
-	members ring.Members
+type watchState struct {
+	started     time.Time
+	initialized bool // the first message was taken
+	spec        ring.Spec
+	members     ring.Members
 }
 
 // take takes in one message. An error means that its sender cannot be followed.
-func (f *Follower) take(t *telling, msg *ringmodv1.WatchViewResponse) error {
+func (f *Follower) applyMessage(ws *watchState, msg *ringmodv1.WatchViewResponse) error {
 	v := msg.GetView()
 	if err := f.checkCluster(v); err != nil {
 		return err
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.decode(t, v)
-	if err := t.respec(v.GetSpec(), &f.members); err != nil {
+	f.addEntries(ws, v)
+	if err := ws.updateSpec(v.GetSpec(), &f.members); err != nil {
 		f.refused.Add(1)
 		return err
 	}
-	t.whole = true
+	ws.initialized = true
 	up := make(map[string]bool)
-	for _, e := range t.members.All() {
+	for _, e := range ws.members.All() {
 		up[e.ID] = !e.State.IsTombstone()
 	}
 	for _, id := range msg.GetDown() {
@@ -162,7 +162,7 @@ func (f *Follower) take(t *telling, msg *ringmodv1.WatchViewResponse) error {
 			up[id] = false
 		}
 	}
-	f.adopt(t, up)
+	f.commit(ws, up)
 	return nil
 }
 
@@ -175,27 +175,27 @@ func (f *Follower) checkCluster(v *ringmodv1.View) error {
 }
 
 // decode adds the entries of v to what was told, but for what is wrong with them.
-func (f *Follower) decode(t *telling, v *ringmodv1.View) {
+func (f *Follower) addEntries(ws *watchState, v *ringmodv1.View) {
 	for _, p := range v.GetMembers() {
 		e, err := decodeMember(p)
-		if _, known := t.members.Get(e.ID); err == nil && !known && t.members.Len() >= maxEntries {
+		if _, known := ws.members.Get(e.ID); err == nil && !known && ws.members.Len() >= maxEntries {
 			err = errFull
 		}
 		if err == nil {
-			_, err = t.members.Put(e)
+			_, err = ws.members.Put(e)
 		}
 		if err != nil {
-			f.refuse("rejected member entry", err)
+			f.reject("rejected member entry", err)
 		}
 	}
-	t.members.Observe(v.GetViewSeq())
+	ws.members.Observe(v.GetViewSeq())
 }
 
 // respec takes the spec of the cluster, of which the first message must have one. A
 // member that places otherwise than most others sees itself as the only owner, and is not
 // followed.
-func (t *telling) respec(p *ringmodv1.RingSpec, known *ring.Members) error {
-	if t.whole && p == nil {
+func (ws *watchState) updateSpec(p *ringmodv1.RingSpec, known *ring.Members) error {
+	if ws.initialized && p == nil {
 		return nil
 	}
 	spec, err := decodeSpec(p)
@@ -203,7 +203,7 @@ func (t *telling) respec(p *ringmodv1.RingSpec, known *ring.Members) error {
 		return fmt.Errorf("unsupported placement settings: %w", err)
 	}
 	all := known.Clone()
-	all.Merge(&t.members)
+	all.Merge(&ws.members)
 	same, others := 0, 0
 	for _, e := range all.All() {
 		switch {
@@ -216,35 +216,35 @@ func (t *telling) respec(p *ringmodv1.RingSpec, known *ring.Members) error {
 	if same < others {
 		return fmt.Errorf("the member runs an incompatible version: %d nodes share its placement settings and %d do not", same, others)
 	}
-	t.spec = spec
+	ws.spec = spec
 	return nil
 }
 
 // adopt makes what was told known. up tells of members whether they are up; the others stay
 // as they were, and are up if they are new. The caller holds mu.
-func (f *Follower) adopt(t *telling, up map[string]bool) {
+func (f *Follower) commit(ws *watchState, up map[string]bool) {
 	before := f.members.All()
-	respec := f.spec.Hash() != t.spec.Hash()
-	f.spec = t.spec
-	if time.Since(t.began) >= believeAfter {
-		f.members = *t.members.Clone()
+	specChanged := f.spec.Hash() != ws.spec.Hash()
+	f.spec = ws.spec
+	if time.Since(ws.started) >= authoritativeAfter {
+		f.members = *ws.members.Clone()
 	} else {
-		f.members.Merge(&t.members)
+		f.members.Merge(&ws.members)
 	}
 	after := f.members.All()
-	if respec || !slices.Equal(before, after) {
-		f.entries.Notify()
+	if specChanged || !slices.Equal(before, after) {
+		f.entriesChanged.Notify()
 	}
 	for _, e := range after {
-		now, told := up[e.ID]
+		isUp, reported := up[e.ID]
 		if f.records[e.ID] == nil {
 			f.records[e.ID] = &record{Status: Status{Since: time.Now()}}
-			now = now || !told && !e.State.IsTombstone()
-			f.ups.Notify()
-		} else if !told {
+			isUp = isUp || !reported && !e.State.IsTombstone()
+			f.livenessChanged.Notify()
+		} else if !reported {
 			continue
 		}
-		f.setUp(e.ID, now)
+		f.setUp(e.ID, isUp)
 	}
 	maps.DeleteFunc(f.records, func(id string, _ *record) bool {
 		_, known := f.members.Get(id)

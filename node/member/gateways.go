@@ -20,21 +20,21 @@ import (
 )
 
 const (
-	gatewayTime     = time.Minute // that a report is passed on for
-	maxGateways     = 1024
-	maxCertificates = 8 // in a report
+	gatewayReportTTL = time.Minute // that a report is passed on for
+	maxGateways      = 1024
+	maxCertificates  = 8 // in a report
 )
 
 // reports are those of gateways that have told this member how they do.
-type reports struct {
+type gatewayReports struct {
 	mu  sync.Mutex
-	all map[gateway]heard
+	all map[gatewayKey]receivedReport
 }
 
 // gateway tells gateways apart.
-type gateway struct{ id, host, address string }
+type gatewayKey struct{ id, host, address string }
 
-type heard struct {
+type receivedReport struct {
 	report *ringmodv1.GatewayReport
 	at     time.Time
 }
@@ -48,14 +48,14 @@ func (s *service) ReportGateway(ctx context.Context, req *ringmodv1.ReportGatewa
 	if caller, known := identity.Caller(ctx); known && caller.ID != r.GetId() {
 		return nil, status.Errorf(codes.PermissionDenied, "%s may not report for gateway %s", caller, r.GetId())
 	}
-	if !s.m.gateways.hear(r) {
+	if !s.m.gateways.add(r) {
 		return nil, status.Errorf(codes.ResourceExhausted, "too many gateways report to this member, the limit is %d", maxGateways)
 	}
 	return &ringmodv1.ReportGatewayResponse{}, nil
 }
 
 // hear keeps a report, unless there are too many.
-func (g *reports) hear(r *ringmodv1.GatewayReport) bool {
+func (g *gatewayReports) add(r *ringmodv1.GatewayReport) bool {
 	r = proto.CloneOf(r)
 	for _, text := range []*string{&r.Region, &r.Version, &r.LastError, &r.Host, &r.Address} {
 		*text = wire.Line(*text)
@@ -64,7 +64,7 @@ func (g *reports) hear(r *ringmodv1.GatewayReport) bool {
 		rules.Digest, rules.Error = wire.Line(rules.GetDigest()), wire.Line(rules.GetError())
 	}
 	r.Certificates = r.Certificates[:min(len(r.Certificates), maxCertificates)]
-	key := gateway{r.GetId(), r.GetHost(), r.GetAddress()}
+	key := gatewayKey{r.GetId(), r.GetHost(), r.GetAddress()}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.expire()
@@ -72,15 +72,15 @@ func (g *reports) hear(r *ringmodv1.GatewayReport) bool {
 		return false
 	}
 	if g.all == nil {
-		g.all = make(map[gateway]heard)
+		g.all = make(map[gatewayKey]receivedReport)
 	}
-	g.all[key] = heard{r, time.Now()}
+	g.all[key] = receivedReport{r, time.Now()}
 	return true
 }
 
 // expire forgets what is too old to be passed on. The caller holds mu.
-func (g *reports) expire() {
-	maps.DeleteFunc(g.all, func(_ gateway, h heard) bool { return time.Since(h.at) >= gatewayTime })
+func (g *gatewayReports) expire() {
+	maps.DeleteFunc(g.all, func(_ gatewayKey, h receivedReport) bool { return time.Since(h.at) >= gatewayReportTTL })
 }
 
 // Gateways returns what gateways have told this member of themselves within a minute.

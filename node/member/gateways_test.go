@@ -12,13 +12,13 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-func TestGatewaysAreRememberedForAMinute(t *testing.T) {
+func TestGatewayReportsAreValidatedLimitedAndExpire(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
 		m := w.startAll(1)[0]
 		s := &service{m: m.Membership}
-		tell := func(r *ringmodv1.GatewayReport) codes.Code {
+		report := func(r *ringmodv1.GatewayReport) codes.Code {
 			_, err := s.ReportGateway(t.Context(), &ringmodv1.ReportGatewayRequest{Report: r})
 			return status.Code(err)
 		}
@@ -28,17 +28,17 @@ func TestGatewaysAreRememberedForAMinute(t *testing.T) {
 			{Id: "g1", Host: "a", Address: ":8080", Requests: 1},
 			{Id: "g1", Host: "a", Address: ":8080", Requests: 2, LastError: "two\nlines"},
 		} {
-			if got := tell(r); got != codes.OK {
+			if got := report(r); got != codes.OK {
 				t.Errorf("%v: got %v", r, got)
 			}
 		}
 		for _, r := range []*ringmodv1.GatewayReport{nil, {}, {Id: "a b"}, {Id: strings.Repeat("g", 100)}} {
-			if got := tell(r); got != codes.InvalidArgument {
+			if got := report(r); got != codes.InvalidArgument {
 				t.Errorf("%v: got %v, want it refused", r, got)
 			}
 		}
 		time.Sleep(30 * time.Second)
-		tell(&ringmodv1.GatewayReport{Id: "g2"})
+		report(&ringmodv1.GatewayReport{Id: "g2"})
 		check := func(want ...string) {
 			t.Helper()
 			var got []string
@@ -55,10 +55,10 @@ func TestGatewaysAreRememberedForAMinute(t *testing.T) {
 		time.Sleep(30 * time.Second)
 		check()
 		for i := range maxGateways {
-			tell(&ringmodv1.GatewayReport{Id: fmt.Sprint("g", i)})
+			report(&ringmodv1.GatewayReport{Id: fmt.Sprint("g", i)})
 		}
-		if one, more := tell(&ringmodv1.GatewayReport{Id: "g0"}), tell(&ringmodv1.GatewayReport{Id: "more"}); one != codes.OK || more != codes.ResourceExhausted {
-			t.Errorf("one of the most that there may be: %v, one more: %v", one, more)
+		if one, more := report(&ringmodv1.GatewayReport{Id: "g0"}), report(&ringmodv1.GatewayReport{Id: "more"}); one != codes.OK || more != codes.ResourceExhausted {
+			t.Errorf("at the limit, known gateway: %v, new gateway: %v", one, more)
 		}
 	})
 }

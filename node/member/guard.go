@@ -15,18 +15,18 @@ import (
 )
 
 const (
-	guardTick  = time.Second
-	rivalGrace = 3 * time.Second  // within which a rival that lives has sent a claim
-	claimAgain = 15 * time.Second // once it had its chance
-	ageMargin  = 5 * time.Second  // ages closer than this are equal, the smaller boot id stays
-	claimKind  = 1
-	claimHead  = 25 // bytes before the id
+	guardTick          = time.Second
+	duplicateGrace     = 3 * time.Second  // within which a rival that lives has sent a claim
+	claimRetryInterval = 15 * time.Second // once it had its chance
+	ageMargin          = 5 * time.Second  // ages closer than this are equal, the smaller boot id stays
+	claimKind          = 1
+	claimHeaderLen     = 25 // bytes before the id
 )
 
 // rival is what is known of an instance that bears the own node id.
-type rival struct {
-	asked  time.Time // when the last claim was sent
-	beaten bool      // it has shown to be younger
+type duplicate struct {
+	lastClaim time.Time // when the last claim was sent
+	lost      bool      // it has shown to be younger
 }
 
 // claim is what a process says to another one with its node id: 0x01, three big-endian uint64
@@ -46,11 +46,11 @@ func (c claim) encode() []byte {
 }
 
 func decodeClaim(b []byte) (claim, bool) {
-	if len(b) <= claimHead || len(b) > claimHead+ring.MaxIDLen || b[0] != claimKind {
+	if len(b) <= claimHeaderLen || len(b) > claimHeaderLen+ring.MaxIDLen || b[0] != claimKind {
 		return claim{}, false
 	}
 	return claim{
-		id:   string(b[claimHead:]),
+		id:   string(b[claimHeaderLen:]),
 		from: binary.BigEndian.Uint64(b[1:]),
 		to:   binary.BigEndian.Uint64(b[9:]),
 		age:  time.Duration(min(binary.BigEndian.Uint64(b[17:]), 1<<43)) * time.Millisecond,
@@ -58,19 +58,19 @@ func decodeClaim(b []byte) (claim, bool) {
 }
 
 // judge answers a claim: an error if this process is the one to stop.
-func (t *table) judge(c claim, age time.Duration) error {
+func (t *table) handleClaim(c claim, age time.Duration) error {
 	own := bootNumber(t.boot)
 	if c.id != t.id || c.to != own || c.from == own {
 		return nil
 	}
-	stays := own < c.from
+	wins := own < c.from
 	if d := age - c.age; d > ageMargin || d < -ageMargin {
-		stays = d > 0
+		wins = d > 0
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	in := t.alive[gossipName(t.id, bootString(c.from))]
-	if !stays {
+	if !wins {
 		where := "unknown address"
 		if in != nil {
 			where = in.gossip.String()
@@ -78,8 +78,8 @@ func (t *table) judge(c claim, age time.Duration) error {
 		return fmt.Errorf("%w: %s at %s has been running for %s: stop it, or use a different --node-id",
 			ErrDuplicate, t.id, where, c.age.Round(time.Second))
 	}
-	if in != nil && !in.rival.beaten {
-		in.rival.beaten = true
+	if in != nil && !in.dup.lost {
+		in.dup.lost = true
 		t.guard.Notify()
 		t.log.Error("another process uses this node ID and must stop",
 			"member", t.id, "gossip", in.gossip.String())
@@ -88,26 +88,26 @@ func (t *table) judge(c claim, age time.Duration) error {
 }
 
 // rivals returns the instances that are due for a claim, each with the boot id in it.
-func (t *table) rivals(ctx context.Context) map[uint64]memberlist.Node {
+func (t *table) dueDuplicates(ctx context.Context) map[uint64]memberlist.Node {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	due := make(map[uint64]memberlist.Node)
 	for name, in := range t.alive {
-		pause := guardTick
-		if time.Since(in.since) > rivalGrace {
-			pause = claimAgain
+		interval := guardTick
+		if time.Since(in.since) > duplicateGrace {
+			interval = claimRetryInterval
 		}
-		if in.id != t.id || in.boot == t.boot || time.Since(in.rival.asked) < pause {
+		if in.id != t.id || in.boot == t.boot || time.Since(in.dup.lastClaim) < interval {
 			continue
 		}
-		if in.rival.asked.IsZero() {
+		if in.dup.lastClaim.IsZero() {
 			level := slog.LevelWarn
 			if time.Since(t.started) < time.Minute { // it may be what is left of the last life
 				level = slog.LevelInfo
 			}
 			t.log.Log(ctx, level, "another process with this node ID appears to be running", "member", t.id, "gossip", in.gossip.String())
 		}
-		in.rival.asked = time.Now()
+		in.dup.lastClaim = time.Now()
 		due[bootNumber(in.boot)] = memberlist.Node{Name: name, Addr: net.IP(in.gossip.Addr().AsSlice()), Port: in.gossip.Port()}
 	}
 	return due
@@ -126,16 +126,16 @@ func (t *table) mustRewrite() bool {
 	case !ok:
 		return true
 	case cur == t.own:
-		return t.own.Replicas != t.replicas || t.met && (t.renew && t.members.Seq() > t.own.Epoch || t.legacy(t.own.State) != t.own.State)
+		return t.own.Replicas != t.replicas || t.merged && (t.provisional && t.members.Seq() > t.own.Epoch || t.inheritedState(t.own.State) != t.own.State)
 	case cur.Boot == t.own.Boot:
 		return true
 	}
 	in, alive := t.alive[gossipName(t.id, cur.Boot)]
-	return !alive || in.rival.beaten || time.Since(in.since) >= rivalGrace
+	return !alive || in.dup.lost || time.Since(in.since) >= duplicateGrace
 }
 
 // guardOwn keeps the own entry standing, and others informed of it.
-func (m *Membership) guardOwn(ctx context.Context, list *memberlist.Memberlist) {
+func (m *Membership) maintainLocalEntry(ctx context.Context, list *memberlist.Memberlist) {
 	var claims sync.WaitGroup
 	defer claims.Wait()
 	tick := time.NewTicker(guardTick)
@@ -145,43 +145,43 @@ func (m *Membership) guardOwn(ctx context.Context, list *memberlist.Memberlist) 
 		case <-ctx.Done():
 			return
 		case <-m.announce:
-			m.update(ctx, list, time.Nanosecond)
+			m.broadcastMeta(ctx, list, time.Nanosecond)
 			continue
 		case <-m.guard:
 		case <-tick.C:
 		}
-		for boot, to := range m.rivals(ctx) {
+		for boot, to := range m.dueDuplicates(ctx) {
 			msg := claim{m.id, bootNumber(m.boot), boot, time.Since(m.started)}.encode()
 			claims.Go(func() { // either way may be cut; it is repeated while both are alive
 				_ = list.SendBestEffort(&to, msg)
 				_ = list.SendReliable(&to, msg)
 			})
 		}
-		met := m.hasMet()
+		merged := m.hasMerged()
 		if m.mustRewrite() {
 			m.rewrite(ctx)
 		}
-		if met && alone { // and the state of an earlier life is the own one
+		if merged && alone { // and the state of an earlier life is the own one
 			alone = false
 			m.joined.Open()
-			m.whole.Notify()
+			m.firstMerge.Notify()
 		}
 	}
 }
 
 func (m *Membership) rewrite(ctx context.Context) {
-	was := m.Entry().Epoch
+	oldEpoch := m.Entry().Epoch
 	if err := m.write(ctx, m.inherit); err != nil {
 		m.log.ErrorContext(ctx, "failed to update the local member entry", "err", err)
 		return
 	}
 	own := m.Entry()
-	m.log.InfoContext(ctx, "local member entry updated", "state", own.State.String(), "epoch", own.Epoch, "epoch_before", was)
+	m.log.InfoContext(ctx, "local member entry updated", "state", own.State.String(), "epoch", own.Epoch, "epoch_before", oldEpoch)
 }
 
 // update gives memberlist the metadata of now. Waiting longer than a moment is of
 // use only to a process that stops afterwards.
-func (m *Membership) update(ctx context.Context, list *memberlist.Memberlist, wait time.Duration) {
+func (m *Membership) broadcastMeta(ctx context.Context, list *memberlist.Memberlist, wait time.Duration) {
 	m.updating.lock()
 	defer m.updating.unlock()
 	if err := list.UpdateNode(wait); err != nil && wait > time.Nanosecond {

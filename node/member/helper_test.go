@@ -20,7 +20,7 @@ import (
 
 // repaired is when all know what was gossiped: mostly that takes half a second,
 // but gossip may pass a member by, and one of the next full exchanges has to tell it.
-const repaired = time.Minute
+const convergeTimeout = time.Minute
 
 // world is a cluster in one bubble.
 type world struct {
@@ -84,7 +84,7 @@ func inBubble(t *testing.T, f func(w *world)) {
 	})
 }
 
-func at(n int) netip.AddrPort {
+func gossipAddr(n int) netip.AddrPort {
 	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, byte(n >> 8), byte(n)}), 8083)
 }
 
@@ -97,7 +97,7 @@ func (w *world) config(n int) Config {
 			Addr: fmt.Sprintf("10.0.0.%d:8082", n),
 		},
 		Spec:  ring.DefaultSpec(),
-		Seeds: []string{at(1).String()},
+		Seeds: []string{gossipAddr(1).String()},
 	}
 }
 
@@ -143,9 +143,9 @@ func (w *world) startAll(n int, edit ...func(*Config)) []*proc {
 		for _, f := range edit {
 			f(&cfg)
 		}
-		all = append(all, w.start(cfg, at(i+1)))
+		all = append(all, w.start(cfg, gossipAddr(i+1)))
 	}
-	within(w.t, repaired, func() bool { return converged(all...) })
+	within(w.t, convergeTimeout, func() bool { return converged(all...) })
 	return all
 }
 
@@ -163,7 +163,7 @@ func (p *proc) stop() {
 }
 
 // sees returns the ids that p holds for up.
-func (p *proc) sees() []string {
+func (p *proc) upIDs() []string {
 	var ids []string
 	for _, s := range p.Members() {
 		if s.Up {
@@ -182,7 +182,7 @@ func (p *proc) status(id string) Status {
 	return Status{}
 }
 
-func (p *proc) owns(id string) bool {
+func (p *proc) inView(id string) bool {
 	_, ok := p.View().Find(id)
 	return ok
 }
@@ -195,7 +195,7 @@ func converged(all ...*proc) bool {
 	}
 	slices.Sort(ids)
 	for _, p := range all {
-		if !slices.Equal(p.sees(), ids) || p.View().Digest() != all[0].View().Digest() {
+		if !slices.Equal(p.upIDs(), ids) || p.View().Digest() != all[0].View().Digest() {
 			return false
 		}
 	}
@@ -221,7 +221,7 @@ type memState struct {
 	saved Saved
 	saves int
 	err   error
-	hangs chan struct{} // Save waits for its end; nil: not
+	block chan struct{} // Save waits for its end; nil: not
 }
 
 func (s *memState) Load() (Saved, error) {
@@ -233,8 +233,8 @@ func (s *memState) Load() (Saved, error) {
 func (s *memState) Save(saved Saved) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.hangs != nil {
-		<-s.hangs
+	if s.block != nil {
+		<-s.block
 	}
 	if saved.Epoch < s.saved.Epoch {
 		return fmt.Errorf("epoch falls from %d to %d", s.saved.Epoch, saved.Epoch)

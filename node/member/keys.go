@@ -23,9 +23,9 @@ type keyring struct {
 	log  *slog.Logger
 	ring *memberlist.Keyring
 
-	mu     sync.Mutex // guards what follows, and held to change ring
-	text   []byte     // of the file, as applied last
-	failed string     // what went wrong last, logged once; of refresh alone
+	mu      sync.Mutex // guards what follows, and held to change ring
+	text    []byte     // of the file, as applied last
+	lastErr string     // what went wrong last, logged once; of refresh alone
 }
 
 func openKeyring(path string, log *slog.Logger) (*keyring, error) {
@@ -43,12 +43,12 @@ func (k *keyring) refresh(ctx context.Context) {
 	err := k.reload()
 	switch {
 	case err == nil:
-		k.failed = ""
+		k.lastErr = ""
 		if !bytes.Equal(before, k.primary()) {
 			k.log.InfoContext(ctx, "gossip key changed", "file", k.path)
 		}
-	case err.Error() != k.failed:
-		k.failed = err.Error()
+	case err.Error() != k.lastErr:
+		k.lastErr = err.Error()
 		k.log.ErrorContext(ctx, "failed to reload gossip keys, keeping the previous ones", "err", err)
 	}
 }
@@ -127,16 +127,16 @@ func parseKeys(text string) ([][]byte, error) {
 // parseKey reads base64 with or without its final =, in either alphabet, else hex.
 func parseKey(text string) ([]byte, error) {
 	digits := strings.NewReplacer("-", "+", "_", "/").Replace(strings.TrimRight(text, "="))
-	key, notBase64 := base64.RawStdEncoding.DecodeString(digits)
-	if notBase64 == nil && memberlist.ValidateKey(key) == nil {
+	key, base64Err := base64.RawStdEncoding.DecodeString(digits)
+	if base64Err == nil && memberlist.ValidateKey(key) == nil {
 		return key, nil
 	}
 	if fromHex, err := hex.DecodeString(text); err == nil && memberlist.ValidateKey(fromHex) == nil {
 		return fromHex, nil
 	}
-	what := "is not base64"
-	if notBase64 == nil {
-		what = fmt.Sprintf("decodes to %d bytes, not 16, 24 or 32", len(key))
+	problem := "is not base64"
+	if base64Err == nil {
+		problem = fmt.Sprintf("decodes to %d bytes, not 16, 24 or 32", len(key))
 	}
-	return nil, fmt.Errorf("%s: the key is corrupt or truncated; copy it from another member, because a new key would not match theirs", what)
+	return nil, fmt.Errorf("%s: the key is corrupt or truncated; copy it from another member, because a new key would not match theirs", problem)
 }

@@ -13,24 +13,24 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-func TestGossipKeysAreReadInEveryForm(t *testing.T) {
+func TestGossipKeyFileAcceptsCommonFormats(t *testing.T) {
 	t.Parallel()
 	key := append([]byte{0xfb, 0xff}, bytes.Repeat([]byte{7}, 30)...) // has + and / in base64
 	text := base64.StdEncoding.EncodeToString(key)
 	for name, saved := range map[string]string{
-		"as it should be":               text + "\n",
-		"by Windows":                    text + "\r\n",
-		"with a byte-order mark":        "\ufeff" + text,
-		"by PowerShell":                 "\xff\xfe" + strings.Join(strings.Split(text, ""), "\x00") + "\x00\r\x00\n\x00",
-		"with a comment behind":         text + " # since May",
-		"with comments before":          "# since May\n\n" + text,
-		"in quotes":                     `"` + text + `"`,
-		"with its name":                 "GOSSIP_KEY=" + text,
-		"in YAML":                       "gossip-key: '" + text + "' # since May",
-		"keyring of Consul":             "[\n  \"" + text + "\"\n]",
-		"without its last character, =": strings.TrimRight(text, "="),
-		"for URLs":                      base64.URLEncoding.EncodeToString(key),
-		"in hex":                        hex.EncodeToString(key),
+		"plain":                  text + "\n",
+		"CRLF":                   text + "\r\n",
+		"with a byte-order mark": "\ufeff" + text,
+		"UTF-16 from PowerShell": "\xff\xfe" + strings.Join(strings.Split(text, ""), "\x00") + "\x00\r\x00\n\x00",
+		"trailing comment":       text + " # since May",
+		"with comments before":   "# since May\n\n" + text,
+		"in quotes":              `"` + text + `"`,
+		"with its name":          "GOSSIP_KEY=" + text,
+		"in YAML":                "gossip-key: '" + text + "' # since May",
+		"keyring of Consul":      "[\n  \"" + text + "\"\n]",
+		"without padding":        strings.TrimRight(text, "="),
+		"URL-safe base64":        base64.URLEncoding.EncodeToString(key),
+		"in hex":                 hex.EncodeToString(key),
 	} {
 		path := filepath.Join(t.TempDir(), "gossip.key")
 		if err := os.WriteFile(path, []byte(saved), 0o600); err != nil {
@@ -44,7 +44,7 @@ func TestGossipKeysAreReadInEveryForm(t *testing.T) {
 }
 
 // A new key would fit no other member.
-func TestADamagedGossipKeyIsNotToBeReplacedByANewOne(t *testing.T) {
+func TestInvalidKeyErrorAdvisesCopyingFromAnotherMember(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
 		"":                         "no key found",
@@ -72,7 +72,7 @@ func FuzzParseKeys(f *testing.F) {
 			}
 		}
 		line := strings.TrimSpace(text)
-		if key, bad := base64.StdEncoding.DecodeString(line); bad == nil && !strings.ContainsAny(line, "\r\n") && memberlist.ValidateKey(key) == nil &&
+		if key, decodeErr := base64.StdEncoding.DecodeString(line); decodeErr == nil && !strings.ContainsAny(line, "\r\n") && memberlist.ValidateKey(key) == nil &&
 			(err != nil || !bytes.Equal(keys[0], key)) {
 			t.Errorf("%q: got %x, %v, want %x", text, keys, err, key)
 		}

@@ -14,32 +14,32 @@ import (
 )
 
 const (
-	logLineMax  = 400 // bytes; memberlist prints metadata as lists of numbers
-	logPerFill  = 20  // lines at once
-	logFillTime = 10 * time.Second
-	logAgain    = time.Hour // between two lines that say the same
-	logSaid     = 256       // lines that are remembered
+	logLineMax        = 400 // bytes; memberlist prints metadata as lists of numbers
+	logBurst          = 20  // lines at once
+	logWindow         = 10 * time.Second
+	logRepeatInterval = time.Hour // between two lines that say the same
+	maxLogHistory     = 256       // lines that are remembered
 )
 
 // hints are what memberlist's words mean to an operator. It has no error values for them.
-var hints = [...]struct{ words, hint string }{
+var hints = [...]struct{ substr, hint string }{
 	{"with unacceptable label", "the peer belongs to another cluster"},
 	{"received invalid msgType", "not a gossip port: --join needs the port of a member's --gossip-addr, 8083 by default"},
-	{"encryption is configured but remote state is not encrypted", "the peer has no gossip key" + sameKey},
-	{"encryption is not configured", "the peer has a gossip key and this process has none" + sameKey},
-	{"no installed keys could decrypt", "the peer has a different gossip key" + sameKey},
-	{"EOF", hungUp},
-	{"connection reset", hungUp},
-	{"broken pipe", hungUp},
+	{"encryption is configured but remote state is not encrypted", "the peer has no gossip key" + hintSameKey},
+	{"encryption is not configured", "the peer has a gossip key and this process has none" + hintSameKey},
+	{"no installed keys could decrypt", "the peer has a different gossip key" + hintSameKey},
+	{"EOF", hintPeerClosed},
+	{"connection reset", hintPeerClosed},
+	{"broken pipe", hintPeerClosed},
 }
 
-const sameKey = ": all members need the same --gossip-key-file"
+const hintSameKey = ": all members need the same --gossip-key-file"
 
-const hungUp = "the peer closed the connection: its --cluster or --gossip-key-file differs"
+const hintPeerClosed = "the peer closed the connection: its --cluster or --gossip-key-file differs"
 
 func explain(text string) string {
 	for _, h := range hints {
-		if strings.Contains(text, h.words) {
+		if strings.Contains(text, h.substr) {
 			return text + ": " + h.hint
 		}
 	}
@@ -70,7 +70,7 @@ func joinFailure(err error, addr string) (outcome, string) {
 // them, so warnings and errors are limited to 20 in 10 s, and each comes once in an hour.
 type logWriter struct {
 	log   *slog.Logger
-	limit limiter
+	limit logLimiter
 }
 
 func newLogWriter(log *slog.Logger) *logWriter { return &logWriter{log: log} }
@@ -79,7 +79,7 @@ func newLogWriter(log *slog.Logger) *logWriter { return &logWriter{log: log} }
 func (w *logWriter) Write(b []byte) (int, error) {
 	level, text := parseLine(string(b))
 	ctx := context.Background()
-	if isUsual(text) {
+	if isBenign(text) {
 		level = slog.LevelDebug
 	}
 	if !w.log.Enabled(ctx, level) {
@@ -104,7 +104,7 @@ func (w *logWriter) Write(b []byte) (int, error) {
 // isUsual reports whether memberlist complains of what happens whenever a process stops, or is
 // back before the others have missed it: they still ping the one before. A stream without a
 // label is of no member, which all have one: a probe, or a client at the wrong port.
-func isUsual(text string) bool {
+func isBenign(text string) bool {
 	return strings.Contains(text, net.ErrClosed.Error()) || strings.Contains(text, "Got ping for unexpected node") ||
 		strings.HasSuffix(text, "Failed fallback TCP ping: EOF") || strings.Contains(text, `unacceptable label ""`)
 }
@@ -119,38 +119,38 @@ func withoutPort(text string) string {
 
 // limiter lets 20 lines in 10 s pass, and no text twice in an hour. The zero value is ready
 // for use.
-type limiter struct {
-	mu      sync.Mutex
-	said    map[string]time.Time
-	filled  time.Time
-	left    int
-	dropped int
+type logLimiter struct {
+	mu          sync.Mutex
+	lastSeen    map[string]time.Time
+	windowStart time.Time
+	remaining   int
+	dropped     int
 }
 
 // allow reports whether another line may be written, and how many were not before it. The
 // empty text may be repeated.
-func (l *limiter) allow(text string) (dropped int, ok bool) {
+func (l *logLimiter) allow(text string) (dropped int, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
 	if text != "" {
-		if now.Sub(l.said[text]) < logAgain {
+		if now.Sub(l.lastSeen[text]) < logRepeatInterval {
 			return 0, false
 		}
-		if l.said == nil || len(l.said) >= logSaid {
-			l.said = make(map[string]time.Time)
+		if l.lastSeen == nil || len(l.lastSeen) >= maxLogHistory {
+			l.lastSeen = make(map[string]time.Time)
 		}
-		l.said[text] = now
+		l.lastSeen[text] = now
 	}
-	if now.Sub(l.filled) >= logFillTime {
-		l.filled, l.left = now, logPerFill
+	if now.Sub(l.windowStart) >= logWindow {
+		l.windowStart, l.remaining = now, logBurst
 		dropped, l.dropped = l.dropped, 0
 	}
-	if l.left == 0 {
+	if l.remaining == 0 {
 		l.dropped++
 		return 0, false
 	}
-	l.left--
+	l.remaining--
 	return dropped, true
 }
 

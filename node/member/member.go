@@ -44,8 +44,8 @@ import (
 )
 
 const (
-	outAfter = 10 * time.Minute
-	seekTime = 5 * time.Second
+	defaultOutAfter = 10 * time.Minute
+	discoveryWindow = 5 * time.Second
 )
 
 // ErrDuplicate is returned by Run when another process that has run for longer
@@ -160,30 +160,30 @@ type Membership struct {
 	stopped   *work.Latch // Run comes to its end
 	list      atomic.Pointer[memberlist.Memberlist]
 	watchers  watchers
-	gateways  reports
-	ports     portWatch
+	gateways  gatewayReports
+	ports     portMonitor
 
-	writing sync.Mutex // held to write the own entry
-	keeper  keeper
+	writing   sync.Mutex // held to write the own entry
+	persister persister
 
-	updating lock // held to change memberlist's metadata
-	leaving  lock // held to leave memberlist, which panics once it is shut down
-	down     bool // it is; guarded by leaving
+	updating   chanMutex // held to change memberlist's metadata
+	leaving    chanMutex // held to leave memberlist, which panics once it is shut down
+	listClosed bool      // it is; guarded by leaving
 }
 
 // lock is a mutex that may be held while time passes: in a synctest, waiting for
 // a sync.Mutex stops the clock.
-type lock chan struct{}
+type chanMutex chan struct{}
 
-func (l lock) lock()   { l <- struct{}{} }
-func (l lock) unlock() { <-l }
+func (l chanMutex) lock()   { l <- struct{}{} }
+func (l chanMutex) unlock() { <-l }
 
 // New checks cfg and builds the first view, in which this process is alone. It
 // reads the key file and nothing else, and sends nothing before Run.
 // Its errors are made for the author of the configuration.
 func New(cfg Config) (*Membership, error) {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	cfg.OutAfter = cmp.Or(cfg.OutAfter, outAfter)
+	cfg.OutAfter = cmp.Or(cfg.OutAfter, defaultOutAfter)
 	if cfg.NewView == nil {
 		cfg.NewView = ring.NewView
 	}
@@ -195,7 +195,7 @@ func New(cfg Config) (*Membership, error) {
 	m := &Membership{
 		table: newTable(cfg.Logger, cfg.Entry, cfg.Spec, cfg.Version), cfg: cfg, advertise: advertise,
 		fatal: make(chan error, 1), announce: work.NewSignal(), joined: work.NewLatch(), stopped: work.NewLatch(),
-		updating: make(lock, 1), leaving: make(lock, 1), keeper: keeper{state: cfg.State, replicasFlag: cfg.Spec.Replicas, log: cfg.Logger},
+		updating: make(chanMutex, 1), leaving: make(chanMutex, 1), persister: persister{state: cfg.State, replicasFlag: cfg.Spec.Replicas, log: cfg.Logger},
 	}
 	if cfg.KeyFile != "" {
 		if m.keys, err = openKeyring(cfg.KeyFile, cfg.Logger); err != nil {
@@ -218,10 +218,10 @@ func (m *Membership) Joined() <-chan struct{} { return m.joined.Opened() }
 // Seeks reports whether this process looks for other members that it was told of or has met
 // before, and has not had the time to meet them: for 5 s at most its view lacks them.
 func (m *Membership) Seeks() bool {
-	if len(m.View().Members()) > 1 || time.Since(m.started) >= seekTime {
+	if len(m.View().Members()) > 1 || time.Since(m.started) >= discoveryWindow {
 		return false
 	}
-	saved := m.keeper.saved.Load()
+	saved := m.persister.saved.Load()
 	return len(m.cfg.Seeds) > 0 || saved == nil || len(saved.Seeds) > 0
 }
 
@@ -231,7 +231,7 @@ func (m *Membership) GossipAddr() netip.AddrPort { return m.advertise }
 // SetState writes the own entry with another state and tells the others. It does
 // not wait for them.
 func (m *Membership) SetState(ctx context.Context, state ring.State) error {
-	m.settle()
+	m.disableInherit()
 	return m.write(ctx, func(e *ring.Member) { e.State = state })
 }
 
@@ -250,7 +250,7 @@ func (m *Membership) SetReadOnly(ctx context.Context, readOnly bool) error {
 // hear of that. It is no harm if the member comes back: it is in again. The error matches
 // ErrUp, ErrUnknown or ErrSelf.
 func (m *Membership) Forget(ctx context.Context, id string, force bool) error {
-	if err := m.forgetByOrder(ctx, id, force); err != nil {
+	if err := m.forgetByOperator(ctx, id, force); err != nil {
 		return fmt.Errorf("forgetting %q: %w", id, err)
 	}
 	return nil
@@ -305,7 +305,7 @@ func (m *Membership) write(ctx context.Context, change func(*ring.Member)) error
 		spec.Replicas = own.Replicas.Count
 		own.Spec = spec.Hash()
 	}
-	m.keeper.reserve(ctx, own)
+	m.persister.reserve(ctx, own)
 	if err := m.writeOwn(own); err != nil {
 		return fmt.Errorf("updating the local member entry: %w", err)
 	}

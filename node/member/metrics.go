@@ -19,11 +19,11 @@ type Observed interface {
 // NewCollector returns the metrics of a process's view of its cluster, read at each
 // collection.
 func NewCollector(o Observed) prometheus.Collector {
-	return counts.Live(func(tell counts.Tell) { tellMembers(o, tell) })
+	return counts.Live(func(emit counts.Emit) { collectMembers(o, emit) })
 }
 
 // tellMembers tells of states and roles without members, too, so that their end is seen.
-func tellMembers(o Observed, tell counts.Tell) {
+func collectMembers(o Observed, emit counts.Emit) {
 	type group struct {
 		state ring.State
 		role  ring.Role
@@ -39,9 +39,9 @@ func tellMembers(o Observed, tell counts.Tell) {
 	for role := ring.Node; role <= ring.Gateway; role++ {
 		for state := ring.Joining; state <= ring.Forgotten; state++ {
 			g := group{state, role}
-			tell("ringmod_members", "Number of known members, by state and role.", float64(all[g]), "state", "role", state.String(), role.String())
+			emit("ringmod_members", "Number of known members, by state and role.", float64(all[g]), "state", "role", state.String(), role.String())
 			if !state.IsTombstone() {
-				tell("ringmod_members_up", "Number of reachable members, by state and role.", float64(up[g]), "state", "role", state.String(), role.String())
+				emit("ringmod_members_up", "Number of reachable members, by state and role.", float64(up[g]), "state", "role", state.String(), role.String())
 			}
 		}
 	}
@@ -52,13 +52,13 @@ func tellMembers(o Observed, tell counts.Tell) {
 		}
 	}
 	s := o.Stats()
-	tell("ringmod_view", "Always 1; members with the same placement have the same digest label.", 1, "digest", fmt.Sprintf("%016x", o.View().Digest()))
-	tell("ringmod_view_moving_nodes", "Number of nodes that are joining or leaving in the current placement.", moving)
-	tell("ringmod_view_replicas", "Replication factor per region, as configured on most nodes.", float64(o.View().Spec().Replicas))
-	tell("ringmod_view_changes_total", "Placement changes.", float64(s.ViewChanges))
-	tell("ringmod_view_errors_total", "Failures to build a view, after which the previous view stayed in use.", float64(s.ViewErrors))
-	tell("ringmod_rejoins_total", "Attempts to join seeds and unreachable members.", float64(s.Joins))
-	tell("ringmod_rejoin_failures_total", "Failed attempts to join seeds and unreachable members.", float64(s.JoinFailures))
-	tell("ringmod_membership_refused_total", "Member entries and tables from other members that were rejected.", float64(s.Refused))
-	tell("ringmod_gossip_health_score", "Gossip health score of this process; 0 is healthy, and higher values mean missed probe deadlines.", float64(max(s.Health, 0)))
+	emit("ringmod_view", "Always 1; members with the same placement have the same digest label.", 1, "digest", fmt.Sprintf("%016x", o.View().Digest()))
+	emit("ringmod_view_moving_nodes", "Number of nodes that are joining or leaving in the current placement.", moving)
+	emit("ringmod_view_replicas", "Replication factor per region, as configured on most nodes.", float64(o.View().Spec().Replicas))
+	emit("ringmod_view_changes_total", "Placement changes.", float64(s.ViewChanges))
+	emit("ringmod_view_errors_total", "Failures to build a view, after which the previous view stayed in use.", float64(s.ViewErrors))
+	emit("ringmod_rejoins_total", "Attempts to join seeds and unreachable members.", float64(s.Joins))
+	emit("ringmod_rejoin_failures_total", "Failed attempts to join seeds and unreachable members.", float64(s.JoinFailures))
+	emit("ringmod_membership_refused_total", "Member entries and tables from other members that were rejected.", float64(s.Refused))
+	emit("ringmod_gossip_health_score", "Gossip health score of this process; 0 is healthy, and higher values mean missed probe deadlines.", float64(max(s.Health, 0)))
 }

@@ -13,9 +13,9 @@ import (
 )
 
 // observed is a cluster as a process might see it.
-type observed struct{ view *ring.View }
+type fakeObserved struct{ view *ring.View }
 
-func (observed) Members() []Status {
+func (fakeObserved) Members() []Status {
 	status := func(role ring.Role, state ring.State, up bool) Status {
 		return Status{Entry: ring.Member{Role: role, State: state}, Up: up}
 	}
@@ -25,13 +25,13 @@ func (observed) Members() []Status {
 	}
 }
 
-func (observed) Stats() Stats {
+func (fakeObserved) Stats() Stats {
 	return Stats{ViewChanges: 1, ViewErrors: 2, Refused: 3, Joins: 5, JoinFailures: 4, Health: 6}
 }
 
-func (o observed) View() *ring.View { return o.view }
+func (o fakeObserved) View() *ring.View { return o.view }
 
-func TestMetrics(t *testing.T) {
+func TestCollectorExportsAllMembershipMetrics(t *testing.T) {
 	t.Parallel()
 	view, err := ring.NewView(ring.DefaultSpec(), &ring.Members{})
 	if err != nil {
@@ -64,11 +64,11 @@ ringmod_view_errors_total 2
 ringmod_view_moving_nodes 0
 ringmod_view_replicas 2
 `
-	if got := "\n" + exposed(t, observed{view}); got != want {
+	if got := "\n" + scrape(t, fakeObserved{view}); got != want {
 		t.Errorf("got %s\nwant %s", got, want)
 	}
 	lines := strings.Count(want, "\n") - 1
-	tr, err := membertest.New(1).Listen(at(1))
+	tr, err := membertest.New(1).Listen(gossipAddr(1))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -83,14 +83,14 @@ ringmod_view_replicas 2
 		t.Fatal(err)
 	}
 	for _, o := range []Observed{m, f} {
-		if got := strings.Count(exposed(t, o), "\n"); got != lines {
+		if got := strings.Count(scrape(t, o), "\n"); got != lines {
 			t.Errorf("%T has %d metrics, want %d", o, got, lines)
 		}
 	}
 }
 
 // exposed returns what Prometheus gets, without the words.
-func exposed(t *testing.T, o Observed) string {
+func scrape(t *testing.T, o Observed) string {
 	t.Helper()
 	reg := prometheus.NewPedanticRegistry()
 	if err := reg.Register(NewCollector(o)); err != nil {

@@ -23,12 +23,12 @@ import (
 
 // Whatever arrives, nothing ends and the table stays as it is. Half of what arrives
 // are damaged copies of what members say.
-func TestNoiseHarmsNobody(t *testing.T) {
+func TestMalformedGossipDoesNotDisruptTheCluster(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
 		all := w.startAll(3)
-		noise := w.open(at(66))
+		noise := w.open(gossipAddr(66))
 		defer func() { _ = noise.Shutdown() }()
 		rnd := rand.New(rand.NewPCG(1, 2))
 		label := append([]byte{244, byte(len("test"))}, "test"...) // hasLabelMsg
@@ -56,13 +56,13 @@ func TestNoiseHarmsNobody(t *testing.T) {
 			if rnd.IntN(2) == 0 {
 				b = append(bytes.Clone(label), b...)
 			}
-			if _, err := noise.WriteTo(b, at(1).String()); err != nil {
+			if _, err := noise.WriteTo(b, gossipAddr(1).String()); err != nil {
 				t.Fatal(err)
 			}
 			delegate{all[0].Membership}.NotifyMsg(b)
 			delegate{all[0].Membership}.MergeRemoteState(b, true)
 			if rnd.IntN(10) == 0 {
-				conn, err := noise.DialTimeout(at(1).String(), time.Second)
+				conn, err := noise.DialTimeout(gossipAddr(1).String(), time.Second)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -78,7 +78,7 @@ func TestNoiseHarmsNobody(t *testing.T) {
 			}
 		}
 		if !converged(all...) {
-			t.Errorf("n1 sees %v", all[0].sees())
+			t.Errorf("n1 sees %v", all[0].upIDs())
 		}
 		if got := all[0].logs.count("\n"); got > 800 {
 			t.Errorf("%d lines of log", got)
@@ -87,16 +87,16 @@ func TestNoiseHarmsNobody(t *testing.T) {
 }
 
 // says is what a member that is not ours says of itself.
-type says []byte
+type rawDelegate []byte
 
-func (s says) NodeMeta(int) []byte             { return s }
-func (s says) NotifyMsg([]byte)                {}
-func (s says) GetBroadcasts(int, int) [][]byte { return nil }
-func (s says) LocalState(bool) []byte          { return s }
-func (s says) MergeRemoteState([]byte, bool)   {}
+func (s rawDelegate) NodeMeta(int) []byte             { return s }
+func (s rawDelegate) NotifyMsg([]byte)                {}
+func (s rawDelegate) GetBroadcasts(int, int) [][]byte { return nil }
+func (s rawDelegate) LocalState(bool) []byte          { return s }
+func (s rawDelegate) MergeRemoteState([]byte, bool)   {}
 
 // A member with wrong metadata does not get in, and is logged once.
-func TestWrongMetadataIsRefused(t *testing.T) {
+func TestMemberWithInvalidMetadataIsRejected(t *testing.T) {
 	t.Parallel()
 	encode := func(edit func(*ringmodv1.Member)) []byte {
 		p := meta{entry: entry("bad", 5)}.encode()
@@ -125,22 +125,22 @@ func TestWrongMetadataIsRefused(t *testing.T) {
 				t := w.t
 				all := w.startAll(2)
 				c := memberlist.DefaultLANConfig()
-				c.Name, c.Label, c.Transport = gossipName("bad", bootString(6)), "test", w.open(at(66))
-				c.AdvertiseAddr, c.AdvertisePort = at(66).Addr().String(), int(at(66).Port())
-				c.Delegate, c.LogOutput = says(tt.meta), io.Discard
+				c.Name, c.Label, c.Transport = gossipName("bad", bootString(6)), "test", w.open(gossipAddr(66))
+				c.AdvertiseAddr, c.AdvertisePort = gossipAddr(66).Addr().String(), int(gossipAddr(66).Port())
+				c.Delegate, c.LogOutput = rawDelegate(tt.meta), io.Discard
 				bad, err := memberlist.Create(c)
 				if err != nil {
 					t.Fatal(err)
 				}
 				for range 12 {
-					_, _ = bad.Join([]string{at(1).String()})
+					_, _ = bad.Join([]string{gossipAddr(1).String()})
 					time.Sleep(10 * time.Second)
 				}
 				if !converged(all...) || len(all[0].Members()) != 2 || all[0].Stats().Refused == 0 {
-					t.Errorf("n1 sees %v, counted %+v", all[0].sees(), all[0].Stats())
+					t.Errorf("n1 sees %v, counted %+v", all[0].upIDs(), all[0].Stats())
 				}
 				if got := all[0].logs.count(tt.want); got < 1 || got > 2 { // the entry, and the table
-					t.Errorf("said %d times what is wrong, want once", got)
+					t.Errorf("logged the cause %d times, want once or twice", got)
 				}
 				if err := bad.Shutdown(); err != nil {
 					t.Error(err)
@@ -151,21 +151,21 @@ func TestWrongMetadataIsRefused(t *testing.T) {
 }
 
 // names is a DNS whose answers change.
-type names struct {
-	mu    sync.Mutex
-	addrs []netip.Addr
-	err   error
-	asked int
+type fakeResolver struct {
+	mu      sync.Mutex
+	addrs   []netip.Addr
+	err     error
+	lookups int
 }
 
-func (n *names) LookupNetIP(context.Context, string, string) ([]netip.Addr, error) {
+func (n *fakeResolver) LookupNetIP(context.Context, string, string) ([]netip.Addr, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.asked++
+	n.lookups++
 	return n.addrs, n.err
 }
 
-func (n *names) set(err error, addrs ...netip.Addr) {
+func (n *fakeResolver) set(err error, addrs ...netip.Addr) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.addrs, n.err = addrs, err
@@ -175,35 +175,35 @@ func TestSeedsAreResolvedEachTime(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
-		dns := &names{err: errors.New("lookup seeds: no such host")}
+		dns := &fakeResolver{err: errors.New("lookup seeds: no such host")}
 		cfg := w.config(1)
 		cfg.Seeds, cfg.Resolver = []string{"seeds:8083"}, dns
-		p := w.start(cfg, at(1))
+		p := w.start(cfg, gossipAddr(1))
 		time.Sleep(5 * time.Minute)
 		if got := p.logs.count("failed to resolve seed"); got != 1 {
-			t.Errorf("said %d times that a failed to resolve seed, want once", got)
+			t.Errorf("logged the failed lookup %d times, want once", got)
 		}
-		dns.set(nil, at(1).Addr()) // itself
+		dns.set(nil, gossipAddr(1).Addr()) // itself
 		time.Sleep(5 * time.Minute)
 		if got := p.Stats(); got.Joins != 0 {
 			t.Errorf("joined itself: %+v", got)
 		}
 		other := w.config(2)
 		other.Seeds = nil
-		q := w.start(other, at(2))
-		dns.set(nil, at(1).Addr(), at(2).Addr())
+		q := w.start(other, gossipAddr(2))
+		dns.set(nil, gossipAddr(1).Addr(), gossipAddr(2).Addr())
 		took := within(t, 25*time.Second, func() bool { return converged(p, q) })
 		t.Logf("found %s after the name had its address", took)
 		joins := p.Stats().Joins
 		time.Sleep(5 * time.Minute)
 		if got := p.Stats().Joins; got != joins {
-			t.Errorf("joined %d times more what is there", got-joins)
+			t.Errorf("%d join attempts although the seed is up", got-joins)
 		}
 	})
 }
 
 // A dead address is tried ever less often.
-func TestRejoinBacksOff(t *testing.T) {
+func TestOnlyDeadMemberIsRetriedOncePerRejoinRound(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
@@ -219,7 +219,7 @@ func TestRejoinBacksOff(t *testing.T) {
 }
 
 // An instance that has lost its epochs outranks what the others remember.
-func TestRestartWithoutState(t *testing.T) {
+func TestRestartWithoutSavedEpochOverridesTheOldEntry(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
@@ -233,8 +233,8 @@ func TestRestartWithoutState(t *testing.T) {
 		all[2].kill()
 		cfg := w.config(3)
 		cfg.Entry.Addr = "10.0.0.77:8082"
-		back := w.start(cfg, at(77))
-		took := within(t, repaired, func() bool {
+		back := w.start(cfg, gossipAddr(77))
+		took := within(t, convergeTimeout, func() bool {
 			addr, _ := all[0].Addr("n3")
 			return addr == cfg.Entry.Addr && converged(all[0], all[1], back)
 		})
@@ -244,7 +244,7 @@ func TestRestartWithoutState(t *testing.T) {
 
 // A disk that hangs while the addresses of members are written to it does not keep a node from
 // saying that it can store nothing.
-func TestStateOnADiskThatHangs(t *testing.T) {
+func TestSetReadOnlyDoesNotBlockOnAHungDisk(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
@@ -255,39 +255,39 @@ func TestStateOnADiskThatHangs(t *testing.T) {
 			}
 		})
 		state.mu.Lock()
-		state.hangs = make(chan struct{})
+		state.block = make(chan struct{})
 		state.mu.Unlock()
-		all = append(all, w.start(w.config(3), at(3))) // there is a new address to be saved
-		time.Sleep(2 * saveEvery)
-		said := make(chan error, 1)
-		go func() { said <- all[0].SetReadOnly(t.Context(), true) }()
+		all = append(all, w.start(w.config(3), gossipAddr(3))) // there is a new address to be saved
+		time.Sleep(2 * saveInterval)
+		result := make(chan error, 1)
+		go func() { result <- all[0].SetReadOnly(t.Context(), true) }()
 		for range 1_000_000 { // without time, which stands still while a goroutine waits for a lock
-			if len(said) == 0 {
+			if len(result) == 0 {
 				runtime.Gosched()
 			}
 		}
-		if len(said) == 0 {
-			t.Error("it waits for the disk")
+		if len(result) == 0 {
+			t.Error("SetReadOnly blocks on the disk")
 		}
-		close(state.hangs)
-		if err := <-said; err != nil {
+		close(state.block)
+		if err := <-result; err != nil {
 			t.Error(err)
 		}
-		within(t, repaired, func() bool { return converged(all...) })
+		within(t, convergeTimeout, func() bool { return converged(all...) })
 	})
 }
 
-func TestOtherSpecOwnsNothing(t *testing.T) {
+func TestNodeWithAnIncompatibleSpecOwnsNoPartitions(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
 		all := w.startAll(2)
 		cfg := w.config(3)
 		cfg.Spec.VirtualNodes++
-		other := w.start(cfg, at(3))
+		other := w.start(cfg, gossipAddr(3))
 		within(t, 10*time.Second, func() bool { return all[0].Up("n3") && other.Up("n1") })
 		time.Sleep(time.Second)
-		if all[0].owns("n3") || other.owns("n1") {
+		if all[0].inView("n3") || other.inView("n1") {
 			t.Error("a member of another spec is an owner")
 		}
 		if all[0].logs.count("different placement settings") != 1 {
@@ -296,7 +296,7 @@ func TestOtherSpecOwnsNothing(t *testing.T) {
 	})
 }
 
-func TestLogLines(t *testing.T) {
+func TestMemberlistLogLinesAreConvertedAndRateLimited(t *testing.T) {
 	t.Parallel()
 	var b bytes.Buffer
 	w := newLogWriter(slog.New(slog.NewTextHandler(&b, &slog.HandlerOptions{
@@ -314,7 +314,7 @@ func TestLogLines(t *testing.T) {
 		{"2006/01/02 15:04:05 [WARN] memberlist: c [x] d\n", "level=WARN msg=memberlist text=\"c [x] d\"\n"},
 		{"2006/01/02 15:04:05 [ERR] memberlist: e\n", "level=ERROR msg=memberlist text=e\n"},
 		{"[ERR] Failed to f\n", "level=ERROR msg=memberlist text=\"Failed to f\"\n"},
-		{"[ERR] memberlist: Failed fallback TCP ping: EOF\n", "level=DEBUG msg=memberlist text=\"Failed fallback TCP ping: EOF: " + hungUp + "\"\n"},
+		{"[ERR] memberlist: Failed fallback TCP ping: EOF\n", "level=DEBUG msg=memberlist text=\"Failed fallback TCP ping: EOF: " + hintPeerClosed + "\"\n"},
 		{"[ERR] memberlist: Failed to send gossip: write udp: use of closed network connection\n", "level=DEBUG msg=memberlist text=\"Failed to send gossip: write udp: use of closed network connection\"\n"},
 		{"Err: g\n", "level=WARN msg=memberlist text=\"Err: g\"\n"},
 	} {
@@ -330,7 +330,7 @@ func TestLogLines(t *testing.T) {
 	for range 1000 {
 		_, _ = w.Write([]byte("[ERR] memberlist: " + strings.Repeat("x", 10000)))
 	}
-	if got := b.Len(); got > logPerFill*(logLineMax+100) {
+	if got := b.Len(); got > logBurst*(logLineMax+100) {
 		t.Errorf("a flood of errors takes %d bytes of log", got)
 	}
 }

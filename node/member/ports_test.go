@@ -17,22 +17,22 @@ import (
 )
 
 // ports are the gRPC services of a bubble, in memory.
-type ports struct {
-	t    *testing.T
-	mu   sync.Mutex // guards what follows
-	open map[string]*memconn.Listener
+type grpcNetwork struct {
+	t         *testing.T
+	mu        sync.Mutex // guards what follows
+	listeners map[string]*memconn.Listener
 }
 
-func newPorts(t *testing.T) *ports {
+func newGRPCNetwork(t *testing.T) *grpcNetwork {
 	t.Helper()
-	return &ports{t: t, open: make(map[string]*memconn.Listener)}
+	return &grpcNetwork{t: t, listeners: make(map[string]*memconn.Listener)}
 }
 
 // serve offers services at addr until the returned function is called.
-func (p *ports) serve(addr string, register func(grpc.ServiceRegistrar), options ...grpc.ServerOption) (stop func()) {
+func (p *grpcNetwork) serve(addr string, register func(grpc.ServiceRegistrar), options ...grpc.ServerOption) (stop func()) {
 	l := memconn.Listen(1 << 16)
 	p.mu.Lock()
-	p.open[addr] = l
+	p.listeners[addr] = l
 	p.mu.Unlock()
 	server := grpc.NewServer(append(wire.ServerOptions(&wire.Pool{}), options...)...)
 	register(server)
@@ -40,7 +40,7 @@ func (p *ports) serve(addr string, register func(grpc.ServiceRegistrar), options
 	go func() { done <- server.Serve(l) }()
 	stop = sync.OnceFunc(func() {
 		p.mu.Lock()
-		delete(p.open, addr)
+		delete(p.listeners, addr)
 		p.mu.Unlock()
 		server.Stop()
 		<-done
@@ -50,13 +50,13 @@ func (p *ports) serve(addr string, register func(grpc.ServiceRegistrar), options
 }
 
 // member offers a process's ClusterService at its address.
-func (p *ports) member(m *proc) (stop func()) {
+func (p *grpcNetwork) serveMember(m *proc) (stop func()) {
 	return p.serve(m.Entry().Addr, func(r grpc.ServiceRegistrar) { Register(r, m.Membership) })
 }
 
-func (p *ports) dial(ctx context.Context, addr string) (net.Conn, error) {
+func (p *grpcNetwork) dial(ctx context.Context, addr string) (net.Conn, error) {
 	p.mu.Lock()
-	l := p.open[addr]
+	l := p.listeners[addr]
 	p.mu.Unlock()
 	if l == nil {
 		return nil, errors.New("connection refused")
@@ -70,7 +70,7 @@ type follower struct {
 	logs *logBuffer
 }
 
-func (p *ports) follow(edit func(*FollowerConfig), from ...string) *follower {
+func (p *grpcNetwork) follow(edit func(*FollowerConfig), from ...string) *follower {
 	p.t.Helper()
 	f := &follower{logs: &logBuffer{}}
 	cfg := FollowerConfig{Cluster: "test", From: from, Dial: p.dial, Logger: slog.New(slog.NewTextHandler(f.logs, nil))}
@@ -109,6 +109,6 @@ func (f *follower) up() string {
 	return strings.Join(ids, " ")
 }
 
-func (f *follower) agrees(with *proc) bool { return f.View().Digest() == with.View().Digest() }
+func (f *follower) agrees(p *proc) bool { return f.View().Digest() == p.View().Digest() }
 
 const firstAddr = "10.0.0.1:8082"

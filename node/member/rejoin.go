@@ -13,11 +13,11 @@ import (
 )
 
 const (
-	rejoinEvery  = 15 * time.Second // give or take half
-	rejoinFirst  = time.Second      // after the first attempt, while no member was met
-	rejoinAlone  = 5 * time.Second  // at most, while no member was met: it may have been started before them
-	backoffMax   = 2 * time.Minute
-	seedPatience = 3 // failures in a row before a warning about a seed
+	rejoinInterval      = 15 * time.Second // give or take half
+	initialJoinMinDelay = time.Second      // after the first attempt, while no member was met
+	initialJoinMaxDelay = 5 * time.Second  // at most, while no member was met: it may have been started before them
+	rejoinMaxBackoff    = 2 * time.Minute
+	seedWarnFailures    = 3 // failures in a row before a warning about a seed
 )
 
 // rejoiner joins what should be there and is not.
@@ -30,17 +30,17 @@ type rejoiner struct {
 	report   atomic.Pointer[seedReport] // never nil
 
 	// Of run alone.
-	named    []netip.AddrPort // what the seeds were resolved to last
-	known    []netip.AddrPort // from the last life, until a member is met
-	attempts map[netip.AddrPort]attempt
+	seedAddrs  []netip.AddrPort // what the seeds were resolved to last
+	savedAddrs []netip.AddrPort // from the last life, until a member is met
+	attempts   map[netip.AddrPort]attempt
 }
 
 type attempt struct {
-	last     time.Time
-	failures int // since the last success
-	outcome  outcome
-	cause    string // of the failure; empty after a success
-	removed  bool   // the warning about a removed seed has been logged
+	last          time.Time
+	failures      int // since the last success
+	outcome       outcome
+	cause         string // of the failure; empty after a success
+	warnedRemoved bool   // the warning about a removed seed has been logged
 }
 
 func newRejoiner(m *Membership) (*rejoiner, error) {
@@ -55,9 +55,9 @@ func newRejoiner(m *Membership) (*rejoiner, error) {
 func (r *rejoiner) run(ctx context.Context, join func(addr string) error) {
 	for rounds := 0; ctx.Err() == nil; rounds++ {
 		r.round(ctx, join)
-		delay := work.Jitter(rejoinEvery, 0.5)
-		if !r.table.hasMet() {
-			delay = work.Backoff{Min: rejoinFirst, Max: rejoinAlone}.Delay(rounds)
+		delay := work.Jitter(rejoinInterval, 0.5)
+		if !r.table.hasMerged() {
+			delay = work.Backoff{Min: initialJoinMinDelay, Max: initialJoinMaxDelay}.Delay(rounds)
 		}
 		_ = work.Sleep(ctx, delay)
 	}
@@ -69,15 +69,15 @@ func (r *rejoiner) round(ctx context.Context, join func(addr string) error) {
 	wanted := r.wanted(ctx)
 	maps.DeleteFunc(r.attempts, func(a netip.AddrPort, _ attempt) bool { return !slices.Contains(wanted, a) })
 	r.publish(wanted)
-	first := rejoinEvery
-	if !r.table.hasMet() {
-		first = rejoinFirst
+	minBackoff := rejoinInterval
+	if !r.table.hasMerged() {
+		minBackoff = initialJoinMinDelay
 	}
 	slices.SortStableFunc(wanted, func(a, b netip.AddrPort) int { return r.attempts[a].last.Compare(r.attempts[b].last) })
 	for i, addr := range wanted {
 		a := r.attempts[addr]
-		backoff := work.Backoff{Min: first, Max: backoffMax}.Delay(a.failures - 1)
-		if ctx.Err() != nil || i > 0 && a.failures > 0 && time.Since(a.last) < backoff || slices.Contains(r.table.living(), addr) {
+		backoff := work.Backoff{Min: minBackoff, Max: rejoinMaxBackoff}.Delay(a.failures - 1)
+		if ctx.Err() != nil || i > 0 && a.failures > 0 && time.Since(a.last) < backoff || slices.Contains(r.table.liveAddrs(), addr) {
 			continue
 		}
 		r.joins.Add(1)
@@ -106,14 +106,14 @@ func (r *rejoiner) fail(ctx context.Context, addr netip.AddrPort, a *attempt, er
 		a.outcome, a.cause = result, cause
 	}
 	level := slog.LevelDebug
-	if slices.Contains(r.named, addr) && !a.removed {
+	if slices.Contains(r.seedAddrs, addr) && !a.warnedRemoved {
 		id := removedAt(r.table.Members(), addr)
 		switch {
 		case id != "":
-			a.removed = true
+			a.warnedRemoved = true
 			r.table.log.WarnContext(ctx, "seed has been removed from the cluster: delete it from --join and --view-from on all members",
 				"member", id, "gossip", addr.String())
-		case a.failures == seedPatience:
+		case a.failures == seedWarnFailures:
 			level = slog.LevelWarn
 			if result != rejected && len(r.table.others()) > 0 {
 				cause += "; if it is gone permanently, delete it from --join"
@@ -142,20 +142,20 @@ func removedAt(members []Status, addr netip.AddrPort) (id string) {
 
 // wanted returns the addresses that should be alive and are not, each once.
 func (r *rejoiner) wanted(ctx context.Context) []netip.AddrPort {
-	r.named = r.seeds.resolve(ctx)
-	if r.table.hasMet() {
-		r.known = nil
+	r.seedAddrs = r.seeds.resolve(ctx)
+	if r.table.hasMerged() {
+		r.savedAddrs = nil
 	}
-	all := slices.Concat(r.named, r.table.missing(), r.known)
-	present := append(r.table.living(), r.own...)
+	all := slices.Concat(r.seedAddrs, r.table.downAddrs(), r.savedAddrs)
+	present := append(r.table.liveAddrs(), r.own...)
 	slices.SortFunc(all, netip.AddrPort.Compare)
 	return slices.DeleteFunc(slices.Compact(all), func(a netip.AddrPort) bool { return slices.Contains(present, a) })
 }
 
-func (r *rejoiner) remember(saved []string) {
+func (r *rejoiner) addSaved(saved []string) {
 	for _, s := range saved[:min(len(saved), maxSaved)] {
 		if a, err := netip.ParseAddrPort(s); err == nil {
-			r.known = append(r.known, netip.AddrPortFrom(a.Addr().Unmap(), a.Port()))
+			r.savedAddrs = append(r.savedAddrs, netip.AddrPortFrom(a.Addr().Unmap(), a.Port()))
 		}
 	}
 }

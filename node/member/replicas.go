@@ -22,7 +22,7 @@ func (m *Membership) SetReplicas(ctx context.Context, count int) error {
 // IgnoredReplicas returns the node's configured replication factor (Config.Spec) if it was edited
 // after the node adopted the cluster-wide setting and differs from that setting. Otherwise it returns 0.
 func (m *Membership) IgnoredReplicas() int {
-	saved, flag := m.keeper.saved.Load(), m.cfg.Spec.Replicas
+	saved, flag := m.persister.saved.Load(), m.cfg.Spec.Replicas
 	if saved == nil || saved.Replicas.Generation == 0 || flag == saved.Replicas.Count || flag == saved.ReplicasFlag {
 		return 0
 	}

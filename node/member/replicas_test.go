@@ -10,7 +10,7 @@ import (
 
 // Nodes are started again one by one with another number of replicas. All members and
 // followers go over to it together, and at no time is a node left out.
-func TestNodesAgreeOnReplicas(t *testing.T) {
+func TestRollingReplicaChangeKeepsAllNodesInThePlacement(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
@@ -18,67 +18,67 @@ func TestNodesAgreeOnReplicas(t *testing.T) {
 		all := w.startAll(nodes)
 		cfg := w.config(9)
 		cfg.Entry.Role, cfg.Entry.Addr, cfg.Spec.Replicas = ring.Gateway, "", 5
-		gateway := w.start(cfg, at(9))
-		ports := newPorts(t)
-		ports.member(all[nodes-1])
-		f := ports.follow(nil, all[nodes-1].Entry().Addr)
-		told := watchReplicas(t, ports, all[nodes-1].Entry().Addr)
+		gateway := w.start(cfg, gossipAddr(9))
+		servers := newGRPCNetwork(t)
+		servers.serveMember(all[nodes-1])
+		f := servers.follow(nil, all[nodes-1].Entry().Addr)
+		advertised := watchReplicas(t, servers, all[nodes-1].Entry().Addr)
 		check := func(when string, want int) {
 			t.Helper()
-			within(t, repaired, func() bool { return converged(append(all, gateway)...) && f.agrees(gateway) })
+			within(t, convergeTimeout, func() bool { return converged(append(all, gateway)...) && f.agrees(gateway) })
 			time.Sleep(2 * debounce)
 			for _, v := range []*ring.View{all[0].View(), gateway.View(), f.View()} {
 				if got := v.Spec().Replicas; got != want || len(v.Members()) != nodes {
 					t.Errorf("%s: %d replicas on %d nodes, want %d on all", when, got, len(v.Members()), want)
 				}
 			}
-			if last := <-told; last != want {
-				t.Errorf("%s: followers are told %d replicas, want %d", when, last, want)
+			if last := <-advertised; last != want {
+				t.Errorf("%s: WatchView reports %d replicas, want %d", when, last, want)
 			}
 		}
 		check("in the beginning", 2)
 		for i, want := range []int{2, 3, 3} {
 			all[i].stop()
 			cfg := w.config(i + 1)
-			cfg.Spec.Replicas, cfg.Seeds = 3, []string{at(nodes).String()}
-			all[i] = w.start(cfg, at(20+i))
+			cfg.Spec.Replicas, cfg.Seeds = 3, []string{gossipAddr(nodes).String()}
+			all[i] = w.start(cfg, gossipAddr(20+i))
 			check(cfg.Entry.ID+" has 3", want)
 		}
 		if gateway.logs.count("owns no partitions") > 0 {
-			t.Error("a node is said to own nothing")
+			t.Error("the gateway logged that a node owns no partitions")
 		}
 	})
 }
 
 // watchReplicas returns a channel that always has the number of replicas that a member has told
 // last, as followers take it that do not count themselves.
-func watchReplicas(t *testing.T, ports *ports, addr string) <-chan int {
+func watchReplicas(t *testing.T, servers *grpcNetwork, addr string) <-chan int {
 	t.Helper()
-	ports.open[firstAddr] = ports.open[addr]
-	stream, err := ports.client().WatchView(t.Context(), &ringmodv1.WatchViewRequest{})
+	servers.listeners[firstAddr] = servers.listeners[addr]
+	stream, err := servers.client().WatchView(t.Context(), &ringmodv1.WatchViewRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	heard, last := make(chan int), make(chan int)
+	received, last := make(chan int), make(chan int)
 	go func() {
-		defer close(heard)
+		defer close(received)
 		for {
 			msg, err := stream.Recv()
 			if err != nil {
 				return
 			}
 			if spec := msg.GetView().GetSpec(); spec != nil {
-				heard <- int(spec.GetReplicas())
+				received <- int(spec.GetReplicas())
 			}
 		}
 	}()
 	go func() {
-		now, ok := <-heard
+		current, ok := <-received
 		for ok {
 			select {
-			case last <- now:
-			case n, more := <-heard:
-				now, ok = n, more
+			case last <- current:
+			case n, more := <-received:
+				current, ok = n, more
 			}
 		}
 	}()
@@ -86,7 +86,7 @@ func watchReplicas(t *testing.T, ports *ports, addr string) <-chan int {
 }
 
 // Older members relay entries without their setting, and never adopt one.
-func TestSettingSurvivesOlderMembers(t *testing.T) {
+func TestReplicaSettingSurvivesRelayByOlderMembers(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
@@ -95,7 +95,7 @@ func TestSettingSurvivesOlderMembers(t *testing.T) {
 			t.Fatal(err)
 		}
 		want := ring.ReplicaSetting{Count: 3, Generation: 1}
-		within(t, repaired, func() bool { return all[0].status("n2").Entry.Replicas == want })
+		within(t, convergeTimeout, func() bool { return all[0].status("n2").Entry.Replicas == want })
 		relayed, before := all[0].Snapshot(), all[0].Entry()
 		for _, m := range relayed.GetMembers() {
 			m.ReplicaSetting = nil
@@ -122,11 +122,11 @@ func TestSettingSurvivesOlderMembers(t *testing.T) {
 	})
 }
 
-func TestInvalidSettingsAreIgnored(t *testing.T) {
+func TestInvalidReplicaSettingsAreIgnored(t *testing.T) {
 	t.Parallel()
 	for _, bad := range []ring.ReplicaSetting{{Count: 6, Generation: 1}, {Generation: 1}, {Count: 3}, {Count: 3, Generation: ring.MaxEpoch}} {
 		inBubble(t, func(w *world) {
-			p := w.startAll(1, goesOn(&memState{saved: Saved{Epoch: 9, State: ring.Active, Replicas: bad}}))[0]
+			p := w.startAll(1, resumeFrom(&memState{saved: Saved{Epoch: 9, State: ring.Active, Replicas: bad}}))[0]
 			table := p.Snapshot()
 			table.Members[0].Id = "n2"
 			table.Members[0].ReplicaSetting = &ringmodv1.ReplicaSetting{Count: uint32(bad.Count), Generation: bad.Generation}

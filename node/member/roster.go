@@ -19,16 +19,16 @@ type roster struct {
 	log     *slog.Logger
 	newView func() (*ring.View, error) // of now
 	refused atomic.Uint64
-	limit   limiter
+	limit   logLimiter
 
-	entries  work.Signal // an entry has changed
-	whole    work.Signal // the first table of another member was taken in, and has the own entry
-	ups      work.Signal // a member has come up or gone down
-	building sync.Mutex  // held to replace view
-	view     atomic.Pointer[ring.View]
-	changed  work.Broadcast
-	changes  atomic.Uint64 // of the digest
-	failures atomic.Uint64 // of builds
+	entriesChanged  work.Signal // an entry has changed
+	firstMerge      work.Signal // the first table of another member was taken in, and has the own entry
+	livenessChanged work.Signal // a member has come up or gone down
+	building        sync.Mutex  // held to replace view
+	view            atomic.Pointer[ring.View]
+	changed         work.Broadcast
+	changes         atomic.Uint64 // of the digest
+	failures        atomic.Uint64 // of builds
 
 	mu      sync.Mutex // guards what follows
 	members ring.Members
@@ -39,12 +39,12 @@ type roster struct {
 type record struct {
 	Status // without Entry
 
-	absent time.Duration // for which this process has watched it being down
-	gone   time.Time     // when the entry became a tombstone
+	downFor      time.Duration // for which this process has watched it being down
+	tombstonedAt time.Time     // when the entry became a tombstone
 }
 
 func newRoster(log *slog.Logger) *roster {
-	return &roster{log: log, entries: work.NewSignal(), whole: work.NewSignal(), ups: work.NewSignal(), records: make(map[string]*record)}
+	return &roster{log: log, entriesChanged: work.NewSignal(), firstMerge: work.NewSignal(), livenessChanged: work.NewSignal(), records: make(map[string]*record)}
 }
 
 // View returns the placement as it is known now: never nil, never waits.
@@ -108,18 +108,18 @@ func (k *roster) setUp(id string, up bool) bool {
 	if r.Up == up {
 		return false
 	}
-	r.Up, r.Since, r.absent = up, time.Now(), 0
-	k.ups.Notify()
+	r.Up, r.Since, r.downFor = up, time.Now(), 0
+	k.livenessChanged.Notify()
 	return true
 }
 
 // refuse counts what a remote did wrong, and logs it once.
-func (k *roster) refuse(msg string, err error) {
+func (k *roster) reject(msg string, err error) {
 	k.refused.Add(1)
-	k.complain(msg, err)
+	k.warnLimited(msg, err)
 }
 
-func (k *roster) complain(msg string, err error) {
+func (k *roster) warnLimited(msg string, err error) {
 	if _, ok := k.limit.allow(err.Error()); ok {
 		k.log.Warn(msg, "err", err) //nolint:sloglint // constants of the callers
 	}
@@ -132,23 +132,23 @@ func (k *roster) publish(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-k.ups:
+		case <-k.livenessChanged:
 			k.changed.Notify()
-		case <-k.entries:
+		case <-k.entriesChanged:
 			if due == nil {
 				due = time.After(debounce)
 			}
-		case <-k.whole: // requests wait for it
-			k.replace(ctx)
+		case <-k.firstMerge: // requests wait for it
+			k.rebuild(ctx)
 		case <-due:
 			due = nil
-			k.replace(ctx)
+			k.rebuild(ctx)
 		}
 	}
 }
 
 // replace publishes the view of now, or keeps the one before.
-func (k *roster) replace(ctx context.Context) {
+func (k *roster) rebuild(ctx context.Context) {
 	k.building.Lock()
 	defer k.building.Unlock()
 	old := k.View()
@@ -160,7 +160,7 @@ func (k *roster) replace(ctx context.Context) {
 	if v := k.View(); v.Digest() != old.Digest() {
 		k.changes.Add(1)
 		k.log.InfoContext(ctx, "placement changed", "members", len(v.Members()), "replicas", v.Spec().Replicas, "epoch", v.Seq(),
-			"digest", fmt.Sprintf("%016x", v.Digest()), "added", missing(v, old), "removed", missing(old, v))
+			"digest", fmt.Sprintf("%016x", v.Digest()), "added", diffIDs(v, old), "removed", diffIDs(old, v))
 	}
 	k.changed.Notify()
 }
@@ -176,9 +176,9 @@ func (k *roster) build(ctx context.Context) (err error) {
 }
 
 // missing returns the ids that are in one view and not in another.
-func missing(in, not *ring.View) (ids []string) {
-	for _, m := range in.Members() {
-		if _, ok := not.Find(m.ID); !ok {
+func diffIDs(a, b *ring.View) (ids []string) {
+	for _, m := range a.Members() {
+		if _, ok := b.Find(m.ID); !ok {
 			ids = append(ids, m.ID)
 		}
 	}

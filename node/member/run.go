@@ -14,22 +14,22 @@ import (
 )
 
 const (
-	sweepEvery  = 5 * time.Second
-	saveEvery   = 10 * time.Second // looks whether other members live than were saved last; a node may be killed and move soon after its start
-	goodbyeTime = time.Second      // for telling the others that this process goes down
-	leaveTime   = 5 * time.Second  // for telling them that it leaves for good
-	leavePause  = 2 * time.Second  // afterwards, for the probes under way
+	sweepInterval         = 5 * time.Second
+	saveInterval          = 10 * time.Second // looks whether other members live than were saved last; a node may be killed and move soon after its start
+	shutdownNoticeTimeout = time.Second      // for telling the others that this process goes down
+	leaveTimeout          = 5 * time.Second  // for telling them that it leaves for good
+	leaveLinger           = 2 * time.Second  // afterwards, for the probes under way
 )
 
 // Run is in the cluster until ctx is done: then it tells the others that it is
 // down, closes the transport and returns nil. It stays in; see Leave. An error says
 // why it could not begin, or matches ErrDuplicate. Call it once.
 func (m *Membership) Run(ctx context.Context) error {
-	saved := m.keeper.load(ctx)
-	m.rejoin.remember(saved.Seeds)
+	saved := m.persister.load(ctx)
+	m.rejoin.addSaved(saved.Seeds)
 	m.observe(saved.Epoch)
 	m.restoreReplicas(saved.Replicas)
-	err := m.write(ctx, func(e *ring.Member) { e.State = m.resume(saved) })
+	err := m.write(ctx, func(e *ring.Member) { e.State = m.initialState(saved) })
 	if err == nil {
 		err = m.build(ctx)
 	}
@@ -49,9 +49,9 @@ func (m *Membership) Run(ctx context.Context) error {
 	defer cancel()
 	var loops sync.WaitGroup
 	loops.Go(func() { m.publish(running) })
-	loops.Go(func() { m.guardOwn(running, list) })
+	loops.Go(func() { m.maintainLocalEntry(running, list) })
 	loops.Go(func() { m.housekeep(running) })
-	loops.Go(func() { m.tryPorts(running, list) })
+	loops.Go(func() { m.probePorts(running, list) })
 	loops.Go(func() {
 		m.rejoin.run(running, func(addr string) error {
 			_, err := list.Join([]string{addr})
@@ -64,13 +64,13 @@ func (m *Membership) Run(ctx context.Context) error {
 	}
 	cancel()
 	m.stopped.Open()
-	m.goDown(list)
+	m.shutdown(list)
 	loops.Wait()
 	return err
 }
 
 // resume returns the state to begin in.
-func (m *Membership) resume(saved Saved) ring.State {
+func (m *Membership) initialState(saved Saved) ring.State {
 	switch {
 	case m.cfg.Entry.State != ring.Joining:
 		return m.cfg.Entry.State
@@ -86,11 +86,11 @@ func (m *Membership) resume(saved Saved) ring.State {
 }
 
 // goDown says goodbye, so that others need not find out, and shuts gossip down.
-func (m *Membership) goDown(list *memberlist.Memberlist) {
+func (m *Membership) shutdown(list *memberlist.Memberlist) {
 	m.leaving.lock()
 	defer m.leaving.unlock()
-	m.down = true
-	if err := list.Leave(goodbyeTime); err != nil {
+	m.listClosed = true
+	if err := list.Leave(shutdownNoticeTimeout); err != nil {
 		m.log.Debug("failed to announce shutdown", "err", err)
 	}
 	if err := list.Shutdown(); err != nil {
@@ -109,36 +109,36 @@ func (m *Membership) Leave(ctx context.Context) error {
 	if list == nil {
 		return nil
 	}
-	if err := m.tellLeft(ctx, list); err != nil {
+	if err := m.announceLeave(ctx, list); err != nil {
 		return fmt.Errorf("announcing departure to other members: %w", err)
 	}
-	return work.Sleep(ctx, leavePause)
+	return work.Sleep(ctx, leaveLinger)
 }
 
-func (m *Membership) tellLeft(ctx context.Context, list *memberlist.Memberlist) error {
-	m.update(ctx, list, leaveTime)
+func (m *Membership) announceLeave(ctx context.Context, list *memberlist.Memberlist) error {
+	m.broadcastMeta(ctx, list, leaveTimeout)
 	m.leaving.lock()
 	defer m.leaving.unlock()
-	if m.down {
+	if m.listClosed {
 		return nil
 	}
-	return list.Leave(leaveTime)
+	return list.Leave(leaveTimeout)
 }
 
 // housekeep does what time alone demands.
 func (m *Membership) housekeep(ctx context.Context) {
 	last, saved := time.Now(), time.Now()
-	for work.Sleep(ctx, sweepEvery) == nil {
+	for work.Sleep(ctx, sweepInterval) == nil {
 		// A process that was stopped has not watched the others meanwhile.
-		dt := min(time.Since(last), 2*sweepEvery)
+		dt := min(time.Since(last), 2*sweepInterval)
 		last = time.Now()
 		m.sweep(ctx, dt, m.cfg.OutAfter)
 		if m.keys != nil {
 			m.keys.refresh(ctx)
 		}
-		if time.Since(saved) >= saveEvery {
+		if time.Since(saved) >= saveInterval {
 			saved = time.Now()
-			m.keeper.remember(ctx, m.living())
+			m.persister.saveSeeds(ctx, m.liveAddrs())
 		}
 	}
 }

@@ -18,7 +18,7 @@ func (m *Membership) JoinAny(ctx context.Context, addrs []string) {
 	var joins sync.WaitGroup
 	defer joins.Wait()
 	for rounds := 0; len(addrs) > 0; rounds++ {
-		delay := seedHeadStart + work.Backoff{Min: attemptDelay, Max: rejoinAlone}.Delay(rounds)
+		delay := seedHeadStart + work.Backoff{Min: attemptDelay, Max: initialJoinMaxDelay}.Delay(rounds)
 		for _, addr := range addrs {
 			if work.Sleep(ctx, delay) != nil || len(m.View().Members()) > 0 {
 				return

@@ -13,16 +13,16 @@ import (
 func TestFollowerReachesASavedNodeBehindUnresponsiveSeeds(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
-		all, ports := w.startAll(2), newPorts(w.t)
-		ports.member(all[1])
-		f := ports.follow(func(cfg *FollowerConfig) {
+		all, servers := w.startAll(2), newGRPCNetwork(w.t)
+		servers.serveMember(all[1])
+		f := servers.follow(func(cfg *FollowerConfig) {
 			cfg.Saved = []string{all[0].Entry().Addr, all[1].Entry().Addr}
 			cfg.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
 				if strings.HasPrefix(addr, "10.9.") {
 					<-ctx.Done()
 					return nil, ctx.Err()
 				}
-				return ports.dial(ctx, addr)
+				return servers.dial(ctx, addr)
 			}
 		}, "10.9.0.1:8082", "10.9.0.2:8082", "10.9.0.3:8082")
 		within(w.t, 2*time.Second, func() bool { return f.agrees(all[1]) })
@@ -40,12 +40,12 @@ func TestGatewayJoinsSavedNodesOnlyIfItsSeedsFail(t *testing.T) {
 			for n := 1; n <= 2; n++ { // two clusters with the same name
 				cfg := w.config(n)
 				cfg.Seeds = nil
-				w.start(cfg, at(n))
+				w.start(cfg, gossipAddr(n))
 			}
 			cfg := w.config(3)
-			cfg.Entry.Role, cfg.Entry.Addr, cfg.Seeds = ring.Gateway, "", []string{at(seed).String()}
-			g := w.start(cfg, at(3))
-			g.JoinAny(w.t.Context(), []string{at(8).String(), at(2).String()})
+			cfg.Entry.Role, cfg.Entry.Addr, cfg.Seeds = ring.Gateway, "", []string{gossipAddr(seed).String()}
+			g := w.start(cfg, gossipAddr(3))
+			g.JoinAny(w.t.Context(), []string{gossipAddr(8).String(), gossipAddr(2).String()})
 			time.Sleep(time.Minute)
 			if nodes := g.View().Members(); len(nodes) != 1 || nodes[0].ID != want {
 				w.t.Errorf("with seed %d, the nodes are %v, want %s", seed, nodes, want)

@@ -54,23 +54,23 @@ func newSeeds(names []string, resolver Resolver, log *slog.Logger) (*seeds, erro
 // resolve returns the addresses of all seeds. It logs when a lookup starts or stops failing.
 func (s *seeds) resolve(ctx context.Context) (all []netip.AddrPort) {
 	for i := range s.all {
-		each := &s.all[i]
-		addrs, err := s.lookup(ctx, each.host)
+		sd := &s.all[i]
+		addrs, err := s.lookup(ctx, sd.host)
 		if ctx.Err() != nil {
 			return all
 		}
 		switch {
-		case err != nil && each.err == nil:
-			s.log.WarnContext(ctx, "failed to resolve seed, retrying", "seed", each.host,
+		case err != nil && sd.err == nil:
+			s.log.WarnContext(ctx, "failed to resolve seed, retrying", "seed", sd.host,
 				"err", err.Error()+": if the machine is gone permanently, delete it from --join and --view-from")
-		case err == nil && each.err != nil:
-			s.log.InfoContext(ctx, "seed resolves again", "seed", each.host)
+		case err == nil && sd.err != nil:
+			s.log.InfoContext(ctx, "seed resolves again", "seed", sd.host)
 		}
-		each.addrs, each.err = nil, err
+		sd.addrs, sd.err = nil, err
 		for _, a := range addrs {
-			each.addrs = append(each.addrs, netip.AddrPortFrom(a.Unmap(), each.port))
+			sd.addrs = append(sd.addrs, netip.AddrPortFrom(a.Unmap(), sd.port))
 		}
-		all = append(all, each.addrs...)
+		all = append(all, sd.addrs...)
 	}
 	return all
 }

@@ -18,9 +18,9 @@ import (
 )
 
 const (
-	maxWatchers = 1024
-	signOfLife  = 10 * time.Second // between messages of a watch, at most
-	maxTold     = 256              // tombstones, and orders, in a message
+	maxWatchers       = 1024
+	heartbeatInterval = 10 * time.Second // between messages of a watch, at most
+	maxBatch          = 256              // tombstones, and orders, in a message
 )
 
 // Register offers ClusterService on server, answered from m. Watches end when m
@@ -55,20 +55,20 @@ func (s *service) WatchView(req *ringmodv1.WatchViewRequest, stream grpc.ServerS
 		return status.Errorf(codes.ResourceExhausted, "too many watchers on this member, the limit is %d", maxWatchers)
 	}
 	defer s.m.watchers.add(req.GetCaller())()
-	tick := time.NewTicker(signOfLife)
+	tick := time.NewTicker(heartbeatInterval)
 	defer tick.Stop()
-	var told *ring.Members
-	purges, orders := feed[*ringmodv1.Tombstone]{from: s.m.cfg.Tombstones}, feed[*ringmodv1.RefreshOrder]{from: s.m.cfg.Refreshes}
+	var sent *ring.Members
+	purges, refreshes := feed[*ringmodv1.Tombstone]{source: s.m.cfg.Tombstones}, feed[*ringmodv1.RefreshOrder]{source: s.m.cfg.Refreshes}
 	purges.load()
-	purges.untold = slices.DeleteFunc(purges.untold, func(t *ringmodv1.Tombstone) bool { return t.GetEpoch() <= req.GetTombstoneEpoch() })
+	purges.pending = slices.DeleteFunc(purges.pending, func(t *ringmodv1.Tombstone) bool { return t.GetEpoch() <= req.GetTombstoneEpoch() })
 	for {
-		changed, purged, ordered := s.m.Changed(), purges.changed(), orders.changed()
-		msg := &ringmodv1.WatchViewResponse{Tombstones: purges.next(), Refreshes: orders.next(), Private: s.m.cfg.Private, Archive: s.m.cfg.Archive}
-		msg.View, msg.Down, told = s.m.news(told)
+		changed, purged, refreshed := s.m.Changed(), purges.changed(), refreshes.changed()
+		msg := &ringmodv1.WatchViewResponse{Tombstones: purges.next(), Refreshes: refreshes.next(), Private: s.m.cfg.Private, Archive: s.m.cfg.Archive}
+		msg.View, msg.Down, sent = s.m.delta(sent)
 		if err := stream.Send(msg); err != nil {
 			return err
 		}
-		if len(purges.untold) > 0 || len(orders.untold) > 0 {
+		if len(purges.pending) > 0 || len(refreshes.pending) > 0 {
 			continue
 		}
 		select {
@@ -78,7 +78,7 @@ func (s *service) WatchView(req *ringmodv1.WatchViewRequest, stream grpc.ServerS
 			return status.Error(codes.Unavailable, "the member is stopping")
 		case <-changed:
 		case <-purged:
-		case <-ordered:
+		case <-refreshed:
 		case <-tick.C:
 		}
 	}
@@ -86,57 +86,57 @@ func (s *service) WatchView(req *ringmodv1.WatchViewRequest, stream grpc.ServerS
 
 // news returns what a watcher does not know that was told this table, nil for none, and the
 // ids of the members that are in and down.
-func (m *Membership) news(told *ring.Members) (v *ringmodv1.View, down []string, now *ring.Members) {
-	now = m.clone()
-	v = &ringmodv1.View{Cluster: m.cfg.Cluster, ViewDigest: m.View().Digest(), ViewSeq: now.Seq()}
-	spec := m.cfg.Spec.Agree(now)
-	if told == nil || m.cfg.Spec.Agree(told).Replicas != spec.Replicas { // followers of older versions do not count
+func (m *Membership) delta(sent *ring.Members) (v *ringmodv1.View, down []string, current *ring.Members) {
+	current = m.clone()
+	v = &ringmodv1.View{Cluster: m.cfg.Cluster, ViewDigest: m.View().Digest(), ViewSeq: current.Seq()}
+	spec := m.cfg.Spec.Agree(current)
+	if sent == nil || m.cfg.Spec.Agree(sent).Replicas != spec.Replicas { // followers of older versions do not count
 		v.Spec = encodeSpec(spec)
 	}
-	told = cmp.Or(told, &ring.Members{})
-	for _, e := range now.All() {
-		if old, _ := told.Get(e.ID); old != e {
+	sent = cmp.Or(sent, &ring.Members{})
+	for _, e := range current.All() {
+		if old, _ := sent.Get(e.ID); old != e {
 			v.Members = append(v.Members, encodeMember(e))
 		}
 		if !e.State.IsTombstone() && !m.Up(e.ID) {
 			down = append(down, e.ID)
 		}
 	}
-	return v, down, now
+	return v, down, current
 }
 
 // feed passes facts on to a watcher as they are learnt.
 type feed[T any] struct {
-	from interface {
+	source interface {
 		Changed() <-chan struct{}
 		News(seq uint64) (all []T, now uint64)
 	} // nil: there are none
-	seq    uint64 // of those that were loaded
-	untold []T
+	seq     uint64 // of those that were loaded
+	pending []T
 }
 
 // changed returns a channel that is closed when there is more to tell.
 func (f *feed[T]) changed() <-chan struct{} {
-	if f.from == nil {
+	if f.source == nil {
 		return nil
 	}
-	return f.from.Changed()
+	return f.source.Changed()
 }
 
 func (f *feed[T]) load() {
-	if f.from != nil {
-		news, now := f.from.News(f.seq)
-		f.untold, f.seq = append(f.untold, news...), now
+	if f.source != nil {
+		items, seq := f.source.News(f.seq)
+		f.pending, f.seq = append(f.pending, items...), seq
 	}
 }
 
 // next returns some of what the watcher was not told.
 func (f *feed[T]) next() []T {
 	f.load()
-	n := min(maxTold, len(f.untold))
-	some := f.untold[:n]
-	f.untold = f.untold[n:]
-	return some
+	n := min(maxBatch, len(f.pending))
+	batch := f.pending[:n]
+	f.pending = f.pending[n:]
+	return batch
 }
 
 // watchers are the ids of the processes that watch the view, and how often each does.

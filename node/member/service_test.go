@@ -16,7 +16,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-func (p *ports) client() ringmodv1.ClusterServiceClient {
+func (p *grpcNetwork) client() ringmodv1.ClusterServiceClient {
 	p.t.Helper()
 	conn, err := grpc.NewClient("passthrough:///"+firstAddr, grpc.WithContextDialer(p.dial),
 		grpc.WithTransportCredentials(insecure.NewCredentials()))
@@ -27,15 +27,15 @@ func (p *ports) client() ringmodv1.ClusterServiceClient {
 	return ringmodv1.NewClusterServiceClient(conn)
 }
 
-func TestGetView(t *testing.T) {
+func TestGetViewOmitsTheTableOnlyIfTheCallerIsCurrent(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
 		all := w.startAll(3)
-		time.Sleep(repaired)
-		ports := newPorts(t)
-		ports.member(all[0])
-		client := ports.client()
+		time.Sleep(convergeTimeout)
+		servers := newGRPCNetwork(t)
+		servers.serveMember(all[0])
+		client := servers.client()
 		resp, err := client.GetView(t.Context(), &ringmodv1.GetViewRequest{})
 		if err != nil {
 			t.Fatal(err)
@@ -63,7 +63,7 @@ func TestGetView(t *testing.T) {
 }
 
 // gateways returns a table of 300 that own nothing.
-func gateways(epoch uint64) *ringmodv1.View {
+func gatewayTable(epoch uint64) *ringmodv1.View {
 	v := &ringmodv1.View{Cluster: "test"}
 	for i := range 300 {
 		e := entry(fmt.Sprintf("g%03d", i), epoch)
@@ -75,14 +75,14 @@ func gateways(epoch uint64) *ringmodv1.View {
 
 // Each watcher gets the whole once and then what is new; one that does not read holds
 // up no other.
-func TestWatchView(t *testing.T) {
+func TestWatchViewSendsDeltasDespiteASlowClient(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
 		p := w.startAll(1)[0]
-		ports := newPorts(t)
-		ports.member(p)
-		client := ports.client()
+		servers := newGRPCNetwork(t)
+		servers.serveMember(p)
+		client := servers.client()
 		type stream = grpc.ServerStreamingClient[ringmodv1.WatchViewResponse]
 		watch := func() stream {
 			s, err := client.WatchView(t.Context(), &ringmodv1.WatchViewRequest{})
@@ -105,24 +105,24 @@ func TestWatchView(t *testing.T) {
 			}
 		}
 		start := time.Now()
-		if msg := next(one); len(msg.GetView().GetMembers()) != 0 || msg.GetView().GetViewSeq() == 0 || time.Since(start) > signOfLife {
-			t.Errorf("sign of life after %s is %v", time.Since(start), msg)
+		if msg := next(one); len(msg.GetView().GetMembers()) != 0 || msg.GetView().GetViewSeq() == 0 || time.Since(start) > heartbeatInterval {
+			t.Errorf("heartbeat after %s is %v", time.Since(start), msg)
 		}
 		const rounds = 20 // more bytes than the windows of a stream hold
 		for round := range uint64(rounds) {
-			if err := p.Merge(gateways(round + 10)); err != nil {
+			if err := p.Merge(gatewayTable(round + 10)); err != nil {
 				t.Fatal(err)
 			}
 			start := time.Now()
-			for told := 0; told < 300; {
+			for received := 0; received < 300; {
 				msg := next(one)
-				told += len(msg.GetView().GetMembers())
-				if down := msg.GetDown(); told > 0 && (len(down) != 300 || slices.Contains(down, p.id)) || msg.GetView().GetSpec() != nil {
+				received += len(msg.GetView().GetMembers())
+				if down := msg.GetDown(); received > 0 && (len(down) != 300 || slices.Contains(down, p.id)) || msg.GetView().GetSpec() != nil {
 					t.Fatalf("round %d: %d are down, spec %v", round, len(down), msg.GetView().GetSpec())
 				}
 			}
 			if took := time.Since(start); took > time.Second {
-				t.Errorf("round %d is told after %s", round, took)
+				t.Errorf("round %d arrived after %s", round, took)
 			}
 		}
 		messages := 0
@@ -134,7 +134,7 @@ func TestWatchView(t *testing.T) {
 			}
 		}
 		if messages >= rounds {
-			t.Errorf("the slow one got %d messages, too many to have been slow", messages)
+			t.Errorf("the slow client got %d messages, want fewer through coalescing", messages)
 		}
 		p.stop()
 		for {
@@ -148,16 +148,16 @@ func TestWatchView(t *testing.T) {
 	})
 }
 
-func TestWatchersAreBounded(t *testing.T) {
+func TestWatchViewRejectsClientsBeyondTheLimit(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
 		all := w.startAll(1)
 		s := &service{m: all[0].Membership}
-		ports := newPorts(t)
-		ports.serve(firstAddr, func(r grpc.ServiceRegistrar) { ringmodv1.RegisterClusterServiceServer(r, s) })
+		servers := newGRPCNetwork(t)
+		servers.serve(firstAddr, func(r grpc.ServiceRegistrar) { ringmodv1.RegisterClusterServiceServer(r, s) })
 		s.watchers.Store(maxWatchers - 1)
-		client := ports.client()
+		client := servers.client()
 		ctx, cancel := context.WithCancel(t.Context())
 		first, err := client.WatchView(ctx, &ringmodv1.WatchViewRequest{})
 		if err != nil {

@@ -14,9 +14,9 @@ import (
 )
 
 // Three members over real sockets, encrypted: join, change, goodbye, restart.
-func TestLoopback(t *testing.T) {
+func TestMembersJoinStopAndRestartOverLoopback(t *testing.T) {
 	t.Parallel()
-	runOverLoopback(t, repaired, time.Minute) // these limits only detect hangs
+	runOverLoopback(t, convergeTimeout, time.Minute) // these limits only detect hangs
 }
 
 func TestMembersJoinAndStopWithinSecondsOverLoopback(t *testing.T) { //nolint:paralleltest // limits latencies
@@ -39,7 +39,7 @@ func runOverLoopback(t *testing.T, limit, stopLimit time.Duration) {
 			Spec:      ring.DefaultSpec(),
 			Transport: tr,
 			Seeds:     []string{first.Addr().String(), "no.such.host.invalid:1"},
-			Resolver:  noNames{},
+			Resolver:  failingResolver{},
 			Logger:    slog.New(slog.NewTextHandler(t.Output(), nil)).With("node", id),
 		})
 		if err != nil {
@@ -56,7 +56,7 @@ func runOverLoopback(t *testing.T, limit, stopLimit time.Duration) {
 					t.Error(err)
 				}
 			case <-time.After(stopLimit):
-				t.Errorf("still runs %v after its end", stopLimit)
+				t.Errorf("still running %v after cancellation", stopLimit)
 			}
 		}
 	}
@@ -79,14 +79,14 @@ func runOverLoopback(t *testing.T, limit, stopLimit time.Duration) {
 	if err := b.SetReadOnly(t.Context(), true); err != nil {
 		t.Fatal(err)
 	}
-	within(t, repaired, func() bool {
+	within(t, convergeTimeout, func() bool {
 		i, ok := a.View().Find("b")
 		return ok && a.View().Member(i).ReadOnly
 	})
 	stopC()
 	within(t, limit, func() bool { return !a.Up("c") && !b.Up("c") })
 	if _, in := a.View().Find("c"); !in {
-		t.Error("c is out after a stop")
+		t.Error("stopping c removed it from the view")
 	}
 	_, stopC = start("c", listen(t))
 	defer stopC()
@@ -103,13 +103,13 @@ func listen(t *testing.T) *NetTransport {
 	return tr
 }
 
-type noNames struct{}
+type failingResolver struct{}
 
-func (noNames) LookupNetIP(_ context.Context, _, host string) ([]netip.Addr, error) {
+func (failingResolver) LookupNetIP(_ context.Context, _, host string) ([]netip.Addr, error) {
 	return nil, errors.New("lookup " + host + ": no such host")
 }
 
-func TestListen(t *testing.T) {
+func TestListenReportsItsAddressAndRejectsUnusableOnes(t *testing.T) {
 	t.Parallel()
 	tr := listen(t)
 	if a := tr.Addr(); a.Port() == 0 || !a.Addr().IsLoopback() {
@@ -132,7 +132,7 @@ func TestListen(t *testing.T) {
 }
 
 // A dial to an address that does not answer must not outlive the transport.
-func TestShutdownEndsDials(t *testing.T) {
+func TestShutdownClosesDialedConnectionsAndFailsNewDials(t *testing.T) {
 	t.Parallel()
 	tr := listen(t)
 	peer := listen(t)
@@ -160,6 +160,6 @@ func TestShutdownEndsDials(t *testing.T) {
 		t.Error("connection outlives its transport")
 	}
 	if _, err := tr.DialTimeout(peer.Addr().String(), time.Second); err == nil {
-		t.Error("dials after the end")
+		t.Error("dial succeeded after Shutdown")
 	}
 }

@@ -73,7 +73,7 @@ func (f FileState) Save(s Saved) error {
 
 // keeper saves before it is needed. A caller that only has to know that something is saved
 // does not wait for a disk that hangs.
-type keeper struct {
+type persister struct {
 	state State // nil keeps nothing
 	log   *slog.Logger
 
@@ -85,27 +85,27 @@ type keeper struct {
 
 // load returns the last life's state. A damaged one costs little: the others know
 // the epochs.
-func (k *keeper) load(ctx context.Context) (s Saved) {
-	if k.state != nil {
+func (p *persister) load(ctx context.Context) (s Saved) {
+	if p.state != nil {
 		var err error
-		if s, err = k.state.Load(); err != nil {
-			k.log.WarnContext(ctx, "failed to read membership state, starting without it", "err", err)
+		if s, err = p.state.Load(); err != nil {
+			p.log.WarnContext(ctx, "failed to read membership state, starting without it", "err", err)
 			s = Saved{}
 		}
 	}
-	k.saved.Store(&s)
+	p.saved.Store(&s)
 	return s
 }
 
 // reserve makes sure that a restart begins above the epoch of own, with its state and replica
 // setting.
-func (k *keeper) reserve(ctx context.Context, own ring.Member) {
-	if last := k.saved.Load(); last != nil && own.Epoch <= last.Epoch && own.State == last.State && !k.replicasChanged(last, own) {
+func (p *persister) reserve(ctx context.Context, own ring.Member) {
+	if last := p.saved.Load(); last != nil && own.Epoch <= last.Epoch && own.State == last.State && !p.replicasChanged(last, own) {
 		return
 	}
-	k.update(ctx, func(next *Saved) bool {
-		if k.replicasChanged(next, own) {
-			next.Replicas, next.ReplicasFlag = own.Replicas, k.replicasFlag
+	p.update(ctx, func(next *Saved) bool {
+		if p.replicasChanged(next, own) {
+			next.Replicas, next.ReplicasFlag = own.Replicas, p.replicasFlag
 		}
 		if next.State = own.State; own.Epoch > next.Epoch {
 			next.Epoch = own.Epoch + epochReserve
@@ -115,41 +115,41 @@ func (k *keeper) reserve(ctx context.Context, own ring.Member) {
 }
 
 // replicasChanged reports whether own has a new setting, or the flag has been edited to match it.
-func (k *keeper) replicasChanged(saved *Saved, own ring.Member) bool {
-	return own.Replicas != saved.Replicas || k.replicasFlag == own.Replicas.Count && k.replicasFlag != saved.ReplicasFlag
+func (p *persister) replicasChanged(saved *Saved, own ring.Member) bool {
+	return own.Replicas != saved.Replicas || p.replicasFlag == own.Replicas.Count && p.replicasFlag != saved.ReplicasFlag
 }
 
-func (k *keeper) remember(ctx context.Context, living []netip.AddrPort) {
+func (p *persister) saveSeeds(ctx context.Context, live []netip.AddrPort) {
 	var seeds []string
-	for _, a := range living[:min(len(living), maxSaved)] {
+	for _, a := range live[:min(len(live), maxSaved)] {
 		seeds = append(seeds, a.String())
 	}
-	k.update(ctx, func(next *Saved) bool {
-		news := len(seeds) > 0 && !slices.Equal(seeds, next.Seeds)
-		if news {
+	p.update(ctx, func(next *Saved) bool {
+		changed := len(seeds) > 0 && !slices.Equal(seeds, next.Seeds)
+		if changed {
 			next.Seeds = seeds
 		}
-		return news
+		return changed
 	})
 }
 
 // update saves what change makes of what was saved last, if it returns true.
-func (k *keeper) update(ctx context.Context, change func(*Saved) bool) {
-	if k.state == nil {
+func (p *persister) update(ctx context.Context, change func(*Saved) bool) {
+	if p.state == nil {
 		return
 	}
-	k.saving.Lock()
-	defer k.saving.Unlock()
+	p.saving.Lock()
+	defer p.saving.Unlock()
 	var next Saved
-	if last := k.saved.Load(); last != nil {
+	if last := p.saved.Load(); last != nil {
 		next = *last
 	}
 	if !change(&next) {
 		return
 	}
-	if err := k.state.Save(next); err != nil {
-		k.log.ErrorContext(ctx, "failed to save membership state", "err", err)
+	if err := p.state.Save(next); err != nil {
+		p.log.ErrorContext(ctx, "failed to save membership state", "err", err)
 		return
 	}
-	k.saved.Store(&next)
+	p.saved.Store(&next)
 }

@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	syncPause    = time.Second // minimum between two fetches from one member
-	syncPauseMax = time.Minute // while it goes on to differ in the same way
-	syncLimit    = 5 * time.Second
-	syncsAtOnce  = 8
+	syncMinInterval    = time.Second // minimum between two fetches from one member
+	syncMaxInterval    = time.Minute // while it goes on to differ in the same way
+	syncTimeout        = 5 * time.Second
+	maxConcurrentSyncs = 8
 )
 
 // Table is what a Syncer keeps up to date; *Membership and *Follower are ones.
@@ -34,16 +34,16 @@ type Syncer struct {
 	table Table
 	conn  func(id string) (grpc.ClientConnInterface, error)
 	log   *slog.Logger
-	limit limiter
+	limit logLimiter
 	wake  work.Signal
 
-	mu     sync.Mutex // guards what follows
-	others map[string]*other
-	busy   int // of them
+	mu    sync.Mutex // guards what follows
+	peers map[string]*syncPeer
+	busy  int // of them
 }
 
 // other is a member that has answered from another view.
-type other struct {
+type syncPeer struct {
 	digest  uint64
 	wanted  bool // its table is to be fetched
 	busy    bool // it is being fetched
@@ -54,7 +54,7 @@ type other struct {
 // NewSyncer returns one that reaches members by conn.
 func NewSyncer(table Table, conn func(id string) (grpc.ClientConnInterface, error), log *slog.Logger) *Syncer {
 	log = cmp.Or(log, slog.New(slog.DiscardHandler))
-	return &Syncer{table: table, conn: conn, log: log, wake: work.NewSignal(), others: make(map[string]*other)}
+	return &Syncer{table: table, conn: conn, log: log, wake: work.NewSignal(), peers: make(map[string]*syncPeer)}
 }
 
 // Observe takes the digest and the sequence number of a member's view. It never
@@ -65,16 +65,16 @@ func (s *Syncer) Observe(id string, digest, seq uint64) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	o := s.others[id]
+	o := s.peers[id]
 	if o == nil {
-		if len(s.others) >= maxEntries {
+		if len(s.peers) >= maxEntries {
 			return
 		}
-		o = &other{}
-		s.others[id] = o
+		o = &syncPeer{}
+		s.peers[id] = o
 	}
 	if o.digest != digest {
-		*o = other{digest: digest, busy: o.busy, due: o.due}
+		*o = syncPeer{digest: digest, busy: o.busy, due: o.due}
 	}
 	if !o.wanted {
 		o.wanted = true
@@ -93,7 +93,7 @@ func (s *Syncer) Run(ctx context.Context) error {
 				s.fetch(ctx, id)
 				s.mu.Lock()
 				defer s.mu.Unlock()
-				s.others[id].busy = false
+				s.peers[id].busy = false
 				s.busy--
 				s.wake.Notify()
 			})
@@ -111,21 +111,21 @@ func (s *Syncer) Run(ctx context.Context) error {
 func (s *Syncer) next() (ids []string, wait time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	own, wait := s.table.View().Digest(), syncPauseMax
-	for id, o := range s.others {
-		left := time.Until(o.due)
+	own, wait := s.table.View().Digest(), syncMaxInterval
+	for id, o := range s.peers {
+		remaining := time.Until(o.due)
 		switch {
 		case o.busy:
 		case o.wanted && o.digest == own:
 			o.wanted = false
-		case !o.wanted && left <= -syncPauseMax:
-			delete(s.others, id)
-		case o.wanted && left > 0:
-			wait = min(wait, left)
-		case o.wanted && s.busy < syncsAtOnce:
+		case !o.wanted && remaining <= -syncMaxInterval:
+			delete(s.peers, id)
+		case o.wanted && remaining > 0:
+			wait = min(wait, remaining)
+		case o.wanted && s.busy < maxConcurrentSyncs:
 			s.busy++
 			o.busy, o.wanted = true, false
-			o.due = time.Now().Add(work.Backoff{Min: 2 * syncPause, Max: syncPauseMax}.Delay(o.fetches))
+			o.due = time.Now().Add(work.Backoff{Min: 2 * syncMinInterval, Max: syncMaxInterval}.Delay(o.fetches))
 			o.fetches++
 			ids = append(ids, id)
 		}
@@ -134,7 +134,7 @@ func (s *Syncer) next() (ids []string, wait time.Duration) {
 }
 
 func (s *Syncer) fetch(ctx context.Context, id string) {
-	ctx, cancel := context.WithTimeout(ctx, syncLimit)
+	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
 	var resp *ringmodv1.GetViewResponse
 	conn, err := s.conn(id)
@@ -148,7 +148,7 @@ func (s *Syncer) fetch(ctx context.Context, id string) {
 	}
 	if err := s.table.Merge(resp.GetView()); err != nil {
 		if _, ok := s.limit.allow(err.Error()); ok {
-			s.log.WarnContext(ctx, refusedTable, "member", id, "err", err)
+			s.log.WarnContext(ctx, msgRejectedTable, "member", id, "err", err)
 		}
 	}
 }

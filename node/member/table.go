@@ -19,7 +19,7 @@ import (
 const (
 	maxEntries   = 4096
 	maxEpochJump = 1 << 32 // above the highest epoch seen
-	tombstoneAge = 24 * time.Hour
+	tombstoneTTL = 24 * time.Hour
 )
 
 var errFull = fmt.Errorf("the member table is full (%d entries)", maxEntries)
@@ -36,27 +36,27 @@ type table struct {
 
 	// What follows is guarded by mu.
 
-	own   ring.Member // as written last; members may hold what others made of it
-	renew bool        // own was written before the others' epochs were known
-	heir  bool        // own may still be given the state of an earlier life
+	own         ring.Member // as written last; members may hold what others made of it
+	provisional bool        // own was written before the others' epochs were known
+	mayInherit  bool        // own may still be given the state of an earlier life
 	// ancestor is the last entry of an earlier life that others have told of, also if own
 	// has outranked it from the start.
-	ancestor ring.Member
-	replicas ring.ReplicaSetting  // the newest seen in any entry; zero on a gateway
-	met      bool                 // a table was merged
-	alive    map[string]*instance // by gossip name, what memberlist takes for alive
-	dropped  map[string]tombstone // by id
+	previous ring.Member
+	replicas ring.ReplicaSetting         // the newest seen in any entry; zero on a gateway
+	merged   bool                        // a table was merged
+	alive    map[string]*instance        // by gossip name, what memberlist takes for alive
+	dropped  map[string]droppedTombstone // by id
 }
 
 type instance struct {
 	id, boot string
 	gossip   netip.AddrPort
 	since    time.Time
-	rival    rival // used if it bears the own id
+	dup      duplicate // used if it bears the own id
 }
 
 // tombstone is what is left of a dropped one.
-type tombstone struct {
+type droppedTombstone struct {
 	epoch uint64
 	at    time.Time
 }
@@ -64,7 +64,7 @@ type tombstone struct {
 func newTable(log *slog.Logger, own ring.Member, spec ring.Spec, version string) *table {
 	t := &table{
 		roster: newRoster(log), id: own.ID, boot: own.Boot, spec: spec, started: time.Now(), guard: work.NewSignal(),
-		own: own, renew: true, heir: own.State == ring.Joining, alive: make(map[string]*instance), dropped: make(map[string]tombstone),
+		own: own, provisional: true, mayInherit: own.State == ring.Joining, alive: make(map[string]*instance), dropped: make(map[string]droppedTombstone),
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -84,8 +84,8 @@ func (t *table) put(m ring.Member) error {
 	case m.Epoch <= t.dropped[m.ID].epoch:
 		return nil
 	}
-	if m.ID == t.id && m.Boot != t.own.Boot && (m.Epoch > t.ancestor.Epoch || m.Epoch == t.ancestor.Epoch && m.State > t.ancestor.State) {
-		t.ancestor = m
+	if m.ID == t.id && m.Boot != t.own.Boot && (m.Epoch > t.previous.Epoch || m.Epoch == t.previous.Epoch && m.State > t.previous.State) {
+		t.previous = m
 		t.guard.Notify()
 	}
 	changed, err := t.members.Put(m)
@@ -96,7 +96,7 @@ func (t *table) put(m ring.Member) error {
 	if !changed {
 		return nil
 	}
-	t.entries.Notify()
+	t.entriesChanged.Notify()
 	if m.Role == ring.Node && !m.State.IsTombstone() && !t.spec.Places(m) && (!known || old.Spec != m.Spec) {
 		t.log.Warn("member has different placement settings and owns no partitions", "member", m.ID)
 	}
@@ -105,30 +105,30 @@ func (t *table) put(m ring.Member) error {
 		r = &record{Status: Status{Since: time.Now(), Up: m.ID == t.id}}
 		t.records[m.ID] = r
 	}
-	r.absent = 0
+	r.downFor = 0
 	if !m.State.IsTombstone() {
-		r.gone = time.Time{}
-	} else if r.gone.IsZero() {
-		r.gone = time.Now()
+		r.tombstonedAt = time.Time{}
+	} else if r.tombstonedAt.IsZero() {
+		r.tombstonedAt = time.Now()
 	}
 	if m.ID == t.id {
 		t.guard.Notify()
 	}
-	t.refresh(m.ID)
+	t.updateLiveness(m.ID)
 	return nil
 }
 
 // plausible keeps others from using up the epochs. A process that knows no other has nothing
 // to compare with, but must keep room for its own.
 func (t *table) plausible(epoch uint64) bool {
-	if !t.met {
+	if !t.merged {
 		return epoch <= ring.MaxEpoch/2
 	}
 	return epoch <= t.members.Seq()+maxEpochJump
 }
 
 // refresh works out anew whether a member is up. The caller holds mu.
-func (t *table) refresh(id string) {
+func (t *table) updateLiveness(id string) {
 	e, known := t.members.Get(id)
 	if !known {
 		return
@@ -141,11 +141,11 @@ func (t *table) refresh(id string) {
 	if !t.setUp(id, in != nil || id == t.id) {
 		return
 	}
-	word := "member is down"
+	msg := "member is down"
 	if r.Up {
-		word = "member is up"
+		msg = "member is up"
 	}
-	t.log.Info(word, "member", id, "state", e.State.String(), "gossip", r.Gossip.String()) //nolint:sloglint // two constants
+	t.log.Info(msg, "member", id, "state", e.State.String(), "gossip", r.Gossip.String()) //nolint:sloglint // two constants
 }
 
 func (t *table) join(name string, gossip netip.AddrPort, m meta) error {
@@ -161,7 +161,7 @@ func (t *table) join(name string, gossip netip.AddrPort, m meta) error {
 	if r := t.records[in.id]; r != nil && in.id != t.id {
 		r.Gossip, r.Disk, r.Load, r.Version = gossip, int(m.disk), int(m.load), m.version
 	}
-	t.refresh(in.id)
+	t.updateLiveness(in.id)
 	if in.id == t.id && in.boot != t.boot {
 		t.guard.Notify()
 	}
@@ -173,7 +173,7 @@ func (t *table) leave(name string) {
 	defer t.mu.Unlock()
 	if in, ok := t.alive[name]; ok {
 		delete(t.alive, name)
-		t.refresh(in.id)
+		t.updateLiveness(in.id)
 		if in.id == t.id {
 			t.guard.Notify()
 		}
@@ -194,13 +194,13 @@ func (t *table) merge(cluster string, v *ringmodv1.View) error {
 			err = t.put(m)
 		}
 		if err != nil {
-			t.refuse("rejected entry in member table", err)
+			t.reject("rejected entry in member table", err)
 		}
 	}
 	if t.plausible(v.GetViewSeq()) {
 		t.members.Observe(v.GetViewSeq())
 	}
-	t.met = true
+	t.merged = true
 	t.guard.Notify()
 	return nil
 }
@@ -235,7 +235,7 @@ func (t *table) writeOwn(own ring.Member) error {
 	if err := t.put(own); err != nil {
 		return err
 	}
-	t.own, t.renew = own, false
+	t.own, t.provisional = own, false
 	return nil
 }
 
@@ -258,30 +258,30 @@ func (t *table) ownMeta() meta {
 func (t *table) inherit(e *ring.Member) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.ancestor.Epoch > 0 {
-		e.State = t.legacy(e.State)
-		t.heir = false
+	if t.previous.Epoch > 0 {
+		e.State = t.inheritedState(e.State)
+		t.mayInherit = false
 	}
 }
 
 // settle says that the state is no longer that of an earlier life.
-func (t *table) settle() {
+func (t *table) disableInherit() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.heir = false
+	t.mayInherit = false
 }
 
 // legacy returns the state in which a member goes on that has begun in state: one that was
 // forgotten joins anew, one that has lost its data folder is what it was. The caller holds
 // mu.
-func (t *table) legacy(state ring.State) ring.State {
-	was := t.ancestor.State
+func (t *table) inheritedState(state ring.State) ring.State {
+	prevState := t.previous.State
 	switch {
-	case !t.heir:
-	case state == ring.Active && was.IsTombstone():
+	case !t.mayInherit:
+	case state == ring.Active && prevState.IsTombstone():
 		return ring.Joining
-	case state == ring.Joining && (was == ring.Active || was == ring.Leaving):
-		return was
+	case state == ring.Joining && (prevState == ring.Active || prevState == ring.Leaving):
+		return prevState
 	}
 	return state
 }
@@ -322,34 +322,34 @@ func (t *table) RTT(id string) time.Duration {
 func (t *table) sweep(ctx context.Context, dt, outAfter time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	cutOff := t.cutOff()
+	excessDown := t.downMinusUp()
 	for _, e := range t.members.All() {
 		switch r := t.records[e.ID]; {
 		case e.State.IsTombstone():
 			t.drop(e, r)
-		case r.Up, cutOff[e.Region] > 0:
-			r.absent = 0
+		case r.Up, excessDown[e.Region] > 0:
+			r.downFor = 0
 		default:
-			if r.absent += dt; r.absent >= outAfter {
+			if r.downFor += dt; r.downFor >= outAfter {
 				_ = t.forget(ctx, e, "member forgotten after being down too long") // or at the next sweep
 			}
 		}
 	}
-	maps.DeleteFunc(t.dropped, func(_ string, d tombstone) bool { return time.Since(d.at) >= tombstoneAge })
+	maps.DeleteFunc(t.dropped, func(_ string, d droppedTombstone) bool { return time.Since(d.at) >= tombstoneTTL })
 }
 
 // forget writes that a member is gone. The caller holds mu.
-func (t *table) forget(ctx context.Context, e ring.Member, why string) error {
+func (t *table) forget(ctx context.Context, e ring.Member, msg string) error {
 	e.State = ring.Forgotten
 	if err := t.put(e); err != nil {
 		return err
 	}
-	identity.LogOf(t.log, identity.OperatorOf(ctx)).WarnContext(ctx, why, "member", e.ID, "epoch", e.Epoch) //nolint:sloglint // constants of the callers
+	identity.LogOf(t.log, identity.OperatorOf(ctx)).WarnContext(ctx, msg, "member", e.ID, "epoch", e.Epoch) //nolint:sloglint // constants of the callers
 	return nil
 }
 
 // forgetByOrder forgets a member because an operator says so.
-func (t *table) forgetByOrder(ctx context.Context, id string, force bool) error {
+func (t *table) forgetByOperator(ctx context.Context, id string, force bool) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e, ok := t.members.Get(id)
@@ -369,33 +369,33 @@ func (t *table) forgetByOrder(ctx context.Context, id string, force bool) error 
 // drop ends a tombstone. Its epoch stays known for as long again, or else others
 // that drop it a little later would bring it back.
 func (t *table) drop(e ring.Member, r *record) {
-	if e.ID == t.id || time.Since(r.gone) < tombstoneAge || !t.members.Drop(e.ID, e.Epoch) {
+	if e.ID == t.id || time.Since(r.tombstonedAt) < tombstoneTTL || !t.members.Drop(e.ID, e.Epoch) {
 		return
 	}
-	t.dropped[e.ID] = tombstone{e.Epoch, time.Now()}
+	t.dropped[e.ID] = droppedTombstone{e.Epoch, time.Now()}
 	delete(t.records, e.ID)
-	t.entries.Notify()
+	t.entriesChanged.Notify()
 }
 
 // cutOff returns by region how many more of the nodes that are in are down than up.
-func (t *table) cutOff() map[string]int {
-	more := make(map[string]int)
+func (t *table) downMinusUp() map[string]int {
+	diff := make(map[string]int)
 	for _, e := range t.members.All() {
 		switch {
 		case e.Role != ring.Node || e.State.IsTombstone():
 		case t.records[e.ID].Up:
-			more[e.Region]--
+			diff[e.Region]--
 		default:
-			more[e.Region]++
+			diff[e.Region]++
 		}
 	}
-	return more
+	return diff
 }
 
-func (t *table) hasMet() bool {
+func (t *table) hasMerged() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.met
+	return t.merged
 }
 
 // others returns the instances that are alive, but for this one.
@@ -412,7 +412,7 @@ func (t *table) others() []instance {
 }
 
 // living returns where others that are alive gossip.
-func (t *table) living() []netip.AddrPort {
+func (t *table) liveAddrs() []netip.AddrPort {
 	var addrs []netip.AddrPort
 	for _, in := range t.others() {
 		addrs = append(addrs, in.gossip)
@@ -424,7 +424,7 @@ func (t *table) living() []netip.AddrPort {
 // missing returns where members that are down gossiped last: those that are in, and
 // those that were forgotten in the last day, or else two halves of a cluster that have
 // forgotten each other would depend on their seeds.
-func (t *table) missing() []netip.AddrPort {
+func (t *table) downAddrs() []netip.AddrPort {
 	var addrs []netip.AddrPort
 	for _, s := range t.Members() {
 		if s.Entry.State != ring.Left && !s.Up && s.Gossip.IsValid() {

@@ -23,17 +23,17 @@ func entry(id string, epoch uint64) ring.Member {
 	}
 }
 
-func quietTable(id string) *table {
+func newTestTable(id string) *table {
 	return newTable(slog.New(slog.DiscardHandler), entry(id, 1), ring.DefaultSpec(), "")
 }
 
 func (t *table) view() *ringmodv1.View { return encodeView("test", ring.DefaultSpec(), t.clone()) }
 
 // Tombstones go after a day, and do not come back from members that drop them later.
-func TestTombstonesGo(t *testing.T) {
+func TestTombstonesExpireAfterADayAndDoNotReturn(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		a, b := quietTable("a"), quietTable("b")
+		a, b := newTestTable("a"), newTestTable("b")
 		exchange := func() {
 			for _, err := range []error{a.merge("test", b.view()), b.merge("test", a.view())} {
 				if err != nil {
@@ -41,18 +41,18 @@ func TestTombstonesGo(t *testing.T) {
 				}
 			}
 		}
-		gone := entry("c", 7)
-		gone.State = ring.Left
+		departed := entry("c", 7)
+		departed.State = ring.Left
 		a.mu.Lock()
-		if err := a.put(gone); err != nil {
+		if err := a.put(departed); err != nil {
 			t.Fatal(err)
 		}
 		a.mu.Unlock()
 		time.Sleep(time.Hour)
 		for hour := range 60 {
 			exchange()
-			a.sweep(t.Context(), 0, outAfter)
-			b.sweep(t.Context(), 0, outAfter)
+			a.sweep(t.Context(), 0, defaultOutAfter)
+			b.sweep(t.Context(), 0, defaultOutAfter)
 			_, inA := a.clone().Get("c")
 			_, inB := b.clone().Get("c")
 			if wantA, wantB := hour < 23, hour < 24; inA != wantA || inB != wantB {
@@ -73,7 +73,7 @@ func TestTombstonesGo(t *testing.T) {
 	})
 }
 
-func TestWrongTablesAreRefused(t *testing.T) {
+func TestMergeRejectsInvalidEntriesAndOtherClusters(t *testing.T) {
 	t.Parallel()
 	good := func() *ringmodv1.Member { return encodeMember(entry("good", 5)) }
 	for _, tt := range []struct {
@@ -92,14 +92,14 @@ func TestWrongTablesAreRefused(t *testing.T) {
 		{"state that wraps", func(m *ringmodv1.Member) { m.State = 256 + 2 }},
 		{"negative role", func(m *ringmodv1.Member) { m.Role = -255 }},
 		{"no region", func(m *ringmodv1.Member) { m.Region = "" }},
-		{"heavy", func(m *ringmodv1.Member) { m.Weight = 17 }},
+		{"weight too high", func(m *ringmodv1.Member) { m.Weight = 17 }},
 		{"weight that wraps", func(m *ringmodv1.Member) { m.Weight = 1<<32 - 1 }},
 		{"node without address", func(m *ringmodv1.Member) { m.GrpcAddress = "" }},
 		{"long address", func(m *ringmodv1.Member) { m.GrpcAddress = strings.Repeat("x", 129) }},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			a := quietTable("a")
+			a := newTestTable("a")
 			if err := a.merge("test", &ringmodv1.View{Cluster: "test"}); err != nil {
 				t.Fatal(err)
 			}
@@ -121,15 +121,15 @@ func TestWrongTablesAreRefused(t *testing.T) {
 			}
 		})
 	}
-	a := quietTable("a")
-	if err := a.merge("other", quietTable("b").view()); err == nil || a.clone().Len() != 1 {
+	a := newTestTable("a")
+	if err := a.merge("other", newTestTable("b").view()); err == nil || a.clone().Len() != 1 {
 		t.Errorf("table of another cluster: %v", err)
 	}
 }
 
-func TestTableIsBounded(t *testing.T) {
+func TestTableLimitsItsEntriesAndEncodedSize(t *testing.T) {
 	t.Parallel()
-	a := quietTable("a")
+	a := newTestTable("a")
 	v := &ringmodv1.View{Cluster: "test"}
 	for i := range 2 * maxEntries {
 		v.Members = append(v.Members, encodeMember(entry(fmt.Sprintf("m%d", i), 3)))
@@ -145,14 +145,14 @@ func TestTableIsBounded(t *testing.T) {
 	}
 }
 
-func TestConfigIsChecked(t *testing.T) {
+func TestNewRejectsInvalidConfig(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name string
 		edit func(*Config)
 		want string // in the error; empty: fine
 	}{
-		{"as it should be", func(*Config) {}, ""},
+		{"valid", func(*Config) {}, ""},
 		{"all at their limits", func(c *Config) {
 			c.Entry.ID = strings.Repeat("i", ring.MaxIDLen)
 			c.Entry.Region = strings.Repeat("r", ring.MaxRegionLen)
@@ -170,11 +170,11 @@ func TestConfigIsChecked(t *testing.T) {
 		{"seed without port", func(c *Config) { c.Seeds = []string{"example.com"} }, "not host:port"},
 		{"seed with port 0", func(c *Config) { c.Seeds = []string{"example.com:0"} }, "not host:port"},
 		{"no key file", func(c *Config) { c.KeyFile = "/nowhere/keys" }, "--gossip-key-file"},
-		{"advertises nothing", func(c *Config) { c.Advertise = netip.IPv4Unspecified() }, "--advertise-addr"},
+		{"unspecified advertise address", func(c *Config) { c.Advertise = netip.IPv4Unspecified() }, "--advertise-addr"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			tr, err := membertest.New(1).Listen(at(1))
+			tr, err := membertest.New(1).Listen(gossipAddr(1))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -223,14 +223,14 @@ func FuzzDecodeMeta(f *testing.F) {
 }
 
 func FuzzMerge(f *testing.F) {
-	b, err := proto.Marshal(quietTable("b").view())
+	b, err := proto.Marshal(newTestTable("b").view())
 	if err != nil {
 		f.Fatal(err)
 	}
 	f.Add(b)
 	f.Add([]byte("garbage"))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		a := quietTable("a")
+		a := newTestTable("a")
 		v, err := decodeView(b)
 		if err != nil {
 			return
@@ -245,7 +245,7 @@ func FuzzMerge(f *testing.F) {
 			}
 		}
 		if err := a.writeOwn(a.Entry()); err != nil {
-			t.Errorf("the table takes no more epochs: %v", err)
+			t.Errorf("cannot write the local entry after the merge: %v", err)
 		}
 	})
 }
@@ -260,6 +260,6 @@ func FuzzDecodeClaim(f *testing.F) {
 		if got, ok := decodeClaim(c.encode()); !ok || got != c {
 			t.Errorf("got %+v, want %+v", got, c)
 		}
-		_ = quietTable("n1").judge(c, time.Minute)
+		_ = newTestTable("n1").handleClaim(c, time.Minute)
 	})
 }

@@ -11,15 +11,15 @@ import (
 )
 
 // graves are purges that are learnt one after the other.
-type graves struct {
+type fakeTombstones struct {
 	mu      sync.Mutex
 	all     []*ringmodv1.Tombstone
 	changed chan struct{}
 }
 
-func newGraves() *graves { return &graves{changed: make(chan struct{})} }
+func newFakeTombstones() *fakeTombstones { return &fakeTombstones{changed: make(chan struct{})} }
 
-func (g *graves) dig(n int, epoch uint64) {
+func (g *fakeTombstones) add(n int, epoch uint64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for range n {
@@ -29,13 +29,13 @@ func (g *graves) dig(n int, epoch uint64) {
 	g.changed = make(chan struct{})
 }
 
-func (g *graves) Changed() <-chan struct{} {
+func (g *fakeTombstones) Changed() <-chan struct{} {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.changed
 }
 
-func (g *graves) News(seq uint64) ([]*ringmodv1.Tombstone, uint64) {
+func (g *fakeTombstones) News(seq uint64) ([]*ringmodv1.Tombstone, uint64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.all[seq:], uint64(len(g.all))
@@ -43,32 +43,32 @@ func (g *graves) News(seq uint64) ([]*ringmodv1.Tombstone, uint64) {
 
 // A follower hears of all purges at the beginning, in pieces, and of each later one at once,
 // also of those with a lower epoch.
-func TestFollowerHearsOfPurges(t *testing.T) {
+func TestFollowerReceivesEachTombstoneOnce(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
-		g := newGraves()
-		g.dig(2*maxTold+5, 7)
+		g := newFakeTombstones()
+		g.add(2*maxBatch+5, 7)
 		p := w.startAll(1, func(cfg *Config) { cfg.Tombstones, cfg.Private = g, "corp.example.com" })[0]
-		ports := newPorts(t)
-		ports.member(p)
+		servers := newGRPCNetwork(t)
+		servers.serveMember(p)
 		var mu sync.Mutex
-		told := map[string]int{}
+		received := map[string]int{}
 		private := ""
-		f := ports.follow(func(cfg *FollowerConfig) {
+		f := servers.follow(func(cfg *FollowerConfig) {
 			cfg.OnPrivate = func(patterns string) {
 				mu.Lock()
 				defer mu.Unlock()
 				private = patterns
 			}
-			cfg.OnTombstones = func(_ context.Context, some []*ringmodv1.Tombstone) {
+			cfg.OnTombstones = func(_ context.Context, batch []*ringmodv1.Tombstone) {
 				mu.Lock()
 				defer mu.Unlock()
-				if len(some) > maxTold {
-					t.Errorf("%d tombstones in one message", len(some))
+				if len(batch) > maxBatch {
+					t.Errorf("%d tombstones in one message", len(batch))
 				}
-				for _, each := range some {
-					told[each.GetName()]++
+				for _, tombstone := range batch {
+					received[tombstone.GetName()]++
 				}
 			}
 		}, firstAddr)
@@ -79,38 +79,38 @@ func TestFollowerHearsOfPurges(t *testing.T) {
 			mu.Lock()
 			defer mu.Unlock()
 			if private != "corp.example.com" {
-				t.Errorf("%q is private, want corp.example.com", private)
+				t.Errorf("private patterns are %q, want corp.example.com", private)
 			}
-			if len(told) != want {
-				t.Errorf("%d purges were heard of, want %d", len(told), want)
+			if len(received) != want {
+				t.Errorf("received %d tombstones, want %d", len(received), want)
 			}
-			for name, n := range told {
+			for name, n := range received {
 				if n != 1 {
-					t.Errorf("%s was told %d times", name, n)
+					t.Errorf("received %s %d times", name, n)
 				}
 			}
 		}
-		check(2*maxTold + 5)
-		g.dig(1, 3)
-		check(2*maxTold + 6)
+		check(2*maxBatch + 5)
+		g.add(1, 3)
+		check(2*maxBatch + 6)
 		time.Sleep(time.Minute)
-		g.dig(1, 9)
-		check(2*maxTold + 7)
+		g.add(1, 9)
+		check(2*maxBatch + 7)
 	})
 }
 
 // A watcher that says which purges it has applied is told of later ones only.
-func TestWatchFromAnEpoch(t *testing.T) {
+func TestWatchViewSkipsTombstonesUpToTheRequestedEpoch(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(w *world) {
 		t := w.t
-		g := newGraves()
-		g.dig(1, 3)
-		g.dig(1, 7)
+		g := newFakeTombstones()
+		g.add(1, 3)
+		g.add(1, 7)
 		p := w.startAll(1, func(cfg *Config) { cfg.Tombstones = g })[0]
-		ports := newPorts(t)
-		ports.member(p)
-		stream, err := ports.client().WatchView(t.Context(), &ringmodv1.WatchViewRequest{TombstoneEpoch: 3})
+		servers := newGRPCNetwork(t)
+		servers.serveMember(p)
+		stream, err := servers.client().WatchView(t.Context(), &ringmodv1.WatchViewRequest{TombstoneEpoch: 3})
 		if err != nil {
 			t.Fatal(err)
 		}

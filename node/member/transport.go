@@ -19,7 +19,7 @@ type NetTransport struct {
 	*memberlist.NetTransport
 
 	addr   netip.AddrPort
-	life   context.Context //nolint:containedctx // of the connections that t has dialled
+	ctx    context.Context //nolint:containedctx // of the connections that t has dialled
 	cancel context.CancelFunc
 }
 
@@ -27,34 +27,34 @@ type NetTransport struct {
 // hand the transport to a Membership that runs must call Shutdown.
 func Listen(addr string, log *slog.Logger) (*NetTransport, error) {
 	log = cmp.Or(log, slog.New(slog.DiscardHandler))
-	at, err := net.ResolveTCPAddr("tcp", addr)
+	tcpAddr, err := net.ResolveTCPAddr("tcp", addr)
 	if err != nil {
 		return nil, fmt.Errorf("gossip address %q: %w", addr, err)
 	}
 	ip := ""
-	if at.IP != nil {
-		ip = at.IP.String()
+	if tcpAddr.IP != nil {
+		ip = tcpAddr.IP.String()
 	}
-	lines := slog.NewLogLogger(slog.DiscardHandler, slog.LevelInfo)
-	lines.SetOutput(newLogWriter(log))
+	logger := slog.NewLogLogger(slog.DiscardHandler, slog.LevelInfo)
+	logger.SetOutput(newLogWriter(log))
 	var inner *memberlist.NetTransport
 	for range listenAttempts {
 		inner, err = memberlist.NewNetTransport(&memberlist.NetTransportConfig{
-			BindAddrs: []string{ip}, BindPort: at.Port, Logger: lines,
+			BindAddrs: []string{ip}, BindPort: tcpAddr.Port, Logger: logger,
 		})
-		if err == nil || at.Port != 0 {
+		if err == nil || tcpAddr.Port != 0 {
 			break
 		}
 	}
 	if err != nil {
 		return nil, fmt.Errorf("listening for gossip on %s: %w", addr, err)
 	}
-	bound, _ := netip.AddrFromSlice(at.IP)
+	bound, _ := netip.AddrFromSlice(tcpAddr.IP)
 	if !bound.IsValid() {
 		bound = netip.IPv6Unspecified()
 	}
 	t := &NetTransport{NetTransport: inner, addr: netip.AddrPortFrom(bound.Unmap(), uint16(inner.GetAutoBindPort()))}
-	t.life, t.cancel = context.WithCancel(context.Background())
+	t.ctx, t.cancel = context.WithCancel(context.Background())
 	return t, nil
 }
 
@@ -64,13 +64,13 @@ func (t *NetTransport) Addr() netip.AddrPort { return t.addr }
 // DialAddressTimeout dials, until t is shut down: memberlist alone would hold a
 // process that stops for as long as a dead address takes.
 func (t *NetTransport) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(t.life, timeout)
+	ctx, cancel := context.WithTimeout(t.ctx, timeout)
 	defer cancel()
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", a.Addr)
 	if err != nil {
 		return nil, err
 	}
-	return &dialled{conn, context.AfterFunc(t.life, func() { _ = conn.Close() })}, nil
+	return &dialedConn{conn, context.AfterFunc(t.ctx, func() { _ = conn.Close() })}, nil
 }
 
 // DialTimeout is DialAddressTimeout.
@@ -85,14 +85,14 @@ func (t *NetTransport) Shutdown() error {
 }
 
 // dialled is a connection that ends with its transport.
-type dialled struct {
+type dialedConn struct {
 	net.Conn
 
-	forget func() bool
+	unregister func() bool
 }
 
 // Close closes the connection.
-func (c *dialled) Close() error {
-	c.forget()
+func (c *dialedConn) Close() error {
+	c.unregister()
 	return c.Conn.Close()
 }

@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	protocol     = 1       // the only version there is
-	maxClass     = 8       // disk and load classes are eighths
-	maxStateSize = 4 << 20 // bytes of a whole table, more than maxEntries can take
+	protocolVersion = 1       // the only version there is
+	maxClass        = 8       // disk and load classes are eighths
+	maxStateSize    = 4 << 20 // bytes of a whole table, more than maxEntries can take
 )
 
 // bootString is how a boot id is written in names and in ring.Member.
@@ -42,20 +42,20 @@ func encodeMember(m ring.Member) *ringmodv1.Member {
 	return &ringmodv1.Member{
 		Id: m.ID, BootId: bootNumber(m.Boot), Epoch: m.Epoch, State: ringmodv1.MemberState(m.State), Role: ringmodv1.Role(m.Role),
 		Region: m.Region, Zone: m.Zone, Weight: weight, GrpcAddress: m.Addr, SpecHash: m.Spec, ReplicaSetting: setting,
-		Features: m.Features, ReadOnly: m.ReadOnly, ProtocolMin: protocol, ProtocolMax: protocol,
+		Features: m.Features, ReadOnly: m.ReadOnly, ProtocolMin: protocolVersion, ProtocolMax: protocolVersion,
 	}
 }
 
 // decodeMember returns an entry that has passed ring.Member.Check.
 func decodeMember(p *ringmodv1.Member) (ring.Member, error) {
-	var none ring.Member
+	var zero ring.Member
 	switch {
 	case p == nil:
-		return none, errors.New("entry is missing")
+		return zero, errors.New("entry is missing")
 	case p.GetBootId() == 0:
-		return none, fmt.Errorf("member %q has no boot id", p.GetId())
+		return zero, fmt.Errorf("member %q has no boot id", p.GetId())
 	case p.GetState() < 0 || p.GetState() > math.MaxUint8 || p.GetRole() < 0 || p.GetRole() > math.MaxUint8:
-		return none, fmt.Errorf("member %q: unknown state %d or role %d", p.GetId(), p.GetState(), p.GetRole())
+		return zero, fmt.Errorf("member %q: unknown state %d or role %d", p.GetId(), p.GetState(), p.GetRole())
 	}
 	m := ring.Member{
 		ID: p.GetId(), Boot: bootString(p.GetBootId()), Epoch: p.GetEpoch(), State: ring.State(p.GetState()), Role: ring.Role(p.GetRole()),
@@ -82,24 +82,24 @@ func (m meta) encode() *ringmodv1.NodeMeta {
 
 // decodeMeta returns what the bearer of a gossip name says about itself.
 func decodeMeta(name string, b []byte) (meta, error) {
-	var none meta
+	var zero meta
 	if len(b) > memberlist.MetaMaxSize {
-		return none, fmt.Errorf("metadata is %d bytes, the limit is %d", len(b), memberlist.MetaMaxSize)
+		return zero, fmt.Errorf("metadata is %d bytes, the limit is %d", len(b), memberlist.MetaMaxSize)
 	}
 	var p ringmodv1.NodeMeta
 	if err := proto.Unmarshal(b, &p); err != nil {
-		return none, fmt.Errorf("reading metadata: %w", err)
+		return zero, fmt.Errorf("reading metadata: %w", err)
 	}
-	least, most := p.GetMember().GetProtocolMin(), p.GetMember().GetProtocolMax()
-	if least > protocol || most < protocol {
-		return none, fmt.Errorf("the member supports protocol versions %d to %d, but this process uses %d", least, most, protocol)
+	minVersion, maxVersion := p.GetMember().GetProtocolMin(), p.GetMember().GetProtocolMax()
+	if minVersion > protocolVersion || maxVersion < protocolVersion {
+		return zero, fmt.Errorf("the member supports protocol versions %d to %d, but this process uses %d", minVersion, maxVersion, protocolVersion)
 	}
 	e, err := decodeMember(p.GetMember())
 	if err != nil {
-		return none, err
+		return zero, err
 	}
 	if gossipName(e.ID, e.Boot) != name {
-		return none, fmt.Errorf("metadata belongs to %s", gossipName(e.ID, e.Boot))
+		return zero, fmt.Errorf("metadata belongs to %s", gossipName(e.ID, e.Boot))
 	}
 	return meta{e, min(p.GetDiskClass(), maxClass), min(p.GetLoadClass(), maxClass), p.GetVersion()}, nil
 }

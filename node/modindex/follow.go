@@ -19,18 +19,18 @@ import (
 )
 
 const (
-	followAgain = time.Second
-	followFor   = time.Hour // ± a quarter: then the two nodes compare again
+	reconnectDelay = time.Second
+	streamLifetime = time.Hour // ± a quarter: then the two nodes compare again
 )
 
 // followAll streams the index from every usable node.
 func (k *Keeper) followAll(ctx context.Context) {
-	k.peers.Run(ctx, peersync.Loop{Retry: followAgain, Interval: followAgain, Exchange: func(ctx context.Context, peer ring.Member) error {
+	k.peers.Run(ctx, peersync.Loop{Retry: reconnectDelay, Interval: reconnectDelay, Exchange: func(ctx context.Context, peer ring.Member) error {
 		// One node sends the whole index first, so that the others need to send only differences.
 		if !k.ready.IsOpen() && slices.Index(k.peers.UsableIDs(), peer.ID) > 0 {
 			select {
 			case <-k.ready.Opened():
-			case <-time.After(followAgain / 2):
+			case <-time.After(reconnectDelay / 2):
 				return nil
 			}
 		}
@@ -43,7 +43,7 @@ func (k *Keeper) followAll(ctx context.Context) {
 // follow takes in what another node has, until one of them falls silent.
 func (k *Keeper) follow(ctx context.Context, id string) (err error) {
 	defer work.Recover(ctx, k.log, "following the module index", &err, "peer", id)
-	ctx, cancel := context.WithTimeout(ctx, work.Jitter(followFor, 0.25))
+	ctx, cancel := context.WithTimeout(ctx, work.Jitter(streamLifetime, 0.25))
 	defer cancel()
 	conn, err := k.cfg.Nodes.Conn(id)
 	if err != nil {
@@ -60,7 +60,7 @@ func (k *Keeper) follow(ctx context.Context, id string) (err error) {
 		if resp, err = stream.Recv(); err != nil {
 			break
 		}
-		k.heard.Notify()
+		k.received.Notify()
 		if err = k.index.merge(decode(resp.GetVersions())); err == nil && resp.GetComplete() {
 			k.ready.Open()
 		}
@@ -69,21 +69,21 @@ func (k *Keeper) follow(ctx context.Context, id string) (err error) {
 }
 
 // decode leaves out what is no version, or has no time.
-func decode(all []*ringmodv1.IndexedVersion) (some []store.First) {
+func decode(all []*ringmodv1.IndexedVersion) (entries []store.First) {
 	for _, v := range all {
 		if _, err := target.ForVersion(parse(v.GetVersion()), target.Zip); err == nil && v.GetTime() > 0 && v.GetTime() < maxTime {
-			some = append(some, store.First{Version: v.GetVersion(), Time: v.GetTime()})
+			entries = append(entries, store.First{Version: v.GetVersion(), Time: v.GetTime()})
 		}
 	}
-	return some
+	return entries
 }
 
 func encode(all []store.First) []*ringmodv1.IndexedVersion {
-	some := make([]*ringmodv1.IndexedVersion, len(all))
+	encoded := make([]*ringmodv1.IndexedVersion, len(all))
 	for i, f := range all {
-		some[i] = &ringmodv1.IndexedVersion{Version: f.Version, Time: f.Time}
+		encoded[i] = &ringmodv1.IndexedVersion{Version: f.Version, Time: f.Time}
 	}
-	return some
+	return encoded
 }
 
 var errBehind = status.Error(codes.Aborted, "the follower is too far behind: resynchronize")
@@ -96,37 +96,37 @@ func (k *Keeper) FollowModuleIndex(req *ringmodv1.FollowModuleIndexRequest, stre
 		return status.Errorf(codes.InvalidArgument, "got %d hours but %d sums", len(req.GetHours()), len(req.GetSums()))
 	}
 	select {
-	case <-k.read.Opened():
+	case <-k.loaded.Opened():
 	case <-ctx.Done():
 		return status.FromContextError(ctx.Err()).Err()
 	}
-	fed, hours, unsaved := k.index.sums()
+	seq, hours, unsaved := k.index.sums()
 	for i, at := range req.GetHours() {
-		if h, here := hours[at]; here && h.sum == req.GetSums()[i] {
+		if h, ok := hours[at]; ok && h.sum == req.GetSums()[i] {
 			delete(hours, at)
 		}
 	}
-	for some := range slices.Chunk(unsaved, page) { // first: the disk may have older times of them
-		if err := stream.Send(&ringmodv1.FollowModuleIndexResponse{Versions: encode(some)}); err != nil {
+	for batch := range slices.Chunk(unsaved, pageSize) { // first: the disk may have older times of them
+		if err := stream.Send(&ringmodv1.FollowModuleIndexResponse{Versions: encode(batch)}); err != nil {
 			return err
 		}
 	}
 	if err := k.sendHours(hours, stream); err != nil {
 		return err
 	}
-	return k.sendNews(fed, stream)
+	return k.streamFeed(seq, stream)
 }
 
 // sendNews sends what has come after the first fed versions, and what comes.
-func (k *Keeper) sendNews(fed int, stream grpc.ServerStreamingServer[ringmodv1.FollowModuleIndexResponse]) error {
+func (k *Keeper) streamFeed(seq int, stream grpc.ServerStreamingServer[ringmodv1.FollowModuleIndexResponse]) error {
 	for complete := true; ; complete = false {
-		news, more, ok := k.index.since(fed)
+		entries, more, ok := k.index.since(seq)
 		if !ok {
 			return errBehind
 		}
-		news = news[:min(page, len(news))]
-		if fed += len(news); len(news) > 0 || complete {
-			if err := stream.Send(&ringmodv1.FollowModuleIndexResponse{Versions: encode(news), Complete: complete}); err != nil {
+		entries = entries[:min(pageSize, len(entries))]
+		if seq += len(entries); len(entries) > 0 || complete {
+			if err := stream.Send(&ringmodv1.FollowModuleIndexResponse{Versions: encode(entries), Complete: complete}); err != nil {
 				return err
 			}
 			continue
@@ -142,14 +142,14 @@ func (k *Keeper) sendNews(fed int, stream grpc.ServerStreamingServer[ringmodv1.F
 }
 
 // sendHours sends the versions of some hours, in the order of their times.
-func (k *Keeper) sendHours(hours map[uint32]hour, stream grpc.ServerStreamingServer[ringmodv1.FollowModuleIndexResponse]) error {
+func (k *Keeper) sendHours(hours map[uint32]hourSum, stream grpc.ServerStreamingServer[ringmodv1.FollowModuleIndexResponse]) error {
 	for _, at := range slices.Sorted(maps.Keys(hours)) {
 		for from, end := startOf(at), startOf(at+1); from != 0; {
-			some, next, err := k.index.read(from, end)
+			batch, next, err := k.index.read(from, end)
 			if err != nil {
 				return status.Error(codes.Internal, "cannot read the module index from disk")
 			}
-			if err := stream.Send(&ringmodv1.FollowModuleIndexResponse{Versions: encode(some)}); err != nil {
+			if err := stream.Send(&ringmodv1.FollowModuleIndexResponse{Versions: encode(batch)}); err != nil {
 				return err
 			}
 			from = next

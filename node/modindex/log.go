@@ -19,23 +19,23 @@ import (
 // as well. What comes later still gets a new time. Both are counted in ticks of the process: one that was
 // stopped has missed what came meanwhile.
 const (
-	tick       = 500 * time.Millisecond
-	closeAfter = 10 // ticks: from then on nothing is put in front of a version
-	showAfter  = 20 // ticks: readers see it
+	tickInterval = 500 * time.Millisecond
+	closeAfter   = 10 // ticks: from then on nothing is put in front of a version
+	showAfter    = 20 // ticks: readers see it
 )
 
 const (
-	page    = 1024    // versions that are read or sent at once
-	maxFeed = 1 << 16 // versions that followers may be behind
-	overlap = 10 * time.Second
+	pageSize        = 1024    // versions that are read or sent at once
+	maxFeed         = 1 << 16 // versions that followers may be behind
+	startupHoldback = 10 * time.Second
 
-	addWithin = 100 * time.Millisecond // a client waits for it
+	addTimeout = 100 * time.Millisecond // a client waits for it
 )
 
 // Disk keeps the times of versions; *store.Disk is one.
 type Disk interface {
 	FirstTimes(versions ...string) ([]int64, error)
-	Firsts(from int64, most int) (all []store.First, next int64, err error)
+	Firsts(from int64, limit int) (all []store.First, next int64, err error)
 	PutFirsts(all ...store.First) error
 }
 
@@ -51,34 +51,34 @@ func (s *span) add(t int64) {
 
 // index is the order of versions as one node has it.
 type index struct {
-	disk    Disk
-	ordered func(m module.Version) time.Time
-	changed work.Broadcast
-	saves   work.Signal   // there is something to save
-	writing chan struct{} // of one: held while versions are added
-	saving  chan struct{} // of one: held while they are saved
+	disk      Disk
+	lastPurge func(m module.Version) time.Time
+	changed   work.Broadcast
+	saves     work.Signal   // there is something to save
+	writing   chan struct{} // of one: held while versions are added
+	saving    chan struct{} // of one: held while they are saved
 
 	mu      sync.Mutex // guards what follows
 	latest  int64
 	closed  int64           // nothing new is put before it
 	ages    [showAfter]span // of what came in each of the last ticks, the youngest first
-	hours   map[uint32]hour
+	hours   map[uint32]hourSum
 	unsaved map[string]int64 // times that the disk lacks
 	feed    []store.First    // what came last
-	fed     int              // how many have come in all
+	seq     int              // how many have come in all
 }
 
-func newIndex(disk Disk, ordered func(m module.Version) time.Time) *index {
-	if ordered == nil {
-		ordered = func(module.Version) time.Time { return time.Time{} }
+func newIndex(disk Disk, lastPurge func(m module.Version) time.Time) *index {
+	if lastPurge == nil {
+		lastPurge = func(module.Version) time.Time { return time.Time{} }
 	}
-	return &index{disk: disk, ordered: ordered, saves: work.NewSignal(), writing: make(chan struct{}, 1), saving: make(chan struct{}, 1), unsaved: map[string]int64{}}
+	return &index{disk: disk, lastPurge: lastPurge, saves: work.NewSignal(), writing: make(chan struct{}, 1), saving: make(chan struct{}, 1), unsaved: map[string]int64{}}
 }
 
 var errUnsaved = errors.New("too many module index entries are waiting to be saved")
 
 // hour sums up the versions of an hour, so that two nodes can compare them.
-type hour struct {
+type hourSum struct {
 	versions int
 	sum      uint64
 }
@@ -95,15 +95,15 @@ func (x *index) load() error {
 	if err := x.save(); err != nil {
 		return err
 	}
-	hours := make(map[uint32]hour)
+	hours := make(map[uint32]hourSum)
 	var latest int64
 	for from, more := int64(0), true; more; more = from != 0 {
-		var some []store.First
+		var batch []store.First
 		var err error
-		if some, from, err = x.disk.Firsts(from, page); err != nil {
+		if batch, from, err = x.disk.Firsts(from, pageSize); err != nil {
 			return err
 		}
-		for _, f := range some {
+		for _, f := range batch {
 			latest = f.Time
 			countIn(hours, f, 1)
 		}
@@ -111,16 +111,16 @@ func (x *index) load() error {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.hours == nil && latest > 0 {
-		x.ages[0].add(latest - overlap.Microseconds())
+		x.ages[0].add(latest - startupHoldback.Microseconds())
 	}
 	x.hours, x.latest = hours, max(x.latest, latest)
 	return nil
 }
 
 // countIn adds a version to its hour, or takes it out by -1.
-func countIn(hours map[uint32]hour, f store.First, by int) {
+func countIn(hours map[uint32]hourSum, f store.First, delta int) {
 	h := hours[hourOf(f.Time)]
-	h.versions += by
+	h.versions += delta
 	h.sum ^= xxhash.Sum64String(f.Version) * uint64(f.Time|1)
 	if hours[hourOf(f.Time)] = h; h.versions == 0 {
 		delete(hours, hourOf(f.Time))
@@ -128,7 +128,7 @@ func countIn(hours map[uint32]hour, f store.First, by int) {
 }
 
 // age says that a tick is over.
-func (x *index) age() {
+func (x *index) advanceTick() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.closed = max(x.closed, x.ages[closeAfter-1].to)
@@ -139,13 +139,13 @@ func (x *index) age() {
 // add puts versions that this node has stored behind all that it knows, in their order, with the time at which they came
 // where that is later.
 func (x *index) add(all []store.First) error {
-	return x.put(all, x.behind)
+	return x.put(all, x.localTime)
 }
 
 // behind returns the time of a version that has come to this node: a new one where it was purged since. x.mu is held.
-func (x *index) behind(f store.First, known int64) int64 {
+func (x *index) localTime(f store.First, known int64) int64 {
 	switch {
-	case known != 0 && known >= x.ordered(parse(f.Version)).UnixMicro():
+	case known != 0 && known >= x.lastPurge(parse(f.Version)).UnixMicro():
 		return 0
 	case f.Time > x.latest:
 		return f.Time
@@ -156,13 +156,13 @@ func (x *index) behind(f store.First, known int64) int64 {
 
 // tryAdd is add for one version, which does not wait for long for others that are added.
 func (x *index) tryAdd(f store.First) bool {
-	late := time.NewTimer(addWithin)
-	defer late.Stop()
+	timer := time.NewTimer(addTimeout)
+	defer timer.Stop()
 	select {
 	case x.writing <- struct{}{}:
 		defer func() { <-x.writing }()
-		return x.putNow([]store.First{f}, x.behind) == nil
-	case <-late.C:
+		return x.putLocked([]store.First{f}, x.localTime) == nil
+	case <-timer.C:
 		return false
 	}
 }
@@ -189,11 +189,11 @@ func (x *index) next() int64 { return max(time.Now().UnixMicro(), x.latest+1) }
 func (x *index) put(all []store.First, decide func(f store.First, known int64) int64) error {
 	x.writing <- struct{}{}
 	defer func() { <-x.writing }()
-	return x.putNow(newest(all), decide)
+	return x.putLocked(newest(all), decide)
 }
 
 // putNow is put for the holder of x.writing, and versions that are there once.
-func (x *index) putNow(all []store.First, decide func(f store.First, known int64) int64) error {
+func (x *index) putLocked(all []store.First, decide func(f store.First, known int64) int64) error {
 	names := make([]string, len(all))
 	for i, f := range all {
 		names[i] = f.Version
@@ -202,7 +202,7 @@ func (x *index) putNow(all []store.First, decide func(f store.First, known int64
 	if err != nil {
 		return err
 	}
-	var news, old []store.First
+	var added, old []store.First
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if len(x.unsaved) > maxFeed {
@@ -213,12 +213,12 @@ func (x *index) putNow(all []store.First, decide func(f store.First, known int64
 			continue
 		}
 		x.latest = max(x.latest, f.Time)
-		news = append(news, f)
+		added = append(added, f)
 		if known[i] != 0 {
 			old = append(old, store.First{Version: f.Version, Time: known[i]})
 		}
 	}
-	x.note(news, old)
+	x.commit(added, old)
 	return nil
 }
 
@@ -243,21 +243,21 @@ func (x *index) save() error {
 	defer func() { <-x.saving }()
 	for {
 		x.mu.Lock()
-		var some []store.First
+		var batch []store.First
 		for version, at := range x.unsaved {
-			if some = append(some, store.First{Version: version, Time: at}); len(some) == page {
+			if batch = append(batch, store.First{Version: version, Time: at}); len(batch) == pageSize {
 				break
 			}
 		}
 		x.mu.Unlock()
-		if len(some) == 0 {
+		if len(batch) == 0 {
 			return nil
 		}
-		if err := x.disk.PutFirsts(some...); err != nil {
+		if err := x.disk.PutFirsts(batch...); err != nil {
 			return err
 		}
 		x.mu.Lock()
-		for _, f := range some {
+		for _, f := range batch {
 			if x.unsaved[f.Version] == f.Time {
 				delete(x.unsaved, f.Version)
 			}
@@ -282,21 +282,21 @@ func newest(all []store.First) []store.First {
 }
 
 // note has what has come, in place of old, saved, and tells followers, which need not wait for this disk. x.mu is held.
-func (x *index) note(news, old []store.First) {
-	if len(news) == 0 {
+func (x *index) commit(added, old []store.First) {
+	if len(added) == 0 {
 		return
 	}
 	for _, f := range old {
 		countIn(x.hours, f, -1)
 	}
-	for _, f := range news {
+	for _, f := range added {
 		countIn(x.hours, f, 1)
 		x.ages[0].add(f.Time)
 		x.unsaved[f.Version] = f.Time
 	}
 	x.saves.Notify()
-	x.fed += len(news)
-	if x.feed = append(x.feed, news...); len(x.feed) > 2*maxFeed {
+	x.seq += len(added)
+	if x.feed = append(x.feed, added...); len(x.feed) > 2*maxFeed {
 		x.feed = slices.Clone(x.feed[len(x.feed)-maxFeed:])
 	}
 	x.changed.Notify()
@@ -304,10 +304,10 @@ func (x *index) note(news, old []store.First) {
 
 // since returns what has come after the first n versions, and a channel that is closed when more comes. It reports
 // false when that is no longer known.
-func (x *index) since(n int) (news []store.First, more <-chan struct{}, ok bool) {
+func (x *index) since(n int) (added []store.First, more <-chan struct{}, ok bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	behind := x.fed - n
+	behind := x.seq - n
 	if behind > len(x.feed) {
 		return nil, nil, false
 	}
@@ -315,17 +315,17 @@ func (x *index) since(n int) (news []store.First, more <-chan struct{}, ok bool)
 }
 
 // sums returns how many versions have come, a copy of the sums of all hours, and what the disk lacks of these.
-func (x *index) sums() (fed int, hours map[uint32]hour, unsaved []store.First) {
+func (x *index) sums() (seq int, hours map[uint32]hourSum, unsaved []store.First) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	for version, at := range x.unsaved {
 		unsaved = append(unsaved, store.First{Version: version, Time: at})
 	}
-	return x.fed, maps.Clone(x.hours), unsaved
+	return x.seq, maps.Clone(x.hours), unsaved
 }
 
 // end returns the time at which what readers may see ends.
-func (x *index) end() int64 {
+func (x *index) visibleEnd() int64 {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	end := int64(math.MaxInt64)
@@ -351,10 +351,10 @@ func (x *index) count() (n int) {
 }
 
 // read returns the next versions from a time on that are older than end, and the time to go on from; 0 = there are no more.
-func (x *index) read(from, end int64) (some []store.First, next int64, err error) {
-	some, next, err = x.disk.Firsts(from, page)
-	if i := slices.IndexFunc(some, func(f store.First) bool { return f.Time >= end }); i >= 0 {
-		return some[:i], 0, err
+func (x *index) read(from, end int64) (batch []store.First, next int64, err error) {
+	batch, next, err = x.disk.Firsts(from, pageSize)
+	if i := slices.IndexFunc(batch, func(f store.First) bool { return f.Time >= end }); i >= 0 {
+		return batch[:i], 0, err
 	}
-	return some, next, err
+	return batch, next, err
 }

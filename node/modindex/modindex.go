@@ -27,9 +27,9 @@ import (
 )
 
 const (
-	lookEvery = time.Hour   // at what the disk has
-	lookAgain = time.Minute // when that has failed
-	maxWait   = 1 << 16     // versions that wait to be written
+	rescanInterval = time.Hour   // at what the disk has
+	retryDelay     = time.Minute // when that has failed
+	maxQueued      = 1 << 16     // versions that wait to be written
 )
 
 // Nodes connects to the other nodes; *conns.Set does.
@@ -66,18 +66,18 @@ type Config struct {
 
 // Keeper keeps the index of one node. Its methods may be called concurrently.
 type Keeper struct {
-	cfg   Config
-	peers peersync.Cluster
-	log   *slog.Logger
-	index *index
-	read  *work.Latch // open when the index on the disk was read
-	ready *work.Latch // open when the index is that of the cluster
-	heard work.Signal // another node has told something
-	wake  work.Signal // something waits, or was lost
+	cfg      Config
+	peers    peersync.Cluster
+	log      *slog.Logger
+	index    *index
+	loaded   *work.Latch // open when the index on the disk was read
+	ready    *work.Latch // open when the index is that of the cluster
+	received work.Signal // another node has told something
+	wake     work.Signal // something waits, or was lost
 
-	mu      sync.Mutex
-	waiting []store.First // stored here
-	lost    bool          // there was no room for all of them
+	mu         sync.Mutex
+	queued     []store.First // stored here
+	overflowed bool          // there was no room for all of them
 }
 
 // New returns a Keeper. It does no I/O. It panics when the metrics are registered already.
@@ -85,7 +85,7 @@ func New(cfg Config) *Keeper {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	k := &Keeper{cfg: cfg, log: cfg.Logger, index: newIndex(cfg.Disk, cfg.Ordered), read: work.NewLatch(), ready: work.NewLatch(), heard: work.NewSignal(), wake: work.NewSignal()}
+	k := &Keeper{cfg: cfg, log: cfg.Logger, index: newIndex(cfg.Disk, cfg.Ordered), loaded: work.NewLatch(), ready: work.NewLatch(), received: work.NewSignal(), wake: work.NewSignal()}
 	k.peers = peersync.Cluster{Self: cfg.Self, View: cfg.View, Changed: cfg.Changed, Nodes: cfg.Nodes}
 	if cfg.Metrics != nil {
 		cfg.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
@@ -100,17 +100,17 @@ func New(cfg Config) *Keeper {
 func (k *Keeper) Add(m module.Version) {
 	f := store.First{Version: m.String(), Time: time.Now().UnixMicro()}
 	if !k.ready.IsOpen() || !k.index.tryAdd(f) {
-		k.put(f)
+		k.enqueue(f)
 	}
 }
 
-func (k *Keeper) put(f store.First) {
+func (k *Keeper) enqueue(f store.First) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if len(k.waiting) < maxWait {
-		k.waiting = append(k.waiting, f)
+	if len(k.queued) < maxQueued {
+		k.queued = append(k.queued, f)
 	} else {
-		k.lost = true
+		k.overflowed = true
 	}
 	k.wake.Notify()
 }
@@ -124,17 +124,17 @@ func firstOf(e store.Entry) (store.First, bool) {
 // Run keeps the index until ctx is done.
 func (k *Keeper) Run(ctx context.Context) error {
 	for k.load(ctx) != nil {
-		if work.Sleep(ctx, lookAgain) != nil {
+		if work.Sleep(ctx, retryDelay) != nil {
 			return nil
 		}
 	}
-	k.read.Open()
+	k.loaded.Open()
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
-	tasks.Go(func() { k.tick(ctx) })
-	tasks.Go(func() { k.save(ctx) })
+	tasks.Go(func() { k.tickLoop(ctx) })
+	tasks.Go(func() { k.saveLoop(ctx) })
 	tasks.Go(func() { k.followAll(ctx) })
-	k.await(ctx)
+	k.awaitSync(ctx)
 	for ctx.Err() == nil {
 		k.round(ctx)
 	}
@@ -142,14 +142,14 @@ func (k *Keeper) Run(ctx context.Context) error {
 }
 
 // await returns when this node has heard all that another one knows, or there is none that tells.
-func (k *Keeper) await(ctx context.Context) {
+func (k *Keeper) awaitSync(ctx context.Context) {
 	if len(k.peers.Others()) == 0 && !k.cfg.Seeded {
 		k.ready.Open()
 	}
 	for !k.ready.IsOpen() && ctx.Err() == nil {
 		select {
 		case <-k.ready.Opened():
-		case <-k.heard:
+		case <-k.received:
 		case <-time.After(peersync.StartupTimeout):
 			k.ready.Open()
 		case <-ctx.Done():
@@ -165,14 +165,14 @@ func (k *Keeper) load(ctx context.Context) error {
 	return err
 }
 
-func (k *Keeper) tick(ctx context.Context) {
-	for work.Sleep(ctx, tick) == nil {
-		k.index.age()
+func (k *Keeper) tickLoop(ctx context.Context) {
+	for work.Sleep(ctx, tickInterval) == nil {
+		k.index.advanceTick()
 	}
 }
 
 // save writes what comes, and tries again what has failed.
-func (k *Keeper) save(ctx context.Context) {
+func (k *Keeper) saveLoop(ctx context.Context) {
 	for ctx.Err() == nil {
 		select {
 		case <-k.index.saves:
@@ -180,7 +180,7 @@ func (k *Keeper) save(ctx context.Context) {
 		}
 		for err := k.index.save(); err != nil && ctx.Err() == nil; err = k.index.save() {
 			k.log.WarnContext(ctx, "failed to save module index, retrying", "err", err)
-			_ = work.Sleep(ctx, lookAgain)
+			_ = work.Sleep(ctx, retryDelay)
 		}
 	}
 }
@@ -188,34 +188,34 @@ func (k *Keeper) save(ctx context.Context) {
 // round adds what the disk has and the index does not, then what is stored from now on, until it is time to look
 // at all again.
 func (k *Keeper) round(ctx context.Context) {
-	again := time.After(lookEvery)
+	rescan := time.After(rescanInterval)
 	err := k.addAll(ctx)
 	for err == nil {
 		select {
 		case <-ctx.Done():
 			return
-		case <-again:
+		case <-rescan:
 			if k.load(ctx) == nil {
 				return
 			}
-			again = time.After(lookAgain)
+			rescan = time.After(retryDelay)
 			continue
 		case <-k.wake:
 		}
 		k.mu.Lock()
-		some, lost := k.waiting, k.lost
-		k.waiting, k.lost = nil, false
+		batch, overflowed := k.queued, k.overflowed
+		k.queued, k.overflowed = nil, false
 		k.mu.Unlock()
-		if lost {
+		if overflowed {
 			return
 		}
-		err = k.index.add(some)
+		err = k.index.add(batch)
 	}
 	if ctx.Err() != nil {
 		return
 	}
 	k.log.WarnContext(ctx, "failed to add versions to module index, retrying", "err", err)
-	if work.Sleep(ctx, lookAgain) == nil {
+	if work.Sleep(ctx, retryDelay) == nil {
 		_ = k.load(ctx) // it logs what fails
 	}
 }
@@ -235,8 +235,8 @@ func (k *Keeper) addAll(ctx context.Context) error {
 	slices.SortFunc(all, func(a, b store.First) int {
 		return cmp.Or(cmp.Compare(a.Time, b.Time), cmp.Compare(a.Version, b.Version))
 	})
-	for some := range slices.Chunk(all, page) {
-		if err := k.index.add(some); err != nil {
+	for batch := range slices.Chunk(all, pageSize) {
+		if err := k.index.add(batch); err != nil {
 			return err
 		}
 	}

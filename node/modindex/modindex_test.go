@@ -16,7 +16,7 @@ import (
 )
 
 // TestReaderSeesEachVersionOnceWhileNodesDieAndComeBack reads in pages of 10 at nodes that are drawn at random.
-func TestReaderSeesEachVersionOnceWhileNodesDieAndComeBack(t *testing.T) {
+func TestReaderSeesEachVersionOnceWhileNodesRestart(t *testing.T) {
 	t.Parallel()
 	seeds := uint64(2)
 	if !testing.Short() {
@@ -26,45 +26,45 @@ func TestReaderSeesEachVersionOnceWhileNodesDieAndComeBack(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				draw := rand.New(rand.NewPCG(seed, 0))
+				rnd := rand.New(rand.NewPCG(seed, 0))
 				ids := []string{"n1", "n2", "n3", "n4"}
-				w := newWorld(t, ids...)
+				w := newCluster(t, ids...)
 				disks, nodes := map[string]*disk{}, map[string]*keeper{}
 				for _, id := range ids {
 					disks[id] = newDisk()
 					nodes[id] = w.start(id, disks[id])
 				}
-				one := func() string { return ids[draw.IntN(len(ids))] }
+				randomID := func() string { return ids[rnd.IntN(len(ids))] }
 				r := reader{seen: map[string]int64{}}
 				const versions = 300
 				for i := range versions {
-					for _, id := range []string{one(), one()} { // one fetches it, the other one gets a copy, or is the same
+					for _, id := range []string{randomID(), randomID()} { // one fetches it, the other one gets a copy, or is the same
 						nodes[id].fetch(t, fmt.Sprintf("example.com/m@v1.0.%d", i))
 					}
 					if i%50 == 25 {
-						id := one()
+						id := randomID()
 						nodes[id].stop()
-						time.Sleep(time.Duration(draw.IntN(5000)) * time.Millisecond)
+						time.Sleep(time.Duration(rnd.IntN(5000)) * time.Millisecond)
 						nodes[id] = w.start(id, disks[id])
 					}
-					time.Sleep(time.Duration(draw.IntN(300)) * time.Millisecond)
-					r.read(t, nodes[one()])
+					time.Sleep(time.Duration(rnd.IntN(300)) * time.Millisecond)
+					r.read(t, nodes[randomID()])
 				}
 				time.Sleep(20 * time.Second)
 				for r.read(t, nodes["n1"]) {
 				}
-				if len(r.seen) != versions || len(r.again) > 0 {
-					t.Errorf("%d versions were seen, want %d; %d of them again: %q", len(r.seen), versions, len(r.again), r.again)
+				if len(r.seen) != versions || len(r.repeated) > 0 {
+					t.Errorf("%d versions were seen, want %d; %d of them again: %q", len(r.seen), versions, len(r.repeated), r.repeated)
 				}
 			})
 		})
 	}
 }
 
-func TestNothingIsMissedWhenACutClusterHeals(t *testing.T) {
+func TestReadersMissNothingAfterANetworkPartitionHeals(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a", "b", "c")
+		w := newCluster(t, "a", "b", "c")
 		nodes := []*keeper{w.start("a", newDisk()), w.start("b", newDisk()), w.start("c", newDisk())}
 		time.Sleep(time.Minute)
 		w.Split(1, "c")
@@ -77,7 +77,7 @@ func TestNothingIsMissedWhenACutClusterHeals(t *testing.T) {
 			right.read(t, nodes[2])
 		}
 		if len(left.seen) < 20 || len(right.seen) < 20 {
-			t.Errorf("%d and %d versions were seen while the cluster was cut", len(left.seen), len(right.seen))
+			t.Errorf("%d and %d versions were seen during the network partition", len(left.seen), len(right.seen))
 		}
 		w.Split(0, "c")
 		time.Sleep(time.Minute)
@@ -91,16 +91,16 @@ func TestNothingIsMissedWhenACutClusterHeals(t *testing.T) {
 	})
 }
 
-func TestFirstIndexHasTheTimesAtWhichVersionsWereStored(t *testing.T) {
+func TestInitialIndexUsesTheTimesAtWhichZipsWereStored(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d, w := newDisk(), newWorld(t, "a")
+		d, w := newDisk(), newCluster(t, "a")
 		var want []string
 		start := time.Now()
 		for i := range 30 {
 			v := fmt.Sprintf("example.com/m%d@v1.0.0", 30-i)
 			want = append(want, v)
-			keep(t, d.Mem, v) // as a node without an index does
+			storeZip(t, d.Mem, v) // as a node without an index does
 			time.Sleep(time.Hour)
 		}
 		k := w.start("a", d)
@@ -119,35 +119,35 @@ func TestFirstIndexHasTheTimesAtWhichVersionsWereStored(t *testing.T) {
 	})
 }
 
-func TestVersionThatWasPurgedIsNewWhenItComesAgain(t *testing.T) {
+func TestVersionStoredAgainAfterAPurgeGetsANewTime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var purged time.Time
-		ordered := func(c *modindex.Config) { c.Ordered = func(module.Version) time.Time { return purged } }
-		w := newWorld(t, "a", "b")
-		a, b := w.start("a", newDisk(), ordered), w.start("b", newDisk(), ordered)
+		withPurgeTime := func(c *modindex.Config) { c.Ordered = func(module.Version) time.Time { return purged } }
+		w := newCluster(t, "a", "b")
+		a, b := w.start("a", newDisk(), withPurgeTime), w.start("b", newDisk(), withPurgeTime)
 		r := reader{seen: map[string]int64{}}
-		times := func() int64 {
+		indexedTime := func() int64 {
 			time.Sleep(time.Minute)
 			for r.read(t, b) {
 			}
 			return r.seen["example.com/m@v1.0.0"]
 		}
 		a.fetch(t, "example.com/m@v1.0.0")
-		first := times()
+		first := indexedTime()
 		b.fetch(t, "example.com/m@v1.0.0")
-		if again := times(); again != first {
+		if again := indexedTime(); again != first {
 			t.Errorf("a copy has the time %d, want %d", again, first)
 		}
 		purged = time.Now()
 		time.Sleep(time.Minute)
 		b.fetch(t, "example.com/m@v1.0.0")
-		if again := times(); again <= purged.UnixMicro() {
+		if again := indexedTime(); again <= purged.UnixMicro() {
 			t.Errorf("it has the time %d, want one after %d", again, purged.UnixMicro())
 		}
-		second := times()
+		second := indexedTime()
 		a.fetch(t, "example.com/m@v1.0.0")
-		if again := times(); again != second {
+		if again := indexedTime(); again != second {
 			t.Errorf("a copy has the time %d, want %d", again, second)
 		}
 	})
@@ -156,7 +156,7 @@ func TestVersionThatWasPurgedIsNewWhenItComesAgain(t *testing.T) {
 func TestPurgedAndPrivateVersionsAreLeftOut(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w, d := newWorld(t, "a"), newDisk()
+		w, d := newCluster(t, "a"), newDisk()
 		k := w.start("a", d, func(c *modindex.Config) {
 			c.Private = "corp.example.com"
 			c.Purged = func(m module.Version) error {

@@ -16,25 +16,25 @@ import (
 const MaxPage = 2000
 
 const (
-	maxTime = math.MaxInt64 / 2
-	maxRead = 64 // pages of the disk for one answer
+	maxTime      = math.MaxInt64 / 2
+	maxDiskPages = 64 // pages of the disk for one answer
 )
 
 // ModuleIndex is that of CacheService. Errors are *cache.Error.
 func (k *Keeper) ModuleIndex(ctx context.Context, req *ringmodv1.ModuleIndexRequest) (*ringmodv1.ModuleIndexResponse, error) {
 	end := int64(maxTime)
 	if len(k.peers.Others()) > 0 {
-		end = k.index.end()
+		end = k.index.visibleEnd()
 	}
 	resp := &ringmodv1.ModuleIndexResponse{Next: max(1, req.GetSince())}
-	most := int(min(max(1, req.GetLimit()), MaxPage))
-	for range maxRead {
-		some, next, err := k.index.read(resp.GetNext(), end)
+	limit := int(min(max(1, req.GetLimit()), MaxPage))
+	for range maxDiskPages {
+		batch, next, err := k.index.read(resp.GetNext(), end)
 		if err != nil {
 			return nil, &cache.Error{Reason: cache.Internal, Text: "cannot read the module index on this node", Err: err}
 		}
-		for _, f := range some {
-			if n := len(resp.GetVersions()); n >= most && f.Time > resp.GetVersions()[n-1].GetTime() {
+		for _, f := range batch {
+			if n := len(resp.GetVersions()); n >= limit && f.Time > resp.GetVersions()[n-1].GetTime() {
 				resp.Next = f.Time
 				return resp, nil
 			}

@@ -22,7 +22,7 @@ import (
 )
 
 // world is a cluster of Keepers, in a bubble of virtual time.
-type world struct {
+type cluster struct {
 	*clustertest.Cluster
 
 	t *testing.T
@@ -36,20 +36,20 @@ type keeper struct {
 	stop func()
 }
 
-func newWorld(t *testing.T, ids ...string) *world {
+func newCluster(t *testing.T, ids ...string) *cluster {
 	t.Helper()
-	return &world{clustertest.New(t, ids...), t}
+	return &cluster{clustertest.New(t, ids...), t}
 }
 
 // start begins a life of a node on a disk.
-func (w *world) start(id string, disk *disk, with ...func(*modindex.Config)) *keeper {
+func (w *cluster) start(id string, disk *disk, options ...func(*modindex.Config)) *keeper {
 	w.t.Helper()
 	cfg := modindex.Config{
 		Self: id, Disk: disk, View: w.View, Changed: w.Changed, Nodes: w.From(id), Purged: func(module.Version) error { return nil },
 		Logger: slog.New(slog.NewTextHandler(w.t.Output(), nil)).With("node", id),
 	}
-	for _, each := range with {
-		each(&cfg)
+	for _, option := range options {
+		option(&cfg)
 	}
 	k := &keeper{Keeper: modindex.New(cfg), disk: disk}
 	server := grpc.NewServer()
@@ -77,7 +77,7 @@ func (d *disk) FirstTimes(versions ...string) (times []int64, err error) {
 	return times, nil
 }
 
-func (d *disk) Firsts(from int64, most int) (all []store.First, next int64, err error) {
+func (d *disk) Firsts(from int64, limit int) (all []store.First, next int64, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for version, at := range d.firsts {
@@ -88,8 +88,8 @@ func (d *disk) Firsts(from int64, most int) (all []store.First, next int64, err 
 	slices.SortFunc(all, func(a, b store.First) int {
 		return cmp.Or(cmp.Compare(a.Time, b.Time), cmp.Compare(a.Version, b.Version))
 	})
-	if len(all) > most {
-		return all[:most], all[most].Time, nil
+	if len(all) > limit {
+		return all[:limit], all[limit].Time, nil
 	}
 	return all, 0, nil
 }
@@ -110,11 +110,11 @@ func (k *keeper) fetch(t *testing.T, version string) {
 	t.Helper()
 	path, v, _ := strings.Cut(version, "@")
 	k.Add(module.Version{Path: path, Version: v})
-	keep(t, k.disk, version)
+	storeZip(t, k.disk, version)
 }
 
 // keep stores the zip of a version.
-func keep(t *testing.T, s store.Store, version string) {
+func storeZip(t *testing.T, s store.Store, version string) {
 	t.Helper()
 	path, v, _ := strings.Cut(version, "@")
 	p, err := s.Create(path + "/@v/" + v + ".zip")
@@ -131,9 +131,9 @@ func keep(t *testing.T, s store.Store, version string) {
 
 // reader reads the index from its beginning, in pages, as pkgsite does.
 type reader struct {
-	since int64
-	seen  map[string]int64 // when
-	again []string         // seen before, with another time
+	since    int64
+	seen     map[string]int64 // when
+	repeated []string         // seen before, with another time
 }
 
 // read reads a page of 10 at a node, and reports whether it went on from the last one.
@@ -151,7 +151,7 @@ func (r *reader) read(t *testing.T, k *keeper) bool {
 		r.since = v.GetTime()
 		at, known := r.seen[v.GetVersion()]
 		if known && at != v.GetTime() {
-			r.again = append(r.again, fmt.Sprintf("%s at %d and %d", v.GetVersion(), at, v.GetTime()))
+			r.repeated = append(r.repeated, fmt.Sprintf("%s at %d and %d", v.GetVersion(), at, v.GetTime()))
 		}
 		r.seen[v.GetVersion()] = v.GetTime()
 	}

@@ -48,8 +48,8 @@ type world struct {
 type process struct {
 	*node.Node
 
-	keeper *copies.Keeper
-	end    func() // ends the keeper
+	keeper     *copies.Keeper
+	stopKeeper func() // ends the keeper
 
 	mem      *store.Mem
 	listener *memconn.Listener
@@ -62,9 +62,9 @@ func newWorld(t testing.TB, files map[string][]byte) *world {
 }
 
 // set returns connections for a member that sees view.
-func (w *world) set(self string, view *ring.View) *conns.Set {
+func (w *world) connect(self string, view *ring.View) *conns.Set {
 	region, _, _ := strings.Cut(self, "-")
-	set := conns.New(conns.Config{Self: self, Region: region, View: ringtest.Still(view), Dial: w.dial})
+	set := conns.New(conns.Config{Self: self, Region: region, View: ringtest.Static(view), Dial: w.dial})
 	w.t.Cleanup(w.background(set.Run))
 	return set
 }
@@ -86,10 +86,10 @@ func (w *world) start(id string, view *ring.View, change func(*node.Config)) {
 	region, _, _ := strings.Cut(id, "-")
 	mem := w.disk(id)
 	cfg := node.Config{Store: mem, Documents: mem, Upstream: w.up}
-	set := w.set(id, view)
+	set := w.connect(id, view)
 	cfg.Peers = peer.New(peer.Config{Self: id, Region: region, View: func() *ring.View { return view }, Nodes: set})
 	pool := new(wire.Pool)
-	m := &process{mem: mem, listener: memconn.Listen(1 << 20), server: grpc.NewServer(wire.ServerOptions(pool)...), end: func() {}}
+	m := &process{mem: mem, listener: memconn.Listen(1 << 20), server: grpc.NewServer(wire.ServerOptions(pool)...), stopKeeper: func() {}}
 	if w.copies != nil {
 		own := *w.copies
 		own.Self, own.Region, own.View, own.Nodes, own.Store, own.Documents = id, region, func() *ring.View { return view }, set, mem, mem
@@ -106,7 +106,7 @@ func (w *world) start(id string, view *ring.View, change func(*node.Config)) {
 	if m.keeper != nil {
 		m.keeper.Use(m.Node)
 		node.RegisterPeer(m.server, node.PeerParts{Announcer: m.keeper})
-		m.end = w.background(m.keeper.Run)
+		m.stopKeeper = w.background(m.keeper.Run)
 	}
 	node.Register(m.server, node.ServiceConfig{Cache: m, Holder: m, Pool: pool})
 	done := make(chan struct{})
@@ -133,7 +133,7 @@ func (w *world) disk(id string) *store.Mem {
 }
 
 // background runs a task until the function that it returns is called.
-func (w *world) background(run func(context.Context) error) (end func()) {
+func (w *world) background(run func(context.Context) error) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() {
@@ -150,7 +150,7 @@ func (w *world) stop(m *process) {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	_ = m.Run(ctx, 0)
-	m.end()
+	m.stopKeeper()
 }
 
 // kill ends a node as kill -9 does: what it has begun with upstream ends, too.
@@ -165,7 +165,7 @@ func (w *world) kill(id string) {
 }
 
 // ask asks a node with leave to fill, over the wire, and compares.
-func (w *world) ask(set *conns.Set, id, name string) {
+func (w *world) checkFetch(set *conns.Set, id, name string) {
 	w.t.Helper()
 	got, err := fetch(w.t.Context(), set, id, target.MustParse(name))
 	if err != nil || !bytes.Equal(got, w.up.files[name]) {
@@ -208,7 +208,7 @@ func (o *origin) Fetch(ctx context.Context, t target.Target, _ upstream.Validato
 	if rand.IntN(2) == 0 {
 		size = -1
 	}
-	return &upstream.Response{Source: "origin", Size: size, Body: io.NopCloser(&dripping{ctx, o.pause, bytes.NewReader(data)})}, nil
+	return &upstream.Response{Source: "origin", Size: size, Body: io.NopCloser(&slowReader{ctx, o.pause, bytes.NewReader(data)})}, nil
 }
 
 func (o *origin) count(name string) int {
@@ -217,13 +217,13 @@ func (o *origin) count(name string) int {
 	return o.fetched[name]
 }
 
-type dripping struct {
+type slowReader struct {
 	ctx   context.Context //nolint:containedctx // of the fetch
 	pause time.Duration
 	data  io.Reader
 }
 
-func (d *dripping) Read(p []byte) (int, error) {
+func (d *slowReader) Read(p []byte) (int, error) {
 	if err := wait(d.ctx, d.pause); err != nil {
 		return 0, &cache.Error{Reason: cache.Slow, Source: "origin", Err: err}
 	}

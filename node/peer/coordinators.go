@@ -11,7 +11,7 @@ import (
 )
 
 // perRegion is the number of coordinators in each region.
-const perRegion = 2
+const coordinatorsPerRegion = 2
 
 // preference is the order in which nodes are asked to fetch. Equal ones keep the home order of
 // their regions, and their rank within each.
@@ -68,7 +68,7 @@ func (p *Peers) Coordinators(t target.Target) []route.Coordinator {
 			}
 		}
 		slices.SortStableFunc(nodes, func(a, b candidate) int { return cmp.Compare(a.preference, b.preference) })
-		all = append(all, nodes[:min(len(nodes), perRegion)]...)
+		all = append(all, nodes[:min(len(nodes), coordinatorsPerRegion)]...)
 	}
 	slices.SortStableFunc(all, func(a, b candidate) int { return cmp.Compare(a.preference, b.preference) })
 	var coordinators []route.Coordinator
@@ -109,9 +109,9 @@ func (p *Peers) ranked(view *ring.View, region string, partition ring.Partition)
 }
 
 // leaders returns the nodes of a region that coordinate a partition while upstream is reachable.
-func (p *Peers) leaders(view *ring.View, region string, partition ring.Partition) []ring.Member {
+func (p *Peers) regionCoordinators(view *ring.View, region string, partition ring.Partition) []ring.Member {
 	nodes := p.ranked(view, region, partition)
-	return nodes[:min(len(nodes), perRegion)]
+	return nodes[:min(len(nodes), coordinatorsPerRegion)]
 }
 
 func (p *Peers) mayCoordinate(node ring.Member) bool {

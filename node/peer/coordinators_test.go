@@ -32,7 +32,7 @@ func TestFetchModesOrderTheCoordinators(t *testing.T) {
 	}
 }
 
-func TestAbsenceFromAnotherMirrorIsConfirmedInTheOwnRegion(t *testing.T) {
+func TestNotFoundFromADifferentMirrorIsRetriedLocally(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		own   string
@@ -49,10 +49,10 @@ func TestAbsenceFromAnotherMirrorIsConfirmedInTheOwnRegion(t *testing.T) {
 				w.start(home, view, func(cfg *node.Config) { cfg.Upstream = &origin{fetched: map[string]int{}} })
 				w.start(other, view, func(cfg *node.Config) {
 					cfg.Peers = peer.New(peer.Config{
-						Self: other, Region: homes[1], View: func() *ring.View { return view }, Nodes: w.set(other, view), Upstreams: []string{test.own},
+						Self: other, Region: homes[1], View: func() *ring.View { return view }, Nodes: w.connect(other, view), Upstreams: []string{test.own},
 					})
 				})
-				if _, err := fetch(t.Context(), w.set("g-1", view), other, mod); (err == nil) != test.found {
+				if _, err := fetch(t.Context(), w.connect("g-1", view), other, mod); (err == nil) != test.found {
 					t.Errorf("got %v, want found = %t", err, test.found)
 				}
 			})

@@ -21,7 +21,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-const aZip = "example.com/m0/@v/v1.0.0.zip"
+const firstZip = "example.com/m0/@v/v1.0.0.zip"
 
 // replicasOf returns which nodes should hold a target in region a, and which need not.
 func replicasOf(t *testing.T, view *ring.View, name string) (replicas, spare []string) {
@@ -38,7 +38,7 @@ func replicasOf(t *testing.T, view *ring.View, name string) (replicas, spare []s
 }
 
 // holds tells whether a node has the bytes of upstream on its disk.
-func (w *world) holds(id, name string) bool {
+func (w *world) hasStored(id, name string) bool {
 	w.t.Helper()
 	if !target.MustParse(name).Kind.Immutable() {
 		doc, err := w.disks[id].Document(name)
@@ -66,7 +66,7 @@ func (w *world) await(limit time.Duration, what string, ok func() bool) {
 
 // What one node has fetched, whichever it is, is at both replicas within 5 s (small
 // files are written behind up to 5 s later), and survives the death of either.
-func TestCopiesSurviveANode(t *testing.T) {
+func TestFetchedObjectsReachBothReplicasAndSurviveAFailure(t *testing.T) {
 	t.Parallel()
 	for from := range 4 { // the coordinator, the other replica, spare ranks
 		synctest.Test(t, func(t *testing.T) {
@@ -77,16 +77,16 @@ func TestCopiesSurviveANode(t *testing.T) {
 			for _, m := range all {
 				w.start(m.ID, view, nil)
 			}
-			gateway := w.set("a-gw", view)
+			gateway := w.connect("a-gw", view)
 			for name := range w.up.files {
 				replicas, spare := replicasOf(t, view, name)
-				w.ask(gateway, slices.Concat(replicas, spare)[from], name)
+				w.checkFetch(gateway, slices.Concat(replicas, spare)[from], name)
 			}
 			time.Sleep(6 * time.Second)
 			for name := range w.up.files {
 				replicas, _ := replicasOf(t, view, name)
 				for _, id := range replicas {
-					if !w.holds(id, name) {
+					if !w.hasStored(id, name) {
 						t.Errorf("%s has no %s", id, name)
 					}
 				}
@@ -94,15 +94,15 @@ func TestCopiesSurviveANode(t *testing.T) {
 					t.Errorf("%s: %d upstream requests, want 1", name, got)
 				}
 			}
-			replicas, _ := replicasOf(t, view, aZip)
+			replicas, _ := replicasOf(t, view, firstZip)
 			for _, m := range all {
 				if lag, hints := w.nodes[m.ID].keeper.Lag(), w.nodes[m.ID].keeper.Hints(); lag != 0 || hints != 0 {
 					t.Errorf("%s: lag of %v, %d hints, want none", m.ID, lag, hints)
 				}
 			}
 			w.kill(replicas[0])
-			w.ask(gateway, replicas[1], aZip)
-			if got := w.up.count(aZip); got != 1 {
+			w.checkFetch(gateway, replicas[1], firstZip)
+			if got := w.up.count(firstZip); got != 1 {
 				t.Errorf("%d upstream requests, want 1", got)
 			}
 		})
@@ -110,7 +110,7 @@ func TestCopiesSurviveANode(t *testing.T) {
 }
 
 // What a pulled copy is known to be goes with it, and a zip is there within 5 s.
-func TestCopiesInTime(t *testing.T) {
+func TestZipIsReplicatedWithItsProofWithinASecond(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, filesOf(t, 1, 300<<10))
@@ -120,14 +120,14 @@ func TestCopiesInTime(t *testing.T) {
 		for _, m := range all {
 			w.start(m.ID, view, nil)
 		}
-		replicas, _ := replicasOf(t, view, aZip)
-		w.ask(w.set("a-gw", view), replicas[0], aZip)
+		replicas, _ := replicasOf(t, view, firstZip)
+		w.checkFetch(w.connect("a-gw", view), replicas[0], firstZip)
 		time.Sleep(time.Second)
-		first, err := w.disks[replicas[0]].Stat(aZip)
+		first, err := w.disks[replicas[0]].Stat(firstZip)
 		if err != nil {
 			t.Fatal(err)
 		}
-		second, err := w.disks[replicas[1]].Stat(aZip)
+		second, err := w.disks[replicas[1]].Stat(firstZip)
 		if err != nil || second.Proof != first.Proof || second.SHA256 != first.SHA256 {
 			t.Errorf("the copy is %+v, %v, want %+v", second, err, first)
 		}
@@ -136,7 +136,7 @@ func TestCopiesInTime(t *testing.T) {
 
 // A replica that is away is told when it is back, also by a node that was started
 // anew meanwhile.
-func TestHintsOutliveARestart(t *testing.T) {
+func TestHintsSurviveARestartAndReachTheReturningReplica(t *testing.T) {
 	t.Parallel()
 	for _, restart := range []bool{false, true} {
 		dir := t.TempDir()
@@ -148,10 +148,10 @@ func TestHintsOutliveARestart(t *testing.T) {
 			for _, m := range all {
 				w.start(m.ID, view, nil)
 			}
-			gateway := w.set("a-gw", view)
+			gateway := w.connect("a-gw", view)
 			w.kill("a-2")
 			for name := range w.up.files {
-				w.ask(gateway, "a-1", name)
+				w.checkFetch(gateway, "a-1", name)
 			}
 			time.Sleep(10 * time.Second)
 			want := 0
@@ -174,13 +174,13 @@ func TestHintsOutliveARestart(t *testing.T) {
 			w.start("a-2", view, nil)
 			w.await(30*time.Second, "a-2 has everything", func() bool {
 				for name := range w.up.files {
-					if target.MustParse(name).Kind.Immutable() && !w.holds("a-2", name) {
+					if target.MustParse(name).Kind.Immutable() && !w.hasStored("a-2", name) {
 						return false
 					}
 				}
 				return true
 			})
-			w.await(5*time.Second, "nothing waits", func() bool { return w.nodes["a-1"].keeper.Hints() == 0 })
+			w.await(5*time.Second, "no hints are pending", func() bool { return w.nodes["a-1"].keeper.Hints() == 0 })
 			time.Sleep(time.Second)
 			if _, err := os.Stat(hints); err == nil {
 				t.Error("the file of hints is still there")
@@ -195,22 +195,22 @@ func TestHintsOutliveARestart(t *testing.T) {
 }
 
 // Two copies that differ stay where they are.
-func TestCopiesThatDiffer(t *testing.T) {
+func TestConflictingCopiesAreLoggedAndNotOverwritten(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, filesOf(t, 1, 100<<10))
-		log := &lines{}
+		log := &logBuffer{}
 		w.copies = &copies.Config{Logger: slog.New(slog.NewTextHandler(log, nil))}
 		all := members(2, "a")
 		view := ringtest.View(t, all...)
-		storetest.Put(t, w.disk("a-2"), aZip, "something else", "h1:x")
+		storetest.Put(t, w.disk("a-2"), firstZip, "something else", "h1:x")
 		for _, m := range all {
 			// Alone, so that it does not find the other copy before it fills.
 			w.start(m.ID, view, func(cfg *node.Config) { cfg.Peers = nil })
 		}
-		w.ask(w.set("a-gw", view), "a-1", aZip)
+		w.checkFetch(w.connect("a-gw", view), "a-1", firstZip)
 		time.Sleep(time.Minute)
-		if entry, err := w.disks["a-2"].Stat(aZip); err != nil || entry.H1 != "h1:x" || !w.holds("a-1", aZip) {
+		if entry, err := w.disks["a-2"].Stat(firstZip); err != nil || entry.H1 != "h1:x" || !w.hasStored("a-1", firstZip) {
 			t.Errorf("the other copy is %+v, %v", entry, err)
 		}
 		if lag := w.nodes["a-1"].keeper.Lag(); lag != 0 {
@@ -222,25 +222,25 @@ func TestCopiesThatDiffer(t *testing.T) {
 	})
 }
 
-type lines struct {
+type logBuffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer
 }
 
-func (l *lines) Write(p []byte) (int, error) {
+func (l *logBuffer) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.b.Write(p)
 }
 
-func (l *lines) String() string {
+func (l *logBuffer) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.b.String()
 }
 
 // Pulls keep to the rate together, and all arrive.
-func TestPullsKeepToTheRate(t *testing.T) {
+func TestPullsShareTheRateLimitAndAllComplete(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const rate, zips = 1 << 20, 8
@@ -258,7 +258,7 @@ func TestPullsKeepToTheRate(t *testing.T) {
 			total += len(w.up.files[name])
 			storetest.Put(t, w.nodes["a-1"].keeper.Store(), name, string(w.up.files[name]), "h1:x")
 		}
-		held := func() (n int) {
+		stored := func() (n int) {
 			for i := range zips {
 				if entry, err := w.disks["a-2"].Stat(fmt.Sprintf("example.com/m%d/@v/v1.0.0.zip", i)); err == nil {
 					n += int(entry.Size)
@@ -266,14 +266,14 @@ func TestPullsKeepToTheRate(t *testing.T) {
 			}
 			return n
 		}
-		for held() < total {
+		for stored() < total {
 			time.Sleep(100 * time.Millisecond)
 			took := time.Since(start)
-			if most := int(took.Seconds()*rate) + rate/2; held() > most {
-				t.Fatalf("%d bytes after %v, want %d at most", held(), took, most)
+			if limit := int(took.Seconds()*rate) + rate/2; stored() > limit {
+				t.Fatalf("%d bytes after %v, want %d at most", stored(), took, limit)
 			}
 			if took > 5*time.Minute {
-				t.Fatalf("%d of %d bytes after %v", held(), total, took)
+				t.Fatalf("%d of %d bytes after %v", stored(), total, took)
 			}
 		}
 		if took, want := time.Since(start), time.Duration(total/rate)*time.Second; took > 2*want {

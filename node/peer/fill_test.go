@@ -22,7 +22,7 @@ import (
 
 // However many ask however many nodes, for clients or ahead of them, upstream is asked once for each
 // object.
-func TestOneFetchForTheCluster(t *testing.T) {
+func TestClusterFetchesEachObjectFromUpstreamOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, filesOf(t, 1, 300<<10))
@@ -32,16 +32,16 @@ func TestOneFetchForTheCluster(t *testing.T) {
 		for _, m := range all {
 			w.start(m.ID, view, func(cfg *node.Config) { cfg.Readahead = true })
 		}
-		gateway := w.set("a-gw", view)
+		gateway := w.connect("a-gw", view)
 		var callers sync.WaitGroup
 		for _, m := range all {
 			for name := range w.up.files {
 				for range 4 {
-					callers.Go(func() { w.ask(gateway, m.ID, name) })
+					callers.Go(func() { w.checkFetch(gateway, m.ID, name) })
 				}
-				if of := target.MustParse(name); of.Kind.Immutable() {
+				if tgt := target.MustParse(name); tgt.Kind.Immutable() {
 					callers.Go(func() {
-						obj, err := gateway.Get(t.Context(), m.ID, cache.Request{Target: of, Ahead: true, Whole: true}, wire.Options{})
+						obj, err := gateway.Get(t.Context(), m.ID, cache.Request{Target: tgt, Ahead: true, Whole: true}, wire.Options{})
 						if err != nil {
 							t.Errorf("%s ahead from %s: %v", name, m.ID, err)
 							return
@@ -74,7 +74,7 @@ func TestOneFetchForTheCluster(t *testing.T) {
 
 // The home coordinator dies at any moment of a fill: those that wait at other nodes
 // do not notice, and upstream is asked once more.
-func TestHomeDiesInTheMiddle(t *testing.T) {
+func TestRequestsSurviveAHomeCoordinatorCrashDuringAFill(t *testing.T) {
 	t.Parallel()
 	const zip = "example.com/m0/@v/v1.0.0.zip"
 	files := filesOf(t, 1, 300<<10)
@@ -89,13 +89,13 @@ func TestHomeDiesInTheMiddle(t *testing.T) {
 			for _, m := range all {
 				w.start(m.ID, view, nil)
 			}
-			gateway := w.set("a-gw", view)
+			gateway := w.connect("a-gw", view)
 			var callers sync.WaitGroup
 			for i, m := range all {
 				if m.ID != home {
 					callers.Go(func() {
 						time.Sleep(time.Duration(i) * time.Second)
-						w.ask(gateway, m.ID, zip)
+						w.checkFetch(gateway, m.ID, zip)
 					})
 				}
 			}
@@ -111,7 +111,7 @@ func TestHomeDiesInTheMiddle(t *testing.T) {
 
 // taking returns views of two regions with one node each, in which each region
 // takes the other for the home of everything.
-func taking(t *testing.T) map[string]*ring.View {
+func conflictingViews(t *testing.T) map[string]*ring.View {
 	t.Helper()
 	views := map[string]*ring.View{}
 	for _, region := range []string{"a", "b"} {
@@ -124,22 +124,22 @@ func taking(t *testing.T) map[string]*ring.View {
 
 // Two nodes that take each other for the coordinator ask upstream each, and do not
 // wait for each other.
-func TestTakingEachOtherForTheCoordinator(t *testing.T) {
+func TestNodesThatPickEachOtherAsCoordinatorDoNotDeadlock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, filesOf(t, 1, 300<<10))
 		w.up.pause = 100 * time.Millisecond
-		views := taking(t)
+		views := conflictingViews(t)
 		for region, view := range views {
 			w.start(region+"-1", view, nil)
 		}
 		start := time.Now()
 		var callers sync.WaitGroup
 		for region, view := range views {
-			gateway := w.set(region+"-gw", view)
+			gateway := w.connect(region+"-gw", view)
 			for name := range w.up.files {
 				for range 3 {
-					callers.Go(func() { w.ask(gateway, region+"-1", name) })
+					callers.Go(func() { w.checkFetch(gateway, region+"-1", name) })
 				}
 			}
 		}
@@ -157,7 +157,7 @@ func TestTakingEachOtherForTheCoordinator(t *testing.T) {
 
 // Fills that wait for other nodes do not take the places of those that the others
 // wait for.
-func TestPlacesAreNotTakenByThoseWhoWait(t *testing.T) {
+func TestForwardedFillsDoNotStarveUpstreamFillsOfSlots(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, filesOf(t, 16, 70<<10))
@@ -167,24 +167,24 @@ func TestPlacesAreNotTakenByThoseWhoWait(t *testing.T) {
 		for _, m := range all {
 			w.start(m.ID, view, func(cfg *node.Config) { cfg.Fills = 2 })
 		}
-		gateway := w.set("a-gw", view)
+		gateway := w.connect("a-gw", view)
 		start := time.Now()
 		var callers sync.WaitGroup
 		for _, m := range all {
 			for i := range 16 {
-				callers.Go(func() { w.ask(gateway, m.ID, fmt.Sprintf("example.com/m%d/@v/v1.0.0.zip", i)) })
+				callers.Go(func() { w.checkFetch(gateway, m.ID, fmt.Sprintf("example.com/m%d/@v/v1.0.0.zip", i)) })
 			}
 		}
 		callers.Wait()
 		if d := time.Since(start); d > 28*time.Second {
-			t.Errorf("took %v, which is as long as a fill waits for a place", d)
+			t.Errorf("took %v, which suggests that a fill timed out waiting for a slot", d)
 		}
 	})
 }
 
 // Whatever each node believes of the cluster, all requests are answered, and none
 // is passed on twice.
-func TestStaleViews(t *testing.T) {
+func TestRequestsSucceedWhenNodesHaveDifferentViews(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(2) {
 		random := rand.New(rand.NewPCG(seed, 0))
@@ -203,14 +203,14 @@ func TestStaleViews(t *testing.T) {
 				}
 				w.start(m.ID, ringtest.View(t, seen...), nil)
 			}
-			gateway := w.set("a-gw", ringtest.View(t, all...))
+			gateway := w.connect("a-gw", ringtest.View(t, all...))
 			var callers sync.WaitGroup
 			for _, m := range all {
 				for _, name := range slices.Sorted(maps.Keys(w.up.files)) {
 					pause := time.Duration(random.Int64N(int64(2 * time.Second)))
 					callers.Go(func() {
 						time.Sleep(pause)
-						w.ask(gateway, m.ID, name)
+						w.checkFetch(gateway, m.ID, name)
 					})
 				}
 			}
@@ -225,7 +225,7 @@ func TestStaleViews(t *testing.T) {
 }
 
 // A copy at any rank of the region is found, and upstream is not asked.
-func TestCopyAtASpareRank(t *testing.T) {
+func TestCopyOnASpareRankAvoidsAnUpstreamRequest(t *testing.T) {
 	t.Parallel()
 	const zip = "example.com/m0/@v/v1.0.0.zip"
 	synctest.Test(t, func(t *testing.T) {
@@ -239,7 +239,7 @@ func TestCopyAtASpareRank(t *testing.T) {
 		storetest.Put(t, w.nodes[view.Member(ranks[4]).ID].mem, zip, string(w.up.files[zip]), "h1:x")
 		for _, rank := range []int{1, 0} {
 			id := view.Member(ranks[rank]).ID
-			w.ask(w.set("a-gw", view), id, zip)
+			w.checkFetch(w.connect("a-gw", view), id, zip)
 			if entry, err := w.nodes[id].mem.Stat(zip); err != nil || entry.H1 != "h1:x" {
 				t.Errorf("%s has %+v, %v", id, entry, err)
 			}
@@ -252,7 +252,7 @@ func TestCopyAtASpareRank(t *testing.T) {
 
 // A region without an upstream is served by one that has it; cut off from that, it
 // has what it has, at whichever node.
-func TestOfflineRegion(t *testing.T) {
+func TestOfflineRegionFetchesThroughAnotherAndKeepsServing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, filesOf(t, 2, 100<<10))
@@ -265,9 +265,9 @@ func TestOfflineRegion(t *testing.T) {
 				}
 			})
 		}
-		gateway := w.set("a-gw", view)
+		gateway := w.connect("a-gw", view)
 		for name := range w.up.files {
-			w.ask(gateway, "a-1", name)
+			w.checkFetch(gateway, "a-1", name)
 			if got := w.up.count(name); got != 1 {
 				t.Errorf("%s: %d upstream requests, want 1", name, got)
 			}
@@ -275,18 +275,18 @@ func TestOfflineRegion(t *testing.T) {
 		w.kill("b-1")
 		w.kill("b-2")
 		for name := range w.up.files {
-			w.ask(gateway, "a-2", name)
+			w.checkFetch(gateway, "a-2", name)
 		}
 		_, err := fetch(t.Context(), gateway, "a-1", target.MustParse("example.com/m9/@v/v1.0.0.mod"))
 		if cache.ReasonOf(err) != cache.NotCached {
-			t.Errorf("what no node has: %v, want NotCached", err)
+			t.Errorf("uncached object: %v, want NotCached", err)
 		}
 	})
 }
 
 // However long the home coordinator waits for upstream, a caller that waits by way of
 // another node does not take either for dead.
-func TestSlowUpstreamIsNoDeadNode(t *testing.T) {
+func TestSlowUpstreamDoesNotTriggerFailover(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, filesOf(t, 1, 300<<10))
@@ -297,10 +297,10 @@ func TestSlowUpstreamIsNoDeadNode(t *testing.T) {
 			w.start(m.ID, view, nil)
 		}
 		var callers sync.WaitGroup
-		gateway := w.set("a-gw", view)
+		gateway := w.connect("a-gw", view)
 		for _, m := range all {
 			for name := range w.up.files {
-				callers.Go(func() { w.ask(gateway, m.ID, name) })
+				callers.Go(func() { w.checkFetch(gateway, m.ID, name) })
 			}
 		}
 		callers.Wait()
@@ -313,7 +313,7 @@ func TestSlowUpstreamIsNoDeadNode(t *testing.T) {
 }
 
 // A list goes round the cluster with its age.
-func TestListAges(t *testing.T) {
+func TestVersionListKeepsItsAgeAcrossNodes(t *testing.T) {
 	t.Parallel()
 	const list = "example.com/m0/@v/list"
 	synctest.Test(t, func(t *testing.T) {

@@ -34,80 +34,80 @@ func ids(view *ring.View, ranks []ring.Index) []string {
 
 // moved returns an object that has no rank in the new view at the node that held it in the old
 // one.
-func moved(t *testing.T, before, after *ring.View) (_ target.Target, lost []string) {
+func findMovedObject(t *testing.T, before, after *ring.View) (_ target.Target, former []string) {
 	t.Helper()
 	for i := range 100_000 {
 		name := target.MustParse(fmt.Sprintf("example.com/m%d/@v/v1.0.0.zip", i))
 		p := ring.OfTarget(name)
 		ranks := ids(after, after.Next().Ranks("a", p))
-		lost = slices.DeleteFunc(ids(before, before.Current().Replicas("a", p)), func(id string) bool { return slices.Contains(ranks, id) })
-		if len(lost) > 0 && !slices.Contains(ranks, "a-01") {
-			return name, lost
+		former = slices.DeleteFunc(ids(before, before.Current().Replicas("a", p)), func(id string) bool { return slices.Contains(ranks, id) })
+		if len(former) > 0 && !slices.Contains(ranks, "a-01") {
+			return name, former
 		}
 	}
-	t.Fatal("nothing has moved so far")
+	t.Fatal("found no object whose replica lost its rank")
 	return target.Target{}, nil
 }
 
 // Who was a replica is looked at for half an hour after it is none any more. A young
 // process does not know them, and looks at more.
-func TestPeekAtWhoWasAReplica(t *testing.T) {
+func TestPeekQueriesFormerReplicasFor30Minutes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		before, after := ringtest.View(t, nodesOf(24)...), ringtest.View(t, nodesOf(30)...)
-		name, lost := moved(t, before, after)
+		name, former := findMovedObject(t, before, after)
 		nodes := newNodes(t)
-		nodes.answer = func(context.Context, string) (*cache.Object, error) {
+		nodes.respond = func(context.Context, string) (*cache.Object, error) {
 			return nil, &cache.Error{Reason: cache.NotCached}
 		}
 		view := before
 		p := peer.New(peer.Config{Self: "a-01", Region: "a", View: func() *ring.View { return view }, Nodes: nodes})
-		asked := func() []string {
-			nodes.asked = nil
+		queried := func() []string {
+			nodes.queried = nil
 			_, _ = p.Peek(t.Context(), name)
-			return nodes.asked
+			return nodes.queried
 		}
-		if got := asked(); len(got) != 16 {
-			t.Errorf("a young process looks at %d, want 16", len(got))
+		if got := queried(); len(got) != 16 {
+			t.Errorf("a new process queried %d nodes, want 16", len(got))
 		}
 		time.Sleep(31 * time.Minute)
-		if got := asked(); len(got) != 5 {
-			t.Errorf("an old one looks at %v, want the 5 ranks", got)
+		if got := queried(); len(got) != 5 {
+			t.Errorf("after 31 min, queried %v, want the 5 ranks", got)
 		}
 		view = after
 		for range 2 {
-			got := asked()
-			if missing := slices.ContainsFunc(lost, func(id string) bool { return !slices.Contains(got, id) }); missing || len(got) > 7 {
-				t.Errorf("looks at %v, want %v among 7 at most", got, lost)
+			got := queried()
+			if missing := slices.ContainsFunc(former, func(id string) bool { return !slices.Contains(got, id) }); missing || len(got) > 7 {
+				t.Errorf("queried %v, want %v among 7 at most", got, former)
 			}
 			time.Sleep(29 * time.Minute)
 		}
 		time.Sleep(2 * time.Minute)
-		if got := asked(); len(got) != 5 || slices.Contains(got, lost[0]) {
-			t.Errorf("half an hour later it looks at %v, want the 5 ranks without %v", got, lost)
+		if got := queried(); len(got) != 5 || slices.Contains(got, former[0]) {
+			t.Errorf("after the history expired, queried %v, want the 5 ranks without %v", got, former)
 		}
-		nodes.setDown(lost...)
+		nodes.setDown(former...)
 		view = before
-		if got := asked(); slices.Contains(got, lost[0]) {
-			t.Errorf("looks at %v, of which %v are down", got, lost)
+		if got := queried(); slices.Contains(got, former[0]) {
+			t.Errorf("queried %v, of which %v are down", got, former)
 		}
 	})
 }
 
 // Where all ranks that are coming still join, those of now coordinate.
-func TestCoordinatorsWhileManyJoin(t *testing.T) {
+func TestOnlyActiveNodesCoordinateWhileManyJoin(t *testing.T) {
 	t.Parallel()
 	members := nodesOf(2)
 	for i := range 30 {
 		members = append(members, member(fmt.Sprintf("a-j%02d", i), ring.Joining))
 	}
 	view := ringtest.View(t, members...)
-	none := 0
+	withoutActiveRank := 0
 	for i := range 200 {
 		name := target.MustParse(fmt.Sprintf("example.com/m%d/@v/v1.0.0.zip", i))
 		ranks := ids(view, view.Next().Ranks("a", ring.OfTarget(name)))
 		if !slices.Contains(ranks, "a-01") && !slices.Contains(ranks, "a-02") {
-			none++
+			withoutActiveRank++
 		}
 		p := peer.New(peer.Config{Self: "a-02", Region: "a", View: func() *ring.View { return view }, Nodes: newNodes(t)})
 		got := p.Coordinators(name)
@@ -115,7 +115,7 @@ func TestCoordinatorsWhileManyJoin(t *testing.T) {
 			t.Errorf("%s: %v, want the two that are active", name, got)
 		}
 	}
-	if none == 0 {
+	if withoutActiveRank == 0 {
 		t.Error("no object without an active rank; the test shows nothing")
 	}
 }

@@ -37,12 +37,12 @@ func (p *Peers) formerHomes(t target.Target, searched string) []string {
 		return nil
 	}
 	var ids []string
-	bypassed, precedes := p.cfg.Egress.BypassedWithin(t, warmTime), true
+	bypassed, precedes := p.cfg.Egress.BypassedWithin(t, historyWindow), true
 	for _, region := range view.Next().Homes(partition) {
 		if precedes = precedes && region != p.cfg.Region; region == p.cfg.Region || region == searched {
 			continue
 		}
-		for _, node := range p.leaders(view, region, partition) {
+		for _, node := range p.regionCoordinators(view, region, partition) {
 			state, shares := p.cfg.Egress.State(node, t), node.Fetch() == ring.FetchShared
 			replaced := precedes && state == egress.Failing
 			if state != egress.Slow && (p.cfg.Egress.IsFormerHome(region) || shares && (replaced || bypassed)) {
@@ -58,66 +58,66 @@ func (p *Peers) PeekSame(ctx context.Context, t target.Target, sum [32]byte) (*c
 	return p.peek(ctx, t, func(obj *cache.Object) bool { return obj.SHA256 == sum })
 }
 
-func (p *Peers) peek(ctx context.Context, t target.Target, wanted func(*cache.Object) bool) (*cache.Object, error) {
-	return p.peekAt(ctx, t, p.holders(ctx, t), p.elsewhere(t), wanted)
+func (p *Peers) peek(ctx context.Context, t target.Target, accept func(*cache.Object) bool) (*cache.Object, error) {
+	return p.peekAt(ctx, t, p.holders(ctx, t), p.remoteHolders(t), accept)
 }
 
 // peekAt asks nodes of this region and of others concurrently.
-func (p *Peers) peekAt(ctx context.Context, t target.Target, near, far []string, wanted func(*cache.Object) bool) (*cache.Object, error) {
-	began, ids := time.Now(), slices.Concat(near, far)
-	longest := peekLimit
+func (p *Peers) peekAt(ctx context.Context, t target.Target, near, far []string, accept func(*cache.Object) bool) (*cache.Object, error) {
+	start, ids := time.Now(), slices.Concat(near, far)
+	maxTimeout := peekTimeout
 	if len(ids) > len(near) {
-		longest = farPeekLimit
+		maxTimeout = farPeekTimeout
 	}
-	answers := make(chan *answer, len(ids))
-	asked := make([]*answer, len(ids))
+	results := make(chan *peekResult, len(ids))
+	calls := make([]*peekResult, len(ids))
 	for i, id := range ids {
 		ctx, cancel := context.WithCancel(ctx)
-		a := &answer{cancel: cancel}
-		asked[i] = a
+		a := &peekResult{cancel: cancel}
+		calls[i] = a
 		go func() {
-			limit := peekLimit
+			timeout := peekTimeout
 			if i >= len(near) {
-				limit = farPeekLimit
+				timeout = farPeekTimeout
 			}
-			a.obj, a.err = p.look(ctx, id, t, limit)
-			answers <- a
+			a.obj, a.err = p.peekNode(ctx, id, t, timeout)
+			results <- a
 		}()
 	}
-	var best *answer
+	var best *peekResult
 	for range ids {
-		a := <-answers
+		a := <-results
 		worse := a
-		if a.err == nil && wanted(a.obj) && (best == nil || a.obj.Age < best.obj.Age) {
+		if a.err == nil && accept(a.obj) && (best == nil || a.obj.Age < best.obj.Age) {
 			best, worse = a, best
 		}
-		worse.drop()
-		for _, other := range asked {
+		worse.discard()
+		for _, other := range calls {
 			if best != nil && other != best && t.Kind.Immutable() {
 				other.cancel()
 			}
 		}
 	}
-	if best == nil && time.Since(began) > longest+asleep && ctx.Err() == nil {
-		far = slices.Compact(slices.Sorted(slices.Values(slices.Concat(far, p.elsewhere(t)))))
-		return p.peekAt(ctx, t, p.holders(ctx, t), far, wanted) // others have gone on meanwhile, and may have it by now
+	if best == nil && time.Since(start) > maxTimeout+suspendThreshold && ctx.Err() == nil {
+		far = slices.Compact(slices.Sorted(slices.Values(slices.Concat(far, p.remoteHolders(t)))))
+		return p.peekAt(ctx, t, p.holders(ctx, t), far, accept) // others have gone on meanwhile, and may have it by now
 	}
 	if best == nil {
 		return nil, &cache.Error{Reason: cache.NotCached, Text: "no other node in the region has " + t.Describe()}
 	}
-	best.obj.Body = body{best.obj.Body, best.cancel}
+	best.obj.Body = cancelOnClose{best.obj.Body, best.cancel}
 	return best.obj, nil
 }
 
 // answer is that of one node.
-type answer struct {
+type peekResult struct {
 	cancel context.CancelFunc
 	obj    *cache.Object
 	err    error
 }
 
 // drop ends what is not wanted, if there is something.
-func (a *answer) drop() {
+func (a *peekResult) discard() {
 	if a == nil {
 		return
 	}
@@ -128,9 +128,9 @@ func (a *answer) drop() {
 }
 
 // look peeks at one node. A panic over what it sends is its answer.
-func (p *Peers) look(ctx context.Context, id string, t target.Target, limit time.Duration) (obj *cache.Object, err error) {
+func (p *Peers) peekNode(ctx context.Context, id string, t target.Target, timeout time.Duration) (obj *cache.Object, err error) {
 	defer work.Recover(ctx, p.cfg.Logger, "peeking at a node", &err, "key", t.String(), "peer", id)
-	return p.cfg.Nodes.Get(ctx, id, cache.Request{Target: t, Mode: cache.Peek, Hops: 1}, wire.Options{First: limit})
+	return p.cfg.Nodes.Get(ctx, id, cache.Request{Target: t, Mode: cache.Peek, Hops: 1}, wire.Options{First: timeout})
 }
 
 // holders returns the ids of the other usable nodes of the region that may have t: its
@@ -154,18 +154,18 @@ func (p *Peers) holders(ctx context.Context, t target.Target) []string {
 		}
 	}
 	if lookup, ok := route.LookupOf(ctx); ok {
-		for _, m := range p.leaders(view, p.cfg.Region, ring.OfTarget(lookup)) {
+		for _, m := range p.regionCoordinators(view, p.cfg.Region, ring.OfTarget(lookup)) {
 			add(m)
 		}
 	}
-	past, young := p.past(now)
+	past, incomplete := p.recentViews(now)
 	for _, old := range past {
 		for _, i := range old.Current().Replicas(p.cfg.Region, partition) {
 			add(old.Member(i))
 		}
 	}
 	for _, m := range view.Members() {
-		if young && len(ids) < maxYoung {
+		if incomplete && len(ids) < maxPeeksAfterStart {
 			add(m)
 		}
 	}
@@ -175,7 +175,7 @@ func (p *Peers) holders(ctx context.Context, t target.Target) []string {
 // elsewhere returns the coordinators of t in those other regions that may have what this one
 // lacks: all while this node can store nothing, else those that are back from being out of
 // reach.
-func (p *Peers) elsewhere(t target.Target) []string {
+func (p *Peers) remoteHolders(t target.Target) []string {
 	view := p.cfg.View()
 	if view == nil {
 		return nil
@@ -183,10 +183,10 @@ func (p *Peers) elsewhere(t target.Target) []string {
 	self, _ := p.self(view)
 	var ids []string
 	for _, region := range view.Next().Regions() {
-		if region == p.cfg.Region || !self.ReadOnly && !p.returned(region) {
+		if region == p.cfg.Region || !self.ReadOnly && !p.wasUnreachable(region) {
 			continue
 		}
-		for _, c := range p.leaders(view, region, ring.OfTarget(t)) {
+		for _, c := range p.regionCoordinators(view, region, ring.OfTarget(t)) {
 			ids = append(ids, c.ID)
 		}
 	}
@@ -194,13 +194,13 @@ func (p *Peers) elsewhere(t target.Target) []string {
 }
 
 // body ends the call with the body.
-type body struct {
+type cancelOnClose struct {
 	io.ReadCloser
 
 	cancel context.CancelFunc
 }
 
-func (b body) Close() error {
+func (b cancelOnClose) Close() error {
 	defer b.cancel()
 	return b.ReadCloser.Close()
 }

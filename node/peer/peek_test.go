@@ -27,7 +27,7 @@ func TestFormerHomesAreQueriedAgainAfterASuspension(t *testing.T) {
 		view := ringtest.View(t, self, member("b-1", ring.Active))
 		var resumed atomic.Bool
 		nodes := newNodes(t)
-		nodes.answer = func(context.Context, string) (*cache.Object, error) {
+		nodes.respond = func(context.Context, string) (*cache.Object, error) {
 			if resumed.Swap(true) {
 				return object("zip", 0), nil
 			}

@@ -31,13 +31,13 @@ import (
 )
 
 const (
-	peekLimit    = 500 * time.Millisecond // for the first message of a node that is peeked at
-	farPeekLimit = 2 * time.Second        // the same in another region
-	asleep       = time.Second            // by which a look takes longer only in a process that was stopped
-	watchEvery   = time.Second            // for regions that are out of reach
-	warmTime     = 30 * time.Minute       // for which they may hold what others do not
-	maxYoung     = 16                     // nodes that are peeked at by a process that does not know the replicas of before
-	maxPast      = 16                     // views that are kept
+	peekTimeout        = 500 * time.Millisecond // for the first message of a node that is peeked at
+	farPeekTimeout     = 2 * time.Second        // the same in another region
+	suspendThreshold   = time.Second            // by which a look takes longer only in a process that was stopped
+	watchInterval      = time.Second            // for regions that are out of reach
+	historyWindow      = 30 * time.Minute       // for which they may hold what others do not
+	maxPeeksAfterStart = 16                     // nodes that are peeked at by a process that does not know the replicas of before
+	maxPastViews       = 16                     // views that are kept
 )
 
 // Nodes is the way to the other nodes; *conns.Set is one.
@@ -67,14 +67,14 @@ type Peers struct {
 	cfg     Config
 	started time.Time
 
-	mu   sync.Mutex           // guards what follows
-	lost map[string]time.Time // regions of which no node could be asked, and when last
-	view *ring.View           // the last one that was seen
-	old  []past               // the ones before it, the latest last
+	mu            sync.Mutex           // guards what follows
+	unreachableAt map[string]time.Time // regions of which no node could be asked, and when last
+	view          *ring.View           // the last one that was seen
+	old           []pastView           // the ones before it, the latest last
 }
 
 // past is a view that holds no more.
-type past struct {
+type pastView struct {
 	view  *ring.View
 	ended time.Time
 }
@@ -84,19 +84,19 @@ var _ route.Peers = (*Peers)(nil)
 // New returns the peers of a node.
 func New(cfg Config) *Peers {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
-	return &Peers{cfg: cfg, started: time.Now(), lost: make(map[string]time.Time)}
+	return &Peers{cfg: cfg, started: time.Now(), unreachableAt: make(map[string]time.Time)}
 }
 
 // Run watches for regions that are out of reach, until ctx is done.
 func (p *Peers) Run(ctx context.Context) error {
-	for work.Sleep(ctx, watchEvery) == nil {
-		p.watch(time.Now())
-		p.past(time.Now())
+	for work.Sleep(ctx, watchInterval) == nil {
+		p.trackUnreachable(time.Now())
+		p.recentViews(time.Now())
 	}
 	return nil
 }
 
-func (p *Peers) watch(now time.Time) {
+func (p *Peers) trackUnreachable(now time.Time) {
 	reached := make(map[string]bool)
 	for _, m := range p.cfg.View().Members() {
 		reached[m.Region] = reached[m.Region] || m.ID == p.cfg.Self || p.cfg.Nodes.Usable(m.ID)
@@ -105,36 +105,36 @@ func (p *Peers) watch(now time.Time) {
 	defer p.mu.Unlock()
 	for region, ok := range reached {
 		if !ok {
-			p.lost[region] = now
+			p.unreachableAt[region] = now
 		}
 	}
-	maps.DeleteFunc(p.lost, func(_ string, at time.Time) bool { return now.Sub(at) > warmTime })
+	maps.DeleteFunc(p.unreachableAt, func(_ string, at time.Time) bool { return now.Sub(at) > historyWindow })
 }
 
 // past returns the views that held in the last 30 min, the latest first, and whether
 // there may have been others that this process has not seen.
-func (p *Peers) past(now time.Time) (views []*ring.View, young bool) {
+func (p *Peers) recentViews(now time.Time) (views []*ring.View, incomplete bool) {
 	view := p.cfg.View()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.view != nil && view != nil && p.view.Digest() != view.Digest() {
-		p.old = append(p.old, past{p.view, now})
-		p.old = p.old[max(0, len(p.old)-maxPast):]
+		p.old = append(p.old, pastView{p.view, now})
+		p.old = p.old[max(0, len(p.old)-maxPastViews):]
 	}
 	p.view = view
-	p.old = slices.DeleteFunc(p.old, func(o past) bool { return now.Sub(o.ended) > warmTime })
+	p.old = slices.DeleteFunc(p.old, func(o pastView) bool { return now.Sub(o.ended) > historyWindow })
 	for _, o := range slices.Backward(p.old) {
 		views = append(views, o.view)
 	}
-	return views, now.Sub(p.started) <= warmTime
+	return views, now.Sub(p.started) <= historyWindow
 }
 
 // returned tells whether a region was out of reach lately.
-func (p *Peers) returned(region string) bool {
+func (p *Peers) wasUnreachable(region string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	at, ok := p.lost[region]
-	return ok && time.Since(at) <= warmTime
+	at, ok := p.unreachableAt[region]
+	return ok && time.Since(at) <= historyWindow
 }
 
 // Answers implements route.Peers.

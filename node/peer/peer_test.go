@@ -39,13 +39,13 @@ func member(id string, state ring.State) ring.Member {
 // fakeNodes answer as a test says. They check how they are asked, and that what
 // they gave is closed.
 type fakeNodes struct {
-	t      *testing.T
-	answer func(ctx context.Context, id string) (*cache.Object, error)
+	t       *testing.T
+	respond func(ctx context.Context, id string) (*cache.Object, error)
 
-	mu    sync.Mutex
-	down  []string
-	asked []string
-	open  int
+	mu      sync.Mutex
+	down    []string
+	queried []string
+	open    int
 }
 
 func newNodes(t *testing.T) *fakeNodes {
@@ -75,7 +75,7 @@ func (f *fakeNodes) setDown(ids ...string) {
 
 func (f *fakeNodes) Get(ctx context.Context, id string, req cache.Request, o wire.Options) (*cache.Object, error) {
 	f.mu.Lock()
-	f.asked = append(f.asked, id)
+	f.queried = append(f.queried, id)
 	f.mu.Unlock()
 	limit := 500 * time.Millisecond
 	if !strings.HasPrefix(id, "a-") { // all tests ask from region a
@@ -84,33 +84,33 @@ func (f *fakeNodes) Get(ctx context.Context, id string, req cache.Request, o wir
 	if req.Mode != cache.Peek || req.Hops != 1 || o.First != limit {
 		f.t.Errorf("%s is asked %+v with a limit of %v", id, req, o.First)
 	}
-	obj, err := f.answer(ctx, id)
+	obj, err := f.respond(ctx, id)
 	if err != nil {
 		return nil, err
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.open++
-	obj.Body = &counted{obj.Body, ctx, f}
+	obj.Body = &trackedBody{obj.Body, ctx, f}
 	return obj, nil
 }
 
 // counted fails when its call was given up, as a stream does.
-type counted struct {
+type trackedBody struct {
 	io.ReadCloser
 
 	ctx   context.Context //nolint:containedctx // of the call
 	nodes *fakeNodes
 }
 
-func (c *counted) Read(p []byte) (int, error) {
+func (c *trackedBody) Read(p []byte) (int, error) {
 	if err := c.ctx.Err(); err != nil {
 		return 0, err
 	}
 	return c.ReadCloser.Read(p)
 }
 
-func (c *counted) Close() error {
+func (c *trackedBody) Close() error {
 	c.nodes.mu.Lock()
 	defer c.nodes.mu.Unlock()
 	c.nodes.open--
@@ -131,7 +131,7 @@ func wait(ctx context.Context, d time.Duration) error {
 }
 
 // Who cannot store what it fills comes last, though it be the first rank.
-func TestFullCoordinators(t *testing.T) {
+func TestReadOnlyNodesComeLastAmongCoordinators(t *testing.T) {
 	t.Parallel()
 	name := target.MustParse(zipName)
 	order := func(full int) (ranks []string, got []node.Coordinator) {
@@ -159,7 +159,7 @@ func TestFullCoordinators(t *testing.T) {
 	}
 }
 
-func TestCoordinators(t *testing.T) {
+func TestCoordinatorsAreTwoUsableRanksPerRegionInHomeOrder(t *testing.T) {
 	t.Parallel()
 	view := ringtest.View(t, member("a-1", ring.Active), member("a-2", ring.Active), member("a-3", ring.Active), member("a-4", ring.Active),
 		member("b-1", ring.Active), member("b-2", ring.Active), member("c-1", ring.Active), member("c-2", ring.Leaving), member("c-3", ring.Joining))
@@ -207,46 +207,46 @@ func TestCoordinators(t *testing.T) {
 		t.Errorf("without %v: %v, want %s first", first, got, ranks[homes[1]][0])
 	}
 	if got := coordinators(first[0], first[0]); !got[0].Self {
-		t.Errorf("a node is away for itself: %v", got)
+		t.Errorf("a node must always count itself as usable: %v", got)
 	}
-	none := peer.New(peer.Config{Self: "a-1", Region: "a", View: func() *ring.View { return nil }, Nodes: nodes})
-	if got := none.Coordinators(name); got != nil {
+	viewless := peer.New(peer.Config{Self: "a-1", Region: "a", View: func() *ring.View { return nil }, Nodes: nodes})
+	if got := viewless.Coordinators(name); got != nil {
 		t.Errorf("without a view: %v", got)
 	}
-	if _, err := none.Peek(t.Context(), name); cache.ReasonOf(err) != cache.NotCached {
+	if _, err := viewless.Peek(t.Context(), name); cache.ReasonOf(err) != cache.NotCached {
 		t.Errorf("without a view: %v, want NotCached", err)
 	}
 }
 
-func TestPeek(t *testing.T) {
+func TestPeekReturnsTheFirstCopyOrTheNewestList(t *testing.T) {
 	t.Parallel()
 	absent := &cache.Error{Reason: cache.NotCached}
-	silent := &wire.PeerError{Code: codes.Unavailable, Err: wire.ErrSilent}
-	type says struct {
+	unresponsive := &wire.PeerError{Code: codes.Unavailable, Err: wire.ErrSilent}
+	type response struct {
 		after time.Duration
 		obj   *cache.Object
 		err   error
 	}
 	for _, test := range []struct {
 		name, target string
-		says         map[string]says
+		responses    map[string]response
 		want         string // "" is an error
 		took         time.Duration
 	}{
-		{"no node", zipName, map[string]says{"a-2": {0, nil, absent}, "a-3": {0, nil, absent}, "a-4": {0, nil, absent}}, "", 0},
-		{"no node, one silent", zipName, map[string]says{"a-2": {0, nil, absent}, "a-3": {500 * time.Millisecond, nil, silent}, "a-4": {0, nil, absent}}, "", 500 * time.Millisecond},
-		{"the first", zipName, map[string]says{"a-2": {50 * time.Millisecond, object("x", 0), nil}, "a-3": {20 * time.Millisecond, object("y", 0), nil}, "a-4": {time.Minute, object("z", 0), nil}}, "y", 20 * time.Millisecond},
-		{"all at once", zipName, map[string]says{"a-2": {0, object("x", 0), nil}, "a-3": {0, object("x", 0), nil}, "a-4": {0, object("x", 0), nil}}, "x", 0},
-		{"a spare rank", zipName, map[string]says{"a-2": {0, nil, absent}, "a-3": {0, nil, silent}, "a-4": {0, object("z", 0), nil}}, "z", 0},
-		{"the youngest list", listName, map[string]says{"a-2": {10 * time.Millisecond, object("x", time.Hour), nil}, "a-3": {20 * time.Millisecond, object("y", time.Minute), nil}, "a-4": {time.Millisecond, object("z", 2*time.Minute), nil}}, "y", 20 * time.Millisecond},
+		{"no copy", zipName, map[string]response{"a-2": {0, nil, absent}, "a-3": {0, nil, absent}, "a-4": {0, nil, absent}}, "", 0},
+		{"no copy, one node unresponsive", zipName, map[string]response{"a-2": {0, nil, absent}, "a-3": {500 * time.Millisecond, nil, unresponsive}, "a-4": {0, nil, absent}}, "", 500 * time.Millisecond},
+		{"fastest response wins", zipName, map[string]response{"a-2": {50 * time.Millisecond, object("x", 0), nil}, "a-3": {20 * time.Millisecond, object("y", 0), nil}, "a-4": {time.Minute, object("z", 0), nil}}, "y", 20 * time.Millisecond},
+		{"simultaneous responses", zipName, map[string]response{"a-2": {0, object("x", 0), nil}, "a-3": {0, object("x", 0), nil}, "a-4": {0, object("x", 0), nil}}, "x", 0},
+		{"a spare rank", zipName, map[string]response{"a-2": {0, nil, absent}, "a-3": {0, nil, unresponsive}, "a-4": {0, object("z", 0), nil}}, "z", 0},
+		{"newest list wins", listName, map[string]response{"a-2": {10 * time.Millisecond, object("x", time.Hour), nil}, "a-3": {20 * time.Millisecond, object("y", time.Minute), nil}, "a-4": {time.Millisecond, object("z", 2*time.Minute), nil}}, "y", 20 * time.Millisecond},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				nodes := newNodes(t)
 				nodes.down = []string{"a-5"}
-				nodes.answer = func(ctx context.Context, id string) (*cache.Object, error) {
-					s := test.says[id]
+				nodes.respond = func(ctx context.Context, id string) (*cache.Object, error) {
+					s := test.responses[id]
 					if err := wait(ctx, s.after); err != nil {
 						return nil, err
 					}
@@ -260,9 +260,9 @@ func TestPeek(t *testing.T) {
 				if d := time.Since(start); d != test.took {
 					t.Errorf("took %v, want %v", d, test.took)
 				}
-				slices.Sort(nodes.asked)
-				if want := []string{"a-2", "a-3", "a-4"}; !slices.Equal(nodes.asked, want) {
-					t.Errorf("asked %v, want %v", nodes.asked, want)
+				slices.Sort(nodes.queried)
+				if want := []string{"a-2", "a-3", "a-4"}; !slices.Equal(nodes.queried, want) {
+					t.Errorf("asked %v, want %v", nodes.queried, want)
 				}
 				if test.want == "" {
 					if e, ok := errors.AsType[*cache.Error](err); !ok || e.Reason != cache.NotCached {
@@ -285,11 +285,11 @@ func TestPeek(t *testing.T) {
 
 // TestPeekAtRegionThatIsBack has a region come back that may have filled by itself
 // meanwhile.
-func TestPeekAtRegionThatIsBack(t *testing.T) {
+func TestPeekQueriesARecoveredRegionFor30Minutes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newNodes(t)
-		nodes.answer = func(context.Context, string) (*cache.Object, error) {
+		nodes.respond = func(context.Context, string) (*cache.Object, error) {
 			return nil, &cache.Error{Reason: cache.NotCached}
 		}
 		view := ringtest.View(t, member("a-1", ring.Active), member("a-2", ring.Active), member("b-1", ring.Active), member("c-1", ring.Active), member("c-2", ring.Active))
@@ -297,27 +297,27 @@ func TestPeekAtRegionThatIsBack(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error)
 		go func() { done <- p.Run(ctx) }()
-		asks := func(when string, want ...string) {
+		checkQueried := func(when string, want ...string) {
 			t.Helper()
-			nodes.asked = nil
+			nodes.queried = nil
 			if _, err := p.Peek(ctx, target.MustParse(zipName)); cache.ReasonOf(err) != cache.NotCached {
 				t.Errorf("%s: %v, want NotCached", when, err)
 			}
-			slices.Sort(nodes.asked)
-			if !slices.Equal(nodes.asked, want) {
-				t.Errorf("%s: asked %v, want %v", when, nodes.asked, want)
+			slices.Sort(nodes.queried)
+			if !slices.Equal(nodes.queried, want) {
+				t.Errorf("%s: asked %v, want %v", when, nodes.queried, want)
 			}
 		}
-		asks("at first", "a-2")
+		checkQueried("at first", "a-2")
 		nodes.setDown("b-1", "c-1") // c has another node
 		time.Sleep(2 * time.Second)
-		asks("while b is away", "a-2")
+		checkQueried("while b is down", "a-2")
 		nodes.setDown()
-		asks("when b is back", "a-2", "b-1")
+		checkQueried("when b is back", "a-2", "b-1")
 		time.Sleep(29 * time.Minute)
-		asks("29 min later", "a-2", "b-1")
+		checkQueried("29 min later", "a-2", "b-1")
 		time.Sleep(2 * time.Minute)
-		asks("31 min later", "a-2")
+		checkQueried("31 min later", "a-2")
 		cancel()
 		if err := <-done; err != nil {
 			t.Errorf("Run ended with %v", err)
@@ -327,13 +327,13 @@ func TestPeekAtRegionThatIsBack(t *testing.T) {
 
 // Who can store nothing has nothing: what his region wants has been got before, and may
 // lie in another.
-func TestPeekElsewhereWithoutADisk(t *testing.T) {
+func TestReadOnlyNodePeeksAtOtherRegions(t *testing.T) {
 	t.Parallel()
 	self := member("a-1", ring.Active)
 	self.ReadOnly = true
 	view := ringtest.View(t, self, member("a-2", ring.Active), member("b-1", ring.Active), member("c-1", ring.Active))
 	nodes := newNodes(t)
-	nodes.answer = func(_ context.Context, id string) (*cache.Object, error) {
+	nodes.respond = func(_ context.Context, id string) (*cache.Object, error) {
 		if id != "c-1" {
 			return nil, &cache.Error{Reason: cache.NotCached}
 		}
@@ -351,10 +351,10 @@ func TestPeekElsewhereWithoutADisk(t *testing.T) {
 }
 
 // A panic over what one node sends is that node's answer; the others count.
-func TestPeekOutlivesABadAnswer(t *testing.T) {
+func TestPeekSucceedsDespiteAPanicInOneCall(t *testing.T) {
 	t.Parallel()
 	nodes := newNodes(t)
-	nodes.answer = func(_ context.Context, id string) (*cache.Object, error) {
+	nodes.respond = func(_ context.Context, id string) (*cache.Object, error) {
 		if id == "a-2" {
 			panic("unexpected")
 		}

@@ -49,19 +49,19 @@ func (l lookups) Fetch(ctx context.Context, t target.Target) (data []byte, err e
 // forward sends a lookup to a coordinator with the priority of ctx. When a client begins to wait for a
 // prefetch, a second request joins the first one at the coordinator and raises its priority.
 func (l lookups) forward(ctx context.Context, id string, t target.Target) ([]byte, error) {
-	send := func(ctx context.Context, ahead bool) ([]byte, error) {
-		obj, err := l.peers.Coordinate(ctx, id, cache.Request{Target: t, Mode: cache.Coordinate, Hops: 1, Ahead: ahead})
+	send := func(ctx context.Context, prefetch bool) ([]byte, error) {
+		obj, err := l.peers.Coordinate(ctx, id, cache.Request{Target: t, Mode: cache.Coordinate, Hops: 1, Ahead: prefetch})
 		if err != nil {
 			return nil, err
 		}
 		return readAll(obj, t)
 	}
-	waiting, end := gate.UntilWanted(ctx)
-	defer end()
-	if gate.IsAhead(ctx) {
-		data, err := send(waiting, true)
+	prefetchCtx, cancel := gate.UntilClientWaits(ctx)
+	defer cancel()
+	if gate.IsPrefetch(ctx) {
+		data, err := send(prefetchCtx, true)
 		unsupported := cache.ReasonOf(err) == cache.NotCached // by older releases
-		if err == nil || gate.IsAhead(ctx) && !unsupported {
+		if err == nil || gate.IsPrefetch(ctx) && !unsupported {
 			return data, err
 		}
 	}

@@ -27,16 +27,16 @@ import (
 const roundTrip = time.Second
 
 // forwarded is a lookup, its coordinator and another node.
-type forwarded struct {
+type forwardedLookup struct {
 	module      module.Version
 	coordinator string
 	other       string
 }
 
-func newForwarded(view *ring.View, path string) forwarded {
+func newForwardedLookup(view *ring.View, path string) forwardedLookup {
 	lookup := target.MustParse("sumdb/" + dbName + "/lookup/" + path + "@v1.0.0")
 	ranks := view.Next().Ranks("a", ring.OfTarget(lookup))
-	return forwarded{lookup.Module(), view.Member(ranks[0]).ID, view.Member(ranks[1]).ID}
+	return forwardedLookup{lookup.Module(), view.Member(ranks[0]).ID, view.Member(ranks[1]).ID}
 }
 
 // startWithDatabase starts all members of view and returns their clients of the database.
@@ -63,7 +63,7 @@ func TestForwardedLookupTakesTwoRoundTrips(t *testing.T) {
 			clients := newWorld(t, nil).startWithDatabase(t, view, d)
 			time.Sleep(time.Hour) // a new process searches more nodes
 			for _, name := range []string{"a", "b", "c", "d"} {
-				f := newForwarded(view, "example.com/"+name)
+				f := newForwardedLookup(view, "example.com/"+name)
 				start, tiles := time.Now(), d.count("tile/")
 				if _, err := clients[f.other].Lookup(t.Context(), f.module); err != nil {
 					t.Fatal(err)
@@ -87,15 +87,15 @@ func TestForwardedLookupKeepsItsPriority(t *testing.T) {
 			mu.Lock()
 			defer mu.Unlock()
 			kind, _, _ := strings.Cut(rest, "/")
-			ahead[kind] = gate.IsAhead(ctx)
+			ahead[kind] = gate.IsPrefetch(ctx)
 		}
 		view := ringtest.View(t, members(3, "a")...)
 		clients := newWorld(t, nil).startWithDatabase(t, view, d)
-		f := newForwarded(view, "example.com/m")
+		f := newForwardedLookup(view, "example.com/m")
 		wanted, want := context.WithCancel(t.Context())
 		time.AfterFunc(roundTrip/2, want)
 		start := time.Now()
-		if _, err := clients[f.other].Lookup(gate.Ahead(t.Context(), wanted), f.module); err != nil {
+		if _, err := clients[f.other].Lookup(gate.WithPrefetch(t.Context(), wanted), f.module); err != nil {
 			t.Fatal(err)
 		}
 		mu.Lock()
@@ -110,16 +110,16 @@ func TestForwardedLookupKeepsItsPriority(t *testing.T) {
 }
 
 // A coordinator of an older release rejects low-priority lookups, and gets a normal one.
-func TestLookupForPrefetchAtOlderCoordinator(t *testing.T) {
+func TestPrefetchLookupRetriesAtNormalPriorityOnOlderNodes(t *testing.T) {
 	t.Parallel()
 	view := ringtest.View(t, members(3, "a")...)
-	f := newForwarded(view, "example.com/m")
+	f := newForwardedLookup(view, "example.com/m")
 	lookup, err := target.ForLookup(dbName, f.module)
 	if err != nil {
 		t.Fatal(err)
 	}
 	peers := peer.New(peer.Config{Self: f.other, Region: "a", View: func() *ring.View { return view }, Nodes: olderNodes{}})
-	data, err := peers.Lookups().Fetch(gate.Ahead(t.Context(), t.Context()), lookup)
+	data, err := peers.Lookups().Fetch(gate.WithPrefetch(t.Context(), t.Context()), lookup)
 	if err != nil || string(data) != f.coordinator {
 		t.Errorf("Fetch = %q, %v, want the response of %s", data, err, f.coordinator)
 	}
@@ -135,7 +135,7 @@ func (olderNodes) Get(_ context.Context, id string, req cache.Request, _ wire.Op
 	case req.Mode == cache.Peek:
 		return nil, fault.NotCached(req.Target)
 	case req.Ahead:
-		return nil, fault.NotAhead(req.Target)
+		return nil, fault.NotPrefetchable(req.Target)
 	}
 	return &cache.Object{Body: io.NopCloser(strings.NewReader(id))}, nil
 }

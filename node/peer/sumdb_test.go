@@ -32,8 +32,8 @@ type database struct {
 	spec    sumdb.Spec
 	observe func(ctx context.Context, rest string) // called with each request, unless nil
 
-	mu    sync.Mutex
-	asked map[string]int
+	mu       sync.Mutex
+	requests map[string]int
 }
 
 func newDatabase(t *testing.T) *database {
@@ -49,13 +49,13 @@ func newDatabase(t *testing.T) *database {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &database{server: xsumdb.NewServer(ops), spec: spec, asked: map[string]int{}}
+	return &database{server: xsumdb.NewServer(ops), spec: spec, requests: map[string]int{}}
 }
 
 // Fetch implements sumdb.Remote.
 func (d *database) Fetch(ctx context.Context, t target.Target) ([]byte, error) {
 	d.mu.Lock()
-	d.asked[t.Rest]++
+	d.requests[t.Rest]++
 	d.mu.Unlock()
 	if d.observe != nil {
 		d.observe(ctx, t.Rest)
@@ -74,7 +74,7 @@ func (d *database) Fetch(ctx context.Context, t target.Target) ([]byte, error) {
 func (d *database) count(prefix string) (n int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for rest, count := range d.asked {
+	for rest, count := range d.requests {
 		if strings.HasPrefix(rest, prefix) {
 			n += count
 		}
@@ -98,7 +98,7 @@ func (d *database) client(t *testing.T) func(*node.Config) {
 }
 
 // A lookup crosses upstream once for the cluster, whoever asks for it.
-func TestOneLookupForTheCluster(t *testing.T) {
+func TestClusterSendsEachLookupUpstreamOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := newDatabase(t)
@@ -108,7 +108,7 @@ func TestOneLookupForTheCluster(t *testing.T) {
 		for _, m := range all {
 			w.start(m.ID, view, d.client(t))
 		}
-		gateway := w.set("a-gw", view)
+		gateway := w.connect("a-gw", view)
 		var callers sync.WaitGroup
 		for _, m := range all {
 			for i := range 3 {
@@ -130,7 +130,7 @@ func TestOneLookupForTheCluster(t *testing.T) {
 
 // Two nodes that take each other for the coordinator of a lookup do not wait for
 // each other.
-func TestLookupAtEachOther(t *testing.T) {
+func TestNodesForwardingALookupToEachOtherDoNotDeadlock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := newDatabase(t)
@@ -138,12 +138,12 @@ func TestLookupAtEachOther(t *testing.T) {
 		name := target.MustParse("sumdb/" + dbName + "/lookup/example.com/m@v1.0.0")
 		start := time.Now()
 		var callers sync.WaitGroup
-		views := taking(t)
+		views := conflictingViews(t)
 		for region, view := range views {
 			w.start(region+"-1", view, d.client(t))
 		}
 		for region, view := range views {
-			gateway := w.set(region+"-gw", view)
+			gateway := w.connect(region+"-gw", view)
 			callers.Go(func() {
 				if _, err := fetch(t.Context(), gateway, region+"-1", name); err != nil {
 					t.Error(err)
@@ -161,7 +161,7 @@ func TestLookupAtEachOther(t *testing.T) {
 }
 
 // Tiles are looked for in the region, and are to be had when no node has them.
-func TestTilesOfTheRegion(t *testing.T) {
+func TestTileIsFetchedOncePerRegion(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := newDatabase(t)
@@ -171,7 +171,7 @@ func TestTilesOfTheRegion(t *testing.T) {
 		for _, m := range all {
 			w.start(m.ID, view, d.client(t))
 		}
-		gateway := w.set("a-gw", view)
+		gateway := w.connect("a-gw", view)
 		for _, m := range all {
 			for i := range 3 {
 				name := target.MustParse(fmt.Sprintf("sumdb/%s/lookup/example.com/m%d@v1.0.0", dbName, i))
@@ -200,7 +200,7 @@ func TestTilesOfTheRegion(t *testing.T) {
 
 // A lookup is looked for in the region first: a node of it may have stood in for the
 // coordinator, which then does not know.
-func TestLookupsOfTheRegion(t *testing.T) {
+func TestLookupUsesACopyInTheRegionBeforeUpstream(t *testing.T) {
 	t.Parallel()
 	name := target.MustParse("sumdb/" + dbName + "/lookup/example.com/m@v1.0.0")
 	for _, regions := range [][]string{{"a"}, {"a", "b"}} {
@@ -217,20 +217,20 @@ func TestLookupsOfTheRegion(t *testing.T) {
 			if other == home {
 				other = regions[0]
 			}
-			gateway := w.set("a-gw", view)
-			ask := func(id string) {
+			gateway := w.connect("a-gw", view)
+			lookUp := func(id string) {
 				if _, err := fetch(t.Context(), gateway, id, name); err != nil {
 					t.Fatal(err)
 				}
 				time.Sleep(time.Minute) // until it is stored
 			}
 			w.start(id(other, 1), view, d.client(t))
-			ask(id(other, 1))
+			lookUp(id(other, 1))
 			w.start(id(other, 0), view, d.client(t))
 			if other != home {
 				w.start(id(home, 0), view, d.client(t))
 			}
-			ask(id(other, 0))
+			lookUp(id(other, 0))
 			if got := d.count("lookup/"); got != 1 {
 				t.Errorf("regions %q: %d lookups, want 1", regions, got)
 			}

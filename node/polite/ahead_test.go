@@ -11,12 +11,12 @@ import (
 )
 
 // TestAheadIsLeftOut has a host that is held for a moment, which a client waits for, and one that is down.
-func TestAheadIsLeftOut(t *testing.T) {
+func TestPrefetchIsRejectedWhileAHostIsThrottledOrDown(t *testing.T) {
 	t.Parallel()
-	for name, trouble := range map[string]func(*Host){
-		"held": func(h *Host) { h.Refused(time.Second, true, "429") },
+	for name, setup := range map[string]func(*Host){
+		"throttled": func(h *Host) { h.Refused(time.Second, true, "429") },
 		"down": func(h *Host) {
-			for range several {
+			for range failureThreshold {
 				h.Unreachable(time.Now(), &cache.Error{Reason: cache.Broken, Text: "refused"})
 				time.Sleep(time.Millisecond)
 			}
@@ -25,13 +25,13 @@ func TestAheadIsLeftOut(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				h := New(Config{}).Host("a", Proxy)
-				trouble(h)
-				ahead := gate.Ahead(t.Context(), t.Context())
-				if _, err := h.Enter(ahead, false, soon()); cache.ReasonOf(err) != cache.Busy {
-					t.Errorf("got %v for a place, want %v", err, cache.Busy)
+				setup(h)
+				prefetch := gate.WithPrefetch(t.Context(), t.Context())
+				if _, err := h.Enter(prefetch, false, soon()); cache.ReasonOf(err) != cache.Busy {
+					t.Errorf("Enter returned %v, want %v", err, cache.Busy)
 				}
-				if err := h.Turn(ahead, soon()); cache.ReasonOf(err) != cache.Busy {
-					t.Errorf("got %v for a turn, want %v", err, cache.Busy)
+				if err := h.Turn(prefetch, soon()); cache.ReasonOf(err) != cache.Busy {
+					t.Errorf("Turn returned %v, want %v", err, cache.Busy)
 				}
 			})
 		})
@@ -39,33 +39,33 @@ func TestAheadIsLeftOut(t *testing.T) {
 }
 
 // TestAheadLeavesClientsHalfOfASecond spends what there is on requests that no client waits for.
-func TestAheadLeavesClientsHalfOfASecond(t *testing.T) {
+func TestPrefetchLeavesHalfOfTheBurstForClients(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := New(Config{Rate: 100}).Host("a", Proxy)
-		wanted, want := context.WithCancel(t.Context())
-		ahead := gate.Ahead(t.Context(), wanted)
+		wanted, promote := context.WithCancel(t.Context())
+		prefetch := gate.WithPrefetch(t.Context(), wanted)
 		start := time.Now()
 		for range 50 {
-			if err := h.Turn(ahead, soon()); err != nil {
+			if err := h.Turn(prefetch, soon()); err != nil {
 				t.Fatal(err)
 			}
 		}
 		if time.Since(start) != 0 {
 			t.Errorf("half of a second's requests took %v", time.Since(start))
 		}
-		raised := make(chan time.Duration)
+		promoted := make(chan time.Duration)
 		go func() {
-			_ = h.Turn(ahead, soon())
-			raised <- time.Since(start)
+			_ = h.Turn(prefetch, soon())
+			promoted <- time.Since(start)
 		}()
 		synctest.Wait()
 		for range 49 {
 			_ = h.Turn(t.Context(), soon())
 		}
-		want()
-		if took := <-raised; took != 0 {
-			t.Errorf("a client has waited %v for a request that was ahead", took)
+		promote()
+		if took := <-promoted; took != 0 {
+			t.Errorf("a client waited %v for a promoted prefetch", took)
 		}
 	})
 }

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	robotsTTL     = 24 * time.Hour // RFC 9309, 2.4
-	robotsUnknown = time.Hour      // before a robots.txt that could not be read is asked for again
+	robotsTTL   = 24 * time.Hour // RFC 9309, 2.4
+	robotsRetry = time.Hour      // before a robots.txt that could not be read is asked for again
 )
 
 // ErrDisallowed is wrapped by the error of a visit that a robots.txt does not allow.
@@ -40,11 +40,11 @@ type GetRobots func(ctx context.Context, host string) (status int, body []byte, 
 func (s *Hosts) UseRobots(get GetRobots) { s.robots = get }
 
 // crawl is what a host says to robots.
-type crawl struct {
-	turn  chan struct{} // held to use the rest
-	rules *Rules        // nil: unknown
-	until time.Time     // when robots.txt is asked for again
-	next  time.Time     // the earliest next visit
+type robotsState struct {
+	lock    chan struct{} // held to use the rest
+	rules   *Rules        // nil: unknown
+	expires time.Time     // when robots.txt is asked for again
+	next    time.Time     // the earliest next visit
 }
 
 // Crawl returns nil when path may be visited: at once for what a client waits for, which is
@@ -56,21 +56,21 @@ func (h *Host) Crawl(ctx context.Context, path string) error {
 	if ctx.Value(backgroundKey{}) == nil {
 		return nil
 	}
-	c := &h.crawl
+	c := &h.robots
 	select {
-	case c.turn <- struct{}{}:
-		defer func() { <-c.turn }()
+	case c.lock <- struct{}{}:
+		defer func() { <-c.lock }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if time.Now().After(c.until) {
+	if time.Now().After(c.expires) {
 		h.readRobots(ctx)
 	}
 	wait := time.Until(c.next)
 	deadline, limited := ctx.Deadline()
 	switch {
 	case c.rules == nil:
-		return &cache.Error{Reason: cache.Busy, Source: h.name, RetryAfter: robotsUnknown, Text: "cannot read robots.txt, so background requests are paused"}
+		return &cache.Error{Reason: cache.Busy, Source: h.name, RetryAfter: robotsRetry, Text: "cannot read robots.txt, so background requests are paused"}
 	case !c.rules.Allow(path):
 		return &cache.Error{Reason: cache.Denied, Source: h.name, Text: "robots.txt disallows background requests for " + path, Err: ErrDisallowed}
 	case limited && c.next.After(deadline):
@@ -85,8 +85,8 @@ func (h *Host) Crawl(ctx context.Context, path string) error {
 
 // readRobots asks the host for its robots.txt. The turn of h.crawl is held.
 func (h *Host) readRobots(ctx context.Context) {
-	c := &h.crawl
-	c.rules, c.until = nil, time.Now().Add(robotsUnknown)
+	c := &h.robots
+	c.rules, c.expires = nil, time.Now().Add(robotsRetry)
 	if h.set.robots == nil {
 		return
 	}
@@ -94,7 +94,7 @@ func (h *Host) readRobots(ctx context.Context) {
 	switch {
 	case err != nil:
 		if ctx.Err() != nil {
-			c.until = time.Time{}
+			c.expires = time.Time{}
 		}
 		h.set.log.DebugContext(ctx, "failed to read robots.txt", "upstream", h.name, "err", err)
 		return
@@ -106,7 +106,7 @@ func (h *Host) readRobots(ctx context.Context) {
 	default:
 		return
 	}
-	c.until = time.Now().Add(robotsTTL)
+	c.expires = time.Now().Add(robotsTTL)
 }
 
 const (
@@ -137,8 +137,8 @@ var product = regexp.MustCompile(`^(\*$|[a-z_-]+)`)
 func ParseRobots(data []byte) Rules {
 	text := strings.TrimPrefix(string(data[:min(len(data), MaxRobots)]), "\ufeff")
 	groups := map[string]*Rules{"*": {}}
-	var open []*Rules // that the next rule belongs to
-	inNames := false  // the line before was a User-agent, too: they share what follows
+	var current []*Rules // that the next rule belongs to
+	inAgents := false    // the line before was a User-agent, too: they share what follows
 	for line := range strings.FieldsFuncSeq(text, func(c rune) bool { return c == '\r' || c == '\n' }) {
 		line, _, _ = strings.Cut(line, "#")
 		key, value, ok := strings.Cut(line, ":")
@@ -147,19 +147,19 @@ func ParseRobots(data []byte) Rules {
 			continue
 		}
 		if key != "user-agent" {
-			inNames = inNames && key != "allow" && key != "disallow" && key != "crawl-delay"
-			for _, group := range open {
+			inAgents = inAgents && key != "allow" && key != "disallow" && key != "crawl-delay"
+			for _, group := range current {
 				group.add(key, value)
 			}
 			continue
 		}
-		if !inNames {
-			open = nil
+		if !inAgents {
+			current = nil
 		}
-		inNames = true
+		inAgents = true
 		if name := product.FindString(strings.ToLower(value)); name == "*" || name == Agent {
 			groups[name] = cmp.Or(groups[name], &Rules{})
-			open = append(open, groups[name])
+			current = append(current, groups[name])
 		}
 	}
 	if ours := groups[Agent]; ours != nil {
@@ -176,7 +176,7 @@ func (r *Rules) add(key, value string) {
 		}
 	case value == "": // allows all, which is how it is anyway
 	case key == "allow", key == "disallow":
-		r.rules = append(r.rules, rule{key == "allow", normal(value)})
+		r.rules = append(r.rules, rule{key == "allow", normalize(value)})
 	}
 }
 
@@ -187,7 +187,7 @@ var (
 
 // normal spells a path or pattern in one way: no needless percent-encoding, and what is
 // not ASCII encoded.
-func normal(path string) string {
+func normalize(path string) string {
 	return encoded.ReplaceAllStringFunc(path, func(s string) string {
 		if s[0] != '%' {
 			return url.PathEscape(s)
@@ -202,7 +202,7 @@ func normal(path string) string {
 // Allow reports whether a path, which begins with a slash, may be visited: the longest
 // pattern that matches decides, Allow between equals.
 func (r *Rules) Allow(path string) bool {
-	path = normal(path)
+	path = normalize(path)
 	longest, allow := -1, true
 	for _, rule := range r.rules {
 		if n := len(rule.pattern); (n > longest || n == longest && rule.allow) && matches(rule.pattern, path) {

@@ -56,29 +56,29 @@ type Host struct {
 	name string
 	gate gate.Gate
 
-	crawl crawl
+	robots robotsState
 
-	used time.Time // guarded by the lock of set
+	lastUsed time.Time // guarded by the lock of set
 
-	mu       sync.Mutex
-	kind     Kind
-	limiter  *rate.Limiter // nil before the first request
-	empty    bool          // it begins without anything saved up
-	state    State
-	until    time.Time // not asked before; of a state other than OK
-	err      *cache.Error
-	fails    int  // how often in a row a hold or a failure followed another
-	probing  bool // a request is trying a host that is down
-	answered time.Time
-	failed   []string // requests since then that have failed, at most several
-	unmet    []string // those of them that got no connection, likewise
-	labelled bool     // it has metrics of its own
+	mu           sync.Mutex
+	kind         Kind
+	limiter      *rate.Limiter // nil before the first request
+	drainTokens  bool          // it begins without anything saved up
+	state        State
+	until        time.Time // not asked before; of a state other than OK
+	err          *cache.Error
+	fails        int  // how often in a row a hold or a failure followed another
+	probing      bool // a request is trying a host that is down
+	lastResponse time.Time
+	failed       []string // requests since then that have failed, at most several
+	unconnected  []string // those of them that got no connection, likewise
+	labelled     bool     // it has metrics of its own
 
-	requests uint64
-	rate     float64 // a second, as of last
-	last     time.Time
-	trouble  string // the latest
-	troubled time.Time
+	requests      uint64
+	rate          float64 // a second, as of last
+	lastRequest   time.Time
+	lastError     string // the latest
+	lastErrorTime time.Time
 }
 
 // Name returns the name, in lower case.
@@ -90,9 +90,9 @@ func (h *Host) share() float64 { return min(max(h.set.cfg.Share(), 0.001), 1) }
 // limit is how many requests this process may have at once.
 func (h *Host) limit() int {
 	h.mu.Lock()
-	_, atOnce := h.set.limits(h.kind)
+	_, concurrency := h.set.limits(h.kind)
 	h.mu.Unlock()
-	return max(int(float64(atOnce)*h.share()), 1)
+	return max(int(float64(concurrency)*h.share()), 1)
 }
 
 // Enter waits for one of the places for requests at once, unless the host is not to be asked before
@@ -101,19 +101,19 @@ func (h *Host) limit() int {
 // the host is held or down at all.
 func (h *Host) Enter(ctx context.Context, large bool, deadline time.Time) (leave func(), err error) {
 	select {
-	case <-h.set.shut:
+	case <-h.set.ready:
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
 	h.mu.Lock()
-	err = h.refuse(time.Now(), deadline, gate.IsAhead(ctx))
+	err = h.backoffError(time.Now(), deadline, gate.IsPrefetch(ctx))
 	h.mu.Unlock()
 	if err != nil {
 		return nil, err
 	}
 	leave, err = h.gate.Enter(ctx, large)
-	if errors.Is(err, gate.ErrNoSpare) {
-		return nil, h.noSpare()
+	if errors.Is(err, gate.ErrNoPrefetchSlots) {
+		return nil, h.prefetchLimitError()
 	}
 	if err != nil {
 		return nil, err
@@ -137,13 +137,13 @@ func (h *Host) Pass(ctx context.Context, deadline time.Time) error {
 
 func (h *Host) wait(ctx context.Context, deadline time.Time, paced bool) error {
 	for {
-		wait, err := h.turn(deadline, paced, gate.IsAhead(ctx))
+		wait, err := h.tryTurn(deadline, paced, gate.IsPrefetch(ctx))
 		if err != nil || wait <= 0 {
 			return err
 		}
-		waiting, end := gate.UntilWanted(ctx)
+		waiting, stop := gate.UntilClientWaits(ctx)
 		_ = work.Sleep(waiting, wait)
-		end()
+		stop()
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
@@ -152,51 +152,51 @@ func (h *Host) wait(ctx context.Context, deadline time.Time, paced bool) error {
 
 // turn returns how long to wait before the next look; 0: it is the caller's turn. ahead says
 // that no client waits for it.
-func (h *Host) turn(deadline time.Time, paced, ahead bool) (time.Duration, error) {
+func (h *Host) tryTurn(deadline time.Time, paced, prefetch bool) (time.Duration, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	now := time.Now()
-	if err := h.refuse(now, deadline, ahead); err != nil {
+	if err := h.backoffError(now, deadline, prefetch); err != nil {
 		return 0, err
 	}
 	if wait := h.until.Sub(now); h.state == Held && wait > 0 {
 		return wait, nil
 	}
 	if paced {
-		if wait, err := h.pace(now, deadline, ahead); wait > 0 || err != nil {
+		if wait, err := h.pace(now, deadline, prefetch); wait > 0 || err != nil {
 			return wait, err
 		}
 	}
 	h.probing = h.probing || paced && h.state == Down
 	h.requests++
-	h.rate = h.fading(now) + 1/rateWindow.Seconds()
-	h.last = now
+	h.rate = h.decayedRate(now) + 1/rateWindow.Seconds()
+	h.lastRequest = now
 	return 0, nil
 }
 
 // pace takes one request off the rate, or returns how long to wait for one. What is ahead
 // leaves clients half of what a second brings. The lock is held.
-func (h *Host) pace(now, deadline time.Time, ahead bool) (time.Duration, error) {
-	whole, _ := h.set.limits(h.kind)
-	perSecond := rate.Limit(whole * h.share())
+func (h *Host) pace(now, deadline time.Time, prefetch bool) (time.Duration, error) {
+	clusterRate, _ := h.set.limits(h.kind)
+	perSecond := rate.Limit(clusterRate * h.share())
 	burst := max(int(math.Ceil(float64(perSecond))), 1) // what a second brings
 	switch {
-	case h.limiter == nil || h.empty:
+	case h.limiter == nil || h.drainTokens:
 		h.limiter = rate.NewLimiter(perSecond, burst)
-		if h.empty {
+		if h.drainTokens {
 			h.limiter.AllowN(now, burst)
-			h.empty = false
+			h.drainTokens = false
 		}
 	case h.limiter.Limit() != perSecond:
 		h.limiter.SetLimitAt(now, perSecond)
 		h.limiter.SetBurstAt(now, burst)
 	}
 	need := 1.0
-	if ahead {
+	if prefetch {
 		need += float64(burst) / 2
 	}
 	if need > float64(burst) {
-		return 0, h.noSpare()
+		return 0, h.prefetchLimitError()
 	}
 	missing := need - h.limiter.TokensAt(now)
 	if missing <= 0 && h.limiter.AllowN(now, 1) {
@@ -206,31 +206,31 @@ func (h *Host) pace(now, deadline time.Time, ahead bool) (time.Duration, error) 
 	if now.Add(wait).After(deadline) {
 		return 0, &cache.Error{
 			Reason: cache.Busy, Source: h.name, RetryAfter: wait,
-			Text: fmt.Sprintf("the cluster's rate limit for this host is exceeded (%.3g requests per second)", whole),
+			Text: fmt.Sprintf("the cluster's rate limit for this host is exceeded (%.3g requests per second)", clusterRate),
 		}
 	}
 	return wait, nil
 }
 
 // noSpare is the error for what no client waits for where there is never room for it.
-func (h *Host) noSpare() error {
+func (h *Host) prefetchLimitError() error {
 	return &cache.Error{Reason: cache.Busy, Source: h.name, Text: "this node's share of the host's limits is too small for prefetching (--host-rate, --host-requests)"}
 }
 
 // refuse returns an error when the host is not to be asked before deadline, and for what is ahead
 // when it is held or down. The lock is held.
-func (h *Host) refuse(now, deadline time.Time, ahead bool) error {
+func (h *Host) backoffError(now, deadline time.Time, prefetch bool) error {
 	left := h.until.Sub(now)
 	switch {
-	case h.state == Held && (ahead || h.until.After(deadline)) && left > 0:
+	case h.state == Held && (prefetch || h.until.After(deadline)) && left > 0:
 		e := *h.err
 		e.RetryAfter, e.Err = left, ErrLeftAlone
 		return &e
-	case h.state == Down && (ahead || left > 0 || h.probing):
+	case h.state == Down && (prefetch || left > 0 || h.probing):
 		e := *h.err
-		e.RetryAfter, e.Err = max(left, firstDown), ErrLeftAlone
-		e.Text += fmt.Sprintf(" (last failed %s ago, not retried yet)", now.Sub(h.troubled).Round(time.Second))
-		if ahead {
+		e.RetryAfter, e.Err = max(left, minDownBackoff), ErrLeftAlone
+		e.Text += fmt.Sprintf(" (last failed %s ago, not retried yet)", now.Sub(h.lastErrorTime).Round(time.Second))
+		if prefetch {
 			e.Reason = cache.Busy
 		}
 		return &e
@@ -243,7 +243,7 @@ func (h *Host) refuse(now, deadline time.Time, ahead bool) error {
 func (h *Host) Patient() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.state != Down && len(h.failed) < several
+	return h.state != Down && len(h.failed) < failureThreshold
 }
 
 // IsDown reports whether it cannot be reached, as far as is known.
@@ -258,46 +258,46 @@ func (h *Host) Answered() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	now := time.Now()
-	h.answered, h.probing = now, false
+	h.lastResponse, h.probing = now, false
 	if h.state == Held && h.until.After(now) {
 		return // a request that was under way
 	}
-	h.recover(now)
+	h.markHealthy(now)
 }
 
 // recover ends what was wrong. The lock is held.
-func (h *Host) recover(now time.Time) {
-	h.fails, h.failed, h.unmet = 0, nil, nil
+func (h *Host) markHealthy(now time.Time) {
+	h.fails, h.failed, h.unconnected = 0, nil, nil
 	if h.state == OK {
 		return
 	}
-	h.set.log.Info("upstream host recovered", "upstream", h.name, "was", h.state.String(), "duration_ms", now.Sub(h.troubled).Milliseconds())
+	h.set.log.Info("upstream host recovered", "upstream", h.name, "was", h.state.String(), "duration_ms", now.Sub(h.lastErrorTime).Milliseconds())
 	h.state, h.until, h.err = OK, time.Time{}, nil
-	h.set.tell(h.name)
+	h.set.markChanged(h.name)
 }
 
 // Refused notes an answer that asks to be left alone: for d, or for how long told is
 // false. It returns the time that was made of that. text is what the host said.
-func (h *Host) Refused(d time.Duration, told bool, text string) time.Duration {
+func (h *Host) Refused(d time.Duration, hasDelay bool, text string) time.Duration {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	now := time.Now()
-	h.answered, h.probing, h.unmet = now, false, nil
-	h.note(now, text)
-	inForce := h.state == Held && h.until.After(now)
-	if !told {
-		d = work.Backoff{Min: firstHold, Max: longHold}.Ceiling(h.fails)
+	h.lastResponse, h.probing, h.unconnected = now, false, nil
+	h.recordError(now, text)
+	throttled := h.state == Held && h.until.After(now)
+	if !hasDelay {
+		d = work.Backoff{Min: minThrottleBackoff, Max: maxThrottleBackoff}.Ceiling(h.fails)
 	}
-	d = min(max(d, 0), longest)
-	if !inForce {
+	d = min(max(d, 0), maxRetryAfter)
+	if !throttled {
 		h.fails++
 	}
 	until := now.Add(d)
-	if inForce && !until.After(h.until) {
+	if throttled && !until.After(h.until) {
 		return d
 	}
-	h.become(Held, until, &cache.Error{Reason: cache.Busy, Source: h.name, Text: text})
-	h.set.tell(h.name)
+	h.backOff(Held, until, &cache.Error{Reason: cache.Busy, Source: h.name, Text: text})
+	h.set.markChanged(h.name)
 	return d
 }
 
@@ -305,38 +305,38 @@ func (h *Host) Refused(d time.Duration, told bool, text string) time.Duration {
 // began at that time. met tells that there was a connection: then the failure says something
 // of the request alone. The host is down when several different requests have got none, and
 // no other was answered meanwhile.
-func (h *Host) Failed(request string, began time.Time, met bool, err *cache.Error) {
+func (h *Host) Failed(request string, began time.Time, connected bool, err *cache.Error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	now := time.Now()
 	h.probing = false
-	h.note(now, err.Error())
-	if h.answered.After(began) || h.until.After(now) {
+	h.recordError(now, err.Error())
+	if h.lastResponse.After(began) || h.until.After(now) {
 		return // it answers others; or this is known
 	}
-	if met {
+	if connected {
 		if h.state == Down {
-			h.recover(now)
+			h.markHealthy(now)
 		}
-		h.failed, h.unmet = include(h.failed, request), nil
+		h.failed, h.unconnected = addFailure(h.failed, request), nil
 		return
 	}
-	h.failed, h.unmet = include(h.failed, request), include(h.unmet, request)
+	h.failed, h.unconnected = addFailure(h.failed, request), addFailure(h.unconnected, request)
 	switch {
 	case h.state == Down:
 		h.fails++
-	case len(h.unmet) < several:
+	case len(h.unconnected) < failureThreshold:
 		return
 	default:
 		h.fails = 0
 	}
-	h.become(Down, now.Add(work.Backoff{Min: firstDown, Max: longDown}.Ceiling(h.fails)), &cache.Error{Reason: err.Reason, Source: err.Source, Text: err.Text})
-	h.set.tell(h.name)
+	h.backOff(Down, now.Add(work.Backoff{Min: minDownBackoff, Max: maxDownBackoff}.Ceiling(h.fails)), &cache.Error{Reason: err.Reason, Source: err.Source, Text: err.Text})
+	h.set.markChanged(h.name)
 }
 
 // include adds a request to those that have failed.
-func include(failed []string, request string) []string {
-	if len(failed) == several || slices.Contains(failed, request) {
+func addFailure(failed []string, request string) []string {
+	if len(failed) == failureThreshold || slices.Contains(failed, request) {
 		return failed
 	}
 	return append(failed, request)
@@ -355,13 +355,13 @@ func (h *Host) Dropped() {
 }
 
 // become goes into a state. The lock is held.
-func (h *Host) become(state State, until time.Time, err *cache.Error) {
+func (h *Host) backOff(state State, until time.Time, err *cache.Error) {
 	if h.state != state {
 		h.set.log.Warn("backing off from upstream host", "upstream", h.name, "state", state.String(),
 			"duration_ms", time.Until(until).Milliseconds(), "err", err)
 	}
 	h.state, h.until, h.err = state, until, err
-	h.empty = h.empty || state == Held
+	h.drainTokens = h.drainTokens || state == Held
 }
 
 // learn takes over what another process knew at that time.
@@ -369,17 +369,17 @@ func (h *Host) learn(at time.Time, hold Hold) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	now := time.Now()
-	until := at.Add(min(hold.Left, longest))
+	until := at.Add(min(hold.Left, maxRetryAfter))
 	switch {
 	case hold.State == OK && h.state == Down:
 		h.until = now // by one request
 	case hold.Error == nil:
 	case hold.State == Held && until.After(now) && (h.state != Held || until.After(h.until)):
-		h.note(now, hold.Error.Text)
-		h.become(Held, until, &cache.Error{Reason: cache.Busy, Source: h.name, Text: hold.Error.Text})
-	case hold.State == Down && h.state == OK && now.Sub(h.answered) > recent && until.After(now):
-		h.note(now, hold.Error.Error())
-		h.become(Down, now.Add(min(until.Sub(now), hearsay)), hold.Error)
+		h.recordError(now, hold.Error.Text)
+		h.backOff(Held, until, &cache.Error{Reason: cache.Busy, Source: h.name, Text: hold.Error.Text})
+	case hold.State == Down && h.state == OK && now.Sub(h.lastResponse) > recentResponse && until.After(now):
+		h.recordError(now, hold.Error.Error())
+		h.backOff(Down, now.Add(min(until.Sub(now), peerDownTTL)), hold.Error)
 	}
 }
 
@@ -402,9 +402,9 @@ func (h *Host) isIdle() bool {
 }
 
 // note keeps what was wrong. The lock is held.
-func (h *Host) note(now time.Time, text string) { h.trouble, h.troubled = text, now }
+func (h *Host) recordError(now time.Time, text string) { h.lastError, h.lastErrorTime = text, now }
 
 // fading returns the rate now. The lock is held.
-func (h *Host) fading(now time.Time) float64 {
-	return h.rate * math.Exp(-now.Sub(h.last).Seconds()/rateWindow.Seconds())
+func (h *Host) decayedRate(now time.Time) float64 {
+	return h.rate * math.Exp(-now.Sub(h.lastRequest).Seconds()/rateWindow.Seconds())
 }

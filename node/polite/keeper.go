@@ -20,12 +20,12 @@ import (
 )
 
 const (
-	tellLimit  = 2 * time.Second // for one node
-	tellMost   = 64              // nodes that are told at the same time
-	askEvery   = 15 * time.Second
-	retryDelay = 5 * time.Second // after a failed exchange
-	maxHolds   = 1024            // in a message
-	maxName    = 255             // bytes of a host's name
+	exchangeTimeout = 2 * time.Second // for one node
+	maxExchanges    = 64              // nodes that are told at the same time
+	syncInterval    = 15 * time.Second
+	retryDelay      = 5 * time.Second // after a failed exchange
+	maxHolds        = 1024            // in a message
+	maxName         = 255             // bytes of a host's name
 )
 
 // Nodes is the way to the other nodes; *conns.Set is one.
@@ -66,7 +66,7 @@ func NewKeeper(cfg KeeperConfig) *Keeper {
 		peers: peersync.Cluster{Self: cfg.Self, Region: cfg.Region, View: cfg.View, Changed: cfg.Changed, Nodes: cfg.Nodes, Seeded: cfg.Seeded},
 	}
 	if cfg.Seeded {
-		cfg.Hosts.shut = k.ready.Opened()
+		cfg.Hosts.ready = k.ready.Opened()
 	}
 	return k
 }
@@ -74,11 +74,11 @@ func NewKeeper(cfg KeeperConfig) *Keeper {
 // Run shares host states with the other nodes until ctx is done.
 func (k *Keeper) Run(ctx context.Context) error {
 	var running errgroup.Group
-	running.SetLimit(1 + tellMost)
+	running.SetLimit(1 + maxExchanges)
 	running.Go(func() error {
 		k.peers.Run(ctx, peersync.Loop{
 			Exchange: func(ctx context.Context, m ring.Member) error { return k.exchange(ctx, m, nil) },
-			Retry:    retryDelay, Sample: askEvery, Parallel: tellMost, Ready: k.ready,
+			Retry:    retryDelay, Sample: syncInterval, Parallel: maxExchanges, Ready: k.ready,
 		})
 		return nil
 	})
@@ -87,48 +87,48 @@ func (k *Keeper) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return running.Wait()
 		case <-k.cfg.Hosts.wake:
-			k.tell(ctx, &running)
+			k.broadcast(ctx, &running)
 		}
 	}
 }
 
 // tell sends what is new to the nodes that it concerns.
-func (k *Keeper) tell(ctx context.Context, running *errgroup.Group) {
-	news := k.cfg.Hosts.takeNews()
-	if len(news) == 0 {
+func (k *Keeper) broadcast(ctx context.Context, running *errgroup.Group) {
+	changes := k.cfg.Hosts.takeChanges()
+	if len(changes) == 0 {
 		return
 	}
-	var ofRegion, ofAll []*ringmodv1.HostHold
-	for _, hold := range news {
+	var regional, global []*ringmodv1.HostHold
+	for _, hold := range changes {
 		p := encode(hold)
-		ofRegion = append(ofRegion, p)
+		regional = append(regional, p)
 		if hold.State == Held {
-			ofAll = append(ofAll, p)
+			global = append(global, p)
 		}
 	}
 	for _, m := range k.peers.Usable() {
-		say := ofAll
+		holds := global
 		if m.Region == k.cfg.Region {
-			say = ofRegion
+			holds = regional
 		}
-		if len(say) > 0 {
+		if len(holds) > 0 {
 			running.Go(func() error {
-				_ = k.exchange(ctx, m, say[:min(len(say), maxHolds)]) // a later exchange makes up for a failure
+				_ = k.exchange(ctx, m, holds[:min(len(holds), maxHolds)]) // a later exchange makes up for a failure
 				return nil
 			})
 		}
 	}
 }
 
-func (k *Keeper) exchange(ctx context.Context, m ring.Member, say []*ringmodv1.HostHold) error {
-	ctx, cancel := context.WithTimeout(ctx, tellLimit)
+func (k *Keeper) exchange(ctx context.Context, m ring.Member, holds []*ringmodv1.HostHold) error {
+	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
 	defer cancel()
 	conn, err := k.cfg.Nodes.Conn(m.ID)
 	if err != nil {
 		return err
 	}
 	before := time.Now() // counted from here a hold never grows by being passed on
-	resp, err := ringmodv1.NewPeerServiceClient(conn).Hosts(ctx, &ringmodv1.HostsRequest{Holds: say})
+	resp, err := ringmodv1.NewPeerServiceClient(conn).Hosts(ctx, &ringmodv1.HostsRequest{Holds: holds})
 	if err != nil {
 		k.log.DebugContext(ctx, "failed to exchange upstream host states with peer", "peer", m.ID, "err", err)
 		return err
@@ -170,13 +170,13 @@ func decode(all []*ringmodv1.HostHold, sameRegion bool) []Hold {
 	var holds []Hold
 	for _, p := range all[:min(len(all), maxHolds)] {
 		hold := Hold{Host: p.GetHost(), Left: max(p.GetLeft().AsDuration(), 0)}
-		for state, is := range states {
-			if is == p.GetState() {
+		for state, wireState := range states {
+			if wireState == p.GetState() {
 				hold.State = state
 			}
 		}
 		if hold.State != OK {
-			hold.Error = failure(hold, p.GetError())
+			hold.Error = holdError(hold, p.GetError())
 		}
 		isName := hold.Host != "" && len(hold.Host) <= maxName && !strings.ContainsAny(hold.Host, "/ \n\t")
 		if isName && (sameRegion || hold.State == Held) {
@@ -188,7 +188,7 @@ func decode(all []*ringmodv1.HostHold, sameRegion bool) []Hold {
 
 // failure returns the error for requests to such a host: never that something does not exist,
 // whatever another node says.
-func failure(hold Hold, detail *ringmodv1.ErrorDetail) *cache.Error {
+func holdError(hold Hold, detail *ringmodv1.ErrorDetail) *cache.Error {
 	e := &cache.Error{Reason: cache.Broken, Source: hold.Host, Text: wire.Line(detail.GetText())}
 	switch {
 	case hold.State == Held:
@@ -218,13 +218,13 @@ func Share(view *ring.View, self string) float64 {
 			fetches[m.Region] = true
 		}
 	}
-	ofRegion := 1 / float64(len(weights))
+	regionShare := 1 / float64(len(weights))
 	if remote := len(weights) - len(fetches); remote > 0 && len(fetches) > 0 {
-		if ofRegion = (1 - remoteShare) / float64(len(fetches)); !fetches[own.Region] {
-			ofRegion = remoteShare / float64(remote)
+		if regionShare = (1 - remoteShare) / float64(len(fetches)); !fetches[own.Region] {
+			regionShare = remoteShare / float64(remote)
 		}
 	}
-	return ofRegion * float64(own.Weight) / float64(weights[own.Region])
+	return regionShare * float64(own.Weight) / float64(weights[own.Region])
 }
 
 // ShareOfGateway is what a gateway, which asks upstream when it reaches no node, takes: as a node

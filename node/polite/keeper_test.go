@@ -19,29 +19,29 @@ import (
 )
 
 // village is a cluster in memory: each message takes 10 ms.
-type village struct {
+type testCluster struct {
 	t    *testing.T
 	view *ring.View
 
-	mu      sync.Mutex
-	nodes   map[string]*villager
-	changed chan struct{}
-	cut     map[string]bool // unreachable
+	mu       sync.Mutex
+	nodes    map[string]*testNode
+	changed  chan struct{}
+	isolated map[string]bool // unreachable
 }
 
-type villager struct {
+type testNode struct {
 	hosts  *Hosts
 	keeper *Keeper
 }
 
 // newVillage starts nodes a1, a2, a3 in region a and b1 in region b.
-func newVillage(t *testing.T) *village {
+func newTestCluster(t *testing.T) *testCluster {
 	t.Helper()
 	var members []ring.Member
 	for _, id := range []string{"a1", "a2", "a3", "b1"} {
 		members = append(members, ringtest.Node(id, id[:1]))
 	}
-	v := &village{t: t, view: ringtest.View(t, members...), nodes: map[string]*villager{}, changed: make(chan struct{}), cut: map[string]bool{}}
+	v := &testCluster{t: t, view: ringtest.View(t, members...), nodes: map[string]*testNode{}, changed: make(chan struct{}), isolated: map[string]bool{}}
 	ctx, cancel := context.WithCancel(t.Context())
 	var group sync.WaitGroup
 	t.Cleanup(func() {
@@ -51,38 +51,38 @@ func newVillage(t *testing.T) *village {
 	for _, m := range v.view.Members() {
 		hosts := New(Config{})
 		k := NewKeeper(KeeperConfig{
-			Self: m.ID, Region: m.Region, Hosts: hosts, View: func() *ring.View { return v.view }, Changed: v.wait, Nodes: villageOf{v, m.ID},
+			Self: m.ID, Region: m.Region, Hosts: hosts, View: func() *ring.View { return v.view }, Changed: v.wait, Nodes: testNodes{v, m.ID},
 		})
-		v.nodes[m.ID] = &villager{hosts, k}
+		v.nodes[m.ID] = &testNode{hosts, k}
 		group.Go(func() { _ = k.Run(ctx) })
 	}
 	time.Sleep(time.Second)
 	return v
 }
 
-func (v *village) wait() <-chan struct{} {
+func (v *testCluster) wait() <-chan struct{} {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.changed
 }
 
 // setCut cuts a node off or brings it back.
-func (v *village) setCut(id string, cut bool) {
+func (v *testCluster) setIsolated(id string, isolated bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.cut[id] = cut
+	v.isolated[id] = isolated
 	close(v.changed)
 	v.changed = make(chan struct{})
 }
 
-func (v *village) isCut(id string) bool {
+func (v *testCluster) isIsolated(id string) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return v.cut[id]
+	return v.isolated[id]
 }
 
 // states tells how each node thinks that host x does.
-func (v *village) states() string {
+func (v *testCluster) states() string {
 	text := ""
 	for _, m := range v.view.Members() {
 		h := v.nodes[m.ID].hosts.Host("x", Proxy).current()
@@ -92,22 +92,22 @@ func (v *village) states() string {
 }
 
 // villageOf is the village as one of its nodes reaches it.
-type villageOf struct {
-	*village
+type testNodes struct {
+	*testCluster
 
 	self string
 }
 
-func (v villageOf) Usable(id string) bool { return !v.isCut(id) && !v.isCut(v.self) }
+func (v testNodes) Usable(id string) bool { return !v.isIsolated(id) && !v.isIsolated(v.self) }
 
-func (v villageOf) Conn(id string) (grpc.ClientConnInterface, error) { return road{v, id}, nil }
+func (v testNodes) Conn(id string) (grpc.ClientConnInterface, error) { return testConn{v, id}, nil }
 
-type road struct {
-	from villageOf
+type testConn struct {
+	from testNodes
 	to   string
 }
 
-func (r road) Invoke(ctx context.Context, method string, args, reply any, _ ...grpc.CallOption) error {
+func (r testConn) Invoke(ctx context.Context, method string, args, reply any, _ ...grpc.CallOption) error {
 	time.Sleep(10 * time.Millisecond)
 	if method != ringmodv1.PeerService_Hosts_FullMethodName || !r.from.Usable(r.to) {
 		return errors.New("no such way")
@@ -119,22 +119,22 @@ func (r road) Invoke(ctx context.Context, method string, args, reply any, _ ...g
 	return err
 }
 
-func (r road) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.CallOption) (grpc.ClientStream, error) {
+func (r testConn) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.CallOption) (grpc.ClientStream, error) {
 	return nil, errors.New("there are no streams here")
 }
 
-func TestAllNodesLeaveAHostAlone(t *testing.T) {
+func TestThrottlingSpreadsToAllNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		v := newVillage(t)
-		v.setCut("a3", true)
+		v := newTestCluster(t)
+		v.setIsolated("a3", true)
 		v.nodes["a1"].hosts.Host("x", Proxy).Refused(time.Minute, true, "429")
 		time.Sleep(20 * time.Millisecond)
 		if got, want := v.states(), "a1 held 1m0s; a2 held 1m0s; a3 ok 0s; b1 held 1m0s; "; got != want {
 			t.Errorf("20 ms later: %s, want %s", got, want)
 		}
-		v.setCut("a3", false)
-		time.Sleep(askEvery + time.Second)
+		v.setIsolated("a3", false)
+		time.Sleep(syncInterval + time.Second)
 		if got, want := v.states(), "a1 held 44s; a2 held 44s; a3 held 44s; b1 held 44s; "; got != want {
 			t.Errorf("16 s later, a3 being back: %s, want %s", got, want)
 		}
@@ -145,13 +145,13 @@ func TestAllNodesLeaveAHostAlone(t *testing.T) {
 	})
 }
 
-func TestARegionKnowsWhoIsDown(t *testing.T) {
+func TestDownStateSpreadsOnlyWithinTheRegion(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		v := newVillage(t)
+		v := newTestCluster(t)
 		v.nodes["a3"].hosts.Host("x", Proxy).Answered()
 		x := v.nodes["a1"].hosts.Host("x", Proxy)
-		fell(x, &cache.Error{Reason: cache.Slow, Source: "x", Text: "no answer"})
+		markDown(x, &cache.Error{Reason: cache.Slow, Source: "x", Text: "no answer"})
 		time.Sleep(20 * time.Millisecond)
 		if got, want := v.states(), "a1 down 1s; a2 down 1s; a3 ok 0s; b1 ok 0s; "; got != want {
 			t.Errorf("got %s, want %s", got, want)
@@ -166,7 +166,7 @@ func TestARegionKnowsWhoIsDown(t *testing.T) {
 }
 
 // TestNobodyInventsAbsence has a node say that a host is down as what does not exist is.
-func TestNobodyInventsAbsence(t *testing.T) {
+func TestPeerReportNeverBecomesANotFoundError(t *testing.T) {
 	t.Parallel()
 	for _, state := range []ringmodv1.HostState{ringmodv1.HostState_HOST_STATE_DOWN, ringmodv1.HostState_HOST_STATE_HELD} {
 		holds := decode([]*ringmodv1.HostHold{
@@ -180,6 +180,6 @@ func TestNobodyInventsAbsence(t *testing.T) {
 		}
 	}
 	if got := decode([]*ringmodv1.HostHold{{Host: "x", State: ringmodv1.HostState_HOST_STATE_DOWN}}, false); len(got) > 0 {
-		t.Errorf("another region's %+v was taken over", got)
+		t.Errorf("accepted %+v from another region", got)
 	}
 }

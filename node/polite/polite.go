@@ -55,21 +55,21 @@ const (
 	DefaultAtOnce = 48
 
 	// A host of repositories works harder: each request is a go command with all that git asks.
-	repositoryRate   = 20
-	repositoryAtOnce = 16
+	repositoryRate        = 20
+	repositoryConcurrency = 16
 )
 
 const (
-	several    = 3 // different requests that fail before that says something of their host
-	firstDown  = time.Second
-	longDown   = 30 * time.Second
-	firstHold  = 10 * time.Second // after a 429 without a time
-	longHold   = 10 * time.Minute
-	longest    = time.Hour // of a hold, whatever a host says
-	hearsay    = 5 * time.Second
-	recent     = 10 * time.Second // in which an answer outweighs what a neighbour says
-	maxHosts   = 4096
-	rateWindow = 10 * time.Second // that a Report's rate is of
+	failureThreshold   = 3 // different requests that fail before that says something of their host
+	minDownBackoff     = time.Second
+	maxDownBackoff     = 30 * time.Second
+	minThrottleBackoff = 10 * time.Second // after a 429 without a time
+	maxThrottleBackoff = 10 * time.Minute
+	maxRetryAfter      = time.Hour // of a hold, whatever a host says
+	peerDownTTL        = 5 * time.Second
+	recentResponse     = 10 * time.Second // in which an answer outweighs what a neighbour says
+	maxHosts           = 4096
+	rateWindow         = 10 * time.Second // that a Report's rate is of
 )
 
 // Kind is what a host is asked for.
@@ -96,15 +96,15 @@ type Hosts struct {
 	log    *slog.Logger
 	wake   work.Signal // there is news
 	robots GetRobots
-	shut   <-chan struct{} // closed when hosts may be asked
+	ready  <-chan struct{} // closed when hosts may be asked
 
 	labels atomic.Int32 // how many Hosts of repositories wanted one
 
 	mu    sync.Mutex // taken before the lock of a Host
 	hosts map[string]*Host
 
-	telling sync.Mutex      // taken after all others
-	news    map[string]bool // hosts whose state others are to be told
+	changedMu sync.Mutex      // taken after all others
+	changed   map[string]bool // hosts whose state others are to be told
 }
 
 // New returns Hosts that know of none.
@@ -122,8 +122,8 @@ func New(cfg Config) *Hosts {
 	ready := make(chan struct{})
 	close(ready)
 	s := &Hosts{
-		cfg: cfg, log: cfg.Logger, wake: work.NewSignal(), shut: ready,
-		hosts: make(map[string]*Host), news: make(map[string]bool),
+		cfg: cfg, log: cfg.Logger, wake: work.NewSignal(), ready: ready,
+		hosts: make(map[string]*Host), changed: make(map[string]bool),
 	}
 	return s
 }
@@ -135,8 +135,8 @@ func (s *Hosts) Host(name string, kind Kind) *Host {
 	defer s.mu.Unlock()
 	h := s.hosts[name]
 	if h == nil {
-		s.makeRoom()
-		h = &Host{set: s, name: name, kind: kind, crawl: crawl{turn: make(chan struct{}, 1)}}
+		s.evict()
+		h = &Host{set: s, name: name, kind: kind, robots: robotsState{lock: make(chan struct{}, 1)}}
 		h.gate.Limit = h.limit
 		s.hosts[name] = h
 	}
@@ -145,26 +145,26 @@ func (s *Hosts) Host(name string, kind Kind) *Host {
 		h.kind = Proxy
 		h.mu.Unlock()
 	}
-	h.used = time.Now()
+	h.lastUsed = time.Now()
 	return h
 }
 
 // limits returns how many requests a host gets from the whole cluster, a second and at once.
-func (s *Hosts) limits(kind Kind) (rate float64, atOnce int) {
+func (s *Hosts) limits(kind Kind) (rate float64, concurrency int) {
 	if kind == Repository {
-		return min(s.cfg.Rate, repositoryRate), min(s.cfg.AtOnce, repositoryAtOnce)
+		return min(s.cfg.Rate, repositoryRate), min(s.cfg.AtOnce, repositoryConcurrency)
 	}
 	return s.cfg.Rate, s.cfg.AtOnce
 }
 
 // makeRoom forgets a quarter of the hosts, unused for the longest time, where there are too many.
 // The lock is held.
-func (s *Hosts) makeRoom() {
+func (s *Hosts) evict() {
 	if len(s.hosts) < maxHosts {
 		return
 	}
 	idle := slices.DeleteFunc(slices.Collect(maps.Values(s.hosts)), func(h *Host) bool { return !h.isIdle() })
-	slices.SortFunc(idle, func(a, b *Host) int { return a.used.Compare(b.used) })
+	slices.SortFunc(idle, func(a, b *Host) int { return a.lastUsed.Compare(b.lastUsed) })
 	for _, h := range idle[:min(len(idle), maxHosts/4)] {
 		delete(s.hosts, h.name)
 	}
@@ -178,21 +178,21 @@ func (s *Hosts) all() []*Host {
 }
 
 // tell notes that the others should hear of a host.
-func (s *Hosts) tell(name string) {
-	s.telling.Lock()
-	s.news[name] = true
-	s.telling.Unlock()
+func (s *Hosts) markChanged(name string) {
+	s.changedMu.Lock()
+	s.changed[name] = true
+	s.changedMu.Unlock()
 	s.wake.Notify()
 }
 
 // takeNews returns what others should hear, once.
-func (s *Hosts) takeNews() (holds []Hold) {
-	s.telling.Lock()
-	news := s.news
-	s.news = make(map[string]bool)
-	s.telling.Unlock()
+func (s *Hosts) takeChanges() (holds []Hold) {
+	s.changedMu.Lock()
+	changed := s.changed
+	s.changed = make(map[string]bool)
+	s.changedMu.Unlock()
 	for _, h := range s.all() {
-		if news[h.name] {
+		if changed[h.name] {
 			holds = append(holds, h.current())
 		}
 	}

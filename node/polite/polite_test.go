@@ -25,7 +25,7 @@ func wantTurn(t *testing.T, h *Host) {
 	t.Helper()
 	start := time.Now()
 	if err := h.Turn(t.Context(), soon()); err != nil || time.Since(start) > 0 {
-		t.Fatalf("got a turn after %v, %v, want one at once", time.Since(start), err)
+		t.Fatalf("Turn returned after %v with %v, want immediate success", time.Since(start), err)
 	}
 }
 
@@ -36,11 +36,11 @@ func wantRefusal(t *testing.T, h *Host, reason cache.Reason, text string, left t
 	err := h.Turn(t.Context(), soon())
 	e, ok := errors.AsType[*cache.Error](err)
 	if !ok || e.Reason != reason || e.Source != h.Name() || !strings.Contains(e.Text, text) || e.RetryAfter != left || time.Since(start) > 0 {
-		t.Fatalf("got %#v after %v, want at once %v with %q, again in %v", err, time.Since(start), reason, text, left)
+		t.Fatalf("got %#v after %v, want an immediate %v with %q and RetryAfter %v", err, time.Since(start), reason, text, left)
 	}
 }
 
-func TestHeldHostIsLeftAlone(t *testing.T) {
+func TestThrottledHostGetsNoRequestsAndThenNoBurst(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := New(Config{Rate: 10}).Host("Proxy.test", Proxy)
@@ -48,12 +48,12 @@ func TestHeldHostIsLeftAlone(t *testing.T) {
 			wantTurn(t, h)
 		}
 		if got := h.Refused(30*time.Second, true, "429 Too Many Requests"); got != 30*time.Second {
-			t.Errorf("held for %v, want 30s", got)
+			t.Errorf("throttled for %v, want 30s", got)
 		}
 		h.Answered() // a request that was under way
 		wantRefusal(t, h, cache.Busy, "429 Too Many Requests", 30*time.Second)
 		if _, err := h.Enter(t.Context(), false, soon()); cache.ReasonOf(err) != cache.Busy {
-			t.Errorf("entered a host that is held: %v", err)
+			t.Errorf("Enter on a throttled host returned %v", err)
 		}
 		time.Sleep(25 * time.Second)
 		start := time.Now()
@@ -73,21 +73,21 @@ func TestHeldHostIsLeftAlone(t *testing.T) {
 	})
 }
 
-func TestShorterHoldDoesNotEndALongerOne(t *testing.T) {
+func TestShorterRetryAfterDoesNotShortenThrottling(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := New(Config{}).Host("a", Proxy)
 		h.Refused(time.Minute, true, "long")
 		h.Refused(time.Second, true, "short")
 		wantRefusal(t, h, cache.Busy, "long", time.Minute)
-		if got := h.Refused(48*time.Hour, true, "longer"); got != longest {
-			t.Errorf("believed %v, want %v", got, longest)
+		if got := h.Refused(48*time.Hour, true, "longer"); got != maxRetryAfter {
+			t.Errorf("throttled for %v, want %v", got, maxRetryAfter)
 		}
 	})
 }
 
 // TestTooManyWithoutATime has a host say 429 and not for how long, again and again.
-func TestTooManyWithoutATime(t *testing.T) {
+func TestThrottlingWithoutRetryAfterBacksOffExponentially(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := New(Config{}).Host("a", Proxy)
@@ -97,45 +97,45 @@ func TestTooManyWithoutATime(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got := h.Refused(0, false, "429"); got != want {
-				t.Errorf("held for %v, want %v", got, want)
+				t.Errorf("throttled for %v, want %v", got, want)
 			}
 			h.Refused(0, false, "429") // of a request beside it
-			time.Sleep(2 * longHold)
+			time.Sleep(2 * maxThrottleBackoff)
 		}
 		h.Answered()
 		if got := h.Refused(0, false, "429"); got != 10*time.Second {
-			t.Errorf("after an answer held for %v, want 10s", got)
+			t.Errorf("after a success, throttled for %v, want 10s", got)
 		}
 	})
 }
 
 // fell has several requests find no connection to h.
-func fell(h *Host, err *cache.Error) {
+func markDown(h *Host, err *cache.Error) {
 	for _, request := range []string{"a", "b", "c"} {
 		h.Failed(request, time.Now(), false, err)
 	}
 }
 
 // One bad answer is not taken for a bad host.
-func TestHostIsDownWhenSeveralRequestsGotNoConnection(t *testing.T) {
+func TestHostIsDownAfterThreeDifferentRequestsFailToConnect(t *testing.T) {
 	t.Parallel()
-	gone := &cache.Error{Reason: cache.Broken, Source: "a", Text: "connection refused"}
-	fail := func(request string, met bool) func(*Host) {
-		return func(h *Host) { h.Failed(request, time.Now(), met, gone) }
+	connErr := &cache.Error{Reason: cache.Broken, Source: "a", Text: "connection refused"}
+	fail := func(request string, connected bool) func(*Host) {
+		return func(h *Host) { h.Failed(request, time.Now(), connected, connErr) }
 	}
 	for name, test := range map[string]struct {
 		steps []func(*Host)
 		want  State
 	}{
-		"one request, often":              {[]func(*Host){fail("a", false), fail("a", false), fail("a", false), fail("a", false)}, OK},
-		"two requests":                    {[]func(*Host){fail("a", false), fail("b", false), fail("a", false)}, OK},
-		"three requests":                  {[]func(*Host){fail("a", false), fail("b", false), fail("c", false)}, Down},
-		"three with an answer between":    {[]func(*Host){fail("a", false), fail("b", false), (*Host).Answered, fail("c", false)}, OK},
-		"three that had a connection":     {[]func(*Host){fail("a", true), fail("b", true), fail("c", true), fail("d", true)}, OK},
-		"one of three had a connection":   {[]func(*Host){fail("a", false), fail("b", false), fail("c", true), fail("d", false)}, OK},
-		"down, and a connection since":    {[]func(*Host){fail("a", false), fail("b", false), fail("c", false), pause, fail("d", true)}, OK},
-		"down, and no connection since":   {[]func(*Host){fail("a", false), fail("b", false), fail("c", false), pause, fail("a", false)}, Down},
-		"three without a name of its own": {[]func(*Host){unnamed, pause, unnamed, pause, unnamed}, Down},
+		"one request, often":               {[]func(*Host){fail("a", false), fail("a", false), fail("a", false), fail("a", false)}, OK},
+		"two requests":                     {[]func(*Host){fail("a", false), fail("b", false), fail("a", false)}, OK},
+		"three requests":                   {[]func(*Host){fail("a", false), fail("b", false), fail("c", false)}, Down},
+		"three with a response in between": {[]func(*Host){fail("a", false), fail("b", false), (*Host).Answered, fail("c", false)}, OK},
+		"three that had a connection":      {[]func(*Host){fail("a", true), fail("b", true), fail("c", true), fail("d", true)}, OK},
+		"one of three had a connection":    {[]func(*Host){fail("a", false), fail("b", false), fail("c", true), fail("d", false)}, OK},
+		"down, and a connection since":     {[]func(*Host){fail("a", false), fail("b", false), fail("c", false), pause, fail("d", true)}, OK},
+		"down, and no connection since":    {[]func(*Host){fail("a", false), fail("b", false), fail("c", false), pause, fail("a", false)}, Down},
+		"three unnamed requests":           {[]func(*Host){unnamed, pause, unnamed, pause, unnamed}, Down},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			h := New(Config{}).Host("a", Proxy)
@@ -153,7 +153,7 @@ func pause(*Host)     { time.Sleep(time.Minute) }
 func unnamed(h *Host) { h.Unreachable(time.Now(), &cache.Error{Reason: cache.Broken}) }
 
 // A request that a proxy has led to its object store went by the rate of the proxy.
-func TestPassingIsNotPaced(t *testing.T) {
+func TestPassIgnoresTheRateLimitButRespectsBackoff(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := New(Config{Rate: 1}).Host("store", Repository)
@@ -162,43 +162,43 @@ func TestPassingIsNotPaced(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		fell(h, &cache.Error{Reason: cache.Broken, Source: "store", Text: "connection refused"})
+		markDown(h, &cache.Error{Reason: cache.Broken, Source: "store", Text: "connection refused"})
 		if err := h.Pass(t.Context(), soon()); cache.ReasonOf(err) != cache.Broken {
-			t.Errorf("a store that is down is asked: %v", err)
+			t.Errorf("Pass on a host that is down returned %v", err)
 		}
-		time.Sleep(firstDown)
+		time.Sleep(minDownBackoff)
 		for range 3 { // as none of them need tell how it went
 			if err := h.Pass(t.Context(), soon()); err != nil {
 				t.Error(err)
 			}
 		}
 		if h.Refused(time.Minute, true, "503 Slow Down"); cache.ReasonOf(h.Pass(t.Context(), soon())) != cache.Busy {
-			t.Error("a store that is held is asked")
+			t.Error("Pass on a throttled host did not return Busy")
 		}
 	})
 }
 
-func TestHostThatIsDownIsTriedByOne(t *testing.T) {
+func TestDownHostIsProbedByOneRequestAtATime(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := New(Config{}).Host("a", Proxy)
-		gone := &cache.Error{Reason: cache.Broken, Source: "a", Text: "connection refused"}
+		connErr := &cache.Error{Reason: cache.Broken, Source: "a", Text: "connection refused"}
 		wantTurn(t, h)
-		fell(h, gone)
-		h.Failed("d", time.Now(), false, gone) // of a request beside them
+		markDown(h, connErr)
+		h.Failed("d", time.Now(), false, connErr) // of a request beside them
 		for _, seconds := range []int{1, 2, 4, 8, 16, 30, 30} {
 			left := time.Duration(seconds) * time.Second
 			wantRefusal(t, h, cache.Broken, "connection refused", left)
 			time.Sleep(left)
 			wantTurn(t, h)
 			if h.Patient() {
-				t.Error("trying a host that is down is repeated")
+				t.Error("requests to a host that is down are retried")
 			}
-			wantRefusal(t, h, cache.Broken, "connection refused", firstDown) // while that one tries
+			wantRefusal(t, h, cache.Broken, "connection refused", minDownBackoff) // while that one tries
 			time.Sleep(3 * time.Second)
-			h.Failed("a", time.Now().Add(-3*time.Second), false, gone)
+			h.Failed("a", time.Now().Add(-3*time.Second), false, connErr)
 		}
-		time.Sleep(longDown)
+		time.Sleep(maxDownBackoff)
 		wantTurn(t, h)
 		h.Dropped() // its client has left: the next one tries
 		wantTurn(t, h)
@@ -208,7 +208,7 @@ func TestHostThatIsDownIsTriedByOne(t *testing.T) {
 	})
 }
 
-func TestSlowFileIsNoHostThatIsDown(t *testing.T) {
+func TestFailuresDoNotMarkAHostDownIfItRespondedMeanwhile(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := New(Config{}).Host("a", Proxy)
@@ -226,7 +226,7 @@ func TestSlowFileIsNoHostThatIsDown(t *testing.T) {
 }
 
 // TestRate has more asked than is allowed, of a cluster and of one of its nodes.
-func TestRate(t *testing.T) {
+func TestRateIsLimitedByHostKindAndShare(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		kind  Kind
@@ -256,59 +256,59 @@ func TestRate(t *testing.T) {
 	}
 }
 
-func TestRequestsAtOnce(t *testing.T) {
+func TestConcurrencyIsLimitedByShareAndRequestSize(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var share atomic.Int32 // one of so many
-		share.Store(2)
-		h := New(Config{AtOnce: 16, Share: func() float64 { return 1 / float64(share.Load()) }}).Host("a", Proxy)
+		var shareDivisor atomic.Int32 // one of so many
+		shareDivisor.Store(2)
+		h := New(Config{AtOnce: 16, Share: func() float64 { return 1 / float64(shareDivisor.Load()) }}).Host("a", Proxy)
 		var mu sync.Mutex
-		in := map[bool]int{}
+		active := map[bool]int{}
 		enter := func(large bool) {
 			leave, err := h.Enter(t.Context(), large, soon())
 			if err != nil {
 				return
 			}
 			mu.Lock()
-			in[large]++
+			active[large]++
 			mu.Unlock()
 			defer leave()
 			time.Sleep(time.Second)
 			mu.Lock()
-			in[large]--
+			active[large]--
 			mu.Unlock()
 		}
 		for range 20 {
 			go enter(true)
 		}
-		now := func() (large, small int) {
+		count := func() (large, small int) {
 			synctest.Wait()
 			mu.Lock()
 			defer mu.Unlock()
-			return in[true], in[false]
+			return active[true], active[false]
 		}
-		if got, _ := now(); got != 6 {
-			t.Errorf("%d large ones at once, want 6 of 8 places", got)
+		if got, _ := count(); got != 6 {
+			t.Errorf("%d concurrent large requests, want 6 of 8 slots", got)
 		}
 		for range 20 {
 			go enter(false)
 		}
-		if _, got := now(); got != 2 {
-			t.Errorf("%d small ones beside 6 large ones, want 2", got)
+		if _, got := count(); got != 2 {
+			t.Errorf("%d small requests alongside 6 large ones, want 2", got)
 		}
-		share.Store(4)
+		shareDivisor.Store(4)
 		time.Sleep(1500 * time.Millisecond)
-		if large, small := now(); large+small != 4 {
-			t.Errorf("%d at once after the share was halved, want 4", large+small)
+		if large, small := count(); large+small != 4 {
+			t.Errorf("%d concurrent requests after the share was halved, want 4", large+small)
 		}
 		time.Sleep(time.Minute)
 		if !h.gate.Idle() {
-			t.Error("places are not given back")
+			t.Error("slots were not released")
 		}
 	})
 }
 
-func TestWaitingForAPlaceEnds(t *testing.T) {
+func TestWaitingForASlotEndsWithTheContext(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		h := New(Config{AtOnce: 1}).Host("a", Proxy)
@@ -324,37 +324,37 @@ func TestWaitingForAPlaceEnds(t *testing.T) {
 		leave()
 		leave()
 		if !h.gate.Idle() {
-			t.Error("a request that was given up holds a place")
+			t.Error("a canceled request still holds a slot")
 		}
 	})
 }
 
-func TestWhatOthersSay(t *testing.T) {
+func TestPeerReportsAreMergedWithTheLocalState(t *testing.T) {
 	t.Parallel()
-	held := Hold{Host: "a", State: Held, Left: time.Minute, Error: &cache.Error{Reason: cache.Busy, Source: "a", Text: "429"}}
+	throttled := Hold{Host: "a", State: Held, Left: time.Minute, Error: &cache.Error{Reason: cache.Busy, Source: "a", Text: "429"}}
 	down := Hold{Host: "a", State: Down, Left: time.Minute, Error: &cache.Error{Reason: cache.Broken, Source: "a", Text: "refused"}}
 	for name, test := range map[string]struct {
-		before func(h *Host)
-		told   []Hold
-		want   State
-		left   time.Duration
+		before  func(h *Host)
+		reports []Hold
+		want    State
+		left    time.Duration
 	}{
-		"held":                            {func(*Host) {}, []Hold{held}, Held, time.Minute},
-		"held, though it answers":         {(*Host).Answered, []Hold{held}, Held, time.Minute},
-		"held is not lifted by others":    {func(*Host) {}, []Hold{held, {Host: "a"}}, Held, time.Minute},
-		"held is more than down":          {func(*Host) {}, []Hold{held, down}, Held, time.Minute},
-		"held after down":                 {func(*Host) {}, []Hold{down, held}, Held, time.Minute},
-		"down, for a moment":              {func(*Host) {}, []Hold{down}, Down, hearsay},
-		"down, where it answers":          {(*Host).Answered, []Hold{down}, OK, 0},
-		"down, and up again":              {func(*Host) {}, []Hold{down, {Host: "a"}}, Down, 0},
-		"a shorter time":                  {func(h *Host) { h.Refused(2*time.Minute, true, "") }, []Hold{held}, Held, 2 * time.Minute},
-		"without what was said, nonsense": {func(*Host) {}, []Hold{{Host: "a", State: Held, Left: time.Minute}}, OK, 0},
+		"throttled":                               {func(*Host) {}, []Hold{throttled}, Held, time.Minute},
+		"throttled despite a recent response":     {(*Host).Answered, []Hold{throttled}, Held, time.Minute},
+		"peers cannot lift throttling":            {func(*Host) {}, []Hold{throttled, {Host: "a"}}, Held, time.Minute},
+		"throttled outranks down":                 {func(*Host) {}, []Hold{throttled, down}, Held, time.Minute},
+		"throttled after down":                    {func(*Host) {}, []Hold{down, throttled}, Held, time.Minute},
+		"down is trusted briefly":                 {func(*Host) {}, []Hold{down}, Down, peerDownTTL},
+		"down is ignored after a recent response": {(*Host).Answered, []Hold{down}, OK, 0},
+		"down, and up again":                      {func(*Host) {}, []Hold{down, {Host: "a"}}, Down, 0},
+		"a shorter delay is ignored":              {func(h *Host) { h.Refused(2*time.Minute, true, "") }, []Hold{throttled}, Held, 2 * time.Minute},
+		"a report without an error is ignored":    {func(*Host) {}, []Hold{{Host: "a", State: Held, Left: time.Minute}}, OK, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := New(Config{})
 			h := s.Host("a", Proxy)
 			test.before(h)
-			s.Learn(time.Now(), test.told)
+			s.Learn(time.Now(), test.reports)
 			if got := h.current(); got.State != test.want || got.Left != test.left {
 				t.Errorf("%s: it is %v for %v, want %v for %v", name, got.State, got.Left, test.want, test.left)
 			}
@@ -363,23 +363,23 @@ func TestWhatOthersSay(t *testing.T) {
 }
 
 // TestHostsAreBounded has names made up.
-func TestHostsAreBounded(t *testing.T) {
+func TestEvictionBoundsHostsButKeepsProxiesAndThrottledHosts(t *testing.T) {
 	t.Parallel()
 	s := New(Config{})
-	proxy, held := s.Host("proxy", Proxy), s.Host("held", Repository)
-	held.Refused(time.Hour, true, "429")
+	proxy, throttled := s.Host("proxy", Proxy), s.Host("held", Repository)
+	throttled.Refused(time.Hour, true, "429")
 	for i := range 2 * maxHosts {
 		s.Host(fmt.Sprint("made-up-", i), Repository)
 	}
 	if got := len(s.all()); got > maxHosts {
 		t.Errorf("%d hosts are kept, want at most %d", got, maxHosts)
 	}
-	if s.Host("PROXY", Repository) != proxy || s.Host("held", Repository) != held {
-		t.Error("a host that matters was forgotten")
+	if s.Host("PROXY", Repository) != proxy || s.Host("held", Repository) != throttled {
+		t.Error("a proxy or throttled host was evicted")
 	}
 }
 
-func TestReports(t *testing.T) {
+func TestReportsListFailingHostsFirstThenTheBusiest(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := New(Config{})
@@ -389,7 +389,7 @@ func TestReports(t *testing.T) {
 				wantTurn(t, h)
 			}
 		}
-		fell(s.Host("down", Proxy), &cache.Error{Reason: cache.Broken, Source: "down", Text: "refused"})
+		markDown(s.Host("down", Proxy), &cache.Error{Reason: cache.Broken, Source: "down", Text: "refused"})
 		var got []string
 		for _, r := range s.Reports(2) {
 			got = append(got, fmt.Sprintf("%s %v %d %.1f %q", r.Host, r.State, r.Requests, r.Rate, r.Trouble))
@@ -414,7 +414,7 @@ func TestRemoteRegionsShareATenthOfTheLimits(t *testing.T) {
 	}
 }
 
-func TestShare(t *testing.T) {
+func TestShareIsSplitByRegionAndThenByWeight(t *testing.T) {
 	t.Parallel()
 	a1, a2, b1 := ringtest.Node("a1", "a"), ringtest.Node("a2", "a"), ringtest.Node("b1", "b")
 	a2.Weight, b1.Weight = 3, 2
@@ -436,7 +436,7 @@ func TestScrapesDoNotOverflowTheLabelCounter(t *testing.T) {
 	t.Parallel()
 	s := New(Config{})
 	s.labels.Store(math.MaxInt32)
-	h := &Host{set: s, name: "code.test", kind: Repository, answered: time.Now()}
+	h := &Host{set: s, name: "code.test", kind: Repository, lastResponse: time.Now()}
 	if got := h.label(); got != otherHost {
 		t.Errorf("got label %q beyond the limit, want %q", got, otherHost)
 	}

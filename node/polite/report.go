@@ -22,7 +22,7 @@ type Report struct {
 }
 
 // Reports tells of at most so many hosts: those in trouble first, then those asked most.
-func (s *Hosts) Reports(most int) []Report {
+func (s *Hosts) Reports(limit int) []Report {
 	var all []Report
 	for _, h := range s.all() {
 		if r := h.report(); r.Requests > 0 || r.State != OK {
@@ -32,7 +32,7 @@ func (s *Hosts) Reports(most int) []Report {
 	slices.SortFunc(all, func(a, b Report) int {
 		return cmp.Or(-cmp.Compare(min(a.State, Held), min(b.State, Held)), -cmp.Compare(a.Requests, b.Requests), cmp.Compare(a.Host, b.Host))
 	})
-	return all[:min(len(all), most)]
+	return all[:min(len(all), limit)]
 }
 
 func (h *Host) report() Report {
@@ -40,7 +40,7 @@ func (h *Host) report() Report {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return Report{
-		Host: h.name, State: hold.State, Left: hold.Left, Requests: h.requests, Rate: h.fading(time.Now()), Trouble: h.trouble, Troubled: h.troubled,
+		Host: h.name, State: hold.State, Left: hold.Left, Requests: h.requests, Rate: h.decayedRate(time.Now()), Trouble: h.lastError, Troubled: h.lastErrorTime,
 	}
 }
 
@@ -55,7 +55,7 @@ const (
 func (h *Host) label() string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if !h.labelled && (h.kind == Proxy || !h.answered.IsZero() && h.set.labels.Load() < maxLabels && h.set.labels.Add(1) <= maxLabels) {
+	if !h.labelled && (h.kind == Proxy || !h.lastResponse.IsZero() && h.set.labels.Load() < maxLabels && h.set.labels.Add(1) <= maxLabels) {
 		h.labelled = true
 	}
 	if h.labelled {
@@ -65,9 +65,9 @@ func (h *Host) label() string {
 }
 
 // Register adds the metrics of s to reg.
-func (s *Hosts) Register(reg prometheus.Registerer) { reg.MustRegister(counts.Live(s.tellHosts)) }
+func (s *Hosts) Register(reg prometheus.Registerer) { reg.MustRegister(counts.Live(s.collect)) }
 
-func (s *Hosts) tellHosts(tell counts.Tell) {
+func (s *Hosts) collect(emit counts.Emit) {
 	sums := make(map[string]Report)
 	for _, h := range s.all() {
 		r, label := h.report(), h.label()
@@ -76,8 +76,8 @@ func (s *Hosts) tellHosts(tell counts.Tell) {
 		sums[label] = sum
 	}
 	for label, sum := range sums {
-		tell("ringmod_upstream_host_state", "State of an upstream host: 0 ok, 1 held (the host is rate limiting requests), 2 down.", float64(sum.State), "host", label)
-		tell("ringmod_upstream_host_held_seconds", "Seconds until requests to an upstream host resume.", sum.Left.Seconds(), "host", label)
-		tell("ringmod_upstream_host_requests_total", "HTTP requests and version control commands sent to an upstream host.", float64(sum.Requests), "host", label)
+		emit("ringmod_upstream_host_state", "State of an upstream host: 0 ok, 1 held (the host is rate limiting requests), 2 down.", float64(sum.State), "host", label)
+		emit("ringmod_upstream_host_held_seconds", "Seconds until requests to an upstream host resume.", sum.Left.Seconds(), "host", label)
+		emit("ringmod_upstream_host_requests_total", "HTTP requests and version control commands sent to an upstream host.", float64(sum.Requests), "host", label)
 	}
 }

@@ -11,44 +11,44 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-func TestRobots(t *testing.T) {
+func TestParseRobotsAppliesRulesAndCrawlDelay(t *testing.T) {
 	t.Parallel()
-	const opens, shuts = true, false
+	const allowed, denied = true, false
 	for name, test := range map[string]struct {
 		text  string
 		path  string
 		allow bool
 		delay time.Duration
 	}{
-		"empty":                      {"", "/a", opens, 0},
-		"all shut":                   {"User-agent: *\nDisallow: /", "/a", shuts, 0},
-		"nothing shut":               {"User-agent: *\nDisallow:", "/a", opens, 0},
-		"others shut":                {"User-agent: evil\nDisallow: /", "/a", opens, 0},
-		"we are meant, and not all":  {"User-agent: *\nDisallow: /\n\nUser-agent: RingMod/1.0\nDisallow: /b", "/a", opens, 0},
-		"we alone are shut out":      {"User-agent: ringmod\nDisallow: /\nUser-agent: *\nAllow: /", "/a", shuts, 0},
-		"another name like ours":     {"User-agent: ringmodder\nDisallow: /", "/a", opens, 0},
-		"named together":             {"User-agent: evil\nUser-agent: ringmod\nDisallow: /", "/a", shuts, 0},
-		"named twice":                {"User-agent: ringmod\nDisallow: /a\n\nUser-agent: ringmod\nDisallow: /b", "/a/x", shuts, 0},
-		"longest wins":               {"User-agent: *\nDisallow: /a\nAllow: /a/b", "/a/b/c", opens, 0},
-		"longest wins, shut":         {"User-agent: *\nAllow: /a\nDisallow: /a/b", "/a/b/c", shuts, 0},
-		"allow wins between equals":  {"User-agent: *\nDisallow: /a\nAllow: /a", "/a", opens, 0},
-		"star":                       {"User-agent: *\nDisallow: /*/archive", "/o/r/archive/x", shuts, 0},
-		"star, elsewhere":            {"User-agent: *\nDisallow: /*/archive", "/archive", opens, 0},
-		"end":                        {"User-agent: *\nDisallow: /*.git$", "/o/r.git", shuts, 0},
-		"end, and more":              {"User-agent: *\nDisallow: /*.git$", "/o/r.git/x", opens, 0},
-		"encoded":                    {"User-agent: *\nDisallow: /%61b", "/ab", shuts, 0},
-		"encoded, reserved":          {"User-agent: *\nDisallow: /a%2fb", "/a/b", opens, 0},
-		"not ASCII":                  {"User-agent: *\nDisallow: /ä", "/%C3%A4", shuts, 0},
-		"comments, CR, no space":     {"# hi\rUSER-AGENT:*#x\rdisallow:/a # b\r", "/a", shuts, 0},
-		"byte order mark":            {"\xef\xbb\xbfUser-agent: *\nDisallow: /", "/a", shuts, 0},
-		"rules before any group":     {"Disallow: /\nUser-agent: *\nAllow: /", "/a", opens, 0},
-		"sitemap between names":      {"User-agent: evil\nSitemap: x\nUser-agent: *\nDisallow: /", "/a", shuts, 0},
-		"a delay":                    {"User-agent: *\nCrawl-delay: 2.5\n", "/a", opens, 2500 * time.Millisecond},
-		"a delay without end":        {"User-agent: *\nCrawl-delay: 1e300\n", "/a", opens, maxDelay},
-		"no delay":                   {"User-agent: *\nCrawl-delay: soon\nCrawl-delay: -1\nCrawl-delay: NaN", "/a", opens, 0},
-		"a delay of another's group": {"User-agent: *\nCrawl-delay: 5\nUser-agent: ringmod\nDisallow: /b", "/a", opens, 0},
-		"HTML":                       {"<!doctype html><a href='x: y'>", "/a", opens, 0},
-		"beyond what is read":        {strings.Repeat("#\n", MaxRobots) + "User-agent: *\nDisallow: /", "/a", opens, 0},
+		"empty":                      {"", "/a", allowed, 0},
+		"disallow all":               {"User-agent: *\nDisallow: /", "/a", denied, 0},
+		"empty disallow":             {"User-agent: *\nDisallow:", "/a", allowed, 0},
+		"another agent disallowed":   {"User-agent: evil\nDisallow: /", "/a", allowed, 0},
+		"own group overrides *":      {"User-agent: *\nDisallow: /\n\nUser-agent: RingMod/1.0\nDisallow: /b", "/a", allowed, 0},
+		"only ringmod disallowed":    {"User-agent: ringmod\nDisallow: /\nUser-agent: *\nAllow: /", "/a", denied, 0},
+		"another name like ours":     {"User-agent: ringmodder\nDisallow: /", "/a", allowed, 0},
+		"named together":             {"User-agent: evil\nUser-agent: ringmod\nDisallow: /", "/a", denied, 0},
+		"named twice":                {"User-agent: ringmod\nDisallow: /a\n\nUser-agent: ringmod\nDisallow: /b", "/a/x", denied, 0},
+		"longest wins":               {"User-agent: *\nDisallow: /a\nAllow: /a/b", "/a/b/c", allowed, 0},
+		"longest wins, disallow":     {"User-agent: *\nAllow: /a\nDisallow: /a/b", "/a/b/c", denied, 0},
+		"allow wins between equals":  {"User-agent: *\nDisallow: /a\nAllow: /a", "/a", allowed, 0},
+		"star":                       {"User-agent: *\nDisallow: /*/archive", "/o/r/archive/x", denied, 0},
+		"star, elsewhere":            {"User-agent: *\nDisallow: /*/archive", "/archive", allowed, 0},
+		"end":                        {"User-agent: *\nDisallow: /*.git$", "/o/r.git", denied, 0},
+		"end, and more":              {"User-agent: *\nDisallow: /*.git$", "/o/r.git/x", allowed, 0},
+		"encoded":                    {"User-agent: *\nDisallow: /%61b", "/ab", denied, 0},
+		"encoded, reserved":          {"User-agent: *\nDisallow: /a%2fb", "/a/b", allowed, 0},
+		"not ASCII":                  {"User-agent: *\nDisallow: /ä", "/%C3%A4", denied, 0},
+		"comments, CR, no space":     {"# hi\rUSER-AGENT:*#x\rdisallow:/a # b\r", "/a", denied, 0},
+		"byte order mark":            {"\xef\xbb\xbfUser-agent: *\nDisallow: /", "/a", denied, 0},
+		"rules before any group":     {"Disallow: /\nUser-agent: *\nAllow: /", "/a", allowed, 0},
+		"sitemap between names":      {"User-agent: evil\nSitemap: x\nUser-agent: *\nDisallow: /", "/a", denied, 0},
+		"a delay":                    {"User-agent: *\nCrawl-delay: 2.5\n", "/a", allowed, 2500 * time.Millisecond},
+		"huge delay is capped":       {"User-agent: *\nCrawl-delay: 1e300\n", "/a", allowed, maxDelay},
+		"invalid delays":             {"User-agent: *\nCrawl-delay: soon\nCrawl-delay: -1\nCrawl-delay: NaN", "/a", allowed, 0},
+		"delay in another group":     {"User-agent: *\nCrawl-delay: 5\nUser-agent: ringmod\nDisallow: /b", "/a", allowed, 0},
+		"HTML":                       {"<!doctype html><a href='x: y'>", "/a", allowed, 0},
+		"rules after the size limit": {strings.Repeat("#\n", MaxRobots) + "User-agent: *\nDisallow: /", "/a", allowed, 0},
 	} {
 		got := ParseRobots([]byte(test.text))
 		if got.Allow(test.path) != test.allow || got.Delay != test.delay {
@@ -66,29 +66,29 @@ func FuzzRobots(f *testing.F) {
 		if rules.Delay < 0 || rules.Delay > maxDelay {
 			t.Errorf("a delay of %v", rules.Delay)
 		}
-		if n := normal(path); normal(n) != n {
-			t.Errorf("%q is spelled %q and %q", path, n, normal(n))
+		if n := normalize(path); normalize(n) != n {
+			t.Errorf("%q is spelled %q and %q", path, n, normalize(n))
 		}
 		if !new(Rules).Allow(path) {
-			t.Error("no rules forbid something")
+			t.Error("the zero Rules disallowed a path")
 		}
 	})
 }
 
 // site is a host with a robots.txt.
 type site struct {
-	status int
-	body   string
-	err    error
-	asked  int
+	status  int
+	body    string
+	err     error
+	fetches int
 }
 
 func (s *site) get(context.Context, string) (int, []byte, error) {
-	s.asked++
+	s.fetches++
 	return s.status, []byte(s.body), s.err
 }
 
-func TestBackgroundVisitNeedsRobotsTxt(t *testing.T) {
+func TestOnlyBackgroundRequestsAreSubjectToRobotsTxt(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		site   site
@@ -107,8 +107,8 @@ func TestBackgroundVisitNeedsRobotsTxt(t *testing.T) {
 			s := New(Config{})
 			s.UseRobots(test.site.get)
 			h := s.Host("git.test", Repository)
-			if err := h.Crawl(t.Context(), "/a/b"); err != nil || test.site.asked > 0 {
-				t.Errorf("%s: what a client waits for: %v, robots.txt asked for %d times", name, err, test.site.asked)
+			if err := h.Crawl(t.Context(), "/a/b"); err != nil || test.site.fetches > 0 {
+				t.Errorf("%s: client request: %v, robots.txt fetched %d times", name, err, test.site.fetches)
 			}
 			for range 3 {
 				err := h.Crawl(WithBackground(t.Context()), "/a/b")
@@ -116,12 +116,12 @@ func TestBackgroundVisitNeedsRobotsTxt(t *testing.T) {
 					t.Errorf("%s: got %v, want one: %v", name, err, !test.ok)
 				}
 			}
-			if test.site.asked != 1 {
-				t.Errorf("%s: robots.txt was asked for %d times, want once", name, test.site.asked)
+			if test.site.fetches != 1 {
+				t.Errorf("%s: robots.txt was asked for %d times, want once", name, test.site.fetches)
 			}
 			time.Sleep(robotsTTL + time.Second)
-			if _ = h.Crawl(WithBackground(t.Context()), "/a/b"); test.site.asked != 2 {
-				t.Errorf("%s: robots.txt was asked for %d times in a day, want 2", name, test.site.asked)
+			if _ = h.Crawl(WithBackground(t.Context()), "/a/b"); test.site.fetches != 2 {
+				t.Errorf("%s: robots.txt was asked for %d times in a day, want 2", name, test.site.fetches)
 			}
 		})
 	}
@@ -130,7 +130,7 @@ func TestBackgroundVisitNeedsRobotsTxt(t *testing.T) {
 	}
 }
 
-func TestCrawlDelay(t *testing.T) {
+func TestCrawlDelayIsScaledByTheShare(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := New(Config{Share: func() float64 { return 0.5 }})
@@ -142,16 +142,16 @@ func TestCrawlDelay(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got, want := time.Since(start), time.Duration(i)*20*time.Second; got != want {
-				t.Errorf("visit %d after %v, want %v, as two nodes come", i, got, want)
+				t.Errorf("request %d after %v, want %v with a share of 0.5", i, got, want)
 			}
 			short, cancel := context.WithTimeout(ctx, 19*time.Second)
 			err := h.Crawl(short, "/b")
 			cancel()
 			if e, ok := errors.AsType[*cache.Error](err); !ok || e.Reason != cache.Busy || e.RetryAfter != 20*time.Second {
-				t.Fatalf("with less time than that: %#v, want Busy for 20s at once", err)
+				t.Fatalf("with a shorter deadline: %#v, want Busy with RetryAfter 20s", err)
 			}
 			if err := h.Crawl(t.Context(), "/b"); err != nil {
-				t.Errorf("what a client waits for: %v", err)
+				t.Errorf("client request: %v", err)
 			}
 		}
 	})

@@ -24,7 +24,7 @@ func malformed(format string, args ...any) error {
 
 // Check returns why m cannot be published, whatever its zip has. Errors are *cache.Error, or that of ctx.
 func (p *Publisher) Check(ctx context.Context, m module.Version) error {
-	if err := p.able(ctx); err != nil {
+	if err := p.checkEnabled(ctx); err != nil {
 		return err
 	}
 	if _, err := target.ForVersion(m, target.Zip); err != nil {
@@ -42,20 +42,20 @@ type version struct {
 
 	zip     target.Target
 	content *io.SectionReader
-	done    func() // when content is not needed any more
+	release func() // when content is not needed any more
 	h1      string
 	mod     []byte
 	report  ringmodv1.PublishResponse // only the lists of files
 }
 
 // read holds a zip to the rules of golang.org/x/mod, and to what go commands accept.
-func (p *Publisher) read(ctx context.Context, m module.Version, content io.ReaderAt, size int64) (*version, error) {
+func (p *Publisher) prepare(ctx context.Context, m module.Version, content io.ReaderAt, size int64) (*version, error) {
 	t, err := target.ForVersion(m, target.Zip)
 	if err != nil {
 		return nil, malformed("%v", err)
 	}
 	v := &version{Version: m, zip: t}
-	if err := v.tidy(ctx, content, size); err != nil {
+	if err := v.normalize(ctx, content, size); err != nil {
 		return nil, err
 	}
 	content, _, size = v.content.Outer() // the verifier reads a named file without copying it
@@ -66,27 +66,27 @@ func (p *Publisher) read(ctx context.Context, m module.Version, content io.Reade
 		v.mod, err = goMod(m, content, size)
 	}
 	if err == nil {
-		err = p.vet(ctx, v)
+		err = p.checkSumDB(ctx, v)
 	}
 	if err != nil {
-		v.done()
+		v.release()
 		return nil, err
 	}
 	return v, nil
 }
 
 // vet refuses what no go command would accept, as its checksum database does not know it.
-func (p *Publisher) vet(ctx context.Context, v *version) error {
+func (p *Publisher) checkSumDB(ctx context.Context, v *version) error {
 	_, err := p.cfg.Node.Vet(ctx, v.zip, v.h1)
 	if err == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
-	reason, says := cache.Denied, "does not confirm this version, so clients would reject it"
-	if said, _ := errors.AsType[*cache.Error](err); said == nil || said.Reason != cache.Mismatch && !cache.ReasonOf(said.Err).Missing() {
-		reason, says = cache.Busy, "is unavailable"
+	reason, problem := cache.Denied, "does not confirm this version, so clients would reject it"
+	if cacheErr, _ := errors.AsType[*cache.Error](err); cacheErr == nil || cacheErr.Reason != cache.Mismatch && !cache.ReasonOf(cacheErr.Err).Missing() {
+		reason, problem = cache.Busy, "is unavailable"
 	}
 	return &cache.Error{Reason: reason, Err: err, Text: plain.Line(fmt.Sprintf(
-		"the module is not private, and the checksum database %s: add %s to --private on all nodes and gateways (%v)", says, v.Path, err), maxLine)}
+		"the module is not private, and the checksum database %s: add %s to --private on all nodes and gateways (%v)", problem, v.Path, err), maxLine)}
 }
 
 // goMod returns the go.mod of a module zip, which must declare m.

@@ -19,38 +19,38 @@ import (
 
 const goModOfLib = "module example.com/lib\n"
 
-func TestZipThatNoGoCommandAcceptsIsRefused(t *testing.T) {
+func TestInvalidModuleZipIsRejected(t *testing.T) {
 	t.Parallel()
 	large := strings.Repeat("/", 16<<20+1)
-	broken := packed(t, lib, map[string]string{"go.mod": goModOfLib})
+	broken := moduleZip(t, lib, map[string]string{"go.mod": goModOfLib})
 	broken[30+len(lib.String()+"/go.mod")+5] ^= 1 // behind the header of its file
 	for name, tt := range map[string]struct {
 		zip  []byte
 		want string
 	}{
-		"no zip":                   {[]byte("hello"), "(5 bytes) is not a zip"},
-		"nothing":                  {nil, "(0 bytes) is not a zip"},
-		"another version":          {source(t, module.Version{Path: lib.Path, Version: "v1.0.1"}, ""), "example.com/lib@v1.0.1"},
-		"another module":           {source(t, module.Version{Path: "example.com/other", Version: "v1.0.0"}, ""), "example.com/other@v1.0.0"},
-		"names equal but for case": {packed(t, lib, map[string]string{"go.mod": goModOfLib, "a.go": "", "A.go": ""}), "case-insensitive"},
-		"a name that leads out":    {packed(t, lib, map[string]string{"go.mod": goModOfLib, "../a.go": ""}), "../a.go"},
-		"a name for no Windows":    {packed(t, lib, map[string]string{"go.mod": goModOfLib, "con": ""}), "Windows"},
-		"files beside it":          {zipped(t, "lib/go.mod", goModOfLib, "README.md", ""), `"README.md"`},
-		"a large go.mod":           {packed(t, lib, map[string]string{"go.mod": goModOfLib + large}), "go.mod"},
-		"a large licence":          {packed(t, lib, map[string]string{"go.mod": goModOfLib, "LICENSE": large}), "LICENSE"},
-		"a wrong checksum":         {broken, "go.mod"},
-		"no go.mod":                {packed(t, lib, map[string]string{"lib.go": "package lib\n"}), "go mod init example.com/lib"},
-		"the go.mod of another":    {packed(t, lib, map[string]string{"go.mod": "module example.com/other\n"}), "the go.mod says 'module example.com/other', not example.com/lib"},
-		"a go.mod without module":  {packed(t, lib, map[string]string{"go.mod": "go 1.21\n"}), "the go.mod has no line 'module example.com/lib'"},
-		"a go.mod that is none":    {packed(t, lib, map[string]string{"go.mod": "module (\n"}), "go.mod:1"},
+		"not a zip":                  {[]byte("hello"), "(5 bytes) is not a zip"},
+		"empty upload":               {nil, "(0 bytes) is not a zip"},
+		"another version":            {sampleZip(t, module.Version{Path: lib.Path, Version: "v1.0.1"}, ""), "example.com/lib@v1.0.1"},
+		"another module":             {sampleZip(t, module.Version{Path: "example.com/other", Version: "v1.0.0"}, ""), "example.com/other@v1.0.0"},
+		"names differ only in case":  {moduleZip(t, lib, map[string]string{"go.mod": goModOfLib, "a.go": "", "A.go": ""}), "case-insensitive"},
+		"path traversal":             {moduleZip(t, lib, map[string]string{"go.mod": goModOfLib, "../a.go": ""}), "../a.go"},
+		"name reserved on Windows":   {moduleZip(t, lib, map[string]string{"go.mod": goModOfLib, "con": ""}), "Windows"},
+		"files outside the module":   {makeZip(t, "lib/go.mod", goModOfLib, "README.md", ""), `"README.md"`},
+		"a large go.mod":             {moduleZip(t, lib, map[string]string{"go.mod": goModOfLib + large}), "go.mod"},
+		"a large licence":            {moduleZip(t, lib, map[string]string{"go.mod": goModOfLib, "LICENSE": large}), "LICENSE"},
+		"a wrong checksum":           {broken, "go.mod"},
+		"no go.mod":                  {moduleZip(t, lib, map[string]string{"lib.go": "package lib\n"}), "go mod init example.com/lib"},
+		"go.mod of another module":   {moduleZip(t, lib, map[string]string{"go.mod": "module example.com/other\n"}), "the go.mod says 'module example.com/other', not example.com/lib"},
+		"a go.mod without module":    {moduleZip(t, lib, map[string]string{"go.mod": "go 1.21\n"}), "the go.mod has no line 'module example.com/lib'"},
+		"go.mod with a syntax error": {moduleZip(t, lib, map[string]string{"go.mod": "module (\n"}), "go.mod:1"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t)
+			w := newFixture(t)
 			p, _ := w.publisher()
 			resp, err := publish(t.Context(), p, lib, tt.zip)
 			if cache.ReasonOf(err) != cache.Malformed || !strings.Contains(err.Error(), tt.want) {
-				t.Errorf("got %v, %v, want that it is malformed, and %q", resp, err, tt.want)
+				t.Errorf("got %v, %v, want a Malformed error with %q", resp, err, tt.want)
 			}
 			w.wantArchived(nil)
 		})
@@ -58,7 +58,7 @@ func TestZipThatNoGoCommandAcceptsIsRefused(t *testing.T) {
 }
 
 // zipped returns a zip of these names, each with its text behind it.
-func zipped(t *testing.T, files ...string) []byte {
+func makeZip(t *testing.T, files ...string) []byte {
 	t.Helper()
 	var b bytes.Buffer
 	z := zip.NewWriter(&b)
@@ -78,34 +78,34 @@ func zipped(t *testing.T, files ...string) []byte {
 }
 
 // What the zip of another program has beside the module fails 'go mod verify', or was not meant for others.
-func TestZipOfAnyProgramBecomesThatOfTheGoCommand(t *testing.T) {
+func TestZipsFromOtherToolsAreNormalized(t *testing.T) {
 	t.Parallel()
 	const root = "example.com/lib@v1.0.0/"
-	want := zipped(t, root+"go.mod", goModOfLib, root+"sub/a.go", "package sub\n")
+	want := makeZip(t, root+"go.mod", goModOfLib, root+"sub/a.go", "package sub\n")
 	for name, content := range map[string][]byte{
-		"git archive --prefix": zipped(t, root, "", root+"go.mod", goModOfLib, root+"sub/", "", root+"sub/a.go", "package sub\n"),
-		"zip -r of the folder": zipped(t, "go.mod", goModOfLib, "sub/", "", "sub/a.go", "package sub\n"),
-		"a code host":          zipped(t, "lib-main/", "", "lib-main/go.mod", goModOfLib, "lib-main/sub/a.go", "package sub\n"),
-		"PowerShell":           zipped(t, `lib\go.mod`, goModOfLib, `lib\sub\a.go`, "package sub\n"),
-		"a checkout":           zipped(t, ".git/config", "token", "go.mod", goModOfLib, "sub/a.go", "package sub\n", "sub/.git/config", "token"),
-		"modules within":       zipped(t, "v2/go.mod", "module example.com/lib/v2\n", "v2/a.go", "package lib\n", "go.mod", goModOfLib, "sub/a.go", "package sub\n"),
-		"vendored packages":    zipped(t, root+"go.mod", goModOfLib, root+"sub/a.go", "package sub\n", root+"vendor/example.com/x/x.go", "package x\n"),
+		"git archive --prefix":    makeZip(t, root, "", root+"go.mod", goModOfLib, root+"sub/", "", root+"sub/a.go", "package sub\n"),
+		"zip -r of the directory": makeZip(t, "go.mod", goModOfLib, "sub/", "", "sub/a.go", "package sub\n"),
+		"a code host":             makeZip(t, "lib-main/", "", "lib-main/go.mod", goModOfLib, "lib-main/sub/a.go", "package sub\n"),
+		"PowerShell":              makeZip(t, `lib\go.mod`, goModOfLib, `lib\sub\a.go`, "package sub\n"),
+		"a checkout":              makeZip(t, ".git/config", "token", "go.mod", goModOfLib, "sub/a.go", "package sub\n", "sub/.git/config", "token"),
+		"nested module":           makeZip(t, "v2/go.mod", "module example.com/lib/v2\n", "v2/a.go", "package lib\n", "go.mod", goModOfLib, "sub/a.go", "package sub\n"),
+		"vendored packages":       makeZip(t, root+"go.mod", goModOfLib, root+"sub/a.go", "package sub\n", root+"vendor/example.com/x/x.go", "package x\n"),
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t)
+			w := newFixture(t)
 			p, _ := w.publisher()
-			w.want(p, lib, content, created, want)
-			w.want(p, lib, content, held, want)
-			w.want(p, lib, want, held, want)
+			w.wantPublish(p, lib, content, created, want)
+			w.wantPublish(p, lib, content, unchanged, want)
+			w.wantPublish(p, lib, want, unchanged, want)
 			w.wantArchived(map[string][]byte{lib.Version: want})
 		})
 	}
 }
 
-func TestNameThatIsNoVersionIsRefusedBeforeItsZip(t *testing.T) {
+func TestCheckRejectsInvalidAndPurgedVersions(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	purged := module.Version{Path: lib.Path, Version: "v1.9.0"}
 	w.purge(purged)
 	p, _ := w.publisher()
@@ -135,32 +135,32 @@ func TestNameThatIsNoVersionIsRefusedBeforeItsZip(t *testing.T) {
 	}
 }
 
-func TestNothingIsPublishedWhereNothingDecides(t *testing.T) {
+func TestPublishingRequiresAnArchiveWithConditionalWrites(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	careless := &archivetest.Moody{Store: w.store}
-	careless.Is(func(op, name string) error {
+	w := newFixture(t)
+	overwriting := &archivetest.Moody{Store: w.store}
+	overwriting.Is(func(op, name string) error {
 		if op == "created" {
 			return w.store.Remove(t.Context(), name) // so that the next one creates it, too
 		}
 		return nil
 	})
-	for want, store := range map[string]archive.Store{"--archive": nil, "If-None-Match": careless} {
-		p := New(Config{Archive: store, Node: &node{w, store}, Purges: w.purges, Verifier: verify.New(1), Logger: slog.New(slog.DiscardHandler)})
+	for want, store := range map[string]archive.Store{"--archive": nil, "If-None-Match": overwriting} {
+		p := New(Config{Archive: store, Node: &fakeNode{w, store}, Purges: w.purges, Verifier: verify.New(1), Logger: slog.New(slog.DiscardHandler)})
 		if err := p.Run(t.Context()); err != nil {
 			t.Error(err)
 		}
 		if err := p.Check(t.Context(), lib); cache.ReasonOf(err) != cache.Denied || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want that it is denied, and %q", err, want)
+			t.Errorf("got %v, want a Denied error with %q", err, want)
 		}
 	}
 }
 
-func TestChecksumDatabaseDecidesAboutPublicModules(t *testing.T) {
+func TestPublicModuleIsRejectedWithoutChecksumConfirmation(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
-		says error
-		want cache.Reason
+		vetErr error
+		want   cache.Reason
 	}{
 		"unknown":     {&cache.Error{Reason: cache.Broken, Err: &cache.Error{Reason: cache.NotFound}}, cache.Denied},
 		"other bytes": {&cache.Error{Reason: cache.Mismatch}, cache.Denied},
@@ -169,10 +169,10 @@ func TestChecksumDatabaseDecidesAboutPublicModules(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t)
-			w.vet = func() error { return tt.says }
+			w := newFixture(t)
+			w.vet = func() error { return tt.vetErr }
 			p, _ := w.publisher()
-			resp, err := publish(t.Context(), p, lib, source(t, lib, ""))
+			resp, err := publish(t.Context(), p, lib, sampleZip(t, lib, ""))
 			if cache.ReasonOf(err) != tt.want || !strings.Contains(err.Error(), "--private") {
 				t.Errorf("got %v, %v, want %v and --private", resp, err, tt.want)
 			}

@@ -26,25 +26,25 @@ type attempt struct {
 	*Publisher
 	*version
 
-	ordered time.Time // of the version's last purge or lift at the start
-	refresh uint64    // makes nodes ignore a remembered absence
-	begun   bool      // an earlier write of the zip may have succeeded although it returned an error
-	created bool
+	purgedAt     time.Time // of the version's last purge or lift at the start
+	refresh      uint64    // makes nodes ignore a remembered absence
+	writeStarted bool      // an earlier write of the zip may have succeeded although it returned an error
+	created      bool
 }
 
 // run creates the version, and removes it again if it was purged meanwhile.
 func (a *attempt) run(ctx context.Context) (*ringmodv1.PublishResponse, error) {
-	leave, err := a.turns.Lock(ctx, a.zip.String())
+	unlock, err := a.locks.Lock(ctx, a.zip.String())
 	if err != nil {
 		return nil, ctx.Err()
 	}
-	defer leave()
+	defer unlock()
 	a.refresh = refresh.Number()
 	h1 := ""
-	if a.purged() == nil {
+	if a.checkPurged() == nil {
 		h1, err = a.create(ctx)
 	}
-	if purged := a.purged(); purged != nil {
+	if purged := a.checkPurged(); purged != nil {
 		if err := a.remove(ctx); err != nil {
 			return nil, err
 		}
@@ -70,9 +70,9 @@ func (a *attempt) create(ctx context.Context) (h1 string, err error) {
 	if err != nil && !damaged {
 		return "", err
 	}
-	known := a.known(ctx)
-	_, hasInfo := known[target.Info]
-	if _, hasZip := known[target.Zip]; h1 == "" && (hasZip || hasInfo && !damaged) {
+	existing := a.existingFiles(ctx)
+	_, hasInfo := existing[target.Info]
+	if _, hasZip := existing[target.Zip]; h1 == "" && (hasZip || hasInfo && !damaged) {
 		if h1, err = a.adopt(ctx); h1 != "" || err != nil {
 			return h1, err
 		}
@@ -81,13 +81,13 @@ func (a *attempt) create(ctx context.Context) (h1 string, err error) {
 		return "", &cache.Error{Reason: cache.Denied, Text: "the archive has a damaged zip of this version and no record of its hash: " +
 			"restore " + a.zip.String() + " from a backup, or purge the version, lift the purge and publish again"}
 	}
-	if ours, _ := verify.Mod(a.zip, a.mod); h1 == "" && known[target.Mod] != "" && known[target.Mod] != ours {
+	if ours, _ := verify.Mod(a.zip, a.mod); h1 == "" && existing[target.Mod] != "" && existing[target.Mod] != ours {
 		return "", &cache.Error{Reason: cache.Denied, Text: "this version has already been served with a different go.mod: publish a new version"}
 	}
 	published := time.Now()
 	if h1 == "" || h1 == a.h1 {
-		retried := a.begun
-		a.begun = a.begun || h1 == ""
+		retried := a.writeStarted
+		a.writeStarted = a.writeStarted || h1 == ""
 		result, err := a.files.Put(ctx, archivefile.File{Target: a.zip, Content: a.content, H1: a.h1})
 		a.created = a.created || result.Created || retried && result.H1 == a.h1
 		if err != nil {
@@ -97,12 +97,12 @@ func (a *attempt) create(ctx context.Context) (h1 string, err error) {
 			published = result.Modified
 		}
 	}
-	return h1, a.complete(ctx, h1, known, published)
+	return h1, a.complete(ctx, h1, existing, published)
 }
 
 // known returns the files of the version that the cluster, the archive or upstream has, with their hashes.
-func (a *attempt) known(ctx context.Context) map[target.Kind]string {
-	ctx, cancel := context.WithTimeout(ctx, upstreamLimit)
+func (a *attempt) existingFiles(ctx context.Context) map[target.Kind]string {
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	var mu sync.Mutex
 	hashes := map[target.Kind]string{}
@@ -131,7 +131,7 @@ func (a *attempt) get(ctx context.Context, kind target.Kind) (*cache.Object, err
 // adopt archives the version that the cluster or upstream has and returns its hash, or "" if no source has its zip.
 func (a *attempt) adopt(ctx context.Context) (h1 string, err error) {
 	for _, kind := range kinds {
-		hash, err := a.secure(ctx, kind)
+		hash, err := a.archiveExisting(ctx, kind)
 		switch {
 		case errors.Is(err, errAbsent) && kind == target.Zip:
 			return "", nil
@@ -147,7 +147,7 @@ func (a *attempt) adopt(ctx context.Context) (h1 string, err error) {
 var errAbsent = errors.New("no source has the file")
 
 // secure archives the file that the cluster serves and returns its hash.
-func (a *attempt) secure(ctx context.Context, kind target.Kind) (h1 string, err error) {
+func (a *attempt) archiveExisting(ctx context.Context, kind target.Kind) (h1 string, err error) {
 	obj, err := a.get(ctx, kind)
 	if err != nil && cache.ReasonOf(err).Absent() {
 		return "", errAbsent
@@ -165,10 +165,10 @@ func (a *attempt) secure(ctx context.Context, kind target.Kind) (h1 string, err 
 }
 
 // complete writes the .mod, the .info and the list entry for the archived zip, whose hash is h1.
-func (a *attempt) complete(ctx context.Context, h1 string, known map[target.Kind]string, published time.Time) error {
+func (a *attempt) complete(ctx context.Context, h1 string, existing map[target.Kind]string, published time.Time) error {
 	for _, kind := range kinds[1:] {
-		if _, ok := known[kind]; ok && a.cfg.Secure != nil {
-			if _, err := a.secure(ctx, kind); err != nil {
+		if _, ok := existing[kind]; ok && a.cfg.Secure != nil {
+			if _, err := a.archiveExisting(ctx, kind); err != nil {
 				return err
 			}
 			continue
@@ -212,7 +212,7 @@ func (a *attempt) goModOf(ctx context.Context, h1 string) []byte {
 }
 
 // lastOrder returns when m was last purged or lifted.
-func (p *Publisher) lastOrder(m module.Version) time.Time {
+func (p *Publisher) lastPurge(m module.Version) time.Time {
 	if history, ok := p.cfg.Purges.(interface {
 		Ordered(m module.Version) time.Time
 	}); ok {
@@ -222,9 +222,9 @@ func (p *Publisher) lastOrder(m module.Version) time.Time {
 }
 
 // purged returns an error if the version was purged since the attempt began, even if that purge has been lifted.
-func (a *attempt) purged() error {
+func (a *attempt) checkPurged() error {
 	err := a.cfg.Purges.CheckVersion(a.Version)
-	if err == nil && !a.lastOrder(a.Version).Equal(a.ordered) {
+	if err == nil && !a.lastPurge(a.Version).Equal(a.purgedAt) {
 		err = &cache.Error{Reason: cache.Purged, Text: "the version was purged while it was being published"}
 	}
 	return err
@@ -235,7 +235,7 @@ func (a *attempt) purged() error {
 func (a *attempt) remove(ctx context.Context) error {
 	if a.cfg.Purges.CheckVersion(a.Version) == nil {
 		h1, err := a.files.Hash(ctx, a.zip)
-		if err != nil && !errors.Is(err, archivefile.ErrDamaged) || h1 != "" && (h1 != a.h1 || !a.begun) {
+		if err != nil && !errors.Is(err, archivefile.ErrDamaged) || h1 != "" && (h1 != a.h1 || !a.writeStarted) {
 			return err
 		}
 	}

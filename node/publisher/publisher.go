@@ -31,12 +31,12 @@ import (
 )
 
 const (
-	upstreamLimit = 5 * time.Second  // for whether a version is there already
-	trialLimit    = 10 * time.Second // for whether the archive can decide
-	patience      = 15 * time.Second // with an archive that fails, from the first failure on
-	maxText       = 16 << 20         // bytes of any file but a zip
-	maxCreated    = 1024             // versions that wait to be held by nodes
-	holdLimit     = 5 * time.Minute  // for one of them
+	lookupTimeout   = 5 * time.Second  // for whether a version is there already
+	probeTimeout    = 10 * time.Second // for whether the archive can decide
+	retryWindow     = 15 * time.Second // with an archive that fails, from the first failure on
+	maxText         = 16 << 20         // bytes of any file but a zip
+	maxPrefetches   = 1024             // versions that wait to be held by nodes
+	prefetchTimeout = 5 * time.Minute  // for one of them
 )
 
 // Node is the one that the publisher belongs to; *node.Node is one.
@@ -70,20 +70,20 @@ type Config struct {
 type Publisher struct {
 	cfg   Config
 	files archivefile.Files
-	turns work.KeyLock // by zip, so that those who lose need not write all of it first
+	locks work.KeyLock // by zip, so that those who lose need not write all of it first
 
-	created chan target.Target // zips that nodes are still to hold
+	prefetches chan target.Target // zips that nodes are still to hold
 
-	trial   singleflight.Group
+	probes  singleflight.Group
 	verdict atomic.Pointer[verdict] // nil: the archive is still to be tried
 }
 
 // verdict is what the trial of the archive has shown.
-type verdict struct{ refused error }
+type verdict struct{ err error }
 
 // New returns a Publisher. It does no I/O.
 func New(cfg Config) *Publisher {
-	p := &Publisher{cfg: cfg, files: archivefile.Files{Store: cmp.Or(cfg.Guarded, cfg.Archive), Verifier: cfg.Verifier}, created: make(chan target.Target, maxCreated)}
+	p := &Publisher{cfg: cfg, files: archivefile.Files{Store: cmp.Or(cfg.Guarded, cfg.Archive), Verifier: cfg.Verifier}, prefetches: make(chan target.Target, maxPrefetches)}
 	if cfg.ReadOnly {
 		p.verdict.Store(&verdict{&cache.Error{Reason: cache.Denied, Text: "publishing is disabled: the archive is read-only (--archive-read-only)"}})
 	}
@@ -95,14 +95,14 @@ func New(cfg Config) *Publisher {
 func (p *Publisher) Run(ctx context.Context) error {
 	backoff := work.Backoff{Min: time.Second, Max: time.Minute}
 	for failures := 0; p.cfg.Archive != nil && p.verdict.Load() == nil && ctx.Err() == nil; failures++ {
-		if p.able(ctx) != nil {
+		if p.checkEnabled(ctx) != nil {
 			_ = work.Sleep(ctx, backoff.Delay(failures))
 		}
 	}
-	for known := p.verdict.Load(); known != nil && known.refused == nil; {
+	for v := p.verdict.Load(); v != nil && v.err == nil; {
 		select {
-		case zip := <-p.created:
-			p.hold(ctx, zip)
+		case zip := <-p.prefetches:
+			p.prefetch(ctx, zip)
 		case <-ctx.Done():
 			return nil
 		}
@@ -111,8 +111,8 @@ func (p *Publisher) Run(ctx context.Context) error {
 }
 
 // hold fetches a version from the archive, to the nodes that it belongs to: operators ask them what there is.
-func (p *Publisher) hold(ctx context.Context, zip target.Target) {
-	ctx, cancel := context.WithTimeout(ctx, holdLimit)
+func (p *Publisher) prefetch(ctx context.Context, zip target.Target) {
+	ctx, cancel := context.WithTimeout(ctx, prefetchTimeout)
 	defer cancel()
 	for _, kind := range []target.Kind{target.Info, target.Mod, target.Zip} {
 		t, err := zip.Sibling(kind)
@@ -129,25 +129,25 @@ func (p *Publisher) hold(ctx context.Context, zip target.Target) {
 }
 
 // able returns why nothing can be published.
-func (p *Publisher) able(ctx context.Context) error {
+func (p *Publisher) checkEnabled(ctx context.Context) error {
 	if p.cfg.Archive == nil {
 		return &cache.Error{Reason: cache.Denied, Text: "publishing is disabled: the nodes have no archive (--archive)"}
 	}
-	if known := p.verdict.Load(); known != nil {
-		return known.refused
+	if v := p.verdict.Load(); v != nil {
+		return v.err
 	}
 	select {
-	case tried := <-p.trial.DoChan("", func() (any, error) { return nil, p.try(context.WithoutCancel(ctx)) }):
-		return tried.Err
+	case result := <-p.probes.DoChan("", func() (any, error) { return nil, p.probe(context.WithoutCancel(ctx)) }):
+		return result.Err
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-func (p *Publisher) try(ctx context.Context) error {
-	_, err := unhung(ctx, p, trialLimit, func(ctx context.Context) (any, error) { return nil, archive.TryCreate(ctx, p.cfg.Archive) })
+func (p *Publisher) probe(ctx context.Context) error {
+	_, err := runDetached(ctx, p, probeTimeout, func(ctx context.Context) (any, error) { return nil, archive.TryCreate(ctx, p.cfg.Archive) })
 	if err != nil && !errors.Is(err, archive.ErrOverwrites) {
-		return failing(err)
+		return archiveUnavailable(err)
 	}
 	if err != nil {
 		p.cfg.Logger.WarnContext(ctx, "archive does not support conditional writes, publishing is disabled", "err", err)
@@ -160,7 +160,7 @@ func (p *Publisher) try(ctx context.Context) error {
 	return err
 }
 
-func failing(err error) error {
+func archiveUnavailable(err error) error {
 	return &cache.Error{Reason: cache.Busy, Source: "archive", Text: err.Error(), RetryAfter: 5 * time.Second, Err: err}
 }
 
@@ -170,17 +170,17 @@ func (p *Publisher) Publish(ctx context.Context, m module.Version, zip io.Reader
 	if err := p.Check(ctx, m); err != nil {
 		return nil, err
 	}
-	v, err := p.read(ctx, m, zip, size)
+	v, err := p.prepare(ctx, m, zip, size)
 	if err != nil {
 		return nil, err
 	}
-	defer v.done()
-	resp, err := p.persist(ctx, v)
+	defer v.release()
+	resp, err := p.createWithRetries(ctx, v)
 	if err != nil {
 		return nil, err
 	}
 	select {
-	case p.created <- v.zip:
+	case p.prefetches <- v.zip:
 	default: // a client will ask for it
 	}
 	resp.Omitted, resp.Included, resp.Unlisted = v.report.GetOmitted(), v.report.GetIncluded(), v.report.GetUnlisted()
@@ -188,18 +188,18 @@ func (p *Publisher) Publish(ctx context.Context, m module.Version, zip io.Reader
 }
 
 // persist creates v, and goes on for a while where the archive fails.
-func (p *Publisher) persist(ctx context.Context, v *version) (*ringmodv1.PublishResponse, error) {
-	a := &attempt{Publisher: p, version: v, ordered: p.lastOrder(v.Version)}
-	for failed := (time.Time{}); ; {
-		resp, err := unhung(ctx, p, archive.Patience(v.content.Size()), a.run)
-		if _, said := errors.AsType[*cache.Error](err); err == nil || said || ctx.Err() != nil {
+func (p *Publisher) createWithRetries(ctx context.Context, v *version) (*ringmodv1.PublishResponse, error) {
+	a := &attempt{Publisher: p, version: v, purgedAt: p.lastPurge(v.Version)}
+	for firstFailure := (time.Time{}); ; {
+		resp, err := runDetached(ctx, p, archive.Patience(v.content.Size()), a.run)
+		if _, final := errors.AsType[*cache.Error](err); err == nil || final || ctx.Err() != nil {
 			return resp, err
 		}
-		if failed.IsZero() {
-			failed = time.Now()
+		if firstFailure.IsZero() {
+			firstFailure = time.Now()
 		}
-		if time.Since(failed) > patience || errors.Is(err, errHangs) {
-			return nil, failing(err)
+		if time.Since(firstFailure) > retryWindow || errors.Is(err, errTimeout) {
+			return nil, archiveUnavailable(err)
 		}
 		if work.Sleep(ctx, time.Second) != nil {
 			return nil, ctx.Err() // its cause would be taken for the archive's word

@@ -34,19 +34,19 @@ var lib = module.Version{Path: "example.com/lib", Version: "v1.0.0"}
 const files = "example.com/lib/@v/"
 
 // packed returns a zip with these files below the folder of m.
-func packed(t *testing.T, m module.Version, files map[string]string) []byte {
+func moduleZip(t *testing.T, m module.Version, files map[string]string) []byte {
 	t.Helper()
 	var names []string
 	for _, name := range slices.Sorted(maps.Keys(files)) {
 		names = append(names, m.String()+"/"+name, files[name])
 	}
-	return zipped(t, names...)
+	return makeZip(t, names...)
 }
 
 // source returns a zip of m whose go.mod and package have text in them.
-func source(t *testing.T, m module.Version, text string) []byte {
+func sampleZip(t *testing.T, m module.Version, text string) []byte {
 	t.Helper()
-	return packed(t, m, map[string]string{"go.mod": "module " + m.Path + " // " + text + "\n", "lib.go": "package lib // " + text + "\n"})
+	return moduleZip(t, m, map[string]string{"go.mod": "module " + m.Path + " // " + text + "\n", "lib.go": "package lib // " + text + "\n"})
 }
 
 func hash(t *testing.T, m module.Version, content []byte) string {
@@ -59,7 +59,7 @@ func hash(t *testing.T, m module.Version, content []byte) string {
 }
 
 // world is an archive, what upstream has, and what operators have purged.
-type world struct {
+type fixture struct {
 	t      *testing.T
 	store  archive.Store
 	purges *purge.Set
@@ -68,20 +68,20 @@ type world struct {
 	mu       sync.Mutex
 	upstream map[string][]byte // by target
 	absent   map[string]bool   // what nodes remember to be
-	got      []string          // by nodes, from the archive or upstream
+	served   []string          // by nodes, from the archive or upstream
 }
 
-func newWorld(t *testing.T) *world {
+func newFixture(t *testing.T) *fixture {
 	t.Helper()
 	store, err := archive.Open(archive.Config{URL: "file://" + t.TempDir()})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &world{t: t, store: store, purges: purge.NewSet(), upstream: map[string][]byte{}, absent: map[string]bool{}}
+	return &fixture{t: t, store: store, purges: purge.NewSet(), upstream: map[string][]byte{}, absent: map[string]bool{}}
 }
 
 // has gives upstream a version with that content.
-func (w *world) has(m module.Version, content []byte) {
+func (w *fixture) addUpstream(m module.Version, content []byte) {
 	w.t.Helper()
 	for kind, data := range map[target.Kind][]byte{target.Zip: content, target.Info: fmt.Appendf(nil, `{"Version":%q}`, m.Version)} {
 		t, err := target.ForVersion(m, kind)
@@ -93,13 +93,13 @@ func (w *world) has(m module.Version, content []byte) {
 }
 
 // node answers as a *node.Node does: from the archive, else from upstream.
-type node struct {
-	*world
+type fakeNode struct {
+	*fixture
 
 	archive archive.Store
 }
 
-func (n *node) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
+func (n *fakeNode) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	name := req.Target.String()
@@ -109,15 +109,15 @@ func (n *node) Get(ctx context.Context, req cache.Request) (*cache.Object, error
 	}
 	data, err := archive.Read(ctx, n.archive, name, 1<<30)
 	if errors.Is(err, fs.ErrNotExist) {
-		var there bool
-		if data, there = n.upstream[name]; !there {
+		var ok bool
+		if data, ok = n.upstream[name]; !ok {
 			n.absent[name] = true
 			return nil, notFound
 		}
 	} else if err != nil {
 		return nil, &cache.Error{Reason: cache.Broken, Err: err}
 	}
-	n.got = append(n.got, name)
+	n.served = append(n.served, name)
 	obj := &cache.Object{Size: int64(len(data)), Body: struct {
 		io.ReaderAt
 		io.ReadCloser
@@ -128,7 +128,7 @@ func (n *node) Get(ctx context.Context, req cache.Request) (*cache.Object, error
 	return obj, nil
 }
 
-func (n *node) Vet(context.Context, target.Target, string) (bool, error) {
+func (n *fakeNode) Vet(context.Context, target.Target, string) (bool, error) {
 	if n.vet == nil {
 		return false, nil
 	}
@@ -136,20 +136,20 @@ func (n *node) Vet(context.Context, target.Target, string) (bool, error) {
 }
 
 // publisher returns one of a process of its own, with the mood of its archive.
-func (w *world) publisher() (*Publisher, *archivetest.Moody) {
+func (w *fixture) publisher() (*Publisher, *archivetest.Moody) {
 	w.t.Helper()
-	moody := &archivetest.Moody{Store: w.store}
-	p := New(Config{Archive: moody, Node: &node{w, moody}, Purges: w.purges, Verifier: verify.New(1), Logger: slog.New(slog.DiscardHandler)})
-	if err := p.able(w.t.Context()); err != nil {
+	faulty := &archivetest.Moody{Store: w.store}
+	p := New(Config{Archive: faulty, Node: &fakeNode{w, faulty}, Purges: w.purges, Verifier: verify.New(1), Logger: slog.New(slog.DiscardHandler)})
+	if err := p.checkEnabled(w.t.Context()); err != nil {
 		w.t.Fatal(err)
 	}
-	return p, moody
+	return p, faulty
 }
 
 const (
-	created  = ringmodv1.PublishOutcome_PUBLISH_OUTCOME_CREATED
-	held     = ringmodv1.PublishOutcome_PUBLISH_OUTCOME_HELD
-	conflict = ringmodv1.PublishOutcome_PUBLISH_OUTCOME_CONFLICT
+	created   = ringmodv1.PublishOutcome_PUBLISH_OUTCOME_CREATED
+	unchanged = ringmodv1.PublishOutcome_PUBLISH_OUTCOME_HELD
+	conflict  = ringmodv1.PublishOutcome_PUBLISH_OUTCOME_CONFLICT
 )
 
 func publish(ctx context.Context, p *Publisher, m module.Version, content []byte) (*ringmodv1.PublishResponse, error) {
@@ -157,16 +157,16 @@ func publish(ctx context.Context, p *Publisher, m module.Version, content []byte
 }
 
 // want publishes content, and wants that outcome with the hash of theirs.
-func (w *world) want(p *Publisher, m module.Version, content []byte, outcome ringmodv1.PublishOutcome, theirs []byte) {
+func (w *fixture) wantPublish(p *Publisher, m module.Version, content []byte, outcome ringmodv1.PublishOutcome, winner []byte) {
 	w.t.Helper()
 	resp, err := publish(w.t.Context(), p, m, content)
-	if err != nil || resp.GetOutcome() != outcome || resp.GetH1() != hash(w.t, m, theirs) {
-		w.t.Errorf("publishing %s: got %v, %v, want %v and %s", m, resp, err, outcome, hash(w.t, m, theirs))
+	if err != nil || resp.GetOutcome() != outcome || resp.GetH1() != hash(w.t, m, winner) {
+		w.t.Errorf("publishing %s: got %v, %v, want %v and %s", m, resp, err, outcome, hash(w.t, m, winner))
 	}
 }
 
 // wantArchived wants these versions of lib in the archive, each whole and named, and nothing else.
-func (w *world) wantArchived(contents map[string][]byte) {
+func (w *fixture) wantArchived(contents map[string][]byte) {
 	w.t.Helper()
 	var want []string
 	for version, content := range contents {
@@ -180,7 +180,7 @@ func (w *world) wantArchived(contents map[string][]byte) {
 			w.t.Errorf("%s.mod is %q, its zip has %q", version, got, mod)
 		}
 		if got := hash(w.t, m, []byte(w.read(files+version+".zip"))); got != hash(w.t, m, content) {
-			w.t.Errorf("%s.zip is not the content that has won", version)
+			w.t.Errorf("%s.zip is not the winning content", version)
 		}
 	}
 	if len(contents) > 0 {
@@ -205,7 +205,7 @@ func (w *world) wantArchived(contents map[string][]byte) {
 	}
 }
 
-func (w *world) read(name string) string {
+func (w *fixture) read(name string) string {
 	w.t.Helper()
 	data, err := archive.Read(w.t.Context(), w.store, name, 1<<30)
 	if err != nil {
@@ -214,7 +214,7 @@ func (w *world) read(name string) string {
 	return string(data)
 }
 
-func (w *world) purge(m module.Version) {
+func (w *fixture) purge(m module.Version) {
 	w.t.Helper()
 	names, err := purge.Names(m)
 	if err == nil {
@@ -227,40 +227,40 @@ func (w *world) purge(m module.Version) {
 
 func TestVersionIsCreatedOnceAndNeverChanges(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	p, _ := w.publisher()
 	next := module.Version{Path: lib.Path, Version: "v1.1.0"}
-	first, other, second := source(t, lib, "first"), source(t, lib, "other"), source(t, next, "second")
-	w.want(p, lib, first, created, first)
-	w.want(p, lib, first, held, first)
-	w.want(p, lib, other, conflict, first)
-	w.want(p, next, second, created, second)
+	first, other, second := sampleZip(t, lib, "first"), sampleZip(t, lib, "other"), sampleZip(t, next, "second")
+	w.wantPublish(p, lib, first, created, first)
+	w.wantPublish(p, lib, first, unchanged, first)
+	w.wantPublish(p, lib, other, conflict, first)
+	w.wantPublish(p, next, second, created, second)
 	w.wantArchived(map[string][]byte{"v1.0.0": first, "v1.1.0": second})
 }
 
-func TestNodesHoldWhatWasPublished(t *testing.T) {
+func TestPublishedVersionIsPrefetched(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		p, _ := w.publisher()
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		go p.Run(ctx) //nolint:errcheck // it has none
-		first := source(t, lib, "first")
-		w.want(p, lib, first, created, first)
+		first := sampleZip(t, lib, "first")
+		w.wantPublish(p, lib, first, created, first)
 		synctest.Wait()
-		if want := []string{files + "v1.0.0.info", files + "v1.0.0.mod", files + "v1.0.0.zip"}; !slices.Equal(w.got, want) {
-			t.Errorf("the node was asked for %q, want %q", w.got, want)
+		if want := []string{files + "v1.0.0.info", files + "v1.0.0.mod", files + "v1.0.0.zip"}; !slices.Equal(w.served, want) {
+			t.Errorf("the node was asked for %q, want %q", w.served, want)
 		}
 	})
 }
 
-func TestPublisherThatLosesHasNotWrittenItsZip(t *testing.T) {
+func TestLosingPublishersDoNotWriteTheirZips(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	p, mood := w.publisher()
+	w := newFixture(t)
+	p, faulty := w.publisher()
 	var attempts, wins atomic.Int32
-	mood.Is(func(op, name string) error {
+	faulty.Is(func(op, name string) error {
 		if op == "create" && name == files+"v1.0.0.zip" {
 			attempts.Add(1)
 		}
@@ -269,7 +269,7 @@ func TestPublisherThatLosesHasNotWrittenItsZip(t *testing.T) {
 	var publishing sync.WaitGroup
 	for i := range 20 {
 		publishing.Go(func() {
-			resp, err := publish(t.Context(), p, lib, source(t, lib, strconv.Itoa(i)))
+			resp, err := publish(t.Context(), p, lib, sampleZip(t, lib, strconv.Itoa(i)))
 			if resp.GetOutcome() == created {
 				wins.Add(1)
 			} else if err != nil || resp.GetOutcome() != conflict {
@@ -284,7 +284,7 @@ func TestPublisherThatLosesHasNotWrittenItsZip(t *testing.T) {
 }
 
 // moments are all at which the publisher of a new version can die.
-var moments = [][2]string{
+var faultPoints = [][2]string{
 	{"create", files + "v1.0.0.zip"},
 	{"created", files + "v1.0.0.zip"},
 	{"create", files + "v1.0.0.mod"},
@@ -299,14 +299,14 @@ var moments = [][2]string{
 
 // eachMoment runs a test for each moment, with a second publisher that brings the same content as
 // the first, and with one that has other content.
-func eachMoment(t *testing.T, test func(t *testing.T, w *world, moment [2]string, first, second []byte)) {
+func forEachFaultPoint(t *testing.T, test func(t *testing.T, w *fixture, point [2]string, first, second []byte)) {
 	t.Helper()
-	for _, moment := range moments {
+	for _, point := range faultPoints {
 		for _, text := range []string{"first", "other"} {
-			t.Run(moment[0]+" "+moment[1][strings.LastIndex(moment[1], "/")+1:]+" "+text, func(t *testing.T) {
+			t.Run(point[0]+" "+point[1][strings.LastIndex(point[1], "/")+1:]+" "+text, func(t *testing.T) {
 				t.Parallel()
 				synctest.Test(t, func(t *testing.T) {
-					test(t, newWorld(t), moment, source(t, lib, "first"), source(t, lib, text))
+					test(t, newFixture(t), point, sampleZip(t, lib, "first"), sampleZip(t, lib, text))
 				})
 			})
 		}
@@ -314,10 +314,10 @@ func eachMoment(t *testing.T, test func(t *testing.T, w *world, moment [2]string
 }
 
 // at returns a mood that does something when a moment comes for the first time, and fails with what that returns.
-func at(moment [2]string, do func() error) archivetest.Mood {
+func onceAt(point [2]string, do func() error) archivetest.Mood {
 	var once sync.Once
 	return func(op, name string) (err error) {
-		if op == moment[0] && name == moment[1] {
+		if op == point[0] && name == point[1] {
 			once.Do(func() { err = do() })
 		}
 		return err
@@ -325,21 +325,21 @@ func at(moment [2]string, do func() error) archivetest.Mood {
 }
 
 // outcomeOf is what becomes of a second publisher.
-func outcomeOf(first, second []byte) ringmodv1.PublishOutcome {
+func secondOutcome(first, second []byte) ringmodv1.PublishOutcome {
 	if bytes.Equal(first, second) {
-		return held
+		return unchanged
 	}
 	return conflict
 }
 
-func TestPublisherThatDiesLeavesWhatTheNextOneCompletes(t *testing.T) {
+func TestNextPublisherCompletesAnInterruptedVersion(t *testing.T) {
 	t.Parallel()
-	eachMoment(t, func(t *testing.T, w *world, moment [2]string, first, second []byte) {
+	forEachFaultPoint(t, func(t *testing.T, w *fixture, point [2]string, first, second []byte) {
 		t.Helper()
-		dying, mood := w.publisher()
+		dying, faulty := w.publisher()
 		dead := false
-		mood.Is(func(op, name string) error {
-			if dead = dead || op == moment[0] && name == moment[1]; dead {
+		faulty.Is(func(op, name string) error {
+			if dead = dead || op == point[0] && name == point[1]; dead {
 				return errors.New("killed")
 			}
 			return nil
@@ -348,104 +348,104 @@ func TestPublisherThatDiesLeavesWhatTheNextOneCompletes(t *testing.T) {
 			t.Errorf("the first publisher got %v, %v", resp, err)
 		}
 		next, _ := w.publisher()
-		if moment == moments[0] {
-			w.want(next, lib, second, created, second)
+		if point == faultPoints[0] {
+			w.wantPublish(next, lib, second, created, second)
 			first = second
 		} else {
-			w.want(next, lib, second, outcomeOf(first, second), first)
+			w.wantPublish(next, lib, second, secondOutcome(first, second), first)
 		}
 		w.wantArchived(map[string][]byte{"v1.0.0": first})
 	})
 }
 
-func TestOneOfTwoPublishersWinsAtEachMoment(t *testing.T) {
+func TestExactlyOneOfTwoInterleavedPublishersWins(t *testing.T) {
 	t.Parallel()
-	eachMoment(t, func(t *testing.T, w *world, moment [2]string, first, second []byte) {
+	forEachFaultPoint(t, func(t *testing.T, w *fixture, point [2]string, first, second []byte) {
 		t.Helper()
-		slow, mood := w.publisher()
+		slow, faulty := w.publisher()
 		quick, _ := w.publisher()
 		paused, resume := make(chan struct{}), make(chan struct{})
-		mood.Is(at(moment, func() error { close(paused); <-resume; return nil }))
+		faulty.Is(onceAt(point, func() error { close(paused); <-resume; return nil }))
 		var publishing sync.WaitGroup
 		publishing.Go(func() {
-			if moment == moments[0] {
-				w.want(slow, lib, first, outcomeOf(first, second), second)
+			if point == faultPoints[0] {
+				w.wantPublish(slow, lib, first, secondOutcome(first, second), second)
 			} else {
-				w.want(slow, lib, first, created, first)
+				w.wantPublish(slow, lib, first, created, first)
 			}
 		})
 		<-paused
-		if moment == moments[0] {
-			w.want(quick, lib, second, created, second)
+		if point == faultPoints[0] {
+			w.wantPublish(quick, lib, second, created, second)
 		} else {
-			w.want(quick, lib, second, outcomeOf(first, second), first)
+			w.wantPublish(quick, lib, second, secondOutcome(first, second), first)
 		}
 		close(resume)
 		publishing.Wait()
-		if moment == moments[0] {
+		if point == faultPoints[0] {
 			first = second
 		}
 		w.wantArchived(map[string][]byte{"v1.0.0": first})
 	})
 }
 
-func TestArchiveThatFailsForAMomentCostsNoPublisher(t *testing.T) {
+func TestPublishSucceedsAfterABriefArchiveOutage(t *testing.T) {
 	t.Parallel()
-	eachMoment(t, func(t *testing.T, w *world, moment [2]string, first, _ []byte) {
+	forEachFaultPoint(t, func(t *testing.T, w *fixture, point [2]string, first, _ []byte) {
 		t.Helper()
-		p, mood := w.publisher()
+		p, faulty := w.publisher()
 		var until time.Time
-		mood.Is(func(op, name string) error {
-			if until.IsZero() && op == moment[0] && name == moment[1] {
-				until = time.Now().Add(patience - 2*time.Second)
+		faulty.Is(func(op, name string) error {
+			if until.IsZero() && op == point[0] && name == point[1] {
+				until = time.Now().Add(retryWindow - 2*time.Second)
 			}
 			if time.Now().Before(until) {
 				return errors.New("503 Slow Down")
 			}
 			return nil
 		})
-		w.want(p, lib, first, created, first)
+		w.wantPublish(p, lib, first, created, first)
 		w.wantArchived(map[string][]byte{"v1.0.0": first})
 	})
 }
 
-func TestArchiveThatHangsIsGivenUp(t *testing.T) {
+func TestPublishTimesOutIfTheArchiveHangs(t *testing.T) {
 	t.Parallel()
-	eachMoment(t, func(t *testing.T, w *world, moment [2]string, first, _ []byte) {
+	forEachFaultPoint(t, func(t *testing.T, w *fixture, point [2]string, first, _ []byte) {
 		t.Helper()
-		p, mood := w.publisher()
+		p, faulty := w.publisher()
 		wake := make(chan struct{})
-		mood.Is(at(moment, func() error { <-wake; return nil }))
+		faulty.Is(onceAt(point, func() error { <-wake; return nil }))
 		began := time.Now()
 		resp, err := publish(t.Context(), p, lib, first)
 		if took := time.Since(began); cache.ReasonOf(err) != cache.Busy || took > time.Minute {
-			t.Errorf("got %v, %v after %v, want that it is busy within a minute", resp, err, took)
+			t.Errorf("got %v, %v after %v, want a Busy error within a minute", resp, err, took)
 		}
 		close(wake)
 		synctest.Wait() // what was left behind ends
 	})
 }
 
-func TestArchiveThatHangsAtTheTrialIsTriedAgain(t *testing.T) {
+func TestHungProbeTimesOutAndIsRetried(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		wake := make(chan struct{})
-		moody := &archivetest.Moody{Store: w.store}
-		moody.Is(func(string, string) error { <-wake; return nil })
-		p := New(Config{Archive: moody, Node: &node{w, moody}, Purges: w.purges, Verifier: verify.New(1), Logger: slog.New(slog.DiscardHandler)})
+		faulty := &archivetest.Moody{Store: w.store}
+		faulty.Is(func(string, string) error { <-wake; return nil })
+		p := New(Config{Archive: faulty, Node: &fakeNode{w, faulty}, Purges: w.purges, Verifier: verify.New(1), Logger: slog.New(slog.DiscardHandler)})
 		began := time.Now()
-		var asking sync.WaitGroup
+		var wg sync.WaitGroup
 		for range 20 {
-			asking.Go(func() {
+			wg.Go(func() {
 				if err := p.Check(t.Context(), lib); cache.ReasonOf(err) != cache.Busy {
-					t.Errorf("got %v, want that it is busy", err)
+					t.Errorf("got %v, want a Busy error", err)
 				}
 			})
 		}
-		asking.Wait()
-		if took := time.Since(began); took > trialLimit {
-			t.Errorf("20 publishers were told after %v, want all within %v", took, trialLimit)
+		wg.Wait()
+		if took := time.Since(began); took > probeTimeout {
+			t.Errorf("20 checks took %v, want at most %v", took, probeTimeout)
 		}
 		close(wake)
 		if err := p.Check(t.Context(), lib); err != nil {
@@ -455,15 +455,15 @@ func TestArchiveThatHangsAtTheTrialIsTriedAgain(t *testing.T) {
 	})
 }
 
-func TestVersionOfUpstreamIsTaken(t *testing.T) {
+func TestVersionThatUpstreamHasIsNotOverwritten(t *testing.T) {
 	t.Parallel()
-	theirs := source(t, lib, "theirs")
-	for name, prepare := range map[string]func(w *world, p *Publisher){
-		"known": func(*world, *Publisher) {},
-		"absent a moment ago": func(w *world, _ *Publisher) {
+	theirs := sampleZip(t, lib, "theirs")
+	for name, prepare := range map[string]func(w *fixture, p *Publisher){
+		"known": func(*fixture, *Publisher) {},
+		"cached 404": func(w *fixture, _ *Publisher) {
 			w.absent[files+"v1.0.0.info"], w.absent[files+"v1.0.0.zip"] = true, true
 		},
-		"archived in part": func(w *world, _ *Publisher) {
+		"archived in part": func(w *fixture, _ *Publisher) {
 			if _, err := w.store.Create(w.t.Context(), files+"v1.0.0.info", archive.Bytes(w.upstream[files+"v1.0.0.info"])); err != nil {
 				w.t.Fatal(err)
 			}
@@ -471,37 +471,37 @@ func TestVersionOfUpstreamIsTaken(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t)
-			p, mood := w.publisher()
-			w.has(lib, theirs)
+			w := newFixture(t)
+			p, faulty := w.publisher()
+			w.addUpstream(lib, theirs)
 			prepare(w, p)
-			w.want(p, lib, theirs, held, theirs)
-			w.want(p, lib, source(t, lib, "ours"), conflict, theirs)
-			for name := range mood.Created() {
+			w.wantPublish(p, lib, theirs, unchanged, theirs)
+			w.wantPublish(p, lib, sampleZip(t, lib, "ours"), conflict, theirs)
+			for name := range faulty.Created() {
 				if strings.HasPrefix(name, files) {
-					t.Errorf("the publisher has written %s: that is for the archiver, with what upstream says of it", name)
+					t.Errorf("the publisher wrote %s, but upstream's files are left to the archiver", name)
 				}
 			}
 			if _, err := w.store.Open(t.Context(), files+"list"); !errors.Is(err, fs.ErrNotExist) {
-				t.Errorf("the list names a version that the archive does not have whole (%v)", err)
+				t.Errorf("the list exists although no version is completely archived (%v)", err)
 			}
 		})
 	}
 }
 
-func TestVersionThatIsPurgedMeanwhileIsTakenBack(t *testing.T) {
+func TestVersionPurgedDuringPublishIsRemoved(t *testing.T) {
 	t.Parallel()
-	for _, moment := range moments {
-		t.Run(strings.Join(moment[:], " "), func(t *testing.T) {
+	for _, point := range faultPoints {
+		t.Run(strings.Join(point[:], " "), func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t)
-			p, mood := w.publisher()
+			w := newFixture(t)
+			p, faulty := w.publisher()
 			other := module.Version{Path: lib.Path, Version: "v1.0.0-rc1"}
-			stays := source(t, other, "stays")
-			w.want(p, other, stays, created, stays)
-			mood.Is(at(moment, func() error { w.purge(lib); return nil }))
-			if resp, err := publish(t.Context(), p, lib, source(t, lib, "")); cache.ReasonOf(err) != cache.Purged {
-				t.Errorf("got %v, %v, want that it is purged", resp, err)
+			stays := sampleZip(t, other, "stays")
+			w.wantPublish(p, other, stays, created, stays)
+			faulty.Is(onceAt(point, func() error { w.purge(lib); return nil }))
+			if resp, err := publish(t.Context(), p, lib, sampleZip(t, lib, "")); cache.ReasonOf(err) != cache.Purged {
+				t.Errorf("got %v, %v, want a Purged error", resp, err)
 			}
 			w.wantArchived(map[string][]byte{other.Version: stays})
 		})

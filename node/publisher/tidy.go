@@ -17,7 +17,7 @@ const maxReport = 512 << 10
 
 // tidy sets v.content to the zip that the go command would build from the files in an upload, and
 // v.report to the differences. If it succeeds, the caller must call v.done.
-func (v *version) tidy(ctx context.Context, upload io.ReaderAt, size int64) error {
+func (v *version) normalize(ctx context.Context, upload io.ReaderAt, size int64) error {
 	z, err := verify.Directory(upload, size)
 	if errors.Is(err, zip.ErrFormat) {
 		return malformed("the upload (%d bytes) is not a zip file", size)
@@ -31,7 +31,7 @@ func (v *version) tidy(ctx context.Context, upload io.ReaderAt, size int64) erro
 	}
 	contents.Report(&v.report, maxReport)
 	if contents.Matches(z) {
-		v.content, v.done = io.NewSectionReader(upload, 0, size), func() {}
+		v.content, v.release = io.NewSectionReader(upload, 0, size), func() {}
 		return nil
 	}
 	file, err := sysfile.NewTemp()
@@ -45,7 +45,7 @@ func (v *version) tidy(ctx context.Context, upload io.ReaderAt, size int64) erro
 		_ = file.Close()
 		return uploadError(ctx, err)
 	}
-	v.content, v.done = io.NewSectionReader(file, 0, size), func() { _ = file.Close() }
+	v.content, v.release = io.NewSectionReader(file, 0, size), func() { _ = file.Close() }
 	return nil
 }
 

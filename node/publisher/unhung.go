@@ -8,16 +8,16 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-var errHangs = errors.New("the archive did not respond in time")
+var errTimeout = errors.New("the archive did not respond in time")
 
 // unhung returns what do returns. An archive may hang, and heed no context: do is left behind after
 // limit, or when the caller leaves. It goes on then as far as it can, as what has begun should be completed.
-func unhung[T any](ctx context.Context, p *Publisher, limit time.Duration, do func(ctx context.Context) (T, error)) (T, error) {
+func runDetached[T any](ctx context.Context, p *Publisher, limit time.Duration, do func(ctx context.Context) (T, error)) (T, error) {
 	type result struct {
 		value T
 		err   error
 	}
-	doing, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
+	detached, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
 	done := make(chan result, 1)
@@ -25,9 +25,9 @@ func unhung[T any](ctx context.Context, p *Publisher, limit time.Duration, do fu
 		defer cancel()
 		var r result
 		defer func() { done <- r }()
-		defer work.Recover(doing, p.cfg.Logger, "publishing", &r.err)
-		if r.value, r.err = do(doing); r.err != nil && doing.Err() != nil {
-			r.err = errHangs
+		defer work.Recover(detached, p.cfg.Logger, "publishing", &r.err)
+		if r.value, r.err = do(detached); r.err != nil && detached.Err() != nil {
+			r.err = errTimeout
 		}
 	}()
 	select {
@@ -36,6 +36,6 @@ func unhung[T any](ctx context.Context, p *Publisher, limit time.Duration, do fu
 	case <-ctx.Done():
 		return *new(T), ctx.Err()
 	case <-timer.C:
-		return *new(T), errHangs
+		return *new(T), errTimeout
 	}
 }

@@ -19,8 +19,8 @@ import (
 // The file has a line that names its format, then a line for each record: the CRC-32C of
 // what follows the space, in 8 hex digits, and JSON.
 const (
-	fileHead = "ringmod tombstones 1"
-	maxFile  = 256 << 20 // bytes; MaxTombstones of the longest names take a third
+	fileHeader  = "ringmod tombstones 1"
+	maxFileSize = 256 << 20 // bytes; MaxTombstones of the longest names take a third
 )
 
 func checksum(line []byte) string {
@@ -55,7 +55,7 @@ func EncodeState(s State) ([]byte, error) {
 	for _, t := range s.Tombstones {
 		records = append(records, record{Name: t.Name.Name, Prefix: t.Prefix, Epoch: t.Epoch, Lifted: t.Lifted, Made: t.Made.UTC(), Text: t.Text, Operator: t.Operator})
 	}
-	b := []byte(fileHead + "\n")
+	b := []byte(fileHeader + "\n")
 	for _, r := range records {
 		line, err := json.Marshal(r)
 		if err != nil {
@@ -72,7 +72,7 @@ var errFormat = errors.New("not a tombstone file, or written by a newer version 
 // says that it is no such file.
 func DecodeState(b []byte) (s State, damaged int, err error) {
 	head, rest, _ := bytes.Cut(b, []byte("\n"))
-	if string(head) != fileHead || len(b) > maxFile {
+	if string(head) != fileHeader || len(b) > maxFileSize {
 		return State{}, 0, errFormat
 	}
 	for line := range bytes.Lines(rest) {
@@ -113,7 +113,7 @@ func parseRecord(line []byte) (r record, err error) {
 }
 
 func (r record) tombstone() Tombstone {
-	return Tombstone{Name: Name{r.Name, r.Prefix}, Epoch: r.Epoch, Lifted: r.Lifted, Text: CleanText(r.Text), Made: r.Made, Operator: clean(r.Operator, maxOwner)}
+	return Tombstone{Name: Name{r.Name, r.Prefix}, Epoch: r.Epoch, Lifted: r.Lifted, Text: CleanText(r.Text), Made: r.Made, Operator: clean(r.Operator, maxOperator)}
 }
 
 // File keeps a State under this name; "" keeps nothing.

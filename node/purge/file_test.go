@@ -13,7 +13,7 @@ import (
 	"github.com/ringmod/ringmod/node/purge"
 )
 
-func someState() purge.State {
+func sampleState() purge.State {
 	made := time.Date(2026, 3, 1, 12, 0, 0, 5, time.UTC)
 	return purge.State{
 		Epoch: 9, Heard: made.Add(time.Hour),
@@ -33,9 +33,9 @@ func encode(t testing.TB, s purge.State) []byte {
 	return b
 }
 
-func TestFileRoundTrip(t *testing.T) {
+func TestStateSurvivesEncodingAndDecoding(t *testing.T) {
 	t.Parallel()
-	for _, want := range []purge.State{{}, someState()} {
+	for _, want := range []purge.State{{}, sampleState()} {
 		got, damaged, err := purge.DecodeState(encode(t, want))
 		if err != nil || damaged != 0 || !reflect.DeepEqual(got, want) {
 			t.Errorf("got %+v, %d damaged, %v\nwant %+v", got, damaged, err, want)
@@ -44,9 +44,9 @@ func TestFileRoundTrip(t *testing.T) {
 }
 
 // No change of a byte is taken for something else: its line is left out, the others stay.
-func TestFileDamage(t *testing.T) {
+func TestDecodeStateSkipsCorruptAndTruncatedLines(t *testing.T) {
 	t.Parallel()
-	good := encode(t, someState())
+	good := encode(t, sampleState())
 	head := bytes.IndexByte(good, '\n') + 1
 	for i := range good {
 		bad := bytes.Clone(good)
@@ -69,7 +69,7 @@ func TestFileDamage(t *testing.T) {
 	}
 }
 
-func TestFileOnDisk(t *testing.T) {
+func TestLoadHandlesMissingCorruptAndNewerFiles(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "tombstones")
 	file := purge.File(path)
@@ -78,7 +78,7 @@ func TestFileOnDisk(t *testing.T) {
 	if s, err := file.Load(log); err != nil || !reflect.DeepEqual(s, purge.State{}) {
 		t.Fatalf("no file: %+v, %v", s, err)
 	}
-	want := someState()
+	want := sampleState()
 	if err := file.Save(want); err != nil {
 		t.Fatal(err)
 	}
@@ -108,10 +108,10 @@ func TestFileOnDisk(t *testing.T) {
 }
 
 // What comes from the future was made now, by a clock that was set back.
-func TestFileFromTheFuture(t *testing.T) {
+func TestLoadClampsFutureTimesToNow(t *testing.T) {
 	t.Parallel()
 	file := purge.File(filepath.Join(t.TempDir(), "tombstones"))
-	s := someState()
+	s := sampleState()
 	s.Tombstones[0].Made, s.Heard = time.Now().AddDate(1, 0, 0), time.Now().AddDate(1, 0, 0)
 	if err := file.Save(s); err != nil {
 		t.Fatal(err)
@@ -125,7 +125,7 @@ func TestFileFromTheFuture(t *testing.T) {
 // FuzzDecodeState reads any file: nothing panics, and what is read can be written and read
 // again.
 func FuzzDecodeState(f *testing.F) {
-	f.Add(encode(f, someState()))
+	f.Add(encode(f, sampleState()))
 	f.Add([]byte("ringmod tombstones 1\n00000000 {}\n"))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		s, _, err := purge.DecodeState(b)

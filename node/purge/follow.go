@@ -15,7 +15,7 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-const followPause = time.Second
+const reconnectDelay = time.Second
 
 // Follower receives purges from one node at a time, for a gateway that gossips. A gateway that
 // does not gossip receives them through its member.Follower, which calls Take.
@@ -41,11 +41,11 @@ type Follower struct {
 
 	Logger *slog.Logger
 
-	heard atomic.Bool
+	received atomic.Bool
 }
 
 // Heard reports whether a node has sent its purges.
-func (f *Follower) Heard() bool { return f.heard.Load() }
+func (f *Follower) Heard() bool { return f.received.Load() }
 
 // Run follows until ctx is done.
 func (f *Follower) Run(ctx context.Context) error {
@@ -59,7 +59,7 @@ func (f *Follower) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 		case <-changed:
-		case <-time.After(work.Jitter(followPause, 0.5)):
+		case <-time.After(work.Jitter(reconnectDelay, 0.5)):
 		}
 	}
 	return nil
@@ -68,10 +68,10 @@ func (f *Follower) Run(ctx context.Context) error {
 // choose returns any node that can be asked, one of the own region if there is one, "" where
 // there is none.
 func (f *Follower) choose() (id string) {
-	near, members := false, f.View().Members()
+	sameRegion, members := false, f.View().Members()
 	for _, i := range rand.Perm(len(members)) {
-		if m := members[i]; !near && f.Nodes.Usable(m.ID) {
-			id, near = m.ID, m.Region == f.Region
+		if m := members[i]; !sameRegion && f.Nodes.Usable(m.ID) {
+			id, sameRegion = m.ID, m.Region == f.Region
 		}
 	}
 	return id
@@ -94,12 +94,12 @@ func (f *Follower) follow(ctx context.Context, id string) error {
 }
 
 // Take applies tombstones received from a node.
-func (f *Follower) Take(ctx context.Context, told []*ringmodv1.Tombstone) {
+func (f *Follower) Take(ctx context.Context, tombstones []*ringmodv1.Tombstone) {
 	f.Set.expire()
-	news, err := f.Set.learn(f.Told, decodeAll(ctx, f.Logger, told))
+	added, err := f.Set.learn(f.Told, decodeAll(ctx, f.Logger, tombstones))
 	if err != nil {
 		f.Logger.ErrorContext(ctx, "failed to apply some purges", "err", err)
 	}
-	f.heard.Store(true)
-	tellPurged(f.Told, news)
+	f.received.Store(true)
+	notifyPurged(f.Told, added)
 }

@@ -20,7 +20,7 @@ import (
 )
 
 // watched is nodes that tell a gateway of purges.
-type watched struct {
+type fakeNode struct {
 	ringmodv1.UnimplementedClusterServiceServer
 
 	t        *testing.T
@@ -29,9 +29,9 @@ type watched struct {
 	watches  chan struct{}
 }
 
-func newWatched(t *testing.T) *watched {
+func newFakeNode(t *testing.T) *fakeNode {
 	t.Helper()
-	w := &watched{t: t, listener: memconn.Listen(1 << 16), messages: make(chan *ringmodv1.WatchViewResponse), watches: make(chan struct{}, 100)}
+	w := &fakeNode{t: t, listener: memconn.Listen(1 << 16), messages: make(chan *ringmodv1.WatchViewResponse), watches: make(chan struct{}, 100)}
 	server := grpc.NewServer()
 	ringmodv1.RegisterClusterServiceServer(server, w)
 	done := make(chan struct{})
@@ -46,7 +46,7 @@ func newWatched(t *testing.T) *watched {
 	return w
 }
 
-func (w *watched) WatchView(_ *ringmodv1.WatchViewRequest, stream grpc.ServerStreamingServer[ringmodv1.WatchViewResponse]) error {
+func (w *fakeNode) WatchView(_ *ringmodv1.WatchViewRequest, stream grpc.ServerStreamingServer[ringmodv1.WatchViewResponse]) error {
 	w.watches <- struct{}{}
 	for {
 		select {
@@ -63,9 +63,9 @@ func (w *watched) WatchView(_ *ringmodv1.WatchViewRequest, stream grpc.ServerStr
 	}
 }
 
-func (w *watched) Usable(id string) bool { return id == "a" }
+func (w *fakeNode) Usable(id string) bool { return id == "a" }
 
-func (w *watched) Conn(id string) (grpc.ClientConnInterface, error) {
+func (w *fakeNode) Conn(id string) (grpc.ClientConnInterface, error) {
 	conn, err := grpc.NewClient("passthrough:///"+id, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return w.listener.DialContext(ctx) }))
 	if err == nil {
@@ -75,33 +75,33 @@ func (w *watched) Conn(id string) (grpc.ClientConnInterface, error) {
 }
 
 // A gateway applies what a node tells, and asks again when the stream ends or falls silent.
-func TestFollow(t *testing.T) {
+func TestFollowerAppliesTombstonesAndReconnects(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWatched(t)
-		view := newWorld(t, "a", "b").View
-		told := make(chan bool, 10)
+		w := newFakeNode(t)
+		view := newCluster(t, "a", "b").View
+		notified := make(chan bool, 10)
 		private := ""
 		f := &purge.Follower{
 			Set: purge.NewSet(), View: view, Changed: func() <-chan struct{} { return nil }, Region: "r", Nodes: w, Logger: slog.New(slog.DiscardHandler),
 			OnPrivate: func(patterns string) { private = patterns },
-			Told:      func(purged func(string) bool) { told <- purged(bad) && !purged(good) },
+			Told:      func(purged func(string) bool) { notified <- purged(bad) && !purged(good) },
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error)
 		go func() { done <- f.Run(ctx) }()
 		<-w.watches
 		if f.Heard() {
-			t.Error("it has heard before anybody has told")
+			t.Error("Heard is true before any message")
 		}
 		w.messages <- &ringmodv1.WatchViewResponse{Private: "corp.example.com"}
 		synctest.Wait()
 		if !f.Heard() || private != "corp.example.com" {
-			t.Errorf("it has not heard that nothing is purged and what is private: %q", private)
+			t.Errorf("the first message did not set Heard and the private patterns: %q", private)
 		}
 		tombstone := &ringmodv1.Tombstone{Name: bad, Epoch: 2}
 		w.messages <- &ringmodv1.WatchViewResponse{Tombstones: []*ringmodv1.Tombstone{{}, tombstone}}
-		if !<-told || !f.Set.Purged(bad) {
+		if !<-notified || !f.Set.Purged(bad) {
 			t.Error("a purge was not applied")
 		}
 		w.messages <- nil
@@ -109,13 +109,13 @@ func TestFollow(t *testing.T) {
 		w.messages <- &ringmodv1.WatchViewResponse{Tombstones: []*ringmodv1.Tombstone{tombstone}}
 		w.messages <- &ringmodv1.WatchViewResponse{Tombstones: []*ringmodv1.Tombstone{{Name: bad, Epoch: 3, Lifted: true}}}
 		synctest.Wait()
-		if len(told) != 0 || f.Set.Purged(bad) {
-			t.Errorf("told %d times of what is known, purged: %v", len(told), f.Set.Purged(bad))
+		if len(notified) != 0 || f.Set.Purged(bad) {
+			t.Errorf("notified %d times of a known purge, purged: %v", len(notified), f.Set.Purged(bad))
 		}
 		start := time.Now()
 		<-w.watches // the node falls silent
 		if took := time.Since(start); took < 20*time.Second || took > 30*time.Second {
-			t.Errorf("silence is noticed after %v", took)
+			t.Errorf("the stalled stream was detected after %v", took)
 		}
 		cancel()
 		<-done

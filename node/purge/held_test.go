@@ -15,11 +15,11 @@ import (
 )
 
 // counting has a node tell what its disk holds, as an inventory does.
-func counting(d *disk) func(*purge.Config) {
+func withCounter(d *disk) func(*purge.Config) {
 	return func(cfg *purge.Config) {
 		cfg.Held = func(_ context.Context, name string, prefix bool) (versions []string, more bool, err error) {
-			for _, held := range d.held() {
-				if t, err := target.Parse(held); err == nil && (held == name || prefix && strings.HasPrefix(held, name)) {
+			for _, stored := range d.stored() {
+				if t, err := target.Parse(stored); err == nil && (stored == name || prefix && strings.HasPrefix(stored, name)) {
 					versions = append(versions, t.Module().String())
 				}
 			}
@@ -28,34 +28,34 @@ func counting(d *disk) func(*purge.Config) {
 	}
 }
 
-func TestPurgeTellsWhatWasHeldBeforeIt(t *testing.T) {
+func TestPurgeReportsTheVersionsThatWereCached(t *testing.T) {
 	t.Parallel()
 	const version = "example.com/m@v1.0.0"
 	for name, row := range map[string]struct {
-		here, there []string // on the disks of a and b
-		older, away bool     // b does not count, or cannot be reached
-		lift        bool
-		versions    []string
-		unknown     []string
+		onA, onB               []string // on the disks of a and b
+		noCounter, unreachable bool     // b does not count, or cannot be reached
+		lift                   bool
+		versions               []string
+		unknown                []string
 	}{
-		"by both":                   {here: []string{bad, good}, there: []string{bad}, versions: []string{version}},
-		"by another node":           {there: []string{bad}, versions: []string{version}},
-		"by none":                   {here: []string{good}},
-		"one is older":              {here: []string{good}, there: []string{bad}, older: true, unknown: []string{"b"}},
-		"one cannot be reached":     {here: []string{bad}, there: []string{bad}, away: true, versions: []string{version}, unknown: []string{"b"}},
-		"nothing is told of a lift": {here: []string{good}, lift: true},
+		"cached on both nodes":       {onA: []string{bad, good}, onB: []string{bad}, versions: []string{version}},
+		"cached on the other node":   {onB: []string{bad}, versions: []string{version}},
+		"not cached":                 {onA: []string{good}},
+		"one node cannot count":      {onA: []string{good}, onB: []string{bad}, noCounter: true, unknown: []string{"b"}},
+		"one cannot be reached":      {onA: []string{bad}, onB: []string{bad}, unreachable: true, versions: []string{version}, unknown: []string{"b"}},
+		"a lift reports no versions": {onA: []string{good}, lift: true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t, "a", "b")
-			here, there := newDisk(t, row.here...), newDisk(t, row.there...)
-			a := w.start("a", here, counting(here))
-			if row.older {
-				w.start("b", there)
+			w := newCluster(t, "a", "b")
+			diskA, diskB := newDisk(t, row.onA...), newDisk(t, row.onB...)
+			a := w.start("a", diskA, withCounter(diskA))
+			if row.noCounter {
+				w.start("b", diskB)
 			} else {
-				w.start("b", there, counting(there))
+				w.start("b", diskB, withCounter(diskB))
 			}
 			time.Sleep(3 * time.Second)
-			if row.away {
+			if row.unreachable {
 				w.Split(1, "b")
 			}
 			resp, err := a.Purge(t.Context(), names(t, "example.com/m", "v1.0.0"), false, "")
@@ -67,17 +67,17 @@ func TestPurgeTellsWhatWasHeldBeforeIt(t *testing.T) {
 			}
 			h := resp.GetHeld()
 			if (h == nil) != row.lift || !slices.Equal(h.GetVersions(), row.versions) || !slices.Equal(h.GetUnknown(), row.unknown) {
-				t.Errorf("%s: got %v, want %q, and of %q it is not known", name, h, row.versions, row.unknown)
+				t.Errorf("%s: got %v, want versions %q and unknown nodes %q", name, h, row.versions, row.unknown)
 			}
 		})
 	}
 }
 
 // What a node holds is counted by that node alone: one that hangs holds up no other.
-func TestCountingHoldsUpNoOtherNode(t *testing.T) {
+func TestHungCountDoesNotDelayThePurgeOnOtherNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a", "b", "c")
+		w := newCluster(t, "a", "b", "c")
 		a, b := w.start("a", newDisk(t, bad)), w.start("b", newDisk(t, bad))
 		w.start("c", newDisk(t, bad), func(cfg *purge.Config) {
 			cfg.Held = func(ctx context.Context, _ string, _ bool) ([]string, bool, error) {
@@ -86,30 +86,30 @@ func TestCountingHoldsUpNoOtherNode(t *testing.T) {
 			}
 		})
 		time.Sleep(3 * time.Second)
-		told := make(chan *ringmodv1.PurgeResponse, 1)
+		responses := make(chan *ringmodv1.PurgeResponse, 1)
 		go func() {
 			resp, err := a.Purge(t.Context(), names(t, "example.com/m", "v1.0.0"), false, "")
 			if err != nil {
 				t.Error(err)
 			}
-			told <- resp
+			responses <- resp
 		}()
 		time.Sleep(100 * time.Millisecond)
-		wantHeld(t, a)
-		wantHeld(t, b)
-		if resp := <-told; !slices.Equal(resp.GetConfirmed(), []string{"a", "b", "c"}) || !slices.Contains(resp.GetHeld().GetUnknown(), "c") {
-			t.Errorf("got %v, want that all confirm, and that it is not known what c held", resp)
+		wantStored(t, a)
+		wantStored(t, b)
+		if resp := <-responses; !slices.Equal(resp.GetConfirmed(), []string{"a", "b", "c"}) || !slices.Contains(resp.GetHeld().GetUnknown(), "c") {
+			t.Errorf("got %v, want all nodes confirmed and c's versions unknown", resp)
 		}
 	})
 }
 
 // What the archive alone has is counted, though it is removed there as soon as a node hears of the purge; where it
 // does not answer, that is said.
-func TestPurgeCountsWhatTheArchiveHadBeforeIt(t *testing.T) {
+func TestPurgeCountsArchivedVersionsBeforeDeletingThem(t *testing.T) {
 	t.Parallel()
 	for _, down := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t, "a", "b")
+			w := newCluster(t, "a", "b")
 			var nodes []*keeper
 			archived := func(cfg *purge.Config) {
 				cfg.Archived = func(context.Context, string, bool) ([]string, bool, error) {
@@ -124,7 +124,7 @@ func TestPurgeCountsWhatTheArchiveHadBeforeIt(t *testing.T) {
 			}
 			for _, id := range []string{"a", "b"} {
 				d := newDisk(t, good)
-				nodes = append(nodes, w.start(id, d, counting(d), archived))
+				nodes = append(nodes, w.start(id, d, withCounter(d), archived))
 			}
 			time.Sleep(3 * time.Second)
 			resp, err := nodes[0].Purge(t.Context(), names(t, "example.com/m", "v1.0.0"), false, "")

@@ -76,18 +76,18 @@ type Counter func(ctx context.Context, name string, prefix bool) (versions []str
 // Keeper keeps one node's purges: it applies them, and exchanges them with the other
 // nodes. Its methods may be called concurrently.
 type Keeper struct {
-	cfg     Config
-	peers   peersync.Cluster
-	log     *slog.Logger
-	metrics *metrics
-	ready   *work.Latch   // open when the node may serve
-	working chan struct{} // of one: held to save and to remove
-	wake    work.Signal   // there is something left to do
+	cfg      Config
+	peers    peersync.Cluster
+	log      *slog.Logger
+	metrics  *metrics
+	ready    *work.Latch   // open when the node may serve
+	diskLock chan struct{} // of one: held to save and to remove
+	wake     work.Signal   // there is something left to do
 
-	mu      sync.Mutex         // guards what follows
-	heard   time.Time          // when another node was first heard of
-	unsaved bool               // the file is not what the Set is
-	todo    map[Name]Tombstone // to be carried out
+	mu        sync.Mutex         // guards what follows
+	firstSync time.Time          // when another node was first heard of
+	unsaved   bool               // the file is not what the Set is
+	pending   map[Name]Tombstone // to be carried out
 }
 
 // New returns a Keeper. It does no I/O. It panics when the metrics are registered
@@ -98,16 +98,16 @@ func New(cfg Config) *Keeper {
 		cfg.Told = func(func(string) bool) {}
 	}
 	k := &Keeper{
-		cfg: cfg, log: cfg.Logger, metrics: newMetrics(cfg.Metrics, cfg.Set), heard: cfg.State.Heard, todo: make(map[Name]Tombstone),
-		ready: work.NewLatch(), working: make(chan struct{}, 1), wake: work.NewSignal(),
+		cfg: cfg, log: cfg.Logger, metrics: newMetrics(cfg.Metrics, cfg.Set), firstSync: cfg.State.Heard, pending: make(map[Name]Tombstone),
+		ready: work.NewLatch(), diskLock: make(chan struct{}, 1), wake: work.NewSignal(),
 		// A node that has synchronized before expects peers even without seeds.
 		peers: peersync.Cluster{Self: cfg.Self, View: cfg.View, Changed: cfg.Changed, Nodes: cfg.Nodes, Seeded: cfg.Seeded || !cfg.State.Heard.IsZero()},
 	}
 	// What a crash has left is removed; until then it is kept away all the same.
 	all, _ := cfg.Set.Since(0)
 	for _, t := range all {
-		if !t.hasEnded() {
-			k.todo[t.Name] = t
+		if !t.hasExpired() {
+			k.pending[t.Name] = t
 		}
 	}
 	return k
@@ -130,61 +130,61 @@ func (k *Keeper) Wait(ctx context.Context) error {
 }
 
 // learn makes tombstones known here and returns those that are new.
-func (k *Keeper) learn(ctx context.Context, all []Tombstone) (news []Tombstone, err error) {
-	news, err = k.cfg.Set.learn(k.cfg.Told, all)
-	k.note(ctx, news)
-	return news, err
+func (k *Keeper) learn(ctx context.Context, all []Tombstone) (added []Tombstone, err error) {
+	added, err = k.cfg.Set.learn(k.cfg.Told, all)
+	k.recordAdded(ctx, added)
+	return added, err
 }
 
 // note logs and passes on tombstones that were learnt, and has them saved.
-func (k *Keeper) note(ctx context.Context, news []Tombstone) {
-	if len(news) == 0 {
+func (k *Keeper) recordAdded(ctx context.Context, added []Tombstone) {
+	if len(added) == 0 {
 		return
 	}
-	for _, t := range news {
+	for _, t := range added {
 		identity.LogOf(k.log, t.Operator).InfoContext(ctx, "purge received", "key", t.Name.Name, "prefix", t.Prefix, "lifted", t.Lifted, "epoch", t.Epoch, "reason", t.Text)
 	}
 	k.mu.Lock()
 	k.unsaved = true
 	k.mu.Unlock()
-	tellPurged(k.cfg.Told, news)
+	notifyPurged(k.cfg.Told, added)
 }
 
 // learn is Merge. It also calls told for lifts of purges that were not in force here: copies in
 // memory may date from before the purge.
-func (s *Set) learn(told func(purged func(name string) bool), all []Tombstone) (news []Tombstone, err error) {
+func (s *Set) learn(notify func(purged func(name string) bool), all []Tombstone) (added []Tombstone, err error) {
 	before := s.rules.Load()
-	news, err = s.Merge(all...)
+	added, err = s.Merge(all...)
 	var missed []Tombstone
-	for _, t := range news {
+	for _, t := range added {
 		if t.Lifted && !before.purged(t.Name.Name) {
 			missed = append(missed, Tombstone{Name: t.Name})
 		}
 	}
-	tellPurged(told, missed)
-	return news, err
+	notifyPurged(notify, missed)
+	return added, err
 }
 
 // tellPurged calls told with the names that are purged by news, if there are any.
-func tellPurged(told func(purged func(name string) bool), news []Tombstone) {
+func notifyPurged(notify func(purged func(name string) bool), added []Tombstone) {
 	var purged []*Tombstone
-	for _, t := range news {
+	for _, t := range added {
 		if !t.Lifted {
 			purged = append(purged, &t)
 		}
 	}
 	if len(purged) > 0 {
-		told(newRules(purged).purged)
+		notify(newRules(purged).purged)
 	}
 }
 
 // carryOut saves what is known, and removes what news name. An error says that not all of
 // that was done within patience; it goes on, or is tried again.
-func (k *Keeper) carryOut(ctx context.Context, news []Tombstone) error {
-	k.queue(news)
+func (k *Keeper) apply(ctx context.Context, added []Tombstone) error {
+	k.queue(added)
 	ctx, cancel := context.WithTimeout(ctx, applyTimeout)
 	defer cancel()
-	err := k.settle(ctx)
+	err := k.flush(ctx)
 	if ctx.Err() != nil {
 		k.wake.Notify()
 	}
@@ -192,34 +192,34 @@ func (k *Keeper) carryOut(ctx context.Context, news []Tombstone) error {
 }
 
 // queue has the next settle remove what news name, unless a later tombstone has come.
-func (k *Keeper) queue(news []Tombstone) {
+func (k *Keeper) queue(added []Tombstone) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for _, t := range news {
-		if !k.isBeaten(t) {
-			k.todo[t.Name] = t
+	for _, t := range added {
+		if !k.isSuperseded(t) {
+			k.pending[t.Name] = t
 		}
 	}
 }
 
 // settle saves what is not saved, and removes what is purged and still here.
-func (k *Keeper) settle(ctx context.Context) error {
+func (k *Keeper) flush(ctx context.Context) error {
 	select {
-	case k.working <- struct{}{}:
+	case k.diskLock <- struct{}{}:
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	defer func() { <-k.working }()
+	defer func() { <-k.diskLock }()
 	// Nothing keeps away what has ended: it goes before the file says that it is known.
 	return errors.Join(k.removeAll(ctx, true), k.save(ctx), k.removeAll(ctx, false))
 }
 
 // undone returns the tombstones to carry out that have ended, or those in force.
-func (k *Keeper) undone(ended bool) (all []Tombstone) {
+func (k *Keeper) pendingTombstones(expired bool) (all []Tombstone) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for _, t := range k.todo {
-		if t.hasEnded() == ended && !k.isBeaten(t) {
+	for _, t := range k.pending {
+		if t.hasExpired() == expired && !k.isSuperseded(t) {
 			all = append(all, t)
 		}
 	}
@@ -229,14 +229,14 @@ func (k *Keeper) undone(ended bool) (all []Tombstone) {
 // save writes the file, if it is not what it should be. The caller holds working.
 func (k *Keeper) save(ctx context.Context) error {
 	k.mu.Lock()
-	unsaved, heard := k.unsaved, k.heard
+	unsaved, firstSync := k.unsaved, k.firstSync
 	k.unsaved = false
 	k.mu.Unlock()
 	if !unsaved {
 		return nil
 	}
 	state := k.cfg.Set.state()
-	state.Heard = heard
+	state.Heard = firstSync
 	err := k.cfg.File.Save(state)
 	if err != nil {
 		k.log.ErrorContext(ctx, "failed to save purges, retrying", "path", string(k.cfg.File), "err", err)
@@ -249,47 +249,47 @@ func (k *Keeper) save(ctx context.Context) error {
 }
 
 // removeAll removes from the disk what undone tombstones name. The caller holds working.
-func (k *Keeper) removeAll(ctx context.Context, ended bool) (err error) {
+func (k *Keeper) removeAll(ctx context.Context, expired bool) (err error) {
 	lists := map[string]bool{}
-	for _, t := range k.undone(ended) {
-		if bad := k.remove(ctx, t); bad != nil {
-			k.log.ErrorContext(ctx, "failed to remove purged objects, retrying", "key", t.Name.Name, "err", bad)
-			err = errors.Join(err, bad)
+	for _, t := range k.pendingTombstones(expired) {
+		if removeErr := k.remove(ctx, t); removeErr != nil {
+			k.log.ErrorContext(ctx, "failed to remove purged objects, retrying", "key", t.Name.Name, "err", removeErr)
+			err = errors.Join(err, removeErr)
 			continue
 		}
 		if dir, _, ok := strings.Cut(t.Name.Name, "/@v/"); ok && !t.Lifted {
 			lists[dir+"/@v/list"] = true
 		}
 		k.mu.Lock()
-		if k.todo[t.Name].Epoch == t.Epoch {
-			delete(k.todo, t.Name)
+		if k.pending[t.Name].Epoch == t.Epoch {
+			delete(k.pending, t.Name)
 		}
 		k.mu.Unlock()
 	}
 	for name := range lists {
-		if bad := k.shorten(name); bad != nil {
-			k.log.WarnContext(ctx, "failed to remove a purged version from a cached list", "key", name, "err", bad)
+		if listErr := k.filterStoredList(name); listErr != nil {
+			k.log.WarnContext(ctx, "failed to remove a purged version from a cached list", "key", name, "err", listErr)
 		}
 	}
 	return err
 }
 
 func (k *Keeper) remove(ctx context.Context, t Tombstone) (err error) {
-	var gone store.Purged
+	var removed store.Purged
 	switch {
 	case t.Lifted && t.Prefix && k.cfg.Stat != nil:
-		gone, err = k.cfg.Disk.Purge(ctx, t.Name.Name, func(name string) bool { return k.predates(name, t) })
+		removed, err = k.cfg.Disk.Purge(ctx, t.Name.Name, func(name string) bool { return k.predates(name, t) })
 	case t.Lifted && !k.predates(t.Name.Name, t):
 		return nil
 	case t.Prefix:
-		gone, err = k.cfg.Disk.Purge(ctx, t.Name.Name, t.matches)
+		removed, err = k.cfg.Disk.Purge(ctx, t.Name.Name, t.matches)
 	default:
-		gone, err = k.cfg.Disk.PurgeObject(ctx, t.Name.Name)
+		removed, err = k.cfg.Disk.PurgeObject(ctx, t.Name.Name)
 	}
-	k.metrics.objects.Add(float64(gone.Objects))
-	k.metrics.bytes.Add(float64(gone.Bytes))
-	if gone.Objects > 0 {
-		k.log.InfoContext(ctx, "purged objects removed", "key", t.Name.Name, "objects", gone.Objects, "bytes", gone.Bytes)
+	k.metrics.objects.Add(float64(removed.Objects))
+	k.metrics.bytes.Add(float64(removed.Bytes))
+	if removed.Objects > 0 {
+		k.log.InfoContext(ctx, "purged objects removed", "key", t.Name.Name, "objects", removed.Objects, "bytes", removed.Bytes)
 	}
 	return err
 }
@@ -306,7 +306,7 @@ func (k *Keeper) predates(name string, t Tombstone) bool {
 
 // shorten takes what is purged out of a list on the disk, for programs that read the folder
 // without this one.
-func (k *Keeper) shorten(name string) error {
+func (k *Keeper) filterStoredList(name string) error {
 	doc, err := k.cfg.Disk.Document(name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -314,7 +314,7 @@ func (k *Keeper) shorten(name string) error {
 	if err != nil {
 		return err
 	}
-	body := k.cfg.Set.listOf(strings.TrimSuffix(name, "list"), doc.Body)
+	body := k.cfg.Set.filterList(strings.TrimSuffix(name, "list"), doc.Body)
 	if len(body) == len(doc.Body) {
 		return nil
 	}

@@ -27,7 +27,7 @@ const (
 )
 
 // purged purges a version through one node and returns the nodes that have confirmed it, and the others.
-func purged(t *testing.T, k *keeper, lift bool) (confirmed, unconfirmed string) {
+func purgeVersion(t *testing.T, k *keeper, lift bool) (confirmed, unconfirmed string) {
 	t.Helper()
 	resp, err := k.Purge(t.Context(), names(t, "example.com/m", "v1.0.0"), lift, "because")
 	if err != nil {
@@ -36,27 +36,27 @@ func purged(t *testing.T, k *keeper, lift bool) (confirmed, unconfirmed string) 
 	return strings.Join(resp.GetConfirmed(), " "), strings.Join(resp.GetUnconfirmed(), " ")
 }
 
-func wantHeld(t *testing.T, k *keeper, want ...string) {
+func wantStored(t *testing.T, k *keeper, want ...string) {
 	t.Helper()
-	if got := k.disk.held(); !slices.Equal(got, want) {
+	if got := k.disk.stored(); !slices.Equal(got, want) {
 		t.Errorf("%s holds %v, want %v", k.id, got, want)
 	}
 }
 
-func TestPurgeReachesAll(t *testing.T) {
+func TestPurgeAndLiftReachAllNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a", "b", "c")
+		w := newCluster(t, "a", "b", "c")
 		var all []*keeper
 		for _, id := range []string{"a", "b", "c"} {
 			all = append(all, w.start(id, newDisk(t, bad, good)))
 		}
 		time.Sleep(3 * time.Second)
-		if confirmed, unconfirmed := purged(t, all[1], false); confirmed != "a b c" || unconfirmed != "" {
+		if confirmed, unconfirmed := purgeVersion(t, all[1], false); confirmed != "a b c" || unconfirmed != "" {
 			t.Errorf("confirmed by %q, not by %q", confirmed, unconfirmed)
 		}
 		for _, k := range all {
-			wantHeld(t, k, good)
+			wantStored(t, k, good)
 			if err := k.set.Check(bad); cache.ReasonOf(err) != cache.Purged {
 				t.Errorf("%s answers %v", k.id, err)
 			}
@@ -64,7 +64,7 @@ func TestPurgeReachesAll(t *testing.T) {
 		if x := all[0].Explain(bad); x.GetText() != "because" || x.GetEpoch() != 1 {
 			t.Errorf("explained by %v", x)
 		}
-		if confirmed, _ := purged(t, all[2], true); confirmed != "a b c" {
+		if confirmed, _ := purgeVersion(t, all[2], true); confirmed != "a b c" {
 			t.Errorf("the lift is confirmed by %q", confirmed)
 		}
 		if all[0].set.Purged(bad) || all[0].Explain(bad) != nil {
@@ -72,36 +72,36 @@ func TestPurgeReachesAll(t *testing.T) {
 		}
 		_, err := all[0].Purge(t.Context(), names(t, "example.com/m", "v1.0.0"), true, "")
 		if cache.ReasonOf(err) != cache.Malformed {
-			t.Errorf("lifting what is not purged: %v", err)
+			t.Errorf("lifting a version that is not purged: %v", err)
 		}
 	})
 }
 
 // A node that is cut off is named after 5 s, keeps its copy, and has neither a moment after it
 // can be reached; the other side's purges of the time reach all as well.
-func TestPurgeDuringSplit(t *testing.T) {
+func TestPurgesFromBothSidesMergeAfterANetworkPartition(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a", "b", "c")
+		w := newCluster(t, "a", "b", "c")
 		a, b, c := w.start("a", newDisk(t, bad, good)), w.start("b", newDisk(t, bad, good)), w.start("c", newDisk(t, bad, good))
 		time.Sleep(3 * time.Second)
 		w.Split(1, "c")
 		start := time.Now()
-		if confirmed, unconfirmed := purged(t, a, false); confirmed != "a b" || unconfirmed != "c" || time.Since(start) > 6*time.Second {
+		if confirmed, unconfirmed := purgeVersion(t, a, false); confirmed != "a b" || unconfirmed != "c" || time.Since(start) > 6*time.Second {
 			t.Errorf("confirmed by %q, not by %q after %v", confirmed, unconfirmed, time.Since(start))
 		}
 		if _, err := c.Purge(t.Context(), names(t, "example.com/other", ""), false, ""); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Hour)
-		wantHeld(t, b, good)
-		wantHeld(t, c, bad, good)
+		wantStored(t, b, good)
+		wantStored(t, c, bad, good)
 		w.Split(0, "c")
 		time.Sleep(2 * time.Second)
 		for _, k := range []*keeper{a, b, c} {
-			wantHeld(t, k, good)
+			wantStored(t, k, good)
 			if !k.set.Purged("example.com/other/@latest") || k.set.Digest() != a.set.Digest() {
-				t.Errorf("%s does not know what all know", k.id)
+				t.Errorf("%s has different tombstones", k.id)
 			}
 		}
 	})
@@ -109,24 +109,24 @@ func TestPurgeDuringSplit(t *testing.T) {
 
 // A node that was away hears of the purge before it may serve, and has it from then on by
 // its own file.
-func TestReturningNodeHearsOfPurgesBeforeItServes(t *testing.T) {
+func TestRestartedNodeSyncsPurgesBeforeItServes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a", "b")
+		w := newCluster(t, "a", "b")
 		a, b := w.start("a", newDisk(t, bad)), w.start("b", newDisk(t, bad))
 		time.Sleep(2 * time.Second)
 		b.stop()
-		purged(t, a, false)
+		purgeVersion(t, a, false)
 		time.Sleep(2 * time.Hour)
 		b = w.start("b", b.disk)
 		if err := b.Wait(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		if !b.set.Purged(bad) {
-			t.Error("it serves what was purged while it was away")
+			t.Error("b serves a version that was purged while it was down")
 		}
 		time.Sleep(time.Second)
-		wantHeld(t, b)
+		wantStored(t, b)
 		b.stop()
 		a.stop()
 		b.disk.names = []string{bad} // as if a crash had left it
@@ -135,18 +135,18 @@ func TestReturningNodeHearsOfPurgesBeforeItServes(t *testing.T) {
 			t.Error("it has forgotten the purge")
 		}
 		time.Sleep(time.Second)
-		wantHeld(t, b)
+		wantStored(t, b)
 	})
 }
 
 // A node that has never had company does not wait at all.
-func TestNodeWaitsForOthersFor5s(t *testing.T) {
+func TestStartupWaits5sOnlyIfPeersAreExpected(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
-		name   string
-		seeded bool
-		heard  bool
-		want   time.Duration
+		name     string
+		seeded   bool
+		hadPeers bool
+		want     time.Duration
 	}{
 		{"first of a cluster", false, false, 0},
 		{"with seeds that are down", true, false, 5 * time.Second},
@@ -156,10 +156,10 @@ func TestNodeWaitsForOthersFor5s(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, "a", "b")
+				w := newCluster(t, "a", "b")
 				k := w.start("a", newDisk(t), func(cfg *purge.Config) {
 					cfg.Seeded = test.seeded
-					if test.heard {
+					if test.hadPeers {
 						cfg.State.Heard = time.Now().Add(-time.Hour)
 					}
 				})
@@ -178,20 +178,20 @@ func TestNodeWaitsForOthersFor5s(t *testing.T) {
 }
 
 // A node that knows less than others has the last word all the same.
-func TestPurgeOutranksWhatOthersKnow(t *testing.T) {
+func TestNewPurgeSupersedesHigherEpochsOnOtherNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a", "b")
+		w := newCluster(t, "a", "b")
 		w.Split(1, "b")
-		deaf := func(cfg *purge.Config) { cfg.Changed = func() <-chan struct{} { return nil } } // so that it asks no other node at once
-		a, b := w.start("a", newDisk(t), deaf), w.start("b", newDisk(t, bad), deaf)
+		noChanges := func(cfg *purge.Config) { cfg.Changed = func() <-chan struct{} { return nil } } // so that it asks no other node at once
+		a, b := w.start("a", newDisk(t), noChanges), w.start("b", newDisk(t, bad), noChanges)
 		time.Sleep(time.Second)
 		for range 3 {
-			purged(t, a, false)
-			purged(t, a, true)
+			purgeVersion(t, a, false)
+			purgeVersion(t, a, true)
 		}
 		w.Split(0, "b")
-		if confirmed, _ := purged(t, b, false); confirmed != "a b" {
+		if confirmed, _ := purgeVersion(t, b, false); confirmed != "a b" {
 			t.Errorf("confirmed by %q", confirmed)
 		}
 		if !a.set.Purged(bad) || !b.set.Purged(bad) {
@@ -201,38 +201,38 @@ func TestPurgeOutranksWhatOthersKnow(t *testing.T) {
 }
 
 // What cannot be kept or removed is not confirmed, kept away all the same, and tried again.
-func TestNotConfirmedWhileNotDone(t *testing.T) {
+func TestPurgeIsUnconfirmedIfSavingOrDeletingFails(t *testing.T) {
 	t.Parallel()
-	for _, trouble := range []string{"the file", "the disk"} {
-		t.Run(trouble, func(t *testing.T) {
+	for _, failing := range []string{"the file", "the disk"} {
+		t.Run(failing, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, "a", "b")
+				w := newCluster(t, "a", "b")
 				a, b := w.start("a", newDisk(t, bad)), w.start("b", newDisk(t, bad))
 				time.Sleep(2 * time.Second)
 				blocked := filepath.Join(w.dir, "b")
-				if trouble == "the file" {
+				if failing == "the file" {
 					if err := errors.Join(os.RemoveAll(blocked), os.MkdirAll(filepath.Join(blocked, "by a folder"), 0o777)); err != nil {
 						t.Fatal(err)
 					}
 				} else {
 					b.disk.fail(errors.New("it does not like this"))
 				}
-				if confirmed, unconfirmed := purged(t, a, false); confirmed != "a" || unconfirmed != "b" {
+				if confirmed, unconfirmed := purgeVersion(t, a, false); confirmed != "a" || unconfirmed != "b" {
 					t.Errorf("confirmed by %q, not by %q", confirmed, unconfirmed)
 				}
 				if !b.set.Purged(bad) {
-					t.Error("b does not keep it away")
+					t.Error("b does not block the version")
 				}
 				b.disk.fail(nil)
-				if trouble == "the file" {
+				if failing == "the file" {
 					if err := os.RemoveAll(blocked); err != nil {
 						t.Fatal(err)
 					}
 				}
 				time.Sleep(2 * time.Minute)
-				wantHeld(t, b)
-				if confirmed, _ := purged(t, a, false); confirmed != "a b" {
+				wantStored(t, b)
+				if confirmed, _ := purgeVersion(t, a, false); confirmed != "a b" {
 					t.Errorf("later confirmed by %q", confirmed)
 				}
 			})
@@ -241,42 +241,42 @@ func TestNotConfirmedWhileNotDone(t *testing.T) {
 }
 
 // A node that needs long to remove is not waited for, and goes on.
-func TestSlowRemoval(t *testing.T) {
+func TestSlowDeletionIsUnconfirmedAndFinishesInTheBackground(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a", "b")
+		w := newCluster(t, "a", "b")
 		a, b := w.start("a", newDisk(t, bad)), w.start("b", newDisk(t, bad))
 		time.Sleep(2 * time.Second)
-		a.disk.slow, b.disk.slow = 20*time.Second, 10*time.Second
+		a.disk.delay, b.disk.delay = 20*time.Second, 10*time.Second
 		start := time.Now()
 		resp, err := a.Purge(t.Context(), names(t, "example.com/m", ""), false, "")
 		if err != nil || len(resp.GetConfirmed()) != 0 || len(resp.GetUnconfirmed()) != 2 || time.Since(start) > 7*time.Second {
 			t.Errorf("got %v, %v after %v", resp, err, time.Since(start))
 		}
 		time.Sleep(30 * time.Second)
-		wantHeld(t, a)
-		wantHeld(t, b)
+		wantStored(t, a)
+		wantStored(t, b)
 	})
 }
 
 // A node that was away for longer than a purge is in force removes what was purged, and
 // nothing else; what is stored after that stays.
-func TestPurgeReachesANodeAfterItsEnd(t *testing.T) {
+func TestExpiredPurgeStillDeletesCopiesOnAReturningNode(t *testing.T) {
 	t.Parallel()
 	const day = 24 * time.Hour
-	for _, company := range []bool{true, false} { // b has been with a before
+	for _, hadPeers := range []bool{true, false} { // b has been with a before
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t, "a", "b")
+			w := newCluster(t, "a", "b")
 			a := w.start("a", newDisk(t, good))
 			d := newDisk(t, bad, good, "sumdb/sum.golang.org/latest")
-			if !company {
+			if !hadPeers {
 				w.Split(1, "b")
 			}
 			b := w.start("b", d)
 			time.Sleep(time.Minute)
 			w.Split(1, "b")
 			b.stop()
-			purged(t, a, false)
+			purgeVersion(t, a, false)
 			a.stop() // nothing that takes time happens for days
 			time.Sleep(32 * day)
 			a = w.start("a", a.disk)
@@ -285,50 +285,50 @@ func TestPurgeReachesANodeAfterItsEnd(t *testing.T) {
 			if err := b.Wait(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			if !company { // then it does not wait before it serves
+			if !hadPeers { // then it does not wait before it serves
 				time.Sleep(time.Second)
 			}
-			wantHeld(t, b, good, "sumdb/sum.golang.org/latest")
+			wantStored(t, b, good, "sumdb/sum.golang.org/latest")
 			if a.set.Purged(bad) || b.set.Purged(bad) {
-				t.Error("it is kept away for longer than 30 days")
+				t.Error("the version is still blocked after 30 days")
 			}
 			d.mu.Lock()
 			d.names = []string{bad, good}
 			d.mu.Unlock()
 			time.Sleep(10 * time.Minute)
-			wantHeld(t, b, bad, good)
+			wantStored(t, b, bad, good)
 			b.stop()
 			b = w.start("b", d)
 			time.Sleep(10 * time.Minute)
-			wantHeld(t, b, bad, good)
+			wantStored(t, b, bad, good)
 		})
 	}
 }
 
 // The list on the disk is shortened, and what upstream has said to tell its versions apart
 // is forgotten with it.
-func TestListOnDisk(t *testing.T) {
+func TestPurgeFiltersTheStoredListAndClearsItsValidators(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a")
+		w := newCluster(t, "a")
 		a := w.start("a", newDisk(t))
 		list := store.Document{Body: []byte("v1.0.0\nv1.1.0\n"), ETag: "x", LastModified: "y", Source: "up"}
 		if err := a.disk.PutDocument(dir+"list", list); err != nil {
 			t.Fatal(err)
 		}
-		purged(t, a, false)
+		purgeVersion(t, a, false)
 		if got, err := a.disk.Document(dir + "list"); err != nil || string(got.Body) != "v1.1.0\n" || got.ETag+got.LastModified != "" || got.Source != "up" {
 			t.Errorf("the list is %+v, %v", got, err)
 		}
 	})
 }
 
-func TestBadRequests(t *testing.T) {
+func TestInvalidTombstonesAndPurgeRequestsAreRejected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a", "b")
+		w := newCluster(t, "a", "b")
 		a := w.start("a", newDisk(t))
-		tell := func(all ...*ringmodv1.Tombstone) error {
+		send := func(all ...*ringmodv1.Tombstone) error {
 			conn, err := w.From("b").Conn("a")
 			if err != nil {
 				t.Fatal(err)
@@ -343,14 +343,14 @@ func TestBadRequests(t *testing.T) {
 		for _, bad := range []*ringmodv1.Tombstone{
 			{}, {Name: "a.b/c/@latest"}, {Name: "a.b/c/@latest", Epoch: 1 << 63}, {Name: "/", Prefix: true, Epoch: 1}, {Name: "sumdb/", Prefix: true, Epoch: 1},
 		} {
-			if err := tell(bad); status.Code(err) != codes.InvalidArgument {
+			if err := send(bad); status.Code(err) != codes.InvalidArgument {
 				t.Errorf("%v: %v, want InvalidArgument", bad, err)
 			}
 		}
-		if err := tell(make([]*ringmodv1.Tombstone, 1025)...); status.Code(err) != codes.InvalidArgument {
+		if err := send(make([]*ringmodv1.Tombstone, 1025)...); status.Code(err) != codes.InvalidArgument {
 			t.Errorf("too many: %v", err)
 		}
-		if err := tell(&ringmodv1.Tombstone{Name: "a.b/c/@latest", Epoch: 1}); err != nil || a.set.Len() != 1 {
+		if err := send(&ringmodv1.Tombstone{Name: "a.b/c/@latest", Epoch: 1}); err != nil || a.set.Len() != 1 {
 			t.Errorf("a good one: %v, %d are known", err, a.set.Len())
 		}
 		for _, all := range [][]purge.Name{{{}}, {{Name: "sumdb/x/latest"}}, {{Name: "x", Prefix: true}}} {
@@ -363,16 +363,16 @@ func TestBadRequests(t *testing.T) {
 		}
 		_, err := a.Purge(t.Context(), names(t, "a.b/c", "v1.0.0"), true, "")
 		if err == nil || !strings.Contains(err.Error(), `"a.b/"`) {
-			t.Errorf("lifting what is purged with others: %v", err)
+			t.Errorf("lifting a version under a purged prefix: %v", err)
 		}
 	})
 }
 
 // Many tombstones travel in pages.
-func TestManyTombstones(t *testing.T) {
+func TestSyncTransfersSeveralPagesOfTombstones(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a", "b")
+		w := newCluster(t, "a", "b")
 		a := w.start("a", newDisk(t))
 		for i := range 700 {
 			m := module.Version{Path: "example.com/m" + strings.Repeat("x", i%50) + string(rune('a'+i/50)), Version: "v1.0.0"}

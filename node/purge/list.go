@@ -23,13 +23,13 @@ func (k *Keeper) List() []*ringmodv1.PurgeRecord {
 	}
 	var records []*ringmodv1.PurgeRecord
 	for _, t := range slices.Backward(all) {
-		if t.Lifted && t.hasEnded() {
+		if t.Lifted && t.hasExpired() {
 			continue // it says nothing any more
 		}
 		m, first := t.Name.module()
 		switch {
-		case !t.isWhole(m, byName):
-			records = append(records, t.record(t.Name.spelled()))
+		case !t.coversWhole(m, byName):
+			records = append(records, t.record(t.Name.displayName()))
 		case first:
 			records = append(records, t.record(m.String()))
 		}
@@ -38,7 +38,7 @@ func (k *Keeper) List() []*ringmodv1.PurgeRecord {
 }
 
 // isWhole tells whether one order has written t and all other tombstones that a purge of m has.
-func (t Tombstone) isWhole(m module.Version, all map[Name]Tombstone) bool {
+func (t Tombstone) coversWhole(m module.Version, all map[Name]Tombstone) bool {
 	names, err := Names(m)
 	return err == nil && slices.Contains(names, t.Name) && !slices.ContainsFunc(names, func(n Name) bool {
 		other, known := all[n]
@@ -48,8 +48,8 @@ func (t Tombstone) isWhole(m module.Version, all map[Name]Tombstone) bool {
 
 func (t Tombstone) record(name string) *ringmodv1.PurgeRecord {
 	r := &ringmodv1.PurgeRecord{Name: name, Lifted: t.Lifted, Age: durationpb.New(ageOf(t.Made)), Text: t.Text, Operator: t.Operator}
-	if !t.Lifted && !t.hasEnded() {
-		r.Left = durationpb.New(inForceFor - ageOf(t.Made))
+	if !t.Lifted && !t.hasExpired() {
+		r.Left = durationpb.New(tombstoneTTL - ageOf(t.Made))
 	}
 	return r
 }
@@ -66,7 +66,7 @@ func (n Name) module() (m module.Version, first bool) {
 }
 
 // spelled returns n as PurgeRecord has names of what is neither a module nor a version.
-func (n Name) spelled() string {
+func (n Name) displayName() string {
 	if !n.Prefix {
 		return n.Name
 	}

@@ -12,26 +12,26 @@ import (
 )
 
 // What one order has written is one line, in the spelling that the command line takes.
-func TestListHasOrdersAsTheyWereGiven(t *testing.T) {
+func TestListCombinesTheTombstonesOfOneCommand(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		set := purge.NewSet()
 		k := purge.New(purge.Config{Set: set})
-		order := func(lift bool, text, operator string, names ...purge.Name) {
+		write := func(lift bool, text, operator string, names ...purge.Name) {
 			if _, err := set.WriteFor(operator, names, lift, text); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(time.Hour)
 		}
-		order(false, "", "", names(t, "example.com/old", "")...)
+		write(false, "", "", names(t, "example.com/old", "")...)
 		time.Sleep(29*24*time.Hour + 20*time.Hour)
-		order(false, "secret", "ann", names(t, "example.com/M", "v1.0.0")...)
-		order(false, "", "", names(t, "example.com/m", "")...)
-		order(false, "", "", purge.Name{Name: "example.com/!team/", Prefix: true})
-		order(false, "", "", purge.Name{Name: "example.com/m/@v/v1.", Prefix: true})
-		order(true, "", "bob", names(t, "example.com/M", "v1.0.0")...)
-		order(false, "", "", names(t, "example.com/n", "v1.0.0")...)
-		order(true, "wrong file", "", names(t, "example.com/n", "v1.0.0")[2])
+		write(false, "secret", "ann", names(t, "example.com/M", "v1.0.0")...)
+		write(false, "", "", names(t, "example.com/m", "")...)
+		write(false, "", "", purge.Name{Name: "example.com/!team/", Prefix: true})
+		write(false, "", "", purge.Name{Name: "example.com/m/@v/v1.", Prefix: true})
+		write(true, "", "bob", names(t, "example.com/M", "v1.0.0")...)
+		write(false, "", "", names(t, "example.com/n", "v1.0.0")...)
+		write(true, "wrong file", "", names(t, "example.com/n", "v1.0.0")[2])
 		want := []string{
 			"example.com/n/@v/v1.0.0.zip lifted wrong file",
 			"example.com/n/@v/v1.0.0.mod 29d", "example.com/n/@v/v1.0.0.info 29d",

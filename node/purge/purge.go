@@ -38,9 +38,9 @@ const (
 	MaxTombstones = 16384
 	MaxText       = 512 // bytes
 
-	inForceFor = 30 * 24 * time.Hour
-	maxName    = 2048 // bytes (cluster.proto)
-	maxOwner   = 64   // bytes of the name of an operator (cluster.proto)
+	tombstoneTTL = 30 * 24 * time.Hour
+	maxName      = 2048 // bytes (cluster.proto)
+	maxOperator  = 64   // bytes of the name of an operator (cluster.proto)
 )
 
 // Name is what a tombstone stands for.
@@ -95,7 +95,7 @@ func (n Name) matches(name string) bool {
 }
 
 // beats reports whether t wins over another tombstone of the same name.
-func (t Tombstone) beats(o Tombstone) bool {
+func (t Tombstone) supersedes(o Tombstone) bool {
 	switch {
 	case t.Epoch != o.Epoch:
 		return t.Epoch > o.Epoch
@@ -120,7 +120,7 @@ func (t Tombstone) compare(o Tombstone) int {
 	return order
 }
 
-func (t Tombstone) hasEnded() bool { return ageOf(t.Made) >= inForceFor }
+func (t Tombstone) hasExpired() bool { return ageOf(t.Made) >= tombstoneTTL }
 
 // err returns the answer to a request for what t names.
 func (t Tombstone) err() *cache.Error {
@@ -134,14 +134,14 @@ func (t Tombstone) err() *cache.Error {
 // CleanText returns a reason as tombstones hold it: one line that can be printed.
 func CleanText(text string) string { return clean(text, MaxText) }
 
-func clean(text string, most int) string {
+func clean(text string, limit int) string {
 	text = strings.Map(func(r rune) rune {
 		if unicode.IsPrint(r) {
 			return r
 		}
 		return ' '
 	}, strings.ToValidUTF8(text, ""))
-	return strings.ToValidUTF8(text[:min(len(text), most)], "")
+	return strings.ToValidUTF8(text[:min(len(text), limit)], "")
 }
 
 // Encode returns t as members tell it to each other.
@@ -156,7 +156,7 @@ func Decode(p *ringmodv1.Tombstone) (Tombstone, error) {
 	t := Tombstone{
 		Name:  Name{p.GetName(), p.GetPrefix()},
 		Epoch: p.GetEpoch(), Lifted: p.GetLifted(), Text: CleanText(p.GetText()), Made: time.Now().Add(-max(0, p.GetAge().AsDuration())),
-		Operator: clean(p.GetOperator(), maxOwner),
+		Operator: clean(p.GetOperator(), maxOperator),
 	}
 	return t, t.check()
 }

@@ -35,24 +35,24 @@ func newRules(all []*Tombstone) *rules {
 	}
 	r.names = slices.Sorted(maps.Keys(r.exact))
 	slices.SortFunc(r.prefixes, func(a, b *Tombstone) int { return strings.Compare(a.Name.Name, b.Name.Name) })
-	least := r.prefixes[:0]
+	minimal := r.prefixes[:0]
 	for _, t := range r.prefixes {
-		if n := len(least); n == 0 || !strings.HasPrefix(t.Name.Name, least[n-1].Name.Name) {
-			least = append(least, t)
+		if n := len(minimal); n == 0 || !strings.HasPrefix(t.Name.Name, minimal[n-1].Name.Name) {
+			minimal = append(minimal, t)
 		}
 	}
-	r.prefixes = least
+	r.prefixes = minimal
 	return r
 }
 
 // haveEnded reports whether any of the tombstones is no longer in force.
-func (r *rules) haveEnded() bool {
+func (r *rules) anyExpired() bool {
 	for _, t := range r.exact {
-		if t.hasEnded() {
+		if t.hasExpired() {
 			return true
 		}
 	}
-	return slices.ContainsFunc(r.prefixes, (*Tombstone).hasEnded)
+	return slices.ContainsFunc(r.prefixes, (*Tombstone).hasExpired)
 }
 
 // find returns the tombstone that keeps a target away, nil where there is none.
@@ -101,7 +101,7 @@ func (s *Set) Find(name string) (Tombstone, bool) {
 // CheckVersion is Check for a version: it is purged if any of its files is.
 func (s *Set) CheckVersion(m module.Version) error {
 	r := s.rules.Load()
-	dir, ok := folder(m.Path)
+	dir, ok := versionPrefix(m.Path)
 	if !ok || !r.touches(dir) {
 		return nil
 	}
@@ -114,32 +114,32 @@ func (s *Set) CheckVersion(m module.Version) error {
 // List returns the lines of a list that are of no purged version. It is list where
 // nothing is purged.
 func (s *Set) List(path string, list []byte) []byte {
-	dir, ok := folder(path)
+	dir, ok := versionPrefix(path)
 	if !ok {
 		return list
 	}
-	return s.listOf(dir, list)
+	return s.filterList(dir, list)
 }
 
-func (s *Set) listOf(dir string, list []byte) []byte {
+func (s *Set) filterList(dir string, list []byte) []byte {
 	r := s.rules.Load()
 	if !r.touches(dir) {
 		return list
 	}
-	var left []byte
+	var kept []byte
 	for line := range bytes.Lines(list) {
 		if fields := bytes.Fields(line); len(fields) == 0 || r.version(dir, string(fields[0])) == nil {
-			left = append(left, line...)
+			kept = append(kept, line...)
 		}
 	}
-	if len(left) == len(list) {
+	if len(kept) == len(list) {
 		return list
 	}
-	return left
+	return kept
 }
 
 // folder returns what the targets of versions of a module begin with.
-func folder(path string) (dir string, ok bool) {
+func versionPrefix(path string) (dir string, ok bool) {
 	escaped, err := module.EscapePath(path)
 	return escaped + "/@v/", err == nil
 }

@@ -22,14 +22,14 @@ import (
 )
 
 const (
-	maxPage = 1024 // tombstones of a request (peer.proto)
-	page    = 256  // of a message, so that it stays well below a megabyte
+	maxPerRequest = 1024 // tombstones of a request (peer.proto)
+	pageSize      = 256  // of a message, so that it stays well below a megabyte
 
-	answerTime = time.Second // for the way of an answer that took its time
-	heldLimit  = time.Second // for counting what a purge covers
+	responseMargin = time.Second // for the way of an answer that took its time
+	countTimeout   = time.Second // for counting what a purge covers
 
-	archiveLimit = 30 * time.Second // for deleting from the archive; the rest continues in the background
-	archiveName  = "the archive"    // in lists of node IDs
+	archiveTimeout = 30 * time.Second // for deleting from the archive; the rest continues in the background
+	archiveName    = "the archive"    // in lists of node IDs
 
 	// maxWrites is how often a purge is written anew because another node knows of a later
 	// one of the same name.
@@ -40,18 +40,18 @@ const (
 func (k *Keeper) Tombstones(req *ringmodv1.TombstonesRequest, stream grpc.ServerStreamingServer[ringmodv1.TombstonesResponse]) (err error) {
 	ctx := stream.Context()
 	defer work.Recover(ctx, k.log, "serving Tombstones", &err)
-	if n := len(req.GetTombstones()); n > maxPage {
-		return status.Errorf(codes.InvalidArgument, "%d tombstones, want at most %d", n, maxPage)
+	if n := len(req.GetTombstones()); n > maxPerRequest {
+		return status.Errorf(codes.InvalidArgument, "%d tombstones, want at most %d", n, maxPerRequest)
 	}
-	told := make([]Tombstone, len(req.GetTombstones()))
+	received := make([]Tombstone, len(req.GetTombstones()))
 	for i, p := range req.GetTombstones() {
-		if told[i], err = Decode(p); err != nil {
+		if received[i], err = Decode(p); err != nil {
 			return status.Error(codes.InvalidArgument, err.Error())
 		}
 	}
 	resp := &ringmodv1.TombstonesResponse{}
-	if len(told) > 0 {
-		t := k.take(context.WithoutCancel(ctx), told)
+	if len(received) > 0 {
+		t := k.applyReceived(context.WithoutCancel(ctx), received)
 		if t.err != nil {
 			return status.Error(codes.Internal, "the purge is incomplete on this node and continues in the background")
 		}
@@ -63,7 +63,7 @@ func (k *Keeper) Tombstones(req *ringmodv1.TombstonesRequest, stream grpc.Server
 	}
 	all = slices.DeleteFunc(all, func(t *ringmodv1.Tombstone) bool { return t.GetEpoch() <= req.GetSinceEpoch() })
 	for {
-		n := min(page, len(all))
+		n := min(pageSize, len(all))
 		resp.Tombstones, all = all[:n], all[n:]
 		if err := stream.Send(resp); err != nil || len(all) == 0 {
 			return err
@@ -79,17 +79,17 @@ type outcome struct {
 }
 
 // take carries out what another node tells of.
-func (k *Keeper) take(ctx context.Context, told []Tombstone) outcome {
-	news, err := k.learn(ctx, told)
+func (k *Keeper) applyReceived(ctx context.Context, received []Tombstone) outcome {
+	added, err := k.learn(ctx, received)
 	var held *ringmodv1.HeldVersions
-	if len(news) == len(told) { // else some of it may have been removed already
-		held = k.count(ctx, k.cfg.Held, inForce(news))
+	if len(added) == len(received) { // else some of it may have been removed already
+		held = k.count(ctx, k.cfg.Held, purgedNames(added))
 	}
-	return outcome{held, errors.Join(err, k.carryOut(ctx, news))}
+	return outcome{held, errors.Join(err, k.apply(ctx, added))}
 }
 
 // inForce returns what tombstones keep away.
-func inForce(all []Tombstone) (names []Name) {
+func purgedNames(all []Tombstone) (names []Name) {
 	for _, t := range all {
 		if !t.Lifted {
 			names = append(names, t.Name)
@@ -99,15 +99,15 @@ func inForce(all []Tombstone) (names []Name) {
 }
 
 // count returns what there is of purges that are not carried out yet; nil where that is not known.
-func (k *Keeper) count(ctx context.Context, of Counter, names []Name) *ringmodv1.HeldVersions {
-	if of == nil {
+func (k *Keeper) count(ctx context.Context, counter Counter, names []Name) *ringmodv1.HeldVersions {
+	if counter == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, heldLimit)
+	ctx, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()
 	all := &ringmodv1.HeldVersions{}
 	for _, n := range names {
-		versions, more, err := of(ctx, n.Name, n.Prefix)
+		versions, more, err := counter(ctx, n.Name, n.Prefix)
 		if err != nil {
 			k.log.WarnContext(ctx, "failed to count purged versions", "key", n.Name, "err", err)
 			return nil
@@ -129,9 +129,9 @@ func (k *Keeper) Purge(ctx context.Context, names []Name, lift bool, text string
 	if err := k.check(names, lift); err != nil {
 		return nil, err
 	}
-	deadline := time.Now().Add(archiveLimit)
-	if callers, ok := ctx.Deadline(); ok && callers.Add(-answerTime).Before(deadline) {
-		deadline = callers.Add(-answerTime)
+	deadline := time.Now().Add(archiveTimeout)
+	if callerDeadline, ok := ctx.Deadline(); ok && callerDeadline.Add(-responseMargin).Before(deadline) {
+		deadline = callerDeadline.Add(-responseMargin)
 	}
 	ctx = context.WithoutCancel(ctx) // half a purge is of no use
 	archiveCtx, cancel := context.WithDeadline(ctx, deadline)
@@ -152,9 +152,9 @@ func (k *Keeper) Purge(ctx context.Context, names []Name, lift bool, text string
 		if all, err = k.cfg.Set.WriteFor(identity.OperatorOf(ctx), names, lift, text); err != nil {
 			return nil, &cache.Error{Reason: cache.Busy, Text: err.Error(), Err: err}
 		}
-		k.note(ctx, all)
+		k.recordAdded(ctx, all)
 		outcomes = k.broadcast(ctx, all, outcomes)
-		if !slices.ContainsFunc(all, k.isBeaten) {
+		if !slices.ContainsFunc(all, k.isSuperseded) {
 			break
 		}
 	}
@@ -206,9 +206,9 @@ func withArchive(h *ringmodv1.HeldResponse, archived *ringmodv1.HeldVersions) *r
 }
 
 // isBeaten reports whether another node has shown a tombstone that wins over t.
-func (k *Keeper) isBeaten(t Tombstone) bool {
-	now, _ := k.cfg.Set.Get(t.Name)
-	return now.beats(t)
+func (k *Keeper) isSuperseded(t Tombstone) bool {
+	current, _ := k.cfg.Set.Get(t.Name)
+	return current.supersedes(t)
 }
 
 // report returns what the operator is told of a purge.
@@ -240,15 +240,15 @@ func (k *Keeper) report(ctx context.Context, all []Tombstone, outcomes map[strin
 
 // check returns what is wrong with an operator's request.
 func (k *Keeper) check(names []Name, lift bool) error {
-	there := false
+	inForce := false
 	for _, n := range names {
 		if err := n.Check(); err != nil {
 			return &cache.Error{Reason: cache.Malformed, Text: err.Error(), Err: err}
 		}
 		t, known := k.cfg.Set.Get(n)
-		there = there || known && !t.Lifted && !t.hasEnded()
+		inForce = inForce || known && !t.Lifted && !t.hasExpired()
 	}
-	if !lift || there {
+	if !lift || inForce {
 		return nil
 	}
 	for _, n := range names {
@@ -268,17 +268,17 @@ func (k *Keeper) broadcast(ctx context.Context, all []Tombstone, before map[stri
 	}
 	outcomes := make(map[string]outcome, len(ids))
 	for _, r := range fanout.All(ctx, ids, fanout.Call[*ringmodv1.HeldVersions]{
-		Conns: k.cfg.Nodes, Self: k.cfg.Self, Timeout: applyTimeout + answerTime, Logger: k.log,
+		Conns: k.cfg.Nodes, Self: k.cfg.Self, Timeout: applyTimeout + responseMargin, Logger: k.log,
 		Local: func(ctx context.Context) (*ringmodv1.HeldVersions, error) {
-			return k.count(ctx, k.cfg.Held, inForce(all)), k.carryOut(ctx, all)
+			return k.count(ctx, k.cfg.Held, purgedNames(all)), k.apply(ctx, all)
 		},
 		Remote: func(ctx context.Context, conn grpc.ClientConnInterface, id string) (*ringmodv1.HeldVersions, error) {
-			theirs, err := k.ask(ctx, conn, id, all)
+			theirs, err := k.callPeer(ctx, conn, id, all)
 			if err != nil {
 				return nil, err
 			}
-			news, err := k.learn(ctx, theirs.known)
-			k.queue(news)
+			added, err := k.learn(ctx, theirs.known)
+			k.queue(added)
 			return theirs.held, err
 		},
 	}) {

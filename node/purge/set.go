@@ -28,14 +28,14 @@ type Set struct {
 	changed work.Broadcast
 
 	mu      sync.Mutex // guards what follows
-	all     map[Name]*known
+	all     map[Name]*setEntry
 	seq     uint64    // of what was learnt last
 	epoch   uint64    // the highest ever seen
 	dropped Tombstone // the latest that had to make room
 }
 
 // known is a tombstone and when it was learnt.
-type known struct {
+type setEntry struct {
 	Tombstone
 
 	seq uint64
@@ -43,14 +43,14 @@ type known struct {
 
 // NewSet returns an empty Set.
 func NewSet() *Set {
-	s := &Set{all: make(map[Name]*known)}
+	s := &Set{all: make(map[Name]*setEntry)}
 	s.rules.Store(&rules{})
 	return s
 }
 
 // Merge adds the tombstones that win over what is known, and returns them. The error is
 // ErrFull.
-func (s *Set) Merge(all ...Tombstone) (news []Tombstone, err error) {
+func (s *Set) Merge(all ...Tombstone) (added []Tombstone, err error) {
 	if len(all) == 0 {
 		return nil, nil
 	}
@@ -58,33 +58,33 @@ func (s *Set) Merge(all ...Tombstone) (news []Tombstone, err error) {
 	defer s.mu.Unlock()
 	room := s.room()
 	for _, t := range all {
-		old, ended := s.all[t.Name], t.hasEnded()
+		old, expired := s.all[t.Name], t.hasExpired()
 		switch {
-		case old != nil && !t.beats(old.Tombstone), ended && t.compare(s.dropped) <= 0:
+		case old != nil && !t.supersedes(old.Tombstone), expired && t.compare(s.dropped) <= 0:
 			continue
-		case !ended && (old == nil || old.hasEnded()):
+		case !expired && (old == nil || old.hasExpired()):
 			if room--; room < 0 {
 				err = ErrFull
 				continue
 			}
 		}
 		s.seq++
-		s.all[t.Name] = &known{t, s.seq}
+		s.all[t.Name] = &setEntry{t, s.seq}
 		s.epoch = max(s.epoch, t.Epoch)
-		news = append(news, t)
+		added = append(added, t)
 	}
-	if len(news) > 0 {
+	if len(added) > 0 {
 		s.shrink()
 		s.publish()
 	}
-	return news, err
+	return added, err
 }
 
 // room returns how many more tombstones can be in force. s.mu is held.
 func (s *Set) room() int {
 	room := MaxTombstones
 	for _, k := range s.all {
-		if !k.hasEnded() {
+		if !k.hasExpired() {
 			room--
 		}
 	}
@@ -97,14 +97,14 @@ func (s *Set) shrink() {
 	if excess <= 0 {
 		return
 	}
-	var ended []Tombstone
+	var expired []Tombstone
 	for _, k := range s.all {
-		if k.hasEnded() {
-			ended = append(ended, k.Tombstone)
+		if k.hasExpired() {
+			expired = append(expired, k.Tombstone)
 		}
 	}
-	slices.SortFunc(ended, Tombstone.compare)
-	for _, t := range ended[:excess] {
+	slices.SortFunc(expired, Tombstone.compare)
+	for _, t := range expired[:excess] {
 		delete(s.all, t.Name)
 		s.dropped = t
 	}
@@ -122,9 +122,9 @@ func (s *Set) WriteFor(operator string, names []Name, lifted bool, text string) 
 	s.mu.Lock()
 	epoch, room := s.epoch+1, s.room()
 	for i, n := range names {
-		all[i] = Tombstone{Name: n, Epoch: epoch, Lifted: lifted, Text: CleanText(text), Made: time.Now(), Operator: clean(operator, maxOwner)}
+		all[i] = Tombstone{Name: n, Epoch: epoch, Lifted: lifted, Text: CleanText(text), Made: time.Now(), Operator: clean(operator, maxOperator)}
 		old := s.all[n]
-		if old == nil || old.hasEnded() {
+		if old == nil || old.hasExpired() {
 			room--
 		}
 		if old != nil && lifted && text == "" {
@@ -146,7 +146,7 @@ func (s *Set) WriteFor(operator string, names []Name, lifted bool, text string) 
 func (s *Set) expire() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.rules.Load().haveEnded() {
+	if s.rules.Load().anyExpired() {
 		s.publish()
 	}
 }
@@ -155,7 +155,7 @@ func (s *Set) expire() {
 func (s *Set) publish() {
 	var inForce []*Tombstone
 	for _, k := range s.all {
-		if !k.hasEnded() {
+		if !k.hasExpired() {
 			inForce = append(inForce, &k.Tombstone)
 		}
 	}
@@ -169,7 +169,7 @@ func (s *Set) Changed() <-chan struct{} { return s.changed.Wait() }
 
 // Since returns what was learnt after a call that has returned seq, by epoch; all of it
 // where seq is 0.
-func (s *Set) Since(seq uint64) (all []Tombstone, now uint64) {
+func (s *Set) Since(seq uint64) (all []Tombstone, current uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, k := range s.all {
@@ -187,8 +187,8 @@ func (s *Set) WatchLifted(ctx context.Context, lifted func()) error {
 	_, seq := s.Since(0)
 	for {
 		changed := s.Changed()
-		var news []Tombstone
-		if news, seq = s.Since(seq); slices.ContainsFunc(news, func(t Tombstone) bool { return t.Lifted }) {
+		var added []Tombstone
+		if added, seq = s.Since(seq); slices.ContainsFunc(added, func(t Tombstone) bool { return t.Lifted }) {
 			lifted()
 		}
 		select {
@@ -200,12 +200,12 @@ func (s *Set) WatchLifted(ctx context.Context, lifted func()) error {
 }
 
 // News is Since as members tell it to each other.
-func (s *Set) News(seq uint64) (all []*ringmodv1.Tombstone, now uint64) {
-	since, now := s.Since(seq)
+func (s *Set) News(seq uint64) (all []*ringmodv1.Tombstone, current uint64) {
+	since, current := s.Since(seq)
 	for _, t := range since {
 		all = append(all, Encode(t))
 	}
-	return all, now
+	return all, current
 }
 
 // Get returns the tombstone of a name.
@@ -227,15 +227,15 @@ func (s *Set) Ordered(m module.Version) (last time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	name := zip.String()
-	look := func(n Name) {
+	consider := func(n Name) {
 		if k := s.all[n]; k != nil && k.Made.After(last) {
 			last = k.Made
 		}
 	}
-	look(Name{name, false})
+	consider(Name{name, false})
 	for i, c := range name {
 		if c == '/' {
-			look(Name{name[:i+1], true})
+			consider(Name{name[:i+1], true})
 		}
 	}
 	return last

@@ -22,7 +22,7 @@ import (
 const dir = "example.com/m/@v/"
 
 // draw returns a tombstone of a small world, so that many are of one name.
-func draw(r *rand.Rand, made time.Time) purge.Tombstone {
+func randomTombstone(r *rand.Rand, made time.Time) purge.Tombstone {
 	names := []purge.Name{
 		{Name: dir + "v1.0.0.zip"},
 		{Name: dir + "v1.0.0.info"},
@@ -38,14 +38,14 @@ func draw(r *rand.Rand, made time.Time) purge.Tombstone {
 
 // Merging is commutative, associative and idempotent: whatever the order and however often
 // and in whatever groups tombstones are learnt, all end with the same.
-func TestMergeIsAJoin(t *testing.T) {
+func TestMergeIsCommutativeAssociativeAndIdempotent(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(300) {
 		r := rand.New(rand.NewPCG(seed, 1))
 		now := time.Now()
 		all := make([]purge.Tombstone, r.IntN(20))
 		for i := range all {
-			all[i] = draw(r, now)
+			all[i] = randomTombstone(r, now)
 		}
 		sets := make([]*purge.Set, 4)
 		for i := range sets {
@@ -57,10 +57,10 @@ func TestMergeIsAJoin(t *testing.T) {
 				k := r.IntN(len(mine) + 1)
 				merge(t, other, mine[k:]...)
 				merge(t, other, mine[:k]...)
-				learnt, _ := other.Since(0)
+				merged, _ := other.Since(0)
 				merge(t, sets[i], mine[:k]...)
-				merge(t, sets[i], learnt...)
-				mine = learnt
+				merge(t, sets[i], merged...)
+				mine = merged
 			}
 			merge(t, sets[i], mine...)
 		}
@@ -83,7 +83,7 @@ func merge(t *testing.T, s *purge.Set, all ...purge.Tombstone) []purge.Tombstone
 }
 
 // What is looked up is what a look at each tombstone says.
-func TestLookup(t *testing.T) {
+func TestLookupsAgreeWithALinearScan(t *testing.T) {
 	t.Parallel()
 	alphabet := []string{"a", "b", "/", "/@v/", ".x"}
 	word := func(r *rand.Rand) string {
@@ -135,7 +135,7 @@ func write(t *testing.T, s *purge.Set, path, version string, lifted bool) {
 	}
 }
 
-func TestLastOrderAboutAVersionIsKnown(t *testing.T) {
+func TestOrderedReturnsTheTimeOfTheLatestCoveringTombstone(t *testing.T) {
 	t.Parallel()
 	at := time.Now().Add(-time.Hour)
 	s := purge.NewSet()
@@ -150,7 +150,7 @@ func TestLastOrderAboutAVersionIsKnown(t *testing.T) {
 	}
 }
 
-func TestVersionLeavesTheList(t *testing.T) {
+func TestListOmitsExactlyThePurgedVersions(t *testing.T) {
 	t.Parallel()
 	s := purge.NewSet()
 	list := "v1.0.0-rc\nv1.0.0-rc.1\nv1.0.0\nv1.1.0\n"
@@ -188,7 +188,7 @@ func TestVersionLeavesTheList(t *testing.T) {
 	}
 }
 
-func TestBounds(t *testing.T) {
+func TestFullSetRejectsNewPurgesButAllowsLifts(t *testing.T) {
 	t.Parallel()
 	s := purge.NewSet()
 	var all []purge.Tombstone
@@ -208,25 +208,25 @@ func TestBounds(t *testing.T) {
 	}
 }
 
-func TestPurgeEndsAfter30Days(t *testing.T) {
+func TestPurgeExpiresAfter30DaysButIsRetained(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const day = 24 * time.Hour
 		s := purge.NewSet()
 		write(t, s, "example.com/m", "v1.0.0", false)
 		time.Sleep(29 * day)
-		told, _ := s.News(0)
+		encoded, _ := s.News(0)
 		if !s.Purged(dir + "v1.0.0.zip") {
 			t.Error("it has ended after 29 days")
 		}
 		fresh := purge.NewSet()
-		if news := merge(t, fresh, decode(t, told...)...); len(news) != 3 || !fresh.Purged(dir+"v1.0.0.zip") {
-			t.Errorf("%d of 3 tombstones that are 29 days old are learnt", len(news))
+		if news := merge(t, fresh, decode(t, encoded...)...); len(news) != 3 || !fresh.Purged(dir+"v1.0.0.zip") {
+			t.Errorf("merged %d of 3 tombstones that are 29 days old", len(news))
 		}
 		time.Sleep(2 * day)
 		old, _ := s.News(0)
 		if news := merge(t, fresh, decode(t, old...)...); len(news) != 0 {
-			t.Errorf("what is known is learnt again: %v", news)
+			t.Errorf("known tombstones were added again: %v", news)
 		}
 		write(t, s, "example.com/other", "v1.0.0", false) // makes anew what is looked up
 		if s.Purged(dir + "v1.0.0.zip") {
@@ -234,7 +234,7 @@ func TestPurgeEndsAfter30Days(t *testing.T) {
 		}
 		late := purge.NewSet()
 		if news := merge(t, late, decode(t, old...)...); len(news) != 3 || late.Purged(dir+"v1.0.0.zip") {
-			t.Errorf("%d of 3 tombstones that have ended are learnt, purged: %v", len(news), late.Purged(dir+"v1.0.0.zip"))
+			t.Errorf("merged %d of 3 expired tombstones, purged: %v", len(news), late.Purged(dir+"v1.0.0.zip"))
 		}
 		if s.Len() != 6 {
 			t.Errorf("%d tombstones are kept, want all 6", s.Len())
@@ -244,13 +244,13 @@ func TestPurgeEndsAfter30Days(t *testing.T) {
 
 // The oldest purges that have ended make room for new ones, and do not come back from nodes
 // that drop them later.
-func TestEndedPurgesMakeRoom(t *testing.T) {
+func TestFullSetEvictsTheOldestExpiredTombstones(t *testing.T) {
 	t.Parallel()
 	s := purge.NewSet()
-	long := time.Now().AddDate(0, -2, 0)
+	longAgo := time.Now().AddDate(0, -2, 0)
 	var all []purge.Tombstone
 	for i := range purge.MaxTombstones {
-		all = append(all, purge.Tombstone{Name: purge.Name{Name: fmt.Sprintf("a.b/m%05d/@latest", i)}, Epoch: uint64(1 + i), Made: long})
+		all = append(all, purge.Tombstone{Name: purge.Name{Name: fmt.Sprintf("a.b/m%05d/@latest", i)}, Epoch: uint64(1 + i), Made: longAgo})
 	}
 	merge(t, s, all...)
 	write(t, s, "example.com/m", "v1.0.0", false)
@@ -265,20 +265,20 @@ func TestEndedPurgesMakeRoom(t *testing.T) {
 	}
 }
 
-func decode(t *testing.T, told ...*ringmodv1.Tombstone) []purge.Tombstone {
+func decode(t *testing.T, encoded ...*ringmodv1.Tombstone) []purge.Tombstone {
 	t.Helper()
 	var all []purge.Tombstone
-	for _, p := range told {
-		one, err := purge.Decode(p)
+	for _, p := range encoded {
+		decoded, err := purge.Decode(p)
 		if err != nil {
 			t.Fatal(err)
 		}
-		all = append(all, one)
+		all = append(all, decoded)
 	}
 	return all
 }
 
-func TestBadNames(t *testing.T) {
+func TestInvalidModulesAndNamesAreRejected(t *testing.T) {
 	t.Parallel()
 	for _, m := range []module.Version{
 		{Path: ""},
@@ -356,7 +356,7 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-func TestLiftedPurgesAreWatched(t *testing.T) {
+func TestWatchLiftedReportsOnlyLifts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, calls := purge.NewSet(), 0

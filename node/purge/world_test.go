@@ -19,7 +19,7 @@ import (
 )
 
 // world is a cluster of Keepers, in a bubble of virtual time.
-type world struct {
+type cluster struct {
 	*clustertest.Cluster
 
 	t   *testing.T
@@ -36,25 +36,25 @@ type keeper struct {
 	stop func()
 }
 
-func newWorld(t *testing.T, ids ...string) *world {
+func newCluster(t *testing.T, ids ...string) *cluster {
 	t.Helper()
-	return &world{Cluster: clustertest.New(t, ids...), t: t, dir: t.TempDir()}
+	return &cluster{Cluster: clustertest.New(t, ids...), t: t, dir: t.TempDir()}
 }
 
 // start begins a life of a node on a disk, with what its file has.
-func (w *world) start(id string, d *disk, with ...func(*purge.Config)) *keeper {
+func (w *cluster) start(id string, d *disk, options ...func(*purge.Config)) *keeper {
 	w.t.Helper()
 	log := slog.New(slog.NewTextHandler(w.t.Output(), nil)).With("node", id)
 	file := purge.File(filepath.Join(w.dir, id))
-	kept, err := file.Load(log)
+	state, err := file.Load(log)
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	k := &keeper{id: id, set: purge.Restore(kept), disk: d}
-	d.begin(k.set)
-	cfg := purge.Config{Self: id, Set: k.set, State: kept, File: file, View: w.View, Changed: w.Changed, Nodes: w.From(id), Disk: d, Logger: log}
-	for _, each := range with {
-		each(&cfg)
+	k := &keeper{id: id, set: purge.Restore(state), disk: d}
+	d.attach(k.set)
+	cfg := purge.Config{Self: id, Set: k.set, State: state, File: file, View: w.View, Changed: w.Changed, Nodes: w.From(id), Disk: d, Logger: log}
+	for _, option := range options {
+		option(&cfg)
 	}
 	k.Keeper = purge.New(cfg)
 	server := grpc.NewServer()
@@ -72,8 +72,8 @@ type disk struct {
 	mu    sync.Mutex
 	set   *purge.Set
 	names []string
-	fails error
-	slow  time.Duration
+	err   error
+	delay time.Duration
 }
 
 func newDisk(t *testing.T, names ...string) *disk {
@@ -81,7 +81,7 @@ func newDisk(t *testing.T, names ...string) *disk {
 	return &disk{Mem: store.NewMem(), t: t, names: names}
 }
 
-func (d *disk) begin(set *purge.Set) {
+func (d *disk) attach(set *purge.Set) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.set = set
@@ -90,10 +90,10 @@ func (d *disk) begin(set *purge.Set) {
 func (d *disk) fail(err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.fails = err
+	d.err = err
 }
 
-func (d *disk) held() []string {
+func (d *disk) stored() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return slices.Clone(d.names)
@@ -101,34 +101,34 @@ func (d *disk) held() []string {
 
 func (d *disk) Purge(ctx context.Context, prefix string, match func(string) bool) (store.Purged, error) {
 	d.mu.Lock()
-	slow := d.slow
+	delay := d.delay
 	d.mu.Unlock()
 	select {
-	case <-time.After(slow):
+	case <-time.After(delay):
 	case <-ctx.Done():
 		return store.Purged{}, ctx.Err()
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.mayRemove(purge.Name{Name: prefix, Prefix: true}, prefix+"x")
+	d.checkBlocked(purge.Name{Name: prefix, Prefix: true}, prefix+"x")
 	before := len(d.names)
-	d.names = slices.DeleteFunc(d.names, func(name string) bool { return d.fails == nil && strings.HasPrefix(name, prefix) && match(name) })
-	return store.Purged{Objects: before - len(d.names)}, d.fails
+	d.names = slices.DeleteFunc(d.names, func(name string) bool { return d.err == nil && strings.HasPrefix(name, prefix) && match(name) })
+	return store.Purged{Objects: before - len(d.names)}, d.err
 }
 
 func (d *disk) PurgeObject(_ context.Context, name string) (store.Purged, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.mayRemove(purge.Name{Name: name}, name)
-	if d.fails == nil {
+	d.checkBlocked(purge.Name{Name: name}, name)
+	if d.err == nil {
 		d.names = slices.DeleteFunc(d.names, func(n string) bool { return n == name })
 	}
-	return store.Purged{}, d.fails
+	return store.Purged{}, d.err
 }
 
 // mayRemove demands that what is removed is kept away, unless its purge has ended.
-func (d *disk) mayRemove(n purge.Name, example string) {
+func (d *disk) checkBlocked(n purge.Name, example string) {
 	if known, _ := d.set.Get(n); !d.set.Purged(example) && time.Since(known.Made) < 30*24*time.Hour {
-		d.t.Errorf("%q is removed before it is kept away", n.Name)
+		d.t.Errorf("%q was deleted before it was blocked", n.Name)
 	}
 }

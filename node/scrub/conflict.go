@@ -16,12 +16,12 @@ import (
 )
 
 const (
-	maxConflicts  = 1 << 10 // that wait
-	conflictAgain = 10 * time.Minute
-	conflictLimit = 10 * time.Minute
+	maxConflicts          = 1 << 10 // that wait
+	conflictRetryInterval = 10 * time.Minute
+	conflictTimeout       = 10 * time.Minute
 	// sameAge is how much the ages of two copies may differ by without one being the
 	// older: two nodes must not come to different ends.
-	sameAge = time.Minute
+	ageTolerance = time.Minute
 )
 
 // Ends of conflicts, for metrics.
@@ -44,27 +44,27 @@ type conflict struct {
 // Conflict says that another node holds other bytes than this one under the same name.
 // It never blocks: where too much waits, the nodes will compare again.
 func (s *Scrubber) Conflict(t target.Target, holder string, theirs *ringmodv1.Copy) {
-	if len(theirs.GetSha256()) != sha256.Size || !t.Kind.Immutable() || !fixed(t) {
+	if len(theirs.GetSha256()) != sha256.Size || !t.Kind.Immutable() || !hasFixedContent(t) {
 		return
 	}
 	c := conflict{target: t, holder: holder, sum: [32]byte(theirs.GetSha256())}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if at, known := s.resolved.Get(c); known && time.Since(at) < conflictAgain {
+	if at, known := s.lastQueued.Get(c); known && time.Since(at) < conflictRetryInterval {
 		return
 	}
 	queued := c
 	queued.h1, queued.stored = theirs.GetH1(), time.Now().Add(-theirs.GetStoredAge().AsDuration()).UnixMilli()
 	select {
 	case s.conflicts <- queued:
-		s.resolved.Add(c, time.Now())
+		s.lastQueued.Add(c, time.Now())
 	default:
 	}
 }
 
 // resolve ends a conflict and logs how.
 func (s *Scrubber) resolve(ctx context.Context, c conflict) {
-	limited, cancel := context.WithTimeout(ctx, conflictLimit)
+	limited, cancel := context.WithTimeout(ctx, conflictTimeout)
 	defer cancel()
 	end, err := s.decide(limited, c)
 	if end == "" || ctx.Err() != nil {
@@ -85,15 +85,15 @@ func (s *Scrubber) decide(ctx context.Context, c conflict) (end string, err erro
 	case err != nil:
 		return undecided, err
 	}
-	yields, err := s.yields(ctx, t, ours, c)
+	theyWin, err := s.peerWins(ctx, t, ours, c)
 	switch {
 	case err != nil:
 		return undecided, err
-	case !yields:
+	case !theyWin:
 		s.cfg.Announce(c.holder, name)
 		return kept, nil
 	}
-	if err := s.takeTheirs(ctx, t, c); err != nil {
+	if err := s.replaceWithPeerCopy(ctx, t, c); err != nil {
 		return undecided, err
 	}
 	return replaced, nil
@@ -101,7 +101,7 @@ func (s *Scrubber) decide(ctx context.Context, c conflict) (end string, err erro
 
 // yields reports whether theirs is to be preferred to ours. Both nodes must come to the
 // same end, each from its own side.
-func (s *Scrubber) yields(ctx context.Context, t target.Target, ours store.Entry, c conflict) (bool, error) {
+func (s *Scrubber) peerWins(ctx context.Context, t target.Target, ours store.Entry, c conflict) (bool, error) {
 	var confirmed [2]bool
 	for i, h1 := range []string{ours.H1, c.h1} {
 		var err error
@@ -113,13 +113,13 @@ func (s *Scrubber) yields(ctx context.Context, t target.Target, ours store.Entry
 		return confirmed[1], nil
 	}
 	older := ours.Stored.Sub(time.UnixMilli(c.stored)) // how much theirs is
-	if older.Abs() < sameAge {
+	if older.Abs() < ageTolerance {
 		return string(c.sum[:]) < string(ours.SHA256[:]), nil
 	}
 	return older > 0, nil
 }
 
-func (s *Scrubber) takeTheirs(ctx context.Context, t target.Target, c conflict) error {
+func (s *Scrubber) replaceWithPeerCopy(ctx context.Context, t target.Target, c conflict) error {
 	obj, err := s.cfg.Nodes.Get(ctx, c.holder, cache.Request{Target: t, Mode: cache.Peek, Hops: 1}, wire.Options{})
 	if err != nil {
 		return err

@@ -19,41 +19,41 @@ import (
 func name(i int) string { return fmt.Sprintf("example.com/m%03d/@v/v1.0.0.zip", i) }
 
 // disk is a store whose bytes can be harmed. It reads a MiB in readTime.
-type disk struct {
-	t    *testing.T
-	news chan struct{}
+type fakeDisk struct {
+	t         *testing.T
+	lossFound chan struct{}
 
-	mu       sync.Mutex
-	readTime time.Duration
-	entries  map[string]store.Entry
-	bytes    map[string][]byte
-	checked  map[string]time.Time
-	lost     map[string]store.Loss
-	aside    map[string][]byte
-	readOnly error
-	reads    []string        // names in the order of their checks
-	checks   int             // that run
-	atOnce   int             // how many may
-	worked   time.Duration   // by checks
-	failing  map[string]bool // cannot be opened
+	mu            sync.Mutex
+	readTime      time.Duration
+	entries       map[string]store.Entry
+	bytes         map[string][]byte
+	checked       map[string]time.Time
+	lost          map[string]store.Loss
+	quarantined   map[string][]byte
+	readOnly      error
+	reads         []string        // names in the order of their checks
+	checks        int             // that run
+	maxChecks     int             // how many may
+	totalReadTime time.Duration   // by checks
+	failing       map[string]bool // cannot be opened
 }
 
-func newDisk(t *testing.T) *disk {
+func newFakeDisk(t *testing.T) *fakeDisk {
 	t.Helper()
-	return &disk{
-		t: t, news: make(chan struct{}, 1), readTime: 10 * time.Millisecond, atOnce: 1, entries: map[string]store.Entry{}, bytes: map[string][]byte{},
-		checked: map[string]time.Time{}, lost: map[string]store.Loss{}, aside: map[string][]byte{}, failing: map[string]bool{},
+	return &fakeDisk{
+		t: t, lossFound: make(chan struct{}, 1), readTime: 10 * time.Millisecond, maxChecks: 1, entries: map[string]store.Entry{}, bytes: map[string][]byte{},
+		checked: map[string]time.Time{}, lost: map[string]store.Loss{}, quarantined: map[string][]byte{}, failing: map[string]bool{},
 	}
 }
 
 const chunk = 1 << 20
 
 // put stores any bytes under that name, unless others were lost.
-func (d *disk) put(name string, data []byte, p store.Proof) error {
+func (d *fakeDisk) put(name string, data []byte, p store.Proof) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if old, ok := d.bytes[name]; ok && !bytes.Equal(old, data) {
-		d.aside[name] = old
+		d.quarantined[name] = old
 	}
 	sum := sha256.Sum256(data)
 	if l, ok := d.lost[name]; ok && l.SHA256 != sum {
@@ -69,7 +69,7 @@ func (d *disk) put(name string, data []byte, p store.Proof) error {
 }
 
 // rot flips a byte.
-func (d *disk) rot(name string) {
+func (d *fakeDisk) corrupt(name string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.bytes[name] = bytes.Clone(d.bytes[name])
@@ -77,7 +77,7 @@ func (d *disk) rot(name string) {
 }
 
 // fails makes writing fail, nil = not, and the opening of these objects.
-func (d *disk) fails(readOnly error, names ...string) {
+func (d *fakeDisk) setFaults(readOnly error, names ...string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.readOnly = readOnly
@@ -87,20 +87,20 @@ func (d *disk) fails(readOnly error, names ...string) {
 }
 
 // read returns what was checked so far.
-func (d *disk) read() []string {
+func (d *fakeDisk) checkedNames() []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return slices.Clone(d.reads)
 }
 
 // work is how long checks have read so far.
-func (d *disk) work() time.Duration {
+func (d *fakeDisk) timeSpentReading() time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.worked
+	return d.totalReadTime
 }
 
-func (d *disk) Unchecked(_ context.Context, before time.Time, most int) (b store.Backlog, _ error) {
+func (d *fakeDisk) Unchecked(_ context.Context, before time.Time, limit int) (b store.Backlog, _ error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for name, e := range d.entries {
@@ -113,15 +113,15 @@ func (d *disk) Unchecked(_ context.Context, before time.Time, most int) (b store
 		}
 	}
 	slices.SortFunc(b.Oldest, func(x, y store.Stale) int { return cmp.Or(x.Checked.Compare(y.Checked), cmp.Compare(x.Name, y.Name)) })
-	b.Oldest = b.Oldest[:min(len(b.Oldest), most)]
+	b.Oldest = b.Oldest[:min(len(b.Oldest), limit)]
 	return b, nil
 }
 
-func (d *disk) Check(ctx context.Context, name string, pace func(int, time.Duration) error) error {
+func (d *fakeDisk) Check(ctx context.Context, name string, pace func(int, time.Duration) error) error {
 	d.mu.Lock()
 	data, entry, failing := d.bytes[name], d.entries[name], d.failing[name]
-	if d.checks++; d.checks > d.atOnce {
-		d.t.Errorf("%d checks at once, want at most %d", d.checks, d.atOnce)
+	if d.checks++; d.checks > d.maxChecks {
+		d.t.Errorf("%d checks at once, want at most %d", d.checks, d.maxChecks)
 	}
 	d.reads = append(d.reads, name)
 	d.mu.Unlock()
@@ -140,27 +140,27 @@ func (d *disk) Check(ctx context.Context, name string, pace func(int, time.Durat
 		took := d.readTime * time.Duration(len(part)) / (1 << 20)
 		time.Sleep(took)
 		d.mu.Lock()
-		d.worked += took
+		d.totalReadTime += took
 		d.mu.Unlock()
 		if err := pace(len(part), took); err != nil {
 			return err
 		}
 	}
 	if sha256.Sum256(data) != entry.SHA256 {
-		d.lose(name, true)
+		d.quarantine(name, true)
 		return &store.CorruptError{Name: name, Err: errors.New("wrong checksum")}
 	}
 	return ctx.Err()
 }
 
-func (d *disk) lose(name string, known bool) {
+func (d *fakeDisk) quarantine(name string, recordLoss bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.aside[name] = d.bytes[name]
-	if known {
+	d.quarantined[name] = d.bytes[name]
+	if recordLoss {
 		d.lost[name] = store.Loss{Entry: d.entries[name], Found: time.Now()}
 		select {
-		case d.news <- struct{}{}:
+		case d.lossFound <- struct{}{}:
 		default:
 		}
 	}
@@ -168,7 +168,7 @@ func (d *disk) lose(name string, known bool) {
 	delete(d.bytes, name)
 }
 
-func (d *disk) Checked(at time.Time, names ...string) error {
+func (d *fakeDisk) Checked(at time.Time, names ...string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, name := range names {
@@ -179,7 +179,7 @@ func (d *disk) Checked(at time.Time, names ...string) error {
 	return nil
 }
 
-func (d *disk) Lost(name string) (store.Loss, error) {
+func (d *fakeDisk) Lost(name string) (store.Loss, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if l, ok := d.lost[name]; ok {
@@ -188,7 +188,7 @@ func (d *disk) Lost(name string) (store.Loss, error) {
 	return store.Loss{}, fs.ErrNotExist
 }
 
-func (d *disk) Losses(from string, most int) (all []store.Loss, next string, _ error) {
+func (d *fakeDisk) Losses(from string, limit int) (all []store.Loss, next string, _ error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for name, l := range d.lost {
@@ -197,22 +197,22 @@ func (d *disk) Losses(from string, most int) (all []store.Loss, next string, _ e
 		}
 	}
 	slices.SortFunc(all, func(a, b store.Loss) int { return cmp.Compare(a.Name, b.Name) })
-	if len(all) > most {
-		return all[:most], all[most].Name, nil
+	if len(all) > limit {
+		return all[:limit], all[limit].Name, nil
 	}
 	return all, "", nil
 }
 
-func (d *disk) LossNews() <-chan struct{} { return d.news }
+func (d *fakeDisk) LossNews() <-chan struct{} { return d.lossFound }
 
-func (d *disk) Forget(name string) error {
+func (d *fakeDisk) Forget(name string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	delete(d.lost, name)
 	return nil
 }
 
-func (d *disk) Stat(name string) (store.Entry, error) {
+func (d *fakeDisk) Stat(name string) (store.Entry, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if e, ok := d.entries[name]; ok {
@@ -221,13 +221,13 @@ func (d *disk) Stat(name string) (store.Entry, error) {
 	return store.Entry{}, fs.ErrNotExist
 }
 
-func (d *disk) ReadOnly() error {
+func (d *fakeDisk) ReadOnly() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.readOnly
 }
 
-func (d *disk) SetAside(_ context.Context, name string, _ error) error {
-	d.lose(name, false)
+func (d *fakeDisk) SetAside(_ context.Context, name string, _ error) error {
+	d.quarantine(name, false)
 	return nil
 }

@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	recent      = 24 * time.Hour // what was checked since is left out
-	reportPause = time.Second
+	recentCheckAge = 24 * time.Hour // what was checked since is left out
+	reportInterval = time.Second
 )
 
 // Progress is how far a scrub has come.
@@ -49,17 +49,17 @@ func (s *Scrubber) ScrubNow(ctx context.Context, rate int64, all bool, report fu
 	}
 	before := time.Now()
 	if !all {
-		before = before.Add(-recent)
+		before = before.Add(-recentCheckAge)
 	}
-	ctx, end := context.WithCancelCause(ctx)
-	defer end(nil)
-	n := &now{pass: s.newPass(rate, operatorRest), report: func(p Progress) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	n := &onDemandScrub{pass: s.newPass(rate, onDemandSleepRatio), report: func(p Progress) {
 		if err := report(p); err != nil {
-			end(err)
+			cancel(err)
 		}
 	}}
-	n.pass.progress = n.tell
-	defer n.keep()
+	n.pass.progress = n.maybeReport
+	defer n.saveCheckTimes()
 	err := errors.Join(n.run(ctx, before), n.addLosses(ctx))
 	n.finish(ctx)
 	if ctx.Err() != nil {
@@ -69,13 +69,13 @@ func (s *Scrubber) ScrubNow(ctx context.Context, rate int64, all bool, report fu
 }
 
 // now is an operator's scrub.
-type now struct {
+type onDemandScrub struct {
 	*pass
 
-	report   func(Progress)
-	reported time.Time
-	progress Progress
-	open     []*finding
+	report     func(Progress)
+	reported   time.Time
+	progress   Progress
+	unreported []*finding
 }
 
 // finding is one that was not reported yet.
@@ -85,22 +85,22 @@ type finding struct {
 	repair *repair // nil: there is none
 }
 
-func (n *now) run(ctx context.Context, before time.Time) error {
+func (n *onDemandScrub) run(ctx context.Context, before time.Time) error {
 	for ctx.Err() == nil {
-		b, err := n.cfg.Disk.Unchecked(ctx, before, batch)
+		b, err := n.cfg.Disk.Unchecked(ctx, before, batchSize)
 		if err != nil {
 			return err
 		}
 		n.progress.TotalObjects, n.progress.TotalBytes = n.progress.Objects+b.Objects, n.progress.Bytes+b.Bytes
 		done := n.checkAll(ctx, b.Oldest)
-		left, readOnly := b.Objects-done, n.cfg.Disk.ReadOnly()
+		remaining, readOnly := b.Objects-done, n.cfg.Disk.ReadOnly()
 		switch {
-		case left == 0:
+		case remaining == 0:
 			return nil
 		case readOnly != nil: // what is checked is not remembered
-			return fmt.Errorf("%d objects were not checked: %w", left, readOnly)
+			return fmt.Errorf("%d objects were not checked: %w", remaining, readOnly)
 		case int64(len(b.Oldest)) == b.Objects || done == 0:
-			return fmt.Errorf("%d objects were not checked: %w", left, errUnreadable)
+			return fmt.Errorf("%d objects were not checked: %w", remaining, errUnreadable)
 		}
 	}
 	return nil
@@ -109,76 +109,76 @@ func (n *now) run(ctx context.Context, before time.Time) error {
 var errUnreadable = errors.New("they cannot be opened; see the node's log")
 
 // checkAll returns how many it could check.
-func (n *now) checkAll(ctx context.Context, some []store.Stale) (done int64) {
-	defer n.keep()
-	for _, each := range some {
-		v, why := n.check(ctx, each)
+func (n *onDemandScrub) checkAll(ctx context.Context, objects []store.Stale) (done int64) {
+	defer n.saveCheckTimes()
+	for _, o := range objects {
+		v, cause := n.check(ctx, o)
 		if ctx.Err() != nil {
 			return done
 		}
-		if v == bad {
-			n.found(each.Name, why)
+		if v == resultCorrupt {
+			n.addFinding(o.Name, cause)
 		}
-		if n.bytes = 0; v != skipped {
+		if n.bytes = 0; v != resultSkipped {
 			done++
 			n.progress.Objects++
-			n.progress.Bytes += each.Size
+			n.progress.Bytes += o.Size
 		}
-		n.tell()
+		n.maybeReport()
 	}
 	return done
 }
 
-func (n *now) found(name string, why error) {
-	f := &finding{Finding: Finding{Name: name, Text: why.Error()}}
+func (n *onDemandScrub) addFinding(name string, cause error) {
+	f := &finding{Finding: Finding{Name: name, Text: cause.Error()}}
 	if l, err := n.cfg.Disk.Lost(name); err == nil {
-		f.repair = n.want(l)
+		f.repair = n.enqueueRepair(l)
 	} else if _, err := n.cfg.Disk.Stat(name); err == nil { // a request had it fetched already
 		f.Repaired = true
 	} else {
 		f.Text += "; it will be fetched again on the next request"
 	}
-	n.open = append(n.open, f)
+	n.unreported = append(n.unreported, f)
 }
 
 // addLosses has repaired, too, what readers have found bad.
-func (n *now) addLosses(ctx context.Context) error {
-	known := make(map[string]bool, len(n.open))
-	for _, f := range n.open {
+func (n *onDemandScrub) addLosses(ctx context.Context) error {
+	known := make(map[string]bool, len(n.unreported))
+	for _, f := range n.unreported {
 		known[f.Name] = true
 	}
-	return n.losses(ctx, func(l store.Loss) {
+	return n.forEachLoss(ctx, func(l store.Loss) {
 		if !known[l.Name] {
-			n.open = append(n.open, &finding{Finding{Name: l.Name, Text: "found corrupt during a read"}, n.want(l)})
+			n.unreported = append(n.unreported, &finding{Finding{Name: l.Name, Text: "found corrupt during a read"}, n.enqueueRepair(l)})
 		}
 	})
 }
 
 // tell reports, when it is time to.
-func (n *now) tell() {
-	if time.Since(n.reported) >= reportPause {
-		n.tellNow()
+func (n *onDemandScrub) maybeReport() {
+	if time.Since(n.reported) >= reportInterval {
+		n.sendReport()
 	}
 }
 
 // tellNow reports, with the findings whose repair has ended.
-func (n *now) tellNow() {
+func (n *onDemandScrub) sendReport() {
 	p := n.progress
 	p.Bytes += n.bytes
-	var open []*finding
-	for _, f := range n.open {
-		if f.ended() {
+	var unreported []*finding
+	for _, f := range n.unreported {
+		if f.finalize() {
 			p.Findings = append(p.Findings, f.Finding)
 		} else {
-			open = append(open, f)
+			unreported = append(unreported, f)
 		}
 	}
-	n.open, n.reported = open, time.Now()
+	n.unreported, n.reported = unreported, time.Now()
 	n.report(p)
 }
 
 // ended reports whether nothing more becomes of f, and notes what has.
-func (f *finding) ended() bool {
+func (f *finding) finalize() bool {
 	if f.repair == nil {
 		return true
 	}
@@ -199,11 +199,11 @@ func (f *finding) ended() bool {
 }
 
 // finish waits for repairs and reports for the last time.
-func (n *now) finish(ctx context.Context) {
+func (n *onDemandScrub) finish(ctx context.Context) {
 	for ctx.Err() == nil {
-		if n.tellNow(); len(n.open) == 0 {
+		if n.sendReport(); len(n.unreported) == 0 {
 			return
 		}
-		_ = work.Sleep(ctx, reportPause)
+		_ = work.Sleep(ctx, reportInterval)
 	}
 }

@@ -16,17 +16,17 @@ import (
 )
 
 const (
-	repairers   = 4
-	maxRepairs  = 1 << 14 // that wait; the store knows of more
-	repairLimit = 10 * time.Minute
-	lossPage    = 256
-	lossCheck   = time.Minute // between looks at what is due again
-	lossPause   = time.Second // the request that found it bad has it fetched, most of the time
-	firstRetry  = time.Minute
-	lastRetry   = 6 * time.Hour
-	giveUp      = Period           // after the loss
-	storedLimit = 15 * time.Second // for what is written behind its readers
-	storedCheck = 100 * time.Millisecond
+	repairWorkers      = 4
+	maxRepairs         = 1 << 14 // that wait; the store knows of more
+	repairTimeout      = 10 * time.Minute
+	lossPageSize       = 256
+	lossPollInterval   = time.Minute // between looks at what is due again
+	repairDelay        = time.Second // the request that found it bad has it fetched, most of the time
+	minRetryDelay      = time.Minute
+	maxRetryDelay      = 6 * time.Hour
+	giveUpAfter        = Period           // after the loss
+	commitTimeout      = 15 * time.Second // for what is written behind its readers
+	commitPollInterval = 100 * time.Millisecond
 )
 
 // repair is an object that is being got again.
@@ -36,10 +36,10 @@ type repair struct {
 	err  error // once done is closed: why it is not back
 }
 
-var errCrowded = errors.New("the repair queue is full; the repair will run later")
+var errQueueFull = errors.New("the repair queue is full; the repair will run later")
 
 // want has an object repaired, unless it is at it.
-func (s *Scrubber) want(l store.Loss) *repair {
+func (s *Scrubber) enqueueRepair(l store.Loss) *repair {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if r := s.repairs[l.Name]; r != nil {
@@ -47,7 +47,7 @@ func (s *Scrubber) want(l store.Loss) *repair {
 	}
 	r := &repair{loss: l, done: make(chan struct{})}
 	if len(s.repairs) >= maxRepairs {
-		r.err = errCrowded
+		r.err = errQueueFull
 		close(r.done)
 		return r
 	}
@@ -58,10 +58,10 @@ func (s *Scrubber) want(l store.Loss) *repair {
 
 // watchLosses has everything repaired that is lost.
 func (s *Scrubber) watchLosses(ctx context.Context) {
-	tick := time.NewTicker(lossCheck)
+	tick := time.NewTicker(lossPollInterval)
 	defer tick.Stop()
-	for work.Sleep(ctx, lossPause) == nil {
-		if err := s.wantAll(ctx); err != nil && ctx.Err() == nil {
+	for work.Sleep(ctx, repairDelay) == nil {
+		if err := s.enqueueDueRepairs(ctx); err != nil && ctx.Err() == nil {
 			s.log.WarnContext(ctx, "failed to list objects awaiting repair", "err", err)
 		}
 		select {
@@ -73,17 +73,17 @@ func (s *Scrubber) watchLosses(ctx context.Context) {
 	}
 }
 
-func (s *Scrubber) wantAll(ctx context.Context) error {
+func (s *Scrubber) enqueueDueRepairs(ctx context.Context) error {
 	if s.cfg.Disk.ReadOnly() != nil {
 		return nil //nolint:nilerr // nothing would stay
 	}
 	lost := 0
-	err := s.losses(ctx, func(l store.Loss) {
-		expired := time.Since(l.Found) > giveUp
+	err := s.forEachLoss(ctx, func(l store.Loss) {
+		expired := time.Since(l.Found) > giveUpAfter
 		s.mu.Lock()
-		due := !time.Now().Before(s.again[l.Name])
+		due := !time.Now().Before(s.retryAt[l.Name])
 		if expired {
-			delete(s.again, l.Name)
+			delete(s.retryAt, l.Name)
 		}
 		s.mu.Unlock()
 		switch lost++; {
@@ -91,16 +91,16 @@ func (s *Scrubber) wantAll(ctx context.Context) error {
 			err := s.cfg.Disk.Forget(l.Name)
 			s.log.ErrorContext(ctx, "giving up on repairing object after 30 days", "key", l.Name, "err", err)
 		case due:
-			s.want(l)
+			s.enqueueRepair(l)
 		}
 	})
 	s.metrics.losses.Set(float64(lost))
 	return err
 }
 
-func (s *Scrubber) losses(ctx context.Context, visit func(store.Loss)) error {
+func (s *Scrubber) forEachLoss(ctx context.Context, visit func(store.Loss)) error {
 	for from := ""; ctx.Err() == nil; {
-		page, next, err := s.cfg.Disk.Losses(from, lossPage)
+		page, next, err := s.cfg.Disk.Losses(from, lossPageSize)
 		if err != nil {
 			return err
 		}
@@ -127,9 +127,9 @@ const (
 func (s *Scrubber) repair(ctx context.Context, r *repair) {
 	defer close(r.done)
 	name := r.loss.Name
-	limited, cancel := context.WithTimeout(ctx, repairLimit)
+	repairCtx, cancel := context.WithTimeout(ctx, repairTimeout)
 	defer cancel()
-	origin, err := s.getAgain(limited, r.loss)
+	origin, err := s.restore(repairCtx, r.loss)
 	if r.err = err; err != nil {
 		origin = fromNone
 	}
@@ -137,20 +137,20 @@ func (s *Scrubber) repair(ctx context.Context, r *repair) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.repairs, name)
-	delete(s.again, name)
+	delete(s.retryAt, name)
 	if r.err == nil {
 		s.log.InfoContext(ctx, "repaired", "key", name, "from", origin)
 		return
 	}
-	if len(s.again) < maxRepairs { // after as long again as it is lost
-		s.again[name] = time.Now().Add(min(lastRetry, max(firstRetry, time.Since(r.loss.Found))))
+	if len(s.retryAt) < maxRepairs { // after as long again as it is lost
+		s.retryAt[name] = time.Now().Add(min(maxRetryDelay, max(minRetryDelay, time.Since(r.loss.Found))))
 	}
 	if ctx.Err() == nil {
 		s.log.ErrorContext(ctx, "repair failed, object is missing on this node", "key", name, "err", r.err)
 	}
 }
 
-func (s *Scrubber) getAgain(ctx context.Context, l store.Loss) (origin string, err error) {
+func (s *Scrubber) restore(ctx context.Context, l store.Loss) (origin string, err error) {
 	t, err := target.Parse(l.Name)
 	if err != nil {
 		return "", errors.Join(err, s.cfg.Disk.Forget(l.Name))
@@ -161,10 +161,10 @@ func (s *Scrubber) getAgain(ctx context.Context, l store.Loss) (origin string, e
 	if err := s.cfg.Disk.ReadOnly(); err != nil { // nothing would stay
 		return "", err
 	}
-	if s.takeSame(ctx, t, l) {
+	if s.restoreFromPeer(ctx, t, l) {
 		return fromPeer, nil
 	}
-	if s.takeOther(ctx, t, l) {
+	if s.adoptDifferentCopy(ctx, t, l) {
 		return fromOther, nil
 	}
 	return fromUpstream, s.fetch(ctx, t, l)
@@ -172,13 +172,13 @@ func (s *Scrubber) getAgain(ctx context.Context, l store.Loss) (origin string, e
 
 // fixed tells whether an object always has the same bytes. The answer to a lookup holds
 // the tree head of its time.
-func fixed(t target.Target) bool { return t.Kind != target.SumdbLookup }
+func hasFixedContent(t target.Target) bool { return t.Kind != target.SumdbLookup }
 
 // takeSame takes the recorded bytes from another node, or tells that none has them.
-func (s *Scrubber) takeSame(ctx context.Context, t target.Target, l store.Loss) bool {
+func (s *Scrubber) restoreFromPeer(ctx context.Context, t target.Target, l store.Loss) bool {
 	var obj *cache.Object
 	var err error
-	if fixed(t) {
+	if hasFixedContent(t) {
 		obj, err = s.cfg.Copies.PeekSame(ctx, t, l.SHA256)
 	} else {
 		obj, err = s.cfg.Copies.Peek(ctx, t)
@@ -196,8 +196,8 @@ func (s *Scrubber) takeSame(ctx context.Context, t target.Target, l store.Loss) 
 }
 
 // takeOther takes what another node holds under that name, if nothing speaks against it.
-func (s *Scrubber) takeOther(ctx context.Context, t target.Target, l store.Loss) bool {
-	if !fixed(t) {
+func (s *Scrubber) adoptDifferentCopy(ctx context.Context, t target.Target, l store.Loss) bool {
+	if !hasFixedContent(t) {
 		return false
 	}
 	obj, err := s.cfg.Copies.Peek(ctx, t)
@@ -210,11 +210,11 @@ func (s *Scrubber) takeOther(ctx context.Context, t target.Target, l store.Loss)
 	}
 	s.log.ErrorContext(ctx, "peer's copy differs from the recorded hash", "key", l.Name,
 		"recorded", fmt.Sprintf("%x", l.SHA256), "theirs", fmt.Sprintf("%x", obj.SHA256))
-	end := replaced
+	outcome := replaced
 	if _, err = s.cfg.Node.Vet(ctx, t, obj.H1); err != nil {
-		end = undecided
+		outcome = undecided
 	}
-	s.metrics.conflicts.WithLabelValues(end).Inc()
+	s.metrics.conflicts.WithLabelValues(outcome).Inc()
 	if err == nil {
 		err = s.cfg.Disk.Forget(l.Name)
 	}
@@ -240,7 +240,7 @@ func (s *Scrubber) fetch(ctx context.Context, t target.Target, l store.Loss) err
 	if _, err := io.Copy(sum, obj.Body); err != nil {
 		return err
 	}
-	if fixed(t) && [32]byte(sum.Sum(nil)) != l.SHA256 {
+	if hasFixedContent(t) && [32]byte(sum.Sum(nil)) != l.SHA256 {
 		s.metrics.conflicts.WithLabelValues(refused).Inc()
 		return fmt.Errorf("no node has a copy, and upstream's %w", store.ErrDiffers)
 	}
@@ -249,12 +249,12 @@ func (s *Scrubber) fetch(ctx context.Context, t target.Target, l store.Loss) err
 
 // awaitStored waits for what is stored behind its readers.
 func (s *Scrubber) awaitStored(ctx context.Context, name string) error {
-	for began := time.Now(); ; {
+	for start := time.Now(); ; {
 		_, err := s.cfg.Disk.Stat(name)
-		if err == nil || time.Since(began) > storedLimit {
+		if err == nil || time.Since(start) > commitTimeout {
 			return err
 		}
-		if err := work.Sleep(ctx, storedCheck); err != nil {
+		if err := work.Sleep(ctx, commitPollInterval); err != nil {
 			return err
 		}
 	}

@@ -64,7 +64,7 @@ type Disk interface {
 
 // Checker knows what was checked when.
 type Checker interface {
-	Unchecked(ctx context.Context, before time.Time, most int) (store.Backlog, error)
+	Unchecked(ctx context.Context, before time.Time, limit int) (store.Backlog, error)
 	Check(ctx context.Context, name string, pace func(n int, took time.Duration) error) error
 	Checked(at time.Time, names ...string) error
 }
@@ -72,7 +72,7 @@ type Checker interface {
 // Losses knows what was bad and is not back yet.
 type Losses interface {
 	Lost(name string) (store.Loss, error)
-	Losses(from string, most int) (all []store.Loss, next string, err error)
+	Losses(from string, limit int) (all []store.Loss, next string, err error)
 	LossNews() <-chan struct{}
 	Forget(name string) error
 }
@@ -132,10 +132,10 @@ type Scrubber struct {
 	conflicts chan conflict
 	suspects  chan string
 
-	mu       sync.Mutex
-	repairs  map[string]*repair              // that wait or run
-	again    map[string]time.Time            // when a repair that has failed is tried next
-	resolved *lru.Cache[conflict, time.Time] // when a conflict was last looked at
+	mu         sync.Mutex
+	repairs    map[string]*repair              // that wait or run
+	retryAt    map[string]time.Time            // when a repair that has failed is tried next
+	lastQueued *lru.Cache[conflict, time.Time] // when a conflict was last looked at
 }
 
 // New returns a Scrubber. It does no I/O. It panics when the metrics are registered
@@ -146,37 +146,37 @@ func New(cfg Config) *Scrubber {
 	if cfg.Announce == nil {
 		cfg.Announce = func(string, string) {}
 	}
-	resolved, _ := lru.New[conflict, time.Time](maxConflicts)
+	lastQueued, _ := lru.New[conflict, time.Time](maxConflicts)
 	return &Scrubber{
 		cfg: cfg, log: cfg.Logger, metrics: newMetrics(cfg.Metrics),
 		busy: make(chan struct{}, 1), queue: make(chan *repair, maxRepairs), conflicts: make(chan conflict, maxConflicts),
 		suspects: make(chan string, maxSuspects),
-		repairs:  map[string]*repair{}, again: map[string]time.Time{}, resolved: resolved,
+		repairs:  map[string]*repair{}, retryAt: map[string]time.Time{}, lastQueued: lastQueued,
 	}
 }
 
 // Run checks and repairs until ctx is done.
 func (s *Scrubber) Run(ctx context.Context) error {
 	var running sync.WaitGroup
-	running.Go(func() { s.trickle(ctx) })
+	running.Go(func() { s.scrubLoop(ctx) })
 	running.Go(func() { s.watchLosses(ctx) })
-	running.Go(func() { serve(ctx, s.conflicts, s.resolve) })
-	running.Go(func() { serve(ctx, s.suspects, s.checkSuspect) })
-	for range repairers {
-		running.Go(func() { serve(ctx, s.queue, s.repair) })
+	running.Go(func() { consume(ctx, s.conflicts, s.resolve) })
+	running.Go(func() { consume(ctx, s.suspects, s.checkSuspect) })
+	for range repairWorkers {
+		running.Go(func() { consume(ctx, s.queue, s.repair) })
 	}
 	running.Wait()
 	return nil
 }
 
 // serve calls do for each value of queue, until ctx ends.
-func serve[T any](ctx context.Context, queue <-chan T, do func(context.Context, T)) {
+func consume[T any](ctx context.Context, queue <-chan T, do func(context.Context, T)) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case each := <-queue:
-			do(ctx, each)
+		case item := <-queue:
+			do(ctx, item)
 		}
 	}
 }
@@ -194,7 +194,7 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	to := counts.To(reg)
 	m := &metrics{
 		objects: to.Counters("ringmod_scrub_objects_total", "Objects scrubbed, by result (good, bad, gone, unreadable).", "result",
-			string(good), string(bad), string(gone), string(skipped)),
+			string(resultGood), string(resultCorrupt), string(resultMissing), string(resultSkipped)),
 		bytes: to.Counter("ringmod_scrub_bytes_total", "Bytes scrubbed."),
 		repairs: to.Counters("ringmod_scrub_repairs_total",
 			"Repairs of corrupt objects, by source (peer, peer_other: content differs from the recorded hash, upstream, request: fetched for a client, failed).",

@@ -24,28 +24,28 @@ import (
 
 // world is everything around a scrubber: its disk, a node that stores there, other
 // nodes, an upstream, a checksum database.
-type world struct {
+type testEnv struct {
 	t    *testing.T
-	disk *disk
+	disk *fakeDisk
 
 	mu        sync.Mutex
 	peers     map[string]map[string][]byte // by node, by name
 	upstream  map[string][]byte            // nil: none
 	confirmed map[string]bool              // hashes; others are wrong
-	database  error                        // why it cannot be asked
+	sumdbErr  error                        // why it cannot be asked
 	fetched   []string                     // from upstream
 	announced []string
 }
 
-func newWorld(t *testing.T) *world {
+func newTestEnv(t *testing.T) *testEnv {
 	t.Helper()
-	return &world{t: t, disk: newDisk(t), peers: map[string]map[string][]byte{}}
+	return &testEnv{t: t, disk: newFakeDisk(t), peers: map[string]map[string][]byte{}}
 }
 
 // hash is the h1 of some bytes: those that begin alike have the same.
 func hash(data []byte) string { return fmt.Sprintf("h1:%.4s", data) }
 
-func (w *world) hold(node, name string, data []byte) {
+func (w *testEnv) putOnPeer(node, name string, data []byte) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.peers[node] == nil {
@@ -61,35 +61,35 @@ func object(data []byte) *cache.Object {
 }
 
 // peek is what other nodes give.
-func (w *world) peek(t target.Target, wanted func([]byte) bool) (*cache.Object, error) {
+func (w *testEnv) peek(t target.Target, match func([]byte) bool) (*cache.Object, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, node := range []string{"n2", "n3"} {
-		if data, ok := w.peers[node][t.String()]; ok && wanted(data) {
+		if data, ok := w.peers[node][t.String()]; ok && match(data) {
 			return object(data), nil
 		}
 	}
 	return nil, &cache.Error{Reason: cache.NotCached}
 }
 
-func (w *world) Peek(_ context.Context, t target.Target) (*cache.Object, error) {
+func (w *testEnv) Peek(_ context.Context, t target.Target) (*cache.Object, error) {
 	return w.peek(t, func([]byte) bool { return true })
 }
 
-func (w *world) PeekSame(_ context.Context, t target.Target, sum [32]byte) (*cache.Object, error) {
+func (w *testEnv) PeekSame(_ context.Context, t target.Target, sum [32]byte) (*cache.Object, error) {
 	return w.peek(t, func(data []byte) bool { return sha256.Sum256(data) == sum })
 }
 
 // Take stores, as a node does. What is held stays.
-func (w *world) Take(_ context.Context, t target.Target, obj *cache.Object) error {
+func (w *testEnv) Take(_ context.Context, t target.Target, obj *cache.Object) error {
 	data, err := io.ReadAll(obj.Body)
-	if _, held := w.disk.Stat(t.String()); held == nil || err != nil {
+	if _, statErr := w.disk.Stat(t.String()); statErr == nil || err != nil {
 		return err
 	}
 	return w.disk.put(t.String(), data, store.Proof{H1: obj.H1, Verified: obj.Verified})
 }
 
-func (w *world) Replace(ctx context.Context, t target.Target, obj *cache.Object) error {
+func (w *testEnv) Replace(ctx context.Context, t target.Target, obj *cache.Object) error {
 	confirmed, err := w.Vet(ctx, t, obj.H1)
 	if err != nil {
 		return err
@@ -101,12 +101,12 @@ func (w *world) Replace(ctx context.Context, t target.Target, obj *cache.Object)
 	return w.disk.put(t.String(), data, store.Proof{H1: obj.H1, Verified: confirmed})
 }
 
-func (w *world) Vet(_ context.Context, _ target.Target, h1 string) (bool, error) {
+func (w *testEnv) Vet(_ context.Context, _ target.Target, h1 string) (bool, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch {
-	case w.database != nil:
-		return false, w.database
+	case w.sumdbErr != nil:
+		return false, w.sumdbErr
 	case w.confirmed == nil || h1 == "":
 		return false, nil
 	case w.confirmed[h1]:
@@ -117,7 +117,7 @@ func (w *world) Vet(_ context.Context, _ target.Target, h1 string) (bool, error)
 }
 
 // nodes are the others by their ids.
-type nodes struct{ *world }
+type nodes struct{ *testEnv }
 
 func (n nodes) Get(ctx context.Context, id string, req cache.Request, _ wire.Options) (*cache.Object, error) {
 	if id == "hung" {
@@ -125,7 +125,7 @@ func (n nodes) Get(ctx context.Context, id string, req cache.Request, _ wire.Opt
 		return nil, ctx.Err()
 	}
 	if req.Mode != cache.Peek {
-		n.t.Errorf("%s is asked to do more than to look", id)
+		n.t.Errorf("the request to %s is not a peek", id)
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -136,7 +136,7 @@ func (n nodes) Get(ctx context.Context, id string, req cache.Request, _ wire.Opt
 }
 
 // Get is a fill: from upstream, though a node has it, is what must not be.
-func (w *world) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
+func (w *testEnv) Get(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	name := req.Target.String()
 	if obj, err := w.Peek(ctx, req.Target); err == nil {
 		if l, err := w.disk.Lost(name); err == nil && l.SHA256 == obj.SHA256 {
@@ -155,20 +155,20 @@ func (w *world) Get(ctx context.Context, req cache.Request) (*cache.Object, erro
 }
 
 // requests returns what was fetched from upstream.
-func (w *world) requests() []string {
+func (w *testEnv) requests() []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return slices.Clone(w.fetched)
 }
 
-func (w *world) announce(member, name string) {
+func (w *testEnv) announce(member, name string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.announced = append(w.announced, member+" "+name)
 }
 
 // run starts a scrubber, until the test of a bubble ends.
-func (w *world) run(reg prometheus.Registerer) *scrub.Scrubber {
+func (w *testEnv) run(reg prometheus.Registerer) *scrub.Scrubber {
 	s := scrub.New(scrub.Config{
 		Disk: w.disk, Node: w, Copies: w, Nodes: nodes{w}, Announce: w.announce, Metrics: reg, Logger: slog.New(slog.NewTextHandler(w.t.Output(), nil)),
 	})
@@ -187,7 +187,7 @@ func (w *world) run(reg prometheus.Registerer) *scrub.Scrubber {
 	return s
 }
 
-func (w *world) wantHeld(name string, want []byte) {
+func (w *testEnv) wantStored(name string, want []byte) {
 	w.t.Helper()
 	w.disk.mu.Lock()
 	defer w.disk.mu.Unlock()
@@ -197,7 +197,7 @@ func (w *world) wantHeld(name string, want []byte) {
 }
 
 // soon waits for what has begun, but not for what is due in days.
-func soon() {
+func settle() {
 	time.Sleep(time.Minute)
 	synctest.Wait()
 }

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-func archived(t *testing.T, d *Disk, version string) {
+func markArchived(t *testing.T, d *Disk, version string) {
 	t.Helper()
 	for _, kind := range []string{".info", ".mod", ".zip"} {
 		e, err := d.Stat(version + kind)
@@ -36,7 +36,7 @@ func TestUnarchivedObjectsAreKnownAfterARestart(t *testing.T) {
 	const a, b = "example.com/a/@v/v1.0.0", "example.com/b/@v/v1.0.0"
 	commitVersion(t, d, a, 100)
 	commitVersion(t, d, b, 100)
-	archived(t, d, a)
+	markArchived(t, d, a)
 	mustCommit(t, d, a+".info", "other bytes")
 	if err := d.Close(); err != nil {
 		t.Fatal(err)
@@ -57,7 +57,7 @@ func TestUnarchivedObjectsAreKnownAfterARestart(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	if d.IsArchived(a+".info") || !d.IsArchived(a+".mod") || d.IsArchived("example.com/c/@v/v1.0.0.mod") {
-		t.Error("IsArchived says something else than Unarchived")
+		t.Error("IsArchived disagrees with Unarchived")
 	}
 	if err := d.Close(); err != nil {
 		t.Fatal(err)
@@ -71,7 +71,7 @@ func TestUnarchivedObjectsAreKnownAfterARestart(t *testing.T) {
 
 // TestWhatTheArchiveLacksIsEvictedLast fills a disk with what is archived and what is not: the
 // latter goes only when a writer has no other room, and never where it may be had nowhere else.
-func TestWhatTheArchiveLacksIsEvictedLast(t *testing.T) {
+func TestUnarchivedVersionsAreEvictedLast(t *testing.T) {
 	t.Parallel()
 	const limit, size = 20 << 20, 1 << 20
 	d, err := OpenDisk(DiskConfig{Dir: t.TempDir(), Inspect: inspectContent, Limit: Limit{Bytes: limit}, Archive: "s3://one", Class: func(name string) Class {
@@ -91,23 +91,23 @@ func TestWhatTheArchiveLacksIsEvictedLast(t *testing.T) {
 	}
 	for i := range 20 {
 		commitVersion(t, d, version("has.example", i), size)
-		archived(t, d, version("has.example", i))
+		markArchived(t, d, version("has.example", i))
 	}
 	for i := range 8 {
-		if holds(t, d, version("lacks.example", i)) != 3 {
-			t.Errorf("%s was evicted before what the archive has", version("lacks.example", i))
+		if countObjects(t, d, version("lacks.example", i)) != 3 {
+			t.Errorf("%s was evicted before the archived versions", version("lacks.example", i))
 		}
 	}
 	for i := range 30 { // more than there is room for: clients come first
 		commitVersion(t, d, version("more.example", i), size)
 	}
-	if holds(t, d, version("corp.example", 0)) != 3 {
+	if countObjects(t, d, version("corp.example", 0)) != 3 {
 		t.Error("a private version was evicted that the archive does not have")
 	}
 }
 
 // TestMarksEnd has marks of different days: what somebody has deleted in the archive is to be missed.
-func TestMarksEnd(t *testing.T) {
+func TestArchiveMarksExpire(t *testing.T) {
 	t.Parallel()
 	d, err := OpenDisk(DiskConfig{Dir: t.TempDir(), Inspect: inspectContent, Archive: "s3://one"})
 	if err != nil {
@@ -120,12 +120,12 @@ func TestMarksEnd(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for ago, want := range map[uint32]bool{0: true, markedFor - 1: true, markedFor + markedAbout: false} {
-		if err := d.index.put(bucketArchived, name, binary.LittleEndian.AppendUint32(d.archive.of(&e), today()-ago)); err != nil {
+	for ago, want := range map[uint32]bool{0: true, markMinDays - 1: true, markMinDays + markJitterDays: false} {
+		if err := d.index.put(bucketArchived, name, binary.LittleEndian.AppendUint32(d.archive.prefix(&e), today()-ago)); err != nil {
 			t.Fatal(err)
 		}
 		if got := d.IsArchived(name); got != want {
-			t.Errorf("a mark of %d days ago counts: %v, want %v", ago, got, want)
+			t.Errorf("IsArchived with a mark %d days old = %v, want %v", ago, got, want)
 		}
 	}
 }
@@ -134,10 +134,10 @@ func TestEvictionWaitsForAWorkingArchiveAndCountsLosses(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const size = 1 << 20
-		hurry := make(chan struct{}, 1)
+		archiveRequests := make(chan struct{}, 1)
 		d, err := OpenDisk(DiskConfig{Dir: t.TempDir(), Inspect: inspectContent, Limit: Limit{Bytes: 5 * size}, Archive: "s3://one", Archiving: func() bool {
 			select {
-			case hurry <- struct{}{}:
+			case archiveRequests <- struct{}{}:
 			default:
 			}
 			return true
@@ -150,7 +150,7 @@ func TestEvictionWaitsForAWorkingArchiveAndCountsLosses(t *testing.T) {
 		go func() {
 			for {
 				select {
-				case <-hurry:
+				case <-archiveRequests:
 					time.Sleep(archiveWait / 2)
 					all, _, _ := d.Unarchived("", 100)
 					_ = d.Archived(all...)

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-func TestFindings(t *testing.T) {
+func TestFindingsPersistUntilDroppedOrPurged(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	d := openTest(t, dir)
@@ -26,11 +26,11 @@ func TestFindings(t *testing.T) {
 	b.Old = b.Old[:512]
 	var got []Finding
 	for from, first := "", true; first || from != ""; first = false {
-		some, next, err := d.Findings(from, 1)
+		page, next, err := d.Findings(from, 1)
 		if err != nil {
 			t.Fatal(err)
 		}
-		got, from = append(got, some...), next
+		got, from = append(got, page...), next
 	}
 	if want := []Finding{a, b}; !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
@@ -52,7 +52,7 @@ func TestFindings(t *testing.T) {
 	}
 }
 
-func TestUnaudited(t *testing.T) {
+func TestUnauditedListsOnlyMatchingObjectsThatAreDue(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	for _, name := range []string{"a/@v/v1.0.0.info", "a/@v/v1.0.0.mod", "b/@v/v1.0.0.info"} {
@@ -66,8 +66,8 @@ func TestUnaudited(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, each := range b.Oldest {
-			got = append(got, each.Name)
+		for _, o := range b.Oldest {
+			got = append(got, o.Name)
 		}
 		return got
 	}
@@ -85,7 +85,7 @@ func TestUnaudited(t *testing.T) {
 	}
 }
 
-func TestUsed(t *testing.T) {
+func TestUsedCountsSavedAndUnsavedUsesOfTheVersion(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	const name = "a/@v/v1.0.0.info"

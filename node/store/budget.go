@@ -18,20 +18,20 @@ var (
 
 const (
 	// Eviction begins above highMark of the limit and goes on until lowMark.
-	highMark = 0.90
-	lowMark  = 0.85
+	highWatermark = 0.90
+	lowWatermark  = 0.85
 	// spareMark is how far what no client has asked for may fill the disk. It lies below highMark, as more is
 	// written at the same time.
-	spareMark = 0.88
+	spareWatermark = 0.88
 	// overhead is what an object takes beyond its bytes: the rest of its last block
 	// and its entry.
 	overhead = 4 << 10
 	// reserveStep is how much is reserved at a time for what has no known length.
 	reserveStep = 4 << 20
 	// roomWait is how long a writer waits for eviction to make room.
-	roomWait = 5 * time.Second
+	reserveTimeout = 5 * time.Second
 	// crowdedPart of a file system is the least that others should leave.
-	crowdedPart = 10
+	crowdedDivisor = 10
 )
 
 // charge is what an object of size bytes counts as.
@@ -41,31 +41,31 @@ func charge(size int64) int64 { return size + overhead }
 // so that the sum of what is there and what is reserved never exceeds it.
 type budget struct {
 	limit Limit
-	held  func() int64          // bytes on the disk without what is reserved
+	used  func() int64          // bytes on the disk without what is reserved
 	space func() (space, error) // of the file system
 	evict func()                // asks for eviction; must not block
 
-	mu         sync.Mutex
-	reserved   int64          // for objects being written
-	written    int64          // of these bytes, what is on the disk already
-	committing int64          // of the reserved bytes, those that held may already include
-	wanted     int64          // by writers that wait for room
-	barren     bool           // nothing could be evicted when there was need
-	changed    work.Broadcast // there may be more room
+	mu             sync.Mutex
+	reserved       int64          // for objects being written
+	written        int64          // of these bytes, what is on the disk already
+	committing     int64          // of the reserved bytes, those that held may already include
+	requested      int64          // by writers that wait for room
+	nothingToEvict bool           // nothing could be evicted when there was need
+	changed        work.Broadcast // there may be more room
 }
 
-func newBudget(limit Limit, held func() int64, space func() (space, error), evict func()) *budget {
-	return &budget{limit: limit, held: held, space: space, evict: evict}
+func newBudget(limit Limit, used func() int64, space func() (space, error), evict func()) *budget {
+	return &budget{limit: limit, used: used, space: space, evict: evict}
 }
 
 // capacity is how much of the file system may be ours at the moment.
 func (b *budget) capacity() int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.capacityLocked(b.held())
+	return b.capacityLocked(b.used())
 }
 
-func (b *budget) capacityLocked(held int64) int64 {
+func (b *budget) capacityLocked(used int64) int64 {
 	if b.limit.Percent == 0 {
 		if b.limit.Bytes == 0 {
 			return math.MaxInt64
@@ -76,23 +76,23 @@ func (b *budget) capacityLocked(held int64) int64 {
 	if err != nil {
 		return math.MaxInt64 // the system does not tell what the share would be of
 	}
-	return int64(b.limit.Percent / 100 * float64(s.leftOf(held+b.written)))
+	return int64(b.limit.Percent / 100 * float64(s.available(used+b.written)))
 }
 
 // crowded tells, for a share, whether others have taken most of the file system.
-func (b *budget) crowded() (s space, left int64, is bool) {
+func (b *budget) crowded() (s space, left int64, crowded bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	s, err := b.space()
 	if b.limit.Percent == 0 || err != nil {
 		return s, 0, false
 	}
-	left = s.leftOf(b.held() + b.written)
-	return s, left, left < s.total()/crowdedPart
+	left = s.available(b.used() + b.written)
+	return s, left, left < s.total()/crowdedDivisor
 }
 
 // share is the limit whatever others use.
-func (b *budget) share() int64 {
+func (b *budget) configuredLimit() int64 {
 	s, err := b.space()
 	if b.limit.Percent == 0 || err != nil {
 		return b.limit.Bytes
@@ -104,7 +104,7 @@ func (b *budget) share() int64 {
 func (b *budget) taken() (taken, reserved int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.held() + b.reserved, b.reserved
+	return b.used() + b.reserved, b.reserved
 }
 
 // reserve takes n bytes, and waits for them while eviction may make room. Else it
@@ -112,23 +112,23 @@ func (b *budget) taken() (taken, reserved int64) {
 func (b *budget) reserve(n int64) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.barren = false
+	b.nothingToEvict = false
 	var deadline <-chan time.Time
 	for {
-		held := b.held()
-		capacity := b.capacityLocked(held)
-		if held+b.reserved+n <= capacity {
+		used := b.used()
+		capacity := b.capacityLocked(used)
+		if used+b.reserved+n <= capacity {
 			b.reserved += n
-			if float64(held+b.reserved) > highMark*float64(capacity) {
+			if float64(used+b.reserved) > highWatermark*float64(capacity) {
 				b.evict()
 			}
 			return nil
 		}
-		if n > capacity || b.barren && b.reserved == 0 {
+		if n > capacity || b.nothingToEvict && b.reserved == 0 {
 			return ErrFull
 		}
 		if deadline == nil {
-			deadline = time.After(roomWait)
+			deadline = time.After(reserveTimeout)
 		}
 		if !b.waitLocked(n, deadline) {
 			return ErrFull
@@ -140,8 +140,8 @@ func (b *budget) reserve(n int64) error {
 func (b *budget) reserveSpare(n int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	held := b.held()
-	spare := float64(held+b.reserved+n) <= highMark*float64(b.capacityLocked(held))
+	used := b.used()
+	spare := float64(used+b.reserved+n) <= highWatermark*float64(b.capacityLocked(used))
 	if spare {
 		b.reserved += n
 	}
@@ -150,15 +150,15 @@ func (b *budget) reserveSpare(n int64) bool {
 
 // waitLocked waits for a change, and reports whether one came before the deadline.
 func (b *budget) waitLocked(n int64, deadline <-chan time.Time) bool {
-	b.wanted += n
+	b.requested += n
 	changed := b.changed.Wait()
-	if !b.barren { // else eviction and we would wake each other until the deadline
+	if !b.nothingToEvict { // else eviction and we would wake each other until the deadline
 		b.evict()
 	}
 	b.mu.Unlock()
 	defer func() {
 		b.mu.Lock()
-		b.wanted -= n
+		b.requested -= n
 	}()
 	select {
 	case <-changed:
@@ -182,13 +182,13 @@ func (b *budget) release(reserved, written int64) {
 	defer b.mu.Unlock()
 	b.reserved -= reserved
 	b.written -= written
-	b.barren = false // what was being written may be an object by now
+	b.nothingToEvict = false // what was being written may be an object by now
 	b.changed.Notify()
 }
 
 // commit marks n reserved bytes as being committed, until done is called after their release. They
 // count twice for a moment, which must not start an eviction.
-func (b *budget) commit(n int64) (done func()) {
+func (b *budget) beginCommit(n int64) (done func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.committing += n
@@ -196,28 +196,28 @@ func (b *budget) commit(n int64) (done func()) {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		b.committing -= n
-		if held := b.held(); float64(held+b.reserved) > highMark*float64(b.capacityLocked(held)) {
+		if used := b.used(); float64(used+b.reserved) > highWatermark*float64(b.capacityLocked(used)) {
 			b.evict()
 		}
 	}
 }
 
 // evicted says that something was, or that nothing is left to be.
-func (b *budget) evicted(something bool) {
+func (b *budget) evicted(freed bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.barren = !something
+	b.nothingToEvict = !freed
 	b.changed.Notify()
 }
 
 // short returns how many bytes must be evicted for the limit to be kept, or for writers that
 // wait, and a little more, so that not each of them has to; 0 where there is room.
-func (b *budget) short() int64 {
+func (b *budget) shortfall() int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	held := b.held()
-	capacity := b.capacityLocked(held)
-	if over := held + b.reserved + b.wanted - capacity; over > 0 {
+	used := b.used()
+	capacity := b.capacityLocked(used)
+	if over := used + b.reserved + b.requested - capacity; over > 0 {
 		return over + capacity/100
 	}
 	return 0
@@ -227,11 +227,11 @@ func (b *budget) short() int64 {
 func (b *budget) excess() int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	held := b.held()
-	capacity := b.capacityLocked(held)
-	taken := held + b.reserved
-	if float64(taken-b.committing) <= highMark*float64(capacity) && taken+b.wanted <= capacity {
+	used := b.used()
+	capacity := b.capacityLocked(used)
+	taken := used + b.reserved
+	if float64(taken-b.committing) <= highWatermark*float64(capacity) && taken+b.requested <= capacity {
 		return 0
 	}
-	return max(0, taken-min(int64(lowMark*float64(capacity)), capacity-b.wanted))
+	return max(0, taken-min(int64(lowWatermark*float64(capacity)), capacity-b.requested))
 }

@@ -9,33 +9,33 @@ import (
 
 // fakeDisk is what a budget sees of a disk.
 type fakeDisk struct {
-	held  int64
-	space space
-	woken int
+	used          int64
+	space         space
+	evictRequests int
 }
 
 func (f *fakeDisk) budget(limit Limit) *budget {
-	return newBudget(limit, func() int64 { return f.held }, func() (space, error) { return f.space, nil }, func() { f.woken++ })
+	return newBudget(limit, func() int64 { return f.used }, func() (space, error) { return f.space, nil }, func() { f.evictRequests++ })
 }
 
-func TestShareCountsOthers(t *testing.T) {
+func TestPercentageLimitExcludesSpaceUsedByOtherFiles(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		name               string
-		held, others, free int64
+		used, others, free int64
 		capacity, excess   int64
 	}{
-		{"alone", 500, 0, 500, 900, 0},
-		{"above the mark", 850, 0, 150, 900, 85},
-		{"beside others", 100, 500, 400, 450, 0},
-		{"others grow", 450, 500, 50, 450, 68},
-		{"others have nearly all", 0, 950, 50, 45, 0},
-		{"others want the last of it", 100, 900, 0, 90, 24},
+		{"no other files", 500, 0, 500, 900, 0},
+		{"above the high watermark", 850, 0, 150, 900, 85},
+		{"other files use half", 100, 500, 400, 450, 0},
+		{"other files shrink the limit", 450, 500, 50, 450, 68},
+		{"other files use nearly all space", 0, 950, 50, 45, 0},
+		{"no free space", 100, 900, 0, 90, 24},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
-			f := &fakeDisk{held: test.held, space: space{used: test.held + test.others, free: test.free}}
+			f := &fakeDisk{used: test.used, space: space{used: test.used + test.others, free: test.free}}
 			b := f.budget(Limit{Percent: 90})
 			if got := b.capacity(); got != test.capacity {
 				t.Errorf("capacity %d, want %d", got, test.capacity)
@@ -52,9 +52,9 @@ func TestShareCountsOthers(t *testing.T) {
 
 // What is reserved and written is the file system's already: it must not be taken for
 // others'.
-func TestWhatIsWrittenIsNotOthers(t *testing.T) {
+func TestPartialWritesDoNotShrinkAPercentageLimit(t *testing.T) {
 	t.Parallel()
-	f := &fakeDisk{held: 100, space: space{used: 100, free: 900}}
+	f := &fakeDisk{used: 100, space: space{used: 100, free: 900}}
 	b := f.budget(Limit{Percent: 50})
 	if err := b.reserve(300); err != nil {
 		t.Fatal(err)
@@ -73,39 +73,39 @@ func TestWhatIsWrittenIsNotOthers(t *testing.T) {
 func TestReserveWaitsForRoom(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		f := &fakeDisk{held: 900}
+		f := &fakeDisk{used: 900}
 		b := f.budget(Limit{Bytes: 1000})
 		time.AfterFunc(time.Second, func() {
 			b.mu.Lock()
-			f.held = 500
+			f.used = 500
 			b.mu.Unlock()
 			b.evicted(true)
 		})
-		began := time.Now()
-		if err := b.reserve(200); err != nil || time.Since(began) != time.Second {
-			t.Errorf("got %v after %v, want room after 1 s", err, time.Since(began))
+		start := time.Now()
+		if err := b.reserve(200); err != nil || time.Since(start) != time.Second {
+			t.Errorf("got %v after %v, want room after 1 s", err, time.Since(start))
 		}
-		if f.woken == 0 {
-			t.Error("eviction was not asked for")
+		if f.evictRequests == 0 {
+			t.Error("eviction was not requested")
 		}
 
-		began = time.Now() // another writer holds what is left and keeps it
-		if err := b.reserve(400); !errors.Is(err, ErrFull) || time.Since(began) != roomWait {
-			t.Errorf("got %v after %v, want %v after %v", err, time.Since(began), ErrFull, roomWait)
+		start = time.Now() // another writer holds what is left and keeps it
+		if err := b.reserve(400); !errors.Is(err, ErrFull) || time.Since(start) != reserveTimeout {
+			t.Errorf("got %v after %v, want %v after %v", err, time.Since(start), ErrFull, reserveTimeout)
 		}
-		if b.wanted != 0 {
-			t.Errorf("%d bytes are still wanted", b.wanted)
+		if b.requested != 0 {
+			t.Errorf("%d bytes are still wanted", b.requested)
 		}
 
 		b.release(200, 0)
 		time.AfterFunc(time.Second, func() { b.evicted(false) })
-		began = time.Now() // nothing is left that could go
-		if err := b.reserve(600); !errors.Is(err, ErrFull) || time.Since(began) != time.Second {
-			t.Errorf("got %v after %v, want %v after 1 s", err, time.Since(began), ErrFull)
+		start = time.Now() // nothing is left that could go
+		if err := b.reserve(600); !errors.Is(err, ErrFull) || time.Since(start) != time.Second {
+			t.Errorf("got %v after %v, want %v after 1 s", err, time.Since(start), ErrFull)
 		}
-		began = time.Now() // it can never fit
-		if err := b.reserve(1001); !errors.Is(err, ErrFull) || time.Since(began) != 0 {
-			t.Errorf("got %v after %v, want %v at once", err, time.Since(began), ErrFull)
+		start = time.Now() // it can never fit
+		if err := b.reserve(1001); !errors.Is(err, ErrFull) || time.Since(start) != 0 {
+			t.Errorf("got %v after %v, want %v at once", err, time.Since(start), ErrFull)
 		}
 	})
 }
@@ -126,9 +126,9 @@ func TestReserveDoesNotSpin(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.AfterFunc(time.Second, func() { b.release(300, 0) })
-		began := time.Now()
-		if err := b.reserve(400); err != nil || time.Since(began) != time.Second {
-			t.Errorf("got %v after %v, want room after 1 s", err, time.Since(began))
+		start := time.Now()
+		if err := b.reserve(400); err != nil || time.Since(start) != time.Second {
+			t.Errorf("got %v after %v, want room after 1 s", err, time.Since(start))
 		}
 		if tries > 3 {
 			t.Errorf("eviction was tried %d times", tries)
@@ -138,19 +138,19 @@ func TestReserveDoesNotSpin(t *testing.T) {
 
 func TestCommitThatCountsTwiceStartsNoEviction(t *testing.T) {
 	t.Parallel()
-	held := int64(600)
-	b := newBudget(Limit{Bytes: 1000}, func() int64 { return held }, func() (space, error) { return space{}, nil }, func() {})
+	used := int64(600)
+	b := newBudget(Limit{Bytes: 1000}, func() int64 { return used }, func() (space, error) { return space{}, nil }, func() {})
 	if err := b.reserve(200); err != nil {
 		t.Fatal(err)
 	}
-	done := b.commit(200)
-	held += 200 // indexed, and still reserved
+	done := b.beginCommit(200)
+	used += 200 // indexed, and still reserved
 	if excess := b.excess(); excess != 0 {
 		t.Errorf("at 80 %% of the limit, %d bytes are to be evicted", excess)
 	}
 	b.release(200, 0)
 	done()
-	if held = 950; b.excess() == 0 {
+	if used = 950; b.excess() == 0 {
 		t.Error("at 95 % of the limit, nothing is to be evicted")
 	}
 }

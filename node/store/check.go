@@ -31,16 +31,16 @@ type Backlog struct {
 
 // Unchecked returns what was not checked since before, at most most objects of it by
 // name. It reads the whole index, in pages.
-func (d *Disk) Unchecked(ctx context.Context, before time.Time, most int) (Backlog, error) {
-	return d.backlog(ctx, bucketChecks, before, most, func(string) bool { return true })
+func (d *Disk) Unchecked(ctx context.Context, before time.Time, limit int) (Backlog, error) {
+	return d.backlog(ctx, bucketChecks, before, limit, func(string) bool { return true })
 }
 
 // backlog returns what is wanted of that and was not in a bucket of times since before.
-func (d *Disk) backlog(ctx context.Context, bucket string, before time.Time, most int, wanted func(name string) bool) (Backlog, error) {
+func (d *Disk) backlog(ctx context.Context, bucket string, before time.Time, limit int, match func(name string) bool) (Backlog, error) {
 	var b Backlog
-	oldest := func() {
+	trim := func() {
 		slices.SortStableFunc(b.Oldest, func(a, b Stale) int { return a.Checked.Compare(b.Checked) })
-		b.Oldest = b.Oldest[:min(most, len(b.Oldest))]
+		b.Oldest = b.Oldest[:min(limit, len(b.Oldest))]
 	}
 	read := func(s *snapshot, name string, payload []byte) (Stale, error) {
 		e, err := decodeEntry(name, payload)
@@ -56,24 +56,26 @@ func (d *Disk) backlog(ctx context.Context, bucket string, before time.Time, mos
 			return Backlog{}, fmt.Errorf("reading the timestamps of %s: %w", bucket, err)
 		}
 		for _, s := range page {
-			if s.Checked.Before(before) && wanted(s.Name) {
+			if s.Checked.Before(before) && match(s.Name) {
 				b.Objects, b.Bytes = b.Objects+1, b.Bytes+s.Size
 				b.Oldest = append(b.Oldest, s)
 			}
 		}
-		if len(b.Oldest) > most+scanPage {
-			oldest()
+		if len(b.Oldest) > limit+scanPage {
+			trim()
 		}
 	}
-	oldest()
+	trim()
 	return b, nil
 }
 
 // Checked keeps that Check has found these objects good at a time. A disk that takes
 // nothing forgets it.
-func (d *Disk) Checked(at time.Time, names ...string) error { return d.mark(bucketChecks, at, names) }
+func (d *Disk) Checked(at time.Time, names ...string) error {
+	return d.saveTimes(bucketChecks, at, names)
+}
 
-func (d *Disk) mark(bucket string, at time.Time, names []string) error {
+func (d *Disk) saveTimes(bucket string, at time.Time, names []string) error {
 	if d.ReadOnly() != nil {
 		return nil //nolint:nilerr // as said above
 	}
@@ -82,7 +84,7 @@ func (d *Disk) mark(bucket string, at time.Time, names []string) error {
 	for i, name := range names {
 		writes[i] = &indexWrite{bucket: bucket, name: name, value: seal(bucket, name, bytes.Clone(value))}
 	}
-	return d.trouble(d.index.submit(writes...))
+	return d.checkWriteError(d.index.submit(writes...))
 }
 
 // Check reads an object and compares all of it with its entry: size, the CRC-32C of
@@ -100,7 +102,7 @@ func (d *Disk) Check(ctx context.Context, name string, pace func(n int, took tim
 	if err := d.Dead(); err != nil {
 		return err
 	}
-	err = d.compare(ctx, name, path, pace)
+	err = d.verifyFile(ctx, name, path, pace)
 	if errors.Is(err, fs.ErrNotExist) {
 		return errors.Join(err, d.dropMissing(ctx, name))
 	}
@@ -112,30 +114,30 @@ func (d *Disk) Check(ctx context.Context, name string, pace func(n int, took tim
 		return err
 	}
 	defer release()
-	err = d.compare(ctx, name, path, func(int, time.Duration) error { return nil })
-	return d.judged(ctx, name, path, err)
+	err = d.verifyFile(ctx, name, path, func(int, time.Duration) error { return nil })
+	return d.handleVerifyError(ctx, name, path, err)
 }
 
 // compare returns a *badCopyError for a file that is not what its entry says.
-func (d *Disk) compare(ctx context.Context, name, path string, pace func(int, time.Duration) error) error {
+func (d *Disk) verifyFile(ctx context.Context, name, path string, pace func(int, time.Duration) error) error {
 	r, err := d.record(name)
 	if err != nil {
 		return err
 	}
 	f, err := sysfile.Open(path)
-	if absent(err) {
+	if isMissing(err) {
 		return notExist(name)
 	}
 	if err != nil {
-		return d.unreadable(err)
+		return d.checkReadError(err)
 	}
 	defer f.Close() //nolint:errcheck // only read
 	readOnce(f)
-	sum, began := sha256.New(), time.Now()
+	sum, start := sha256.New(), time.Now()
 	err = d.buffers.check(ctx, f, r, func(chunk []byte) error {
 		sum.Write(chunk)
-		err := pace(len(chunk), time.Since(began))
-		began = time.Now()
+		err := pace(len(chunk), time.Since(start))
+		start = time.Now()
 		return err
 	})
 	if err == nil && [32]byte(sum.Sum(nil)) != r.SHA256 {
@@ -153,9 +155,9 @@ func (d *Disk) SetAside(ctx context.Context, name string, cause error) error {
 		return err
 	}
 	defer release()
-	if _, err := os.Lstat(path); absent(err) {
+	if _, err := os.Lstat(path); isMissing(err) {
 		return nil
 	}
-	_ = d.setAside(ctx, name, path, cause) // a *CorruptError always
+	_ = d.quarantineObject(ctx, name, path, cause) // a *CorruptError always
 	return d.Forget(name)
 }

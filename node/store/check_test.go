@@ -16,7 +16,7 @@ func noPace(int, time.Duration) error { return nil }
 
 // TestCheckFindsEachFlippedByte flips a byte anywhere in an object that counts as checked,
 // and lets its SHA-256 be another one.
-func TestCheckFindsEachFlippedByte(t *testing.T) {
+func TestCheckDetectsCorruptionAndRecordsALoss(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/a/@v/v1.0.0.zip"
 	data := content(name, 2*chunkSize+5)
@@ -41,12 +41,12 @@ func TestCheckFindsEachFlippedByte(t *testing.T) {
 		select {
 		case <-d.LossNews():
 		default:
-			t.Errorf("offset %d: no news of the loss", off)
+			t.Errorf("offset %d: LossNews was not signaled", off)
 		}
 	}
 	mustCommit(t, d, name, data)
 	if _, err := d.Lost(name); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("lost though it is back: %v", err)
+		t.Errorf("Lost after the object was stored again: %v", err)
 	}
 	r, err := d.record(name)
 	if err != nil {
@@ -62,7 +62,7 @@ func TestCheckFindsEachFlippedByte(t *testing.T) {
 }
 
 // TestCheckStandsInNobodysWay reads, replaces and removes an object while it is checked.
-func TestCheckStandsInNobodysWay(t *testing.T) {
+func TestCheckDoesNotBlockReadsCommitsOrRemovals(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/a/@v/v1.0.0.zip"
 	d := openTest(t, t.TempDir())
@@ -93,7 +93,7 @@ func TestCheckStandsInNobodysWay(t *testing.T) {
 	}
 }
 
-func TestCheckEndsWhenToldTo(t *testing.T) {
+func TestCheckStopsOnPaceErrorOrCancellation(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/a/@v/v1.0.0.zip"
 	d := openTest(t, t.TempDir())
@@ -105,13 +105,13 @@ func TestCheckEndsWhenToldTo(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := d.Check(ctx, name, noPace); !errors.Is(err, context.Canceled) {
-		t.Errorf("%v, want the end of the context", err)
+		t.Errorf("%v, want context.Canceled", err)
 	}
 }
 
 // TestUncheckedIsOldestFirst checks objects in pages and asks what is left, also after a
 // restart, and forgets what is gone.
-func TestUncheckedIsOldestFirst(t *testing.T) {
+func TestUncheckedListsOldestChecksFirst(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	for i := range 10 {
@@ -155,14 +155,14 @@ func TestUncheckedIsOldestFirst(t *testing.T) {
 
 // TestLostTakesBackItsOwnBytes wants nothing else in place of a copy that was bad, until
 // told to.
-func TestLostTakesBackItsOwnBytes(t *testing.T) {
+func TestLostModuleFileRejectsDifferentContentUntilForgotten(t *testing.T) {
 	t.Parallel()
 	const name, record = "example.com/a/@v/v1.0.0.zip", "sumdb/sum.example.com/lookup/example.com/a@v1.0.0"
 	d := openTest(t, t.TempDir())
-	for _, each := range []string{name, record} {
-		mustCommit(t, d, each, "good")
-		flip(t, file(d, each), 0, 1)
-		wantCorrupt(t, d, each)
+	for _, object := range []string{name, record} {
+		mustCommit(t, d, object, "good")
+		flip(t, file(d, object), 0, 1)
+		wantCorrupt(t, d, object)
 	}
 	mustCommit(t, d, record, "with another tree head")
 	d.Close()
@@ -184,7 +184,7 @@ func TestLostTakesBackItsOwnBytes(t *testing.T) {
 }
 
 // TestPurgeForgetsWhatWasLost takes any bytes once an operator has removed the old ones.
-func TestPurgeForgetsWhatWasLost(t *testing.T) {
+func TestPurgeAllowsNewContentForALostObject(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	for _, name := range []string{"example.com/a/@v/v1.0.0.zip", "example.com/b/@v/v1.0.0.zip"} {
@@ -204,7 +204,7 @@ func TestPurgeForgetsWhatWasLost(t *testing.T) {
 }
 
 // TestReplacedIsKept wants the older of two copies in quarantine.
-func TestReplacedIsKept(t *testing.T) {
+func TestCommitOfDifferentContentQuarantinesTheOldCopy(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/a/@v/v1.0.0.zip"
 	d := openTest(t, t.TempDir())

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func TestCodec(t *testing.T) {
+func TestRecordRoundTripsAndRejectsTruncation(t *testing.T) {
 	t.Parallel()
 	r := &record{Entry: Entry{Name: "a", Size: chunkSize + 1, Proof: Proof{"h1:x", true}, Stored: time.Now().UTC().Round(0), SHA256: [32]byte{1, 2}}, sums: []uint32{1, 2}}
 	got, err := decodeRecord("a", r.encode())
@@ -23,7 +23,7 @@ func TestCodec(t *testing.T) {
 }
 
 // What an older version has written stays readable.
-func TestCodecOfVersion1(t *testing.T) {
+func TestDecodeRecordAcceptsVersion1ButNotFutureVersions(t *testing.T) {
 	t.Parallel()
 	r := &record{Entry: Entry{Name: "a", Size: 3, Proof: Proof{H1: "h1:x"}, Stored: time.Unix(5, 6).UTC(), SHA256: [32]byte{1}}, sums: []uint32{7}}
 	b := r.encode()
@@ -38,7 +38,7 @@ func TestCodecOfVersion1(t *testing.T) {
 	}
 }
 
-func TestSeal(t *testing.T) {
+func TestUnsealRejectsAChangedValueOrKey(t *testing.T) {
 	t.Parallel()
 	value := seal("b", "n", []byte("payload"))
 	if got, err := unseal("b", "n", value); string(got) != "payload" || err != nil {
@@ -99,7 +99,7 @@ func FuzzBranchPage(f *testing.F) {
 	for _, at := range []int{256, 512} { // each is the other's child
 		binary.LittleEndian.PutUint16(pages[at+8:], branchFlag)
 		binary.LittleEndian.PutUint16(pages[at+10:], 1)
-		binary.LittleEndian.PutUint64(pages[at+pageHead+8:], uint64(3-at/256))
+		binary.LittleEndian.PutUint64(pages[at+pageHeaderSize+8:], uint64(3-at/256))
 	}
 	f.Add(pages, []byte("key"))
 	f.Fuzz(func(t *testing.T, pages, key []byte) {

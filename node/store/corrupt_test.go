@@ -17,7 +17,7 @@ import (
 
 // TestFlippedFile flips one byte of an object's file: first byte, around chunks,
 // last byte; while the store is open and has just served it, and between two runs.
-func TestFlippedFile(t *testing.T) {
+func TestOpenQuarantinesAFileWithAFlippedByte(t *testing.T) {
 	t.Parallel()
 	for _, ext := range []string{"zip", "mod", "info"} {
 		size := map[string]int{"zip": 3*chunkSize + 5, "mod": 700, "info": 60}[ext]
@@ -56,13 +56,13 @@ func TestFlippedFile(t *testing.T) {
 }
 
 // TestFlippedWhenSettled flips a byte of a file whose check is being remembered.
-func TestFlippedWhenSettled(t *testing.T) {
+func TestOpenDetectsCorruptionDespiteACachedVerification(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/a/@v/v1.0.0.zip"
 	data := content(name, 5000)
 	d := openTest(t, t.TempDir())
 	mustCommit(t, d, name, data)
-	eventually(t, "the check counts", func() bool {
+	eventually(t, "the verification is cached", func() bool {
 		want(t, d, name, data)
 		_, ok := d.checked.lookup(name)
 		return ok
@@ -71,7 +71,7 @@ func TestFlippedWhenSettled(t *testing.T) {
 	wantCorrupt(t, d, name)
 }
 
-func TestTruncated(t *testing.T) {
+func TestOpenReportsAFileOfTheWrongSizeAsCorrupt(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/a/@v/v1.0.0.zip"
 	data := content(name, 2*chunkSize)
@@ -86,13 +86,13 @@ func TestTruncated(t *testing.T) {
 }
 
 // TestCheckIsShared opens a file that is not known to be right many times at once.
-func TestCheckIsShared(t *testing.T) {
+func TestConcurrentOpensShareOneVerification(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/a/@v/v1.0.0.zip"
 	data := content(name, 5000)
 	d := openTest(t, t.TempDir())
 	mustCommit(t, d, name, data)
-	eventually(t, "the check counts", func() bool {
+	eventually(t, "the verification is cached", func() bool {
 		want(t, d, name, data)
 		_, ok := d.checked.lookup(name)
 		return ok
@@ -144,16 +144,16 @@ func wantAll(t testing.TB, d *Disk, objects map[string]string) {
 	}
 }
 
-func TestLostIndex(t *testing.T) {
+func TestMissingOrCorruptIndexIsRebuiltFromTheFiles(t *testing.T) {
 	t.Parallel()
-	breaks := map[string]func(path string) error{
+	corruptions := map[string]func(path string) error{
 		"missing": os.Remove,
 		"empty":   func(path string) error { return os.Truncate(path, 0) },
 		"short":   func(path string) error { return os.Truncate(path, 5000) },
 		"garbage": func(path string) error { return os.WriteFile(path, bytes.Repeat([]byte("garbage"), 10_000), 0o666) },
 		"zeros":   func(path string) error { return os.WriteFile(path, make([]byte, 100_000), 0o666) },
 	}
-	for name, damage := range breaks {
+	for name, damage := range corruptions {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			d := openTest(t, t.TempDir())
@@ -186,10 +186,10 @@ func TestLostIndex(t *testing.T) {
 	}
 }
 
-func TestAdoption(t *testing.T) {
+func TestOpenAdoptsUnindexedFilesOnlyIfInspectAcceptsThem(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
-	eventually(t, "the walk through the new disk is over", d.complete) // it adopts, too
+	eventually(t, "the initial index rebuild is complete", d.complete) // it adopts, too
 	good, bad := "example.com/a/@v/v1.0.0.mod", "example.com/a/@v/v1.0.1.mod"
 	if err := os.MkdirAll(filepath.Dir(file(d, good)), 0o777); err != nil {
 		t.Fatal(err)
@@ -213,7 +213,7 @@ func TestAdoption(t *testing.T) {
 
 // TestFlippedIndex flips bytes all over the index, with the store closed and with
 // it open. Whatever it hits, right bytes come back and new objects can be stored.
-func TestFlippedIndex(t *testing.T) {
+func TestStoreSurvivesBitFlipsInTheIndex(t *testing.T) {
 	t.Parallel()
 	seed, err := OpenDisk(DiskConfig{Dir: t.TempDir(), Inspect: inspectContent, Place: placeAll})
 	if err != nil {
@@ -289,10 +289,10 @@ func flipIndex(t *testing.T, from string, open bool, off int64, mask byte, objec
 
 // TestIndexCutWhileOpen takes the mapped file away under bbolt, so that reading it
 // is a memory fault.
-func TestIndexCutWhileOpen(t *testing.T) {
+func TestIndexTruncatedWhileOpenIsRebuilt(t *testing.T) {
 	t.Parallel()
 	if runtime.GOOS == "windows" {
-		t.Skip("Windows lets nobody cut a file that is mapped")
+		t.Skip("Windows cannot truncate a memory-mapped file")
 	}
 	d := openTest(t, t.TempDir())
 	objects := fill(t, d, 60)
@@ -310,7 +310,7 @@ func TestIndexCutWhileOpen(t *testing.T) {
 }
 
 // TestCycleInIndex points a branch page at itself, which would end the process.
-func TestCycleInIndex(t *testing.T) {
+func TestIndexWithAPageCycleIsRebuilt(t *testing.T) {
 	t.Parallel()
 	for _, open := range []bool{false, true} {
 		t.Run(fmt.Sprintf("open=%v", open), func(t *testing.T) {
@@ -338,7 +338,7 @@ func objectsRoot(t *testing.T, d *Disk) (root uint64, pageSize int) {
 		_, tree := s.file.tree(s.tx, bucketObjects)
 		root, pageSize = tree.root, tree.pageSize
 		if tree.branch(root) == nil {
-			t.Fatal("the root is no branch page; store more objects")
+			t.Fatal("the root is not a branch page; store more objects")
 		}
 		return nil
 	})

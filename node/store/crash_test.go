@@ -18,7 +18,7 @@ import (
 
 // TestCrashPoints ends a commit after each of its steps and looks at what the next
 // process finds.
-func TestCrashPoints(t *testing.T) {
+func TestCrashDuringCommitLeavesACompleteObjectOrNone(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/a/@v/v1.0.0.zip"
 	older, newer := content("old", 300_000), content("new", 200_000)
@@ -34,15 +34,15 @@ func TestCrashPoints(t *testing.T) {
 		{"renamed", newer, newer},
 	}
 	for _, test := range tests {
-		for _, had := range []string{"", older} {
-			t.Run(fmt.Sprintf("%s had %d", test.step, len(had)), func(t *testing.T) {
+		for _, existing := range []string{"", older} {
+			t.Run(fmt.Sprintf("%s had %d", test.step, len(existing)), func(t *testing.T) {
 				t.Parallel()
 				dir := t.TempDir()
 				d := openTest(t, dir)
-				left := test.fresh
-				if had != "" {
-					mustCommit(t, d, name, had)
-					left = test.replaced
+				wantData := test.fresh
+				if existing != "" {
+					mustCommit(t, d, name, existing)
+					wantData = test.replaced
 				}
 				d.setStep(func(step string) error {
 					if step == test.step {
@@ -60,10 +60,10 @@ func TestCrashPoints(t *testing.T) {
 					t.Errorf("tmp holds %q after the restart", got)
 				}
 				for range 2 {
-					if left == "" {
+					if wantData == "" {
 						wantAbsent(t, d, name)
 					} else {
-						want(t, d, name, left)
+						want(t, d, name, wantData)
 					}
 				}
 				mustCommit(t, d, name, newer)
@@ -74,7 +74,7 @@ func TestCrashPoints(t *testing.T) {
 }
 
 // TestFailedSteps lets each step of a commit fail: the older object stays.
-func TestFailedSteps(t *testing.T) {
+func TestCommitThatFailsBeforeIndexingKeepsTheOldObject(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	const name = "example.com/a/@v/v1.0.0.zip"
@@ -98,14 +98,14 @@ func TestFailedSteps(t *testing.T) {
 }
 
 // TestRenameFails puts a folder where the object should go.
-func TestRenameFails(t *testing.T) {
+func TestFailedRenameRollsBackTheIndexEntry(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	if err := os.MkdirAll(file(d, "a/b/c"), 0o777); err != nil {
 		t.Fatal(err)
 	}
 	if err := commit(t, d, "a/b", "x"); err == nil {
-		t.Error("Commit over a folder succeeds")
+		t.Error("Commit over a directory succeeded")
 	}
 	if _, err := d.record("a/b"); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("entry after the failure: %v, want none", err)
@@ -121,7 +121,7 @@ func TestKilledChild(t *testing.T) {
 	t.Parallel()
 	dir := os.Getenv(killDirEnv)
 	if dir == "" {
-		t.Skip("only run by TestKill")
+		t.Skip("only runs as a child of runAndKill")
 	}
 	d, err := OpenDisk(DiskConfig{Dir: dir, Inspect: inspectContent})
 	if err != nil {
@@ -150,7 +150,7 @@ func TestKilledChild(t *testing.T) {
 
 // TestKill kills a busy process at random moments: what was reported as
 // committed is there, everything else is whole or absent.
-func TestKill(t *testing.T) {
+func TestCommittedObjectsSurviveAKill(t *testing.T) {
 	t.Parallel()
 	rounds := 300
 	if testing.Short() {
@@ -159,8 +159,8 @@ func TestKill(t *testing.T) {
 	dir := t.TempDir()
 	total := 0
 	for round := range rounds {
-		from := []string{"ready", "done"}[round%2] // the first commit is long in coming on a busy machine
-		done := runAndKill(t, dir, from, time.Duration(rand.IntN(60))*time.Millisecond)
+		trigger := []string{"ready", "done"}[round%2] // the first commit is long in coming on a busy machine
+		done := runAndKill(t, dir, trigger, time.Duration(rand.IntN(60))*time.Millisecond)
 		total += len(done)
 		d := openTest(t, dir)
 		for _, name := range done {
@@ -185,7 +185,7 @@ func TestKill(t *testing.T) {
 
 // runAndKill kills the process some time after a line that begins with from, and returns the
 // names that were committed.
-func runAndKill(t *testing.T, dir, from string, after time.Duration) []string {
+func runAndKill(t *testing.T, dir, trigger string, after time.Duration) []string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestKilledChild$")
 	cmd.Env = append(os.Environ(), killDirEnv+"="+dir)
@@ -203,8 +203,8 @@ func runAndKill(t *testing.T, dir, from string, after time.Duration) []string {
 		if reason, ok := strings.CutPrefix(line, "open "); ok {
 			t.Errorf("child: %s", reason)
 		}
-		if strings.HasPrefix(line, from) {
-			from = "\n" // is in no line
+		if strings.HasPrefix(line, trigger) {
+			trigger = "\n" // is in no line
 
 			time.AfterFunc(after, func() { cmd.Process.Kill() }) //nolint:errcheck // it may have ended by itself
 		}
@@ -240,7 +240,7 @@ func checkAllFiles(t *testing.T, d *Disk) {
 
 // TestWhatIsWholeSurvivesAKill ends a commit after each of its steps, when readers may have had all of the
 // object. The next process has it, unless its bytes have suffered.
-func TestWhatIsWholeSurvivesAKill(t *testing.T) {
+func TestSurviveRecoversAnInterruptedCommit(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/a/@v/v1.0.0.zip"
 	data := content("new", 200_000)
@@ -249,8 +249,8 @@ func TestWhatIsWholeSurvivesAKill(t *testing.T) {
 			t.Parallel()
 			dir := t.TempDir()
 			d := openTest(t, dir)
-			d.setStep(func(now string) error {
-				if now == step || step == "torn" && now == "written" {
+			d.setStep(func(current string) error {
+				if current == step || step == "torn" && current == "written" {
 					return &crash{}
 				}
 				return nil
@@ -287,7 +287,7 @@ func TestWhatIsWholeSurvivesAKill(t *testing.T) {
 			}
 			want(t, d, name, data)
 			if e, err := d.Stat(name); err != nil || e.Proof != proof {
-				t.Errorf("Stat says %+v, %v, want %+v", e.Proof, err, proof)
+				t.Errorf("Stat = %+v, %v, want %+v", e.Proof, err, proof)
 			}
 		})
 	}

@@ -98,7 +98,7 @@ type Disk struct {
 	inspect    func(name string, f *os.File) (Proof, error)
 	purged     func(name string) bool
 	class      func(name string) Class
-	archive    *marks // nil: there is none
+	archive    *archiveMarker // nil: there is none
 	archiving  func() bool
 	logger     *slog.Logger
 	lock       *os.File
@@ -110,15 +110,15 @@ type Disk struct {
 	quarantine quarantine
 	hot        *HotArea
 	temps      atomic.Uint64                           // number of temporary files made
-	stopAt     atomic.Pointer[func(step string) error] // tests stop a commit here, and count checks
+	fault      atomic.Pointer[func(step string) error] // tests stop a commit here, and count checks
 
-	budget    *budget
-	uses      uses
-	health    health
-	unindexed atomic.Int64 // bytes of objects that a lost index does not know yet
-	evicted   [classes]evictedCount
-	unused    atomic.Pointer[unusedTime] // of what was evicted last; nil: nothing was
-	gone      evictedNames
+	budget          *budget
+	uses            useTracker
+	health          health
+	unindexed       atomic.Int64 // bytes of objects that a lost index does not know yet
+	evicted         [numClasses]evictedCount
+	lastEviction    atomic.Pointer[evictionRecord] // of what was evicted last; nil: nothing was
+	recentlyEvicted evictedNames
 
 	unarchived     atomic.Int64              // objects evicted before they were archived
 	lastUnarchived atomic.Pointer[time.Time] // when that last happened
@@ -129,11 +129,11 @@ type Disk struct {
 
 	// Requests to the goroutines below.
 	rebuild   work.Signal // a walk through the objects
-	crowded   work.Signal // eviction
+	evictNow  work.Signal // eviction
 	flush     work.Signal // uses to be written
 	recovered work.Signal // the disk takes new objects again
 
-	lossNews work.Signal // a copy was bad
+	lossFound work.Signal // a copy was bad
 
 	cancel  context.CancelFunc
 	running sync.WaitGroup
@@ -145,17 +145,17 @@ type Disk struct {
 // written by a newer ringmod.
 func OpenDisk(cfg DiskConfig) (*Disk, error) {
 	d := &Disk{
-		dir: cfg.Dir, inspect: cfg.Inspect, purged: cfg.Purged, logger: cfg.Logger, class: cfg.Class, archive: newMarks(cfg.Archive), archiving: cfg.Archiving,
-		dirs: newDirs(filepath.Join(cfg.Dir, "objects")), checked: newCheckedFiles(), small: newSmallFiles(), gone: newEvictedNames(),
-		quarantine: quarantine{dir: filepath.Join(cfg.Dir, "quarantine"), most: maxQuarantineBytes},
-		rebuild:    work.NewSignal(), crowded: work.NewSignal(), flush: work.NewSignal(),
-		lossNews: work.NewSignal(), recovered: work.NewSignal(),
+		dir: cfg.Dir, inspect: cfg.Inspect, purged: cfg.Purged, logger: cfg.Logger, class: cfg.Class, archive: newArchiveMarker(cfg.Archive), archiving: cfg.Archiving,
+		dirs: newDirs(filepath.Join(cfg.Dir, "objects")), checked: newCheckedFiles(), small: newSmallFiles(), recentlyEvicted: newEvictedNames(),
+		quarantine: quarantine{dir: filepath.Join(cfg.Dir, "quarantine"), maxBytes: maxQuarantineBytes},
+		rebuild:    work.NewSignal(), evictNow: work.NewSignal(), flush: work.NewSignal(),
+		lossFound: work.NewSignal(), recovered: work.NewSignal(),
 	}
 	d.hot = newHotArea(d)
-	d.budget = newBudget(cfg.Limit, d.held, d.space, d.crowded.Notify)
+	d.budget = newBudget(cfg.Limit, d.usedBytes, d.space, d.evictNow.Notify)
 	d.uses.flush = d.flush.Notify
 	if cfg.Fault != nil {
-		d.stopAt.Store(&cfg.Fault)
+		d.fault.Store(&cfg.Fault)
 	}
 	if d.class == nil {
 		d.class = func(string) Class { return Public }
@@ -171,13 +171,13 @@ func OpenDisk(cfg DiskConfig) (*Disk, error) {
 		return nil, fmt.Errorf("opening data directory %s: %w", d.dir, explain(err))
 	}
 	if d.budget.capacity() <= 0 {
-		_ = d.trouble(errCrowdedOut)
-	} else if trouble := d.Trouble(); trouble != "" {
-		d.logger.Warn("low disk space for the cache", "err", trouble)
+		_ = d.checkWriteError(errCrowdedOut)
+	} else if problem := d.Trouble(); problem != "" {
+		d.logger.Warn("low disk space for the cache", "err", problem)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	d.cancel = cancel
-	for _, task := range []func(context.Context){d.rebuilds, d.evictions, d.probes, d.dropOrphans} {
+	for _, task := range []func(context.Context){d.rebuildLoop, d.evictLoop, d.probeLoop, d.dropOrphans} {
 		d.running.Go(func() { task(ctx) })
 	}
 	return d, nil
@@ -211,7 +211,7 @@ func (d *Disk) open(partition Place) error {
 		}
 	}
 	if d.budget.limit != (Limit{}) {
-		d.quarantine.most = min(maxQuarantineBytes, max(0, d.budget.share()/20))
+		d.quarantine.maxBytes = min(maxQuarantineBytes, max(0, d.budget.configuredLimit()/20))
 	}
 	if err := d.quarantine.remove(func(string) bool { return false }); err != nil {
 		return err
@@ -224,7 +224,7 @@ func (d *Disk) open(partition Place) error {
 	if !d.complete() {
 		d.rebuild.Notify()
 	}
-	d.finish()
+	d.recoverTempFiles()
 	for _, name := range []string{"tmp", "hot"} { // what an earlier process has left
 		path := filepath.Join(d.dir, name)
 		if err := errors.Join(os.RemoveAll(path), os.MkdirAll(path, 0o777)); err != nil {
@@ -306,18 +306,18 @@ func ReplaceFile(path string, data []byte) error {
 
 // step is called before each thing that can fail.
 func (d *Disk) step(name string) error {
-	if stop := d.stopAt.Load(); stop != nil {
-		return (*stop)(name)
+	if hook := d.fault.Load(); hook != nil {
+		return (*hook)(name)
 	}
 	return nil
 }
 
 // createTemp makes a file in a folder of the data directory. Its mode lets others read the object later.
-func (d *Disk) createTemp(folder string) (*os.File, error) {
+func (d *Disk) createTemp(subdir string) (*os.File, error) {
 	if err := d.step("create"); err != nil {
 		return nil, err
 	}
-	path := filepath.Join(d.dir, folder, strconv.FormatUint(d.temps.Add(1), 10))
+	path := filepath.Join(d.dir, subdir, strconv.FormatUint(d.temps.Add(1), 10))
 	if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil { // the data directory may have been emptied by hand
 		return nil, err
 	}

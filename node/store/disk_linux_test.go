@@ -13,7 +13,7 @@ import (
 
 // TestNotWritable opens a read-only folder as a user other than root: on Linux
 // the user that counts for files belongs to the thread.
-func TestNotWritable(t *testing.T) {
+func TestOpenDiskReportsAnUnwritableDirectory(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "data")
 	if err := os.Mkdir(dir, 0o555); err != nil {
@@ -45,7 +45,7 @@ func TestNotWritable(t *testing.T) {
 
 // TestDiskFull fills a small file system: writes fail with ENOSPC, what is there is
 // served, and after space is freed writes succeed.
-func TestDiskFull(t *testing.T) {
+func TestFullFileSystemServesReadsAndRecoversWhenSpaceIsFreed(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size=1m"); err != nil {
@@ -75,9 +75,9 @@ func TestDiskFull(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := d.ReadOnly(); !errors.Is(err, ErrReadOnly) || !errors.Is(err, syscall.ENOSPC) {
-		t.Errorf("ReadOnly: %v, want %v for want of space", err, ErrReadOnly)
+		t.Errorf("ReadOnly: %v, want %v caused by ENOSPC", err, ErrReadOnly)
 	}
-	d.recover(t.Context())
+	d.checkWritable(t.Context())
 	mustCommit(t, d, "a/2", content("b", 100_000))
 	want(t, d, "a/2", content("b", 100_000))
 	if got := files(t, filepath.Join(dir, "tmp")); len(got) != 0 {

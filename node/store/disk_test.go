@@ -12,19 +12,19 @@ import (
 	"testing"
 )
 
-func TestOpenDiskRefuses(t *testing.T) {
+func TestOpenDiskExplainsAnUnusableDirectory(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		name    string
 		prepare func(dir string) error
-		below   string // what is opened below dir
+		subpath string // what is opened below dir
 		want    string
 	}{
 		{"a file", func(dir string) error { return os.WriteFile(dir+"/f", nil, 0o666) }, "f", "not a directory"},
 		{"below a file", func(dir string) error { return os.WriteFile(dir+"/f", nil, 0o666) }, "f/x", "not a directory"},
 		{"objects is a file", func(dir string) error { return os.WriteFile(dir+"/objects", nil, 0o666) }, "", "not a directory"},
 		{"newer format", func(dir string) error { return os.WriteFile(dir+"/format", []byte("2\n"), 0o666) }, "", "newer version (format 2, this version supports 1)"},
-		{"no format", func(dir string) error { return os.WriteFile(dir+"/format", []byte("x"), 0o666) }, "", `contains "x", not a number`},
+		{"invalid format file", func(dir string) error { return os.WriteFile(dir+"/format", []byte("x"), 0o666) }, "", `contains "x", not a number`},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -33,7 +33,7 @@ func TestOpenDiskRefuses(t *testing.T) {
 			if err := test.prepare(dir); err != nil {
 				t.Fatal(err)
 			}
-			dir = filepath.Join(dir, test.below)
+			dir = filepath.Join(dir, test.subpath)
 			d, err := OpenDisk(DiskConfig{Dir: dir})
 			if err == nil {
 				d.Close()
@@ -46,7 +46,7 @@ func TestOpenDiskRefuses(t *testing.T) {
 	}
 }
 
-func TestOpenDiskTwice(t *testing.T) {
+func TestOpenDiskFailsWhileTheDirectoryIsInUse(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	mustCommit(t, d, "a/1", "x")
@@ -59,7 +59,7 @@ func TestOpenDiskTwice(t *testing.T) {
 	want(t, again, "a/1", "x")
 }
 
-func TestClosed(t *testing.T) {
+func TestOperationsAfterCloseReturnErrClosed(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	mustCommit(t, d, "a/1", "x")
@@ -79,7 +79,7 @@ func TestClosed(t *testing.T) {
 	}
 }
 
-func TestLeftoversAreSwept(t *testing.T) {
+func TestOpenDiskDeletesLeftoverTemporaryFiles(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	p, err := d.Create("a/1")
@@ -102,13 +102,13 @@ func TestLeftoversAreSwept(t *testing.T) {
 	wantAbsent(t, d, "a/1")
 }
 
-func TestFileRemovedByHand(t *testing.T) {
+func TestExternallyDeletedObjectIsAbsentAndCanBeStoredAgain(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	mustCommit(t, d, "a/b/1", "x")
 	want(t, d, "a/b/1", "x")
 	// Windows refuses to remove a folder while a walk in the background reads it.
-	eventually(t, "the folder is removed", func() bool { return os.RemoveAll(file(d, "a")) == nil })
+	eventually(t, "the directory is removed", func() bool { return os.RemoveAll(file(d, "a")) == nil })
 	wantAbsent(t, d, "a/b/1")
 	if got := walkNames(t, d); len(got) != 0 {
 		t.Errorf("Walk visits %q", got)
@@ -117,7 +117,7 @@ func TestFileRemovedByHand(t *testing.T) {
 	want(t, d, "a/b/1", "y")
 }
 
-func TestListFile(t *testing.T) {
+func TestOnlyVersionListsAreMirroredToFiles(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	const name = "example.com/a/@v/list"
@@ -147,7 +147,7 @@ func TestQuarantineIsBounded(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	bad := filepath.Join(d.dir, "bad")
-	take := func(name string, size int64) {
+	add := func(name string, size int64) {
 		t.Helper()
 		if err := os.WriteFile(bad, nil, 0o666); err != nil {
 			t.Fatal(err)
@@ -160,26 +160,26 @@ func TestQuarantineIsBounded(t *testing.T) {
 		}
 	}
 	for i := range 3 {
-		take(fmt.Sprintf("big/%d", i), maxQuarantineBytes/2)
+		add(fmt.Sprintf("big/%d", i), maxQuarantineBytes/2)
 	}
 	if got := files(t, d.quarantine.dir); len(got) != 2 || !strings.HasSuffix(got[0], "-big%2f1") {
 		t.Errorf("quarantine holds %q, want the two newest", got)
 	}
 	for i := range maxQuarantineFiles + 2 {
-		take(fmt.Sprintf("%s/%d", strings.Repeat("long/", 100), i), 1)
+		add(fmt.Sprintf("%s/%d", strings.Repeat("long/", 100), i), 1)
 	}
 	if got := files(t, d.quarantine.dir); len(got) != maxQuarantineFiles || !strings.HasSuffix(got[0], "%2f2") {
 		t.Errorf("quarantine holds %d files from %q on, want %d", len(got), got[0], maxQuarantineFiles)
 	}
 }
 
-func TestChecksAreBounded(t *testing.T) {
+func TestVerificationCacheIsBounded(t *testing.T) {
 	t.Parallel()
 	f := newCheckedFiles()
 	var c checkedFile
 	for i := range maxChecked + 5 {
 		c.record = &record{Entry: Entry{Name: fmt.Sprint(i)}}
-		c.at = c.id.changed.Add(clockStep)
+		c.at = c.id.changed.Add(ctimeGranularity)
 		f.remember(c)
 	}
 	if f.Len() != maxChecked {
@@ -193,7 +193,7 @@ func TestChecksAreBounded(t *testing.T) {
 func BenchmarkOpenHit(b *testing.B) {
 	d := openTest(b, b.TempDir())
 	mustCommit(b, d, "a/1", content("x", 200))
-	eventually(b, "the check counts", func() bool {
+	eventually(b, "the verification is cached", func() bool {
 		want(b, d, "a/1", content("x", 200))
 		_, ok := d.checked.lookup("a/1")
 		return ok

@@ -48,21 +48,21 @@ func (d *Disk) PutDocument(name string, doc Document) error {
 		return fmt.Errorf("storing %s: %w", name, ErrPurged)
 	}
 	if err := d.index.put(bucketDocuments, name, encodeDocument(doc)); err != nil {
-		return fmt.Errorf("storing %s: %w", name, d.trouble(err))
+		return fmt.Errorf("storing %s: %w", name, d.checkWriteError(err))
 	}
-	if derived(name) {
-		if err := d.derive(path, doc.Body); err != nil {
+	if isListFile(name) {
+		if err := d.writeListFile(path, doc.Body); err != nil {
 			d.logger.Warn("failed to write version list file", "key", name, "err", err)
 		}
 	}
 	if d.purged(name) { // meanwhile
-		return fmt.Errorf("storing %s: %w", name, d.refuse(name))
+		return fmt.Errorf("storing %s: %w", name, d.removePurged(name))
 	}
 	return nil
 }
 
 // derive replaces a file that nothing of ours reads; it may be lost in a crash.
-func (d *Disk) derive(path string, body []byte) error {
+func (d *Disk) writeListFile(path string, body []byte) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil {
 		return err
 	}

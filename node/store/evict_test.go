@@ -41,7 +41,7 @@ func commitVersion(t testing.TB, d *Disk, version string, size int) {
 }
 
 // holds returns how many objects of a version are there, by the index.
-func holds(t testing.TB, d *Disk, version string) int {
+func countObjects(t testing.TB, d *Disk, version string) int {
 	t.Helper()
 	n := 0
 	for _, kind := range []string{".info", ".mod", ".zip"} {
@@ -53,13 +53,13 @@ func holds(t testing.TB, d *Disk, version string) int {
 }
 
 // settled waits until the worker has nothing left to do.
-func settled(t testing.TB, d *Disk) {
+func waitForEviction(t testing.TB, d *Disk) {
 	t.Helper()
-	eventually(t, "room made", func() bool { return d.budget.excess() == 0 })
+	eventually(t, "eviction has finished", func() bool { return d.budget.excess() == 0 })
 }
 
 // bytesBelow returns what files take, as far as their sizes tell.
-func bytesBelow(t testing.TB, dir string) (sum int64) {
+func diskUsage(t testing.TB, dir string) (sum int64) {
 	t.Helper()
 	sizes := map[string]int64{}
 	_ = filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
@@ -83,7 +83,7 @@ func bytesBelow(t testing.TB, dir string) (sum int64) {
 
 // TestNeverAboveTheLimit fills from many sides, with and without lengths, while
 // the files are measured.
-func TestNeverAboveTheLimit(t *testing.T) {
+func TestConcurrentWritesStayWithinTheLimit(t *testing.T) {
 	t.Parallel()
 	const limit, largest = 6 << 20, 700_000
 	dir := t.TempDir()
@@ -92,7 +92,7 @@ func TestNeverAboveTheLimit(t *testing.T) {
 	done := make(chan struct{})
 	watch.Go(func() {
 		for {
-			if got := bytesBelow(t, dir); got > limit+largest {
+			if got := diskUsage(t, dir); got > limit+largest {
 				t.Errorf("%d bytes on the disk, limit %d", got, limit)
 			}
 			select {
@@ -112,9 +112,9 @@ func TestNeverAboveTheLimit(t *testing.T) {
 	fills.Wait()
 	close(done)
 	watch.Wait()
-	settled(t, d)
+	waitForEviction(t, d)
 	u := d.Usage()
-	if u.Reserved != 0 || float64(u.Taken) > limit*highMark || u.Limit != limit || u.ReadOnly {
+	if u.Reserved != 0 || float64(u.Taken) > limit*highWatermark || u.Limit != limit || u.ReadOnly {
 		t.Errorf("at the end %+v, want nothing reserved and at most 90 %% taken", u)
 	}
 	if u.Evicted[Public].Objects == 0 || u.Taken < limit/3 {
@@ -154,7 +154,7 @@ func fillRandom(t *testing.T, d *Disk, name string, largest int) {
 
 // TestHotTenthStays fills the disk with twice what it takes while a tenth is
 // read now and then: a scan of what is cold must not push that out.
-func TestHotTenthStays(t *testing.T) {
+func TestFrequentlyReadVersionsSurviveEviction(t *testing.T) {
 	t.Parallel()
 	const versions, hot, size = 200, 20, 40_000
 	d := openLimited(t, t.TempDir(), versions/2*(size+3*overhead))
@@ -172,13 +172,13 @@ func TestHotTenthStays(t *testing.T) {
 			}
 		}
 	}
-	settled(t, d)
+	waitForEviction(t, d)
 	if hits*100 < reads*95 {
 		t.Errorf("%d of %d reads of the hot tenth were hits, want 95 %%", hits, reads)
 	}
 	left := 0
 	for i := range versions {
-		switch n := holds(t, d, name(i)); n {
+		switch n := countObjects(t, d, name(i)); n {
 		case 0:
 		case 3:
 			left++
@@ -191,7 +191,7 @@ func TestHotTenthStays(t *testing.T) {
 	}
 }
 
-func TestWhatGoesLast(t *testing.T) {
+func TestEvictionTakesPublicThenPrivateAndSparesSumdbTiles(t *testing.T) {
 	t.Parallel()
 	const size = 100_000
 	d := openLimited(t, t.TempDir(), 3<<20)
@@ -211,17 +211,17 @@ func TestWhatGoesLast(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	settled(t, d)
+	waitForEviction(t, d)
 	for i := range 5 {
-		if n := holds(t, d, fmt.Sprintf("corp.example/m%d/@v/v1.0.0", i)); n != 3 {
+		if n := countObjects(t, d, fmt.Sprintf("corp.example/m%d/@v/v1.0.0", i)); n != 3 {
 			t.Errorf("%d objects of a private version are left while public ones are", n)
 		}
 	}
 	for i := range 60 { // now private ones have to go, too
 		commitVersion(t, d, fmt.Sprintf("corp.example/more%d/@v/v1.0.0", i), size)
 	}
-	settled(t, d)
-	if n := holds(t, d, "corp.example/m1/@v/v1.0.0"); n != 0 {
+	waitForEviction(t, d)
+	if n := countObjects(t, d, "corp.example/m1/@v/v1.0.0"); n != 0 {
 		t.Errorf("%d objects of the coldest private version are left", n)
 	}
 	want(t, d, "sumdb/sum.golang.org/tile/8/0/001", "x")
@@ -235,7 +235,7 @@ func TestWhatGoesLast(t *testing.T) {
 }
 
 // TestUnusedTimeOfWhatGoes fills a disk a second time hours after the first.
-func TestUnusedTimeOfWhatGoes(t *testing.T) {
+func TestUsageReportsIdleTimeOfTheLastEvictedVersion(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := openLimited(t, t.TempDir(), 3<<20)
@@ -247,20 +247,20 @@ func TestUnusedTimeOfWhatGoes(t *testing.T) {
 		}
 		fill("old", 20)
 		if u := d.Usage(); u.EvictedLately() || u.Configured != 3<<20 {
-			t.Errorf("before there was need: %+v", u)
+			t.Errorf("before any eviction: %+v", u)
 		}
 		time.Sleep(4 * time.Hour)
 		fill("new", 15)
 		if u := d.Usage(); !u.EvictedLately() || u.Unused.Round(time.Hour) != 4*time.Hour {
-			t.Errorf("evicted at %v what was not used for %v, want 4 h", u.LastEvicted, u.Unused)
+			t.Errorf("last eviction at %v, unused for %v, want 4 h", u.LastEvicted, u.Unused)
 		}
 		fill("newer", 40)
 		if u := d.Usage(); !u.EvictedLately() || u.Unused > time.Hour {
-			t.Errorf("evicted at %v what was not used for %v, want minutes", u.LastEvicted, u.Unused)
+			t.Errorf("last eviction at %v, unused for %v, want minutes", u.LastEvicted, u.Unused)
 		}
 		time.Sleep(time.Hour)
 		if d.Usage().EvictedLately() {
-			t.Error("what was evicted an hour ago still counts")
+			t.Error("EvictedLately is true an hour after the last eviction")
 		}
 		d.Close()
 	})
@@ -268,7 +268,7 @@ func TestUnusedTimeOfWhatGoes(t *testing.T) {
 
 // TestUsesOutliveTheProcess reads half of the versions, and sees the other half go
 // in the next process.
-func TestUsesOutliveTheProcess(t *testing.T) {
+func TestUseCountsSurviveARestart(t *testing.T) {
 	t.Parallel()
 	const size, versions = 100_000, 20
 	dir := t.TempDir()
@@ -282,36 +282,36 @@ func TestUsesOutliveTheProcess(t *testing.T) {
 			want(t, d, name(i)+".zip", strings.Repeat("x", size))
 		}
 	}
-	before, _ := d.uses.look(versionOf(name(0) + ".zip"))
+	before, _ := d.uses.get(versionOf(name(0) + ".zip"))
 	d.Close()
 
 	d = openLimited(t, dir, versions*60/100*(size+3*overhead)+(1<<18))
-	settled(t, d)
-	gone := 0
+	waitForEviction(t, d)
+	evicted := 0
 	for i := range versions {
-		n := holds(t, d, name(i))
+		n := countObjects(t, d, name(i))
 		if n == 0 {
-			gone++
+			evicted++
 		}
 		if i < versions/2 && n != 3 {
 			t.Errorf("%d objects of version %d are left, which was used", n, i)
 		}
 	}
-	if gone < versions/4 {
-		t.Errorf("%d of %d versions are gone", gone, versions)
+	if evicted < versions/4 {
+		t.Errorf("%d of %d versions are gone", evicted, versions)
 	}
 	all, _, err := d.coldest(t.Context(), 1<<40)
-	if err != nil || len(all) != versions-gone {
-		t.Fatalf("%d versions, %v, want %d", len(all), err, versions-gone)
+	if err != nil || len(all) != versions-evicted {
+		t.Fatalf("%d versions, %v, want %d", len(all), err, versions-evicted)
 	}
 	for _, v := range all[len(all)-versions/2:] {
-		if v.heat < before.heat-0.5 {
-			t.Errorf("%s has heat %v, want about %v", v.name, v.heat, before.heat)
+		if v.score < before.score-0.5 {
+			t.Errorf("%s has score %v, want about %v", v.name, v.score, before.score)
 		}
 	}
 }
 
-func TestWritingKeepsAVersion(t *testing.T) {
+func TestVersionWithAPendingWriteIsNotEvicted(t *testing.T) {
 	t.Parallel()
 	const size = 300_000
 	d := openLimited(t, t.TempDir(), 1<<20)
@@ -326,12 +326,12 @@ func TestWritingKeepsAVersion(t *testing.T) {
 	for i := range 6 {
 		mustCommit(t, d, fmt.Sprintf("example.com/b/@v/v1.0.%d.zip", i), strings.Repeat("x", size))
 	}
-	settled(t, d)
+	waitForEviction(t, d)
 	want(t, d, "example.com/a/@v/v1.0.0.mod", "x")
 }
 
 // What can never fit is refused at once and costs no other object its place.
-func TestLargerThanTheLimit(t *testing.T) {
+func TestObjectLargerThanTheLimitIsRefusedWithoutEviction(t *testing.T) {
 	t.Parallel()
 	d := openLimited(t, t.TempDir(), 1<<20)
 	commitVersion(t, d, "example.com/a/@v/v1.0.0", 1000)
@@ -348,12 +348,12 @@ func TestLargerThanTheLimit(t *testing.T) {
 	if _, err := p.Commit(Proof{}); !errors.Is(err, ErrFull) {
 		t.Errorf("Commit: %v, want %v", err, ErrFull)
 	}
-	if n := holds(t, d, "example.com/a/@v/v1.0.0"); n != 3 || d.ReadOnly() != nil || d.Usage().Reserved != 0 {
+	if n := countObjects(t, d, "example.com/a/@v/v1.0.0"); n != 3 || d.ReadOnly() != nil || d.Usage().Reserved != 0 {
 		t.Errorf("%d objects are left, %v, %+v", n, d.ReadOnly(), d.Usage())
 	}
 }
 
-func TestVersionOf(t *testing.T) {
+func TestVersionOfStripsOnlyModuleFileExtensions(t *testing.T) {
 	t.Parallel()
 	for name, want := range map[string]string{
 		"a.b/c/@v/v1.0.0.zip":     "a.b/c/@v/v1.0.0.",
@@ -371,40 +371,40 @@ func TestVersionOf(t *testing.T) {
 
 // Heat is a sum, whatever the order, and what is younger by a half-life counts
 // twice.
-func TestHeat(t *testing.T) {
+func TestUseScoresAddInAnyOrderAndDecayByHalfLife(t *testing.T) {
 	t.Parallel()
 	at := time.Unix(1_800_000_000, 0)
 	one, later := usedAt(at), usedAt(at.Add(halfLife))
-	if both := one.and(one); both.heat-later.heat > 1e-6 || later.heat-both.heat > 1e-6 {
-		t.Errorf("two uses have heat %v, one a half-life later %v", both.heat, later.heat)
+	if both := one.merge(one); both.score-later.score > 1e-6 || later.score-both.score > 1e-6 {
+		t.Errorf("two uses have score %v, one a half-life later %v", both.score, later.score)
 	}
-	if a, b := unused().and(one).and(later), later.and(one); a != b || !a.last.Equal(later.last) {
+	if a, b := noUses().merge(one).merge(later), later.merge(one); a != b || !a.last.Equal(later.last) {
 		t.Errorf("got %v, %v in another order", a, b)
 	}
 	got, err := decodeUse(one.encode())
-	if err != nil || got.heat != one.heat || !got.last.Equal(one.last) {
+	if err != nil || got.score != one.score || !got.last.Equal(one.last) {
 		t.Errorf("got %v, %v, want %v", got, err, one)
 	}
-	if n := unused().and(unused()); !n.last.IsZero() || n.heat > -1e300 {
-		t.Errorf("nothing twice is %v", n)
+	if n := noUses().merge(noUses()); !n.last.IsZero() || n.score > -1e300 {
+		t.Errorf("merging two empty stats yields %v", n)
 	}
 }
 
 // Windows has files that cannot be removed while another program reads them; a folder in place of one cannot be anywhere.
-func TestFileThatStaysKeepsNothingElseFromBeingEvicted(t *testing.T) {
+func TestUndeletableFileDoesNotBlockEviction(t *testing.T) {
 	t.Parallel()
 	d := openLimited(t, t.TempDir(), 1<<20)
-	const stays = "example.com/a/@v/v1.0.0"
-	commitVersion(t, d, stays, 200_000)
-	name := file(d, stays+".zip")
+	const stuck = "example.com/a/@v/v1.0.0"
+	commitVersion(t, d, stuck, 200_000)
+	name := file(d, stuck+".zip")
 	if err := errors.Join(os.Remove(name), os.MkdirAll(filepath.Join(name, "held"), 0o700)); err != nil {
 		t.Fatal(err)
 	}
 	for i := range 12 {
 		commitVersion(t, d, fmt.Sprintf("example.com/b/@v/v1.0.%d", i), 200_000)
-		settled(t, d)
+		waitForEviction(t, d)
 	}
-	if n := holds(t, d, "example.com/b/@v/v1.0.11"); n != 3 || d.ReadOnly() != nil {
+	if n := countObjects(t, d, "example.com/b/@v/v1.0.11"); n != 3 || d.ReadOnly() != nil {
 		t.Errorf("%d objects of the last version are there, want 3 (%v)", n, d.ReadOnly())
 	}
 }

@@ -17,7 +17,7 @@ import (
 
 // TestFaultAtEachStep lets the disk fail at each step of writing: what is there is
 // served, nothing stays reserved or half-written, and a probe ends it.
-func TestFaultAtEachStep(t *testing.T) {
+func TestWriteErrorMakesTheDiskReadOnlyUntilAProbeSucceeds(t *testing.T) {
 	t.Parallel()
 	const name, other = "example.com/a/@v/v1.0.0.zip", "example.com/b/@v/v1.0.0.zip"
 	older := content("old", 1000)
@@ -44,7 +44,7 @@ func TestFaultAtEachStep(t *testing.T) {
 				if err := d.PutDocument("example.com/a/@latest", Document{}); !errors.Is(err, ErrReadOnly) {
 					t.Errorf("PutDocument: %v, want %v", err, ErrReadOnly)
 				}
-				d.recover(t.Context())
+				d.checkWritable(t.Context())
 				if u := d.Usage(); !u.ReadOnly || u.Reserved != 0 {
 					t.Errorf("%+v, want it read-only and nothing reserved", u)
 				}
@@ -54,7 +54,7 @@ func TestFaultAtEachStep(t *testing.T) {
 					t.Errorf("tmp holds %q", got)
 				}
 				broken.Store(false)
-				d.recover(t.Context())
+				d.checkWritable(t.Context())
 				if err := d.ReadOnly(); err != nil {
 					t.Errorf("after the disk has recovered: %v", err)
 				}
@@ -71,7 +71,7 @@ func (e *syscallError) Error() string { return "write: " + e.errno.Error() }
 func (e *syscallError) Unwrap() error { return e.errno }
 
 // What is wrong with one object says nothing about the disk.
-func TestTroubleOfOneObject(t *testing.T) {
+func TestErrorSpecificToOneObjectLeavesTheDiskWritable(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	mustCommit(t, d, "a/b", "x")
@@ -85,41 +85,41 @@ func TestTroubleOfOneObject(t *testing.T) {
 	}
 }
 
-func TestWatchHealth(t *testing.T) {
+func TestWatchHealthReportsEachStateChangeOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := &Disk{}
 		ctx, cancel := context.WithCancel(t.Context())
-		var told []string
-		go d.WatchHealth(ctx, func(readOnly, dead error) { told = append(told, fmt.Sprint(readOnly != nil, dead != nil)) })
+		var states []string
+		go d.WatchHealth(ctx, func(readOnly, dead error) { states = append(states, fmt.Sprint(readOnly != nil, dead != nil)) })
 		synctest.Wait()
 		for _, cause := range []error{syscall.EIO, syscall.ENOSPC, nil, nil} {
-			d.health.set(&d.health.cause, cause)
+			d.health.set(&d.health.writeErr, cause)
 			synctest.Wait()
 		}
-		for _, dead := range []error{syscall.EIO, errSilent, nil} {
-			d.health.set(&d.health.dead, dead)
+		for _, dead := range []error{syscall.EIO, errProbeTimeout, nil} {
+			d.health.set(&d.health.readErr, dead)
 			synctest.Wait()
 		}
 		cancel()
 		synctest.Wait()
-		if got := strings.Join(told, ", "); got != "false false, true false, false false, true true, false false" {
-			t.Errorf("told %s", got)
+		if got := strings.Join(states, ", "); got != "false false, true false, false false, true true, false false" {
+			t.Errorf("reported states: %s", got)
 		}
 	})
 }
 
 // ill is a disk whose steps can be made to fail or hang.
-type ill struct {
+type faultyDisk struct {
 	*Disk
 
 	mu   sync.Mutex
 	step map[string]func() error
 }
 
-func newIll(t *testing.T) *ill {
+func newFaultyDisk(t *testing.T) *faultyDisk {
 	t.Helper()
-	d := &ill{Disk: openTest(t, t.TempDir()), step: map[string]func() error{}}
+	d := &faultyDisk{Disk: openTest(t, t.TempDir()), step: map[string]func() error{}}
 	d.Disk.setStep(func(step string) error {
 		d.mu.Lock()
 		do := d.step[step]
@@ -133,13 +133,13 @@ func newIll(t *testing.T) *ill {
 }
 
 // at makes a step do something, nil nothing.
-func (d *ill) at(step string, do func() error) {
+func (d *faultyDisk) inject(step string, do func() error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.step[step] = do
 }
 
-func (d *ill) wantState(t *testing.T, readOnly, dead bool) {
+func (d *faultyDisk) wantState(t *testing.T, readOnly, dead bool) {
 	t.Helper()
 	if got := d.ReadOnly() != nil; got != readOnly {
 		t.Errorf("read-only is %v: %v", got, d.ReadOnly())
@@ -148,12 +148,12 @@ func (d *ill) wantState(t *testing.T, readOnly, dead bool) {
 		t.Errorf("dead is %v: %v", got, d.Dead())
 	}
 	if got := d.Trouble() != ""; got != (readOnly || dead) {
-		t.Errorf("trouble: %q", d.Trouble())
+		t.Errorf("Trouble() = %q", d.Trouble())
 	}
 }
 
 // TestDeadDisk lets reading and writing fail or hang, one, the other or both, and end.
-func TestDeadDisk(t *testing.T) {
+func TestProbesDetectFailingOrHungDisksAndTheirRecovery(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/a/@v/v1.0.0.zip"
 	fails := func() func() error { return func() error { return &syscallError{syscall.EIO} } }
@@ -177,33 +177,33 @@ func TestDeadDisk(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				d := newIll(t)
+				d := newFaultyDisk(t)
 				defer d.Close()
 				mustCommit(t, d.Disk, name, "x")
 				d.wantState(t, false, false)
-				for step, does := range map[string]func() func() error{"probe": tt.write, "pulse": tt.read} {
-					if does != nil {
-						d.at(step, does())
+				for step, newFault := range map[string]func() func() error{"probe": tt.write, "pulse": tt.read} {
+					if newFault != nil {
+						d.inject(step, newFault())
 					}
 				}
-				time.Sleep(probeEvery + probeLimit + time.Second)
+				time.Sleep(probeInterval + probeTimeout + time.Second)
 				d.wantState(t, tt.readOnly, tt.dead)
-				began := time.Now()
+				start := time.Now()
 				o, err := d.Open(t.Context(), name)
 				if err == nil {
 					o.File.Close()
 				}
 				_, statErr := d.Stat(name)
-				if got := errors.Is(err, ErrDead) && errors.Is(statErr, ErrDead); got != tt.dead || time.Since(began) > 0 {
-					t.Errorf("Open: %v, Stat: %v after %v, want %v at once: %v", err, statErr, time.Since(began), ErrDead, tt.dead)
+				if got := errors.Is(err, ErrDead) && errors.Is(statErr, ErrDead); got != tt.dead || time.Since(start) > 0 {
+					t.Errorf("Open: %v, Stat: %v after %v, want %v at once: %v", err, statErr, time.Since(start), ErrDead, tt.dead)
 				}
 				if err := commit(t, d.Disk, "a/b", "x"); !errors.Is(err, ErrReadOnly) {
 					t.Errorf("Commit: %v", err)
 				}
 				time.Sleep(time.Hour)
-				d.at("probe", nil)
-				d.at("pulse", nil)
-				time.Sleep(2*probeEvery + time.Second)
+				d.inject("probe", nil)
+				d.inject("pulse", nil)
+				time.Sleep(2*probeInterval + time.Second)
 				d.wantState(t, false, false)
 				want(t, d.Disk, name, "x")
 				mustCommit(t, d.Disk, "a/b", "x")
@@ -214,26 +214,26 @@ func TestDeadDisk(t *testing.T) {
 
 // TestOpenWaitsForACommit has a commit that takes its time: Open of the object meanwhile
 // waits and hears that it goes on, until the disk is found dead.
-func TestOpenWaitsForACommit(t *testing.T) {
+func TestOpenReportsProgressWhileWaitingForACommit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const name = "example.com/a/@v/v1.0.0.zip"
-		d := newIll(t)
+		d := newFaultyDisk(t)
 		defer d.Close()
 		mustCommit(t, d.Disk, name, "x")
-		signs, longest, last := 0, time.Duration(0), time.Now()
+		reports, longest, last := 0, time.Duration(0), time.Now()
 		ctx := WithProgress(t.Context(), func() {
-			signs++
+			reports++
 			longest = max(longest, time.Since(last))
 			last = time.Now()
 		})
-		open := func(slow time.Duration) error {
+		open := func(lockDuration time.Duration) error {
 			release, err := d.names.Lock(ctx, name)
 			if err != nil {
 				t.Fatal(err)
 			}
 			last = time.Now()
-			time.AfterFunc(slow, release)
+			time.AfterFunc(lockDuration, release)
 			o, err := d.Open(ctx, name)
 			if err == nil {
 				defer o.File.Close()
@@ -241,11 +241,11 @@ func TestOpenWaitsForACommit(t *testing.T) {
 			return err
 		}
 		d.checked.Remove(name)
-		if err := open(10 * time.Second); err != nil || signs < 10 || longest > time.Second {
-			t.Errorf("slow: %v, %d signs of life, at most %v apart", err, signs, longest)
+		if err := open(10 * time.Second); err != nil || reports < 10 || longest > time.Second {
+			t.Errorf("slow: %v, %d progress reports, at most %v apart", err, reports, longest)
 		}
 		d.checked.Remove(name)
-		d.at("pulse", func() error { return &syscallError{syscall.EIO} })
+		d.inject("pulse", func() error { return &syscallError{syscall.EIO} })
 		if err := open(time.Hour); !errors.Is(err, ErrDead) {
 			t.Errorf("dead: %v, want %v", err, ErrDead)
 		}
@@ -254,25 +254,25 @@ func TestOpenWaitsForACommit(t *testing.T) {
 }
 
 // TestDeadDiskLosesNothing has a disk die under a reader: its copies are not to blame.
-func TestDeadDiskLosesNothing(t *testing.T) {
+func TestReadErrorQuarantinesAFileOnlyIfTheDiskIsAlive(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/a/@v/v1.0.0.zip"
-	d := newIll(t)
+	d := newFaultyDisk(t)
 	mustCommit(t, d.Disk, name, "x")
 	d.checked.Remove(name)
 	dead := func() error { return &badCopyError{&syscallError{syscall.EIO}} }
-	d.at("check", dead)
-	d.at("pulse", dead)
+	d.inject("check", dead)
+	d.inject("pulse", dead)
 	if _, err := d.Open(t.Context(), name); !errors.Is(err, ErrDead) {
 		t.Errorf("Open: %v, want %v", err, ErrDead)
 	}
 	if got := files(t, d.quarantine.dir); len(got) != 0 {
 		t.Errorf("quarantine holds %q", got)
 	}
-	d.at("pulse", nil) // this file alone cannot be read
-	d.revive(t.Context())
+	d.inject("pulse", nil) // this file alone cannot be read
+	d.checkReadable(t.Context())
 	wantCorrupt(t, d.Disk, name)
-	d.at("check", nil)
+	d.inject("check", nil)
 	if _, err := d.Lost(name); err != nil {
 		t.Errorf("Lost: %v", err)
 	}
@@ -280,7 +280,7 @@ func TestDeadDiskLosesNothing(t *testing.T) {
 
 // TestOthersTakeOurShare lets others fill the file system: what is there is served, and
 // some of what they leave is taken.
-func TestOthersTakeOurShare(t *testing.T) {
+func TestDiskIsReadOnlyWhileOtherFilesFillTheFileSystem(t *testing.T) {
 	t.Parallel()
 	d, err := OpenDisk(DiskConfig{Dir: t.TempDir(), Limit: Limit{Percent: 50}})
 	if err != nil {
@@ -300,59 +300,59 @@ func TestOthersTakeOurShare(t *testing.T) {
 	free.Store(total / 50)
 	mustCommit(t, d, "a/2", "x")
 	if got := d.Trouble(); !strings.Contains(got, "98%") || !strings.Contains(got, "--data-dir") {
-		t.Errorf("trouble: %q", got)
+		t.Errorf("Trouble() = %q", got)
 	}
-	free.Store(-d.held() - 1)
+	free.Store(-d.usedBytes() - 1)
 	if err := commit(t, d, "a/3", "x"); !errors.Is(err, ErrFull) {
 		t.Errorf("Commit: %v, want %v", err, ErrFull)
 	}
 	if err := commit(t, d, "a/3", "x"); !errors.Is(err, ErrReadOnly) {
 		t.Errorf("Commit: %v, want %v", err, ErrReadOnly)
 	}
-	d.recover(t.Context())
+	d.checkWritable(t.Context())
 	if d.ReadOnly() == nil {
-		t.Error("it takes new objects though there is no room")
+		t.Error("the disk is writable although there is no space")
 	}
 	free.Store(total / 2)
-	d.recover(t.Context())
+	d.checkWritable(t.Context())
 	mustCommit(t, d, "a/3", "x")
 }
 
 // TestNewNamesDoNotWaitForTheDisk has a disk hang: what it has is waited for, and of what it hardly has callers learn
 // within a second that the disk does not answer, later ones at once.
-func TestNewNamesDoNotWaitForTheDisk(t *testing.T) {
+func TestOpenOfAnUnindexedNameFailsFastOnAHungDisk(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const name = "example.com/a/@v/v1.0.0.zip"
-		d := newIll(t)
+		d := newFaultyDisk(t)
 		defer d.Close()
 		time.Sleep(time.Second) // the index is complete
 		mustCommit(t, d.Disk, name, "x")
 		d.checked.Remove(name)
-		well := make(chan struct{})
+		recovered := make(chan struct{})
 		for _, step := range []string{"open", "check"} {
-			d.at(step, func() error { <-well; return nil })
+			d.inject(step, func() error { <-recovered; return nil })
 		}
-		ask := func(name string) (took time.Duration, err error) {
-			began := time.Now()
+		timeOpen := func(name string) (took time.Duration, err error) {
+			start := time.Now()
 			o, err := d.Open(t.Context(), name)
 			if err == nil {
 				o.File.Close()
 			}
-			return time.Since(began), err
+			return time.Since(start), err
 		}
 		for i, want := range []time.Duration{Patience, 0, 0} {
-			if took, err := ask("example.com/new/@v/v1.0.0.zip"); took != want || !errors.Is(err, ErrDead) {
+			if took, err := timeOpen("example.com/new/@v/v1.0.0.zip"); took != want || !errors.Is(err, ErrDead) {
 				t.Errorf("%d: %v after %v, want %v after %v", i, err, took, ErrDead, want)
 			}
 		}
-		time.AfterFunc(5*time.Second, func() { close(well) })
-		if took, err := ask(name); took != 5*time.Second || err != nil {
-			t.Errorf("what it has: %v after %v", err, took)
+		time.AfterFunc(5*time.Second, func() { close(recovered) })
+		if took, err := timeOpen(name); took != 5*time.Second || err != nil {
+			t.Errorf("indexed object: %v after %v", err, took)
 		}
 		synctest.Wait() // for what was late
-		if took, err := ask("example.com/new/@v/v1.0.0.zip"); took != 0 || !errors.Is(err, fs.ErrNotExist) {
-			t.Errorf("when it is well: %v after %v", err, took)
+		if took, err := timeOpen("example.com/new/@v/v1.0.0.zip"); took != 0 || !errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("after recovery: %v after %v", err, took)
 		}
 	})
 }
@@ -367,12 +367,12 @@ func TestDiskThatCorruptsWritesBecomesReadOnly(t *testing.T) {
 		}
 		return nil
 	})
-	d.recover(t.Context())
+	d.checkWritable(t.Context())
 	if err := d.ReadOnly(); !errors.Is(err, ErrReadOnly) {
 		t.Errorf("after a corrupt probe: got %v, want %v", err, ErrReadOnly)
 	}
 	d.setStep(func(string) error { return nil })
-	d.recover(t.Context())
+	d.checkWritable(t.Context())
 	if err := d.ReadOnly(); err != nil {
 		t.Errorf("after an intact probe: %v", err)
 	}

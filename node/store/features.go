@@ -20,8 +20,8 @@ func (d *Disk) FirstTimes(versions ...string) (times []int64, err error) {
 
 // Firsts returns up to most versions in time order, and the time at which to continue, or 0 at the
 // end. most must exceed the number of versions that share a time.
-func (d *Disk) Firsts(from int64, most int) (all []First, next int64, err error) {
-	return indexorder.Scan(d.Tables(), from, most)
+func (d *Disk) Firsts(from int64, limit int) (all []First, next int64, err error) {
+	return indexorder.Scan(d.Tables(), from, limit)
 }
 
 // PutFirsts stores or replaces the times of distinct versions. Calls must not overlap.
@@ -50,7 +50,7 @@ func (d *Disk) DropFinding(name string) error {
 }
 
 // Findings returns up to most findings in name order, and the name at which to continue, or "" at the end.
-func (d *Disk) Findings(from string, most int) (all []Finding, next string, err error) {
-	all, next, err = findings.Scan(d.Tables(), from, most)
+func (d *Disk) Findings(from string, limit int) (all []Finding, next string, err error) {
+	all, next, err = findings.Scan(d.Tables(), from, limit)
 	return slices.DeleteFunc(all, func(f Finding) bool { return d.purged(f.Name) }), next, err
 }

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestVersionsComeInTheOrderOfTheirTimes(t *testing.T) {
+func TestFirstsPagesByTimeAfterARestart(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	d := openTest(t, dir)

@@ -9,13 +9,13 @@ import (
 
 // TestFolderEmptiedWhileRunning does what people do to a cache that they want
 // to be rid of.
-func TestFolderEmptiedWhileRunning(t *testing.T) {
+func TestWritesSucceedAfterDirectoriesAreDeleted(t *testing.T) {
 	t.Parallel()
-	for _, gone := range []string{".", "objects", "tmp", "quarantine"} {
-		t.Run(gone, func(t *testing.T) {
+	for _, deleted := range []string{".", "objects", "tmp", "quarantine"} {
+		t.Run(deleted, func(t *testing.T) {
 			t.Parallel()
-			if gone == "." && runtime.GOOS == "windows" {
-				t.Skip("Windows lets nobody remove a file that is mapped, as the index is")
+			if deleted == "." && runtime.GOOS == "windows" {
+				t.Skip("Windows cannot remove the index while it is memory-mapped")
 			}
 			dir := filepath.Join(t.TempDir(), "data")
 			d, err := OpenDisk(DiskConfig{Dir: dir})
@@ -25,7 +25,7 @@ func TestFolderEmptiedWhileRunning(t *testing.T) {
 			t.Cleanup(func() { _ = d.Close() })
 			put(t, d, "example.com/m/@v/v1.0.0.info")
 			// Windows refuses to remove a folder in the moments in which another thread has it open.
-			eventually(t, "the folder to go", func() bool { return os.RemoveAll(filepath.Join(dir, gone)) == nil })
+			eventually(t, "the directory is removed", func() bool { return os.RemoveAll(filepath.Join(dir, deleted)) == nil })
 			const name = "example.com/m/@v/v1.1.0.info"
 			put(t, d, name)
 			if o, err := d.Open(t.Context(), name); err != nil {

@@ -49,11 +49,11 @@ type tree struct {
 }
 
 const (
-	pageHead   = 16
-	branchFlag = 1
-	branchSize = 16
-	maxDepth   = 32      // 4 KiB pages with keys of maxName bytes reach 2^31 objects
-	maxPages   = 1 << 10 // that one branch page spans
+	pageHeaderSize    = 16
+	branchFlag        = 1
+	branchElementSize = 16
+	maxDepth          = 32      // 4 KiB pages with keys of maxName bytes reach 2^31 objects
+	maxPages          = 1 << 10 // that one branch page spans
 )
 
 // checkPath panics unless the search for key ends.
@@ -108,7 +108,7 @@ func (t *tree) branch(id uint64) branchPage {
 	if overflow := binary.LittleEndian.Uint32(p[12:]); overflow > 0 {
 		p = t.read(id, uint64(overflow)+1)
 	}
-	if p.count() == 0 || pageHead+branchSize*p.count() > len(p) {
+	if p.count() == 0 || pageHeaderSize+branchElementSize*p.count() > len(p) {
 		panic(errTree)
 	}
 	return p
@@ -131,7 +131,7 @@ type branchPage []byte
 
 func (p branchPage) count() int { return int(binary.LittleEndian.Uint16(p[10:])) }
 
-func (p branchPage) element(i int) []byte { return p[pageHead+branchSize*i:] }
+func (p branchPage) element(i int) []byte { return p[pageHeaderSize+branchElementSize*i:] }
 
 func (p branchPage) child(i int) uint64 { return binary.LittleEndian.Uint64(p.element(i)[8:]) }
 

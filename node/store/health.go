@@ -24,41 +24,41 @@ import (
 var ErrDead = errors.New("the disk cannot be read")
 
 const (
-	probeEvery = 15 * time.Second
-	probeLimit = 10 * time.Second
-	probeSize  = 64 << 10
+	probeInterval = 15 * time.Second
+	probeTimeout  = 10 * time.Second
+	probeSize     = 64 << 10
 )
 
-var errLate = fmt.Errorf("%w: %w", ErrDead, work.ErrLate)
+var errSlowDisk = fmt.Errorf("%w: %w", ErrDead, work.ErrTimeout)
 
-var errSilent = fmt.Errorf("no response within %v", probeLimit)
+var errProbeTimeout = fmt.Errorf("no response within %v", probeTimeout)
 
 var errReadBack = errors.New("data read back differs from the data written")
 
 type health struct {
-	mu      sync.Mutex
-	cause   error          // why it takes nothing new; nil: it does
-	dead    error          // why it cannot be read; nil: it can
-	changed work.Broadcast // one of them has appeared or disappeared
+	mu       sync.Mutex
+	writeErr error          // why it takes nothing new; nil: it does
+	readErr  error          // why it cannot be read; nil: it can
+	changed  work.Broadcast // one of them has appeared or disappeared
 
-	late atomic.Int32 // how many callers have gone on without an answer that has not come yet
+	overdue atomic.Int32 // how many callers have gone on without an answer that has not come yet
 }
 
 // set changes one of the two, and reports whether it has appeared or disappeared.
-func (h *health) set(which *error, cause error) (news bool) {
+func (h *health) set(field *error, cause error) (changed bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if news = (*which == nil) != (cause == nil); news {
-		*which = cause
+	if changed = (*field == nil) != (cause == nil); changed {
+		*field = cause
 		h.changed.Notify()
 	}
-	return news
+	return changed
 }
 
-func (h *health) look() (cause, dead error) {
+func (h *health) state() (writeErr, readErr error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.cause, h.dead
+	return h.writeErr, h.readErr
 }
 
 // ReadOnly returns why the disk takes nothing new, an ErrReadOnly; nil when it does.
@@ -66,7 +66,7 @@ func (h *health) look() (cause, dead error) {
 // probe that was not written within 10 s, until a probe can be written and read again. There
 // is one every 15 s.
 func (d *Disk) ReadOnly() error {
-	if cause := cmp.Or(d.health.look()); cause != nil {
+	if cause := cmp.Or(d.health.state()); cause != nil {
 		return fmt.Errorf("%w: %w", ErrReadOnly, cause)
 	}
 	return nil
@@ -76,7 +76,7 @@ func (d *Disk) ReadOnly() error {
 // not even a small file of our own can be read from it within 10 s, which is tried every
 // 15 s. Meanwhile all methods return that error at once.
 func (d *Disk) Dead() error {
-	if _, dead := d.health.look(); dead != nil {
+	if _, dead := d.health.state(); dead != nil {
 		return fmt.Errorf("%w: %w", ErrDead, dead)
 	}
 	return nil
@@ -84,10 +84,10 @@ func (d *Disk) Dead() error {
 
 // WatchHealth calls tell with what ReadOnly and Dead return, at once and after each change,
 // until ctx ends.
-func (d *Disk) WatchHealth(ctx context.Context, tell func(readOnly, dead error)) {
+func (d *Disk) WatchHealth(ctx context.Context, notify func(readOnly, dead error)) {
 	for ctx.Err() == nil {
 		changed := d.health.changed.Wait()
-		tell(d.ReadOnly(), d.Dead())
+		notify(d.ReadOnly(), d.Dead())
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -107,18 +107,18 @@ func joinProblem(problem, fix string) string {
 }
 
 func (d *Disk) problem() (problem, fix string) {
-	cause, dead := d.health.look()
+	cause, dead := d.health.state()
 	dir := d.dir
 	if absolute, err := filepath.Abs(dir); err == nil {
 		dir = absolute
 	}
 	switch {
 	case dead != nil:
-		return fmt.Sprintf("the disk of %s cannot be read (%v)", dir, inShort(dead)), "check the system log; other nodes serve its requests"
+		return fmt.Sprintf("the disk of %s cannot be read (%v)", dir, stripPath(dead)), "check the system log; other nodes serve its requests"
 	case isFull(cause):
-		return fmt.Sprintf("the disk of %s is full (%v)", dir, inShort(cause)), "free space there; until then nothing is stored"
+		return fmt.Sprintf("the disk of %s is full (%v)", dir, stripPath(cause)), "free space there; until then nothing is stored"
 	case cause != nil:
-		return fmt.Sprintf("the disk of %s is failing (%v)", dir, inShort(cause)), "check the system log; nothing is stored until it recovers"
+		return fmt.Sprintf("the disk of %s is failing (%v)", dir, stripPath(cause)), "check the system log; nothing is stored until it recovers"
 	}
 	s, left, crowded := d.budget.crowded()
 	if !crowded {
@@ -129,7 +129,7 @@ func (d *Disk) problem() (problem, fix string) {
 }
 
 // inShort leaves out of an error which file it was about.
-func inShort(err error) error {
+func stripPath(err error) error {
 	if errno, ok := errors.AsType[syscall.Errno](err); ok {
 		return errno
 	}
@@ -137,38 +137,38 @@ func inShort(err error) error {
 }
 
 // isTrouble reports whether err is the disk's and not that of one object.
-func isTrouble(err error) bool {
-	return isFull(err) || isOneOf(err, append(failing(), errSilent, errReadBack, fs.ErrPermission))
+func isDiskError(err error) bool {
+	return isFull(err) || isOneOf(err, append(failing(), errProbeTimeout, errReadBack, fs.ErrPermission))
 }
 
 func isFull(err error) bool { return isOneOf(err, full()) }
 
-func isOneOf(err error, all []error) bool {
-	return slices.ContainsFunc(all, func(each error) bool { return errors.Is(err, each) })
+func isOneOf(err error, targets []error) bool {
+	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
 }
 
 // trouble makes the disk take nothing more if err says that it cannot, and returns
 // err.
-func (d *Disk) trouble(err error) error {
-	if isTrouble(err) && d.health.set(&d.health.cause, err) {
+func (d *Disk) checkWriteError(err error) error {
+	if isDiskError(err) && d.health.set(&d.health.writeErr, err) {
 		d.logger.Error("disk is not writable, serving new objects without caching them", "path", d.dir, "err", err)
 	}
 	return err
 }
 
 // unreadable returns err, or that the disk is dead when that is why a file could not be read.
-func (d *Disk) unreadable(err error) error {
-	if isTrouble(err) {
-		if dead := d.pulse(); dead != nil {
-			d.dies(dead)
+func (d *Disk) checkReadError(err error) error {
+	if isDiskError(err) {
+		if dead := d.probeRead(); dead != nil {
+			d.markDead(dead)
 			return d.Dead()
 		}
 	}
 	return err
 }
 
-func (d *Disk) dies(cause error) {
-	if d.health.set(&d.health.dead, cause) {
+func (d *Disk) markDead(cause error) {
+	if d.health.set(&d.health.readErr, cause) {
 		d.logger.Error("disk is unreadable, cached objects are not served", "path", d.dir, "err", cause)
 	}
 }
@@ -178,21 +178,21 @@ var errCrowdedOut = fmt.Errorf("other files fill the file system: %w", syscall.E
 
 // probes tries from time to time what the disk can do, until ctx ends. A probe that hangs
 // is waited for, but not by Close.
-func (d *Disk) probes(ctx context.Context) {
-	for work.Sleep(ctx, probeEvery) == nil {
-		var both sync.WaitGroup
-		both.Go(func() { d.recover(ctx) })
-		both.Go(func() { d.revive(ctx) })
-		both.Wait()
+func (d *Disk) probeLoop(ctx context.Context) {
+	for work.Sleep(ctx, probeInterval) == nil {
+		var wg sync.WaitGroup
+		wg.Go(func() { d.checkWritable(ctx) })
+		wg.Go(func() { d.checkReadable(ctx) })
+		wg.Wait()
 	}
 }
 
 // recover ends the state of taking nothing if a probe succeeds in time, or begins it.
-func (d *Disk) recover(ctx context.Context) {
-	attempt(ctx, d.probe, func(err error) {
+func (d *Disk) checkWritable(ctx context.Context) {
+	runProbe(ctx, d.probeWrite, func(err error) {
 		if err != nil {
-			_ = d.trouble(err)
-		} else if d.health.set(&d.health.cause, nil) {
+			_ = d.checkWriteError(err)
+		} else if d.health.set(&d.health.writeErr, nil) {
 			d.logger.InfoContext(ctx, "disk is writable again", "path", d.dir)
 			d.recovered.Notify()
 		}
@@ -200,11 +200,11 @@ func (d *Disk) recover(ctx context.Context) {
 }
 
 // revive does the same for reading.
-func (d *Disk) revive(ctx context.Context) {
-	attempt(ctx, d.pulse, func(err error) {
+func (d *Disk) checkReadable(ctx context.Context) {
+	runProbe(ctx, d.probeRead, func(err error) {
 		if err != nil {
-			d.dies(err)
-		} else if d.health.set(&d.health.dead, nil) {
+			d.markDead(err)
+		} else if d.health.set(&d.health.readErr, nil) {
 			d.logger.InfoContext(ctx, "disk is readable again", "path", d.dir)
 		}
 	})
@@ -212,15 +212,15 @@ func (d *Disk) revive(ctx context.Context) {
 
 // attempt calls ended with what try returns within probeLimit, or else with errSilent, and waits
 // for its end, which then says nothing.
-func attempt(ctx context.Context, try func() error, ended func(error)) {
+func runProbe(ctx context.Context, probe func() error, report func(error)) {
 	done := make(chan error, 1)
-	go func() { done <- try() }()
+	go func() { done <- probe() }()
 	select {
 	case err := <-done:
-		ended(err)
+		report(err)
 		return
-	case <-time.After(probeLimit):
-		ended(errSilent)
+	case <-time.After(probeTimeout):
+		report(errProbeTimeout)
 	case <-ctx.Done():
 	}
 	select {
@@ -231,7 +231,7 @@ func attempt(ctx context.Context, try func() error, ended func(error)) {
 
 // pulse reads a small file from the disk, not from memory, and returns an error when the
 // disk is to blame.
-func (d *Disk) pulse() error {
+func (d *Disk) probeRead() error {
 	if err := d.step("pulse"); err != nil {
 		return err
 	}
@@ -241,7 +241,7 @@ func (d *Disk) pulse() error {
 		uncache(f)
 		_, err = io.Copy(io.Discard, f)
 	}
-	if isTrouble(err) {
+	if isDiskError(err) {
 		return err
 	}
 	return nil
@@ -249,12 +249,12 @@ func (d *Disk) pulse() error {
 
 // probe writes a file and reads it again. While the disk takes nothing it also writes an
 // entry.
-func (d *Disk) probe() error {
+func (d *Disk) probeWrite() error {
 	if err := d.step("probe"); err != nil {
 		return err
 	}
-	cause, _ := d.health.look()
-	if err := d.hasRoom(cause); err != nil {
+	cause, _ := d.health.state()
+	if err := d.checkFreeSpace(cause); err != nil {
 		return err
 	}
 	data, got := make([]byte, probeSize), []byte(nil)
@@ -279,7 +279,7 @@ func (d *Disk) probe() error {
 
 // hasRoom returns an error while so little is free that a disk that was full would be
 // so again at once.
-func (d *Disk) hasRoom(cause error) error {
+func (d *Disk) checkFreeSpace(cause error) error {
 	if !isFull(cause) {
 		return nil
 	}
@@ -287,8 +287,8 @@ func (d *Disk) hasRoom(cause error) error {
 	if err != nil {
 		return nil //nolint:nilerr // writing will tell
 	}
-	least := min(64<<20, s.total()/20)
-	if s.free < least || d.budget.limit.Percent > 0 && d.budget.capacity() <= least {
+	minFree := min(64<<20, s.total()/20)
+	if s.free < minFree || d.budget.limit.Percent > 0 && d.budget.capacity() <= minFree {
 		return syscall.ENOSPC
 	}
 	return nil

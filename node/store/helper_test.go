@@ -88,7 +88,7 @@ func read(t testing.TB, d *Disk, name string) (string, error) {
 		t.Fatal(err)
 	}
 	if o.SHA256 != sha256.Sum256(b) || o.Size != int64(len(b)) {
-		t.Errorf("Open(%q): entry does not fit the bytes", name)
+		t.Errorf("Open(%q): entry does not match the content", name)
 	}
 	return string(b), nil
 }
@@ -172,4 +172,4 @@ func walkNames(t testing.TB, d *Disk) []string {
 }
 
 // setStep has stop called before each thing that can fail.
-func (d *Disk) setStep(stop func(step string) error) { d.stopAt.Store(&stop) }
+func (d *Disk) setStep(hook func(step string) error) { d.fault.Store(&hook) }

@@ -90,7 +90,7 @@ func (h *HotArea) Open(ctx context.Context, name string) (*Object, error) {
 func (h *HotArea) drop(name string, o *hotObject) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if present, _ := h.objects.Peek(name); present == o {
+	if current, _ := h.objects.Peek(name); current == o {
 		h.objects.Remove(name)
 	}
 }
@@ -98,7 +98,7 @@ func (h *HotArea) drop(name string, o *hotObject) {
 // check compares the file with its checksums, unless it is as it was. That is not remembered:
 // nothing writes to these files, and they do not last for a day.
 func (h *HotArea) check(ctx context.Context, f *os.File, o *hotObject) error {
-	if id, err := stat(f); err != nil || id == o.id && time.Since(o.at) < checkLife {
+	if id, err := stat(f); err != nil || id == o.id && time.Since(o.at) < checkTTL {
 		return err
 	}
 	return h.disk.buffers.check(ctx, f, o.record, nil)
@@ -111,11 +111,11 @@ func (h *HotArea) Remove(name string) {
 	h.objects.Remove(name)
 }
 
-func (h *HotArea) purge(wanted func(name string) bool) {
+func (h *HotArea) purge(match func(name string) bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, name := range h.objects.Keys() {
-		if wanted(name) {
+		if match(name) {
 			h.objects.Remove(name)
 		}
 	}

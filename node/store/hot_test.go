@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-func keepHot(d *Disk, name, data string) error {
+func commitHot(d *Disk, name, data string) error {
 	p, err := d.Hot().Create(name)
 	if err != nil {
 		return err
@@ -53,11 +53,11 @@ func checkHotFiles(t testing.TB, d *Disk, want int) {
 }
 
 // A hot copy is no object of the store, but counts.
-func TestHotCopiesAreApart(t *testing.T) {
+func TestHotCopyCountsTowardUsageButIsNotAStoredObject(t *testing.T) {
 	t.Parallel()
 	d := openLimited(t, t.TempDir(), 8<<20)
 	before := d.Usage()
-	if err := keepHot(d, "a/@v/v1.zip", "hello"); err != nil {
+	if err := commitHot(d, "a/@v/v1.zip", "hello"); err != nil {
 		t.Fatal(err)
 	}
 	if got, err := readHot(t, d, "a/@v/v1.zip"); got != "hello" || err != nil {
@@ -79,11 +79,11 @@ func TestHotCopiesAreApart(t *testing.T) {
 	checkHotFiles(t, d, 0)
 }
 
-func TestHotAreaIsEmptyAfterAStart(t *testing.T) {
+func TestHotAreaIsEmptyAfterARestart(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	d := openTest(t, dir)
-	if err := keepHot(d, "a/@v/v1.zip", "hello"); err != nil {
+	if err := commitHot(d, "a/@v/v1.zip", "hello"); err != nil {
 		t.Fatal(err)
 	}
 	if err := d.Close(); err != nil {
@@ -101,51 +101,51 @@ func TestHotAreaIsEmptyAfterAStart(t *testing.T) {
 func TestHotAreaIsBounded(t *testing.T) {
 	t.Parallel()
 	d := openLimited(t, t.TempDir(), 8<<20)
-	most, size := int64(1<<20), 200<<10
+	limit, size := int64(1<<20), 200<<10
 	for i := range 20 {
-		if err := keepHot(d, fmt.Sprintf("m/@v/v%d.zip", i), strings.Repeat("x", size)); err != nil {
+		if err := commitHot(d, fmt.Sprintf("m/@v/v%d.zip", i), strings.Repeat("x", size)); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := readHot(t, d, "m/@v/v0.zip"); err != nil {
 			t.Fatalf("after %d more the one that is always used is gone: %v", i, err)
 		}
-		if u := d.Usage(); u.Hot > most || u.Reserved != 0 {
-			t.Fatalf("after %d: %d bytes of %d, %d reserved", i, u.Hot, most, u.Reserved)
+		if u := d.Usage(); u.Hot > limit || u.Reserved != 0 {
+			t.Fatalf("after %d: %d bytes of %d, %d reserved", i, u.Hot, limit, u.Reserved)
 		}
 	}
 	if _, err := readHot(t, d, "m/@v/v1.zip"); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("the one that was never used is still there: %v", err)
 	}
 	checkHotFiles(t, d, 5)
-	if err := keepHot(d, "m/@v/huge.zip", strings.Repeat("x", 2<<20)); !errors.Is(err, ErrFull) {
+	if err := commitHot(d, "m/@v/huge.zip", strings.Repeat("x", 2<<20)); !errors.Is(err, ErrFull) {
 		t.Errorf("more than an eighth: %v, want %v", err, ErrFull)
 	}
 	checkHotFiles(t, d, 5) // and nothing made way for it
 }
 
 // Objects that are this node's own never make way for hot copies; these do for them.
-func TestOwnObjectsGoFirstIn(t *testing.T) {
+func TestStoredObjectsDisplaceHotCopiesButNotViceVersa(t *testing.T) {
 	t.Parallel()
 	d := openLimited(t, t.TempDir(), 8<<20)
-	if err := keepHot(d, "hot/@v/v1.zip", strings.Repeat("x", 900<<10)); err != nil {
+	if err := commitHot(d, "hot/@v/v1.zip", strings.Repeat("x", 900<<10)); err != nil {
 		t.Fatal(err)
 	}
 	for i := range 11 {
 		mustCommit(t, d, fmt.Sprintf("own/@v/v%d.zip", i), strings.Repeat("x", 600<<10))
 	}
-	eventually(t, "the hot copy to go", func() bool { return d.Usage().Hot == 0 })
+	eventually(t, "the hot copy is evicted", func() bool { return d.Usage().Hot == 0 })
 	for i := range 11 {
 		if _, err := d.Stat(fmt.Sprintf("own/@v/v%d.zip", i)); err != nil {
 			t.Errorf("own object %d was evicted while there were hot copies: %v", i, err)
 		}
 	}
-	if err := keepHot(d, "hot/@v/v1.zip", strings.Repeat("x", 900<<10)); !errors.Is(err, ErrFull) {
+	if err := commitHot(d, "hot/@v/v1.zip", strings.Repeat("x", 900<<10)); !errors.Is(err, ErrFull) {
 		t.Errorf("a hot copy on a full disk: %v, want %v", err, ErrFull)
 	}
 }
 
 // What was changed by another program is not handed out.
-func TestHotCopiesAreChecked(t *testing.T) {
+func TestExternallyModifiedHotCopyIsNotServed(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	for name, change := range map[string]func(path string) error{
@@ -153,7 +153,7 @@ func TestHotCopiesAreChecked(t *testing.T) {
 		"longer":  func(path string) error { return os.WriteFile(path, []byte("hello, world"), 0o666) },
 		"removed": os.Remove,
 	} {
-		if err := keepHot(d, name, "hello"); err != nil {
+		if err := commitHot(d, name, "hello"); err != nil {
 			t.Fatal(err)
 		}
 		files, _ := filepath.Glob(filepath.Join(d.dir, "hot", "*"))
@@ -171,27 +171,27 @@ func TestHotCopiesAreChecked(t *testing.T) {
 }
 
 // What is purged leaves the hot area too, and stays away.
-func TestHotCopiesArePurged(t *testing.T) {
+func TestPurgedHotCopiesAreRemovedAndRefused(t *testing.T) {
 	t.Parallel()
-	var b banned
-	d := openBanned(t, t.TempDir(), &b)
+	var b purgeList
+	d := openWithPurgeList(t, t.TempDir(), &b)
 	for _, name := range []string{"a/@v/v1.zip", "a/@v/v2.zip", "b/@v/v1.zip"} {
-		if err := keepHot(d, name, "hello"); err != nil {
+		if err := commitHot(d, name, "hello"); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if _, err := d.PurgeObject(t.Context(), "b/@v/v1.zip"); err != nil {
 		t.Error(err)
 	}
-	b.ban("a/")
+	b.setPrefix("a/")
 	if _, err := readHot(t, d, "a/@v/v1.zip"); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("before it is removed: %v", err)
 	}
-	if _, err := d.Purge(t.Context(), "a/", all); err != nil {
+	if _, err := d.Purge(t.Context(), "a/", matchAll); err != nil {
 		t.Error(err)
 	}
 	checkHotFiles(t, d, 0)
-	if err := keepHot(d, "a/@v/v1.zip", "hello"); !errors.Is(err, ErrPurged) {
+	if err := commitHot(d, "a/@v/v1.zip", "hello"); !errors.Is(err, ErrPurged) {
 		t.Errorf("keeping it again: %v, want %v", err, ErrPurged)
 	}
 	checkHotFiles(t, d, 0)

@@ -56,7 +56,7 @@ type index struct {
 type indexWrite struct {
 	bucket, name string
 	value        []byte // sealed; nil deletes
-	again        bool   // what is there is written again, so that its key is
+	keyOnly      bool   // what is there is written again, so that its key is
 }
 
 type indexBatch struct {
@@ -76,7 +76,7 @@ func openIndex(path string, partition Place, logger *slog.Logger, replaced func(
 	if err := ix.openLocked(); err != nil {
 		return nil, err
 	}
-	go ix.write()
+	go ix.writeLoop()
 	return ix, nil
 }
 
@@ -116,10 +116,10 @@ func (ix *index) put(bucket, name string, payload []byte) error {
 
 // remove drops durably what some buckets have of an object.
 func (ix *index) remove(name string, buckets ...string) error {
-	return ix.submit(removal(name, buckets)...)
+	return ix.submit(deleteWrites(name, buckets)...)
 }
 
-func removal(name string, buckets []string) (writes []*indexWrite) {
+func deleteWrites(name string, buckets []string) (writes []*indexWrite) {
 	for _, bucket := range buckets {
 		w := &indexWrite{bucket: bucket, name: name}
 		if bucket == bucketUses {
@@ -132,8 +132,8 @@ func removal(name string, buckets []string) (writes []*indexWrite) {
 
 // submit makes writes durable, at most maxBatch of them at once.
 func (ix *index) submit(writes ...*indexWrite) error {
-	for some := range slices.Chunk(writes, maxBatch) {
-		if err := ix.transact(some); err != nil {
+	for chunk := range slices.Chunk(writes, maxBatch) {
+		if err := ix.transact(chunk); err != nil {
 			return err
 		}
 	}
@@ -154,10 +154,10 @@ func (ix *index) transact(writes []*indexWrite) error {
 // view runs fn in a read transaction. fn may run again on a new file when the
 // first one turns out to be broken.
 func (ix *index) view(fn func(*snapshot) error) error {
-	return ix.use(func(f *indexFile) error { return f.view(fn) })
+	return ix.withFile(func(f *indexFile) error { return f.view(fn) })
 }
 
-func (ix *index) use(fn func(*indexFile) error) error {
+func (ix *index) withFile(fn func(*indexFile) error) error {
 	var err error
 	for range 3 {
 		var f *indexFile
@@ -201,7 +201,7 @@ func (ix *index) current() (*indexFile, error) {
 func (ix *index) openLocked() (err error) {
 	ix.file, err = openIndexFile(ix.path, ix.partition)
 	if isBroken(err) {
-		if err = ix.setAside(err); err == nil {
+		if err = ix.renameCorrupt(err); err == nil {
 			ix.file, err = openIndexFile(ix.path, ix.partition)
 		}
 	}
@@ -219,7 +219,7 @@ func (ix *index) replace(f *indexFile, cause error) {
 	// A panic in the middle of bbolt may have left its locks held, so that Close
 	// waits for ever; readers may be using the mapped memory, so that it must wait.
 	go guard(f.bolt.Close) //nolint:errcheck // the file is not used any more
-	err := ix.setAside(cause)
+	err := ix.renameCorrupt(cause)
 	if err == nil {
 		err = ix.openLocked()
 	}
@@ -229,7 +229,7 @@ func (ix *index) replace(f *indexFile, cause error) {
 	ix.replaced()
 }
 
-func (ix *index) setAside(cause error) error {
+func (ix *index) renameCorrupt(cause error) error {
 	aside := ix.path + ".broken"
 	ix.logger.Error("index is corrupt, rebuilding it", "path", ix.path, "aside", aside, "err", cause)
 	if err := sysfile.Rename(ix.path, aside); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -239,7 +239,7 @@ func (ix *index) setAside(cause error) error {
 }
 
 // write is the writer goroutine.
-func (ix *index) write() {
+func (ix *index) writeLoop() {
 	defer close(ix.stopped)
 	for {
 		select {
@@ -247,7 +247,7 @@ func (ix *index) write() {
 			return
 		case batch := <-ix.writes:
 			ix.gather(batch)
-			err := ix.use(func(f *indexFile) error { return f.apply(batch.writes) })
+			err := ix.withFile(func(f *indexFile) error { return f.apply(batch.writes) })
 			for _, done := range batch.done {
 				done <- err
 			}
@@ -273,9 +273,9 @@ func isBroken(err error) bool {
 
 // snapshot is a read transaction.
 type snapshot struct {
-	file  *indexFile
-	tx    *bolt.Tx
-	whole map[string]*bolt.Bucket // those that can be walked
+	file      *indexFile
+	tx        *bolt.Tx
+	validated map[string]*bolt.Bucket // those that can be walked
 }
 
 // has reports false for a table that has not been created.
@@ -284,7 +284,7 @@ func (s *snapshot) has(bucket string) bool { return !isNewTable(s.tx, bucket) }
 // get returns the payload of a value, valid as long as the snapshot; nil where it is absent
 // or damaged.
 func (s *snapshot) get(bucket, name string) []byte {
-	b := s.whole[bucket]
+	b := s.validated[bucket]
 	if b == nil {
 		b = s.file.bucket(s.tx, bucket, name)
 	}
@@ -294,13 +294,13 @@ func (s *snapshot) get(bucket, name string) []byte {
 
 // all returns a bucket that can be walked. It costs a look at all of its branch pages, once.
 func (s *snapshot) all(bucket string) *bolt.Bucket {
-	b := s.whole[bucket]
+	b := s.validated[bucket]
 	if b == nil {
 		b = s.file.span(s.tx, bucket, nil, nil)
-		if s.whole == nil {
-			s.whole = make(map[string]*bolt.Bucket)
+		if s.validated == nil {
+			s.validated = make(map[string]*bolt.Bucket)
 		}
-		s.whole[bucket] = b
+		s.validated[bucket] = b
 	}
 	return b
 }

@@ -17,20 +17,20 @@ import (
 
 // indexFile is one bbolt file in use.
 type indexFile struct {
-	bolt   *bolt.DB
-	file   *os.File              // bolt's own
-	total  atomic.Pointer[total] // of bucketObjects
-	shares shares
-	size   atomic.Int64 // bytes that the file takes
+	bolt       *bolt.DB
+	file       *os.File              // bolt's own
+	total      atomic.Pointer[total] // of bucketObjects
+	partitions partitionSums
+	size       atomic.Int64 // bytes that the file takes
 }
 
 // lockWait is how long another process that closes the index is waited for.
-const lockWait = time.Second
+const lockTimeout = time.Second
 
 func openIndexFile(path string, partition Place) (*indexFile, error) {
-	f := &indexFile{shares: shares{partition: partition}}
+	f := &indexFile{partitions: partitionSums{partition: partition}}
 	options := &bolt.Options{
-		Timeout: lockWait, FreelistType: bolt.FreelistMapType, NoStatistics: true,
+		Timeout: lockTimeout, FreelistType: bolt.FreelistMapType, NoStatistics: true,
 		OpenFile: func(path string, flag int, mode os.FileMode) (_ *os.File, err error) {
 			f.file, err = sysfile.OpenFile(path, flag, mode)
 			return f.file, err
@@ -44,7 +44,7 @@ func openIndexFile(path string, partition Place) (*indexFile, error) {
 		return f.prepare()
 	})
 	if err == nil {
-		f.measure()
+		f.updateSize()
 		return f, nil
 	}
 	if f.bolt != nil {
@@ -94,7 +94,7 @@ func (f *indexFile) prepare() error {
 }
 
 // measure notes the size, so that asking for it need not wait for a disk that hangs.
-func (f *indexFile) measure() {
+func (f *indexFile) updateSize() {
 	if info, err := f.file.Stat(); err == nil {
 		f.size.Store(allocated(info))
 	}
@@ -129,13 +129,13 @@ func (f *indexFile) tree(tx *bolt.Tx, bucket string) (*bolt.Bucket, *tree) {
 // apply makes all writes in one transaction and looks whether they can be found
 // again: in a tree with a damaged page they may not be.
 func (f *indexFile) apply(batch []*indexWrite) error {
-	if !f.shares.counted.Load() {
-		f.shares.order.Lock()
-		defer f.shares.order.Unlock()
+	if !f.partitions.counted.Load() {
+		f.partitions.countMu.Lock()
+		defer f.partitions.countMu.Unlock()
 	}
 	last := make(map[string]*indexWrite, len(batch))
 	total := *f.total.Load()
-	var moves []move
+	var deltas []sumDelta
 	err := f.bolt.Update(func(tx *bolt.Tx) error {
 		if err := createTables(tx, batch); err != nil {
 			return err
@@ -145,21 +145,21 @@ func (f *indexFile) apply(batch []*indexWrite) error {
 			b, value := tx.Bucket([]byte(w.bucket)), w.value
 			if w.bucket == bucketObjects {
 				old := b.Get([]byte(w.name))
-				if w.again {
+				if w.keyOnly {
 					value = old
 				}
 				total = total.replace(old, value)
-				m, err := f.shares.move(f, tx, w.name, old, value)
+				delta, err := f.partitions.updateKey(f, tx, w.name, old, value)
 				if err != nil {
 					return err
 				}
-				moves = append(moves, m)
+				deltas = append(deltas, delta)
 			}
-			if w.again {
+			if w.keyOnly {
 				continue
 			}
 			last[w.bucket+"\x00"+w.name] = w
-			if err := replace(b, []byte(w.name), value); err != nil {
+			if err := putOrDelete(b, []byte(w.name), value); err != nil {
 				return err
 			}
 		}
@@ -169,8 +169,8 @@ func (f *indexFile) apply(batch []*indexWrite) error {
 		return err
 	}
 	f.total.Store(&total)
-	f.shares.apply(moves)
-	f.measure()
+	f.partitions.apply(deltas)
+	f.updateSize()
 	return f.bolt.View(func(tx *bolt.Tx) error {
 		f.checkSearches(tx, batch)
 		for _, w := range last {
@@ -200,7 +200,7 @@ func createTables(tx *bolt.Tx, batch []*indexWrite) error {
 }
 
 // replace puts a value into a bucket, or deletes the one there where it is nil.
-func replace(b *bolt.Bucket, key, value []byte) error {
+func putOrDelete(b *bolt.Bucket, key, value []byte) error {
 	if value == nil {
 		return b.Delete(key)
 	}
@@ -209,19 +209,19 @@ func replace(b *bolt.Bucket, key, value []byte) error {
 
 // manyWrites is from when on a look at all branch pages of a bucket costs less than
 // the ways to each of its names.
-const manyWrites = 64
+const fullCheckThreshold = 64
 
 // checkSearches panics unless each name of batch can be searched in its bucket.
 func (f *indexFile) checkSearches(tx *bolt.Tx, batch []*indexWrite) {
-	whole := map[string]bool{}
+	checked := map[string]bool{}
 	for _, w := range batch {
 		switch {
-		case whole[w.bucket]:
-		case len(batch) < manyWrites:
+		case checked[w.bucket]:
+		case len(batch) < fullCheckThreshold:
 			f.bucket(tx, w.bucket, w.name)
 		default:
 			f.span(tx, w.bucket, nil, nil)
-			whole[w.bucket] = true
+			checked[w.bucket] = true
 		}
 	}
 }

@@ -84,7 +84,7 @@ func (j *Journal) Write(o Draft) {
 	if err == nil {
 		_, err = j.last.Write(b)
 	}
-	_ = j.disk.trouble(err)
+	_ = j.disk.checkWriteError(err)
 }
 
 // open makes the file.

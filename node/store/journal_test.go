@@ -19,9 +19,9 @@ func journalFiles(t *testing.T, d *Disk) []string {
 }
 
 // leave has a process end with these drafts in its journal, and returns the disk of the next one.
-func leave(t *testing.T, dir string, drafts ...Draft) *Disk {
+func restartWithDrafts(t *testing.T, dir string, drafts ...Draft) *Disk {
 	t.Helper()
-	d := openShares(t, dir)
+	d := openPartitioned(t, dir)
 	j := d.Journal()
 	for _, o := range drafts {
 		j.Write(o)
@@ -29,17 +29,17 @@ func leave(t *testing.T, dir string, drafts ...Draft) *Disk {
 	if err := errors.Join(j.last.Close(), d.Close()); err != nil {
 		t.Fatal(err)
 	}
-	return openShares(t, dir)
+	return openPartitioned(t, dir)
 }
 
-func TestDraftsOutliveTheProcess(t *testing.T) {
+func TestUncommittedDraftsSurviveARestart(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	want := []Draft{
 		{Name: "a/1", Data: []byte("one"), Proof: Proof{H1: "h1:x", Verified: true}},
 		{Name: "a/2", Data: []byte{}},
 	}
-	d := leave(t, dir, want[0], Draft{Name: "a/stored", Data: []byte(content("a/stored", 9))}, want[1])
+	d := restartWithDrafts(t, dir, want[0], Draft{Name: "a/stored", Data: []byte(content("a/stored", 9))}, want[1])
 	mustCommit(t, d, "a/stored", content("a/stored", 9))
 	drafts, j := d.Drafts()
 	if !reflect.DeepEqual(drafts, want) {
@@ -58,7 +58,7 @@ func TestDraftsOutliveTheProcess(t *testing.T) {
 }
 
 // A power cut or a full disk leaves half a draft, or other bytes.
-func TestDamagedDraftsAreLeftOut(t *testing.T) {
+func TestCorruptDraftsAreSkipped(t *testing.T) {
 	t.Parallel()
 	for name, damage := range map[string]func([]byte) []byte{
 		"torn":    func(b []byte) []byte { return b[:len(b)-1] },
@@ -68,7 +68,7 @@ func TestDamagedDraftsAreLeftOut(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			first := Draft{Name: "a/1", Data: []byte(strings.Repeat("one", 9))}
-			d := leave(t, t.TempDir(), first, Draft{Name: "a/2", Data: []byte(strings.Repeat("two", 9))})
+			d := restartWithDrafts(t, t.TempDir(), first, Draft{Name: "a/2", Data: []byte(strings.Repeat("two", 9))})
 			path := journalFiles(t, d)[0]
 			b, err := os.ReadFile(path)
 			if err != nil {

@@ -32,7 +32,7 @@ var units = map[string]float64{ //nolint:gochecknoglobals // constant
 // A comma is a decimal point where no group of three digits is behind it.
 var (
 	decimalComma = regexp.MustCompile(`^(\d+),(\d{1,2}|\d{4,})(\D|$)`)
-	groups       = regexp.MustCompile(`^\d{1,3}(_\d{3})+(\D|$)`)
+	digitGroups  = regexp.MustCompile(`^\d{1,3}(_\d{3})+(\D|$)`)
 )
 
 var errLimit = errors.New("must be a size such as 20GiB or 500MB, or a percentage of the file system such as 90%")
@@ -41,7 +41,7 @@ var errLimit = errors.New("must be a size such as 20GiB or 500MB, or a percentag
 // made for the terminal.
 func ParseLimit(text string) (Limit, error) {
 	number, unit := decimalComma.ReplaceAllString(strings.TrimSpace(text), "$1.$2$3"), ""
-	if groups.MatchString(number) {
+	if digitGroups.MatchString(number) {
 		number = strings.ReplaceAll(number, "_", "")
 	}
 	if i := strings.IndexFunc(number, func(r rune) bool { return (r < '0' || r > '9') && r != '.' }); i >= 0 {
@@ -79,4 +79,4 @@ type space struct{ used, free int64 }
 func (s space) total() int64 { return s.used + s.free }
 
 // leftOf is what others leave to a store that has taken that much.
-func (s space) leftOf(taken int64) int64 { return min(s.total(), s.free+taken) }
+func (s space) available(taken int64) int64 { return min(s.total(), s.free+taken) }

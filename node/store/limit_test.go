@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestParseLimit(t *testing.T) {
+func TestParseLimitAcceptsOnlyValidSizesAndPercentages(t *testing.T) {
 	t.Parallel()
 	type limitTest struct {
 		text string
@@ -49,7 +49,7 @@ func TestParseLimit(t *testing.T) {
 	}
 }
 
-func TestAmbiguousUnitIsAskedAbout(t *testing.T) {
+func TestParseLimitSuggestsBothUnitsForAnAmbiguousSuffix(t *testing.T) {
 	t.Parallel()
 	for _, text := range []string{"20G", "20g"} {
 		if _, err := ParseLimit(text); err == nil || !strings.Contains(err.Error(), "20GB or 20GiB") {

@@ -9,7 +9,7 @@ import (
 
 // TestCloseUnlocks closes while a copy of the lock's descriptor is open, as a
 // child process has one between fork and exec.
-func TestCloseUnlocks(t *testing.T) {
+func TestCloseUnlocksDespiteADuplicatedDescriptor(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	d := openTest(t, dir)

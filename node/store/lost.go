@@ -52,13 +52,13 @@ func (d *Disk) Lost(name string) (Loss, error) {
 
 // Losses returns, in the order of their names, the objects that Lost knows among the next
 // most from a name on, and the name to go on from, "" at the end.
-func (d *Disk) Losses(from string, most int) (all []Loss, next string, err error) {
-	all, next, err = readPage(d.index, bucketLost, "", from, most, valueOnly(decodeLoss))
-	return slices.DeleteFunc(all, func(l Loss) bool { return d.purged(l.Name) }), next, err
+func (d *Disk) Losses(from string, limit int) (losses []Loss, next string, err error) {
+	losses, next, err = readPage(d.index, bucketLost, "", from, limit, valueOnly(decodeLoss))
+	return slices.DeleteFunc(losses, func(l Loss) bool { return d.purged(l.Name) }), next, err
 }
 
 // LossNews receives a value after something was lost.
-func (d *Disk) LossNews() <-chan struct{} { return d.lossNews }
+func (d *Disk) LossNews() <-chan struct{} { return d.lossFound }
 
 // Forget makes Lost know nothing of an object, so that any bytes are taken.
 func (d *Disk) Forget(name string) error {
@@ -70,14 +70,14 @@ func (d *Disk) Forget(name string) error {
 
 // lose returns what to write when the copy of an object is gone against our will. The
 // caller says so on lossNews.
-func lose(r *record) *indexWrite {
+func lossWrite(r *record) *indexWrite {
 	l := Loss{Entry: r.Entry, Found: time.Now().UTC()}
 	return &indexWrite{bucket: bucketLost, name: r.Name, value: seal(bucketLost, r.Name, l.encode())}
 }
 
 // mayReplace returns ErrDiffers for bytes that must not take the place of a lost
 // object. The record of a checksum database may come with another tree head.
-func (d *Disk) mayReplace(r *record) error {
+func (d *Disk) checkReplacement(r *record) error {
 	if versionOf(r.Name) == r.Name {
 		return nil
 	}

@@ -78,7 +78,7 @@ func (m *Mem) Create(name string) (Pending, error) {
 	if err := checkName("create", name); err != nil {
 		return nil, err
 	}
-	if derived(name) {
+	if isListFile(name) {
 		return nil, &fs.PathError{Op: "create", Path: name, Err: fs.ErrInvalid}
 	}
 	m.mu.RLock()
@@ -86,7 +86,7 @@ func (m *Mem) Create(name string) (Pending, error) {
 	if m.purged(name) {
 		return nil, ErrPurged
 	}
-	return &memPending{mem: m, name: name, sum: newSummer(), data: new(memData)}, nil
+	return &memPending{mem: m, name: name, sum: newHasher(), data: new(memData)}, nil
 }
 
 // Remove implements Store.
@@ -107,15 +107,15 @@ func (m *Mem) Purge(ctx context.Context, prefix string, match func(name string) 
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	wanted := func(name string) bool { return strings.HasPrefix(name, prefix) && match(name) }
+	matches := func(name string) bool { return strings.HasPrefix(name, prefix) && match(name) }
 	maps.DeleteFunc(m.objects, func(name string, o memObject) bool {
-		if !wanted(name) {
+		if !matches(name) {
 			return false
 		}
 		p.Objects, p.Bytes = p.Objects+1, p.Bytes+o.entry.Size
 		return true
 	})
-	maps.DeleteFunc(m.documents, func(name string, _ Document) bool { return wanted(name) })
+	maps.DeleteFunc(m.documents, func(name string, _ Document) bool { return matches(name) })
 	return p, nil
 }
 
@@ -142,25 +142,25 @@ func (m *Mem) Walk(ctx context.Context, prefix string, visit func(Entry) bool) e
 
 // Sums is as that of Disk.
 func (m *Mem) Sums(ctx context.Context) ([]Sum, error) {
-	var s shares
-	m.each(func(p int, _ Key, sum Sum) { *s.sum(p) = s.sum(p).plus(sum) })
+	var s partitionSums
+	m.forEachPlaced(func(p int, _ Key, sum Sum) { *s.sum(p) = s.sum(p).plus(sum) })
 	return s.sums, ctx.Err()
 }
 
 // Keys is as that of Disk. Being opened is no use.
-func (m *Mem) Keys(ctx context.Context, partition int, after Key, most int) ([]Key, error) {
+func (m *Mem) Keys(ctx context.Context, partition int, after Key, limit int) ([]Key, error) {
 	var keys []Key
-	m.each(func(p int, key Key, _ Sum) {
+	m.forEachPlaced(func(p int, key Key, _ Sum) {
 		if p == partition && key.compare(after) > 0 {
 			keys = append(keys, key)
 		}
 	})
 	slices.SortFunc(keys, Key.compare)
-	return keys[:min(most, len(keys))], ctx.Err()
+	return keys[:min(limit, len(keys))], ctx.Err()
 }
 
 // each visits the objects that belong to a partition.
-func (m *Mem) each(visit func(partition int, key Key, sum Sum)) {
+func (m *Mem) forEachPlaced(visit func(partition int, key Key, sum Sum)) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	for name, o := range m.objects {
@@ -168,7 +168,7 @@ func (m *Mem) each(visit func(partition int, key Key, sum Sum)) {
 			return
 		}
 		if p, fixed := m.Place(name); p >= 0 {
-			key, sum := weigh(o.entry, fixed)
+			key, sum := keyAndSum(o.entry, fixed)
 			visit(p, key, sum)
 		}
 	}
@@ -237,12 +237,12 @@ func (m *Mem) PutDocument(name string, doc Document) error {
 type memPending struct {
 	mem  *Mem
 	name string
-	sum  *summer // the writer's
+	sum  *hasher // the writer's
 	data *memData
 
 	// ended is why the bytes cannot be opened after the end, unless they are an object; nil before.
 	// Under mem.mu.
-	ended error
+	closedErr error
 }
 
 // Reserve implements Pending: memory has no limit.
@@ -254,7 +254,7 @@ func (p *memPending) Reserve(int64) error {
 func (p *memPending) Write(b []byte) (int, error) {
 	p.mem.mu.RLock()
 	defer p.mem.mu.RUnlock()
-	if p.ended != nil {
+	if p.closedErr != nil {
 		return 0, fs.ErrClosed
 	}
 	p.data.mu.Lock()
@@ -267,8 +267,8 @@ func (p *memPending) Write(b []byte) (int, error) {
 func (p *memPending) Open() (File, error) {
 	p.mem.mu.RLock()
 	defer p.mem.mu.RUnlock()
-	if p.ended != nil && p.mem.objects[p.name].data != p.data {
-		return nil, p.ended
+	if p.closedErr != nil && p.mem.objects[p.name].data != p.data {
+		return nil, p.closedErr
 	}
 	return &memFile{data: p.data}, nil
 }
@@ -276,14 +276,14 @@ func (p *memPending) Open() (File, error) {
 func (p *memPending) Commit(proof Proof) (Entry, error) {
 	p.mem.mu.Lock()
 	defer p.mem.mu.Unlock()
-	if p.ended != nil {
+	if p.closedErr != nil {
 		return Entry{}, fs.ErrClosed
 	}
 	if p.mem.purged(p.name) {
-		p.ended = fs.ErrClosed
+		p.closedErr = fs.ErrClosed
 		return Entry{}, ErrPurged
 	}
-	p.ended = notExist(p.name)
+	p.closedErr = notExist(p.name)
 	entry := p.sum.record(p.name, proof).Entry
 	p.mem.objects[p.name] = memObject{entry, p.data}
 	return entry, nil
@@ -292,7 +292,7 @@ func (p *memPending) Commit(proof Proof) (Entry, error) {
 func (p *memPending) Abort() {
 	p.mem.mu.Lock()
 	defer p.mem.mu.Unlock()
-	p.ended = cmp.Or(p.ended, fs.ErrClosed)
+	p.closedErr = cmp.Or(p.closedErr, fs.ErrClosed)
 }
 
 // memData is bytes that grow.
@@ -311,7 +311,7 @@ type memFile struct {
 }
 
 // use calls fn with a reader of what there is by now, and keeps its offset.
-func (f *memFile) use(fn func(r *bytes.Reader) error) error {
+func (f *memFile) withReader(fn func(r *bytes.Reader) error) error {
 	f.data.mu.RLock()
 	r := bytes.NewReader(f.data.bytes)
 	f.data.mu.RUnlock()
@@ -327,7 +327,7 @@ func (f *memFile) use(fn func(r *bytes.Reader) error) error {
 }
 
 func (f *memFile) Read(b []byte) (n int, err error) {
-	err = f.use(func(r *bytes.Reader) (err error) {
+	err = f.withReader(func(r *bytes.Reader) (err error) {
 		n, err = r.Read(b)
 		return err
 	})
@@ -335,7 +335,7 @@ func (f *memFile) Read(b []byte) (n int, err error) {
 }
 
 func (f *memFile) ReadAt(b []byte, off int64) (n int, err error) {
-	err = f.use(func(r *bytes.Reader) (err error) {
+	err = f.withReader(func(r *bytes.Reader) (err error) {
 		n, err = r.ReadAt(b, off)
 		return err
 	})
@@ -343,7 +343,7 @@ func (f *memFile) ReadAt(b []byte, off int64) (n int, err error) {
 }
 
 func (f *memFile) Seek(off int64, whence int) (at int64, err error) {
-	err = f.use(func(r *bytes.Reader) (err error) {
+	err = f.withReader(func(r *bytes.Reader) (err error) {
 		at, err = r.Seek(off, whence)
 		return err
 	})
@@ -351,5 +351,5 @@ func (f *memFile) Seek(off int64, whence int) (at int64, err error) {
 }
 
 func (f *memFile) Close() error {
-	return f.use(func(*bytes.Reader) error { f.closed = true; return nil })
+	return f.withReader(func(*bytes.Reader) error { f.closed = true; return nil })
 }

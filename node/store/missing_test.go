@@ -19,10 +19,10 @@ func indexed(d *Disk, name string) bool {
 // TestEntryWithoutAFile has a file vanish between entry and rename, as a crash, a failing
 // disk or a removal by hand leaves it. Its entry must not outlive the next start, the
 // recovery of the disk, or the next check.
-func TestEntryWithoutAFile(t *testing.T) {
+func TestEntryWithoutAFileIsDroppedByStartupRecoveryOrCheck(t *testing.T) {
 	t.Parallel()
 	const name, other = "example.com/a/@v/v1.0.0.info", "example.com/a/@v/v1.0.0.mod"
-	vanish := func(t *testing.T, d *Disk) {
+	deleteFile := func(t *testing.T, d *Disk) {
 		t.Helper()
 		mustCommit(t, d, name, "x")
 		mustCommit(t, d, other, "x")
@@ -45,7 +45,7 @@ func TestEntryWithoutAFile(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			dir := t.TempDir()
 			d := openTest(t, dir)
-			vanish(t, d)
+			deleteFile(t, d)
 			if err := d.Close(); err != nil {
 				t.Fatal(err)
 			}
@@ -59,21 +59,21 @@ func TestEntryWithoutAFile(t *testing.T) {
 	t.Run("failing disk", func(t *testing.T) {
 		t.Parallel()
 		synctest.Test(t, func(t *testing.T) {
-			d := newIll(t)
+			d := newFaultyDisk(t)
 			defer d.Close()
 			fails := func() error { return &syscallError{syscall.EIO} }
-			d.at("indexed", fails)
+			d.inject("indexed", fails)
 			if err := commit(t, d.Disk, "example.com/b/@v/v1.0.0.info", "x"); err == nil || indexed(d.Disk, "example.com/b/@v/v1.0.0.info") {
 				t.Errorf("a commit that failed after its entry was written: %v, has it: %v", err, indexed(d.Disk, "example.com/b/@v/v1.0.0.info"))
 			}
-			d.at("indexed", nil)
-			time.Sleep(2 * probeEvery)
-			vanish(t, d.Disk)
-			d.at("probe", fails)
-			time.Sleep(2 * probeEvery)
+			d.inject("indexed", nil)
+			time.Sleep(2 * probeInterval)
+			deleteFile(t, d.Disk)
+			d.inject("probe", fails)
+			time.Sleep(2 * probeInterval)
 			d.wantState(t, true, false)
-			d.at("probe", nil)
-			time.Sleep(2 * probeEvery)
+			d.inject("probe", nil)
+			time.Sleep(2 * probeInterval)
 			d.wantState(t, false, false)
 			check(t, d.Disk)
 		})
@@ -81,7 +81,7 @@ func TestEntryWithoutAFile(t *testing.T) {
 	t.Run("check", func(t *testing.T) {
 		t.Parallel()
 		d := openTest(t, t.TempDir())
-		vanish(t, d)
+		deleteFile(t, d)
 		if err := d.Check(t.Context(), name, noPace); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("Check: %v, want %v", err, fs.ErrNotExist)
 		}

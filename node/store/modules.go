@@ -37,11 +37,11 @@ func (d *Disk) ModulesFrom(from string, limit int) (paths []string, err error) {
 		paths = nil
 		c := s.all(bucketObjects).Cursor()
 		for k, _ := c.Seek([]byte(from)); k != nil && len(paths) < limit; {
-			path, behind := moduleOf(string(k))
+			path, next := moduleOf(string(k))
 			if path != "" {
 				paths = append(paths, path)
 			}
-			k, _ = c.Seek([]byte(behind))
+			k, _ = c.Seek([]byte(next))
 		}
 		return nil
 	})
@@ -84,7 +84,7 @@ func (d *Disk) Versions(paths ...string) (all [][]Version, err error) {
 func (d *Disk) versionsIn(s *snapshot, c *bolt.Cursor, dir string) (all []Version) {
 	prefix := []byte(dir)
 	// The files of a version are not always adjacent: v1.0.0-a.j.mod sorts between v1.0.0-a.info and v1.0.0-a.mod.
-	places := map[string]int{}
+	positions := map[string]int{}
 	for k, value := c.Seek(prefix); bytes.HasPrefix(k, prefix); k, value = c.Next() {
 		name := string(k)
 		payload, _ := unseal(bucketObjects, name, value) // nil if corrupt
@@ -93,11 +93,11 @@ func (d *Disk) versionsIn(s *snapshot, c *bolt.Cursor, dir string) (all []Versio
 		if err != nil || key == name {
 			continue
 		}
-		i, ok := places[key]
+		i, ok := positions[key]
 		if !ok {
-			i, places[key] = len(all), len(all)
-			fresh, _ := d.uses.look(key)
-			all = append(all, Version{Version: key[len(dir) : len(key)-1], Stored: e.Stored, Used: s.use(key).and(fresh).last})
+			i, positions[key] = len(all), len(all)
+			unsaved, _ := d.uses.get(key)
+			all = append(all, Version{Version: key[len(dir) : len(key)-1], Stored: e.Stored, Used: s.savedUses(key).merge(unsaved).last})
 		}
 		v := &all[i]
 		if e.Stored.Before(v.Stored) {
@@ -112,7 +112,7 @@ func (d *Disk) versionsIn(s *snapshot, c *bolt.Cursor, dir string) (all []Versio
 
 // moduleOf returns the module that an object belongs to, "" for none, and the least name
 // behind all objects that belong to the same.
-func moduleOf(name string) (path, behind string) {
+func moduleOf(name string) (path, next string) {
 	if path, _, ok := strings.Cut(name, "/@v/"); ok {
 		return path, path + "/@v0" // 0 follows the slash
 	}

@@ -28,7 +28,7 @@ func TestModulesVisitsEachModuleOnce(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := d.Modules(ctx, func(string) bool { return true }); err == nil {
-		t.Error("it goes on without its caller")
+		t.Error("Modules ignored the canceled context")
 	}
 }
 

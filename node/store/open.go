@@ -27,7 +27,7 @@ func (d *Disk) Open(ctx context.Context, name string) (*Object, error) {
 	if err != nil {
 		return nil, err
 	}
-	if derived(name) || d.purged(name) {
+	if isListFile(name) || d.purged(name) {
 		return nil, notExist(name)
 	}
 	if err := d.Dead(); err != nil {
@@ -35,22 +35,22 @@ func (d *Disk) Open(ctx context.Context, name string) (*Object, error) {
 	}
 	o := d.openChecked(name, path)
 	if o == nil {
-		if o, err = d.openLocked(ctx, name, path); err != nil {
+		if o, err = d.openSlow(ctx, name, path); err != nil {
 			return nil, err
 		}
 	}
 	if ctx.Value(unusedKey{}) == nil {
-		d.uses.mark(name)
+		d.uses.record(name)
 	}
 	return o, nil
 }
 
 // openLocked opens a file that has to be looked at more closely, or is not there. That is likely where the index has
 // no such name, which is not worth much waiting.
-func (d *Disk) openLocked(ctx context.Context, name, path string) (*Object, error) {
+func (d *Disk) openSlow(ctx context.Context, name, path string) (*Object, error) {
 	_, err := d.record(name)
-	isNew := errors.Is(err, fs.ErrNotExist) && d.complete()
-	release, err := d.await(ctx, name, isNew)
+	likelyMiss := errors.Is(err, fs.ErrNotExist) && d.complete()
+	release, err := d.lockForOpen(ctx, name, likelyMiss)
 	if err != nil {
 		return nil, err
 	}
@@ -61,26 +61,26 @@ func (d *Disk) openLocked(ctx context.Context, name, path string) (*Object, erro
 		}
 		return d.openUnchecked(ctx, name, path)
 	}
-	if isNew {
-		return d.soon(ctx, name, open)
+	if likelyMiss {
+		return d.openWithTimeout(ctx, name, open)
 	}
 	return open()
 }
 
 // await locks a name while the disk answers. A commit may take its time over fsync: the wait counts as progress.
-func (d *Disk) await(ctx context.Context, name string, isNew bool) (release func(), err error) {
-	silent := func() error {
-		if isNew && d.health.late.Load() > 0 {
-			return errLate
+func (d *Disk) lockForOpen(ctx context.Context, name string, likelyMiss bool) (release func(), err error) {
+	checkDisk := func() error {
+		if likelyMiss && d.health.overdue.Load() > 0 {
+			return errSlowDisk
 		}
 		return d.Dead()
 	}
-	if err := silent(); err != nil {
+	if err := checkDisk(); err != nil {
 		return nil, err
 	}
-	return d.names.LockWhile(ctx, name, busySign, func() error {
+	return d.names.LockWhile(ctx, name, progressInterval, func() error {
 		Progress(ctx)()
-		return silent()
+		return checkDisk()
 	})
 }
 
@@ -88,26 +88,26 @@ func (d *Disk) await(ctx context.Context, name string, isNew bool) (release func
 const Patience = time.Second
 
 // soon returns what open returns, or an ErrDead after Patience. Until open has returned, the disk counts as late.
-func (d *Disk) soon(ctx context.Context, name string, open func() (*Object, error)) (*Object, error) {
+func (d *Disk) openWithTimeout(ctx context.Context, name string, open func() (*Object, error)) (*Object, error) {
 	o, err := work.Within(Patience, func() (o *Object, err error) {
 		defer work.Recover(ctx, d.logger, "opening "+name, &err, "key", name)
 		return open()
 	}, func(o *Object, err error) {
-		d.health.late.Add(-1)
+		d.health.overdue.Add(-1)
 		if err == nil {
 			o.File.Close()
 		}
 	})
-	if errors.Is(err, work.ErrLate) {
-		d.health.late.Add(1)
-		return nil, errLate
+	if errors.Is(err, work.ErrTimeout) {
+		d.health.overdue.Add(1)
+		return nil, errSlowDisk
 	}
 	return o, err
 }
 
 // busySign is how often Open tells of progress while it waits for a commit: much more often than
 // any caller's limit for a disk.
-const busySign = 500 * time.Millisecond
+const progressInterval = 500 * time.Millisecond
 
 // lockPath locks a name and returns its path.
 func (d *Disk) lockPath(ctx context.Context, op, name string) (path string, release func(), err error) {
@@ -165,40 +165,40 @@ func (smallReader) Close() error { return nil }
 // caller has locked the name.
 func (d *Disk) openUnchecked(ctx context.Context, name, path string) (*Object, error) {
 	if d.purged(name) { // found by a walk
-		return nil, errors.Join(notExist(name), d.refuse(name))
+		return nil, errors.Join(notExist(name), d.removePurged(name))
 	}
 	if err := d.step("open"); err != nil {
-		return nil, d.unreadable(err)
+		return nil, d.checkReadError(err)
 	}
 	f, err := sysfile.Open(path)
-	if absent(err) {
+	if isMissing(err) {
 		return nil, d.dropEntry(name)
 	}
 	if err != nil {
-		return nil, d.unreadable(err)
+		return nil, d.checkReadError(err)
 	}
-	r, err := d.judge(ctx, name, f)
+	r, err := d.verifyOrAdopt(ctx, name, f)
 	if err == nil {
 		return &Object{Entry: r.Entry, File: d.verified(name, f, r)}, nil
 	}
 	defer f.Close() //nolint:errcheck // only read
-	return nil, d.judged(ctx, name, path, err)
+	return nil, d.handleVerifyError(ctx, name, path, err)
 }
 
 // judged sets a copy aside that is bad, unless the disk is to blame for all.
-func (d *Disk) judged(ctx context.Context, name, path string, err error) error {
+func (d *Disk) handleVerifyError(ctx context.Context, name, path string, err error) error {
 	bad, ok := errors.AsType[*badCopyError](err)
 	if !ok {
 		return err
 	}
-	if err := d.unreadable(bad.err); err != bad.err { //nolint:errorlint // the same one
+	if err := d.checkReadError(bad.err); err != bad.err { //nolint:errorlint // the same one
 		return err
 	}
-	return d.setAside(ctx, name, path, bad.err)
+	return d.quarantineObject(ctx, name, path, bad.err)
 }
 
 // absent reports whether err says that there is no such file.
-func absent(err error) bool {
+func isMissing(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) || errors.Is(err, syscall.ENAMETOOLONG)
 }
 
@@ -221,14 +221,14 @@ func (d *Disk) record(name string) (*record, error) {
 
 // judge returns the record of what f holds, or an error. It tries again when
 // the file changes meanwhile.
-func (d *Disk) judge(ctx context.Context, name string, f *os.File) (*record, error) {
+func (d *Disk) verifyOrAdopt(ctx context.Context, name string, f *os.File) (*record, error) {
 	for range 3 {
-		began := time.Now()
+		start := time.Now()
 		before, err := stat(f)
 		if err != nil {
 			return nil, err
 		}
-		r, err := d.judgeOnce(ctx, name, f, before)
+		r, err := d.verifyOrAdoptOnce(ctx, name, f, before)
 		after, statErr := stat(f)
 		if statErr != nil {
 			return nil, statErr
@@ -237,7 +237,7 @@ func (d *Disk) judge(ctx context.Context, name string, f *os.File) (*record, err
 			continue
 		}
 		if err == nil {
-			d.checked.remember(checkedFile{record: r, id: before, at: began})
+			d.checked.remember(checkedFile{record: r, id: before, at: start})
 		}
 		return r, err
 	}
@@ -255,7 +255,7 @@ func stat(f *os.File) (identity, error) {
 	return identityOf(info), nil
 }
 
-func (d *Disk) judgeOnce(ctx context.Context, name string, f *os.File, id identity) (*record, error) {
+func (d *Disk) verifyOrAdoptOnce(ctx context.Context, name string, f *os.File, id identity) (*record, error) {
 	if err := d.step("check"); err != nil {
 		return nil, err
 	}
@@ -275,7 +275,7 @@ func (d *Disk) adopt(ctx context.Context, name string, f *os.File, id identity) 
 	if d.inspect == nil {
 		return nil, &badCopyError{errNoEntry}
 	}
-	sum := newSummer()
+	sum := newHasher()
 	err := d.buffers.read(ctx, f, id.size, func(_ int, chunk []byte) error {
 		sum.add(chunk)
 		return nil
@@ -309,13 +309,13 @@ func (d *Disk) adopt(ctx context.Context, name string, f *os.File, id identity) 
 // setAside moves a bad copy to the quarantine. The caller has locked the name, so
 // that the file at path is the one that was read, unless another program
 // replaces it.
-func (d *Disk) setAside(ctx context.Context, name, path string, cause error) error {
+func (d *Disk) quarantineObject(ctx context.Context, name, path string, cause error) error {
 	d.checked.Remove(name)
 	d.logger.ErrorContext(ctx, "quarantined corrupt object", "key", name, "err", cause)
-	writes := removal(name, []string{bucketObjects, bucketChecks, bucketAudits, bucketArchived})
+	writes := deleteWrites(name, []string{bucketObjects, bucketChecks, bucketAudits, bucketArchived})
 	if r, err := d.record(name); err == nil {
-		writes = append(writes, lose(r))
-		defer d.lossNews.Notify()
+		writes = append(writes, lossWrite(r))
+		defer d.lossFound.Notify()
 	}
 	err := d.quarantine.add(path, name, sysfile.Rename)
 	if err == nil {
@@ -353,7 +353,7 @@ func (d *Disk) Stat(name string) (Entry, error) {
 		return Entry{}, err
 	}
 	info, err := os.Stat(path)
-	if d.purged(name) || absent(err) || (err == nil && !info.Mode().IsRegular()) {
+	if d.purged(name) || isMissing(err) || (err == nil && !info.Mode().IsRegular()) {
 		return Entry{}, notExist(name)
 	}
 	if err != nil {

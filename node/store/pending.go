@@ -22,7 +22,7 @@ type pending struct {
 	path string // of the object; "" = that of the temporary file
 
 	// The writer's.
-	sum      *summer
+	sum      *hasher
 	failed   error       // what the first bad Write met
 	reserved int64       // bytes of the budget; 0 after the end
 	written  int64       // of these
@@ -41,27 +41,27 @@ func (d *Disk) Create(name string) (Pending, error) {
 	if err != nil {
 		return nil, err
 	}
-	if derived(name) {
+	if isListFile(name) {
 		return nil, &fs.PathError{Op: "create", Path: name, Err: fs.ErrInvalid}
 	}
 	return d.begin(&pending{name: name, path: path}, "tmp")
 }
 
 // begin creates the temporary file of p in a folder of the data directory.
-func (d *Disk) begin(p *pending, folder string) (Pending, error) {
+func (d *Disk) begin(p *pending, subdir string) (Pending, error) {
 	err := d.ReadOnly()
 	if d.purged(p.name) {
 		err = ErrPurged
 	}
 	if err == nil {
-		p.file, err = d.createTemp(folder)
-		err = d.trouble(err)
+		p.file, err = d.createTemp(subdir)
+		err = d.checkWriteError(err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("creating %s: %w", p.name, err)
 	}
-	p.disk, p.sum = d, newSummer()
-	d.uses.begin(p.name)
+	p.disk, p.sum = d, newHasher()
+	d.uses.pin(p.name)
 	return p, nil
 }
 
@@ -77,16 +77,16 @@ func (p *pending) Reserve(size int64) error {
 
 // reserve sees to it that total bytes are reserved. Those of a hot copy, and ahead of what is
 // needed, are only if nothing has to be evicted for them.
-func (p *pending) reserve(total int64, ahead bool) (err error) {
-	more := total - p.reserved
+func (p *pending) reserve(total int64, speculative bool) (err error) {
+	extra := total - p.reserved
 	switch {
-	case more <= 0:
+	case extra <= 0:
 		return nil
-	case !p.hot && !ahead:
-		if err = p.disk.budget.reserve(more); err != nil && p.disk.budget.capacity() <= 0 {
-			_ = p.disk.trouble(errCrowdedOut)
+	case !p.hot && !speculative:
+		if err = p.disk.budget.reserve(extra); err != nil && p.disk.budget.capacity() <= 0 {
+			_ = p.disk.checkWriteError(errCrowdedOut)
 		}
-	case p.hot && !p.disk.hot.makeRoom(total) || !p.disk.budget.reserveSpare(more):
+	case p.hot && !p.disk.hot.makeRoom(total) || !p.disk.budget.reserveSpare(extra):
 		err = ErrFull
 	}
 	if err != nil {
@@ -118,21 +118,21 @@ func (p *pending) Write(b []byte) (int, error) {
 	p.written += int64(n)
 	p.disk.budget.wrote(int64(n))
 	if err != nil {
-		p.failed = fmt.Errorf("writing %s: %w", p.name, p.disk.trouble(err))
+		p.failed = fmt.Errorf("writing %s: %w", p.name, p.disk.checkWriteError(err))
 	}
 	return n, p.failed
 }
 
 // giveBack ends what was reserved.
-func (p *pending) giveBack() {
+func (p *pending) releaseSpace() {
 	p.disk.budget.release(p.reserved, p.written)
 	p.reserved, p.written = 0, 0
 }
 
 // release is for a file that is an object or gone.
 func (p *pending) release() {
-	p.giveBack()
-	p.disk.uses.end(p.name)
+	p.releaseSpace()
+	p.disk.uses.unpin(p.name)
 }
 
 func (p *pending) current() *os.File {
@@ -184,7 +184,7 @@ func (p *pending) drop() bool {
 	}
 	p.file.Close()                //nolint:errcheck // the bytes are not wanted
 	sysfile.Remove(p.file.Name()) //nolint:errcheck // else the next start does it
-	p.end()
+	p.clearTemp()
 	return true
 }
 
@@ -214,7 +214,7 @@ func (p *pending) Commit(proof Proof) (Entry, error) {
 	if p.hot {
 		commit = p.commitHot
 	}
-	defer p.disk.budget.commit(p.reserved)()
+	defer p.disk.budget.beginCommit(p.reserved)()
 	err := commit(f, r)
 	defer p.release()
 	if err == nil {
@@ -223,7 +223,7 @@ func (p *pending) Commit(proof Proof) (Entry, error) {
 	if _, crashed := errors.AsType[*crash](err); !crashed {
 		p.drop()
 	}
-	return Entry{}, fmt.Errorf("committing %s: %w", p.name, p.disk.trouble(err))
+	return Entry{}, fmt.Errorf("committing %s: %w", p.name, p.disk.checkWriteError(err))
 }
 
 // crash is how tests end a commit without any tidying up.
@@ -264,34 +264,34 @@ func (p *pending) publish(f *os.File, r *record) error {
 	if d.purged(p.name) {
 		return ErrPurged
 	}
-	if err := d.mayReplace(r); err != nil {
+	if err := d.checkReplacement(r); err != nil {
 		return err
 	}
 	old, _ := d.record(p.name)
 	if err := d.index.submit(r.write(), &indexWrite{bucket: bucketLost, name: p.name}); err != nil {
 		return fmt.Errorf("indexing: %w", err)
 	}
-	d.gone.forget(p.name)
-	p.giveBack() // the entry counts from now on
+	d.recentlyEvicted.forget(p.name)
+	p.releaseSpace() // the entry counts from now on
 	err := d.step("indexed")
 	if _, crashed := errors.AsType[*crash](err); crashed {
 		return err
 	}
 	if err == nil {
-		err = d.keepOlder(p.path, old, r)
+		err = d.quarantineReplaced(p.path, old, r)
 	}
 	if err == nil {
 		err = p.rename(f)
 	}
 	if err != nil {
-		d.restore(p.name, old)
+		d.rollBackEntry(p.name, old)
 		return err
 	}
 	if err := d.step("renamed"); err != nil {
 		return err
 	}
 	if d.purged(p.name) { // since then: its removal may have looked before it was here
-		return d.refuse(p.name)
+		return d.removePurged(p.name)
 	}
 	if err := sysfile.SyncFolder(filepath.Dir(p.path)); err != nil {
 		return err
@@ -305,13 +305,13 @@ func (p *pending) publish(f *os.File, r *record) error {
 
 // keepOlder puts what has other bytes than r, and is about to be replaced by it, into
 // the quarantine.
-func (d *Disk) keepOlder(path string, old, r *record) error {
+func (d *Disk) quarantineReplaced(path string, old, r *record) error {
 	if old == nil || old.SHA256 == r.SHA256 || versionOf(r.Name) == r.Name {
 		return nil
 	}
 	d.logger.Error("object replaced with different content, previous copy quarantined", "key", r.Name,
 		"older", fmt.Sprintf("%x", old.SHA256), "newer", fmt.Sprintf("%x", r.SHA256))
-	if err := d.quarantine.add(path, r.Name, os.Link); err != nil && !absent(err) {
+	if err := d.quarantine.add(path, r.Name, os.Link); err != nil && !isMissing(err) {
 		return fmt.Errorf("quarantining the previous copy: %w", err)
 	}
 	return nil
@@ -329,21 +329,21 @@ func (p *pending) rename(f *os.File) error {
 		return err
 	}
 	p.committed = info
-	p.end()
+	p.clearTemp()
 	return f.Close()
 }
 
 // end says that there is no temporary file any more. p.mu is held.
-func (p *pending) end() {
+func (p *pending) clearTemp() {
 	if p.survives.Load() {
-		sysfile.Remove(p.file.Name() + wholeSuffix) //nolint:errcheck // else the next start does it
+		sysfile.Remove(p.file.Name() + markerSuffix) //nolint:errcheck // else the next start does it
 	}
 	p.file = nil
 }
 
 // restore undoes the entry of a commit whose rename has failed. Where that fails, too, dropOrphans
 // or the next Open does it.
-func (d *Disk) restore(name string, old *record) {
+func (d *Disk) rollBackEntry(name string, old *record) {
 	var err error
 	if old == nil {
 		err = d.index.remove(name, bucketObjects)

@@ -37,14 +37,14 @@ func (d *Disk) Purge(ctx context.Context, prefix string, match func(name string)
 			return Purged{}, err
 		}
 	}
-	wanted := func(name string) bool { return strings.HasPrefix(name, prefix) && match(name) }
+	matches := func(name string) bool { return strings.HasPrefix(name, prefix) && match(name) }
 	var names []string
 	err = d.walkFiles(ctx, path, func(name string, size int64) error {
-		if !wanted(name) {
+		if !matches(name) {
 			return nil
 		}
 		names = append(names, name)
-		if !derived(name) {
+		if !isListFile(name) {
 			removed.Objects, removed.Bytes = removed.Objects+1, removed.Bytes+size
 		}
 		return nil
@@ -57,11 +57,11 @@ func (d *Disk) Purge(ctx context.Context, prefix string, match func(name string)
 			if err != nil {
 				return Purged{}, fmt.Errorf("reading the index: %w", err)
 			}
-			names = append(names, slices.DeleteFunc(page, func(name string) bool { return !wanted(name) })...)
+			names = append(names, slices.DeleteFunc(page, func(name string) bool { return !matches(name) })...)
 		}
 	}
 	slices.Sort(names)
-	return removed, d.purge(ctx, slices.Compact(names), wanted)
+	return removed, d.purge(ctx, slices.Compact(names), matches)
 }
 
 // PurgeObject is Purge of one name, without looking for others.
@@ -77,20 +77,20 @@ func (d *Disk) PurgeObject(ctx context.Context, name string) (removed Purged, er
 }
 
 // purge removes all that there is of names, and other copies of what is wanted.
-func (d *Disk) purge(ctx context.Context, names []string, wanted func(name string) bool) error {
-	d.hot.purge(wanted)
-	for some := range slices.Chunk(names, purgeBatch) {
-		err := d.removeAll(ctx, some, bucketObjects, bucketDocuments, bucketUses, bucketLost, findings.Table, bucketChecks, bucketAudits, bucketArchived)
+func (d *Disk) purge(ctx context.Context, names []string, match func(name string) bool) error {
+	d.hot.purge(match)
+	for batch := range slices.Chunk(names, purgeBatch) {
+		err := d.removeAll(ctx, batch, bucketObjects, bucketDocuments, bucketUses, bucketLost, findings.Table, bucketChecks, bucketAudits, bucketArchived)
 		if err != nil {
 			return err
 		}
 	}
-	return d.quarantine.remove(wanted)
+	return d.quarantine.remove(match)
 }
 
 // Remove implements Store.
 func (d *Disk) Remove(name string) error {
-	if _, err := d.path("remove", name); err != nil || derived(name) {
+	if _, err := d.path("remove", name); err != nil || isListFile(name) {
 		return err
 	}
 	d.hot.Remove(name)
@@ -105,7 +105,7 @@ func (d *Disk) removeAll(ctx context.Context, names []string, buckets ...string)
 		return err
 	}
 	defer release()
-	return d.erase(names, buckets...)
+	return d.removeLocked(names, buckets...)
 }
 
 // lockAll locks names, until release is called.
@@ -133,7 +133,7 @@ func (d *Disk) lockAll(ctx context.Context, names []string) (release func(), err
 
 // erase is removeAll for a caller that has locked the names. The files go before their entries: the
 // other way round a crash in between would bring the objects back.
-func (d *Disk) erase(names []string, buckets ...string) error {
+func (d *Disk) removeLocked(names []string, buckets ...string) error {
 	dirs := map[string]bool{}
 	var writes []*indexWrite
 	for _, name := range names {
@@ -144,13 +144,13 @@ func (d *Disk) erase(names []string, buckets ...string) error {
 		d.checked.Remove(name)
 		if err := d.discard(path); err == nil {
 			dirs[filepath.Dir(path)] = true
-		} else if !absent(err) {
+		} else if !isMissing(err) {
 			return err
 		}
-		writes = append(writes, removal(name, buckets)...)
+		writes = append(writes, deleteWrites(name, buckets)...)
 	}
 	for dir := range dirs {
-		if err := sysfile.SyncFolder(dir); err != nil && !absent(err) {
+		if err := sysfile.SyncFolder(dir); err != nil && !isMissing(err) {
 			return err
 		}
 	}
@@ -162,8 +162,8 @@ func (d *Disk) erase(names []string, buckets ...string) error {
 
 // refuse is for what came to name while it was purged, or before its files could be
 // removed: neither file nor entry stays. The caller has locked the name.
-func (d *Disk) refuse(name string) error {
-	return errors.Join(ErrPurged, d.erase([]string{name}, bucketObjects, bucketDocuments))
+func (d *Disk) removePurged(name string) error {
+	return errors.Join(ErrPurged, d.removeLocked([]string{name}, bucketObjects, bucketDocuments))
 }
 
 // walkFiles visits the files below a folder of objects.
@@ -172,7 +172,7 @@ func (d *Disk) walkFiles(ctx context.Context, path string, visit func(name strin
 		switch {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
-		case absent(err): // removed meanwhile
+		case isMissing(err): // removed meanwhile
 			return nil
 		case err != nil:
 			return err

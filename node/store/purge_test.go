@@ -14,16 +14,16 @@ import (
 )
 
 // banned is what DiskConfig.Purged asks in tests.
-type banned struct{ prefix atomic.Pointer[string] }
+type purgeList struct{ prefix atomic.Pointer[string] }
 
-func (b *banned) ban(prefix string) { b.prefix.Store(&prefix) }
+func (b *purgeList) setPrefix(prefix string) { b.prefix.Store(&prefix) }
 
-func (b *banned) purged(name string) bool {
+func (b *purgeList) purged(name string) bool {
 	p := b.prefix.Load()
 	return p != nil && strings.HasPrefix(name, *p)
 }
 
-func openBanned(t testing.TB, dir string, b *banned) *Disk {
+func openWithPurgeList(t testing.TB, dir string, b *purgeList) *Disk {
 	t.Helper()
 	d, err := OpenDisk(DiskConfig{Dir: dir, Inspect: inspectContent, Purged: b.purged})
 	if err != nil {
@@ -33,12 +33,12 @@ func openBanned(t testing.TB, dir string, b *banned) *Disk {
 	return d
 }
 
-func all(string) bool { return true }
+func matchAll(string) bool { return true }
 
-func TestPurgeRemovesEverythingBelow(t *testing.T) {
+func TestPurgeRemovesEverythingWithThePrefix(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
-	eventually(t, "the walk through the new disk is over", d.complete) // it adopts what has no entry
+	eventually(t, "the initial index rebuild is complete", d.complete) // it adopts what has no entry
 	names := []string{"a.b/c/@v/v1.0.0.mod", "a.b/c/@v/v1.0.0.zip", "a.b/c/@v/v2.0.0.zip", "a.b/cc/@v/v1.0.0.zip"}
 	for _, name := range names {
 		mustCommit(t, d, name, content(name, 100))
@@ -55,7 +55,7 @@ func TestPurgeRemovesEverythingBelow(t *testing.T) {
 	flip(t, file(d, names[1]), 3, 1)
 	d.checked.Remove(names[1])
 	wantCorrupt(t, d, names[1]) // it is in quarantine
-	got, err := d.Purge(t.Context(), "a.b/c/@v/", all)
+	got, err := d.Purge(t.Context(), "a.b/c/@v/", matchAll)
 	if err != nil || got.Objects != 3 {
 		t.Fatalf("Purge() = %+v, %v, want 3 objects", got, err)
 	}
@@ -81,7 +81,7 @@ func TestPurgeRemovesEverythingBelow(t *testing.T) {
 	}
 }
 
-func TestPurgeObjectLeavesItsNeighbours(t *testing.T) {
+func TestPurgeObjectLeavesSimilarNamesAlone(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	names := []string{"a.b/c/@v/v1.0.0-rc.1.zip", "a.b/c/@v/v1.0.0-rc.info", "a.b/c/@v/v1.0.0-rc.zip"}
@@ -100,27 +100,27 @@ func TestPurgeObjectLeavesItsNeighbours(t *testing.T) {
 	}
 }
 
-func TestPurgeRefusesNamesThatLeadOut(t *testing.T) {
+func TestPurgeRejectsInvalidOrEscapingPrefixes(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	for _, prefix := range []string{"../x/", "/", "a/../../x/", "a//b"} {
-		if _, err := d.Purge(t.Context(), prefix, all); !errors.Is(err, fs.ErrInvalid) {
+		if _, err := d.Purge(t.Context(), prefix, matchAll); !errors.Is(err, fs.ErrInvalid) {
 			t.Errorf("Purge(%q): %v, want fs.ErrInvalid", prefix, err)
 		}
 	}
 }
 
-func TestPurgedIsAbsentAndRefused(t *testing.T) {
+func TestPurgedNamesAreAbsentAndCannotBeStored(t *testing.T) {
 	t.Parallel()
-	var b banned
-	disk, mem := openBanned(t, t.TempDir(), &b), NewMem()
+	var b purgeList
+	disk, mem := openWithPurgeList(t, t.TempDir(), &b), NewMem()
 	mem.Refuse(b.purged)
 	for _, d := range []purgeable{disk, mem} {
-		b.ban("none")
+		b.setPrefix("none")
 		testPurged(t, d, &b)
 	}
 	if disk.ReadOnly() != nil {
-		t.Errorf("the disk is said to be in trouble: %v", disk.ReadOnly())
+		t.Errorf("the disk became read-only: %v", disk.ReadOnly())
 	}
 }
 
@@ -132,7 +132,7 @@ type purgeable interface {
 	Purge(ctx context.Context, prefix string, match func(string) bool) (Purged, error)
 }
 
-func testPurged(t *testing.T, d purgeable, b *banned) {
+func testPurged(t *testing.T, d purgeable, b *purgeList) {
 	t.Helper()
 	const name, list = "a.b/c/@v/v1.0.0.zip", "a.b/c/@v/list"
 	put := func() {
@@ -148,11 +148,11 @@ func testPurged(t *testing.T, d purgeable, b *banned) {
 	if err := d.PutDocument(list, Document{Body: []byte("v1.0.0\n")}); err != nil {
 		t.Fatal(err)
 	}
-	begun, err := d.Create("a.b/c/@v/v2.0.0.zip")
+	inProgress, err := d.Create("a.b/c/@v/v2.0.0.zip")
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.ban("a.b/c/")
+	b.setPrefix("a.b/c/")
 	if _, err := d.Open(t.Context(), name); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("Open: %v, want fs.ErrNotExist", err)
 	}
@@ -168,34 +168,34 @@ func testPurged(t *testing.T, d purgeable, b *banned) {
 	if err := d.PutDocument(list, Document{}); !errors.Is(err, ErrPurged) {
 		t.Errorf("PutDocument: %v, want ErrPurged", err)
 	}
-	if _, err := begun.Commit(Proof{}); !errors.Is(err, ErrPurged) {
-		t.Errorf("Commit of what was begun before: %v, want ErrPurged", err)
+	if _, err := inProgress.Commit(Proof{}); !errors.Is(err, ErrPurged) {
+		t.Errorf("Commit of a write started before the purge: %v, want ErrPurged", err)
 	}
 	if got, err := d.PurgeObject(t.Context(), name); err != nil || got.Objects != 1 {
 		t.Errorf("PurgeObject: %+v, %v, want 1 object", got, err)
 	}
-	if got, err := d.Purge(t.Context(), "a.b/", all); err != nil || got.Objects != 0 {
+	if got, err := d.Purge(t.Context(), "a.b/", matchAll); err != nil || got.Objects != 0 {
 		t.Errorf("Purge: %+v, %v, want no object", got, err)
 	}
-	b.ban("none")
+	b.setPrefix("none")
 	_, err = d.Document(list)
 	if _, open := d.Open(t.Context(), name); !errors.Is(err, fs.ErrNotExist) || !errors.Is(open, fs.ErrNotExist) {
-		t.Errorf("they come back: %v, %v", err, open)
+		t.Errorf("purged names reappeared: %v, %v", err, open)
 	}
 	put()
 }
 
 // A purge that comes when a commit has looked already, and whose removal has looked
 // before the file was there, leaves nothing all the same.
-func TestPurgeDuringCommit(t *testing.T) {
+func TestPurgeDuringCommitLeavesNoFileOrEntry(t *testing.T) {
 	t.Parallel()
 	const name = "a.b/c/@v/v1.0.0.zip"
 	for _, at := range []string{"indexed", "renamed"} {
-		var b banned
-		d := openBanned(t, t.TempDir(), &b)
+		var b purgeList
+		d := openWithPurgeList(t, t.TempDir(), &b)
 		d.setStep(func(step string) error {
 			if step == at {
-				b.ban("a.b/")
+				b.setPrefix("a.b/")
 			}
 			return nil
 		})
@@ -212,27 +212,27 @@ func TestPurgeDuringCommit(t *testing.T) {
 }
 
 // An index that is lost is rebuilt without what was purged, and the files go.
-func TestRebuildRemovesPurged(t *testing.T) {
+func TestIndexRebuildDeletesPurgedFiles(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	const gone, stays = "a.b/c/@v/v1.0.0.zip", "a.b/d/@v/v1.0.0.zip"
+	const purged, kept = "a.b/c/@v/v1.0.0.zip", "a.b/d/@v/v1.0.0.zip"
 	d := openTest(t, dir)
-	mustCommit(t, d, gone, content(gone, 100))
-	mustCommit(t, d, stays, content(stays, 100))
+	mustCommit(t, d, purged, content(purged, 100))
+	mustCommit(t, d, kept, content(kept, 100))
 	if err := d.Close(); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.Remove(filepath.Join(dir, "index.db")); err != nil {
 		t.Fatal(err)
 	}
-	var b banned
-	b.ban("a.b/c/")
-	d = openBanned(t, dir, &b)
+	var b purgeList
+	b.setPrefix("a.b/c/")
+	d = openWithPurgeList(t, dir, &b)
 	eventually(t, "the index is rebuilt", d.complete)
-	if left := walkNames(t, d); !slices.Equal(left, []string{stays}) {
-		t.Errorf("objects after a rebuild: %v, want %v", left, stays)
+	if left := walkNames(t, d); !slices.Equal(left, []string{kept}) {
+		t.Errorf("objects after a rebuild: %v, want %v", left, kept)
 	}
-	if _, err := os.Lstat(file(d, gone)); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Lstat(file(d, purged)); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("the purged file is still there: %v", err)
 	}
 	if left := files(t, filepath.Join(dir, "quarantine")); len(left) != 0 {
@@ -240,21 +240,21 @@ func TestRebuildRemovesPurged(t *testing.T) {
 	}
 }
 
-func TestPurgeManyAtOnce(t *testing.T) {
+func TestPurgeRemovesMoreThanOneBatch(t *testing.T) {
 	t.Parallel()
 	d := openTest(t, t.TempDir())
 	for i := range purgeBatch + 10 {
 		name := "a.b/c/@v/v1.0." + string(rune('a'+i%26)) + strings.Repeat("x", i/26) + ".info"
-		if err := d.index.put(bucketObjects, name, newSummer().record(name, Proof{}).encode()); err != nil {
+		if err := d.index.put(bucketObjects, name, newHasher().record(name, Proof{}).encode()); err != nil {
 			t.Fatal(err)
 		}
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := d.Purge(ctx, "a.b/", all); !errors.Is(err, context.Canceled) {
+	if _, err := d.Purge(ctx, "a.b/", matchAll); !errors.Is(err, context.Canceled) {
 		t.Errorf("Purge() with a context that has ended: %v", err)
 	}
-	if _, err := d.Purge(t.Context(), "a.b/", all); err != nil {
+	if _, err := d.Purge(t.Context(), "a.b/", matchAll); err != nil {
 		t.Fatal(err)
 	}
 	if left := walkNames(t, d); len(left) != 0 {
@@ -263,10 +263,10 @@ func TestPurgeManyAtOnce(t *testing.T) {
 }
 
 // Hot copies of others are purged as well.
-func TestPurgeHot(t *testing.T) {
+func TestPurgeCoversCommittedAndPendingHotCopies(t *testing.T) {
 	t.Parallel()
 	const name = "a.b/c/@v/v1.0.0.zip"
-	put := func(d *Disk, when func()) error {
+	put := func(d *Disk, beforeCommit func()) error {
 		p, err := d.Hot().Create(name)
 		if err != nil {
 			return err
@@ -274,7 +274,7 @@ func TestPurgeHot(t *testing.T) {
 		if _, err := p.Write([]byte("bytes")); err != nil {
 			t.Fatal(err)
 		}
-		when()
+		beforeCommit()
 		_, err = p.Commit(Proof{})
 		return err
 	}
@@ -285,7 +285,7 @@ func TestPurgeHot(t *testing.T) {
 		}
 		return err
 	}
-	var b banned
+	var b purgeList
 	d, err := OpenDisk(DiskConfig{Dir: t.TempDir(), Purged: b.purged, Limit: Limit{Bytes: 1 << 30}})
 	if err != nil {
 		t.Fatal(err)
@@ -294,7 +294,7 @@ func TestPurgeHot(t *testing.T) {
 	if err := errors.Join(put(d, func() {}), open(d)); err != nil {
 		t.Fatal(err)
 	}
-	b.ban("a.b/")
+	b.setPrefix("a.b/")
 	if err := open(d); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("Open: %v, want fs.ErrNotExist", err)
 	}
@@ -303,13 +303,13 @@ func TestPurgeHot(t *testing.T) {
 	}
 	for _, purge := range []func() (Purged, error){
 		func() (Purged, error) { return d.PurgeObject(t.Context(), name) },
-		func() (Purged, error) { return d.Purge(t.Context(), "a.b/", all) },
+		func() (Purged, error) { return d.Purge(t.Context(), "a.b/", matchAll) },
 	} {
-		b.ban("none")
+		b.setPrefix("none")
 		if err := put(d, func() {}); err != nil {
 			t.Fatal(err)
 		}
-		b.ban("a.b/")
+		b.setPrefix("a.b/")
 		if _, err := purge(); err != nil {
 			t.Fatal(err)
 		}
@@ -317,8 +317,8 @@ func TestPurgeHot(t *testing.T) {
 			t.Errorf("%d hot copies are left", n)
 		}
 	}
-	b.ban("none")
-	if err := put(d, func() { b.ban("a.b/") }); err != nil {
+	b.setPrefix("none")
+	if err := put(d, func() { b.setPrefix("a.b/") }); err != nil {
 		t.Fatal(err)
 	}
 	if n, _ := d.Hot().Usage(); n != 0 {

@@ -23,24 +23,24 @@ const (
 // File names begin with the time, so that their order is their age, and end with the
 // object's name as far as it fits.
 type quarantine struct {
-	dir   string
-	most  int64        // bytes, at most maxQuarantineBytes
-	files atomic.Int64 // that are kept
-	bytes atomic.Int64 // of these
+	dir      string
+	maxBytes int64        // bytes, at most maxQuarantineBytes
+	files    atomic.Int64 // that are kept
+	bytes    atomic.Int64 // of these
 
 	mu   sync.Mutex
 	last int64 // time in the newest file's name, nanoseconds
 }
 
 // add puts the file at path in: by sysfile.Rename, or by os.Link where it stays, too.
-func (q *quarantine) add(path, name string, by func(from, to string) error) error {
+func (q *quarantine) add(path, name string, transfer func(from, to string) error) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.last = max(q.last+1, time.Now().UnixNano())
 	flat := strings.ReplaceAll(name, "/", "%2f")
 	flat = flat[max(0, len(flat)-200):]
 	_ = os.MkdirAll(q.dir, 0o777) // it may have been deleted; if this fails, so does by
-	if err := by(path, filepath.Join(q.dir, fmt.Sprintf("%019d-%s", q.last, flat))); err != nil {
+	if err := transfer(path, filepath.Join(q.dir, fmt.Sprintf("%019d-%s", q.last, flat))); err != nil {
 		return err
 	}
 	return q.trimLocked(func(string) bool { return false })
@@ -48,15 +48,15 @@ func (q *quarantine) add(path, name string, by func(from, to string) error) erro
 
 // remove removes bad copies of what is wanted, and the oldest ones beyond the bounds. One whose name
 // was too long to be kept whole stays until it makes room.
-func (q *quarantine) remove(wanted func(name string) bool) error {
+func (q *quarantine) remove(match func(name string) bool) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.trimLocked(wanted)
+	return q.trimLocked(match)
 }
 
-func (q *quarantine) trimLocked(wanted func(name string) bool) error {
+func (q *quarantine) trimLocked(match func(name string) bool) error {
 	entries, err := os.ReadDir(q.dir)
-	if err != nil && !absent(err) {
+	if err != nil && !isMissing(err) {
 		return err
 	}
 	files, bytes, full := int64(0), int64(0), false
@@ -65,11 +65,11 @@ func (q *quarantine) trimLocked(wanted func(name string) bool) error {
 		if err != nil {
 			continue
 		}
-		full = full || files == maxQuarantineFiles || bytes+info.Size() > q.most
+		full = full || files == maxQuarantineFiles || bytes+info.Size() > q.maxBytes
 		_, flat, _ := strings.Cut(e.Name(), "-")
-		if !full && !wanted(strings.ReplaceAll(flat, "%2f", "/")) {
+		if !full && !match(strings.ReplaceAll(flat, "%2f", "/")) {
 			files, bytes = files+1, bytes+info.Size()
-		} else if err := sysfile.Remove(filepath.Join(q.dir, e.Name())); err != nil && !absent(err) {
+		} else if err := sysfile.Remove(filepath.Join(q.dir, e.Name())); err != nil && !isMissing(err) {
 			return err
 		}
 	}

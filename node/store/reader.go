@@ -73,7 +73,7 @@ func (d *Disk) quarantineOpen(name string, f *os.File, cause error) {
 		return
 	}
 	if stored, err := os.Stat(path); err == nil && os.SameFile(opened, stored) {
-		_ = d.judged(ctx, name, path, &badCopyError{cause}) // it logs the outcome
+		_ = d.handleVerifyError(ctx, name, path, &badCopyError{cause}) // it logs the outcome
 	}
 }
 

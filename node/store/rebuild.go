@@ -24,7 +24,7 @@ func (d *Disk) complete() (complete bool) {
 }
 
 // rebuilds brings objects back into an index that was lost, until ctx ends.
-func (d *Disk) rebuilds(ctx context.Context) {
+func (d *Disk) rebuildLoop(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
@@ -51,22 +51,22 @@ func (d *Disk) rebuilds(ctx context.Context) {
 // still to come counts against the limit.
 func (d *Disk) adoptAll(ctx context.Context) (adopted int, err error) {
 	defer d.unindexed.Store(0)
-	var left int64
+	var remaining int64
 	err = d.walkUnindexed(ctx, func(_ string, size int64) error {
-		left += charge(size)
+		remaining += charge(size)
 		return nil
 	})
 	if err != nil {
 		return 0, err
 	}
-	d.unindexed.Store(left)
+	d.unindexed.Store(remaining)
 	err = d.walkUnindexed(ctx, func(name string, size int64) error {
-		began := time.Now()
+		start := time.Now()
 		if d.adoptOne(ctx, name) {
 			adopted++
 		}
 		d.unindexed.Store(max(0, d.unindexed.Load()-charge(size)))
-		return work.Sleep(ctx, min(time.Since(began), maxPause))
+		return work.Sleep(ctx, min(time.Since(start), maxPause))
 	})
 	return adopted, err
 }
@@ -74,7 +74,7 @@ func (d *Disk) adoptAll(ctx context.Context) (adopted int, err error) {
 // walkUnindexed visits the files below objects that have no entry.
 func (d *Disk) walkUnindexed(ctx context.Context, visit func(name string, size int64) error) error {
 	return d.walkFiles(ctx, d.dirs.root, func(name string, size int64) error {
-		if _, err := d.record(name); err == nil || derived(name) {
+		if _, err := d.record(name); err == nil || isListFile(name) {
 			return nil
 		}
 		return visit(name, size)
@@ -99,14 +99,14 @@ func (d *Disk) adoptOne(ctx context.Context, name string) bool {
 }
 
 // recently is how long before the last commit others may have been under way.
-const recently = time.Minute
+const commitWindow = time.Minute
 
 // dropOrphans drops the entries that a crash has left without a file between entry and rename and,
 // each time the disk takes new objects again, those that failing commits have, until ctx ends. An object that
 // looks held would not be brought back by other nodes. Check finds what is left.
 func (d *Disk) dropOrphans(ctx context.Context) {
 	for ctx.Err() == nil {
-		recent, err := d.recent(ctx)
+		recent, err := d.recentEntries(ctx)
 		for _, e := range recent {
 			if err == nil {
 				err = d.dropMissing(ctx, e.Name)
@@ -123,20 +123,20 @@ func (d *Disk) dropOrphans(ctx context.Context) {
 }
 
 // recent returns what was committed last.
-func (d *Disk) recent(ctx context.Context) (all []Entry, err error) {
+func (d *Disk) recentEntries(ctx context.Context) (entries []Entry, err error) {
 	var last time.Time
-	tooOld := func(e Entry) bool { return last.Sub(e.Stored) > recently }
+	tooOld := func(e Entry) bool { return last.Sub(e.Stored) > commitWindow }
 	err = d.Walk(ctx, "", func(e Entry) bool {
 		if e.Stored.After(last) {
 			last = e.Stored
-			all = slices.DeleteFunc(all, tooOld)
+			entries = slices.DeleteFunc(entries, tooOld)
 		}
 		if !tooOld(e) {
-			all = append(all, e)
+			entries = append(entries, e)
 		}
 		return true
 	})
-	return all, err
+	return entries, err
 }
 
 // dropMissing drops the entry of name if there is no file.
@@ -146,7 +146,7 @@ func (d *Disk) dropMissing(ctx context.Context, name string) error {
 		return err
 	}
 	defer release()
-	if _, err := os.Lstat(path); !absent(err) {
+	if _, err := os.Lstat(path); !isMissing(err) {
 		return err
 	}
 	if err := d.dropEntry(name); !errors.Is(err, fs.ErrNotExist) {

@@ -11,11 +11,11 @@ const scanPage = 2048
 
 // reader reads a value of the index; payload is valid during the call, and nil for a damaged value.
 // What it returns an error for is left out.
-type reader[T any] func(s *snapshot, name string, payload []byte) (T, error)
+type rowDecoder[T any] func(s *snapshot, name string, payload []byte) (T, error)
 
 // scan yields what read makes of the values of a bucket whose names begin with prefix, in the order
 // of their bytes and in pages. No transaction is open meanwhile. An error is the last.
-func scan[T any](ctx context.Context, ix *index, bucket, prefix string, read reader[T]) iter.Seq2[[]T, error] {
+func scan[T any](ctx context.Context, ix *index, bucket, prefix string, read rowDecoder[T]) iter.Seq2[[]T, error] {
 	return func(yield func([]T, error) bool) {
 		for next, more := prefix, true; more; more = next != "" {
 			if ctx.Err() != nil {
@@ -34,16 +34,16 @@ func scan[T any](ctx context.Context, ix *index, bucket, prefix string, read rea
 
 // readPage returns at most most values of a bucket from a name on, and the name to go on from, ""
 // at the end.
-func readPage[T any](ix *index, bucket, prefix, from string, most int, read reader[T]) (page []T, next string, err error) {
+func readPage[T any](ix *index, bucket, prefix, from string, limit int, read rowDecoder[T]) (page []T, next string, err error) {
 	err = ix.view(func(s *snapshot) error {
-		page, next = pageOf(s, bucket, prefix, from, most, read)
+		page, next = pageOf(s, bucket, prefix, from, limit, read)
 		return nil
 	})
 	return page, next, err
 }
 
 // pageOf is readPage within a transaction.
-func pageOf[T any](s *snapshot, bucket, prefix, from string, most int, read reader[T]) (page []T, next string) {
+func pageOf[T any](s *snapshot, bucket, prefix, from string, limit int, read rowDecoder[T]) (page []T, next string) {
 	if !s.has(bucket) {
 		return nil, ""
 	}
@@ -51,18 +51,18 @@ func pageOf[T any](s *snapshot, bucket, prefix, from string, most int, read read
 	k, v := c.Seek([]byte(from))
 	for n := 0; k != nil && bytes.HasPrefix(k, []byte(prefix)); k, v = c.Next() {
 		name := string(k)
-		if n++; n > most {
+		if n++; n > limit {
 			return page, name
 		}
 		payload, _ := unseal(bucket, name, v) // nil if corrupt
-		if each, err := read(s, name, payload); err == nil {
-			page = append(page, each)
+		if value, err := read(s, name, payload); err == nil {
+			page = append(page, value)
 		}
 	}
 	return page, ""
 }
 
 // valueOnly makes a reader of a function that needs no other value.
-func valueOnly[T any](decode func(name string, payload []byte) (T, error)) reader[T] {
+func valueOnly[T any](decode func(name string, payload []byte) (T, error)) rowDecoder[T] {
 	return func(_ *snapshot, name string, payload []byte) (T, error) { return decode(name, payload) }
 }

@@ -59,7 +59,7 @@ func (k Key) compare(o Key) int {
 }
 
 // weigh returns the key of an object and what it adds to the sum of its partition.
-func weigh(e Entry, fixed bool) (Key, Sum) {
+func keyAndSum(e Entry, fixed bool) (Key, Sum) {
 	if !fixed {
 		e.Size, e.SHA256 = 0, [32]byte{}
 	}
@@ -77,30 +77,30 @@ func weigh(e Entry, fixed bool) (Key, Sum) {
 // The keys, which have to be found by partition, do stand in the index, in a bucket of
 // their own that is written with that of the objects. An older index may have none; what
 // is missing is put there while counting.
-type shares struct {
+type partitionSums struct {
 	partition Place       // nil = objects belong nowhere
 	counted   atomic.Bool // all are
 
 	// order is held over each transaction that writes and over each page that is
 	// counted, until all are.
-	order sync.Mutex
-	next  []byte // names from here on are to be counted
+	countMu sync.Mutex
+	next    []byte // names from here on are to be counted
 
 	mu   sync.Mutex // may be taken under order
 	sums []Sum
 }
 
 // move is what a write does to a partition.
-type move struct {
+type sumDelta struct {
 	name      string
 	partition int // -1 = none
-	add, take Sum
+	add, sub  Sum
 }
 
 // move puts or removes the key of an object that is written, and returns what that
 // does to its partition. old and value are sealed; nil is none.
-func (s *shares) move(f *indexFile, tx *bolt.Tx, name string, old, value []byte) (m move, err error) {
-	if m = (move{name: name, partition: -1}); s.partition == nil {
+func (s *partitionSums) updateKey(f *indexFile, tx *bolt.Tx, name string, old, value []byte) (m sumDelta, err error) {
+	if m = (sumDelta{name: name, partition: -1}); s.partition == nil {
 		return m, nil
 	}
 	p, fixed := s.partition(name)
@@ -108,29 +108,29 @@ func (s *shares) move(f *indexFile, tx *bolt.Tx, name string, old, value []byte)
 		return m, nil
 	}
 	if e, err := unsealEntry(name, old); err == nil {
-		_, m.take = weigh(e, fixed)
+		_, m.sub = keyAndSum(e, fixed)
 	}
-	key, _ := weigh(Entry{Name: name}, false)
+	key, _ := keyAndSum(Entry{Name: name}, false)
 	at, sealed := keyAt(p, key), []byte(nil)
 	if e, err := unsealEntry(name, value); err == nil {
-		key, m.add = weigh(e, fixed)
+		key, m.add = keyAndSum(e, fixed)
 		sealed = seal(bucketKeys, string(at), key.encode())
 	}
-	return m, replace(f.bucket(tx, bucketKeys, string(at)), at, sealed)
+	return m, putOrDelete(f.bucket(tx, bucketKeys, string(at)), at, sealed)
 }
 
 // apply makes moves that are durable count. s.order is held unless all are counted.
-func (s *shares) apply(moves []move) {
+func (s *partitionSums) apply(deltas []sumDelta) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, m := range moves {
+	for _, m := range deltas {
 		if m.partition >= 0 && (s.counted.Load() || m.name < string(s.next)) {
-			*s.sum(m.partition) = s.sum(m.partition).minus(m.take).plus(m.add)
+			*s.sum(m.partition) = s.sum(m.partition).minus(m.sub).plus(m.add)
 		}
 	}
 }
 
-func (s *shares) sum(p int) *Sum {
+func (s *partitionSums) sum(p int) *Sum {
 	if p >= len(s.sums) {
 		s.sums = append(s.sums, make([]Sum, p+1-len(s.sums))...)
 	}
@@ -151,7 +151,7 @@ func keyAt(partition int, k Key) []byte {
 	return append(binary.BigEndian.AppendUint64(at, k.Hash), k.Name...)
 }
 
-const keyHead = 2 + 8 // bytes before the name
+const keyPrefixSize = 2 + 8 // bytes before the name
 
 func (k Key) encode() []byte {
 	b := binary.LittleEndian.AppendUint64([]byte{keyVersion}, k.Digest)
@@ -160,12 +160,12 @@ func (k Key) encode() []byte {
 
 func decodeKey(at, value []byte) (Key, error) {
 	payload, err := unseal(bucketKeys, string(at), value)
-	if err != nil || len(at) < keyHead {
+	if err != nil || len(at) < keyPrefixSize {
 		return Key{}, errCodec
 	}
 	d := codec.Decoder{Rest: payload}
 	d.Version(keyVersion)
-	k := Key{Hash: binary.BigEndian.Uint64(at[2:]), Name: string(at[keyHead:])}
+	k := Key{Hash: binary.BigEndian.Uint64(at[2:]), Name: string(at[keyPrefixSize:])}
 	if digest := d.Bytes(8); !d.Bad {
 		k.Digest = binary.LittleEndian.Uint64(digest)
 	}
@@ -179,7 +179,7 @@ func decodeKey(at, value []byte) (Key, error) {
 // Sums returns the sum of each partition from 0 on; those that are missing at the end
 // are empty. The first call counts, which reads the whole index.
 func (d *Disk) Sums(ctx context.Context) ([]Sum, error) {
-	s, err := d.counted(ctx)
+	s, err := d.ensureCounted(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -189,15 +189,15 @@ func (d *Disk) Sums(ctx context.Context) ([]Sum, error) {
 }
 
 // counted returns the shares when all objects are counted.
-func (d *Disk) counted(ctx context.Context) (s *shares, err error) {
+func (d *Disk) ensureCounted(ctx context.Context) (s *partitionSums, err error) {
 	for ctx.Err() == nil {
 		var missing []*indexWrite
-		err := d.index.use(func(f *indexFile) (err error) {
-			if s = &f.shares; s.counted.Load() {
+		err := d.index.withFile(func(f *indexFile) (err error) {
+			if s = &f.partitions; s.counted.Load() {
 				return nil
 			}
-			s.order.Lock()
-			defer s.order.Unlock()
+			s.countMu.Lock()
+			defer s.countMu.Unlock()
 			missing, err = f.countPage()
 			return err
 		})
@@ -214,7 +214,7 @@ func (d *Disk) counted(ctx context.Context) (s *shares, err error) {
 // countPage counts some more objects, and returns what puts the keys in place that are
 // missing. f.shares.order is held.
 func (f *indexFile) countPage() (missing []*indexWrite, err error) {
-	s := &f.shares
+	s := &f.partitions
 	if s.partition == nil || s.counted.Load() {
 		s.counted.Store(true)
 		return nil, nil
@@ -228,7 +228,7 @@ func (f *indexFile) countPage() (missing []*indexWrite, err error) {
 				return nil
 			}
 			if at := s.count(string(name), value); at != nil && keys.Get(at) == nil {
-				missing = append(missing, &indexWrite{bucket: bucketObjects, name: string(name), again: true})
+				missing = append(missing, &indexWrite{bucket: bucketObjects, name: string(name), keyOnly: true})
 			}
 		}
 		s.counted.Store(true)
@@ -238,13 +238,13 @@ func (f *indexFile) countPage() (missing []*indexWrite, err error) {
 }
 
 // count adds an object to its partition and returns where its key should be, nil for nowhere.
-func (s *shares) count(name string, value []byte) (at []byte) {
+func (s *partitionSums) count(name string, value []byte) (at []byte) {
 	p, fixed := s.partition(name)
 	e, err := unsealEntry(name, value)
 	if p < 0 || err != nil {
 		return nil
 	}
-	key, sum := weigh(e, fixed)
+	key, sum := keyAndSum(e, fixed)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	*s.sum(p) = s.sum(p).plus(sum)
@@ -253,8 +253,8 @@ func (s *shares) count(name string, value []byte) (at []byte) {
 
 // Keys returns keys of a partition, at most most, in the order of hash and name, from
 // behind after on; no key is before the zero Key.
-func (d *Disk) Keys(ctx context.Context, partition int, after Key, most int) ([]Key, error) {
-	if _, err := d.counted(ctx); err != nil {
+func (d *Disk) Keys(ctx context.Context, partition int, after Key, limit int) ([]Key, error) {
+	if _, err := d.ensureCounted(ctx); err != nil {
 		return nil, err
 	}
 	var page []Key
@@ -262,19 +262,19 @@ func (d *Disk) Keys(ctx context.Context, partition int, after Key, most int) ([]
 	err := d.index.view(func(s *snapshot) error {
 		page = nil
 		c := s.file.span(s.tx, bucketKeys, from, end).Cursor()
-		for at, value := c.Seek(from); at != nil && len(page) < most && bytes.HasPrefix(at, from[:2]); at, value = c.Next() {
+		for at, value := c.Seek(from); at != nil && len(page) < limit && bytes.HasPrefix(at, from[:2]); at, value = c.Next() {
 			k, err := decodeKey(at, value)
 			if err != nil || bytes.Equal(at, from) || s.get(bucketObjects, k.Name) == nil { // an older ringmod has removed the object
 				continue
 			}
-			k.Used = s.use(versionOf(k.Name)).and(usedAt(k.Used)).last
+			k.Used = s.savedUses(versionOf(k.Name)).merge(usedAt(k.Used)).last
 			page = append(page, k)
 		}
 		return nil
 	})
 	for i := range page {
-		if fresh, _ := d.uses.look(versionOf(page[i].Name)); fresh.last.After(page[i].Used) {
-			page[i].Used = fresh.last
+		if unsaved, _ := d.uses.get(versionOf(page[i].Name)); unsaved.last.After(page[i].Used) {
+			page[i].Used = unsaved.last
 		}
 	}
 	return page, err
@@ -302,5 +302,5 @@ func (d *Disk) Backdate(name string, used time.Time) error {
 func (d *Disk) HasRoom() bool {
 	taken, _ := d.budget.taken()
 	_, hot := d.hot.Usage() // goes first
-	return d.ReadOnly() == nil && float64(taken-hot) < lowMark*float64(d.budget.capacity())
+	return d.ReadOnly() == nil && float64(taken-hot) < lowWatermark*float64(d.budget.capacity())
 }

@@ -27,7 +27,7 @@ func placeTest(name string) (int, bool) {
 	return int(last - '0'), true
 }
 
-func openShares(t testing.TB, dir string) *Disk {
+func openPartitioned(t testing.TB, dir string) *Disk {
 	t.Helper()
 	d, err := OpenDisk(DiskConfig{Dir: dir, Inspect: inspectContent, Place: placeTest, Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
 	if err != nil {
@@ -57,14 +57,14 @@ func mustKeys(t testing.TB, d *Disk, p int) []Key {
 
 // Sums and keys are the same after a start, with an index made without keys, and with
 // one that was lost.
-func TestSharesOutlive(t *testing.T) {
+func TestSumsAndKeysAreUnchangedAfterARestart(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
-		name  string
-		spoil func(t *testing.T, index string)
+		name   string
+		damage func(t *testing.T, index string)
 	}{
-		{"a start", func(*testing.T, string) {}},
-		{"an older index", func(t *testing.T, index string) {
+		{"intact index", func(*testing.T, string) {}},
+		{"no keys bucket", func(t *testing.T, index string) {
 			t.Helper()
 			changeIndex(t, index, func(tx *bolt.Tx) error { return tx.DeleteBucket([]byte(bucketKeys)) })
 		}},
@@ -91,7 +91,7 @@ func TestSharesOutlive(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
 			dir := t.TempDir()
-			d := openShares(t, dir)
+			d := openPartitioned(t, dir)
 			for i := range 16 {
 				name := fmt.Sprintf("a/%d", i)
 				mustCommit(t, d, name, content(name, 10+i))
@@ -103,8 +103,8 @@ func TestSharesOutlive(t *testing.T) {
 			if err := d.Close(); err != nil {
 				t.Fatal(err)
 			}
-			test.spoil(t, filepath.Join(dir, "index.db"))
-			d = openShares(t, dir)
+			test.damage(t, filepath.Join(dir, "index.db"))
+			d = openPartitioned(t, dir)
 			eventually(t, "the sums are as before", func() bool { return slices.Equal(mustSums(t, d), want) })
 			got := mustKeys(t, d, 1)
 			if !slices.EqualFunc(got, keys, func(a, b Key) bool { return a.compare(b) == 0 && a.Digest == b.Digest && a.Size == b.Size }) {
@@ -127,10 +127,10 @@ func changeIndex(t *testing.T, path string, change func(*bolt.Tx) error) {
 }
 
 // An older ringmod that has removed an object has left its key.
-func TestKeyWithoutObject(t *testing.T) {
+func TestKeysSkipsAKeyWhoseObjectWasRemoved(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	d := openShares(t, dir)
+	d := openPartitioned(t, dir)
 	mustCommit(t, d, "a/1", "x")
 	mustCommit(t, d, "b/1", "x")
 	want := mustSums(t, d)[1].Objects - 1
@@ -138,20 +138,20 @@ func TestKeyWithoutObject(t *testing.T) {
 	changeIndex(t, filepath.Join(dir, "index.db"), func(tx *bolt.Tx) error {
 		return tx.Bucket([]byte(bucketObjects)).Delete([]byte("a/1"))
 	})
-	d = openShares(t, dir)
+	d = openPartitioned(t, dir)
 	if keys := mustKeys(t, d, 1); len(keys) != 1 || keys[0].Name != "b/1" || mustSums(t, d)[1].Objects != want {
 		t.Errorf("%+v, %+v", keys, mustSums(t, d))
 	}
 }
 
 // What is written while the first call counts is counted once.
-func TestCountBesideWrites(t *testing.T) {
+func TestWritesDuringTheInitialCountAreCountedOnce(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	d := openShares(t, dir)
+	d := openPartitioned(t, dir)
 	fillIndex(t, d, 3*scanPage)
 	d.Close()
-	d = openShares(t, dir)
+	d = openPartitioned(t, dir)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -171,9 +171,9 @@ func TestCountBesideWrites(t *testing.T) {
 	<-done
 	got := mustSums(t, d)
 	d.Close()
-	d = openShares(t, dir)
+	d = openPartitioned(t, dir)
 	if want := mustSums(t, d); !slices.Equal(got, want) || len(mustKeys(t, d, 0)) != int(want[0].Objects) {
-		t.Errorf("%+v, counted anew %+v, %d keys", got, want, len(mustKeys(t, d, 0)))
+		t.Errorf("%+v, recounted %+v, %d keys", got, want, len(mustKeys(t, d, 0)))
 	}
 }
 
@@ -196,12 +196,12 @@ func fillIndex(t testing.TB, d *Disk, n int) {
 // BenchmarkCount is the first Sums of a disk with 100,000 objects.
 func BenchmarkCount(b *testing.B) {
 	dir := b.TempDir()
-	d := openShares(b, dir)
+	d := openPartitioned(b, dir)
 	fillIndex(b, d, 100_000)
 	d.Close()
 	for b.Loop() {
 		b.StopTimer()
-		d = openShares(b, dir)
+		d = openPartitioned(b, dir)
 		b.StartTimer()
 		mustSums(b, d)
 		b.StopTimer()
@@ -211,32 +211,32 @@ func BenchmarkCount(b *testing.B) {
 }
 
 // What was evicted lately is known until it is stored again, for a day.
-func TestEvictedLately(t *testing.T) {
+func TestEvictedNamesAreRememberedUpToALimit(t *testing.T) {
 	t.Parallel()
-	d := &Disk{gone: newEvictedNames()}
-	d.gone.add("a")
+	d := &Disk{recentlyEvicted: newEvictedNames()}
+	d.recentlyEvicted.add("a")
 	if d.Evicted("a").IsZero() || !d.Evicted("b").IsZero() {
-		t.Error("not known, or known without reason")
+		t.Error("Evicted must report a, and only a")
 	}
-	d.gone.forget("a")
+	d.recentlyEvicted.forget("a")
 	if !d.Evicted("a").IsZero() {
 		t.Error("not forgotten")
 	}
-	for i := range 3 * mostEvicted {
-		d.gone.add(fmt.Sprint(i))
+	for i := range 3 * maxEvictedNames {
+		d.recentlyEvicted.add(fmt.Sprint(i))
 	}
-	if d.gone.Len() > mostEvicted || d.Evicted(fmt.Sprint(3*mostEvicted-1)).IsZero() || !d.Evicted("0").IsZero() {
-		t.Errorf("%d are remembered", d.gone.Len())
+	if d.recentlyEvicted.Len() > maxEvictedNames || d.Evicted(fmt.Sprint(3*maxEvictedNames-1)).IsZero() || !d.Evicted("0").IsZero() {
+		t.Errorf("%d are remembered", d.recentlyEvicted.Len())
 	}
 }
 
 // A key tells when its object was last opened, but for looks that are no use.
-func TestUsedKeys(t *testing.T) {
+func TestKeyUsedAdvancesOnOpenExceptWithAnUnusedContext(t *testing.T) {
 	t.Parallel()
-	d := openShares(t, t.TempDir())
+	d := openPartitioned(t, t.TempDir())
 	mustCommit(t, d, "a/1", content("a/1", 10))
-	long := time.Now().Add(-50 * 24 * time.Hour)
-	if err := d.Backdate("a/1", long); err != nil {
+	longAgo := time.Now().Add(-50 * 24 * time.Hour)
+	if err := d.Backdate("a/1", longAgo); err != nil {
 		t.Fatal(err)
 	}
 	sums := mustSums(t, d)
@@ -248,8 +248,8 @@ func TestUsedKeys(t *testing.T) {
 		o.File.Close()
 	}
 	open(Unused(t.Context()))
-	if used := mustKeys(t, d, 1)[0].Used; !used.Equal(long) {
-		t.Errorf("used at %v, want %v", used, long)
+	if used := mustKeys(t, d, 1)[0].Used; !used.Equal(longAgo) {
+		t.Errorf("used at %v, want %v", used, longAgo)
 	}
 	open(t.Context())
 	if used := mustKeys(t, d, 1)[0].Used; time.Since(used) > time.Minute {
@@ -264,14 +264,14 @@ func TestUsedKeys(t *testing.T) {
 	if got := mustSums(t, d); !slices.Equal(got, sums) {
 		t.Error("the sums depend on uses")
 	}
-	if err := d.Backdate("a/2", long); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("of what is not there: %v", err)
+	if err := d.Backdate("a/2", longAgo); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("Backdate of a missing object: %v", err)
 	}
 }
 
 // A disk that is as full as eviction leaves it has no room for what is not needed,
 // and knows what it has evicted.
-func TestHasRoom(t *testing.T) {
+func TestHasRoomIsFalseOnAFullOrReadOnlyDisk(t *testing.T) {
 	t.Parallel()
 	d := openLimited(t, t.TempDir(), 2<<20)
 	if !d.HasRoom() {
@@ -280,12 +280,12 @@ func TestHasRoom(t *testing.T) {
 	for i := range 40 {
 		commitVersion(t, d, fmt.Sprintf("example.com/m%d/@v/v1.0.0", i), 100_000)
 	}
-	settled(t, d)
+	waitForEviction(t, d)
 	for i := 40; d.HasRoom(); i++ { // eviction may have gone a little below
 		commitVersion(t, d, fmt.Sprintf("example.com/m%d/@v/v1.0.0", i), 100_000)
 	}
-	settled(t, d)
-	gone := 0
+	waitForEviction(t, d)
+	evicted := 0
 	for i := range 40 {
 		name := fmt.Sprintf("example.com/m%d/@v/v1.0.0.zip", i)
 		_, err := d.Stat(name)
@@ -293,17 +293,17 @@ func TestHasRoom(t *testing.T) {
 			t.Errorf("%s: evicted at %v, %v", name, at, err)
 		}
 		if err != nil {
-			gone++
+			evicted++
 		}
 	}
-	if gone == 0 {
+	if evicted == 0 {
 		t.Error("nothing was evicted")
 	}
 	mustCommit(t, d, "example.com/m0/@v/v1.0.0.zip", "x")
 	if at := d.Evicted("example.com/m0/@v/v1.0.0.zip"); !at.IsZero() {
 		t.Errorf("evicted at %v though it was stored since", at)
 	}
-	_ = d.trouble(syscall.ENOSPC)
+	_ = d.checkWriteError(syscall.ENOSPC)
 	if d.HasRoom() {
 		t.Error("a read-only disk has room")
 	}

@@ -6,9 +6,9 @@ import (
 )
 
 // A small file comes from memory only while the one on the disk is the same.
-func TestSmallFileIsReadOnce(t *testing.T) {
+func TestSmallFileIsCachedUntilItChangesOnDisk(t *testing.T) {
 	t.Parallel()
-	d := openShares(t, t.TempDir())
+	d := openPartitioned(t, t.TempDir())
 	const name = "a/1"
 	mustCommit(t, d, name, content(name, 100))
 	data := content(name, 100)
@@ -25,12 +25,12 @@ func TestSmallFileIsReadOnce(t *testing.T) {
 }
 
 // Bytes that changed without a trace in the file's identity are not handed out.
-func TestSmallFileIsTheEntrys(t *testing.T) {
+func TestSmallFileWithTheWrongSHA256IsNotServed(t *testing.T) {
 	t.Parallel()
-	d := openShares(t, t.TempDir())
+	d := openPartitioned(t, t.TempDir())
 	mustCommit(t, d, "a/1", content("a/1", 100))
 	var c checkedFile
-	eventually(t, "the check counts", func() (ok bool) {
+	eventually(t, "the verification is cached", func() (ok bool) {
 		want(t, d, "a/1", content("a/1", 100))
 		c, ok = d.checked.lookup("a/1")
 		return ok
@@ -42,23 +42,23 @@ func TestSmallFileIsTheEntrys(t *testing.T) {
 	}
 }
 
-func TestSmallFilesAreBounded(t *testing.T) {
+func TestSmallFileCacheIsBounded(t *testing.T) {
 	t.Parallel()
 	s := newSmallFiles()
 	s.add("first", smallFile{identity{inode: 1}, make([]byte, maxSmall)})
 	for i := range 2 * maxSmallBytes / maxSmall {
 		s.add(fmt.Sprint(i%(maxSmallBytes/maxSmall)), smallFile{identity{inode: 2}, make([]byte, maxSmall)})
 		if s.get("0", identity{inode: 2}) == nil {
-			t.Fatal("what was read last is not kept")
+			t.Fatal("the most recently used file was evicted")
 		}
 	}
 	if s.bytes > maxSmallBytes || s.bytes != s.files.Len()*maxSmall {
 		t.Errorf("%d bytes, %d files", s.bytes, s.files.Len())
 	}
 	if s.get("first", identity{inode: 1}) != nil {
-		t.Error("what was read longest ago is kept")
+		t.Error("the least recently used file was not evicted")
 	}
 	if s.get("0", identity{inode: 3}) != nil {
-		t.Error("bytes of another file are handed out")
+		t.Error("got cached content for a different file identity")
 	}
 }

@@ -52,14 +52,14 @@ type progressKey struct{}
 
 // WithProgress returns a context in which Open, where it has to read an object before it
 // can return it, calls tell again and again while the disk gives its bytes.
-func WithProgress(ctx context.Context, tell func()) context.Context {
-	return context.WithValue(ctx, progressKey{}, tell)
+func WithProgress(ctx context.Context, notify func()) context.Context {
+	return context.WithValue(ctx, progressKey{}, notify)
 }
 
 // Progress returns what Open is to call when it has read something.
-func Progress(ctx context.Context) (tell func()) {
-	if tell, ok := ctx.Value(progressKey{}).(func()); ok {
-		return tell
+func Progress(ctx context.Context) (notify func()) {
+	if notify, ok := ctx.Value(progressKey{}).(func()); ok {
+		return notify
 	}
 	return func() {}
 }
@@ -180,7 +180,7 @@ func checkName(op, name string) error {
 
 // derived reports whether the file of that name is derived from a document, so
 // that it cannot be an object's.
-func derived(name string) bool { return strings.HasSuffix(name, "/@v/list") }
+func isListFile(name string) bool { return strings.HasSuffix(name, "/@v/list") }
 
 func notExist(name string) error {
 	return &fs.PathError{Op: "open", Path: name, Err: fs.ErrNotExist}

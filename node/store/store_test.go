@@ -7,7 +7,7 @@ import (
 	"github.com/ringmod/ringmod/node/store/storetest"
 )
 
-func TestMem(t *testing.T) {
+func TestMemPassesTheConformanceSuite(t *testing.T) {
 	t.Parallel()
 	storetest.Test(t, func(*testing.T) (store.Store, store.Documents) {
 		m := store.NewMem()
@@ -16,7 +16,7 @@ func TestMem(t *testing.T) {
 	})
 }
 
-func TestDisk(t *testing.T) {
+func TestDiskPassesTheConformanceSuite(t *testing.T) {
 	t.Parallel()
 	storetest.Test(t, func(t *testing.T) (store.Store, store.Documents) {
 		t.Helper()

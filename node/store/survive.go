@@ -14,7 +14,7 @@ import (
 
 // wholeSuffix marks the file that describes a complete temporary file. It contains the object's name,
 // a newline and the object's index value.
-const wholeSuffix = ".whole"
+const markerSuffix = ".whole"
 
 // Survive lets the next process commit p, which must be complete and verified, if this process is
 // killed before Commit returns. Nothing is synced, so a power failure can still lose it. The caller
@@ -50,25 +50,25 @@ func (p *pending) survive(proof Proof) error {
 		return nil //nolint:nilerr // there is nothing to recover, and Commit reports the failure
 	}
 	p.survives.Store(true)
-	return os.WriteFile(f.Name()+wholeSuffix, append([]byte(p.name+"\n"), p.sum.record(p.name, proof).write().value...), 0o666)
+	return os.WriteFile(f.Name()+markerSuffix, append([]byte(p.name+"\n"), p.sum.record(p.name, proof).write().value...), 0o666)
 }
 
 // finish commits the complete temporary files of a process that was killed.
-func (d *Disk) finish() {
-	left, _ := os.ReadDir(filepath.Join(d.dir, "tmp"))
-	for _, e := range left {
-		path, whole := strings.CutSuffix(filepath.Join(d.dir, "tmp", e.Name()), wholeSuffix)
-		if !whole {
+func (d *Disk) recoverTempFiles() {
+	entries, _ := os.ReadDir(filepath.Join(d.dir, "tmp"))
+	for _, e := range entries {
+		path, isMarker := strings.CutSuffix(filepath.Join(d.dir, "tmp", e.Name()), markerSuffix)
+		if !isMarker {
 			continue
 		}
-		if err := d.finishOne(path); err != nil && !errors.Is(err, os.ErrNotExist) {
+		if err := d.recoverTempFile(path); err != nil && !errors.Is(err, os.ErrNotExist) {
 			d.logger.Warn("failed to recover unfinished write", "path", path, "err", err)
 		}
 	}
 }
 
-func (d *Disk) finishOne(path string) error {
-	b, err := sysfile.ReadFile(path + wholeSuffix)
+func (d *Disk) recoverTempFile(path string) error {
+	b, err := sysfile.ReadFile(path + markerSuffix)
 	if err != nil {
 		return err
 	}
@@ -88,7 +88,7 @@ func (d *Disk) finishOne(path string) error {
 	if p.file, err = sysfile.OpenFile(path, os.O_RDWR, 0); err != nil {
 		return err
 	}
-	d.uses.begin(r.Name)
+	d.uses.pin(r.Name)
 	defer p.release()
 	defer p.drop()
 	if err = d.buffers.check(context.Background(), p.file, r, nil); err == nil {

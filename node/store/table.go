@@ -28,7 +28,7 @@ func (t tables) Get(name string, keys ...string) (values [][]byte, err error) {
 		if !s.has(name) {
 			return nil
 		}
-		if len(keys) > manyWrites {
+		if len(keys) > fullCheckThreshold {
 			s.all(name)
 		}
 		for i, key := range keys {
@@ -76,7 +76,7 @@ func (t tables) Apply(changes ...table.Change) error {
 			writes[i].value = seal(c.Table, c.Key, slices.Clip(c.Value))
 		}
 	}
-	return t.disk.trouble(t.disk.index.transact(writes))
+	return t.disk.checkWriteError(t.disk.index.transact(writes))
 }
 
 func checkTable(name string) error {

@@ -19,7 +19,7 @@ type Usage struct {
 	Configured  int64 // bytes that may be taken when no others use the file system; 0 = any
 	Taken       int64 // bytes that count against Limit, with the index and what is reserved
 	Reserved    int64 // bytes for objects that are being written
-	Evicted     [classes]Eviction
+	Evicted     [numClasses]Eviction
 	LastEvicted time.Time     // when a version was evicted for want of room; zero = none was
 	Unused      time.Duration // for which that one had not been used
 	ReadOnly    bool          // nothing new is taken
@@ -50,7 +50,7 @@ func (u Usage) Spare(size int64) error {
 		return ErrDead
 	case u.ReadOnly:
 		return ErrReadOnly
-	case u.Limit > 0 && float64(u.Taken+charge(size)) > spareMark*float64(u.Limit) && (u.LastEvicted.IsZero() || u.Unused < day):
+	case u.Limit > 0 && float64(u.Taken+charge(size)) > spareWatermark*float64(u.Limit) && (u.LastEvicted.IsZero() || u.Unused < day):
 		return ErrFull
 	default:
 		return nil
@@ -71,9 +71,9 @@ func (d *Disk) Usage() Usage {
 	}
 	if d.budget.limit != (Limit{}) && d.Dead() == nil {
 		u.Limit = max(1, d.budget.capacity()) // 0 would look like no limit
-		u.Configured = d.budget.share()
+		u.Configured = d.budget.configuredLimit()
 	}
-	if last := d.unused.Load(); last != nil {
+	if last := d.lastEviction.Load(); last != nil {
 		u.LastEvicted, u.Unused = last.at, last.unused
 	}
 	if last := d.lastUnarchived.Load(); last != nil {
@@ -96,14 +96,14 @@ func (d *Disk) space() (space, error) {
 }
 
 // held returns what the disk has to count against its limit.
-func (d *Disk) held() int64 {
+func (d *Disk) usedBytes() int64 {
 	_, hot := d.hot.Usage()
-	held := d.quarantine.bytes.Load() + d.unindexed.Load() + hot
+	used := d.quarantine.bytes.Load() + d.unindexed.Load() + hot
 	if f, err := d.index.current(); err == nil {
 		t := f.total.Load()
-		held += t.bytes + overhead*t.objects + f.size.Load()
+		used += t.bytes + overhead*t.objects + f.size.Load()
 	}
-	return held
+	return used
 }
 
 // total counts the entries of objects. It is kept in the index too, in the same

@@ -26,7 +26,7 @@ func wantUsage(t *testing.T, d *Disk, what string, want Usage) {
 
 // TestUsageOutlivesTheProcess also takes away what an index of an earlier version
 // does not have.
-func TestUsageOutlivesTheProcess(t *testing.T) {
+func TestUsageTotalsSurviveARestart(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	d := openTest(t, dir)
@@ -55,7 +55,7 @@ func TestUsageOutlivesTheProcess(t *testing.T) {
 	wantUsage(t, d, "without a tally", want)
 }
 
-func TestUsageOfAdoptedAndBad(t *testing.T) {
+func TestUsageCountsAdoptedAndQuarantinedFiles(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	d := openTest(t, dir)

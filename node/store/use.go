@@ -19,9 +19,9 @@ import (
 // heats never changes by time alone, and needs no rewriting.
 //
 //	use = 1 last(varint, seconds) heat(8 bytes, little endian)
-type use struct {
-	last time.Time
-	heat float64
+type useStats struct {
+	last  time.Time
+	score float64
 }
 
 const (
@@ -29,41 +29,41 @@ const (
 	halfLife   = 24 * time.Hour
 )
 
-func heatAt(t time.Time) float64 { return float64(t.UnixMilli()) / float64(halfLife.Milliseconds()) }
+func scoreAt(t time.Time) float64 { return float64(t.UnixMilli()) / float64(halfLife.Milliseconds()) }
 
-func usedAt(t time.Time) use { return use{t, heatAt(t)} }
+func usedAt(t time.Time) useStats { return useStats{t, scoreAt(t)} }
 
 // and returns what u and v are together.
-func (u use) and(v use) use {
+func (u useStats) merge(v useStats) useStats {
 	if v.last.After(u.last) {
 		u.last = v.last
 	}
-	low, high := min(u.heat, v.heat), max(u.heat, v.heat)
+	low, high := min(u.score, v.score), max(u.score, v.score)
 	if !math.IsInf(low, -1) {
 		high += math.Log1p(math.Exp2(low-high)) / math.Ln2
 	}
-	u.heat = high
+	u.score = high
 	return u
 }
 
 // unused is the use that adds nothing.
-func unused() use { return use{heat: math.Inf(-1)} }
+func noUses() useStats { return useStats{score: math.Inf(-1)} }
 
-func (u use) encode() []byte {
+func (u useStats) encode() []byte {
 	b := binary.AppendVarint([]byte{useVersion}, u.last.Unix())
-	return binary.LittleEndian.AppendUint64(b, math.Float64bits(u.heat))
+	return binary.LittleEndian.AppendUint64(b, math.Float64bits(u.score))
 }
 
-func decodeUse(b []byte) (use, error) {
+func decodeUse(b []byte) (useStats, error) {
 	d := codec.Decoder{Rest: b}
 	d.Version(useVersion)
-	seconds, heat := d.Varint(), d.Bytes(8)
+	seconds, score := d.Varint(), d.Bytes(8)
 	if d.Bad {
-		return unused(), errCodec
+		return noUses(), errCodec
 	}
-	u := use{time.Unix(seconds, 0), math.Float64frombits(binary.LittleEndian.Uint64(heat))}
-	if math.IsNaN(u.heat) || math.IsInf(u.heat, 1) {
-		return unused(), errCodec
+	u := useStats{time.Unix(seconds, 0), math.Float64frombits(binary.LittleEndian.Uint64(score))}
+	if math.IsNaN(u.score) || math.IsInf(u.score, 1) {
+		return noUses(), errCodec
 	}
 	return u, nil
 }
@@ -83,21 +83,21 @@ func versionOf(name string) string {
 }
 
 const (
-	maxUses   = 1 << 16 // of versions, in memory
-	flushUses = time.Minute
+	maxUses          = 1 << 16 // of versions, in memory
+	useFlushInterval = time.Minute
 )
 
 // uses are those that are not in the index yet.
-type uses struct {
+type useTracker struct {
 	flush func() // asks for it; must not block
 
-	mu    sync.Mutex
-	fresh map[string]use // by version
-	busy  map[string]int // versions being written, and how often
+	mu      sync.Mutex
+	unsaved map[string]useStats // by version
+	pinned  map[string]int      // versions being written, and how often
 }
 
 // mark notes a use of name.
-func (u *uses) mark(name string) {
+func (u *useTracker) record(name string) {
 	version := versionOf(name)
 	now := usedAt(time.Now())
 	u.mu.Lock()
@@ -105,103 +105,103 @@ func (u *uses) mark(name string) {
 	u.addLocked(version, now)
 }
 
-func (u *uses) addLocked(version string, more use) {
-	if old, ok := u.fresh[version]; ok {
-		u.fresh[version] = old.and(more)
+func (u *useTracker) addLocked(version string, stats useStats) {
+	if old, ok := u.unsaved[version]; ok {
+		u.unsaved[version] = old.merge(stats)
 		return
 	}
-	if len(u.fresh) >= maxUses {
+	if len(u.unsaved) >= maxUses {
 		u.flush()
 		return // a disk that takes nothing keeps no uses either
 	}
-	if u.fresh == nil {
-		u.fresh = make(map[string]use)
+	if u.unsaved == nil {
+		u.unsaved = make(map[string]useStats)
 	}
-	u.fresh[version] = more
-	if len(u.fresh) == maxUses/2 {
+	u.unsaved[version] = stats
+	if len(u.unsaved) == maxUses/2 {
 		u.flush()
 	}
 }
 
 // take returns all and forgets them.
-func (u *uses) take() map[string]use {
+func (u *useTracker) take() map[string]useStats {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	fresh := u.fresh
-	u.fresh = nil
-	return fresh
+	unsaved := u.unsaved
+	u.unsaved = nil
+	return unsaved
 }
 
-func (u *uses) restore(fresh map[string]use) {
+func (u *useTracker) restore(unsaved map[string]useStats) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	for version, each := range fresh {
-		u.addLocked(version, each)
+	for version, stats := range unsaved {
+		u.addLocked(version, stats)
 	}
 }
 
 // begin keeps the version of name from being evicted until end.
-func (u *uses) begin(name string) {
+func (u *useTracker) pin(name string) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.busy == nil {
-		u.busy = make(map[string]int)
+	if u.pinned == nil {
+		u.pinned = make(map[string]int)
 	}
-	u.busy[versionOf(name)]++
+	u.pinned[versionOf(name)]++
 }
 
-func (u *uses) end(name string) {
+func (u *useTracker) unpin(name string) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	version := versionOf(name)
-	if u.busy[version]--; u.busy[version] == 0 {
-		delete(u.busy, version)
+	if u.pinned[version]--; u.pinned[version] == 0 {
+		delete(u.pinned, version)
 	}
 }
 
 // look returns what is not in the index yet of a version, and whether it is being
 // written.
-func (u *uses) look(version string) (fresh use, busy bool) {
+func (u *useTracker) get(version string) (unsaved useStats, pinned bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	fresh, ok := u.fresh[version]
+	unsaved, ok := u.unsaved[version]
 	if !ok {
-		fresh = unused()
+		unsaved = noUses()
 	}
-	return fresh, u.busy[version] > 0
+	return unsaved, u.pinned[version] > 0
 }
 
 // use returns the use of a version that is in the index.
-func (s *snapshot) use(version string) use {
+func (s *snapshot) savedUses(version string) useStats {
 	u, _ := decodeUse(s.get(bucketUses, version))
 	return u
 }
 
 // flushUses writes what was used to the index. Only one goroutine does it.
 func (d *Disk) flushUses() error {
-	fresh := d.uses.take()
-	if len(fresh) == 0 {
+	unsaved := d.uses.take()
+	if len(unsaved) == 0 {
 		return nil
 	}
-	writes, err := d.mergeUses(fresh)
+	writes, err := d.mergeUses(unsaved)
 	if err == nil {
 		err = d.index.submit(writes...)
 	}
 	if err != nil {
-		d.uses.restore(fresh)
+		d.uses.restore(unsaved)
 	}
 	return err
 }
 
 // mergeUses adds what the index has, and leaves out what it has no object of.
-func (d *Disk) mergeUses(fresh map[string]use) (writes []*indexWrite, err error) {
+func (d *Disk) mergeUses(unsaved map[string]useStats) (writes []*indexWrite, err error) {
 	err = d.index.view(func(s *snapshot) error {
 		writes = nil
 		s.all(bucketUses)
 		c := s.all(bucketObjects).Cursor()
-		for _, version := range slices.Sorted(maps.Keys(fresh)) { // neighbours share a page
+		for _, version := range slices.Sorted(maps.Keys(unsaved)) { // neighbours share a page
 			if k, _ := c.Seek([]byte(version)); k != nil && versionOf(string(k)) == version {
-				value := seal(bucketUses, version, s.use(version).and(fresh[version]).encode())
+				value := seal(bucketUses, version, s.savedUses(version).merge(unsaved[version]).encode())
 				writes = append(writes, &indexWrite{bucket: bucketUses, name: version, value: value})
 			}
 		}

@@ -29,15 +29,15 @@ var (
 )
 
 // summer computes size, SHA-256 and chunk sums of what is added to it.
-type summer struct {
+type hasher struct {
 	size   int64
 	sha256 hash.Hash
 	sums   []uint32
 }
 
-func newSummer() *summer { return &summer{sha256: sha256.New()} }
+func newHasher() *hasher { return &hasher{sha256: sha256.New()} }
 
-func (s *summer) add(p []byte) {
+func (s *hasher) add(p []byte) {
 	s.sha256.Write(p)
 	for rest := p; len(rest) > 0; {
 		at := int(s.size % chunkSize)
@@ -53,7 +53,7 @@ func (s *summer) add(p []byte) {
 }
 
 // record describes what has been added, stored now.
-func (s *summer) record(name string, proof Proof) *record {
+func (s *hasher) record(name string, proof Proof) *record {
 	r := &record{Entry: Entry{Name: name, Size: s.size, Proof: proof, Stored: time.Now().UTC()}, sums: s.sums}
 	s.sha256.Sum(r.SHA256[:0])
 	return r
@@ -74,7 +74,7 @@ func (b *buffers) get() *[chunkSize]byte {
 func (b *buffers) read(ctx context.Context, f *os.File, size int64, visit func(i int, chunk []byte) error) error {
 	buf := b.get()
 	defer b.pool.Put(buf)
-	tell := Progress(ctx)
+	progress := Progress(ctx)
 	for i := range int(chunks(size)) {
 		if err := ctx.Err(); err != nil {
 			return context.Cause(ctx)
@@ -87,7 +87,7 @@ func (b *buffers) read(ctx context.Context, f *os.File, size int64, visit func(i
 			}
 			return &badCopyError{fmt.Errorf("reading at %d: %w", off, err)}
 		}
-		tell()
+		progress()
 		if err := visit(i, chunk); err != nil {
 			return err
 		}
@@ -125,7 +125,7 @@ type identity struct {
 
 // clockStep is longer than the steps of a file system's clock. A file that was
 // changed within clockStep of its check may be changed again without a new ctime.
-const clockStep = 25 * time.Millisecond
+const ctimeGranularity = 25 * time.Millisecond
 
 // checkedFile is a file whose content was found to be its record's.
 type checkedFile struct {
@@ -136,7 +136,7 @@ type checkedFile struct {
 }
 
 const (
-	checkLife  = 24 * time.Hour // a check counts that long
+	checkTTL   = 24 * time.Hour // a check counts that long
 	maxChecked = 1 << 16        // about 300 bytes each, plus 4 per chunk
 )
 
@@ -152,7 +152,7 @@ func newCheckedFiles() checkedFiles {
 
 // remember keeps a check that began or, for a new file, whose writing ended at c.at.
 func (f checkedFiles) remember(c checkedFile) {
-	if c.at.Sub(c.id.changed) < clockStep {
+	if c.at.Sub(c.id.changed) < ctimeGranularity {
 		f.Remove(c.Name)
 	} else {
 		f.Add(c.Name, c)
@@ -162,7 +162,7 @@ func (f checkedFiles) remember(c checkedFile) {
 // lookup returns the check of that name if it still counts.
 func (f checkedFiles) lookup(name string) (c checkedFile, ok bool) {
 	c, ok = f.Get(name)
-	return c, ok && time.Since(c.at) < checkLife
+	return c, ok && time.Since(c.at) < checkTTL
 }
 
 const (

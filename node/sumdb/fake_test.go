@@ -91,28 +91,28 @@ type remote struct {
 	db     *database
 	counts map[string]int
 	// answer, when set, replaces the database's answer.
-	answer func(rest string, data []byte, err error) ([]byte, error)
+	intercept func(rest string, data []byte, err error) ([]byte, error)
 }
 
 func (r *remote) Fetch(ctx context.Context, t target.Target) ([]byte, error) {
 	r.mu.Lock()
 	r.counts[t.Rest]++
-	db, answer := r.db, r.answer
+	db, intercept := r.db, r.intercept
 	r.mu.Unlock()
 	if t.DB != dbName {
 		return nil, fmt.Errorf("asked for database %q", t.DB)
 	}
 	data, err := db.get(t.Rest)
-	if answer != nil {
-		data, err = answer(t.Rest, data, err)
+	if intercept != nil {
+		data, err = intercept(t.Rest, data, err)
 	}
 	return data, err
 }
 
-func (r *remote) set(answer func(rest string, data []byte, err error) ([]byte, error)) {
+func (r *remote) set(intercept func(rest string, data []byte, err error) ([]byte, error)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.answer = answer
+	r.intercept = intercept
 }
 
 // requests returns the number of requests whose target begins with prefix.
@@ -142,12 +142,12 @@ type storage struct {
 	damaged map[string]bool
 	writes  int
 
-	reading func(name string) // called before a read, unless nil
+	onRead func(name string) // called before a read, unless nil
 }
 
 func (s *storage) ReadFile(_ context.Context, name string) ([]byte, error) {
-	if s.reading != nil {
-		s.reading(name)
+	if s.onRead != nil {
+		s.onRead(name)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

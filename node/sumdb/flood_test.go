@@ -12,7 +12,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-func TestPanicIsAnError(t *testing.T) {
+func TestPanicInLookupIsReturnedAsAnInternalError(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.remote.set(func(string, []byte, error) ([]byte, error) { panic("a parser's") })
@@ -23,23 +23,23 @@ func TestPanicIsAnError(t *testing.T) {
 
 // TestFloodOfNames has callers come with made-up names and leave at once, while
 // the database answers no request.
-func TestFloodOfNames(t *testing.T) {
+func TestLookupIsBusyWhileTooManyAbandonedLookupsRun(t *testing.T) {
 	t.Parallel()
-	const most = 4096
+	const limit = 4096
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
 		gate := make(chan struct{})
 		r.remote.set(func(_ string, data []byte, err error) ([]byte, error) { <-gate; return data, err })
-		left, leave := context.WithCancel(t.Context())
-		leave()
-		for i := range most {
-			_, _ = r.Lookup(left, module.Version{Path: fmt.Sprintf("example.com/flood%d", i), Version: "v1.0.0"})
+		canceled, cancel := context.WithCancel(t.Context())
+		cancel()
+		for i := range limit {
+			_, _ = r.Lookup(canceled, module.Version{Path: fmt.Sprintf("example.com/flood%d", i), Version: "v1.0.0"})
 		}
 		synctest.Wait()
 		start := time.Now()
 		_, err := r.Lookup(t.Context(), mod(1))
 		if took := time.Since(start); cache.ReasonOf(err) != cache.Busy || took > 0 {
-			t.Errorf("got %v after %v, want %v at once while %d others wait", err, took, cache.Busy, most)
+			t.Errorf("got %v after %v, want %v immediately while %d others wait", err, took, cache.Busy, limit)
 		}
 		close(gate)
 		synctest.Wait()

@@ -31,14 +31,14 @@ func (d *DB) Latest(ctx context.Context) ([]byte, error) {
 	if cause := context.Cause(ctx); cause != nil {
 		return nil, cause
 	}
-	now, err := d.current(ctx)
+	newest, err := d.current(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if refreshErr != nil && (now.msg == nil || cache.ReasonOf(refreshErr) == cache.Mismatch) {
+	if refreshErr != nil && (newest.msg == nil || cache.ReasonOf(refreshErr) == cache.Mismatch) {
 		return nil, refreshErr
 	}
-	return now.msg, nil
+	return newest.msg, nil
 }
 
 // Size returns the number of records in the latest tree. Unlike Latest, it fails if the database is unreachable.
@@ -53,7 +53,7 @@ func (d *DB) Size(ctx context.Context) (int64, error) {
 // latestPause at all.
 func (d *DB) refresh(ctx context.Context, maxAge time.Duration) error {
 	_, err := d.shared(ctx, "latest", func(ctx context.Context) ([]byte, error) {
-		if ask, err := d.mayAsk(maxAge); !ask {
+		if ok, err := d.beginRefresh(maxAge); !ok {
 			return nil, err
 		}
 		known, _ := d.current(ctx) // a record may bring a newer one while we wait
@@ -66,12 +66,12 @@ func (d *DB) refresh(ctx context.Context, maxAge time.Duration) error {
 			err = d.merge(ctx, h)
 		}
 		if err == nil {
-			d.noteAge(ctx, h, known)
+			d.recordHeadAge(ctx, h, known)
 		}
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		d.refreshErr = err
-		d.reach.note(err)
+		d.reach.record(err)
 		if err == nil {
 			d.refreshed = time.Now()
 		}
@@ -82,25 +82,25 @@ func (d *DB) refresh(ctx context.Context, maxAge time.Duration) error {
 
 // mayAsk reports whether the head may be asked for now, else what came of the
 // last request.
-func (d *DB) mayAsk(maxAge time.Duration) (bool, error) {
+func (d *DB) beginRefresh(maxAge time.Duration) (bool, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.refreshErr == nil && time.Since(d.refreshed) < maxAge {
 		return false, nil
 	}
-	if time.Since(d.asked) < latestPause {
+	if time.Since(d.lastRefresh) < minRefreshInterval {
 		return false, d.refreshErr
 	}
-	d.asked = time.Now()
+	d.lastRefresh = time.Now()
 	return true, nil
 }
 
 // step is two trees of which the newer begins with the older.
-type step struct{ newer, older tlog.Tree }
+type treePair struct{ newer, older tlog.Tree }
 
 // open checks the signature of msg, once: records come with few heads.
 func (d *DB) open(msg []byte) (*head, error) {
-	if h, ok := d.signed.Get(string(msg)); ok {
+	if h, ok := d.signedHeads.Get(string(msg)); ok {
 		return h, nil
 	}
 	signed, err := note.Open(msg, d.verifiers)
@@ -117,7 +117,7 @@ func (d *DB) open(msg []byte) (*head, error) {
 		return nil, d.broken("the signed note is not a tree head (%v)", err)
 	}
 	h := &head{Tree: tree, msg: msg}
-	d.signed.Add(string(msg), h)
+	d.signedHeads.Add(string(msg), h)
 	return h, nil
 }
 
@@ -152,17 +152,17 @@ func (d *DB) current(ctx context.Context) (*head, error) {
 // newest when it is newer.
 func (d *DB) merge(ctx context.Context, h *head) error {
 	for {
-		now, err := d.current(ctx)
+		newest, err := d.current(ctx)
 		if err != nil {
 			return err
 		}
-		if h.N < now.N || h.N == now.N && now.msg != nil {
-			return d.checkContains(ctx, now, h)
+		if h.N < newest.N || h.N == newest.N && newest.msg != nil {
+			return d.checkContains(ctx, newest, h)
 		}
-		if err := d.checkContains(ctx, h, now); err != nil {
+		if err := d.checkContains(ctx, h, newest); err != nil {
 			return err
 		}
-		if d.advance(ctx, now, h) {
+		if d.advance(ctx, newest, h) {
 			return nil
 		}
 	}
@@ -192,7 +192,7 @@ func (d *DB) checkContains(ctx context.Context, newer, older *head) error {
 	if newer.Tree == older.Tree {
 		return nil
 	}
-	if _, ok := d.within.Get(step{newer.Tree, older.Tree}); ok {
+	if _, ok := d.consistent.Get(treePair{newer.Tree, older.Tree}); ok {
 		return nil
 	}
 	var found tlog.Hash
@@ -209,6 +209,6 @@ func (d *DB) checkContains(ctx context.Context, newer, older *head) error {
 		d.log.ErrorContext(ctx, "checksum database forked", "old_head", string(older.msg), "new_head", string(newer.msg))
 		return d.mismatch(fmt.Sprintf("signed trees of %d and %d records are inconsistent: the database or the connection to it may be compromised", older.N, newer.N), errForked)
 	}
-	d.within.Add(step{newer.Tree, older.Tree}, struct{}{})
+	d.consistent.Add(treePair{newer.Tree, older.Tree}, struct{}{})
 	return nil
 }

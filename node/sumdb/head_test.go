@@ -9,7 +9,7 @@ import (
 	"github.com/ringmod/ringmod/internal/cache"
 )
 
-func TestLatest(t *testing.T) {
+func TestLatestRefreshesOnceAMinuteAndKeepsTheNewestHead(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
@@ -21,7 +21,7 @@ func TestLatest(t *testing.T) {
 		var old []byte
 		for minute, size := range []int{10, 300, 5000} {
 			r.db.grow(t, 0, size)
-			asked := r.remote.requests("latest")
+			before := r.remote.requests("latest")
 			want, _ := r.db.get("latest")
 			for range 3 {
 				got, err := r.Latest(t.Context())
@@ -30,7 +30,7 @@ func TestLatest(t *testing.T) {
 				}
 				time.Sleep(19 * time.Second)
 			}
-			if got := r.remote.requests("latest") - asked; got != 1 {
+			if got := r.remote.requests("latest") - before; got != 1 {
 				t.Errorf("minute %d: %d requests, want 1", minute, got)
 			}
 			time.Sleep(4 * time.Second)
@@ -59,7 +59,7 @@ func TestLatest(t *testing.T) {
 
 // TestHeadPassedByARecordIsNotOlder has a record come, with a newer head, between the database's
 // answer and our reading it.
-func TestHeadPassedByARecordIsNotOlder(t *testing.T) {
+func TestHeadOvertakenByALookupIsNotReportedAsOutdated(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.db.grow(t, 0, 10)
@@ -73,7 +73,7 @@ func TestHeadPassedByARecordIsNotOlder(t *testing.T) {
 	if _, err := r.Latest(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if records, trouble := r.State(t.Context()); records != 11 || trouble.Why != "" {
-		t.Errorf("%d records, %+v, want 11 and no trouble", records, trouble)
+	if records, problem := r.State(t.Context()); records != 11 || problem.Why != "" {
+		t.Errorf("%d records, %+v, want 11 and no problem", records, problem)
 	}
 }

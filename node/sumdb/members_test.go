@@ -21,7 +21,7 @@ func (f remoteFunc) Fetch(ctx context.Context, t target.Target) ([]byte, error) 
 
 // What members answer is proven as if it came from the database, and only their
 // "no" is believed.
-func TestLookupAsksMembersFirst(t *testing.T) {
+func TestLookupTriesMembersBeforeTheDatabase(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name    string
@@ -30,13 +30,13 @@ func TestLookupAsksMembersFirst(t *testing.T) {
 		reason  cache.Reason
 	}{
 		{"good", func(db *database, rest string) ([]byte, error) { return db.get(rest) }, 0, 0},
-		{"of another module", func(db *database, _ string) ([]byte, error) { return db.get("lookup/example.com/m1@v1.0.0") }, 1, 0},
+		{"record of another module", func(db *database, _ string) ([]byte, error) { return db.get("lookup/example.com/m1@v1.0.0") }, 1, 0},
 		{"garbage", func(*database, string) ([]byte, error) { return []byte("<html>"), nil }, 1, 0},
 		{"forged", func(db *database, rest string) ([]byte, error) {
 			data, err := db.get(rest)
 			return bytes.Replace(data, []byte("h1:zip"), []byte("h1:evil"), 1), err
 		}, 1, 0},
-		{"away", func(*database, string) ([]byte, error) { return nil, &cache.Error{Reason: cache.NotCached} }, 1, 0},
+		{"members unavailable", func(*database, string) ([]byte, error) { return nil, &cache.Error{Reason: cache.NotCached} }, 1, 0},
 		{"broken", func(*database, string) ([]byte, error) { return nil, &cache.Error{Reason: cache.Broken} }, 1, 0},
 		{"absent", func(*database, string) ([]byte, error) { return nil, &cache.Error{Reason: cache.NotFound} }, 0, cache.NotFound},
 	} {
@@ -64,7 +64,7 @@ func TestLookupAsksMembersFirst(t *testing.T) {
 
 // Two members that ask each other at the same time do not wait for each other,
 // and neither asks the database twice.
-func TestMembersDoNotWaitForEachOther(t *testing.T) {
+func TestMembersThatQueryEachOtherDoNotDeadlock(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a, b := newRig(t), newRig(t)

@@ -8,13 +8,13 @@ import (
 )
 
 // recheck is how often the head of a database is asked for that cannot be reached.
-const recheck = 15 * time.Second
+const probeInterval = 15 * time.Second
 
 // reach is whether the database can be reached, by the requests for its head.
-type reach struct {
-	last time.Time // when it could
-	lost time.Time // when it could first not; zero: it can, or nothing is known
-	why  string
+type reachability struct {
+	lastSuccess  time.Time // when it could
+	firstFailure time.Time // when it could first not; zero: it can, or nothing is known
+	lastError    string
 }
 
 // Unreachable returns since when the database cannot be reached, and why; zero: it can, or was
@@ -22,22 +22,22 @@ type reach struct {
 func (d *DB) Unreachable() (since time.Time, why string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.reach.lost.IsZero() || d.reach.last.IsZero() {
-		return d.reach.lost, d.reach.why
+	if d.reach.firstFailure.IsZero() || d.reach.lastSuccess.IsZero() {
+		return d.reach.firstFailure, d.reach.lastError
 	}
-	return d.reach.last, d.reach.why
+	return d.reach.lastSuccess, d.reach.lastError
 }
 
 // Run asks for the head when a lookup has failed, and while the database cannot be reached, so
 // that Unreachable tells of neither too late. It ends with ctx.
 func (d *DB) Run(ctx context.Context) error {
-	tick := time.NewTicker(recheck)
+	tick := time.NewTicker(probeInterval)
 	defer tick.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-d.doubt:
+		case <-d.probe:
 		case <-tick.C:
 			if since, _ := d.Unreachable(); since.IsZero() {
 				continue
@@ -48,23 +48,23 @@ func (d *DB) Run(ctx context.Context) error {
 }
 
 // doubts has Run look whether the database can be reached, after a request that failed.
-func (d *DB) doubts(err error) {
+func (d *DB) triggerProbe(err error) {
 	if reason := cache.ReasonOf(err); reason == cache.Broken || reason == cache.Slow {
-		d.doubt.Notify()
+		d.probe.Notify()
 	}
 }
 
 // note keeps what came of a request for the head. A pause that a host has asked for, and
 // an answer that is refused, are other kinds of trouble. The caller holds mu.
-func (r *reach) note(err error) {
+func (r *reachability) record(err error) {
 	switch reason := cache.ReasonOf(err); {
 	case err == nil || reason == cache.Mismatch:
-		*r = reach{last: time.Now()}
+		*r = reachability{lastSuccess: time.Now()}
 	case reason == cache.Busy || reason == cache.NotCached || reason == cache.Internal:
 	default:
-		if r.lost.IsZero() {
-			r.lost = time.Now()
+		if r.firstFailure.IsZero() {
+			r.firstFailure = time.Now()
 		}
-		r.why = err.Error()
+		r.lastError = err.Error()
 	}
 }

@@ -52,7 +52,7 @@ func (d *DB) lookupBy(ctx context.Context, m module.Version, members Remote) ([]
 		return nil, &cache.Error{Reason: cache.Malformed, Text: err.Error(), Err: err}
 	}
 	rest := t.Rest
-	if _, ok := d.vouched.Get(rest); ok {
+	if _, ok := d.verified.Get(rest); ok {
 		if data, _, ok := d.storedRecord(ctx, m, rest); ok {
 			return data, nil
 		}
@@ -61,8 +61,8 @@ func (d *DB) lookupBy(ctx context.Context, m module.Version, members Remote) ([]
 	if members != nil {
 		key = "members " + rest
 	}
-	return d.admit(ctx, key, func(ctx context.Context) ([]byte, error) {
-		if data, rec, ok := d.storedRecord(ctx, m, rest); ok && d.vouch(ctx, rest, rec) {
+	return d.sharedLimited(ctx, key, func(ctx context.Context) ([]byte, error) {
+		if data, rec, ok := d.storedRecord(ctx, m, rest); ok && d.recheckStored(ctx, rest, rec) {
 			return data, nil
 		}
 		if members == nil {
@@ -109,7 +109,7 @@ func (d *DB) storedRecord(ctx context.Context, m module.Version, rest string) ([
 func (d *DB) lookup(ctx context.Context, from Remote, m module.Version, rest string) ([]byte, error) {
 	data, err := d.fetch(ctx, from, rest)
 	if err != nil {
-		d.doubts(err)
+		d.triggerProbe(err)
 		return nil, err
 	}
 	rec, err := d.parse(m, data)
@@ -120,7 +120,7 @@ func (d *DB) lookup(ctx context.Context, from Remote, m module.Version, rest str
 		return nil, err
 	}
 	d.save(ctx, rest, data)
-	d.vouched.Add(rest, struct{}{})
+	d.verified.Add(rest, struct{}{})
 	return data, nil
 }
 
@@ -193,21 +193,21 @@ func (d *DB) verify(ctx context.Context, rec record) error {
 
 // vouch reports whether a stored record may be answered. Only proof against it
 // makes it unusable; then it is fetched anew.
-func (d *DB) vouch(ctx context.Context, rest string, rec record) bool {
-	if _, ok := d.vouched.Get(rest); ok {
+func (d *DB) recheckStored(ctx context.Context, rest string, rec record) bool {
+	if _, ok := d.verified.Get(rest); ok {
 		return true
 	}
 	d.mu.Lock()
-	wait := time.Until(d.vouchAgain) > 0
+	wait := time.Until(d.recheckAfter) > 0
 	d.mu.Unlock()
 	if wait {
 		return true
 	}
-	ctx, cancel := context.WithTimeout(ctx, vouchTimeout)
+	ctx, cancel := context.WithTimeout(ctx, recheckTimeout)
 	defer cancel()
 	err := d.verify(ctx, rec)
 	if err == nil {
-		d.vouched.Add(rest, struct{}{})
+		d.verified.Add(rest, struct{}{})
 		return true
 	}
 	d.log.WarnContext(ctx, "failed to verify stored checksum record", "key", d.file(rest), "err", err)
@@ -216,7 +216,7 @@ func (d *DB) vouch(ctx context.Context, rest string, rec record) bool {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.vouchAgain = time.Now().Add(vouchPause)
+	d.recheckAfter = time.Now().Add(recheckBackoff)
 	return true
 }
 
@@ -263,11 +263,11 @@ func (d *DB) Check(ctx context.Context, m module.Version, kind target.Kind, h1 s
 	if slices.Contains(known, h1) {
 		return nil
 	}
-	says := "has " + strings.Join(known, " or ")
+	detail := "has " + strings.Join(known, " or ")
 	if len(known) == 0 {
-		says = "has no hash for its " + kind.String()
+		detail = "has no hash for its " + kind.String()
 	}
-	return d.mismatch(fmt.Sprintf("%s@%s: downloaded content has hash %s, but the checksum database %s", m.Path, version, h1, says), nil)
+	return d.mismatch(fmt.Sprintf("%s@%s: downloaded content has hash %s, but the checksum database %s", m.Path, version, h1, detail), nil)
 }
 
 // text returns the go.sum lines of m.

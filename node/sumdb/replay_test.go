@@ -12,7 +12,7 @@ import (
 // TestReplay wants what go mod download needs later, without a network: after
 // lookups between which the database grew, the go command's own client gets the
 // same lookups in any order, with all tiles, without one request to the remote.
-func TestReplay(t *testing.T) {
+func TestStoredLookupsReplayOfflineInAnyOrder(t *testing.T) {
 	t.Parallel()
 	for _, start := range []int{0, 1, 255, 65100} {
 		t.Run(fmt.Sprint(start), func(t *testing.T) {
@@ -21,7 +21,7 @@ func TestReplay(t *testing.T) {
 			r := newRig(t)
 			known := r.warm(rnd, start)
 			r.checkStored()
-			asked := r.remote.requests("")
+			before := r.remote.requests("")
 			r.remote.set(down)
 			for round := range 30 {
 				if round%3 == 0 {
@@ -29,8 +29,8 @@ func TestReplay(t *testing.T) {
 				}
 				r.replay(rnd, known)
 			}
-			if got := r.remote.requests(""); got != asked {
-				t.Errorf("%d requests to the remote, want none", got-asked)
+			if got := r.remote.requests(""); got != before {
+				t.Errorf("%d requests to the remote, want none", got-before)
 			}
 		})
 	}
@@ -81,7 +81,7 @@ func (r *rig) warm(rnd *rand.Rand, size int) (known []int) {
 func (r *rig) replay(rnd *rand.Rand, known []int) {
 	r.t.Helper()
 	c := xsumdb.NewClient(&client{rig: r})
-	ask := func(i int) {
+	lookup := func(i int) {
 		m := mod(i)
 		lines, err := c.Lookup(m.Path, m.Version)
 		if want := m.Path + " " + m.Version + " h1:zip" + m.Path; err != nil || len(lines) != 1 || lines[0] != want {
@@ -92,17 +92,17 @@ func (r *rig) replay(rnd *rand.Rand, known []int) {
 	order = order[:1+rnd.IntN(len(order))]
 	half := rnd.IntN(len(order))
 	for _, k := range order[:half] {
-		ask(known[k])
+		lookup(known[k])
 	}
 	var group sync.WaitGroup
 	for _, k := range order[half:] {
-		group.Go(func() { ask(known[k]) })
+		group.Go(func() { lookup(known[k]) })
 	}
 	group.Wait()
 }
 
 // TestReplayWithoutHead wants the same after the index with the head was lost.
-func TestReplayWithoutHead(t *testing.T) {
+func TestLookupsReplayOfflineAfterRecoveringFromALostHead(t *testing.T) {
 	t.Parallel()
 	rnd := rand.New(rand.NewPCG(7, 7))
 	r := newRig(t)
@@ -126,12 +126,12 @@ func TestReplayWithoutHead(t *testing.T) {
 // found, while the first lookup with the head before is being verified. A go
 // command that reads the stored files themselves asks for the tiles at the edge
 // of that tree by the width that they have there.
-func TestEdgeWhenTheHeadMovesMeanwhile(t *testing.T) {
+func TestEdgeTilesAreStoredIfTheHeadAdvancesDuringALookup(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.db.grow(t, 0, 300)
 	var once sync.Once
-	r.storage.reading = func(name string) {
+	r.storage.onRead = func(name string) {
 		if name == "sumdb/"+dbName+"/tile/8/1/000.p/1" {
 			once.Do(func() {
 				r.db.grow(t, 300, 1000)

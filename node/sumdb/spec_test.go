@@ -11,7 +11,7 @@ import (
 
 const publicKey = "sum.golang.org+033de0ae+Ac4zctda0e5eza+HJyk9SxEdh+s3Ux18htTTAD8OuAn8"
 
-func TestParseSpec(t *testing.T) {
+func TestParseSpecAcceptsGOSUMDBSyntax(t *testing.T) {
 	t.Parallel()
 	own := newDatabase(t).vkey
 	tests := []struct{ spec, name, key, url string }{
@@ -36,7 +36,7 @@ func TestParseSpec(t *testing.T) {
 	}
 }
 
-func TestParseSpecRejects(t *testing.T) {
+func TestParseSpecRejectsInvalidValuesWithoutLeakingPasswords(t *testing.T) {
 	t.Parallel()
 	secret := "hunter2"
 	for _, spec := range []string{
@@ -47,12 +47,12 @@ func TestParseSpecRejects(t *testing.T) {
 		if err == nil {
 			t.Errorf("ParseSpec(%q) = %+v, want an error", spec, got)
 		} else if strings.Contains(err.Error(), secret) {
-			t.Errorf("ParseSpec(%q): %v tells the password", spec, err)
+			t.Errorf("ParseSpec(%q): %v leaks the password", spec, err)
 		}
 	}
 }
 
-func TestNewRejects(t *testing.T) {
+func TestNewRejectsAMissingOrMismatchedKey(t *testing.T) {
 	t.Parallel()
 	own := newDatabase(t).vkey
 	for name, spec := range map[string]sumdb.Spec{
@@ -96,7 +96,7 @@ func FuzzLookup(f *testing.F) {
 	f.Add(honest)
 	f.Add(bytes.Replace(honest, []byte("7\n"), []byte("-7\n"), 1))
 	f.Add([]byte("7\nexample.com/m7 v1.0.0 h1:x\n\n\n"))
-	f.Fuzz(func(t *testing.T, answer []byte) {
+	f.Fuzz(func(t *testing.T, response []byte) {
 		r := &rig{
 			t: t, db: r.db, heads: r.heads, remote: &remote{db: r.db, counts: make(map[string]int)},
 			storage: &storage{t: t, files: make(map[string][]byte), damaged: make(map[string]bool)},
@@ -104,7 +104,7 @@ func FuzzLookup(f *testing.F) {
 		r.restart()
 		r.remote.set(func(rest string, data []byte, err error) ([]byte, error) {
 			if strings.HasPrefix(rest, "lookup/") {
-				return answer, nil
+				return response, nil
 			}
 			return data, err
 		})
@@ -126,7 +126,7 @@ func FuzzDataTile(f *testing.F) {
 	f.Add(want)
 	f.Add([]byte("\n\n\n\n\n\n"))
 	f.Add([]byte("\n\n\n\n\n"))
-	f.Fuzz(func(t *testing.T, answer []byte) {
+	f.Fuzz(func(t *testing.T, response []byte) {
 		r := &rig{
 			t: t, db: r.db, heads: &heads{msgs: make(map[string][]byte)}, remote: &remote{db: r.db, counts: make(map[string]int)},
 			storage: &storage{t: t, files: make(map[string][]byte), damaged: make(map[string]bool)},
@@ -134,7 +134,7 @@ func FuzzDataTile(f *testing.F) {
 		r.restart()
 		r.remote.set(func(rest string, data []byte, err error) ([]byte, error) {
 			if strings.HasPrefix(rest, "tile/8/data/") {
-				return answer, nil
+				return response, nil
 			}
 			return data, err
 		})

@@ -43,17 +43,17 @@ import (
 )
 
 const (
-	workTimeout  = 2 * time.Minute  // for work that callers share, whoever leaves; a lookup of a new version takes 40 s
-	maxWork      = 4096             // names that are worked on at once
-	workPause    = 5 * time.Second  // after which it makes sense to ask a busy one again
-	vouchTimeout = 2 * time.Second  // for checking anew what is stored already
-	vouchPause   = 30 * time.Second // after that check could not reach the database
-	latestMaxAge = time.Minute      // of the head, when asked for the latest
-	latestPause  = time.Second      // between two requests for the head
-	tilesKept    = 1024             // in memory, of at most 8 KiB
-	pendingKept  = 256              // in memory, of at most 8 KiB
-	vouchedKept  = 8192             // names of records, in memory
-	headsKept    = 256              // signed tree heads, in memory
+	workTimeout        = 2 * time.Minute  // for work that callers share, whoever leaves; a lookup of a new version takes 40 s
+	maxWork            = 4096             // names that are worked on at once
+	busyRetryAfter     = 5 * time.Second  // after which it makes sense to ask a busy one again
+	recheckTimeout     = 2 * time.Second  // for checking anew what is stored already
+	recheckBackoff     = 30 * time.Second // after that check could not reach the database
+	latestMaxAge       = time.Minute      // of the head, when asked for the latest
+	minRefreshInterval = time.Second      // between two requests for the head
+	tileCacheSize      = 1024             // in memory, of at most 8 KiB
+	pendingCacheSize   = 256              // in memory, of at most 8 KiB
+	verifiedCacheSize  = 8192             // names of records, in memory
+	headCacheSize      = 256              // signed tree heads, in memory
 )
 
 // Remote reaches the database, through an upstream proxy or directly.
@@ -109,29 +109,29 @@ type DB struct {
 	verifiers note.Verifiers
 	log       *slog.Logger
 
-	flights singleflight.Group
-	working atomic.Int64                  // names that callers asked for and that are worked on
-	tiles   *lru.Cache[place, []byte]     // verified or stored hash tiles, the widest known
-	pending *lru.Cache[tlog.Tile, []byte] // fetched hash tiles whose proof is under way
-	vouched *lru.Cache[string, struct{}]  // records that are proven to fit the head
-	edges   *lru.Cache[int64, struct{}]   // tree sizes whose right edge is stored
-	signed  *lru.Cache[string, *head]     // heads whose signature was checked, by message
-	within  *lru.Cache[step, struct{}]    // proven steps on the timeline
+	flights     singleflight.Group
+	inFlight    atomic.Int64                   // names that callers asked for and that are worked on
+	tiles       *lru.Cache[tilePos, []byte]    // verified or stored hash tiles, the widest known
+	pending     *lru.Cache[tlog.Tile, []byte]  // fetched hash tiles whose proof is under way
+	verified    *lru.Cache[string, struct{}]   // records that are proven to fit the head
+	edges       *lru.Cache[int64, struct{}]    // tree sizes whose right edge is stored
+	signedHeads *lru.Cache[string, *head]      // heads whose signature was checked, by message
+	consistent  *lru.Cache[treePair, struct{}] // proven steps on the timeline
 
-	doubt  work.Signal          // a lookup has failed
+	probe  work.Signal          // a lookup has failed
 	head   atomic.Pointer[head] // nil until loaded
 	headMu sync.Mutex           // held to load or replace head
-	joint  gate.Joint           // whether a client waits for what is shared
+	joint  gate.SharedWork      // whether a client waits for what is shared
 
-	mu         sync.Mutex // guards what follows: when the database was asked for what
-	asked      time.Time  // last request for the head
-	refreshed  time.Time  // last one that succeeded
-	refreshErr error      // outcome of the last one
-	reach      reach
-	vouchAgain time.Time // no check of stored records before
-	trouble    Trouble   // the last contradiction
-	olderSince time.Time // it answers with older heads since; zero: it does not
-	olderN     int64     // records of the last one
+	mu           sync.Mutex // guards what follows: when the database was asked for what
+	lastRefresh  time.Time  // last request for the head
+	refreshed    time.Time  // last one that succeeded
+	refreshErr   error      // outcome of the last one
+	reach        reachability
+	recheckAfter time.Time // no check of stored records before
+	lastMismatch Trouble   // the last contradiction
+	olderSince   time.Time // it answers with older heads since; zero: it does not
+	olderN       int64     // records of the last one
 }
 
 // New returns a client of the database that cfg.Spec names. It reads nothing yet.
@@ -154,17 +154,17 @@ func New(cfg Config) (*DB, error) {
 		cfg.Brought = func(context.Context) bool { return false }
 	}
 	return &DB{
-		cfg:       cfg,
-		name:      cfg.Spec.Name,
-		verifiers: note.VerifierList(verifier),
-		log:       cfg.Logger.With("sumdb", cfg.Spec.Name),
-		doubt:     work.NewSignal(),
-		tiles:     newLRU[place, []byte](tilesKept),
-		pending:   newLRU[tlog.Tile, []byte](pendingKept),
-		vouched:   newLRU[string, struct{}](vouchedKept),
-		edges:     newLRU[int64, struct{}](vouchedKept),
-		signed:    newLRU[string, *head](headsKept),
-		within:    newLRU[step, struct{}](headsKept),
+		cfg:         cfg,
+		name:        cfg.Spec.Name,
+		verifiers:   note.VerifierList(verifier),
+		log:         cfg.Logger.With("sumdb", cfg.Spec.Name),
+		probe:       work.NewSignal(),
+		tiles:       newLRU[tilePos, []byte](tileCacheSize),
+		pending:     newLRU[tlog.Tile, []byte](pendingCacheSize),
+		verified:    newLRU[string, struct{}](verifiedCacheSize),
+		edges:       newLRU[int64, struct{}](verifiedCacheSize),
+		signedHeads: newLRU[string, *head](headCacheSize),
+		consistent:  newLRU[treePair, struct{}](headCacheSize),
 	}, nil
 }
 
@@ -202,7 +202,7 @@ func (d *DB) shared(ctx context.Context, key string, do func(context.Context) ([
 			err = &cache.Error{Reason: cache.Slow, Source: d.name, Text: "no response within " + workTimeout.String(), Err: err}
 		}
 		if cache.ReasonOf(err) == cache.Mismatch && !d.cfg.Brought(ctx) {
-			d.contradicted(ctx, key, err)
+			d.recordMismatch(ctx, key, err)
 		}
 		return data, err
 	})
@@ -217,11 +217,11 @@ func (d *DB) shared(ctx context.Context, key string, do func(context.Context) ([
 
 // admit is shared for the names that callers choose. Their work outlives them, so
 // a flood of made-up names must meet a bound.
-func (d *DB) admit(ctx context.Context, key string, do func(context.Context) ([]byte, error)) ([]byte, error) {
+func (d *DB) sharedLimited(ctx context.Context, key string, do func(context.Context) ([]byte, error)) ([]byte, error) {
 	return d.shared(ctx, key, func(ctx context.Context) ([]byte, error) {
-		defer d.working.Add(-1)
-		if d.working.Add(1) > maxWork {
-			return nil, &cache.Error{Reason: cache.Busy, Text: "too many queued requests to " + d.name, RetryAfter: workPause}
+		defer d.inFlight.Add(-1)
+		if d.inFlight.Add(1) > maxWork {
+			return nil, &cache.Error{Reason: cache.Busy, Text: "too many queued requests to " + d.name, RetryAfter: busyRetryAfter}
 		}
 		return do(ctx)
 	})

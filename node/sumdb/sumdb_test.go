@@ -27,7 +27,7 @@ func checkReason(t *testing.T, what string, err error, want cache.Reason) {
 	}
 }
 
-func TestLookup(t *testing.T) {
+func TestLookupIsFetchedOnceAndServedFromStorageAfterARestart(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.db.grow(t, 0, 700)
@@ -54,7 +54,7 @@ func TestLookup(t *testing.T) {
 	}
 }
 
-func TestLookupEscapes(t *testing.T) {
+func TestLookupEscapesNamesAndRejectsQueries(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	m := module.Version{Path: "example.com/Azure", Version: "v2.0.0-RC1+incompatible"}
@@ -68,7 +68,7 @@ func TestLookupEscapes(t *testing.T) {
 	checkReason(t, "query", err, cache.Malformed)
 }
 
-func TestCheck(t *testing.T) {
+func TestCheckAcceptsOnlyRecordedVersionsAndHashes(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	m, private := mod(3), module.Version{Path: "private.org/x", Version: "v1.0.0"}
@@ -115,16 +115,16 @@ func TestCheck(t *testing.T) {
 
 // TestLies wants each lie told apart, nothing stored of it, and the truth
 // answered once the remote tells it again.
-func TestLies(t *testing.T) {
+func TestTamperedResponsesAreRejectedAndNotStored(t *testing.T) {
 	t.Parallel()
 	honest := newRig(t)
 	honest.db.grow(t, 0, 600)
 	other := newDatabase(t)
 	other.grow(t, 0, 1000)
-	only := func(prefix string, lie func([]byte) []byte) func(string, []byte, error) ([]byte, error) {
+	only := func(prefix string, tamper func([]byte) []byte) func(string, []byte, error) ([]byte, error) {
 		return func(rest string, data []byte, err error) ([]byte, error) {
 			if err == nil && strings.HasPrefix(rest, prefix) {
-				data = lie(bytes.Clone(data))
+				data = tamper(bytes.Clone(data))
 			}
 			return data, err
 		}
@@ -134,9 +134,9 @@ func TestLies(t *testing.T) {
 	}
 	flip := func(data []byte) []byte { data[len(data)/2] ^= 1; return data }
 	tests := []struct {
-		name   string
-		answer func(rest string, data []byte, err error) ([]byte, error)
-		want   cache.Reason
+		name      string
+		intercept func(rest string, data []byte, err error) ([]byte, error)
+		want      cache.Reason
 	}{
 		{"record altered", only("lookup/", replaced("h1:zip", "h1:bad")), cache.Mismatch},
 		{"record under another id", only("lookup/", replaced("777\n", "776\n")), cache.Mismatch},
@@ -164,7 +164,7 @@ func TestLies(t *testing.T) {
 				}
 				r.db.grow(t, 600, 900)
 				before, head := r.storage.snapshot(), r.heads.msgs[dbName]
-				r.remote.set(test.answer)
+				r.remote.set(test.intercept)
 				_, err := r.Lookup(t.Context(), mod(777))
 				checkReason(t, "Lookup", err, test.want)
 				for name := range r.storage.snapshot() {
@@ -186,7 +186,7 @@ func TestLies(t *testing.T) {
 
 // TestFork wants a database that signs two histories to be caught, and nothing
 // of the second one to stay.
-func TestFork(t *testing.T) {
+func TestForkIsDetectedAndLeavesStorageUnchanged(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{300, 500, 2000} { // older, equal and newer than what is known
 		r := newRig(t)
@@ -213,7 +213,7 @@ func TestFork(t *testing.T) {
 	}
 }
 
-func TestOlderHeadIsFine(t *testing.T) {
+func TestRecordWithAnOlderHeadIsAcceptedWithoutRollback(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.db.grow(t, 0, 300)
@@ -238,7 +238,7 @@ func TestOlderHeadIsFine(t *testing.T) {
 	}
 }
 
-func TestUnknownAndDown(t *testing.T) {
+func TestLookupErrorsArePreservedAndNotCached(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	_, err := r.Lookup(t.Context(), module.Version{Path: "private.org/x", Version: "v1.0.0"})
@@ -261,7 +261,7 @@ func TestUnknownAndDown(t *testing.T) {
 }
 
 // TestDamagedStorage wants damage in storage to cost a request and nothing else.
-func TestDamagedStorage(t *testing.T) {
+func TestLookupRecoversFromCorruptRecordsAndTiles(t *testing.T) {
 	t.Parallel()
 	damages := map[string]func([]byte) []byte{
 		"cut":     func(data []byte) []byte { return data[:len(data)-1] },
@@ -297,7 +297,7 @@ func TestDamagedStorage(t *testing.T) {
 	}
 }
 
-func TestDamagedHead(t *testing.T) {
+func TestCorruptStoredHeadIsIgnored(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.lookup(1)
@@ -306,7 +306,7 @@ func TestDamagedHead(t *testing.T) {
 	r.lookup(2)
 }
 
-func TestCancelledFirstCaller(t *testing.T) {
+func TestCancelingTheFirstCallerDoesNotFailASharedLookup(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
@@ -338,7 +338,7 @@ func TestCancelledFirstCaller(t *testing.T) {
 	})
 }
 
-func TestConcurrent(t *testing.T) {
+func TestConcurrentCallsFetchEachFileOnce(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.db.grow(t, 0, 1000)
@@ -361,7 +361,7 @@ func TestConcurrent(t *testing.T) {
 	r.checkStored()
 	for rest, n := range r.remote.counts {
 		if n > 1 {
-			t.Errorf("%s was asked for %d times, want once", rest, n)
+			t.Errorf("%s was requested %d times, want once", rest, n)
 		}
 	}
 }

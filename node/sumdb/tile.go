@@ -21,19 +21,19 @@ const (
 )
 
 // place is where a tile stands, whatever its width.
-type place struct {
+type tilePos struct {
 	level int
 	n     int64
 }
 
-func placeOf(t tlog.Tile) place { return place{t.L, t.N} }
+func posOf(t tlog.Tile) tilePos { return tilePos{t.L, t.N} }
 
 // at returns the tile at p that is w hashes wide.
-func (p place) at(w int) tlog.Tile { return tlog.Tile{H: tileHeight, L: p.level, N: p.n, W: w} }
+func (p tilePos) at(w int) tlog.Tile { return tlog.Tile{H: tileHeight, L: p.level, N: p.n, W: w} }
 
 // width returns how wide the tile at p is in a tree of size records; 0 when
 // there is none. A data tile is as wide as the hash tile of its records.
-func (p place) width(size int64) int {
+func (p tilePos) width(size int64) int {
 	return int(min(max(size>>(tileHeight*max(p.level, 0))-p.n<<tileHeight, 0), fullWidth))
 }
 
@@ -57,7 +57,7 @@ func (d *DB) Tile(ctx context.Context, t target.Target) ([]byte, error) {
 	if data := stored(ctx, tile); data != nil {
 		return data, nil
 	}
-	return d.admit(ctx, "prove "+t.Rest, func(ctx context.Context) ([]byte, error) {
+	return d.sharedLimited(ctx, "prove "+t.Rest, func(ctx context.Context) ([]byte, error) {
 		if data := stored(ctx, tile); data != nil { // since we looked
 			return data, nil
 		}
@@ -80,31 +80,31 @@ func (d *DB) proven(ctx context.Context, tile tlog.Tile) ([]byte, error) {
 	}
 	r.finish(true)
 	size := tile.W * tlog.HashSize
-	return r.proven[placeOf(tile)][:size:size], nil
+	return r.proven[posOf(tile)][:size:size], nil
 }
 
 // covering returns the newest tree, which holds the whole tile.
 func (d *DB) covering(ctx context.Context, tile tlog.Tile) (_ tlog.Tree, err error) {
 	for try := range 3 {
 		if try == 2 {
-			err = work.Sleep(ctx, latestPause)
+			err = work.Sleep(ctx, minRefreshInterval)
 		}
 		if try > 0 && err == nil {
-			err = d.refresh(ctx, latestPause)
+			err = d.refresh(ctx, minRefreshInterval)
 		}
-		now, headErr := d.current(ctx)
+		newest, headErr := d.current(ctx)
 		if err = cmp.Or(err, headErr); err != nil {
 			return tlog.Tree{}, err
 		}
-		if placeOf(tile).width(now.N) >= tile.W {
-			return now.Tree, nil
+		if posOf(tile).width(newest.N) >= tile.W {
+			return newest.Tree, nil
 		}
-		if try > 0 && tile.N > now.N>>(tileHeight*(max(tile.L, 0)+1)) {
+		if try > 0 && tile.N > newest.N>>(tileHeight*(max(tile.L, 0)+1)) {
 			return tlog.Tree{}, d.tooFar(tile)
 		}
 	}
 	return tlog.Tree{}, &cache.Error{
-		Reason: cache.Broken, Source: d.name, RetryAfter: latestPause,
+		Reason: cache.Broken, Source: d.name, RetryAfter: minRefreshInterval,
 		Text: tile.Path() + " is not complete in the latest tree head known to this proxy",
 	}
 }
@@ -117,13 +117,13 @@ func (d *DB) tooFar(tile tlog.Tile) error {
 // need be, or nil.
 func (d *DB) stored(ctx context.Context, tile tlog.Tile) []byte {
 	size := tile.W * tlog.HashSize
-	if data, ok := d.tiles.Get(placeOf(tile)); ok && len(data) >= size {
+	if data, ok := d.tiles.Get(posOf(tile)); ok && len(data) >= size {
 		return data[:size:size]
 	}
 	for _, w := range d.widths(ctx, tile) {
-		data := d.load(ctx, placeOf(tile).at(w).Path())
+		data := d.load(ctx, posOf(tile).at(w).Path())
 		if len(data) == w*tlog.HashSize {
-			d.tiles.Add(placeOf(tile), data)
+			d.tiles.Add(posOf(tile), data)
 			return data[:size:size]
 		}
 	}
@@ -135,8 +135,8 @@ func (d *DB) stored(ctx context.Context, tile tlog.Tile) []byte {
 // stored as wide as there, so no others need be tried.
 func (d *DB) widths(ctx context.Context, tile tlog.Tile) []int {
 	widths := []int{tile.W}
-	if now, err := d.current(ctx); err == nil {
-		if w := placeOf(tile).width(now.N); w > tile.W && w < fullWidth {
+	if newest, err := d.current(ctx); err == nil {
+		if w := posOf(tile).width(newest.N); w > tile.W && w < fullWidth {
 			widths = append(widths, w)
 		}
 	}
@@ -155,7 +155,7 @@ func (d *DB) prove(ctx context.Context, tree tlog.Tree, read func(tlog.HashReade
 	if err != nil && r.err == nil && r.fromStore {
 		d.log.WarnContext(ctx, "stored tiles do not match the tree, refetching", "err", err)
 		r.finish(false)
-		r = &tileReader{ctx: ctx, db: d, anew: true}
+		r = &tileReader{ctx: ctx, db: d, refetch: true}
 		err = read(tlog.TileHashReader(tree, r))
 	}
 	if err == nil {
@@ -171,10 +171,10 @@ func (d *DB) prove(ctx context.Context, tree tlog.Tree, read func(tlog.HashReade
 // tileReader is the tlog.TileReader of one proof. That interface passes no
 // context, so the reader holds the one of the call that it lives in.
 type tileReader struct {
-	ctx    context.Context //nolint:containedctx // of one call, see above
-	db     *DB
-	anew   bool // read nothing from the store
-	proven map[place][]byte
+	ctx     context.Context //nolint:containedctx // of one call, see above
+	db      *DB
+	refetch bool // read nothing from the store
+	proven  map[tilePos][]byte
 
 	mu        sync.Mutex // guards what follows while tiles are read in parallel
 	fetched   []tlog.Tile
@@ -197,7 +197,7 @@ func (r *tileReader) ReadTiles(tiles []tlog.Tile) ([][]byte, error) {
 }
 
 func (r *tileReader) readTile(tile tlog.Tile) []byte {
-	if !r.anew {
+	if !r.refetch {
 		if data := r.db.stored(r.ctx, tile); data != nil {
 			r.mu.Lock()
 			defer r.mu.Unlock()
@@ -206,7 +206,7 @@ func (r *tileReader) readTile(tile tlog.Tile) []byte {
 		}
 	}
 	data, err := r.db.shared(r.ctx, "fetch "+tile.Path(), func(ctx context.Context) ([]byte, error) {
-		return r.db.fetchTile(ctx, tile, r.anew)
+		return r.db.fetchTile(ctx, tile, r.refetch)
 	})
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -217,9 +217,9 @@ func (r *tileReader) readTile(tile tlog.Tile) []byte {
 
 // SaveTiles implements tlog.TileReader: it is told of the tiles that are proven.
 func (r *tileReader) SaveTiles(tiles []tlog.Tile, data [][]byte) {
-	r.proven = make(map[place][]byte, len(tiles))
+	r.proven = make(map[tilePos][]byte, len(tiles))
 	for i, tile := range tiles {
-		r.proven[placeOf(tile)] = data[i]
+		r.proven[posOf(tile)] = data[i]
 	}
 }
 
@@ -239,23 +239,23 @@ func (r *tileReader) finish(keep bool) {
 }
 
 func (r *tileReader) keep(tile tlog.Tile) {
-	data := r.proven[placeOf(tile)]
-	if known, _ := r.db.tiles.Get(placeOf(tile)); len(known) >= len(data) && !r.anew {
+	data := r.proven[posOf(tile)]
+	if known, _ := r.db.tiles.Get(posOf(tile)); len(known) >= len(data) && !r.refetch {
 		return // another proof has stored it
 	}
 	r.db.save(r.ctx, tile.Path(), data)
-	r.db.tiles.Add(placeOf(tile), data)
+	r.db.tiles.Add(posOf(tile), data)
 }
 
 // fetchTile fetches a hash tile, yet to be proven, unless it came while the caller was looking
 // elsewhere.
-func (d *DB) fetchTile(ctx context.Context, tile tlog.Tile, anew bool) ([]byte, error) {
+func (d *DB) fetchTile(ctx context.Context, tile tlog.Tile, refetch bool) ([]byte, error) {
 	size := tile.W * tlog.HashSize
-	brought := d.cfg.Brought(ctx)
-	if data, ok := d.pending.Get(tile); ok && !anew && !brought {
+	fromBundle := d.cfg.Brought(ctx)
+	if data, ok := d.pending.Get(tile); ok && !refetch && !fromBundle {
 		return data, nil
 	}
-	if data, _ := d.tiles.Get(placeOf(tile)); len(data) >= size && !anew {
+	if data, _ := d.tiles.Get(posOf(tile)); len(data) >= size && !refetch {
 		return data[:size:size], nil
 	}
 	data, got, err := d.fetchWide(ctx, tile)
@@ -265,7 +265,7 @@ func (d *DB) fetchTile(ctx context.Context, tile tlog.Tile, anew bool) ([]byte, 
 	if len(data) != got.W*tlog.HashSize {
 		return nil, d.broken("%s has %d bytes, expected %d", got.Path(), len(data), got.W*tlog.HashSize)
 	}
-	if !brought {
+	if !fromBundle {
 		d.pending.Add(tile, data[:size])
 	}
 	return data[:size], nil
@@ -275,7 +275,7 @@ func (d *DB) fetchTile(ctx context.Context, tile tlog.Tile, anew bool) ([]byte, 
 // no longer served.
 func (d *DB) fetchWide(ctx context.Context, tile tlog.Tile) ([]byte, tlog.Tile, error) {
 	data, err := d.fetch(ctx, d.cfg.Remote, tile.Path())
-	full := placeOf(tile).at(fullWidth)
+	full := posOf(tile).at(fullWidth)
 	if reason := cache.ReasonOf(err); err == nil || tile == full || !reason.Absent() && reason != cache.Denied {
 		return data, tile, err
 	}
@@ -288,7 +288,7 @@ func (d *DB) fetchWide(ctx context.Context, tile tlog.Tile) ([]byte, tlog.Tile, 
 // storedRecords returns a data tile from storage, or nil.
 func (d *DB) storedRecords(ctx context.Context, tile tlog.Tile) []byte {
 	for _, w := range d.widths(ctx, tile) {
-		if data, ok := cutRecords(d.load(ctx, placeOf(tile).at(w).Path()), w, tile.W); ok {
+		if data, ok := cutRecords(d.load(ctx, posOf(tile).at(w).Path()), w, tile.W); ok {
 			return data
 		}
 	}
@@ -297,7 +297,7 @@ func (d *DB) storedRecords(ctx context.Context, tile tlog.Tile) []byte {
 
 // provenRecords fetches a data tile and compares it with the proven hash tile.
 func (d *DB) provenRecords(ctx context.Context, tile tlog.Tile) ([]byte, error) {
-	hashes, err := d.proven(ctx, place{0, tile.N}.at(tile.W))
+	hashes, err := d.proven(ctx, tilePos{0, tile.N}.at(tile.W))
 	if err != nil {
 		return nil, err
 	}
@@ -318,8 +318,8 @@ func (d *DB) provenRecords(ctx context.Context, tile tlog.Tile) ([]byte, error) 
 
 // cutRecords returns the first n of have records in a data tile, which are
 // texts with a blank line behind each.
-func cutRecords(data []byte, have, n int) (head []byte, ok bool) {
-	if bytes.Count(data, blankLine) != have || !bytes.HasSuffix(data, blankLine) {
+func cutRecords(data []byte, total, n int) (prefix []byte, ok bool) {
+	if bytes.Count(data, blankLine) != total || !bytes.HasSuffix(data, blankLine) {
 		return nil, false
 	}
 	end := 0
@@ -350,9 +350,9 @@ func (d *DB) keepEdge(ctx context.Context, h *head) {
 	if _, ok := d.edges.Get(h.N); ok {
 		return
 	}
-	whole := true
+	complete := true
 	for level := 0; h.N>>(tileHeight*level) > 0; level++ {
-		p := place{level, h.N >> (tileHeight * (level + 1))}
+		p := tilePos{level, h.N >> (tileHeight * (level + 1))}
 		w := p.width(h.N)
 		if w == 0 || w == fullWidth || d.load(ctx, p.at(w).Path()) != nil {
 			continue
@@ -360,10 +360,10 @@ func (d *DB) keepEdge(ctx context.Context, h *head) {
 		if data := d.stored(ctx, p.at(w)); data != nil {
 			d.save(ctx, p.at(w).Path(), data)
 		} else {
-			whole = false
+			complete = false
 		}
 	}
-	if whole {
+	if complete {
 		d.edges.Add(h.N, struct{}{})
 	}
 }

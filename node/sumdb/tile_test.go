@@ -13,7 +13,7 @@ import (
 	"github.com/ringmod/ringmod/internal/target"
 )
 
-func TestTile(t *testing.T) {
+func TestTilesMatchTheDatabaseColdWarmAndAfterARestart(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.db.grow(t, 0, 70000)
@@ -41,7 +41,7 @@ func TestTile(t *testing.T) {
 
 // TestTileCutFromStored wants narrower tiles without a request, also first
 // thing after a restart.
-func TestTileCutFromStored(t *testing.T) {
+func TestNarrowerTilesAreCutFromStoredOnesAfterARestart(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.db.grow(t, 0, 300)
@@ -50,7 +50,7 @@ func TestTileCutFromStored(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	asked := r.remote.requests("")
+	before := r.remote.requests("")
 	r.remote.set(down)
 	for _, rest := range []string{"tile/8/0/001.p/7", "tile/8/0/000.p/200", "tile/8/data/001.p/7", "tile/8/data/000.p/200"} {
 		r.restart()
@@ -60,14 +60,14 @@ func TestTileCutFromStored(t *testing.T) {
 			t.Errorf("%s: %d bytes, %v, want %d", rest, len(got), err, len(want))
 		}
 	}
-	if got := r.remote.requests(""); got != asked {
-		t.Errorf("%d requests, want none", got-asked)
+	if got := r.remote.requests(""); got != before {
+		t.Errorf("%d requests, want none", got-before)
 	}
 }
 
 // TestTileFullInPlaceOfPartial serves as databases on plain storage do, which
 // drop a partial tile when the full one is there.
-func TestTileFullInPlaceOfPartial(t *testing.T) {
+func TestMissingPartialTileIsCutFromTheFullTile(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.db.grow(t, 0, 200)
@@ -96,7 +96,7 @@ func TestTileFullInPlaceOfPartial(t *testing.T) {
 	r.checkStored()
 }
 
-func TestTileBeyondHead(t *testing.T) {
+func TestTileBeyondTheHeadRefreshesItAtMostOncePerSecond(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
@@ -113,7 +113,7 @@ func TestTileBeyondHead(t *testing.T) {
 		if _, err := r.tile("tile/8/0/002.p/89"); err != nil {
 			t.Errorf("the tree has grown again: %v", err)
 		}
-		start, asked := time.Now(), r.remote.requests("latest")
+		start, before := time.Now(), r.remote.requests("latest")
 		for range 10 {
 			_, err := r.tile("tile/8/0/002.p/90")
 			checkReason(t, "soon", err, cache.Broken)
@@ -123,15 +123,15 @@ func TestTileBeyondHead(t *testing.T) {
 			checkReason(t, "data soon", err, cache.Broken)
 			time.Sleep(100 * time.Millisecond)
 		}
-		if got := r.remote.requests("latest") - asked; time.Duration(got)*time.Second > time.Since(start) {
+		if got := r.remote.requests("latest") - before; time.Duration(got)*time.Second > time.Since(start) {
 			t.Errorf("%d requests for the head in %v, want one a second", got, time.Since(start))
 		}
 		for _, rest := range []string{"tile/8/63/000", "tile/8/8/000.p/1", "tile/8/0/x999/x999/x999/x999/x999/999"} {
-			asked := r.remote.requests("")
+			before := r.remote.requests("")
 			_, err := r.tile(rest)
 			checkReason(t, rest, err, cache.NotFound)
-			if got := r.remote.requests(""); got != asked {
-				t.Errorf("%s: %d requests, want none", rest, got-asked)
+			if got := r.remote.requests(""); got != before {
+				t.Errorf("%s: %d requests, want none", rest, got-before)
 			}
 		}
 		other, err := target.ForSumdb("sum.golang.org", "tile/8/0/000")
@@ -148,13 +148,13 @@ func TestTileBeyondHead(t *testing.T) {
 	})
 }
 
-func TestDataTileLies(t *testing.T) {
+func TestTamperedDataTileIsRejectedAndNotStored(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.db.grow(t, 0, 300)
-	lies := map[string]struct {
-		lie  func([]byte) []byte
-		want cache.Reason
+	tests := map[string]struct {
+		tamper func([]byte) []byte
+		want   cache.Reason
 	}{
 		"altered": {func(d []byte) []byte { return bytes.Replace(d, []byte("h1:zip"), []byte("h1:bad"), 1) }, cache.Mismatch},
 		"cut":     {func(d []byte) []byte { return d[:len(d)-1] }, cache.Broken},
@@ -162,10 +162,10 @@ func TestDataTileLies(t *testing.T) {
 		"empty":   {func([]byte) []byte { return nil }, cache.Broken},
 		"newline": {func(d []byte) []byte { return append([]byte("\n\n"), d...) }, cache.Broken},
 	}
-	for name, test := range lies {
+	for name, test := range tests {
 		r.remote.set(func(rest string, data []byte, err error) ([]byte, error) {
 			if tile, _ := tlog.ParseTilePath(rest); tile.L < 0 {
-				return test.lie(bytes.Clone(data)), err
+				return test.tamper(bytes.Clone(data)), err
 			}
 			return data, err
 		})

@@ -22,34 +22,34 @@ type Trouble struct {
 }
 
 // troubleKept is how long a contradiction is told of.
-const troubleKept = 24 * time.Hour
+const mismatchTTL = 24 * time.Hour
 
 var errForked = errors.New("signed tree heads are inconsistent")
 
 // State returns how many records the newest head known has, and what is wrong: a
 // contradiction of the last day, or heads that are older than that one.
 func (d *DB) State(ctx context.Context) (records int64, t Trouble) {
-	now, err := d.current(ctx)
+	newest, err := d.current(ctx)
 	if err != nil {
 		return 0, Trouble{Why: Altered, Text: err.Error(), At: time.Now()}
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	switch {
-	case d.trouble.Why != "" && time.Since(d.trouble.At) < troubleKept:
-		return now.N, d.trouble
+	case d.lastMismatch.Why != "" && time.Since(d.lastMismatch.At) < mismatchTTL:
+		return newest.N, d.lastMismatch
 	case !d.olderSince.IsZero():
-		return now.N, Trouble{
+		return newest.N, Trouble{
 			Why: Older, At: d.olderSince,
-			Text: fmt.Sprintf("returned a tree head of %d records, older than the known head of %d records", d.olderN, now.N),
+			Text: fmt.Sprintf("returned a tree head of %d records, older than the known head of %d records", d.olderN, newest.N),
 		}
 	default:
-		return now.N, Trouble{}
+		return newest.N, Trouble{}
 	}
 }
 
 // contradicted notes an answer that contradicts what the database has committed to.
-func (d *DB) contradicted(ctx context.Context, work string, err error) {
+func (d *DB) recordMismatch(ctx context.Context, work string, err error) {
 	d.log.ErrorContext(ctx, "checksum database returned inconsistent data", "work", work, "err", err)
 	t := Trouble{Why: Altered, Text: err.Error(), At: time.Now()}
 	if errors.Is(err, errForked) {
@@ -58,13 +58,13 @@ func (d *DB) contradicted(ctx context.Context, work string, err error) {
 	d.cfg.Refused(t.Why)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.trouble = t
+	d.lastMismatch = t
 }
 
 // noteAge notes whether h, which the database gives for its newest head, is older than the
 // one that was known when it was asked. A cache on the way may be behind for a moment: one
 // line in the log for as long as it lasts.
-func (d *DB) noteAge(ctx context.Context, h, known *head) {
+func (d *DB) recordHeadAge(ctx context.Context, h, known *head) {
 	older := known != nil && h.N < known.N
 	if older {
 		d.cfg.Refused(Older)

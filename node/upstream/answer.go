@@ -24,7 +24,7 @@ import (
 // check makes sure that an answer can be what t is, and no login page, before the rest of the
 // list is given up for it. What is small is read whole, and a list loses the lines that the go
 // command would skip. It closes the body of what it refuses.
-func check(t target.Target, resp *Response) (*Response, *cache.Error) {
+func checkContent(t target.Target, resp *Response) (*Response, *cache.Error) {
 	var err error
 	switch {
 	case resp.NotModified, t.Kind == target.SumdbSupported, t.Kind == target.SumdbTile:
@@ -80,18 +80,18 @@ func checkForm(t target.Target, data []byte) (err error) {
 func versionLines(path string, data []byte) []byte {
 	_, major, _ := module.SplitPathVersion(path)
 	var lines []byte
-	looksLike := false
+	looksLikeList := false
 	for line := range bytes.Lines(data) {
 		fields := strings.Fields(string(line))
 		if len(fields) == 0 {
 			continue
 		}
-		looksLike = looksLike || len(fields) <= 2 && strings.ContainsAny(fields[0], "0123456789") && !strings.ContainsAny(fields[0], "<>{}")
+		looksLikeList = looksLikeList || len(fields) <= 2 && strings.ContainsAny(fields[0], "0123456789") && !strings.ContainsAny(fields[0], "<>{}")
 		if semver.IsValid(fields[0]) && module.CheckPathMajor(fields[0], major) == nil {
 			lines = append(lines, line...)
 		}
 	}
-	if !looksLike {
+	if !looksLikeList {
 		return data
 	}
 	return lines
@@ -107,18 +107,18 @@ func checkZip(resp *Response) error {
 	if start := string(head[:n]); start != "PK\x03\x04" && start != "PK\x05\x06" {
 		return broken(resp.Source, nil, "response is not a zip file")
 	}
-	resp.Body = &headed{resp.Body, head}
+	resp.Body = &prefixedBody{resp.Body, head}
 	return nil
 }
 
 // headed is a body of which the first bytes were read already.
-type headed struct {
+type prefixedBody struct {
 	io.ReadCloser
 
 	head []byte
 }
 
-func (h *headed) Read(p []byte) (int, error) {
+func (h *prefixedBody) Read(p []byte) (int, error) {
 	if len(h.head) == 0 {
 		return h.ReadCloser.Read(p)
 	}
@@ -127,7 +127,7 @@ func (h *headed) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-func (h *headed) Close() error {
+func (h *prefixedBody) Close() error {
 	h.head = nil
 	return h.ReadCloser.Close()
 }
@@ -146,27 +146,27 @@ func decode(source string, resp *http.Response) *cache.Error {
 	if resp.StatusCode != http.StatusOK {
 		return broken(source, nil, "partial response is unexpectedly compressed")
 	}
-	text, err := gzip.NewReader(resp.Body)
-	if wrong := notCompressed(source, err); wrong != nil {
-		return wrong
+	zr, err := gzip.NewReader(resp.Body)
+	if encErr := encodingError(source, err); encErr != nil {
+		return encErr
 	}
 	if err != nil {
 		return broken(source, err, "connection lost before the first byte")
 	}
-	resp.Body = &decoded{text, resp.Body}
+	resp.Body = &decodedBody{zr, resp.Body}
 	resp.ContentLength, resp.Uncompressed = -1, true
 	return nil
 }
 
 // decoded is a body without its compression.
-type decoded struct {
+type decodedBody struct {
 	io.Reader
 	io.Closer
 }
 
 // notCompressed returns the error for a body that is not what its Content-Encoding says; nil
 // when err is about something else.
-func notCompressed(source string, err error) *cache.Error {
+func encodingError(source string, err error) *cache.Error {
 	_, corrupt := errors.AsType[flate.CorruptInputError](err)
 	if !corrupt && !errors.Is(err, gzip.ErrHeader) && !errors.Is(err, gzip.ErrChecksum) {
 		return nil
@@ -176,31 +176,31 @@ func notCompressed(source string, err error) *cache.Error {
 
 // latest answers @latest for a source that has none, which is optional: by the version of
 // its list that the go command would choose. Without one the answer is said.
-func (c *Client) latest(ctx context.Context, e entry, path string, said *cache.Error) (*Response, *cache.Error) {
-	list, ok := c.file(ctx, e, path, "", target.List)
+func (c *Client) latestFromList(ctx context.Context, e entry, path string, fetchErr *cache.Error) (*Response, *cache.Error) {
+	list, ok := c.readFile(ctx, e, path, "", target.List)
 	if !ok {
-		return nil, said
+		return nil, fetchErr
 	}
 	version := resolve.FromList(path, list, func(version string, _ resolve.Files) []byte {
-		mod, _ := c.file(ctx, e, path, version, target.Mod)
+		mod, _ := c.readFile(ctx, e, path, version, target.Mod)
 		return mod
 	}).Latest()
 	if version == "" {
-		return nil, said
+		return nil, fetchErr
 	}
 	t, err := target.ForVersion(module.Version{Path: path, Version: version}, target.Info)
 	if err != nil {
-		return nil, said
+		return nil, fetchErr
 	}
-	resp, said := c.ask(ctx, e, t, Validators{})
-	if said == nil {
+	resp, fetchErr := c.fetchEntry(ctx, e, t, Validators{})
+	if fetchErr == nil {
 		resp.Validators = Validators{} // which are not those of @latest
 	}
-	return resp, said
+	return resp, fetchErr
 }
 
 // file returns what a source has of a module; version is "" for its list.
-func (c *Client) file(ctx context.Context, e entry, path, version string, kind target.Kind) ([]byte, bool) {
+func (c *Client) readFile(ctx context.Context, e entry, path, version string, kind target.Kind) ([]byte, bool) {
 	t, err := target.ForModule(path, kind)
 	if version != "" {
 		t, err = target.ForVersion(module.Version{Path: path, Version: version}, kind)
@@ -208,8 +208,8 @@ func (c *Client) file(ctx context.Context, e entry, path, version string, kind t
 	if err != nil {
 		return nil, false
 	}
-	resp, said := c.ask(ctx, e, t, Validators{})
-	if said != nil {
+	resp, fetchErr := c.fetchEntry(ctx, e, t, Validators{})
+	if fetchErr != nil {
 		return nil, false
 	}
 	defer resp.Body.Close()

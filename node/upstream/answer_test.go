@@ -14,7 +14,7 @@ import (
 
 // An answer of 200 that cannot be what was asked for is trouble, behind which the list goes on
 // by its rules.
-func TestUnusableAnswerIsTrouble(t *testing.T) {
+func TestImplausibleContentIsAFailureOfTheEntry(t *testing.T) {
 	t.Parallel()
 	const login = "<!doctype html><title>Sign in</title>"
 	good := upstreamtest.New(t, mods...)
@@ -39,14 +39,14 @@ func TestUnusableAnswerIsTrouble(t *testing.T) {
 				continue // which good has not
 			}
 			if _, err := read(t, client(t, upstream.Config{List: s.URL + "|" + good.URL}), target); err != nil {
-				t.Errorf("%s for %s, behind |: %v", name, target, err)
+				t.Errorf("%s for %s, with a fallback after |: %v", name, target, err)
 			}
 		}
 	}
 }
 
 // What a proxy says in place of a checksum database is its own fault.
-func TestUnusableAnswerOfADatabase(t *testing.T) {
+func TestInvalidSumdbDataIsAttributedToTheProxy(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
 	s.Fault("", upstreamtest.Fault{Body: "welcome\n"})
@@ -59,7 +59,7 @@ func TestUnusableAnswerOfADatabase(t *testing.T) {
 }
 
 // Lines that the go command would skip are left out.
-func TestListHasVersionsOfThePathAlone(t *testing.T) {
+func TestListKeepsOnlyValidVersionsOfTheModule(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct{ path, body, want string }{
 		{"example.com/a", "v1.0.0\nv4.0.0\nlatest\n", "v1.0.0\n"},
@@ -81,7 +81,7 @@ func TestListHasVersionsOfThePathAlone(t *testing.T) {
 }
 
 // tree is an upstream of static files below example.com/a/.
-func tree(t *testing.T, files map[string]string) (base string) {
+func serveFiles(t *testing.T, files map[string]string) (base string) {
 	t.Helper()
 	return serve(t, func(w http.ResponseWriter, r *http.Request) {
 		body, ok := files[strings.TrimPrefix(r.URL.Path, "/example.com/a/")]
@@ -94,38 +94,38 @@ func tree(t *testing.T, files map[string]string) (base string) {
 	})
 }
 
-func TestLatestOfASourceThatHasNone(t *testing.T) {
+func TestLatestFallsBackToTheVersionList(t *testing.T) {
 	t.Parallel()
 	const (
-		old     = "v0.0.0-20210102030405-0123456789ab"
-		young   = "v0.0.0-20220102030405-0023456789ab"
-		foreign = `{"Version":"v4.0.0"}`
-		made    = "module example.com/a\n"
-		full    = "module example.com/a\n\ngo 1.20\n"
+		old         = "v0.0.0-20210102030405-0123456789ab"
+		recent      = "v0.0.0-20220102030405-0023456789ab"
+		otherMajor  = `{"Version":"v4.0.0"}`
+		synthesized = "module example.com/a\n"
+		full        = "module example.com/a\n\ngo 1.20\n"
 	)
 	for name, test := range map[string]struct{ list, latest, mod, want string }{
-		"highest release":               {"v1.10.0\nv1.9.0\nv1.11.0-rc1\n", "", "", "v1.10.0"},
-		"highest prerelease":            {"v1.0.0-rc2\nv1.0.0-rc10\n", "", "", "v1.0.0-rc2"},
-		"youngest pseudo-version":       {old + "\n" + young + "\n", "", "", young},
-		"youngest by the list's times":  {old + " 2023-01-01T00:00:00Z\n" + young + " 2022-01-01T00:00:00Z\n", "", "", old},
-		"incompatible, without go.mod":  {"v1.0.0\nv2.0.0+incompatible\nv3.0.0+incompatible\n", "", made, "v3.0.0+incompatible"},
-		"incompatible, beside a go.mod": {"v1.0.0\nv2.0.0+incompatible\n", "", full, "v1.0.0"},
-		"incompatible alone":            {"v2.0.0+incompatible\n", "", "", "v2.0.0+incompatible"},
-		"latest of a foreign major":     {"v1.0.0\nv4.0.0\n", foreign, "", "v1.0.0"},
-		"it has one":                    {"v1.0.0\nv1.1.0\n", `{"Version":"v1.0.0"}`, "", "v1.0.0"},
-		"no versions":                   {"", "", "", ""},
+		"highest release":                     {"v1.10.0\nv1.9.0\nv1.11.0-rc1\n", "", "", "v1.10.0"},
+		"highest prerelease":                  {"v1.0.0-rc2\nv1.0.0-rc10\n", "", "", "v1.0.0-rc2"},
+		"newest pseudo-version":               {old + "\n" + recent + "\n", "", "", recent},
+		"newest by the list's timestamps":     {old + " 2023-01-01T00:00:00Z\n" + recent + " 2022-01-01T00:00:00Z\n", "", "", old},
+		"incompatible, without go.mod":        {"v1.0.0\nv2.0.0+incompatible\nv3.0.0+incompatible\n", "", synthesized, "v3.0.0+incompatible"},
+		"incompatible, with go.mod":           {"v1.0.0\nv2.0.0+incompatible\n", "", full, "v1.0.0"},
+		"only incompatible":                   {"v2.0.0+incompatible\n", "", "", "v2.0.0+incompatible"},
+		"@latest names another major version": {"v1.0.0\nv4.0.0\n", otherMajor, "", "v1.0.0"},
+		"source supports @latest":             {"v1.0.0\nv1.1.0\n", `{"Version":"v1.0.0"}`, "", "v1.0.0"},
+		"no versions":                         {"", "", "", ""},
 	} {
 		files := map[string]string{"@v/list": test.list, "@v/v1.0.0.mod": test.mod}
 		if test.latest != "" {
 			files["@latest"] = test.latest
 		}
 		info := `{"Version":"` + test.want + `","Time":"2020-01-01T00:00:00Z"}`
-		if test.latest == "" || test.latest == foreign {
+		if test.latest == "" || test.latest == otherMajor {
 			files["@v/"+test.want+".info"] = info
 		} else {
 			info = test.latest
 		}
-		got, err := read(t, client(t, upstream.Config{List: tree(t, files)}), "example.com/a/@latest")
+		got, err := read(t, client(t, upstream.Config{List: serveFiles(t, files)}), "example.com/a/@latest")
 		switch {
 		case test.want == "":
 			checkError(t, err, cache.NotFound, "404")
@@ -135,11 +135,11 @@ func TestLatestOfASourceThatHasNone(t *testing.T) {
 	}
 }
 
-func TestLatestOfAFolder(t *testing.T) {
+func TestLatestInADirectoryComesFromTheVersionList(t *testing.T) {
 	t.Parallel()
-	folder := t.TempDir()
+	dir := t.TempDir()
 	for name, text := range map[string]string{"list": "v1.0.0\n", "v1.0.0.info": `{"Version":"v1.0.0"}`} {
-		path := filepath.Join(folder, "example.com", "a", "@v", name)
+		path := filepath.Join(dir, "example.com", "a", "@v", name)
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			t.Fatal(err)
 		}
@@ -147,17 +147,17 @@ func TestLatestOfAFolder(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if got, err := read(t, client(t, upstream.Config{List: "file://" + folder}), "example.com/a/@latest"); err != nil || got != `{"Version":"v1.0.0"}` {
+	if got, err := read(t, client(t, upstream.Config{List: "file://" + dir}), "example.com/a/@latest"); err != nil || got != `{"Version":"v1.0.0"}` {
 		t.Errorf("got %q, %v", got, err)
 	}
 }
 
 // A 404 is no absence when its text tells that the source could not find out.
-func TestAbsenceThatTellsOfTrouble(t *testing.T) {
+func TestNotFoundWhoseBodyReportsAFailureIsNotAbsence(t *testing.T) {
 	t.Parallel()
 	const unable = "\tfatal: unable to access 'https://github.com/a/b/': "
 	good := upstreamtest.New(t, mods...)
-	for text, trouble := range map[string]bool{
+	for text, isFailure := range map[string]bool{
 		"not found: fetch timed out":                    true,
 		"not found: example.com/a@v1.0.0: bad upstream": true,
 		"not found: git fetch -f origin: exit status 128:\n" + unable + "Failed to connect to github.com port 443":      true,
@@ -174,11 +174,11 @@ func TestAbsenceThatTellsOfTrouble(t *testing.T) {
 			s := upstreamtest.New(t, mods...)
 			s.Fault("", upstreamtest.Fault{Status: status, Body: text})
 			_, err := read(t, client(t, upstream.Config{List: s.URL}), mod)
-			if got := !cache.ReasonOf(err).Absent(); err == nil || got != trouble {
-				t.Errorf("%d %q: %v, want trouble: %v", status, text, err, trouble)
+			if got := !cache.ReasonOf(err).Absent(); err == nil || got != isFailure {
+				t.Errorf("%d %q: %v, want a failure: %v", status, text, err, isFailure)
 			}
 			if _, err := read(t, client(t, upstream.Config{List: s.URL + "," + good.URL}), mod); err != nil {
-				t.Errorf("%d %q: the next source was not asked: %v", status, text, err)
+				t.Errorf("%d %q: the next source was not tried: %v", status, text, err)
 			}
 		}
 	}
@@ -190,7 +190,7 @@ func TestAbsenceThatTellsOfTrouble(t *testing.T) {
 	}
 }
 
-func TestErrorHasTheWordsOfAPageOrDocument(t *testing.T) {
+func TestErrorQuotesTheMessageInTextHTMLOrJSON(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct{ contentType, body, want string }{
 		{"text/plain", "no license", "403 Forbidden: no license"},

@@ -61,16 +61,16 @@ func (s *source) url(name string) string {
 }
 
 // connect makes the HTTP client.
-func (c *Client) connect() {
+func (c *Client) initHTTPClient() {
 	d := newDialer(c.cfg)
 	proxy := c.cfg.Proxy
 	if proxy == nil {
 		proxy = http.ProxyFromEnvironment
 	}
-	c.hops = &hops{hosts: c.cfg.Hosts, dialer: d, Transport: &http.Transport{
+	c.transport = &hopTransport{hosts: c.cfg.Hosts, dialer: d, Transport: &http.Transport{
 		Proxy:                  proxy,
-		DialContext:            d.plain,
-		DialTLSContext:         d.secure,
+		DialContext:            d.dialPlain,
+		DialTLSContext:         d.dialTLS,
 		TLSClientConfig:        d.tls,
 		OnProxyConnectResponse: checkTunnel,
 		TLSHandshakeTimeout:    c.cfg.Timeouts.TLS, // behind a forward proxy
@@ -80,7 +80,7 @@ func (c *Client) connect() {
 		// A connection that died silently must not swallow request after request.
 		HTTP2: &http.HTTP2Config{SendPingTimeout: pingAfter, PingTimeout: pingAfter},
 	}}
-	c.http = &http.Client{CheckRedirect: checkRedirect, Transport: c.hops}
+	c.http = &http.Client{CheckRedirect: checkRedirect, Transport: c.transport}
 }
 
 // checkRedirect allows what the go command allows (cmd/go/internal/web/http.go).
@@ -104,12 +104,12 @@ type request struct {
 
 // failure is a failed attempt.
 type failure struct {
-	err   *cache.Error
-	again bool         // another attempt may help
-	away  bool         // there was no answer at all, or 503
-	met   bool         // there was a connection
-	told  bool         // RetryAfter is what the host has said
-	host  *polite.Host // that has failed
+	err           *cache.Error
+	retry         bool         // another attempt may help
+	unavailable   bool         // there was no answer at all, or 503
+	connected     bool         // there was a connection
+	hasRetryAfter bool         // RetryAfter is what the host has said
+	host          *polite.Host // that has failed
 }
 
 // send asks for r with more header fields, again while that may help and the
@@ -123,7 +123,7 @@ func (c *Client) send(ctx context.Context, r request, header http.Header) (*http
 	}
 	for n := 1; ; n++ {
 		if err := h.Turn(ctx, deadline); err != nil {
-			return nil, noTurn(ctx, h, err)
+			return nil, waitError(ctx, h, err)
 		}
 		began := time.Now()
 		resp, f := c.attempt(ctx, r, header)
@@ -132,13 +132,13 @@ func (c *Client) send(ctx context.Context, r request, header http.Header) (*http
 		}
 		if ctx.Err() != nil {
 			h.Dropped()
-			return nil, givenUp(ctx, h.Name())
+			return nil, contextError(ctx, h.Name())
 		}
 		delay := c.backoff(n)
 		late := time.Now().Add(max(delay, f.err.RetryAfter)).After(deadline)
-		final := !f.again || n == maxAttempts || late || !f.host.Patient()
-		if f.away && (final || f.host != h) {
-			f.host.Failed(r.name, began, f.met, f.err)
+		final := !f.retry || n == maxAttempts || late || !f.host.Patient()
+		if f.unavailable && (final || f.host != h) {
+			f.host.Failed(r.name, began, f.connected, f.err)
 		}
 		if final {
 			h.Dropped()
@@ -146,15 +146,15 @@ func (c *Client) send(ctx context.Context, r request, header http.Header) (*http
 		}
 		c.cfg.Logger.DebugContext(ctx, "upstream request failed, retrying", "upstream", h.Name(), "key", r.name, "attempt", n, "err", f.err)
 		if work.Sleep(ctx, delay) != nil {
-			return nil, givenUp(ctx, h.Name())
+			return nil, contextError(ctx, h.Name())
 		}
 	}
 }
 
 // noTurn returns the error of a request that a host may not be sent.
-func noTurn(ctx context.Context, h *polite.Host, err error) error {
+func waitError(ctx context.Context, h *polite.Host, err error) error {
 	if ctx.Err() != nil {
-		return givenUp(ctx, h.Name())
+		return contextError(ctx, h.Name())
 	}
 	return asError(err)
 }
@@ -176,26 +176,26 @@ func (c *Client) attempt(ctx context.Context, r request, header http.Header) (*h
 		spans.End(span, cause)
 	}
 	limit := c.cfg.Timeouts.Header
-	defer time.AfterFunc(limit, func() { cancel(&silence{text: fmt.Sprintf("no response within %v", limit)}) }).Stop()
+	defer time.AfterFunc(limit, func() { cancel(&timeoutError{text: fmt.Sprintf("no response within %v", limit)}) }).Stop()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, r.src.url(r.name), nil)
 	if err != nil {
 		cancel(nil)
 		return nil, &failure{err: broken(name, err, "cannot build a URL for %s", r.name), host: r.src.host}
 	}
-	login := c.login(ctx, r.src)
-	c.setHeader(req, r, login, header)
+	auth := c.authorization(ctx, r.src)
+	c.setHeader(req, r, auth, header)
 	start := time.Now()
 	resp, err := c.http.Do(req)
 	if err != nil {
 		c.cfg.Observer(name, 0, time.Since(start))
-		f := lost(r.src.host, err, context.Cause(ctx))
+		f := requestFailure(r.src.host, err, context.Cause(ctx))
 		cancel(f.err)
 		return nil, f
 	}
 	span.SetAttributes(semconv.HTTPResponseStatusCode(resp.StatusCode))
 	c.cfg.Observer(name, resp.StatusCode, time.Since(start))
-	resp.Body = watch(ctx, resp.Body, c.cfg.Timeouts.Stall, cancel)
-	if f := c.judge(ctx, r, resp, header, login); f != nil {
+	resp.Body = newStallReader(ctx, resp.Body, c.cfg.Timeouts.Stall, cancel)
+	if f := c.classify(ctx, r, resp, header, auth); f != nil {
 		cancel(f.err)
 		_ = resp.Body.Close()
 		return nil, f
@@ -205,28 +205,28 @@ func (c *Client) attempt(ctx context.Context, r request, header http.Header) (*h
 
 // judge returns the failure that an answer stands for, nil for a good one, and tells the host
 // that has given it.
-func (c *Client) judge(ctx context.Context, r request, resp *http.Response, header http.Header, login string) *failure {
-	on, _ := c.hops.hop(resp.Request)
-	f := checkAnswer(r, on, resp, header)
-	if f == nil || !f.away && f.err.Reason != cache.Busy {
-		on.host.Answered()
+func (c *Client) classify(ctx context.Context, r request, resp *http.Response, header http.Header, auth string) *failure {
+	hop, _ := c.transport.hop(resp.Request)
+	f := checkResponse(r, hop, resp, header)
+	if f == nil || !f.unavailable && f.err.Reason != cache.Busy {
+		hop.host.Answered()
 	}
 	if f == nil {
 		return nil
 	}
-	if f.err.Reason == cache.Denied && on.from == "" {
-		c.refused(ctx, f, r.src, resp.StatusCode, login)
+	if f.err.Reason == cache.Denied && hop.from == "" {
+		c.explainDenial(ctx, f, r.src, resp.StatusCode, auth)
 	}
-	return on.answered(f, resp.StatusCode)
+	return hop.attributeResponse(f, resp.StatusCode)
 }
 
-func (c *Client) setHeader(req *http.Request, r request, login string, header http.Header) {
+func (c *Client) setHeader(req *http.Request, r request, auth string, header http.Header) {
 	req.Header.Set("User-Agent", UserAgent(c.cfg.Version, c.cfg.Contact))
 	if c.cfg.Via != "" {
 		req.Header.Set("Via", c.cfg.Via)
 	}
-	if login != "" {
-		req.Header.Set("Authorization", login)
+	if auth != "" {
+		req.Header.Set("Authorization", auth)
 	}
 	if r.kind == target.Zip {
 		req.Header.Set("Accept-Encoding", "identity") // its length and ranges are wanted
@@ -235,8 +235,8 @@ func (c *Client) setHeader(req *http.Request, r request, login string, header ht
 }
 
 // checkAnswer returns a failure for an answer that is no success.
-func checkAnswer(r request, on *hop, resp *http.Response, header http.Header) *failure {
-	name := on.host.Name()
+func checkResponse(r request, last *hop, resp *http.Response, header http.Header) *failure {
+	name := last.host.Name()
 	switch {
 	case resp.StatusCode == http.StatusOK:
 	case resp.StatusCode == http.StatusPartialContent && header.Get("Range") != "":
@@ -245,7 +245,7 @@ func checkAnswer(r request, on *hop, resp *http.Response, header http.Header) *f
 	default:
 		f := statusError(name, resp)
 		if f.err.Reason == cache.Busy {
-			f.err.RetryAfter = on.host.Refused(f.err.RetryAfter, f.told, f.err.Text)
+			f.err.RetryAfter = last.host.Refused(f.err.RetryAfter, f.hasRetryAfter, f.err.Text)
 		}
 		return f
 	}
@@ -265,7 +265,7 @@ func checkAnswer(r request, on *hop, resp *http.Response, header http.Header) *f
 
 // watched is the body of one attempt. A read that brings nothing for the stall
 // timeout ends the attempt with a *silence.
-type watched struct {
+type stallReader struct {
 	ctx    context.Context //nolint:containedctx // of the attempt, which lasts as long as its body
 	rc     io.ReadCloser
 	limit  time.Duration
@@ -273,25 +273,25 @@ type watched struct {
 	cancel context.CancelCauseFunc
 }
 
-func watch(ctx context.Context, rc io.ReadCloser, limit time.Duration, cancel context.CancelCauseFunc) *watched {
-	timer := time.AfterFunc(limit, func() { cancel(&silence{text: fmt.Sprintf("no data received for %v", limit)}) })
+func newStallReader(ctx context.Context, rc io.ReadCloser, limit time.Duration, cancel context.CancelCauseFunc) *stallReader {
+	timer := time.AfterFunc(limit, func() { cancel(&timeoutError{text: fmt.Sprintf("no data received for %v", limit)}) })
 	timer.Stop()
-	return &watched{ctx, rc, limit, timer, cancel}
+	return &stallReader{ctx, rc, limit, timer, cancel}
 }
 
-func (w *watched) Read(p []byte) (int, error) {
+func (w *stallReader) Read(p []byte) (int, error) {
 	w.timer.Reset(w.limit)
 	n, err := w.rc.Read(p)
 	w.timer.Stop()
 	if err != nil && !errors.Is(err, io.EOF) {
-		if s, ok := errors.AsType[*silence](context.Cause(w.ctx)); ok {
+		if s, ok := errors.AsType[*timeoutError](context.Cause(w.ctx)); ok {
 			err = s
 		}
 	}
 	return n, err
 }
 
-func (w *watched) Close() error {
+func (w *stallReader) Close() error {
 	w.timer.Stop()
 	w.cancel(nil)
 	return w.rc.Close()
@@ -299,11 +299,11 @@ func (w *watched) Close() error {
 
 // login returns the Authorization header for s, "" for none: what its URL says, else what
 // the netrc file says now.
-func (c *Client) login(ctx context.Context, s *source) string {
+func (c *Client) authorization(ctx context.Context, s *source) string {
 	if s.auth != "" || !maySendCredentials(s.base) {
 		return s.auth
 	}
-	if m, ok := c.netrc.Now(ctx).For(s.base); ok {
+	if m, ok := c.netrc.Current(ctx).For(s.base); ok {
 		return basicAuth(m.Login, m.Password)
 	}
 	return ""
@@ -315,8 +315,8 @@ func basicAuth(login, password string) string {
 
 // refused adds to a refusal with which login it was answered. When the netrc file has
 // changed meanwhile, the new login is tried.
-func (c *Client) refused(ctx context.Context, f *failure, s *source, status int, sent string) {
-	f.again = c.login(ctx, s) != sent
+func (c *Client) explainDenial(ctx context.Context, f *failure, s *source, status int, sent string) {
+	f.retry = c.authorization(ctx, s) != sent
 	switch {
 	case s.auth != "":
 		f.err.Text += " (using the credentials in the upstream URL)"

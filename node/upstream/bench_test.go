@@ -15,8 +15,8 @@ import (
 // BenchmarkBesideTrouble asks for a file of a host, alone and while another answer of that
 // host does not come and a third request fails by its connection again and again.
 func BenchmarkBesideTrouble(b *testing.B) {
-	for _, trouble := range []bool{false, true} {
-		b.Run(map[bool]string{false: "alone", true: "beside trouble"}[trouble], func(b *testing.B) {
+	for _, withFailures := range []bool{false, true} {
+		b.Run(map[bool]string{false: "alone", true: "beside trouble"}[withFailures], func(b *testing.B) {
 			s := upstreamtest.New(b, mods...)
 			s.Fault("/slow/", upstreamtest.Fault{DelayHeader: time.Hour})
 			s.Fault("/reset/", upstreamtest.Fault{Drop: true})
@@ -27,7 +27,7 @@ func BenchmarkBesideTrouble(b *testing.B) {
 			ctx, cancel := context.WithCancel(b.Context())
 			var others sync.WaitGroup
 			for _, name := range []string{"example.com/slow/@v/list", "example.com/reset/@v/list"} {
-				if trouble {
+				if withFailures {
 					others.Go(func() {
 						for ctx.Err() == nil {
 							_, _ = readCtx(ctx, b, c, name)
@@ -35,18 +35,18 @@ func BenchmarkBesideTrouble(b *testing.B) {
 					})
 				}
 			}
-			var took []time.Duration
+			var latencies []time.Duration
 			for b.Loop() {
 				start := time.Now()
 				if _, err := readCtx(ctx, b, c, mod); err != nil {
 					b.Fatal(err)
 				}
-				took = append(took, time.Since(start))
+				latencies = append(latencies, time.Since(start))
 			}
 			cancel()
 			others.Wait()
-			slices.Sort(took)
-			b.ReportMetric(float64(took[len(took)*99/100].Microseconds()), "p99-µs")
+			slices.Sort(latencies)
+			b.ReportMetric(float64(latencies[len(latencies)*99/100].Microseconds()), "p99-µs")
 		})
 	}
 }

@@ -23,29 +23,29 @@ import (
 )
 
 // dead is a port on loopback without a listener. One that was free may be another test's by now.
-const dead = "127.0.0.1:1"
+const closedAddr = "127.0.0.1:1"
 
 // One bad answer says something of that request, and nothing of the host.
-func TestFailingRequestsLeaveTheOthersAlone(t *testing.T) {
+func TestFailuresOfOneModuleDoNotBlockOthersOnTheHost(t *testing.T) {
 	t.Parallel()
-	quickly := quick
-	quickly.Retry = 500 * time.Millisecond
+	timeouts := testTimeouts
+	timeouts.Retry = 500 * time.Millisecond
 	for name, fault := range map[string]upstreamtest.Fault{
-		"slow":                {DelayHeader: time.Hour},
-		"reset":               {Drop: true},
-		"502":                 {Status: 502},
-		"503":                 {Status: 503},
-		"redirected to death": {Status: 302, Header: http.Header{"Location": {"http://" + dead + "/x?token=secret"}}},
-		"503 of its store":    {Status: 302, Header: http.Header{"Location": {serve(t, slowDown) + "/x?token=secret"}}},
+		"slow":                        {DelayHeader: time.Hour},
+		"reset":                       {Drop: true},
+		"502":                         {Status: 502},
+		"503":                         {Status: 503},
+		"redirect to a closed port":   {Status: 302, Header: http.Header{"Location": {"http://" + closedAddr + "/x?token=secret"}}},
+		"redirect target returns 503": {Status: 302, Header: http.Header{"Location": {serve(t, slowDown) + "/x?token=secret"}}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			withUpstream(t, "/bad/", fault, func(t *testing.T, s *upstreamtest.Server, dial dialFunc) {
 				t.Helper()
-				c := client(t, upstream.Config{List: s.URL, Dial: dial, Timeouts: quickly})
+				c := client(t, upstream.Config{List: s.URL, Dial: dial, Timeouts: timeouts})
 				for _, version := range []string{"v1.0.0", "v1.0.1", "v1.0.2", "v1.0.3", "v1.0.4"} {
 					if _, err := read(t, c, "example.com/bad/@v/"+version+".zip"); err == nil || cache.ReasonOf(err).Absent() {
-						t.Fatalf("got %v, want trouble", err)
+						t.Fatalf("got %v, want an upstream failure", err)
 					}
 				}
 				if _, err := read(t, c, mod); err != nil {
@@ -63,7 +63,7 @@ func slowDown(w http.ResponseWriter, _ *http.Request) {
 
 // While one answer takes its time, and another request fails by its connection, the others
 // of that host come as ever: none is refused, tried twice or kept waiting.
-func TestSlowAnswerIsWaitedForBesideOthers(t *testing.T) {
+func TestSlowAndResetRequestsDoNotAffectOthers(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
 	block := make(chan struct{})
@@ -73,15 +73,15 @@ func TestSlowAnswerIsWaitedForBesideOthers(t *testing.T) {
 	var slow, failing sync.WaitGroup
 	slow.Go(func() {
 		if _, err := read(t, c, zip); err != nil {
-			t.Errorf("the slow answer: %v", err)
+			t.Errorf("the slow request: %v", err)
 		}
 	})
 	waitFor(t, "the slow request", func() bool { return s.Count(".zip") == 1 })
-	var over atomic.Bool
+	var stop atomic.Bool
 	failing.Go(func() {
-		for !over.Load() {
+		for !stop.Load() {
 			if _, err := read(t, c, "example.com/reset/@v/list"); err == nil {
-				t.Error("a reset was an answer")
+				t.Error("a request succeeded despite the reset")
 			}
 		}
 	})
@@ -91,19 +91,19 @@ func TestSlowAnswerIsWaitedForBesideOthers(t *testing.T) {
 		}
 	}
 	if got := s.Count(".mod"); got != 1000 {
-		t.Errorf("%d requests for 1000 answers", got)
+		t.Errorf("%d requests for 1000 fetches", got)
 	}
-	over.Store(true)
+	stop.Store(true)
 	failing.Wait()
 	close(block)
 	slow.Wait()
 }
 
-func TestErrorNamesWhereARedirectLed(t *testing.T) {
+func TestErrorNamesTheRedirectTarget(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct{ to, text string }{
-		"no listener":    {"http://" + dead, "connection refused"},
-		"it answers 500": {serve(t, func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "oops", http.StatusInternalServerError) }), "500 Internal Server Error: oops"},
+		"no listener": {"http://" + closedAddr, "connection refused"},
+		"status 500":  {serve(t, func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "oops", http.StatusInternalServerError) }), "500 Internal Server Error: oops"},
 	} {
 		s := upstreamtest.New(t, mods...)
 		s.Fault("", upstreamtest.Fault{Status: 302, Header: http.Header{"Location": {test.to + "/x?token=secret"}}})
@@ -116,7 +116,7 @@ func TestErrorNamesWhereARedirectLed(t *testing.T) {
 }
 
 // A redirect within a host is nothing to tell of, and takes the login along.
-func TestRedirectWithinAHost(t *testing.T) {
+func TestRedirectWithinAHostIsNotMentionedInTheError(t *testing.T) {
 	t.Parallel()
 	base := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/moved" {
@@ -142,41 +142,41 @@ func hostOf(t *testing.T, base string) string {
 
 // TestMuteAddress gives a host two addresses, of which the first takes connections and
 // says nothing, as load balancers without a backend do.
-func TestMuteAddressIsTriedOnce(t *testing.T) {
+func TestUnresponsiveAddressIsTriedOnce(t *testing.T) {
 	t.Parallel()
-	certified := httptest.NewTLSServer(http.NotFoundHandler()) // only its certificate is used
-	t.Cleanup(certified.Close)
+	certServer := httptest.NewTLSServer(http.NotFoundHandler()) // only its certificate is used
+	t.Cleanup(certServer.Close)
 	for _, scheme := range []string{"http", "https"} {
 		synctest.Test(t, func(t *testing.T) {
-			mute, good := memconn.Listen(1<<16), memconn.Listen(1<<16)
-			defer mute.Close()
+			hung, good := memconn.Listen(1<<16), memconn.Listen(1<<16)
+			defer hung.Close()
 			go func() {
 				for {
-					if _, err := mute.Accept(); err != nil {
+					if _, err := hung.Accept(); err != nil {
 						return
 					}
 				}
 			}()
-			var muted atomic.Int32
+			var hungDials atomic.Int32
 			dial := func(ctx context.Context, _, addr string) (net.Conn, error) {
 				to := good
 				if strings.HasPrefix(addr, "192.0.2.1:") {
-					muted.Add(1)
-					to = mute
+					hungDials.Add(1)
+					to = hung
 				}
 				conn, err := to.DialContext(ctx)
-				return elsewhere{conn, addr}, err
+				return fakeRemoteConn{conn, addr}, err
 			}
-			times := quick
-			times.Connect, times.TLS = 3*time.Second, 3*time.Second
+			timeouts := testTimeouts
+			timeouts.Connect, timeouts.TLS = 3*time.Second, 3*time.Second
 			cfg := upstream.Config{
-				List: scheme + "://example.com:2", Dial: dial, Timeouts: times,
+				List: scheme + "://example.com:2", Dial: dial, Timeouts: timeouts,
 				LookupHost: func(context.Context, string) ([]string, error) { return []string{"192.0.2.1", "192.0.2.2"}, nil },
 			}
 			var l net.Listener = good
 			if scheme == "https" {
-				l = tls.NewListener(good, &tls.Config{Certificates: certified.TLS.Certificates})
-				cfg.TLS = tlsConfig(t, certified.Client())
+				l = tls.NewListener(good, &tls.Config{Certificates: certServer.TLS.Certificates})
+				cfg.TLS = tlsConfig(t, certServer.Client())
 			}
 			serveOn(t, l)
 			c := client(t, cfg)
@@ -186,8 +186,8 @@ func TestMuteAddressIsTriedOnce(t *testing.T) {
 				}
 				c.Close() // no connection is left for the next one
 			}
-			if got := muted.Load(); got != 1 {
-				t.Errorf("%s: the mute address was tried %d times, want once", scheme, got)
+			if got := hungDials.Load(); got != 1 {
+				t.Errorf("%s: the unresponsive address was tried %d times, want once", scheme, got)
 			}
 		})
 	}
@@ -209,13 +209,13 @@ func TestErrorNamesTheAddress(t *testing.T) {
 }
 
 // elsewhere is a connection that leads to another address than it says.
-type elsewhere struct {
+type fakeRemoteConn struct {
 	net.Conn
 
 	addr string
 }
 
-func (e elsewhere) RemoteAddr() net.Addr { return addr(e.addr) }
+func (e fakeRemoteConn) RemoteAddr() net.Addr { return addr(e.addr) }
 
 type addr string
 
@@ -223,7 +223,7 @@ func (addr) Network() string  { return "tcp" }
 func (a addr) String() string { return string(a) }
 
 // TestForwardProxy has one on the way to an upstream, which is not to blame for it.
-func TestForwardProxyIsToBlameForItself(t *testing.T) {
+func TestForwardProxyFailuresAreAttributedToTheProxy(t *testing.T) {
 	t.Setenv("HTTPS_PROXY", "what http.ProxyFromEnvironment would read")
 	t.Setenv("HTTP_PROXY", "likewise")
 	hold := make(chan struct{})
@@ -231,24 +231,24 @@ func TestForwardProxyIsToBlameForItself(t *testing.T) {
 	refuse := func(status int) string {
 		return serve(t, func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "<html>", status) })
 	}
-	closed := "http://" + dead
+	closed := "http://" + closedAddr
 	for name, test := range map[string]struct{ scheme, proxy, source, text string }{
-		"closed":              {"https", closed, "HTTPS_PROXY", "connection refused (destination mirror.test)"},
-		"closed, http":        {"http", closed, "HTTP_PROXY", "connection refused (destination mirror.test)"},
-		"mute":                {"https", "http://" + listenAndHold(t, hold), "HTTPS_PROXY", "failed to connect within 200ms (destination mirror.test)"},
-		"403":                 {"https", refuse(403), "HTTPS_PROXY", "403 Forbidden (destination mirror.test)"},
-		"503":                 {"https", refuse(503), "HTTPS_PROXY", "503 Service Unavailable (destination mirror.test)"},
-		"wants a user":        {"https", refuse(407), "HTTPS_PROXY", "407 Proxy Authentication Required: the proxy requires credentials, as in http://USER:PASSWORD@127.0.0.1:"},
-		"wants a user, http":  {"http", refuse(407), "HTTP_PROXY", "the proxy requires credentials, as in http://USER:PASSWORD@127.0.0.1:"},
-		"wants another user":  {"https", strings.Replace(refuse(407), "//", "//me:secret@", 1), "HTTPS_PROXY", "rejected the credentials"},
-		"503 by it or beyond": {"http", refuse(503), "", "503 Service Unavailable: <html> (via forward proxy 127.0.0.1:"},
+		"closed":                             {"https", closed, "HTTPS_PROXY", "connection refused (destination mirror.test)"},
+		"closed, http":                       {"http", closed, "HTTP_PROXY", "connection refused (destination mirror.test)"},
+		"mute":                               {"https", "http://" + listenAndHold(t, hold), "HTTPS_PROXY", "failed to connect within 200ms (destination mirror.test)"},
+		"403":                                {"https", refuse(403), "HTTPS_PROXY", "403 Forbidden (destination mirror.test)"},
+		"503":                                {"https", refuse(503), "HTTPS_PROXY", "503 Service Unavailable (destination mirror.test)"},
+		"credentials required":               {"https", refuse(407), "HTTPS_PROXY", "407 Proxy Authentication Required: the proxy requires credentials, as in http://USER:PASSWORD@127.0.0.1:"},
+		"credentials required, http":         {"http", refuse(407), "HTTP_PROXY", "the proxy requires credentials, as in http://USER:PASSWORD@127.0.0.1:"},
+		"credentials rejected":               {"https", strings.Replace(refuse(407), "//", "//me:secret@", 1), "HTTPS_PROXY", "rejected the credentials"},
+		"503 from the proxy or the upstream": {"http", refuse(503), "", "503 Service Unavailable: <html> (via forward proxy 127.0.0.1:"},
 	} {
-		times := upstream.Timeouts{Connect: 20 * time.Second, TLS: 20 * time.Second, Retry: 50 * time.Millisecond}
+		timeouts := upstream.Timeouts{Connect: 20 * time.Second, TLS: 20 * time.Second, Retry: 50 * time.Millisecond}
 		reason := cache.Broken
 		if name == "mute" {
-			times.Connect, times.TLS, reason = 100*time.Millisecond, 100*time.Millisecond, cache.Slow
+			timeouts.Connect, timeouts.TLS, reason = 100*time.Millisecond, 100*time.Millisecond, cache.Slow
 		}
-		c := client(t, upstream.Config{List: test.scheme + "://mirror.test", Timeouts: times, Proxy: func(*http.Request) (*url.URL, error) {
+		c := client(t, upstream.Config{List: test.scheme + "://mirror.test", Timeouts: timeouts, Proxy: func(*http.Request) (*url.URL, error) {
 			return url.Parse(test.proxy)
 		}})
 		_, err := read(t, c, mod)
@@ -264,7 +264,7 @@ func TestForwardProxyIsToBlameForItself(t *testing.T) {
 }
 
 // A forward proxy that works is not noticed.
-func TestForwardProxy(t *testing.T) {
+func TestWorkingForwardProxyIsTransparent(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
 	target, err := url.Parse(s.URL)

@@ -44,9 +44,9 @@ func tooLarge(source string, kind target.Kind) *cache.Error {
 type body struct {
 	request
 
-	c     *Client
-	ctx   context.Context //nolint:containedctx // of the caller, which reads the body
-	leave func()          // gives the host's slot back
+	c       *Client
+	ctx     context.Context //nolint:containedctx // of the caller, which reads the body
+	release func()          // gives the host's slot back
 
 	rc        io.ReadCloser
 	size      int64 // -1 while unknown
@@ -83,10 +83,10 @@ func (b *body) Read(p []byte) (int, error) {
 	for b.err == nil {
 		n, err := b.rc.Read(p)
 		if n > 0 {
-			b.take(p[:n])
+			b.advance(p[:n])
 		}
 		if err != nil && b.err == nil {
-			b.ended(err)
+			b.handleEnd(err)
 		}
 		if n > 0 {
 			return n, nil
@@ -96,7 +96,7 @@ func (b *body) Read(p []byte) (int, error) {
 }
 
 // take accounts for bytes that are handed out.
-func (b *body) take(p []byte) {
+func (b *body) advance(p []byte) {
 	b.off += int64(len(p))
 	b.sum.Write(p)
 	b.deadline = time.Time{}
@@ -109,13 +109,13 @@ func (b *body) take(p []byte) {
 }
 
 // ended handles the end of an attempt's body, which may be followed by another attempt.
-func (b *body) ended(err error) {
+func (b *body) handleEnd(err error) {
 	if errors.Is(err, io.EOF) && b.size < 0 || b.off == b.size {
 		b.fail(io.EOF)
 		return
 	}
-	if wrong := notCompressed(b.src.host.Name(), err); wrong != nil {
-		b.fail(wrong)
+	if encErr := encodingError(b.src.host.Name(), err); encErr != nil {
+		b.fail(encErr)
 		return
 	}
 	for b.err == nil {
@@ -126,7 +126,7 @@ func (b *body) ended(err error) {
 			b.resumes = 0
 		}
 		if b.resumes == maxResumes || time.Now().After(b.deadline) || b.ctx.Err() != nil {
-			b.fail(b.cut(err))
+			b.fail(b.interruptedError(err))
 			return
 		}
 		b.resumes++
@@ -138,32 +138,32 @@ func (b *body) ended(err error) {
 }
 
 // cut describes the broken body for its reader.
-func (b *body) cut(err error) error {
+func (b *body) interruptedError(err error) error {
 	if b.ctx.Err() != nil {
-		return givenUp(b.ctx, b.src.host.Name())
+		return contextError(b.ctx, b.src.host.Name())
 	}
-	of := ""
+	total := ""
 	if b.size >= 0 {
-		of = fmt.Sprintf(" of %d", b.size)
+		total = fmt.Sprintf(" of %d", b.size)
 	}
-	if s, ok := errors.AsType[*silence](err); ok {
-		text := fmt.Sprintf("%s after %d%s bytes", s.text, b.off, of)
+	if s, ok := errors.AsType[*timeoutError](err); ok {
+		text := fmt.Sprintf("%s after %d%s bytes", s.text, b.off, total)
 		return slow(b.src.host.Name(), err, text)
 	}
-	return broken(b.src.host.Name(), err, "connection lost after %d%s bytes", b.off, of)
+	return broken(b.src.host.Name(), err, "connection lost after %d%s bytes", b.off, total)
 }
 
 func (b *body) fail(err error) {
 	b.err = err
 	_ = b.rc.Close()
-	b.leave()
+	b.release()
 }
 
 // again asks for what is missing, if the file is still the same.
-func (b *body) again(err error) (*http.Response, error) {
+func (b *body) requestRest(err error) (*http.Response, error) {
 	b.c.cfg.Logger.DebugContext(b.ctx, "upstream download interrupted, resuming", "upstream", b.src.host.Name(), "key", b.name, "bytes", b.off, "err", err)
 	if b.resumes > 1 && work.Sleep(b.ctx, b.c.backoff(b.resumes-1)) != nil {
-		return nil, givenUp(b.ctx, b.src.host.Name())
+		return nil, contextError(b.ctx, b.src.host.Name())
 	}
 	header := http.Header{}
 	if b.validator != "" && b.off > 0 {
@@ -177,7 +177,7 @@ func (b *body) again(err error) (*http.Response, error) {
 // is set for good; an error means that another try makes sense.
 func (b *body) resume(err error) error {
 	_ = b.rc.Close()
-	resp, err := b.again(err) //nolint:bodyclose // becomes b.rc, which fail closes
+	resp, err := b.requestRest(err) //nolint:bodyclose // becomes b.rc, which fail closes
 	if err != nil {
 		if e := asError(err); e.Reason.Absent() || e.Reason == cache.Denied { // the first part was there
 			err = broken(e.Source, e, "file changed during the download: %s", e.Text)
@@ -187,23 +187,23 @@ func (b *body) resume(err error) error {
 	}
 	b.rc = resp.Body
 	if resp.StatusCode == http.StatusPartialContent {
-		return b.goOn(resp)
+		return b.acceptRange(resp)
 	}
-	return b.skip(resp)
+	return b.skipPrefix(resp)
 }
 
-func (b *body) changed() error {
+func (b *body) failChanged() error {
 	b.fail(broken(b.src.host.Name(), nil, "file changed during the download"))
 	return nil
 }
 
 // goOn takes a 206 whose range is what was asked for.
-func (b *body) goOn(resp *http.Response) error {
+func (b *body) acceptRange(resp *http.Response) error {
 	start, total, ok := parseContentRange(resp.Header.Get("Content-Range"))
 	etag := resp.Header.Get("ETag")
 	if !ok || start != b.off || total >= 0 && b.size >= 0 && total != b.size ||
 		etag != "" && strings.HasPrefix(b.validator, `"`) && etag != b.validator {
-		return b.changed()
+		return b.failChanged()
 	}
 	if b.size < 0 {
 		b.size = total
@@ -213,21 +213,21 @@ func (b *body) goOn(resp *http.Response) error {
 
 // skip takes a 200 by reading what was handed out already and comparing it. The
 // seed of the hash is random, so no upstream can make two states of a file look alike.
-func (b *body) skip(resp *http.Response) error {
+func (b *body) skipPrefix(resp *http.Response) error {
 	if resp.ContentLength >= 0 && b.size >= 0 && resp.ContentLength != b.size {
-		return b.changed()
+		return b.failChanged()
 	}
 	b.validator = rangeValidator(resp)
 	var prefix maphash.Hash
 	prefix.SetSeed(b.sum.Seed())
 	if n, err := io.CopyN(&prefix, resp.Body, b.off); err != nil {
 		if errors.Is(err, io.EOF) && resp.ContentLength < 0 && n < b.off {
-			return b.changed()
+			return b.failChanged()
 		}
 		return err
 	}
 	if prefix.Sum64() != b.sum.Sum64() {
-		return b.changed()
+		return b.failChanged()
 	}
 	if b.size < 0 {
 		b.size = resp.ContentLength

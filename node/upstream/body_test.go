@@ -20,7 +20,7 @@ import (
 )
 
 // Ways in which a first answer can break at an offset.
-var breaks = map[string]func(n int64) upstreamtest.Fault{
+var interruptions = map[string]func(n int64) upstreamtest.Fault{
 	"cut":          func(n int64) upstreamtest.Fault { return upstreamtest.Fault{CutAfter: n} },
 	"cut, chunked": func(n int64) upstreamtest.Fault { return upstreamtest.Fault{CutAfter: n, Chunked: true} },
 	"stall":        func(n int64) upstreamtest.Fault { return upstreamtest.Fault{StallAfter: n} },
@@ -33,9 +33,9 @@ var breaks = map[string]func(n int64) upstreamtest.Fault{
 	"cut, no headers": func(n int64) upstreamtest.Fault { return upstreamtest.Fault{CutAfter: n, NoETag: true} },
 }
 
-func TestBodiesResume(t *testing.T) {
+func TestInterruptedDownloadResumesAtAnyOffset(t *testing.T) {
 	t.Parallel()
-	for name, breakAt := range breaks {
+	for name, breakAt := range interruptions {
 		for _, noRange := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s, no range %v", name, noRange), func(t *testing.T) {
 				t.Parallel()
@@ -65,7 +65,7 @@ func TestBodiesResume(t *testing.T) {
 	}
 }
 
-func TestResumedBodyMustBeTheSame(t *testing.T) {
+func TestResumeFailsIfTheFileChangedOrIsUnavailable(t *testing.T) {
 	t.Parallel()
 	flip := func(i int) func([]byte) []byte {
 		return func(b []byte) []byte { b[i] ^= 1; return b }
@@ -100,14 +100,14 @@ func TestResumedBodyMustBeTheSame(t *testing.T) {
 			got, err := read(t, client(t, upstream.Config{List: s.URL}), zip)
 			checkError(t, err, test.reason, test.text)
 			if want := s.Zip("example.com/a", "v1.0.0")[:1000]; got != "" && got != string(want) {
-				t.Errorf("handed out %d bytes that differ from the first answer's 1000", len(got))
+				t.Errorf("returned %d bytes that differ from the first response's 1000", len(got))
 			}
 		})
 	}
 }
 
 // TestBodySurvivesManyCuts has each answer cut after 2 MiB.
-func TestBodySurvivesManyCuts(t *testing.T) {
+func TestDownloadKeepsResumingWhileItMakesProgress(t *testing.T) {
 	t.Parallel()
 	big := upstreamtest.Module{Path: "example.com/big", Version: "v1.0.0", Pad: 24 << 20}
 	s := upstreamtest.New(t, big)
@@ -119,7 +119,7 @@ func TestBodySurvivesManyCuts(t *testing.T) {
 	}
 }
 
-func TestResumeOutlastsARestart(t *testing.T) {
+func TestDownloadResumesAfterAnUpstreamRestart(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s, dial := inMemory(t)
@@ -136,7 +136,7 @@ func TestResumeOutlastsARestart(t *testing.T) {
 	})
 }
 
-func TestCompressedListResumes(t *testing.T) {
+func TestCompressedListResumesWithoutARangeRequest(t *testing.T) {
 	t.Parallel()
 	const text = "v1.0.0\nv1.1.0\n"
 	gz := gzipped(t, text)
@@ -183,7 +183,7 @@ func TestCompressedZipIsDecoded(t *testing.T) {
 	}
 }
 
-func TestCancelledBodyFails(t *testing.T) {
+func TestCancellationFailsTheReadAndReleasesTheSlot(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
 	s.Fault(zip, upstreamtest.Fault{StallAfter: 100})
@@ -208,7 +208,7 @@ func TestCancelledBodyFails(t *testing.T) {
 	}
 }
 
-func TestClosedBodyFails(t *testing.T) {
+func TestReadAfterCloseFails(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
 	c := client(t, upstream.Config{List: s.URL})
@@ -225,7 +225,7 @@ func TestClosedBodyFails(t *testing.T) {
 
 // TestSmallReads reads byte by byte over two cuts, so that the prefix digest is
 // fed in odd pieces.
-func TestSmallReads(t *testing.T) {
+func TestSingleByteReadsSurviveTwoInterruptions(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
 	s.Fault(mod, upstreamtest.Fault{CutAfter: 5, Times: 1})

@@ -18,11 +18,11 @@ import (
 
 // TestChain is the table of cmd/go's TryProxies. In a list, A, B and C stand for
 // upstreams of which a status is given, F for a folder without the module.
-func TestChain(t *testing.T) {
+func TestListFallsThroughLikeTheGoCommand(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		list, statuses string // statuses of A, B, C
-		asked          string
+		requested      string
 		reason         cache.Reason // of the error; ignored with text ""
 		text           string
 	}{
@@ -63,12 +63,12 @@ func TestChain(t *testing.T) {
 		{" A , B ", "404 200", "AB", 0, ""},
 		{"A,,B", "404 200", "AB", 0, ""},
 	}
-	folder := t.TempDir()
+	dir := t.TempDir()
 	for _, test := range tests {
 		t.Run(test.list+" "+test.statuses, func(t *testing.T) {
 			t.Parallel()
 			var servers []*upstreamtest.Server
-			replace := []string{"F", "file://" + folder, "M", "file:///nowhere/at/all"}
+			replace := []string{"F", "file://" + dir, "M", "file:///nowhere/at/all"}
 			for i, status := range strings.Fields(test.statuses) {
 				name := "ABC"[i : i+1]
 				s := upstreamtest.New(t, mods...)
@@ -85,18 +85,18 @@ func TestChain(t *testing.T) {
 			} else if err != nil || got != "module example.com/a\n" {
 				t.Errorf("got %q, %v", got, err)
 			}
-			asked := ""
+			requested := ""
 			for i, s := range servers {
-				asked += strings.Repeat("ABC"[i:i+1], len(s.Requests()))
+				requested += strings.Repeat("ABC"[i:i+1], len(s.Requests()))
 			}
-			if asked != test.asked {
-				t.Errorf("asked %q, want %q", asked, test.asked)
+			if requested != test.requested {
+				t.Errorf("requests went to %q, want %q", requested, test.requested)
 			}
 		})
 	}
 }
 
-func TestListsAreChecked(t *testing.T) {
+func TestInvalidListIsRejectedWithoutLeakingSecrets(t *testing.T) {
 	t.Parallel()
 	tests := []struct{ list, want string }{
 		{",", "no entries"},
@@ -134,10 +134,10 @@ func TestEntriesAreRedacted(t *testing.T) {
 	}
 }
 
-func TestPrivateModulesNeverLeave(t *testing.T) {
+func TestPrivateModulePathsAreNotSentToProxies(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
-	folder := t.TempDir()
+	dir := t.TempDir()
 	tests := []struct {
 		list   string
 		target string
@@ -153,13 +153,13 @@ func TestPrivateModulesNeverLeave(t *testing.T) {
 		{"P", "sumdb/" + s.SumdbName() + "/lookup/example.com/a@v1.0.0", cache.Denied, "is private"},
 	}
 	for _, test := range tests {
-		list := strings.NewReplacer("P", s.URL, "F", "file://"+folder).Replace(test.list)
+		list := strings.NewReplacer("P", s.URL, "F", "file://"+dir).Replace(test.list)
 		c := client(t, upstream.Config{List: list, Private: "other.test,example.com/a"})
 		_, err := read(t, c, test.target)
 		checkError(t, err, test.reason, test.text)
 	}
 	if got := s.Requests(); len(got) != 0 {
-		t.Errorf("private modules left: %q", got)
+		t.Errorf("private module paths were sent upstream: %q", got)
 	}
 	c := client(t, upstream.Config{List: s.URL, Private: "example.com/a"})
 	if _, err := read(t, c, "example.com/!big/@v/list"); err != nil {
@@ -168,7 +168,7 @@ func TestPrivateModulesNeverLeave(t *testing.T) {
 }
 
 // A company's own proxy may have private modules: it alone hears of them.
-func TestPrivateModulesComeFromTheirOwnList(t *testing.T) {
+func TestOnlyPrivateModulesUseThePrivateList(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		private string
@@ -183,7 +183,7 @@ func TestPrivateModulesComeFromTheirOwnList(t *testing.T) {
 		{"direct", 0, true, 0},
 		{"off", 0, false, cache.NotCached},
 	} {
-		public, own, v := upstreamtest.New(t, mods...), upstreamtest.New(t, mods...), &vcs{}
+		public, own, v := upstreamtest.New(t, mods...), upstreamtest.New(t, mods...), &fakeVCS{}
 		if test.fault != 0 {
 			own.Fault(mod, upstreamtest.Fault{Status: test.fault})
 		}
@@ -192,8 +192,8 @@ func TestPrivateModulesComeFromTheirOwnList(t *testing.T) {
 		if e, _ := errors.AsType[*cache.Error](err); (err != nil) != (test.reason != 0) || e != nil && e.Reason != test.reason {
 			t.Errorf("%+v: %v", test, err)
 		}
-		if got := public.Requests(); len(got) > 0 || len(v.asked) > 0 != test.vcs {
-			t.Errorf("%+v: the public list was asked for %q, version control for %v", test, got, v.asked)
+		if got := public.Requests(); len(got) > 0 || len(v.requests) > 0 != test.vcs {
+			t.Errorf("%+v: the public list was asked for %q, version control for %v", test, got, v.requests)
 		}
 		if _, err := read(t, c, "example.com/!big/@v/list"); err != nil || slices.ContainsFunc(own.Requests(), func(r string) bool { return strings.Contains(r, "big") }) {
 			t.Errorf("%+v: a public module: %v, the private list was asked for %q", test, err, own.Requests())
@@ -201,12 +201,12 @@ func TestPrivateModulesComeFromTheirOwnList(t *testing.T) {
 	}
 }
 
-func TestFolder(t *testing.T) {
+func TestDirectoryEntryServesFilesAndClassifiesErrors(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
-	folder := filepath.Join(t.TempDir(), "a folder")
+	dir := filepath.Join(t.TempDir(), "a folder")
 	put := func(name string, data []byte) {
-		path := filepath.Join(folder, name)
+		path := filepath.Join(dir, name)
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			t.Fatal(err)
 		}
@@ -219,7 +219,7 @@ func TestFolder(t *testing.T) {
 	put("example.com/a/@v/v1.1.0.info", make([]byte, 1<<20+1))
 	put("example.com/a/@v/list/not-a-file", nil)
 	put("example.com/b", nil)
-	c := client(t, upstream.Config{List: (&url.URL{Scheme: "file", Path: folder}).String(), Private: "example.com"})
+	c := client(t, upstream.Config{List: (&url.URL{Scheme: "file", Path: dir}).String(), Private: "example.com"})
 	if got, err := read(t, c, zip); err != nil || got != string(s.Zip("example.com/a", "v1.0.0")) {
 		t.Errorf("zip: %d bytes, %v", len(got), err)
 	}
@@ -234,7 +234,7 @@ func TestFolder(t *testing.T) {
 	} {
 		_, err := read(t, c, name)
 		e := checkError(t, err, want, "")
-		if strings.TrimPrefix(e.Source, "file://") != folder && e.Source != "file:///"+folder { // on Windows
+		if strings.TrimPrefix(e.Source, "file://") != dir && e.Source != "file:///"+dir { // on Windows
 			t.Errorf("source %q", e.Source)
 		}
 	}
@@ -249,17 +249,17 @@ func TestFolder(t *testing.T) {
 	}
 }
 
-func TestFileThatShrinks(t *testing.T) {
+func TestFileTruncatedDuringAReadIsAnError(t *testing.T) {
 	t.Parallel()
-	folder := t.TempDir()
-	path := filepath.Join(folder, zip)
+	dir := t.TempDir()
+	path := filepath.Join(dir, zip)
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.WriteFile(path, []byte("PK\x03\x04 and more"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	c := client(t, upstream.Config{List: "file://" + folder})
+	c := client(t, upstream.Config{List: "file://" + dir})
 	resp, err := c.Fetch(t.Context(), target.MustParse(zip), upstream.Validators{})
 	if err != nil {
 		t.Fatal(err)
@@ -277,7 +277,7 @@ func TestFileThatShrinks(t *testing.T) {
 	_ = n
 }
 
-func TestConditionalRequests(t *testing.T) {
+func TestMatchingValidatorsReturnNotModified(t *testing.T) {
 	t.Parallel()
 	a, b := upstreamtest.New(t, mods...), upstreamtest.New(t, mods...)
 	only := client(t, upstream.Config{List: a.URL})
@@ -311,7 +311,7 @@ func TestConditionalRequests(t *testing.T) {
 	}
 }
 
-func TestFetchRefusesOtherTargets(t *testing.T) {
+func TestFetchAndFetchSumdbRejectEachOthersTargets(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
 	c := client(t, upstream.Config{List: s.URL})

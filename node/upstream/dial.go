@@ -15,8 +15,8 @@ const (
 	// spareShare is the part of a limit that an address gets while its host has others. They are
 	// tried one after the other, as some of them may drop what is sent there, or take
 	// connections and say nothing.
-	spareShare = 3
-	maxKnown   = 4096 // addresses that are remembered
+	fallbackDivisor = 3
+	maxKnown        = 4096 // addresses that are remembered
 )
 
 // dialer connects to hosts. It remembers which addresses have failed and tries the others of
@@ -28,18 +28,18 @@ type dialer struct {
 	timeouts Timeouts
 
 	mu    sync.Mutex
-	known map[string]*address
+	known map[string]*addressState
 }
 
 // address is what is known of one.
-type address struct {
-	failed time.Time // zero: never, or it has answered since
-	proven bool      // it has answered
-	host   []string  // all addresses of its host
+type addressState struct {
+	failed    time.Time // zero: never, or it has answered since
+	responded bool      // it has answered
+	siblings  []string  // all addresses of its host
 }
 
 func newDialer(cfg Config) *dialer {
-	d := &dialer{dial: cfg.Dial, lookup: cfg.LookupHost, tls: cfg.TLS.Clone(), timeouts: cfg.Timeouts, known: make(map[string]*address)}
+	d := &dialer{dial: cfg.Dial, lookup: cfg.LookupHost, tls: cfg.TLS.Clone(), timeouts: cfg.Timeouts, known: make(map[string]*addressState)}
 	if d.tls == nil {
 		d.tls = &tls.Config{MinVersion: tls.VersionTLS12}
 	}
@@ -48,8 +48,8 @@ func newDialer(cfg Config) *dialer {
 	}
 	if d.dial == nil {
 		// That the other end is gone is found out within half a minute, as an answer may be silent for longer.
-		alive := net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: 5 * time.Second, Count: 3}
-		d.dial = (&net.Dialer{KeepAliveConfig: alive}).DialContext
+		keepAlive := net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: 5 * time.Second, Count: 3}
+		d.dial = (&net.Dialer{KeepAliveConfig: keepAlive}).DialContext
 		if d.lookup == nil {
 			d.lookup = net.DefaultResolver.LookupHost
 		}
@@ -58,56 +58,56 @@ func newDialer(cfg Config) *dialer {
 }
 
 // plain makes a connection.
-func (d *dialer) plain(ctx context.Context, network, addr string) (net.Conn, error) {
-	return d.each(ctx, addr, func(to string, spare bool) (net.Conn, error) {
-		return d.connect(ctx, network, to, spare)
+func (d *dialer) dialPlain(ctx context.Context, network, addr string) (net.Conn, error) {
+	return d.tryAddresses(ctx, addr, func(to string, hasFallback bool) (net.Conn, error) {
+		return d.connect(ctx, network, to, hasFallback)
 	})
 }
 
 // secure makes a connection with TLS. An address that takes connections and never ends a
 // handshake is as good as none.
-func (d *dialer) secure(ctx context.Context, network, addr string) (net.Conn, error) {
+func (d *dialer) dialTLS(ctx context.Context, network, addr string) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
 		return nil, err
 	}
-	return d.each(ctx, addr, func(to string, spare bool) (net.Conn, error) {
-		conn, err := d.connect(ctx, network, to, spare)
+	return d.tryAddresses(ctx, addr, func(to string, hasFallback bool) (net.Conn, error) {
+		conn, err := d.connect(ctx, network, to, hasFallback)
 		if err != nil {
 			return nil, err
 		}
-		secured, err := d.handshake(ctx, conn, host, spare)
+		tlsConn, err := d.handshake(ctx, conn, host, hasFallback)
 		if err != nil {
 			_ = conn.Close()
 			return nil, err
 		}
-		d.answered(to)
-		return secured, nil
+		d.markResponded(to)
+		return tlsConn, nil
 	})
 }
 
-func (d *dialer) connect(ctx context.Context, network, addr string, spare bool) (net.Conn, error) {
-	ctx, cancel := within(ctx, d.timeouts.Connect, spare, "failed to connect")
+func (d *dialer) connect(ctx context.Context, network, addr string, hasFallback bool) (net.Conn, error) {
+	ctx, cancel := withTimeout(ctx, d.timeouts.Connect, hasFallback, "failed to connect")
 	defer cancel()
 	conn, err := d.dial(ctx, network, addr)
 	return conn, causeOf(ctx, err)
 }
 
-func (d *dialer) handshake(ctx context.Context, conn net.Conn, host string, spare bool) (net.Conn, error) {
-	ctx, cancel := within(ctx, d.timeouts.TLS, spare, "TLS handshake did not complete")
+func (d *dialer) handshake(ctx context.Context, conn net.Conn, host string, hasFallback bool) (net.Conn, error) {
+	ctx, cancel := withTimeout(ctx, d.timeouts.TLS, hasFallback, "TLS handshake did not complete")
 	defer cancel()
 	cfg := d.tls.Clone()
 	cfg.ServerName = cmp.Or(cfg.ServerName, host)
-	secured := tls.Client(conn, cfg)
-	return secured, causeOf(ctx, secured.HandshakeContext(ctx))
+	tlsConn := tls.Client(conn, cfg)
+	return tlsConn, causeOf(ctx, tlsConn.HandshakeContext(ctx))
 }
 
 // within is context.WithTimeout with a *silence as the cause. A spare address gets a part of limit.
-func within(ctx context.Context, limit time.Duration, spare bool, what string) (context.Context, context.CancelFunc) {
-	if spare {
-		limit /= spareShare
+func withTimeout(ctx context.Context, limit time.Duration, hasFallback bool, what string) (context.Context, context.CancelFunc) {
+	if hasFallback {
+		limit /= fallbackDivisor
 	}
-	return context.WithTimeoutCause(ctx, limit, &silence{text: fmt.Sprintf("%s within %v", what, limit), again: true})
+	return context.WithTimeoutCause(ctx, limit, &timeoutError{text: fmt.Sprintf("%s within %v", what, limit), retry: true})
 }
 
 // causeOf returns why ctx has ended in place of an error that came of it.
@@ -136,7 +136,7 @@ func (e *dialError) where() string {
 }
 
 // each calls open with the addresses of a host, the most likely first, until one answers.
-func (d *dialer) each(ctx context.Context, addr string, open func(addr string, spare bool) (net.Conn, error)) (net.Conn, error) {
+func (d *dialer) tryAddresses(ctx context.Context, addr string, open func(addr string, hasFallback bool) (net.Conn, error)) (net.Conn, error) {
 	all, err := d.resolve(ctx, addr)
 	if err != nil {
 		return nil, err
@@ -150,7 +150,7 @@ func (d *dialer) each(ctx context.Context, addr string, open func(addr string, s
 		if ctx.Err() != nil { // which says nothing of the address
 			return nil, err
 		}
-		d.fails(to)
+		d.markFailed(to)
 		if i+1 == len(all) {
 			return nil, &dialError{to, i + 1, err}
 		}
@@ -164,7 +164,7 @@ func (d *dialer) resolve(ctx context.Context, addr string) ([]string, error) {
 	if err != nil || d.lookup == nil {
 		return []string{addr}, err
 	}
-	ctx, cancel := within(ctx, d.timeouts.Connect, false, "no response from DNS")
+	ctx, cancel := withTimeout(ctx, d.timeouts.Connect, false, "no response from DNS")
 	defer cancel()
 	ips, err := d.lookup(ctx, host)
 	all := make([]string, len(ips))
@@ -183,32 +183,32 @@ func (d *dialer) order(all []string) {
 	}
 	for _, addr := range all {
 		if d.known[addr] == nil {
-			d.known[addr] = new(address)
+			d.known[addr] = new(addressState)
 		}
-		d.known[addr].host = all
+		d.known[addr].siblings = all
 	}
 	slices.SortStableFunc(all, func(a, b string) int { return d.known[a].failed.Compare(d.known[b].failed) })
 }
 
 // isDoubtful reports whether an address has taken a connection without ever having answered
 // anything, while its host has others that have not failed.
-func (d *dialer) isDoubtful(addr string) bool {
+func (d *dialer) isUnproven(addr string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	a := d.known[addr]
-	return a != nil && !a.proven && slices.ContainsFunc(a.host, func(other string) bool {
+	return a != nil && !a.responded && slices.ContainsFunc(a.siblings, func(other string) bool {
 		o := d.known[other]
 		return other != addr && o != nil && o.failed.IsZero()
 	})
 }
 
-func (d *dialer) fails(addr string)    { d.mark(addr, time.Now()) }
-func (d *dialer) answered(addr string) { d.mark(addr, time.Time{}) }
+func (d *dialer) markFailed(addr string)    { d.mark(addr, time.Now()) }
+func (d *dialer) markResponded(addr string) { d.mark(addr, time.Time{}) }
 
 func (d *dialer) mark(addr string, failed time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if a := d.known[addr]; a != nil {
-		a.failed, a.proven = failed, failed.IsZero()
+		a.failed, a.responded = failed, failed.IsZero()
 	}
 }

@@ -33,13 +33,13 @@ func (c *Client) Fetch(ctx context.Context, t target.Target, v Validators) (*Res
 		return b.Fetch(ctx, t)
 	}
 	if c.Offline() {
-		return nil, isOff()
+		return nil, offError()
 	}
 	resp, vcs, best := c.walk(ctx, t, v)
 	if vcs && egress.IsProbe(ctx) {
-		return nil, cmp.Or(best, isOff())
+		return nil, cmp.Or(best, offError())
 	}
-	if vcs && gate.IsAhead(ctx) {
+	if vcs && gate.IsPrefetch(ctx) {
 		return nil, &cache.Error{Reason: cache.NotCached, Text: "modules are not prefetched from version control"}
 	}
 	if vcs {
@@ -55,7 +55,7 @@ func (c *Client) Fetch(ctx context.Context, t target.Target, v Validators) (*Res
 // what the entries before it have said, nil where none was asked.
 func (c *Client) FetchListed(ctx context.Context, t target.Target) (resp *Response, vcs bool, err error) {
 	if c.Offline() {
-		return nil, false, isOff()
+		return nil, false, offError()
 	}
 	resp, vcs, best := c.walk(ctx, t, Validators{})
 	if best != nil {
@@ -72,7 +72,7 @@ func (c *Client) Refs(ctx context.Context, path, url string) (map[string]string,
 	})
 	switch {
 	case c.Offline():
-		return nil, isOff()
+		return nil, offError()
 	case !ok:
 		return nil, &cache.Error{Reason: cache.Broken, Source: "direct", Text: "listing repository tags is not supported by this process"}
 	default:
@@ -124,16 +124,16 @@ func (c *Client) walk(ctx context.Context, t target.Target, v Validators) (resp 
 	}
 	for _, e := range entries {
 		if e.kind == offEntry {
-			return nil, false, cmp.Or(best, isOff())
+			return nil, false, cmp.Or(best, offError())
 		}
 		if e.kind == directEntry {
 			return nil, true, best
 		}
-		resp, err := c.ask(ctx, e, t, v)
+		resp, err := c.fetchEntry(ctx, e, t, v)
 		if err == nil {
 			return resp, false, nil
 		}
-		if best = worse(best, err); !e.onError && !isNo(err) || ctx.Err() != nil {
+		if best = worse(best, err); !e.onError && !isNotFoundStatus(err) || ctx.Err() != nil {
 			return nil, false, best
 		}
 	}
@@ -141,10 +141,12 @@ func (c *Client) walk(ctx context.Context, t target.Target, v Validators) (resp 
 }
 
 // isNo reports whether err is a 404 or 410, whatever it tells.
-func isNo(err *cache.Error) bool { return err.Reason.Absent() || errors.Is(err, errDoubtful) }
+func isNotFoundStatus(err *cache.Error) bool {
+	return err.Reason.Absent() || errors.Is(err, errFalseNotFound)
+}
 
 // ask asks one entry. What it returns can be what t is.
-func (c *Client) ask(ctx context.Context, e entry, t target.Target, v Validators) (*Response, *cache.Error) {
+func (c *Client) fetchEntry(ctx context.Context, e entry, t target.Target, v Validators) (*Response, *cache.Error) {
 	var resp *Response
 	var err *cache.Error
 	switch e.kind {
@@ -156,26 +158,26 @@ func (c *Client) ask(ctx context.Context, e entry, t target.Target, v Validators
 		resp, err = c.get(ctx, request{e.source, t.Kind, t.String()}, v)
 	}
 	if err == nil {
-		resp, err = check(t, resp)
+		resp, err = checkContent(t, resp)
 	}
 	if err == nil || t.Kind != target.Latest || ctx.Err() != nil {
 		return resp, err
 	}
 	// Some proxies name the latest of all majors of a repository.
-	if _, foreign := errors.AsType[*module.ModuleError](err); !foreign && !isNo(err) {
+	if _, wrongMajor := errors.AsType[*module.ModuleError](err); !wrongMajor && !isNotFoundStatus(err) {
 		return nil, err
 	}
-	return c.latest(ctx, e, t.Path, err)
+	return c.latestFromList(ctx, e, t.Path, err)
 }
 
 // get fetches r. The Response's body holds a slot of the host until
 // it has ended or is closed.
 func (c *Client) get(ctx context.Context, r request, v Validators) (*Response, *cache.Error) {
-	leave := func() {}
+	release := func() {}
 	if !egress.IsProbe(ctx) { // stalled requests may hold every slot
 		var err error
-		if leave, err = r.src.host.Enter(ctx, r.kind == target.Zip, time.Now().Add(c.cfg.Timeouts.Retry)); err != nil {
-			return nil, asError(noTurn(ctx, r.src.host, err))
+		if release, err = r.src.host.Enter(ctx, r.kind == target.Zip, time.Now().Add(c.cfg.Timeouts.Retry)); err != nil {
+			return nil, asError(waitError(ctx, r.src.host, err))
 		}
 	}
 	header := http.Header{}
@@ -187,29 +189,29 @@ func (c *Client) get(ctx context.Context, r request, v Validators) (*Response, *
 	}
 	resp, err := c.send(ctx, r, header)
 	if err != nil {
-		leave()
+		release()
 		return nil, asError(err)
 	}
-	answer := &Response{
+	result := &Response{
 		Size:       resp.ContentLength,
 		Source:     r.src.host.Name(),
 		Validators: Validators{ETag: resp.Header.Get("ETag"), LastModified: resp.Header.Get("Last-Modified")},
 	}
 	if resp.StatusCode == http.StatusNotModified {
 		_ = resp.Body.Close()
-		leave()
-		answer.NotModified, answer.Size, answer.Body = true, 0, http.NoBody
-		return answer, nil
+		release()
+		result.NotModified, result.Size, result.Body = true, 0, http.NoBody
+		return result, nil
 	}
-	answer.Body = &body{request: r, c: c, ctx: ctx, leave: leave, rc: resp.Body, size: resp.ContentLength, validator: rangeValidator(resp)}
-	return answer, nil
+	result.Body = &body{request: r, c: c, ctx: ctx, release: release, rc: resp.Body, size: resp.ContentLength, validator: rangeValidator(resp)}
+	return result, nil
 }
 
 // Robots gets a host's robots.txt, as polite.GetRobots says.
 func (c *Client) Robots(ctx context.Context, host string) (status int, body []byte, err error) {
 	h := c.cfg.Hosts.Host(host, polite.Repository)
 	if err := h.Turn(ctx, time.Now().Add(c.cfg.Timeouts.Retry)); err != nil {
-		return 0, nil, noTurn(ctx, h, err)
+		return 0, nil, waitError(ctx, h, err)
 	}
 	defer h.Dropped()
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeouts.Header)
@@ -241,12 +243,12 @@ func worse(best, err *cache.Error) *cache.Error {
 	}
 }
 
-func isOff() *cache.Error { return &cache.Error{Reason: cache.NotCached, Text: "upstream is off"} }
+func offError() *cache.Error { return &cache.Error{Reason: cache.NotCached, Text: "upstream is off"} }
 
 // fromVCS is the end of the list: version control. best is what went before.
 func (c *Client) fromVCS(ctx context.Context, best *cache.Error, t target.Target) (*Response, error) {
 	if c.cfg.Direct == nil {
-		return nil, notDirect(best, t)
+		return nil, noDirectError(best, t)
 	}
 	resp, err := c.cfg.Direct.Fetch(ctx, t)
 	switch {
@@ -260,7 +262,7 @@ func (c *Client) fromVCS(ctx context.Context, best *cache.Error, t target.Target
 }
 
 // notDirect returns the error at "direct" of a client without version control.
-func notDirect(best *cache.Error, t target.Target) *cache.Error {
+func noDirectError(best *cache.Error, t target.Target) *cache.Error {
 	switch {
 	case best == nil:
 		return &cache.Error{Reason: cache.Broken, Source: "direct", Text: "cannot fetch " + t.Path +
@@ -302,8 +304,8 @@ func HasBundle(ctx context.Context) bool { return bundleOf(ctx) != nil }
 // not (HasProofs).
 func HasProofs(ctx context.Context) bool {
 	b := bundleOf(ctx)
-	says, ok := b.(interface{ HasProofs() bool })
-	return b != nil && (!ok || says.HasProofs())
+	prover, ok := b.(interface{ HasProofs() bool })
+	return b != nil && (!ok || prover.HasProofs())
 }
 
 // ErrNotBrought is among the causes of what a bundle answers when a checksum database, where it can

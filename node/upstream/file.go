@@ -17,11 +17,11 @@ import (
 // openFile reads t from a folder. A missing file is NotFound only while the
 // folder is there: one that is not mounted says nothing about its content.
 func openFile(e entry, t target.Target, v Validators) (*Response, *cache.Error) {
-	name, folder := e.name, sysfile.FromURL(e.base.Path)
-	path := filepath.Join(folder, filepath.FromSlash(t.String()))
+	name, dir := e.name, sysfile.FromURL(e.base.Path)
+	path := filepath.Join(dir, filepath.FromSlash(t.String()))
 	info, err := os.Stat(path)
 	if err != nil {
-		return nil, fileError(name, folder, t, err)
+		return nil, fileError(name, dir, t, err)
 	}
 	if !info.Mode().IsRegular() {
 		return nil, broken(name, nil, "%s is not a regular file", t)
@@ -35,12 +35,12 @@ func openFile(e entry, t target.Target, v Validators) (*Response, *cache.Error) 
 	}
 	f, err := os.Open(path)
 	if err != nil {
-		return nil, fileError(name, folder, t, err)
+		return nil, fileError(name, dir, t, err)
 	}
 	return &Response{Body: &fileBody{f, info.Size(), name}, Size: info.Size(), Source: name, Validators: modified}, nil
 }
 
-func fileError(name, folder string, t target.Target, err error) *cache.Error {
+func fileError(name, dir string, t target.Target, err error) *cache.Error {
 	reason := err
 	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
 		reason = pathErr.Err // the path is named by the source
@@ -48,7 +48,7 @@ func fileError(name, folder string, t target.Target, err error) *cache.Error {
 	if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) {
 		return broken(name, err, "failed to read %s: %v", t, reason)
 	}
-	if info, err := os.Stat(folder); err != nil || !info.IsDir() {
+	if info, err := os.Stat(dir); err != nil || !info.IsDir() {
 		return broken(name, err, "directory does not exist")
 	}
 	return &cache.Error{Reason: cache.NotFound, Source: name, Text: "not found: " + t.String(), Err: err}
@@ -56,17 +56,17 @@ func fileError(name, folder string, t target.Target, err error) *cache.Error {
 
 // fileBody yields exactly the bytes that the file had when it was opened.
 type fileBody struct {
-	f    *os.File
-	left int64
-	name string
+	f         *os.File
+	remaining int64
+	name      string
 }
 
 func (b *fileBody) Read(p []byte) (int, error) {
-	if b.left == 0 {
+	if b.remaining == 0 {
 		return 0, io.EOF
 	}
-	n, err := b.f.Read(p[:min(int64(len(p)), b.left)])
-	b.left -= int64(n)
+	n, err := b.f.Read(p[:min(int64(len(p)), b.remaining)])
+	b.remaining -= int64(n)
 	switch {
 	case errors.Is(err, io.EOF):
 		return n, broken(b.name, nil, "file was truncated while being read")

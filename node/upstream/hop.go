@@ -20,7 +20,7 @@ import (
 // hops sends what an attempt consists of: its first request and those that redirects lead
 // to. Each host on the way answers for itself: one that a module proxy redirects to, and a
 // forward proxy, is waited for, left alone and named in its own right.
-type hops struct {
+type hopTransport struct {
 	*http.Transport
 
 	hosts  *polite.Hosts
@@ -29,14 +29,14 @@ type hops struct {
 
 // hop is one request on the way.
 type hop struct {
-	host     *polite.Host // that is asked
-	name     string       // its name, without a port
-	from     string       // the first host that redirected here; "" = no other one did
-	proxy    *polite.Host // the forward proxy; nil = none
-	through  *url.URL     // that one's URL
-	variable string       // that has it
-	open     bool         // it reads the request and may answer it itself
-	addr     atomic.Value // string; that the connection leads to
+	host      *polite.Host // that is asked
+	hostname  string       // its name, without a port
+	from      string       // the first host that redirected here; "" = no other one did
+	proxy     *polite.Host // the forward proxy; nil = none
+	proxyURL  *url.URL     // that one's URL
+	proxyEnv  string       // that has it
+	cleartext bool         // it reads the request and may answer it itself
+	addr      atomic.Value // string; that the connection leads to
 }
 
 // hopError is a request without an answer.
@@ -50,121 +50,121 @@ func (e *hopError) Error() string { return e.err.Error() }
 func (e *hopError) Unwrap() error { return e.err }
 
 // RoundTrip implements http.RoundTripper.
-func (h *hops) RoundTrip(req *http.Request) (*http.Response, error) {
-	on, err := h.hop(req)
+func (h *hopTransport) RoundTrip(req *http.Request) (*http.Response, error) {
+	hp, err := h.hop(req)
 	if err == nil {
-		err = h.pass(req.Context(), on)
+		err = h.waitForHosts(req.Context(), hp)
 	}
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancelCause(req.Context())
-	defer h.watch(on, cancel).Stop()
-	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) { on.addr.Store(info.Conn.RemoteAddr().String()) }}
+	defer h.startTimer(hp, cancel).Stop()
+	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) { hp.addr.Store(info.Conn.RemoteAddr().String()) }}
 	resp, err := h.Transport.RoundTrip(req.WithContext(httptrace.WithClientTrace(ctx, trace)))
-	addr, met := on.connection()
-	if met && on.proxy != nil {
-		on.proxy.Answered()
+	addr, connected := hp.connection()
+	if connected && hp.proxy != nil {
+		hp.proxy.Answered()
 	}
 	if err == nil {
-		h.dialer.answered(addr)
+		h.dialer.markResponded(addr)
 		return resp, nil
 	}
-	if mute, ok := errors.AsType[*silence](context.Cause(ctx)); ok {
-		h.dialer.fails(addr)
-		err = mute
+	if timeout, ok := errors.AsType[*timeoutError](context.Cause(ctx)); ok {
+		h.dialer.markFailed(addr)
+		err = timeout
 	}
-	return nil, &hopError{on, err}
+	return nil, &hopError{hp, err}
 }
 
 // watch ends a request of which nothing is heard: by a forward proxy, or by an address of a
 // plain connection, which proves nothing, while the host has others.
-func (h *hops) watch(on *hop, end context.CancelCauseFunc) *time.Timer {
+func (h *hopTransport) startTimer(hp *hop, cancel context.CancelCauseFunc) *time.Timer {
 	limit := h.dialer.timeouts.Connect
-	if on.proxy != nil {
+	if hp.proxy != nil {
 		limit += h.dialer.timeouts.TLS
 	}
 	return time.AfterFunc(limit, func() {
-		addr, met := on.connection()
+		addr, connected := hp.connection()
 		switch {
-		case !met && on.proxy != nil:
-			end(&silence{text: fmt.Sprintf("failed to connect within %v", limit), again: true})
-		case met && h.dialer.isDoubtful(addr):
-			end(&silence{text: fmt.Sprintf("connected, but no response within %v", limit), again: true})
+		case !connected && hp.proxy != nil:
+			cancel(&timeoutError{text: fmt.Sprintf("failed to connect within %v", limit), retry: true})
+		case connected && h.dialer.isUnproven(addr):
+			cancel(&timeoutError{text: fmt.Sprintf("connected, but no response within %v", limit), retry: true})
 		}
 	})
 }
 
 // connection returns the address that the connection leads to, if there is one.
-func (on *hop) connection() (addr string, ok bool) {
-	addr, ok = on.addr.Load().(string)
+func (hp *hop) connection() (addr string, ok bool) {
+	addr, ok = hp.addr.Load().(string)
 	return addr, ok
 }
 
 // hop describes a request.
-func (h *hops) hop(req *http.Request) (*hop, error) {
-	on := &hop{host: h.hosts.Host(req.URL.Host, polite.Repository), name: req.URL.Hostname()}
+func (h *hopTransport) hop(req *http.Request) (*hop, error) {
+	hp := &hop{host: h.hosts.Host(req.URL.Host, polite.Repository), hostname: req.URL.Hostname()}
 	for r := req.Response; r != nil; r = r.Request.Response {
 		if from := r.Request.URL.Host; from != req.URL.Host {
-			on.from = from
+			hp.from = from
 		}
 	}
 	proxy, err := h.Proxy(req)
 	if proxy != nil {
-		on.proxy, on.through = h.hosts.Host(proxy.Host, polite.Repository), proxy
-		on.variable, on.open = proxyVariable(req.URL), req.URL.Scheme == "http"
+		hp.proxy, hp.proxyURL = h.hosts.Host(proxy.Host, polite.Repository), proxy
+		hp.proxyEnv, hp.cleartext = proxyVariable(req.URL), req.URL.Scheme == "http"
 	}
-	return on, err
+	return hp, err
 }
 
 // pass waits for the hosts that the caller has not waited for.
-func (h *hops) pass(ctx context.Context, on *hop) error {
+func (h *hopTransport) waitForHosts(ctx context.Context, hp *hop) error {
 	deadline := time.Now().Add(h.dialer.timeouts.Retry)
-	if on.from != "" {
-		h.hosts.Host(on.from, polite.Repository).Answered()
-		if err := on.host.Pass(ctx, deadline); err != nil {
+	if hp.from != "" {
+		h.hosts.Host(hp.from, polite.Repository).Answered()
+		if err := hp.host.Pass(ctx, deadline); err != nil {
 			return err
 		}
 	}
-	if on.proxy != nil {
-		return on.proxy.Pass(ctx, deadline)
+	if hp.proxy != nil {
+		return hp.proxy.Pass(ctx, deadline)
 	}
 	return nil
 }
 
 // place adds to a failure which host has failed, and how the request came there.
-func (on *hop) place(f *failure) *failure {
-	f.host = on.host
-	if on.from != "" {
-		f.err.Text += " (redirected from " + on.from + ")"
+func (hp *hop) attribute(f *failure) *failure {
+	f.host = hp.host
+	if hp.from != "" {
+		f.err.Text += " (redirected from " + hp.from + ")"
 	}
 	return f
 }
 
 // answered is place for an answer that is no success.
-func (on *hop) answered(f *failure, status int) *failure {
-	f.met = true
+func (hp *hop) attributeResponse(f *failure, status int) *failure {
+	f.connected = true
 	switch {
-	case !on.open || f.err.Reason.Absent():
+	case !hp.cleartext || f.err.Reason.Absent():
 	case status == http.StatusProxyAuthRequired:
-		f.err.Text += wantsUser(on.through)
-		f.host, f.err.Source = on.proxy, on.forwardProxy()
+		f.err.Text += proxyAuthHint(hp.proxyURL)
+		f.host, f.err.Source = hp.proxy, hp.forwardProxy()
 		return f
 	default:
-		f.err.Text += " (via " + on.forwardProxy() + ")"
+		f.err.Text += " (via " + hp.forwardProxy() + ")"
 	}
-	return on.place(f)
+	return hp.attribute(f)
 }
 
 // lost returns the failure of a request that was not answered.
-func (e *hopError) lost(cause error) *failure {
+func (e *hopError) failure(cause error) *failure {
 	f := transportError(e.host.Name(), e.err, cause)
-	addr, met := e.connection()
-	f.met = met
-	if refusal, ok := errors.AsType[*tunnelError](e.err); ok {
-		f.again, f.met = refusal.status >= http.StatusInternalServerError, true
+	addr, connected := e.connection()
+	f.connected = connected
+	if tunnel, ok := errors.AsType[*tunnelError](e.err); ok {
+		f.retry, f.connected = tunnel.status >= http.StatusInternalServerError, true
 	}
-	if _, bad := errors.AsType[*tls.CertificateVerificationError](e.err); e.proxy != nil && !met && !bad {
+	if _, badCert := errors.AsType[*tls.CertificateVerificationError](e.err); e.proxy != nil && !connected && !badCert {
 		f.host, f.err.Source = e.proxy, e.forwardProxy()
 		f.err.Text += " (destination " + e.host.Name() + ")"
 		return f
@@ -173,10 +173,10 @@ func (e *hopError) lost(cause error) *failure {
 	if dial, ok := errors.AsType[*dialError](e.err); ok {
 		addr, where = dial.addr, dial.where()
 	}
-	if ip, _, err := net.SplitHostPort(addr); err == nil && ip != e.name && e.proxy == nil {
+	if ip, _, err := net.SplitHostPort(addr); err == nil && ip != e.hostname && e.proxy == nil {
 		f.err.Text = where + ": " + f.err.Text
 	}
-	return e.place(f)
+	return e.attribute(f)
 }
 
 // proxyVariable names the variable that http.ProxyFromEnvironment has read for u.
@@ -192,10 +192,10 @@ func proxyVariable(u *url.URL) string {
 }
 
 // forwardProxy names the forward proxy for people.
-func (on *hop) forwardProxy() string {
-	name := "forward proxy " + on.proxy.Name()
-	if on.variable != "" {
-		name += " (" + on.variable + ")"
+func (hp *hop) forwardProxy() string {
+	name := "forward proxy " + hp.proxy.Name()
+	if hp.proxyEnv != "" {
+		name += " (" + hp.proxyEnv + ")"
 	}
 	return name
 }
@@ -217,13 +217,13 @@ func checkTunnel(_ context.Context, proxy *url.URL, _ *http.Request, resp *http.
 	}
 	e := &tunnelError{status: resp.StatusCode}
 	if e.status == http.StatusProxyAuthRequired {
-		e.hint = wantsUser(proxy)
+		e.hint = proxyAuthHint(proxy)
 	}
 	return e
 }
 
 // wantsUser tells how to name a user to a forward proxy, or that the one named is no good.
-func wantsUser(proxy *url.URL) string {
+func proxyAuthHint(proxy *url.URL) string {
 	if proxy.User != nil {
 		return ": the proxy rejected the credentials in its URL"
 	}

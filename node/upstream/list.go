@@ -65,9 +65,9 @@ func parseList(list string) ([]entry, error) {
 
 // several matches entries with something else than , or | between them. A path may well
 // hold a semicolon, and that of a folder a space.
-var several = regexp.MustCompile(`[\s;](\w+://|(?i:direct|off)$)`)
+var badSeparator = regexp.MustCompile(`[\s;](\w+://|(?i:direct|off)$)`)
 
-var errSeveral = errors.New("multiple entries must be separated by , or |")
+var errBadSeparator = errors.New("multiple entries must be separated by , or |")
 
 func parseEntry(text string) (entry, error) {
 	switch word := strings.ToLower(text); word {
@@ -76,8 +76,8 @@ func parseEntry(text string) (entry, error) {
 	case "direct":
 		return entry{kind: directEntry, name: word}, nil
 	}
-	if several.MatchString(text) {
-		return entry{}, errSeveral
+	if badSeparator.MatchString(text) {
+		return entry{}, errBadSeparator
 	}
 	base, err := url.Parse(goenv.WithScheme(sysfile.URL(text)))
 	if err != nil {
@@ -107,7 +107,7 @@ func checkProxyURL(base *url.URL) error {
 		return fmt.Errorf("missing host")
 	}
 	if strings.ContainsAny(base.Path, " \t") {
-		return errSeveral
+		return errBadSeparator
 	}
 	if base.User != nil && !maySendCredentials(base) {
 		return fmt.Errorf("credentials would be sent unencrypted: use https")
@@ -180,7 +180,7 @@ func lookupHost(host string) []netip.Addr {
 func dropSelf(list string, m machine, self []netip.AddrPort) (kept string, dropped []string) {
 	var items []goenv.Entry
 	for _, item := range goenv.Split(list) {
-		if m.leadsTo(item.Text, self) {
+		if m.pointsTo(item.Text, self) {
 			dropped = append(dropped, redact(goenv.WithScheme(item.Text)))
 			continue
 		}
@@ -193,7 +193,7 @@ func dropSelf(list string, m machine, self []netip.AddrPort) (kept string, dropp
 }
 
 // leadsTo reports whether an entry is the URL of one of the listeners.
-func (m machine) leadsTo(text string, self []netip.AddrPort) bool {
+func (m machine) pointsTo(text string, self []netip.AddrPort) bool {
 	u, err := url.Parse(goenv.WithScheme(text))
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" {
 		return false

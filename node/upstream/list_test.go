@@ -10,7 +10,7 @@ import (
 	"unicode/utf8"
 )
 
-func TestDropSelf(t *testing.T) {
+func TestDropSelfRemovesEntriesThatPointToThisProcess(t *testing.T) {
 	t.Parallel()
 	m := machine{name: "Box.corp.test", ips: []netip.Addr{netip.MustParseAddr("192.0.2.7"), netip.MustParseAddr("2001:db8::7")}}
 	tests := []struct {

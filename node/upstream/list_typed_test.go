@@ -6,7 +6,7 @@ import (
 )
 
 // What people put between proxies is a separator or is refused, never a part of a URL.
-func TestEntriesWithoutASeparatorAreRefused(t *testing.T) {
+func TestEntriesSeparatedBySpacesOrSemicolonsAreRejected(t *testing.T) {
 	t.Parallel()
 	for _, list := range []string{
 		"https://a.test https://b.test",
@@ -24,7 +24,7 @@ func TestEntriesWithoutASeparatorAreRefused(t *testing.T) {
 	}
 }
 
-func TestEntriesAreTakenAsPeopleWriteThem(t *testing.T) {
+func TestListAcceptsCommonSpellingVariants(t *testing.T) {
 	t.Parallel()
 	for list, want := range map[string]string{
 		"https://a.test,Direct":              "https://a.test direct",

@@ -18,18 +18,18 @@ import (
 	"github.com/ringmod/ringmod/node/upstream/upstreamtest"
 )
 
-func TestRetryAfterIsRemembered(t *testing.T) {
+func TestRetryAfterAppliesToLaterRequests(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
 	s.Fault(mod, upstreamtest.Fault{Status: 503, Body: "maintenance", Header: http.Header{"Retry-After": {"30"}}, Times: 1})
 	other := upstreamtest.New(t, mods...)
 	c := client(t, upstream.Config{List: s.URL + "|" + other.URL})
-	alone := client(t, upstream.Config{List: s.URL})
-	_, err := read(t, alone, mod)
+	single := client(t, upstream.Config{List: s.URL})
+	_, err := read(t, single, mod)
 	if e := checkError(t, err, cache.Busy, "503 Service Unavailable: maintenance"); e.RetryAfter != 30*time.Second {
 		t.Errorf("RetryAfter %v, want 30s", e.RetryAfter)
 	}
-	_, err = read(t, alone, zip)
+	_, err = read(t, single, zip)
 	if e := checkError(t, err, cache.Busy, "maintenance"); e.RetryAfter <= 25*time.Second || e.RetryAfter > 30*time.Second {
 		t.Errorf("remembered RetryAfter %v, want a little under 30s", e.RetryAfter)
 	}
@@ -37,11 +37,11 @@ func TestRetryAfterIsRemembered(t *testing.T) {
 		t.Errorf("%d requests, want 1", got)
 	}
 	if _, err := read(t, c, mod); err != nil {
-		t.Errorf("another client, behind |: %v", err)
+		t.Errorf("another client, with a fallback: %v", err)
 	}
 }
 
-func TestRetryAfterThatFitsIsWaitedFor(t *testing.T) {
+func TestShortRetryAfterDelaysTheRetry(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
 	s.Fault(mod, upstreamtest.Fault{Status: 429, Header: http.Header{"Retry-After": {"1"}}, Times: 1})
@@ -51,11 +51,11 @@ func TestRetryAfterThatFitsIsWaitedFor(t *testing.T) {
 		t.Fatal(err)
 	}
 	if d := time.Since(start); d < 900*time.Millisecond {
-		t.Errorf("asked again after %v, want 1s", d)
+		t.Errorf("retried after %v, want 1s", d)
 	}
 }
 
-func TestTroubleThatPassesIsNotSeen(t *testing.T) {
+func TestTransientFailuresAreRetried(t *testing.T) {
 	t.Parallel()
 	for _, fault := range []upstreamtest.Fault{{Drop: true}, {Status: 502}, {Status: 503}, {Status: 504}} {
 		s := upstreamtest.New(t, mods...)
@@ -72,19 +72,19 @@ func TestTroubleThatPassesIsNotSeen(t *testing.T) {
 
 // TestHostThatIsAwayIsLeftAlone waits for the host with several requests; the next one is
 // told at once, and one request now and then finds out when it is back.
-func TestHostThatIsAwayIsLeftAlone(t *testing.T) {
+func TestClientBacksOffFromADownHostUntilItRecovers(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
-	var away atomic.Bool
+	var down atomic.Bool
 	var dials atomic.Int32
 	c := client(t, upstream.Config{List: s.URL, Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
 		dials.Add(1)
-		if away.Load() {
+		if down.Load() {
 			return nil, &net.OpError{Op: "dial", Net: network, Err: syscall.ECONNREFUSED}
 		}
 		return upstreamtest.Dial(ctx, network, addr)
 	}})
-	away.Store(true)
+	down.Store(true)
 	for range 10 {
 		for _, name := range []string{mod, zip, list} {
 			_, err := read(t, c, name)
@@ -94,14 +94,14 @@ func TestHostThatIsAwayIsLeftAlone(t *testing.T) {
 	if got := dials.Load(); got > 3*4+2 {
 		t.Errorf("%d connections were tried, want 4 for each of 3 requests and one now and then", got)
 	}
-	away.Store(false)
+	down.Store(false)
 	waitFor(t, "the host's return", func() bool {
 		_, err := read(t, c, mod)
 		return err == nil
 	})
 	s.Fault("", upstreamtest.Fault{Drop: true, Times: 1})
 	if _, err := read(t, c, mod); err != nil {
-		t.Errorf("patience did not come back: %v", err)
+		t.Errorf("retries did not resume after recovery: %v", err)
 	}
 }
 
@@ -115,19 +115,19 @@ func waitFor(t *testing.T, what string, ok func() bool) {
 		select {
 		case <-ticker.C:
 		case <-deadline:
-			t.Fatalf("waited in vain for %s", what)
+			t.Fatalf("timed out waiting for %s", what)
 		}
 	}
 }
 
-func TestRequestsPerHostAreLimited(t *testing.T) {
+func TestConcurrentRequestsPerHostAreLimited(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
-	var now, most atomic.Int32
+	var active, peak atomic.Int32
 	base := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		n := now.Add(1)
-		defer now.Add(-1)
-		for m := most.Load(); n > m && !most.CompareAndSwap(m, n); m = most.Load() {
+		n := active.Add(1)
+		defer active.Add(-1)
+		for m := peak.Load(); n > m && !peak.CompareAndSwap(m, n); m = peak.Load() {
 		}
 		s.ServeHTTP(w, r)
 	})
@@ -142,17 +142,17 @@ func TestRequestsPerHostAreLimited(t *testing.T) {
 			}
 		})
 	}
-	waitFor(t, "three zips", func() bool { return now.Load() == 3 })
+	waitFor(t, "three zips", func() bool { return active.Load() == 3 })
 	if _, err := read(t, c, mod); err != nil { // zips leave room for it
 		t.Error(err)
 	}
-	if got := most.Load(); got != 4 {
-		t.Errorf("%d requests at once, want 3 zips and the mod", got)
+	if got := peak.Load(); got != 4 {
+		t.Errorf("%d concurrent requests, want 3 zips and the mod", got)
 	}
 	close(block)
 	wg.Wait()
-	if got := most.Load(); got > 4 {
-		t.Errorf("%d requests at once, want at most 4", got)
+	if got := peak.Load(); got > 4 {
+		t.Errorf("%d concurrent requests, want at most 4", got)
 	}
 }
 
@@ -183,7 +183,7 @@ func TestWaitingForASlotEndsWithTheContext(t *testing.T) {
 	}
 }
 
-func TestContextEndsARequest(t *testing.T) {
+func TestContextDeadlineEndsARequestInAnyPhase(t *testing.T) {
 	t.Parallel()
 	for name, fault := range map[string]upstreamtest.Fault{
 		"header": {DelayHeader: time.Hour}, "backoff": {Status: 503}, "body": {StallAfter: 1},
@@ -206,7 +206,7 @@ func TestContextEndsARequest(t *testing.T) {
 	}
 }
 
-func TestSlowConnect(t *testing.T) {
+func TestSlowConnectTimesOut(t *testing.T) {
 	t.Parallel()
 	hang := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		<-ctx.Done()
@@ -217,7 +217,7 @@ func TestSlowConnect(t *testing.T) {
 	checkError(t, err, cache.Slow, "failed to connect within 50ms")
 }
 
-func TestSlowHandshake(t *testing.T) {
+func TestSlowTLSHandshakeTimesOut(t *testing.T) {
 	t.Parallel()
 	block := make(chan struct{})
 	t.Cleanup(func() { close(block) })

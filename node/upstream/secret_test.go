@@ -20,7 +20,7 @@ import (
 )
 
 // guarded answers 401 without me:secret.
-func guarded(s http.Handler) http.HandlerFunc {
+func requireAuth(s http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if user, password, _ := r.BasicAuth(); user != "me" || password != "secret" {
 			http.Error(w, "sign in", http.StatusUnauthorized)
@@ -30,9 +30,9 @@ func guarded(s http.Handler) http.HandlerFunc {
 	}
 }
 
-func TestCredentials(t *testing.T) {
+func TestCredentialsComeFromTheURLOrTheNetrcFile(t *testing.T) {
 	t.Parallel()
-	base := serve(t, guarded(upstreamtest.New(t, mods...)))
+	base := serve(t, requireAuth(upstreamtest.New(t, mods...)))
 	u, err := url.Parse(base)
 	if err != nil {
 		t.Fatal(err)
@@ -55,7 +55,7 @@ func TestCredentials(t *testing.T) {
 		{"netrc with a byte-order mark", base, "\ufeffmachine 127.0.0.1 login me password secret\r\n", true},
 		{"netrc with quotes", base, `machine 127.0.0.1 login "me" password "secret"`, true},
 		{"netrc with a URL", base, "machine " + base + "/ login me password secret", true},
-		{"the URL's win", withUser(url.UserPassword("me", "secret")), "machine 127.0.0.1 login me password wrong", true},
+		{"the URL takes precedence", withUser(url.UserPassword("me", "secret")), "machine 127.0.0.1 login me password wrong", true},
 	}
 	for _, test := range tests {
 		file := filepath.Join(t.TempDir(), "netrc")
@@ -73,12 +73,12 @@ func TestCredentials(t *testing.T) {
 		t.Errorf("without the netrc file: %v", err)
 	}
 	if _, err := upstream.New(upstream.Config{List: "off", Netrc: t.TempDir()}); err == nil {
-		t.Error("a folder as netrc file was accepted")
+		t.Error("a directory was accepted as the netrc file")
 	}
 }
 
 // Tools write new tokens into the netrc file while the process runs, and not in one piece.
-func TestNetrcIsReadAgain(t *testing.T) {
+func TestNetrcChangesApplyWithoutARestart(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "netrc")
 	write := func(text string) {
@@ -86,11 +86,11 @@ func TestNetrcIsReadAgain(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	good := guarded(upstreamtest.New(t, mods...))
-	refused := func() {}
+	good := requireAuth(upstreamtest.New(t, mods...))
+	onDenied := func() {}
 	base := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		if _, password, _ := r.BasicAuth(); password != "secret" {
-			refused()
+			onDenied()
 		}
 		good(w, r)
 	})
@@ -100,7 +100,7 @@ func TestNetrcIsReadAgain(t *testing.T) {
 	write("machine 127.0.0.1 login me password old-secret")
 	_, err = read(t, c, mod)
 	checkError(t, err, cache.Denied, "401 Unauthorized: sign in (using the credentials in the netrc file)")
-	refused = func() { write("machine 127.0.0.1 login me password secret") }
+	onDenied = func() { write("machine 127.0.0.1 login me password secret") }
 	if _, err := read(t, c, mod); err != nil {
 		t.Errorf("renewed while the request was under way: %v", err)
 	}
@@ -108,7 +108,7 @@ func TestNetrcIsReadAgain(t *testing.T) {
 
 // TestSecretsStayInside drives a client with credentials into many kinds of
 // trouble and looks for them in errors, their causes and logs.
-func TestSecretsStayInside(t *testing.T) {
+func TestErrorsAndLogsContainNoCredentials(t *testing.T) {
 	t.Parallel()
 	var log syncBuffer
 	logger := slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))
@@ -127,7 +127,7 @@ func TestSecretsStayInside(t *testing.T) {
 		s := upstreamtest.New(t, mods...)
 		s.Fault("", fault)
 		list := strings.Replace(s.URL, "http://", "http://me:secret@", 1) + "/?key=secret"
-		timeouts := quick
+		timeouts := testTimeouts
 		timeouts.Header, timeouts.Retry = timeouts.Header/10, timeouts.Retry/5
 		_, err := read(t, client(t, upstream.Config{List: list, Logger: logger, Timeouts: timeouts}), mod)
 		if err == nil {
@@ -151,20 +151,20 @@ func unwrap(err error) error {
 	return nil
 }
 
-func TestRedirects(t *testing.T) {
+func TestRedirectsAreLimitedAndDoNotLeakCredentials(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
-	elsewhere, seen := record(t, s)
-	to := func(format string) string {
+	otherHost, seen := record(t, s)
+	redirectTo := func(format string) string {
 		return serve(t, func(w http.ResponseWriter, r *http.Request) {
 			http.Redirect(w, r, strings.ReplaceAll(format, "PATH", r.URL.Path), http.StatusFound)
 		})
 	}
-	secret := func(base string) string {
+	withCredentials := func(base string) string {
 		return strings.Replace(base, "http://127.0.0.1", "http://me:secret@127.0.0.1", 1)
 	}
 
-	list := secret(to(strings.Replace(elsewhere, "127.0.0.1", "localhost", 1) + "PATH"))
+	list := withCredentials(redirectTo(strings.Replace(otherHost, "127.0.0.1", "localhost", 1) + "PATH"))
 	if _, err := read(t, client(t, upstream.Config{List: list + "/?key=secret"}), mod); err != nil {
 		t.Errorf("to another host: %v", err)
 	}
@@ -172,7 +172,7 @@ func TestRedirects(t *testing.T) {
 	if r.Header.Get("Authorization") != "" || strings.Contains(r.Header.Get("Referer"), "secret") {
 		t.Errorf("credentials went to another host: %v", r.Header)
 	}
-	_, err := read(t, client(t, upstream.Config{List: to("/x")}), mod)
+	_, err := read(t, client(t, upstream.Config{List: redirectTo("/x")}), mod)
 	checkError(t, err, cache.Broken, "stopped after 10 redirects")
 }
 
@@ -186,10 +186,10 @@ func tlsConfig(t *testing.T, c *http.Client) *tls.Config {
 	return &tls.Config{RootCAs: tr.TLSClientConfig.RootCAs, MinVersion: tls.VersionTLS12}
 }
 
-func TestHTTPS(t *testing.T) {
+func TestHTTPSResumesAndRejectsDowngradesAndUnknownCAs(t *testing.T) {
 	t.Parallel()
-	s, trusting := upstreamtest.NewTLS(t, mods...)
-	c := client(t, upstream.Config{List: s.URL, TLS: tlsConfig(t, trusting)})
+	s, httpClient := upstreamtest.NewTLS(t, mods...)
+	c := client(t, upstream.Config{List: s.URL, TLS: tlsConfig(t, httpClient)})
 	want := string(s.Zip("example.com/a", "v1.0.0"))
 	if got, err := read(t, c, zip); err != nil || got != want {
 		t.Errorf("%d bytes, %v", len(got), err)
@@ -230,7 +230,7 @@ func TestConnectionsAreReused(t *testing.T) {
 	}
 }
 
-func TestVeryLongSecretsAreNotCut(t *testing.T) {
+func TestListErrorDoesNotLeakPartOfALongPassword(t *testing.T) {
 	t.Parallel()
 	long := strings.Repeat("secret", 300)
 	_, err := upstream.New(upstream.Config{List: "https://me:" + long + "%zz@host.test"})
@@ -239,11 +239,11 @@ func TestVeryLongSecretsAreNotCut(t *testing.T) {
 	}
 }
 
-func TestHTTP2IsSpoken(t *testing.T) {
+func TestClientUsesHTTP2(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.ProtoMajor != 2 {
-			t.Errorf("asked by %s", r.Proto)
+			t.Errorf("request used %s", r.Proto)
 		}
 		_, _ = w.Write([]byte("v1.0.0\n"))
 	}))

@@ -17,14 +17,14 @@ import (
 const decisionTTL = 10 * time.Minute
 
 // database is the way to a checksum database, once it was found.
-type database struct {
-	turn  chan struct{} // held to use the rest: one caller looks for the way and the others wait
-	way   entry         // through an entry of the list, or to the database itself
-	until time.Time
+type sumdbRoute struct {
+	lock    chan struct{} // held to use the rest: one caller looks for the way and the others wait
+	via     entry         // through an entry of the list, or to the database itself
+	expires time.Time
 }
 
 // directly returns the checksum database at base as an entry.
-func (c *Client) directly(base *url.URL) entry {
+func (c *Client) databaseEntry(base *url.URL) entry {
 	s := c.newSource(base)
 	return entry{kind: sumdbEntry, source: s, name: s.host.Name()}
 }
@@ -40,13 +40,13 @@ func (c *Client) FetchSumdb(ctx context.Context, t target.Target, direct *url.UR
 	if direct == nil {
 		direct = &url.URL{Scheme: "https", Host: t.DB}
 	}
-	return c.fetchSumdb(ctx, t, func() (entry, *cache.Error) { return c.wayTo(ctx, t.DB, direct) })
+	return c.fetchSumdb(ctx, t, func() (entry, *cache.Error) { return c.routeTo(ctx, t.DB, direct) })
 }
 
 // FetchSumdbFrom asks the checksum database at base itself and no entry, as the
 // go command does with GOSUMDB="KEY URL" (go/modfetch/sumdb.go, initBase).
 func (c *Client) FetchSumdbFrom(ctx context.Context, t target.Target, base *url.URL) (*Response, error) {
-	return c.fetchSumdb(ctx, t, func() (entry, *cache.Error) { return c.directly(base), nil })
+	return c.fetchSumdb(ctx, t, func() (entry, *cache.Error) { return c.databaseEntry(base), nil })
 }
 
 func (c *Client) fetchSumdb(ctx context.Context, t target.Target, find func() (entry, *cache.Error)) (*Response, error) {
@@ -59,17 +59,17 @@ func (c *Client) fetchSumdb(ctx context.Context, t target.Target, find func() (e
 	case !t.Kind.Sumdb():
 		return nil, &cache.Error{Reason: cache.Malformed, Text: "not a checksum database request: " + t.String()}
 	case c.Offline():
-		return nil, isOff()
+		return nil, offError()
 	case t.Path != "" && module.MatchPrefixPatterns(c.cfg.Private, t.Path):
 		return nil, &cache.Error{Reason: cache.Denied, Text: t.Path + " is private, so it is not looked up in a checksum database"}
 	}
 	var resp *Response
-	way, err := find()
+	route, err := find()
 	if err == nil && t.Kind == target.SumdbSupported {
-		return &Response{Body: http.NoBody, Source: way.name}, nil
+		return &Response{Body: http.NoBody, Source: route.name}, nil
 	}
 	if err == nil {
-		resp, err = c.ask(ctx, way, t, Validators{})
+		resp, err = c.fetchEntry(ctx, route, t, Validators{})
 	}
 	if err != nil { // whose source is often the proxy that was asked for the database
 		e := *err
@@ -80,57 +80,57 @@ func (c *Client) fetchSumdb(ctx context.Context, t target.Target, find func() (e
 }
 
 // wayTo returns the way to db, looking for it when it is not known.
-func (c *Client) wayTo(ctx context.Context, db string, direct *url.URL) (way entry, trouble *cache.Error) {
+func (c *Client) routeTo(ctx context.Context, db string, direct *url.URL) (route entry, routeErr *cache.Error) {
 	c.mu.Lock()
 	d := c.dbs[db]
 	if d == nil {
-		d = &database{turn: make(chan struct{}, 1)}
+		d = &sumdbRoute{lock: make(chan struct{}, 1)}
 		c.dbs[db] = d
 	}
 	c.mu.Unlock()
 	select {
-	case d.turn <- struct{}{}:
-		defer func() { <-d.turn }()
+	case d.lock <- struct{}{}:
+		defer func() { <-d.lock }()
 	case <-ctx.Done():
-		return way, givenUp(ctx, db)
+		return route, contextError(ctx, db)
 	}
-	if time.Now().Before(d.until) {
-		return d.way, nil
+	if time.Now().Before(d.expires) {
+		return d.via, nil
 	}
-	way, sure, trouble := c.findWay(ctx, db, direct)
-	if sure {
-		d.way, d.until = way, time.Now().Add(decisionTTL)
+	route, cacheable, routeErr := c.findRoute(ctx, db, direct)
+	if cacheable {
+		d.via, d.expires = route, time.Now().Add(decisionTTL)
 	}
-	return way, trouble
+	return route, routeErr
 }
 
 // findWay asks the entries. sure is false when trouble was skipped.
-func (c *Client) findWay(ctx context.Context, db string, direct *url.URL) (way entry, sure bool, trouble *cache.Error) {
+func (c *Client) findRoute(ctx context.Context, db string, direct *url.URL) (route entry, cacheable bool, routeErr *cache.Error) {
 	supported, err := target.ForSumdb(db, "supported")
 	if err != nil {
-		return way, false, &cache.Error{Reason: cache.Malformed, Text: err.Error(), Err: err}
+		return route, false, &cache.Error{Reason: cache.Malformed, Text: err.Error(), Err: err}
 	}
 	for _, e := range c.entries {
 		if e.kind == directEntry {
-			return c.directly(direct), trouble == nil, nil
+			return c.databaseEntry(direct), routeErr == nil, nil
 		}
 		if e.kind == offEntry {
 			break
 		}
-		resp, err := c.ask(ctx, e, supported, Validators{})
+		resp, err := c.fetchEntry(ctx, e, supported, Validators{})
 		if err == nil {
 			_ = resp.Body.Close()
-			return e, trouble == nil, nil
+			return e, routeErr == nil, nil
 		}
 		if !err.Reason.Absent() {
-			trouble = err
-			if !e.onError && !isNo(err) || ctx.Err() != nil {
-				return way, false, err
+			routeErr = err
+			if !e.onError && !isNotFoundStatus(err) || ctx.Err() != nil {
+				return route, false, err
 			}
 		}
 	}
-	if trouble != nil {
-		return way, false, trouble
+	if routeErr != nil {
+		return route, false, routeErr
 	}
-	return c.directly(direct), true, nil
+	return c.databaseEntry(direct), true, nil
 }

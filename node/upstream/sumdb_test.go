@@ -22,11 +22,11 @@ const (
 
 // TestWayToSumdb is the table of cmd/go's initBase: A and B are entries whose
 // answer to "supported" is given, D is the database itself.
-func TestWayToSumdb(t *testing.T) {
+func TestSumdbRouteIsChosenLikeTheGoCommand(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		list, statuses string
-		asked          string // of two lookups: A, B for supported, a, b, d for the lookup
+		requests       string // of two lookups: A, B for supported, a, b, d for the lookup
 		reason         cache.Reason
 		text           string
 	}{
@@ -88,14 +88,14 @@ func TestWayToSumdb(t *testing.T) {
 					t.Errorf("lookup answered %q", data)
 				}
 			}
-			if got := trace.String(); got != test.asked {
-				t.Errorf("asked %q, want %q", got, test.asked)
+			if got := trace.String(); got != test.requests {
+				t.Errorf("requests %q, want %q", got, test.requests)
 			}
 		})
 	}
 }
 
-func TestSumdbOperations(t *testing.T) {
+func TestFetchSumdbSupportsEveryEndpoint(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
 	c := client(t, upstream.Config{List: s.URL})
@@ -114,7 +114,7 @@ func TestSumdbOperations(t *testing.T) {
 	_, err := read(t, c, "sumdb/sum.upstream.test/lookup/example.com/none@v1.0.0")
 	checkError(t, err, cache.NotFound, "")
 	if got := s.Count("/supported"); got != 1 {
-		t.Errorf("asked for the way %d times, want 1", got)
+		t.Errorf("%d requests for /supported, want 1", got)
 	}
 }
 
@@ -126,7 +126,7 @@ func TestSumdbIsHTTPSByDefault(t *testing.T) {
 	checkError(t, err, cache.Broken, "refusing to connect to sum.upstream.test:443")
 }
 
-func TestWayIsLookedForOnce(t *testing.T) {
+func TestConcurrentLookupsFindTheSumdbRouteOnce(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
 	c := client(t, upstream.Config{List: s.URL})
@@ -140,6 +140,6 @@ func TestWayIsLookedForOnce(t *testing.T) {
 	}
 	wg.Wait()
 	if got := s.Count("/supported"); got != 1 {
-		t.Errorf("asked for the way %d times, want 1", got)
+		t.Errorf("%d requests for /supported, want 1", got)
 	}
 }

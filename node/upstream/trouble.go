@@ -33,12 +33,12 @@ const (
 )
 
 // silence is the cause of a request that we ended because a source took too long.
-type silence struct {
+type timeoutError struct {
 	text  string
-	again bool // trying again may help
+	retry bool // trying again may help
 }
 
-func (s *silence) Error() string { return s.text }
+func (s *timeoutError) Error() string { return s.text }
 
 // redirectError is a redirect that we do not follow.
 type redirectError string
@@ -46,7 +46,7 @@ type redirectError string
 func (e redirectError) Error() string { return string(e) }
 
 // givenUp is the error when the caller's ctx has ended.
-func givenUp(ctx context.Context, source string) *cache.Error {
+func contextError(ctx context.Context, source string) *cache.Error {
 	text := "request canceled before a response arrived"
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		text = "no response before the request deadline"
@@ -69,15 +69,15 @@ func slow(source string, err error, text string) *cache.Error {
 
 // lost returns the failure of an attempt at host that had no answer; cause is why its own
 // context ended, if it did.
-func lost(host *polite.Host, err, cause error) *failure {
+func requestFailure(host *polite.Host, err, cause error) *failure {
 	if e, ok := errors.AsType[*hopError](err); ok {
-		return e.lost(cause)
+		return e.failure(cause)
 	}
-	if alone, ok := errors.AsType[*cache.Error](err); ok { // a host on the way is left alone
-		return &failure{err: alone, host: host}
+	if backoffErr, ok := errors.AsType[*cache.Error](err); ok { // a host on the way is left alone
+		return &failure{err: backoffErr, host: host}
 	}
 	f := transportError(host.Name(), err, cause)
-	f.host, f.met = host, true
+	f.host, f.connected = host, true
 	return f
 }
 
@@ -91,34 +91,34 @@ func transportError(source string, err, cause error) *failure {
 		err = redirectError("redirected to an invalid URL")
 	}
 	for _, err := range []error{cause, err} {
-		if s, ok := errors.AsType[*silence](err); ok {
-			return &failure{err: slow(source, err, s.text), again: s.again, away: true}
+		if s, ok := errors.AsType[*timeoutError](err); ok {
+			return &failure{err: slow(source, err, s.text), retry: s.retry, unavailable: true}
 		}
 	}
 	if dns, ok := errors.AsType[*net.DNSError](err); ok {
 		return dnsError(source, dns, err)
 	}
 	if e := tlsError(source, err); e != nil {
-		return &failure{err: e, away: true}
+		return &failure{err: e, unavailable: true}
 	}
 	if redirect, ok := errors.AsType[redirectError](err); ok {
 		return &failure{err: broken(source, err, "%s", string(redirect))}
 	}
 	if errno, ok := errors.AsType[syscall.Errno](err); ok {
-		return &failure{err: broken(source, err, "%s", phrase(errno)), again: true, away: true}
+		return &failure{err: broken(source, err, "%s", errnoText(errno)), retry: true, unavailable: true}
 	}
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return &failure{err: broken(source, err, "connection closed without a response"), again: true, away: true}
+		return &failure{err: broken(source, err, "connection closed without a response"), retry: true, unavailable: true}
 	}
 	text := oneLine(strings.TrimPrefix(err.Error(), "net/http: "))
 	if t, ok := errors.AsType[net.Error](err); ok && t.Timeout() {
-		return &failure{err: slow(source, err, text), again: true, away: true}
+		return &failure{err: slow(source, err, text), retry: true, unavailable: true}
 	}
-	return &failure{err: broken(source, err, "%s", text), again: true, away: true}
+	return &failure{err: broken(source, err, "%s", text), retry: true, unavailable: true}
 }
 
 // phrase returns what the system says, which is a sentence on Windows, as part of one.
-func phrase(errno syscall.Errno) string {
+func errnoText(errno syscall.Errno) string {
 	text := errno.Error()
 	if short, ok := strings.CutSuffix(text, "."); ok {
 		return strings.ToLower(short[:1]) + short[1:]
@@ -129,11 +129,11 @@ func phrase(errno syscall.Errno) string {
 func dnsError(source string, dns *net.DNSError, err error) *failure {
 	switch {
 	case dns.IsNotFound:
-		return &failure{err: broken(source, err, "no such host"), away: true}
+		return &failure{err: broken(source, err, "no such host"), unavailable: true}
 	case dns.IsTimeout:
-		return &failure{err: slow(source, err, "no response from DNS"), again: true, away: true}
+		return &failure{err: slow(source, err, "no response from DNS"), retry: true, unavailable: true}
 	default:
-		return &failure{err: broken(source, err, "DNS: %s", oneLine(dns.Err)), again: true, away: true}
+		return &failure{err: broken(source, err, "DNS: %s", oneLine(dns.Err)), retry: true, unavailable: true}
 	}
 }
 
@@ -141,7 +141,7 @@ func dnsError(source string, dns *net.DNSError, err error) *failure {
 func tlsError(source string, err error) *cache.Error {
 	if e, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		if _, unknown := errors.AsType[x509.UnknownAuthorityError](e.Err); unknown {
-			return broken("the connection to "+source, err, "certificate is signed by untrusted CA %q: set SSL_CERT_FILE on the cache to a file that contains this CA", signer(e.UnverifiedCertificates))
+			return broken("the connection to "+source, err, "certificate is signed by untrusted CA %q: set SSL_CERT_FILE on the cache to a file that contains this CA", issuerName(e.UnverifiedCertificates))
 		}
 		return broken(source, err, "certificate verification failed: %s", oneLine(strings.TrimPrefix(e.Err.Error(), "x509: ")))
 	}
@@ -156,7 +156,7 @@ func tlsError(source string, err error) *cache.Error {
 }
 
 // signer names the authority behind the last certificate of a chain.
-func signer(chain []*x509.Certificate) string {
+func issuerName(chain []*x509.Certificate) string {
 	if len(chain) == 0 {
 		return "?"
 	}
@@ -174,30 +174,30 @@ func statusError(source string, resp *http.Response) *failure {
 		text += ": " + line
 	}
 	e := &cache.Error{Reason: cache.Broken, Source: source, Text: text}
-	var again, away bool
-	after, told := parseRetryAfter(resp.Header.Get("Retry-After"), time.Now())
+	var retry, unavailable bool
+	after, hasRetryAfter := parseRetryAfter(resp.Header.Get("Retry-After"), time.Now())
 	switch status := resp.StatusCode; status {
 	case http.StatusNotFound:
 		e.Reason = cache.NotFound
 	case http.StatusGone:
 		e.Reason = cache.Gone
 	case http.StatusTooManyRequests:
-		e.Reason, e.RetryAfter, again = cache.Busy, after, true
+		e.Reason, e.RetryAfter, retry = cache.Busy, after, true
 	case http.StatusServiceUnavailable:
-		if told {
+		if hasRetryAfter {
 			e.Reason, e.RetryAfter = cache.Busy, after
 		}
-		again, away = true, !told
+		retry, unavailable = true, !hasRetryAfter
 	case http.StatusRequestTimeout, http.StatusBadGateway, http.StatusGatewayTimeout:
-		again = true
+		retry = true
 	case http.StatusProxyAuthRequired:
 	default:
 		if status >= 400 && status < 500 { // it would say the same again
 			e.Reason = cache.Denied
 		}
 	}
-	if trouble := troubleIn(body); e.Reason.Absent() && trouble != "" {
-		e.Reason, e.Err, e.Text = cache.Broken, errDoubtful, fmt.Sprintf("%d %s: %s", resp.StatusCode, http.StatusText(resp.StatusCode), trouble)
+	if failed := failureLine(body); e.Reason.Absent() && failed != "" {
+		e.Reason, e.Err, e.Text = cache.Broken, errFalseNotFound, fmt.Sprintf("%d %s: %s", resp.StatusCode, http.StatusText(resp.StatusCode), failed)
 	}
 	if e.Reason.Absent() && line != "" {
 		e.Text = line // it says more than the number, which the reason has
@@ -205,7 +205,7 @@ func statusError(source string, resp *http.Response) *failure {
 	if e.Reason.Absent() && strings.Contains(body, "terminal prompts disabled") { // git was to log in
 		e.Text += "; if the module is private, ask the proxy operator to add it to --private"
 	}
-	return &failure{err: e, again: again, away: away, told: told}
+	return &failure{err: e, retry: retry, unavailable: unavailable, hasRetryAfter: hasRetryAfter}
 }
 
 // parseRetryAfter reads seconds or a date (RFC 9110, 10.2.3) and believes at
@@ -225,7 +225,7 @@ func parseRetryAfter(value string, now time.Time) (d time.Duration, ok bool) {
 }
 
 // said matches what an error page and an error document of JSON say, the first of all.
-var said = regexp.MustCompile(`(?is)<title[^>]*>(.*?)</title>|"(?:message|error|detail)"\s*:\s*("(?:[^"\\]|\\.)*")`)
+var messagePattern = regexp.MustCompile(`(?is)<title[^>]*>(.*?)</title>|"(?:message|error|detail)"\s*:\s*("(?:[^"\\]|\\.)*")`)
 
 // bodyText returns the beginning of an error body that is plain text, the title of a page, or the
 // message in JSON.
@@ -241,7 +241,7 @@ func bodyText(resp *http.Response) string {
 	if mediaType == "text/plain" {
 		return string(data)
 	}
-	found := said.FindSubmatch(data)
+	found := messagePattern.FindSubmatch(data)
 	if found == nil {
 		return ""
 	}
@@ -265,11 +265,11 @@ func oneLine(s string) string {
 
 // errDoubtful is wrapped by the error of a 404 or 410 that tells of trouble. The list goes on
 // behind it as behind any absence, but it is none.
-var errDoubtful = errors.New("not-found response that reports an upstream failure")
+var errFalseNotFound = errors.New("not-found response that reports an upstream failure")
 
 // troubles are what module proxies write into a 404 when they could not find out whether
 // something exists. All have a space or colon, so that no module path can hold one.
-var troubles = []string{ //nolint:gochecknoglobals // never written
+var failurePhrases = []string{ //nolint:gochecknoglobals // never written
 	"timed out", "i/o timeout", "handshake timeout", "gateway timeout", "timeout was reached", "timeout exceeded", "deadline exceeded",
 	"bad upstream", "bad gateway", "service unavailable", "temporarily unavailable", "internal server error", "returned error: 5",
 	"too many requests", "rate limit exceeded",
@@ -280,11 +280,11 @@ var troubles = []string{ //nolint:gochecknoglobals // never written
 }
 
 // troubleIn returns the line of an absence's text that tells of trouble, "" where none does.
-func troubleIn(text string) string {
+func failureLine(text string) string {
 	for line := range strings.Lines(text) {
 		lower := strings.ToLower(line)
-		for _, trouble := range troubles {
-			if strings.Contains(lower, trouble) {
+		for _, phrase := range failurePhrases {
+			if strings.Contains(lower, phrase) {
 				return oneLine(line)
 			}
 		}

@@ -133,15 +133,15 @@ func (t Timeouts) withDefaults() Timeouts {
 
 // Client fetches from the entries of one list. It is safe for concurrent use.
 type Client struct {
-	cfg     Config // with what is left out filled in
-	entries []entry
-	private []entry // for private modules
-	netrc   *reload.File[netrc.Machines]
-	http    *http.Client
-	hops    *hops
+	cfg       Config // with what is left out filled in
+	entries   []entry
+	private   []entry // for private modules
+	netrc     *reload.File[netrc.Machines]
+	http      *http.Client
+	transport *hopTransport
 
 	mu  sync.Mutex
-	dbs map[string]*database
+	dbs map[string]*sumdbRoute
 }
 
 // New checks cfg and reads the netrc file; it sends nothing. The error of a bad
@@ -155,7 +155,7 @@ func New(cfg Config) (*Client, error) {
 	if cfg.Observer == nil {
 		cfg.Observer = func(string, int, time.Duration) {}
 	}
-	c := &Client{cfg: cfg, dbs: make(map[string]*database)}
+	c := &Client{cfg: cfg, dbs: make(map[string]*sumdbRoute)}
 	var err error
 	if c.netrc, err = netrc.Open(cfg.Netrc, cfg.Logger); err != nil {
 		return nil, err
@@ -166,7 +166,7 @@ func New(cfg Config) (*Client, error) {
 	if c.private, err = parseList(cfg.PrivateList); err != nil {
 		return nil, err
 	}
-	c.connect()
+	c.initHTTPClient()
 	for _, list := range [][]entry{c.entries, c.private} {
 		for i, e := range list {
 			if e.kind == proxyEntry {
@@ -175,8 +175,8 @@ func New(cfg Config) (*Client, error) {
 		}
 	}
 	if len(c.private) == 0 { // GOPRIVATE implies direct
-		folders := slices.DeleteFunc(slices.Clone(c.entries), func(e entry) bool { return e.kind == proxyEntry })
-		c.private = append(folders, entry{kind: directEntry, name: "direct"})
+		local := slices.DeleteFunc(slices.Clone(c.entries), func(e entry) bool { return e.kind == proxyEntry })
+		c.private = append(local, entry{kind: directEntry, name: "direct"})
 	}
 	return c, nil
 }

@@ -31,12 +31,12 @@ const (
 )
 
 // quick has timeouts for tests on loopback, where nothing is slow but the machine. Retry is for all attempts.
-var quick = upstream.Timeouts{Connect: 30 * time.Second, TLS: 30 * time.Second, Header: 30 * time.Second, Stall: 30 * time.Second, Retry: 5 * time.Second}
+var testTimeouts = upstream.Timeouts{Connect: 30 * time.Second, TLS: 30 * time.Second, Header: 30 * time.Second, Stall: 30 * time.Second, Retry: 5 * time.Second}
 
 func client(t *testing.T, cfg upstream.Config) *upstream.Client {
 	t.Helper()
 	if cfg.Timeouts == (upstream.Timeouts{}) {
-		cfg.Timeouts = quick
+		cfg.Timeouts = testTimeouts
 	}
 	if cfg.Dial == nil {
 		cfg.Dial = upstreamtest.Dial
@@ -118,7 +118,7 @@ func TestFetchesEveryKind(t *testing.T) {
 	}
 }
 
-func TestRequestHeaders(t *testing.T) {
+func TestRequestsHaveEscapedPathsAndExpectedHeaders(t *testing.T) {
 	t.Parallel()
 	s := upstreamtest.New(t, mods...)
 	front, seen := record(t, s)
@@ -156,7 +156,7 @@ func record(t *testing.T, s http.Handler) (base string, seen <-chan *http.Reques
 	return base, requests
 }
 
-func TestStatesOfAnUpstream(t *testing.T) {
+func TestUpstreamFaultsDetermineTheErrorAndRetryCount(t *testing.T) {
 	t.Parallel()
 	const long = 400
 	tests := []struct {
@@ -182,8 +182,8 @@ func TestStatesOfAnUpstream(t *testing.T) {
 		{"422", mod, upstreamtest.Fault{Status: 422, Body: "bad version"}, cache.Denied, "422 Unprocessable Entity: bad version", 1},
 		{"451", zip, upstreamtest.Fault{Status: 451}, cache.Denied, "451 Unavailable For Legal Reasons", 1},
 		{"204", mod, upstreamtest.Fault{Status: 204}, cache.Broken, "204 No Content", 1},
-		{"206 unasked", mod, upstreamtest.Fault{Status: 206}, cache.Broken, "206 Partial Content", 1},
-		{"304 unasked", mod, upstreamtest.Fault{Status: 304}, cache.Broken, "304 Not Modified", 1},
+		{"unsolicited 206", mod, upstreamtest.Fault{Status: 206}, cache.Broken, "206 Partial Content", 1},
+		{"unsolicited 304", mod, upstreamtest.Fault{Status: 304}, cache.Broken, "304 Not Modified", 1},
 		{"429", mod, upstreamtest.Fault{Status: 429}, cache.Busy, "429 Too Many Requests", 1},
 		{"429 later", mod, upstreamtest.Fault{Status: 429, Header: http.Header{"Retry-After": {"60"}}}, cache.Busy, "429 Too Many Requests", 1},
 		{"429 now", mod, upstreamtest.Fault{Status: 429, Header: http.Header{"Retry-After": {"0"}}}, cache.Busy, "429 Too Many Requests", 4},
@@ -195,8 +195,8 @@ func TestStatesOfAnUpstream(t *testing.T) {
 		{"unknown status", mod, upstreamtest.Fault{Status: 599}, cache.Broken, "599", 1},
 		{"html", list, upstreamtest.Fault{Body: "<html>", ContentType: "text/html; charset=utf-8"}, cache.Broken, "unexpected HTML response", 1},
 		{"login page", list, upstreamtest.Fault{Body: "<title>Sign in</title>", ContentType: "text/html"}, cache.Broken, "unexpected HTML response: Sign in", 1},
-		{"not the encoding it says", zip, upstreamtest.Fault{Header: http.Header{"Content-Encoding": {"gzip"}}}, cache.Broken, "does not match its Content-Encoding", 1},
-		{"mod not the encoding it says", mod, upstreamtest.Fault{Header: http.Header{"Content-Encoding": {"gzip"}}}, cache.Broken, "does not match its Content-Encoding", 1},
+		{"zip with wrong Content-Encoding", zip, upstreamtest.Fault{Header: http.Header{"Content-Encoding": {"gzip"}}}, cache.Broken, "does not match its Content-Encoding", 1},
+		{"mod with wrong Content-Encoding", mod, upstreamtest.Fault{Header: http.Header{"Content-Encoding": {"gzip"}}}, cache.Broken, "does not match its Content-Encoding", 1},
 		{"encoded", zip, upstreamtest.Fault{Header: http.Header{"Content-Encoding": {"br"}}}, cache.Broken, `content encoding "br"`, 1},
 		{"drop", mod, upstreamtest.Fault{Drop: true}, cache.Broken, "connection reset", 4},
 		{"silent", mod, upstreamtest.Fault{DelayHeader: time.Hour}, cache.Slow, "no response within 300ms", 1},
@@ -216,7 +216,7 @@ func TestStatesOfAnUpstream(t *testing.T) {
 			t.Parallel()
 			withUpstream(t, "", test.fault, func(t *testing.T, s *upstreamtest.Server, dial dialFunc) {
 				t.Helper()
-				timeouts := quick
+				timeouts := testTimeouts
 				if test.fault.DelayHeader > 0 {
 					timeouts.Header = 300 * time.Millisecond
 				}
@@ -240,7 +240,7 @@ func TestStatesOfAnUpstream(t *testing.T) {
 	}
 }
 
-func TestBrokenServers(t *testing.T) {
+func TestTransportFailuresHaveDescriptiveErrors(t *testing.T) {
 	t.Parallel()
 	texts := map[string]string{
 		"refused":                 "connection refused",

@@ -14,14 +14,14 @@ import (
 )
 
 // vcs stands for version control; nil error = it has everything.
-type vcs struct {
-	err   *cache.Error
-	asked []string
+type fakeVCS struct {
+	err      *cache.Error
+	requests []string
 }
 
 // Fetch implements upstream.Source.
-func (v *vcs) Fetch(_ context.Context, t target.Target) (*upstream.Response, error) {
-	v.asked = append(v.asked, t.String())
+func (v *fakeVCS) Fetch(_ context.Context, t target.Target) (*upstream.Response, error) {
+	v.requests = append(v.requests, t.String())
 	if v.err != nil {
 		return nil, v.err
 	}
@@ -30,9 +30,9 @@ func (v *vcs) Fetch(_ context.Context, t target.Target) (*upstream.Response, err
 
 // "direct" is asked where cmd/go would ask it, and what it says counts as what any
 // other entry says, but for a host that does not exist.
-func TestVersionControl(t *testing.T) {
+func TestDirectIsTriedWhenTheGoCommandWouldTryIt(t *testing.T) {
 	t.Parallel()
-	const asked = true
+	const tried = true
 	no := func(reason cache.Reason) *cache.Error {
 		return &cache.Error{Reason: reason, Source: "direct", Text: "vcs says no"}
 	}
@@ -41,35 +41,35 @@ func TestVersionControl(t *testing.T) {
 		list, private string
 		fault         upstreamtest.Fault
 		vcs           *cache.Error
-		asked         bool
+		tried         bool
 		reason        cache.Reason // of the error, ignored with text ""
 		text          string
 	}{
-		{"direct", "", upstreamtest.Fault{}, nil, asked, 0, ""},
-		{"P,direct", "", upstreamtest.Fault{}, nil, !asked, 0, ""},
-		{"P,direct", "", upstreamtest.Fault{Status: 404}, nil, asked, 0, ""},
-		{"P,direct", "", upstreamtest.Fault{Status: 410}, no(cache.NotFound), asked, cache.Gone, ""},
-		{"P,direct", "", upstreamtest.Fault{Status: 404}, no(cache.Denied), asked, cache.Denied, "vcs says no"},
-		{"P,direct", "", upstreamtest.Fault{Status: 404}, noHost, asked, cache.NotFound, "Not Found"},
-		{"P,direct", "", upstreamtest.Fault{Status: 403}, nil, !asked, cache.Denied, "403"},
-		{"P|direct", "", upstreamtest.Fault{Status: 403}, nil, asked, 0, ""},
-		{"P|direct", "", upstreamtest.Fault{Status: 403}, noHost, asked, cache.Broken, "vcs says no"},
-		{"P|direct", "", upstreamtest.Fault{Status: 403}, no(cache.NotFound), asked, cache.Denied, "403"},
-		{"direct", "", upstreamtest.Fault{}, noHost, asked, cache.Broken, "vcs says no"},
-		{"P", "example.com/a", upstreamtest.Fault{}, nil, asked, 0, ""}, // GOPRIVATE implies direct
-		{"P,direct", "example.com/a", upstreamtest.Fault{}, no(cache.NotFound), asked, cache.NotFound, "vcs says no"},
-		{"P,off", "example.com/a", upstreamtest.Fault{}, nil, !asked, cache.NotCached, "off"},
+		{"direct", "", upstreamtest.Fault{}, nil, tried, 0, ""},
+		{"P,direct", "", upstreamtest.Fault{}, nil, !tried, 0, ""},
+		{"P,direct", "", upstreamtest.Fault{Status: 404}, nil, tried, 0, ""},
+		{"P,direct", "", upstreamtest.Fault{Status: 410}, no(cache.NotFound), tried, cache.Gone, ""},
+		{"P,direct", "", upstreamtest.Fault{Status: 404}, no(cache.Denied), tried, cache.Denied, "vcs says no"},
+		{"P,direct", "", upstreamtest.Fault{Status: 404}, noHost, tried, cache.NotFound, "Not Found"},
+		{"P,direct", "", upstreamtest.Fault{Status: 403}, nil, !tried, cache.Denied, "403"},
+		{"P|direct", "", upstreamtest.Fault{Status: 403}, nil, tried, 0, ""},
+		{"P|direct", "", upstreamtest.Fault{Status: 403}, noHost, tried, cache.Broken, "vcs says no"},
+		{"P|direct", "", upstreamtest.Fault{Status: 403}, no(cache.NotFound), tried, cache.Denied, "403"},
+		{"direct", "", upstreamtest.Fault{}, noHost, tried, cache.Broken, "vcs says no"},
+		{"P", "example.com/a", upstreamtest.Fault{}, nil, tried, 0, ""}, // GOPRIVATE implies direct
+		{"P,direct", "example.com/a", upstreamtest.Fault{}, no(cache.NotFound), tried, cache.NotFound, "vcs says no"},
+		{"P,off", "example.com/a", upstreamtest.Fault{}, nil, !tried, cache.NotCached, "off"},
 	} {
 		s := upstreamtest.New(t, mods...)
 		if test.fault.Status != 0 {
 			s.Fault(mod, test.fault)
 		}
-		v := &vcs{err: test.vcs}
+		v := &fakeVCS{err: test.vcs}
 		c := client(t, upstream.Config{List: strings.ReplaceAll(test.list, "P", s.URL), Private: test.private, Direct: v})
 		_, err := read(t, c, mod)
 		name := fmt.Sprintf("%s, private %q, %d, %v", test.list, test.private, test.fault.Status, test.vcs)
-		if (len(v.asked) > 0) != test.asked {
-			t.Errorf("%s: version control was asked for %v, want %v", name, v.asked, test.asked)
+		if (len(v.requests) > 0) != test.tried {
+			t.Errorf("%s: version control was asked for %v, want %v", name, v.requests, test.tried)
 		}
 		if test.text == "" && test.reason == 0 {
 			if err != nil {
@@ -81,7 +81,7 @@ func TestVersionControl(t *testing.T) {
 			t.Errorf("%s: got %v, want %v with %q", name, err, test.reason, test.text)
 		}
 		if test.private != "" && len(s.Requests()) > 0 {
-			t.Errorf("%s: a private name left: %q", name, s.Requests())
+			t.Errorf("%s: a private path was sent to the proxy: %q", name, s.Requests())
 		}
 	}
 }

@@ -15,10 +15,10 @@ import (
 
 const (
 	// batch is how many new bytes are worth waking up for.
-	batch = 64 << 10
+	wakeThreshold = 64 << 10
 	// maxAhead bounds the memory for what is known ahead, 5 MiB. The largest public
 	// modules have 18,000 files; what comes behind is hashed at the end.
-	maxAhead = 1 << 16
+	maxStreamedEntries = 1 << 16
 )
 
 // Download hashes a zip while it arrives, so that little is left to do when its
@@ -33,56 +33,56 @@ type Download struct {
 	ctx    context.Context //nolint:containedctx // of Follow, ended by Close
 	cancel context.CancelFunc
 
-	started bool
-	woken   int64         // what was there at the last wake
-	wake    work.Signal   // for the reader
-	over    chan struct{} // closed when the reading ahead has ended
-	crashed any           // what the reading ahead panicked with; read behind over
+	started    bool
+	lastWake   int64         // what was there at the last wake
+	wake       work.Signal   // for the reader
+	done       chan struct{} // closed when the reading ahead has ended
+	panicValue any           // what the reading ahead panicked with; read behind over
 
-	there atomic.Int64 // bytes that may be read
-	whole atomic.Bool  // there is the size
+	available atomic.Int64 // bytes that may be read
+	complete  atomic.Bool  // there is the size
 
-	overtaken atomic.Bool // the entry that is being read ahead is the last
-	entries   []ahead     // by offset; read behind over
+	stopStreaming atomic.Bool     // the entry that is being read ahead is the last
+	entries       []streamedEntry // by offset; read behind over
 }
 
 // ahead is an entry that was hashed before the directory was there.
-type ahead struct {
-	offset       int64 // of its data
-	packed, size uint64
-	crc          uint32
-	method       uint16
-	described    bool // a descriptor with this CRC follows
-	sum          [sha256.Size]byte
+type streamedEntry struct {
+	offset               int64 // of its data
+	compressedSize, size uint64
+	crc                  uint32
+	method               uint16
+	hasDescriptor        bool // a descriptor with this CRC follows
+	sum                  [sha256.Size]byte
 }
 
 // Follow begins to hash the zip that is being written to r. Advance tells how
 // far r has come. The caller must end it with Close, before it closes r.
 func (v *Verifier) Follow(ctx context.Context, r io.ReaderAt) *Download {
 	ctx, cancel := context.WithCancel(ctx)
-	return &Download{v: v, r: r, ctx: ctx, cancel: cancel, wake: work.NewSignal(), over: make(chan struct{})}
+	return &Download{v: v, r: r, ctx: ctx, cancel: cancel, wake: work.NewSignal(), done: make(chan struct{})}
 }
 
 // Advance says that the first n bytes are there. It never waits.
 func (d *Download) Advance(n int64) {
-	d.there.Store(n)
-	if n-d.woken < batch {
+	d.available.Store(n)
+	if n-d.lastWake < wakeThreshold {
 		return
 	}
-	d.woken = n
-	d.rouse()
+	d.lastWake = n
+	d.startOrWake()
 }
 
 // Close stops the hashing at once and returns when nothing reads any more.
 func (d *Download) Close() {
 	d.cancel()
 	if d.started {
-		<-d.over
+		<-d.done
 	}
 }
 
 // rouse starts the reading ahead or tells it of news.
-func (d *Download) rouse() {
+func (d *Download) startOrWake() {
 	if !d.started {
 		d.started = true
 		go d.run()
@@ -92,34 +92,34 @@ func (d *Download) rouse() {
 
 // finish says that size bytes are all.
 func (d *Download) finish(size int64) {
-	d.there.Store(size)
-	d.whole.Store(true)
+	d.available.Store(size)
+	d.complete.Store(true)
 	if d.started {
-		d.rouse()
+		d.startOrWake()
 		return
 	}
 	d.started = true
-	close(d.over)
+	close(d.done)
 }
 
 // run reads ahead until something does not fit or the zip's directory is there.
 func (d *Download) run() {
-	defer close(d.over)
-	defer func() { d.crashed = recover() }() // for Zip: the caller knows what to do with a panic
-	leave, err := d.v.slots.Enter(d.ctx, false)
+	defer close(d.done)
+	defer func() { d.panicValue = recover() }() // for Zip: the caller knows what to do with a panic
+	release, err := d.v.slots.Enter(d.ctx, false)
 	if err != nil {
 		return
 	}
-	s := &sequence{d: d, left: modzip.MaxZipFile, leave: leave}
-	s.tools = d.v.tools()
-	s.tools.raw.Reset(s)
+	s := &streamReader{d: d, remaining: modzip.MaxZipFile, release: release}
+	s.scratch = d.v.getScratch()
+	s.scratch.raw.Reset(s)
 	defer func() {
-		d.v.tidy(s.tools)
-		if s.leave != nil {
-			s.leave()
+		d.v.putScratch(s.scratch)
+		if s.release != nil {
+			s.release()
 		}
 	}()
-	for range maxAhead {
+	for range maxStreamedEntries {
 		e, err := s.next()
 		if err != nil {
 			return
@@ -132,14 +132,14 @@ func (d *Download) run() {
 }
 
 // known copies the sum of a file if it was hashed ahead.
-func (d *Download) known(it *item) bool {
-	i, ok := slices.BinarySearchFunc(d.entries, it.offset, func(e ahead, offset int64) int { return cmp.Compare(e.offset, offset) })
+func (d *Download) reuseHash(it *item) bool {
+	i, ok := slices.BinarySearchFunc(d.entries, it.offset, func(e streamedEntry, offset int64) int { return cmp.Compare(e.offset, offset) })
 	if !ok {
 		return false
 	}
 	e := &d.entries[i]
-	if e.method != it.Method || e.packed != it.CompressedSize64 || e.size != it.UncompressedSize64 ||
-		e.crc != it.CRC32 || it.Flags&described != 0 && !e.described {
+	if e.method != it.Method || e.compressedSize != it.CompressedSize64 || e.size != it.UncompressedSize64 ||
+		e.crc != it.CRC32 || it.Flags&descriptorFlag != 0 && !e.hasDescriptor {
 		return false
 	}
 	it.sum = e.sum

@@ -30,14 +30,14 @@ type item struct {
 // hash computes the h1: hash: SHA-256 over a line for each entry, in the order
 // of their names.
 func (d *Download) hash(ctx context.Context, src *source, files []*zip.File) (string, error) {
-	d.overtaken.Store(true)
+	d.stopStreaming.Store(true)
 	select {
-	case <-d.over:
+	case <-d.done:
 	case <-ctx.Done():
 		return "", ctx.Err()
 	}
-	if d.crashed != nil {
-		panic(d.crashed)
+	if d.panicValue != nil {
+		panic(d.panicValue)
 	}
 	items := make([]*item, len(files))
 	for i, file := range files {
@@ -47,12 +47,12 @@ func (d *Download) hash(ctx context.Context, src *source, files []*zip.File) (st
 		}
 		items[i] = &item{File: file, offset: offset}
 	}
-	if err := d.v.hashAll(ctx, src, slices.DeleteFunc(slices.Clone(items), d.known)); err != nil {
+	if err := d.v.hashAll(ctx, src, slices.DeleteFunc(slices.Clone(items), d.reuseHash)); err != nil {
 		return "", err
 	}
 	sums := make([]modhash.File, len(items))
-	for i, each := range items {
-		sums[i] = modhash.File{Name: each.Name, Sum: each.sum}
+	for i, it := range items {
+		sums[i] = modhash.File{Name: it.Name, Sum: it.sum}
 	}
 	return modhash.Files(sums), nil
 }
@@ -67,27 +67,27 @@ func (v *Verifier) hashAll(ctx context.Context, src *source, items []*item) erro
 		for n < len(items) && items[n].fits(items[0].offset) {
 			n++
 		}
-		some := items[:n]
+		batch := items[:n]
 		items = items[n:]
-		group.Go(func() error { return v.hashEntries(ctx, src, some) })
+		group.Go(func() error { return v.hashEntries(ctx, src, batch) })
 	}
 	return group.Wait()
 }
 
 // hashEntries takes a slot for one window only, so that fills take turns.
 func (v *Verifier) hashEntries(ctx context.Context, src *source, items []*item) error {
-	leave, err := v.slots.Enter(ctx, false)
+	release, err := v.slots.Enter(ctx, false)
 	if err != nil {
 		return err
 	}
-	defer leave()
-	tools := v.tools()
-	defer v.tidy(tools)
-	if err := tools.window.load(src, items); err != nil {
+	defer release()
+	s := v.getScratch()
+	defer v.putScratch(s)
+	if err := s.window.load(src, items); err != nil {
 		return err
 	}
 	for _, it := range items {
-		if err := tools.digest(ctx, it); err != nil {
+		if err := s.digest(ctx, it); err != nil {
 			return fmt.Errorf("reading file %q: %w", it.Name, err)
 		}
 	}
@@ -101,44 +101,44 @@ func (s *scratch) digest(ctx context.Context, it *item) error {
 	if err != nil {
 		return err
 	}
-	to := s.sink(ctx, it.UncompressedSize64)
-	_, err = io.CopyBuffer(to, r, s.buf[:])
+	w := s.sink(ctx, it.UncompressedSize64)
+	_, err = io.CopyBuffer(w, r, s.buf[:])
 	switch {
 	case err != nil:
 		return err
-	case to.left > 0:
+	case w.remaining > 0:
 		return io.ErrUnexpectedEOF
-	case to.crc != it.CRC32 && it.CRC32 != 0: // 0: not said
+	case w.crc != it.CRC32 && it.CRC32 != 0: // 0: not said
 		return zip.ErrChecksum
 	}
 	s.sum.Sum(it.sum[:0])
 	return it.checkDescriptor(&s.window)
 }
 
-var errLonger = errors.New("content is longer than its declared size")
+var errTooLong = errors.New("content is longer than its declared size")
 
 // sink hashes what is written to it.
 type sink struct {
-	ctx  context.Context //nolint:containedctx // of one entry
-	sum  hash.Hash
-	crc  uint32
-	left uint64 // bytes that may still come
+	ctx       context.Context //nolint:containedctx // of one entry
+	sum       hash.Hash
+	crc       uint32
+	remaining uint64 // bytes that may still come
 }
 
 // sink returns one for size bytes at most.
 func (s *scratch) sink(ctx context.Context, size uint64) *sink {
 	s.sum.Reset()
-	return &sink{ctx: ctx, sum: s.sum, left: size}
+	return &sink{ctx: ctx, sum: s.sum, remaining: size}
 }
 
 func (s *sink) Write(p []byte) (int, error) {
 	if err := s.ctx.Err(); err != nil {
 		return 0, err
 	}
-	if uint64(len(p)) > s.left {
-		return 0, errLonger
+	if uint64(len(p)) > s.remaining {
+		return 0, errTooLong
 	}
-	s.left -= uint64(len(p))
+	s.remaining -= uint64(len(p))
 	s.sum.Write(p)
 	s.crc = crc32.Update(s.crc, crc32.IEEETable, p)
 	return len(p), nil
@@ -152,18 +152,18 @@ func (s *scratch) content(it *item) (io.Reader, error) {
 		_, err := it.DataOffset()
 		return nil, cmp.Or(err, zip.ErrFormat)
 	}
-	var packed flate.Reader = s.raw
+	var compressed flate.Reader = s.raw
 	if data := s.window.slice(it.offset, it.CompressedSize64); data != nil {
 		s.cached.Reset(data)
-		packed = s.cached
+		compressed = s.cached
 	} else {
 		s.raw.Reset(io.NewSectionReader(s.window.src, it.offset, int64(it.CompressedSize64))) //nolint:gosec // as archive/zip does it
 	}
 	switch it.Method {
 	case zip.Store:
-		return packed, nil
+		return compressed, nil
 	case zip.Deflate:
-		return s.inflate, s.inflate.(flate.Resetter).Reset(packed, nil) //nolint:errcheck // flate.NewReader documents that it is one
+		return s.inflate, s.inflate.(flate.Resetter).Reset(compressed, nil) //nolint:errcheck // flate.NewReader documents that it is one
 	default:
 		return nil, zip.ErrAlgorithm
 	}
@@ -171,12 +171,12 @@ func (s *scratch) content(it *item) (io.Reader, error) {
 
 // described is the flag of an entry with a descriptor behind its data
 // (APPNOTE.TXT 4.4.4).
-const described = 0x8
+const descriptorFlag = 0x8
 
 // checkDescriptor compares the CRC behind the entry's data, where there is one,
 // with that of the directory, as archive/zip does where it unpacks.
 func (it *item) checkDescriptor(src io.ReaderAt) error {
-	if it.Flags&described == 0 {
+	if it.Flags&descriptorFlag == 0 {
 		return nil
 	}
 	var b [descriptorSize]byte

@@ -13,22 +13,22 @@ import (
 
 // errAside ends the reading ahead and goes no further: what was not hashed ahead is
 // hashed when the zip is there.
-var errAside = errors.New("zip cannot be hashed sequentially")
+var errStopStreaming = errors.New("zip cannot be hashed sequentially")
 
 // sequence reads the entries of a zip in the order in which they come.
-type sequence struct {
-	d     *Download
-	tools *scratch
-	off   int64  // of the next byte that tools.raw will ask for
-	left  uint64 // unpacked bytes that are still allowed
-	leave func() // gives the slot back; nil where it has none
+type streamReader struct {
+	d         *Download
+	scratch   *scratch
+	off       int64  // of the next byte that tools.raw will ask for
+	remaining uint64 // unpacked bytes that are still allowed
+	release   func() // gives the slot back; nil where it has none
 }
 
 // Read yields bytes that have arrived, and waits for them without a slot.
-func (s *sequence) Read(p []byte) (int, error) {
+func (s *streamReader) Read(p []byte) (int, error) {
 	for {
-		whole := s.d.whole.Load() // before the length: afterwards it does not grow
-		n := s.d.there.Load() - s.off
+		complete := s.d.complete.Load() // before the length: afterwards it does not grow
+		n := s.d.available.Load() - s.off
 		if n > 0 {
 			got, err := s.d.r.ReadAt(p[:min(int64(len(p)), n)], s.off)
 			s.off += int64(got)
@@ -37,7 +37,7 @@ func (s *sequence) Read(p []byte) (int, error) {
 			}
 			return got, err
 		}
-		if whole {
+		if complete {
 			return 0, io.EOF
 		}
 		if err := s.pause(s.d.wake); err != nil {
@@ -47,9 +47,9 @@ func (s *sequence) Read(p []byte) (int, error) {
 }
 
 // pause gives the slot back to other fills, until something comes from c if that is not nil.
-func (s *sequence) pause(c <-chan struct{}) error {
-	s.leave()
-	s.leave = nil
+func (s *streamReader) pause(c <-chan struct{}) error {
+	s.release()
+	s.release = nil
 	if c != nil {
 		select {
 		case <-c:
@@ -57,60 +57,60 @@ func (s *sequence) pause(c <-chan struct{}) error {
 			return s.d.ctx.Err()
 		}
 	}
-	leave, err := s.d.v.slots.Enter(s.d.ctx, false)
-	s.leave = leave
+	release, err := s.d.v.slots.Enter(s.d.ctx, false)
+	s.release = release
 	return err
 }
 
 // offset is that of the next byte that was not used yet.
-func (s *sequence) offset() int64 { return s.off - int64(s.tools.raw.Buffered()) }
+func (s *streamReader) offset() int64 { return s.off - int64(s.scratch.raw.Buffered()) }
 
 // The local header (APPNOTE.TXT 4.3.7).
 const (
 	localSignature = 0x04034b50
 	localSize      = 30
-	encrypted      = 0x1
+	encryptedFlag  = 0x1
 	zip64Extra     = 0x0001
 )
 
 // next hashes the entry that begins here.
-func (s *sequence) next() (e ahead, err error) {
-	header, err := s.tools.raw.Peek(localSize)
+func (s *streamReader) next() (e streamedEntry, err error) {
+	header, err := s.scratch.raw.Peek(localSize)
 	if err != nil {
 		return e, err
 	}
 	le := binary.LittleEndian
 	flags := le.Uint16(header[6:])
-	if le.Uint32(header) != localSignature || flags&encrypted != 0 {
-		return e, errAside
+	if le.Uint32(header) != localSignature || flags&encryptedFlag != 0 {
+		return e, errStopStreaming
 	}
 	e.method = le.Uint16(header[8:])
-	e.packed, e.size = uint64(le.Uint32(header[18:])), uint64(le.Uint32(header[22:]))
-	e.described = flags&described != 0
+	e.compressedSize, e.size = uint64(le.Uint32(header[18:])), uint64(le.Uint32(header[22:]))
+	e.hasDescriptor = flags&descriptorFlag != 0
 	nameSize, extraSize := int(le.Uint16(header[26:])), int(le.Uint16(header[28:]))
-	if _, err := s.tools.raw.Discard(localSize + nameSize); err != nil {
+	if _, err := s.scratch.raw.Discard(localSize + nameSize); err != nil {
 		return e, err
 	}
-	extra, err := s.tools.raw.Peek(extraSize)
+	extra, err := s.scratch.raw.Peek(extraSize)
 	if err != nil {
 		return e, err
 	}
-	e.widen(extra)
-	if _, err := s.tools.raw.Discard(extraSize); err != nil {
+	e.readZip64Sizes(extra)
+	if _, err := s.scratch.raw.Discard(extraSize); err != nil {
 		return e, err
 	}
 	e.offset = s.offset()
-	if s.d.overtaken.Load() {
-		return e, errAside
+	if s.d.stopStreaming.Load() {
+		return e, errStopStreaming
 	}
 	return e, s.content(&e)
 }
 
 // widen takes the lengths from the zip64 field (APPNOTE.TXT 4.5.3) where the
 // header has no room for them.
-func (e *ahead) widen(extra []byte) {
-	const elsewhere = math.MaxUint32
-	if e.packed != elsewhere && e.size != elsewhere {
+func (e *streamedEntry) readZip64Sizes(extra []byte) {
+	const zip64Marker = math.MaxUint32
+	if e.compressedSize != zip64Marker && e.size != zip64Marker {
 		return
 	}
 	le := binary.LittleEndian
@@ -124,8 +124,8 @@ func (e *ahead) widen(extra []byte) {
 			continue
 		}
 		field := extra[:n]
-		for _, length := range []*uint64{&e.size, &e.packed} {
-			if *length == elsewhere && len(field) >= 8 {
+		for _, length := range []*uint64{&e.size, &e.compressedSize} {
+			if *length == zip64Marker && len(field) >= 8 {
 				*length, field = le.Uint64(field), field[8:]
 			}
 		}
@@ -135,50 +135,50 @@ func (e *ahead) widen(extra []byte) {
 
 // content hashes the data of e. Its lengths are those of the header up to here and
 // those that were met afterwards.
-func (s *sequence) content(e *ahead) error {
-	tools := s.tools
+func (s *streamReader) content(e *streamedEntry) error {
+	sc := s.scratch
 	var r io.Reader
 	switch {
-	case e.method == zip.Store && e.packed <= s.left:
-		r = io.LimitReader(tools.raw, int64(e.packed)) //nolint:gosec // below 500 MiB
+	case e.method == zip.Store && e.compressedSize <= s.remaining:
+		r = io.LimitReader(sc.raw, int64(e.compressedSize)) //nolint:gosec // below 500 MiB
 	case e.method == zip.Deflate:
-		if err := tools.inflate.(flate.Resetter).Reset(tools.raw, nil); err != nil { //nolint:errcheck // see New
+		if err := sc.inflate.(flate.Resetter).Reset(sc.raw, nil); err != nil { //nolint:errcheck // see New
 			return err
 		}
-		r = tools.inflate
+		r = sc.inflate
 	default:
-		return errAside
+		return errStopStreaming
 	}
 	if err := s.sum(r, e); err != nil {
 		return err
 	}
-	e.packed = uint64(s.offset() - e.offset) //nolint:gosec // forwards
-	if e.described {
-		return e.skipDescriptor(tools.raw)
+	e.compressedSize = uint64(s.offset() - e.offset) //nolint:gosec // forwards
+	if e.hasDescriptor {
+		return e.skipDescriptor(sc.raw)
 	}
 	return nil
 }
 
 // sum reads r to its end, unless that is beyond all limits.
-func (s *sequence) sum(r io.Reader, e *ahead) error {
-	most := s.left
-	if !e.described {
-		most = min(most, e.size)
+func (s *streamReader) sum(r io.Reader, e *streamedEntry) error {
+	limit := s.remaining
+	if !e.hasDescriptor {
+		limit = min(limit, e.size)
 	}
-	to := s.tools.sink(s.d.ctx, most)
-	if _, err := io.CopyBuffer(to, r, s.tools.buf[:]); err != nil {
+	w := s.scratch.sink(s.d.ctx, limit)
+	if _, err := io.CopyBuffer(w, r, s.scratch.buf[:]); err != nil {
 		return err
 	}
-	e.size, e.crc = most-to.left, to.crc
-	s.left -= e.size
-	s.tools.sum.Sum(e.sum[:0])
+	e.size, e.crc = limit-w.remaining, w.crc
+	s.remaining -= e.size
+	s.scratch.sum.Sum(e.sum[:0])
 	return nil
 }
 
 // skipDescriptor passes over what follows the data of an entry whose header did
 // not know its lengths: an optional signature, the CRC, and two lengths of 4 or
 // of 8 bytes (APPNOTE.TXT 4.3.9).
-func (e *ahead) skipDescriptor(r *bufio.Reader) error {
+func (e *streamedEntry) skipDescriptor(r *bufio.Reader) error {
 	b, err := r.Peek(24) // the directory behind it is longer than what may lack
 	if err != nil {
 		return err
@@ -187,13 +187,13 @@ func (e *ahead) skipDescriptor(r *bufio.Reader) error {
 	le := binary.LittleEndian
 	switch {
 	case crc != e.crc:
-		return errAside
-	case le.Uint64(b[n:]) == e.packed && le.Uint64(b[n+8:]) == e.size: // first: an empty file looks like both
+		return errStopStreaming
+	case le.Uint64(b[n:]) == e.compressedSize && le.Uint64(b[n+8:]) == e.size: // first: an empty file looks like both
 		n += 16
-	case uint64(le.Uint32(b[n:])) == e.packed && uint64(le.Uint32(b[n+4:])) == e.size:
+	case uint64(le.Uint32(b[n:])) == e.compressedSize && uint64(le.Uint32(b[n+4:])) == e.size:
 		n += 8
 	default:
-		return errAside
+		return errStopStreaming
 	}
 	_, err = r.Discard(n)
 	return err

@@ -31,7 +31,7 @@ func checkBroken(t *testing.T, what string, err error, want string) {
 	}
 }
 
-func TestInfo(t *testing.T) {
+func TestInfoRequiresValidJSONWithAMatchingCanonicalVersion(t *testing.T) {
 	t.Parallel()
 	tests := []struct{ name, target, data, want string }{
 		{"full", "a.b/c/@v/v1.2.3.info", `{"Version":"v1.2.3","Time":"2024-01-02T03:04:05Z","Origin":{"VCS":"git","Ref":"refs/tags/v1.2.3"}}`, ""},
@@ -49,7 +49,7 @@ func TestInfo(t *testing.T) {
 		{"array", "a.b/c/@latest", `[]`, "not valid version JSON"},
 		{"html", "a.b/c/@latest", "<html>\x1b[2J\n</html>", "not valid version JSON"},
 		{"empty", "a.b/c/@latest", ``, "not valid version JSON"},
-		{"cut", "a.b/c/@latest", `{"Version":"v1.0.0"`, "not valid version JSON"},
+		{"truncated", "a.b/c/@latest", `{"Version":"v1.0.0"`, "not valid version JSON"},
 		{"two values", "a.b/c/@latest", `{"Version":"v1.0.0"}{}`, "not valid version JSON"},
 		{"bad time", "a.b/c/@v/v1.2.3.info", `{"Version":"v1.2.3","Time":"yesterday"}`, "not valid version JSON"},
 		{"bad origin", "a.b/c/@v/v1.2.3.info", `{"Version":"v1.2.3","Origin":"git"}`, "not valid version JSON"},
@@ -59,7 +59,7 @@ func TestInfo(t *testing.T) {
 	}
 }
 
-func TestMod(t *testing.T) {
+func TestModValidatesTheFileAndReturnsItsGoSumHash(t *testing.T) {
 	t.Parallel()
 	tests := []struct{ name, data, want string }{
 		{"plain", "module a.b/c\n", ""},
@@ -80,7 +80,7 @@ func TestMod(t *testing.T) {
 	}
 }
 
-func TestList(t *testing.T) {
+func TestListRejectsLinesThatDoNotStartWithAVersion(t *testing.T) {
 	t.Parallel()
 	tests := []struct{ name, data, want string }{
 		{"empty", "", ""},

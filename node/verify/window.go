@@ -62,8 +62,8 @@ func (w *window) ReadAt(p []byte, off int64) (int, error) {
 // end returns the end of the data and descriptor of it, math.MaxInt64 if there can
 // be no such place.
 func (it *item) end() int64 {
-	const most = math.MaxInt64 - descriptorSize
-	if it.CompressedSize64 > uint64(most-max(0, it.offset)) { //nolint:gosec // offset is below most
+	const maxEnd = math.MaxInt64 - descriptorSize
+	if it.CompressedSize64 > uint64(maxEnd-max(0, it.offset)) { //nolint:gosec // offset is below most
 		return math.MaxInt64
 	}
 	return it.offset + int64(it.CompressedSize64) + descriptorSize //nolint:gosec // see above

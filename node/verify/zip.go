@@ -44,7 +44,7 @@ var (
 type Verifier struct {
 	workers int
 	slots   gate.Gate // being in allows to compute
-	idle    sync.Pool // of *scratch
+	pool    sync.Pool // of *scratch
 }
 
 // scratch is what one worker needs.
@@ -64,8 +64,8 @@ func New(workers int) *Verifier {
 	if workers <= 0 {
 		workers = max(1, runtime.GOMAXPROCS(0)-1)
 	}
-	v := &Verifier{workers: workers, slots: gate.Gate{Limit: func() int { return workers }, InTurn: true, Brief: true}}
-	v.idle.New = func() any {
+	v := &Verifier{workers: workers, slots: gate.Gate{Limit: func() int { return workers }, FIFO: true, ShortJobs: true}}
+	v.pool.New = func() any {
 		raw := bufio.NewReaderSize(nil, rawSize)
 		return &scratch{sum: sha256.New(), cached: bytes.NewReader(nil), raw: raw, inflate: flate.NewReader(raw)}
 	}
@@ -99,7 +99,7 @@ func (d *Download) Zip(m module.Version, size int64) (h1 string, err error) {
 		return "", broken(nil, "zip for %s is too large (%d bytes, limit %d)", m, size, modzip.MaxZipFile)
 	}
 	ctx := d.ctx
-	name, remove, err := named(d.r, size)
+	name, remove, err := ensureFile(d.r, size)
 	if err != nil {
 		return "", err
 	}
@@ -111,11 +111,11 @@ func (d *Download) Zip(m module.Version, size int64) (h1 string, err error) {
 	src := &source{r: d.r, size: size}
 	files, err := d.v.open(ctx, m, src, name)
 	if err != nil {
-		return "", src.explain(ctx, m, err)
+		return "", src.classify(ctx, m, err)
 	}
 	h1, err = d.hash(ctx, src, files)
 	if err != nil {
-		return "", src.explain(ctx, m, err)
+		return "", src.classify(ctx, m, err)
 	}
 	return h1, nil
 }
@@ -123,11 +123,11 @@ func (d *Download) Zip(m module.Version, size int64) (h1 string, err error) {
 // open reads the directory of the zip, once for us within a bound and then for
 // CheckZip, which has none. It holds a slot: a directory costs memory.
 func (v *Verifier) open(ctx context.Context, m module.Version, src *source, name string) ([]*zip.File, error) {
-	leave, err := v.slots.Enter(ctx, false)
+	release, err := v.slots.Enter(ctx, false)
 	if err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer release()
 	z, err := src.directory()
 	if err != nil {
 		return nil, err
@@ -139,14 +139,14 @@ func (v *Verifier) open(ctx context.Context, m module.Version, src *source, name
 	return z.File, err
 }
 
-func (v *Verifier) tools() *scratch { return v.idle.Get().(*scratch) } //nolint:errcheck // it has nothing else
+func (v *Verifier) getScratch() *scratch { return v.pool.Get().(*scratch) } //nolint:errcheck // it has nothing else
 
 // tidy takes tools back. They keep nothing of the zip alive.
-func (v *Verifier) tidy(tools *scratch) {
-	tools.raw.Reset(nil)
-	tools.cached.Reset(nil)
-	tools.window.src, tools.window.data = nil, tools.window.data[:0]
-	v.idle.Put(tools)
+func (v *Verifier) putScratch(s *scratch) {
+	s.raw.Reset(nil)
+	s.cached.Reset(nil)
+	s.window.src, s.window.data = nil, s.window.data[:0]
+	v.pool.Put(s)
 }
 
 // source is the zip's bytes. It bounds what is read while limit is set, and
@@ -190,7 +190,7 @@ func (s *source) directory() (*zip.Reader, error) {
 }
 
 // explain turns err into what Zip returns.
-func (s *source) explain(ctx context.Context, m module.Version, err error) error {
+func (s *source) classify(ctx context.Context, m module.Version, err error) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -204,19 +204,19 @@ func (s *source) explain(ctx context.Context, m module.Version, err error) error
 }
 
 // named returns the name of a file with the first size bytes of r.
-func named(r io.ReaderAt, size int64) (name string, remove func(), err error) {
+func ensureFile(r io.ReaderAt, size int64) (name string, remove func(), err error) {
 	if f, ok := r.(namedFile); ok && isAt(f, f.Name(), size) {
 		return f.Name(), func() {}, nil
 	}
 	f, err := os.CreateTemp("", "ringmod-verify-*.zip")
 	if err != nil {
-		return "", nil, internal(err)
+		return "", nil, copyError(err)
 	}
 	remove = func() { os.Remove(f.Name()) } //nolint:errcheck // a leftover in the temporary folder does no harm
 	_, err = io.Copy(f, io.NewSectionReader(r, 0, size))
 	if err = errors.Join(err, f.Close()); err != nil {
 		remove()
-		return "", nil, internal(err)
+		return "", nil, copyError(err)
 	}
 	return f.Name(), remove, nil
 }
@@ -229,14 +229,14 @@ type namedFile interface {
 
 // isAt reports whether f is still what name names, size bytes long.
 func isAt(f namedFile, name string, size int64) bool {
-	have, err := f.Stat()
-	if err != nil || have.Size() != size {
+	opened, err := f.Stat()
+	if err != nil || opened.Size() != size {
 		return false
 	}
-	there, err := os.Stat(name)
-	return err == nil && os.SameFile(have, there)
+	atPath, err := os.Stat(name)
+	return err == nil && os.SameFile(opened, atPath)
 }
 
-func internal(err error) error {
+func copyError(err error) error {
 	return &cache.Error{Reason: cache.Internal, Text: "failed to copy the zip to a temporary file", Err: err}
 }

@@ -71,7 +71,7 @@ func manyFiles(t testing.TB, n int) []byte {
 	return makeZip(t, append(files, prefix+"empty/", "")...)
 }
 
-func TestZipHash(t *testing.T) {
+func TestZipHashMatchesHashZipForAnyReaderAndWorkerCount(t *testing.T) {
 	t.Parallel()
 	data := manyFiles(t, 100)
 	f := writeFile(t, data)
@@ -96,14 +96,14 @@ func TestZipHash(t *testing.T) {
 }
 
 // lie changes the declared size in the directory of the zip's only entry.
-func lie(data []byte, size uint32) []byte {
+func withDeclaredSize(data []byte, size uint32) []byte {
 	data = bytes.Clone(data)
 	i := bytes.Index(data, []byte("PK\x01\x02"))
 	binary.LittleEndian.PutUint32(data[i+24:], size)
 	return data
 }
 
-func TestZipRejects(t *testing.T) {
+func TestZipRejectsInvalidModuleZips(t *testing.T) {
 	t.Parallel()
 	good := makeZip(t, prefix+"go.mod", "module example.com/m\n")
 	large := makeZip(t, prefix+"a", strings.Repeat("a", 1<<20))
@@ -115,18 +115,18 @@ func TestZipRejects(t *testing.T) {
 	}{
 		{"empty", "not a valid zip", nil},
 		{"html", "not a valid zip", []byte("<html>")},
-		{"cut", "not a valid zip", good[:len(good)-5]},
+		{"truncated", "not a valid zip", good[:len(good)-5]},
 		{"another module", `unexpected file "other.org/m@v1.2.3/a"`, makeZip(t, "other.org/m@v1.2.3/a", "")},
 		{"another version", "unexpected file", makeZip(t, "example.com/m@v1.2.4/a", "")},
 		{"traversal", "unexpected file", makeZip(t, prefix+"../a", "")},
-		{"two files under folding", "collision", makeZip(t, prefix+"a", "", prefix+"A", "")},
+		{"names that differ only in case", "collision", makeZip(t, prefix+"a", "", prefix+"A", "")},
 		{"same name", "multiple entries", makeZip(t, prefix+"a", "", prefix+"a", "")},
 		{"nested go.mod", "not in module root", makeZip(t, prefix+"a/go.mod", "")},
 		{"control characters", "unexpected file", makeZip(t, prefix+"a\n\x1b[2J", "")},
 		{"large go.mod", "go.mod file too large", makeZip(t, prefix+"go.mod", strings.Repeat("/", 16<<20+1))},
-		{"more than declared", `file "example.com/m@v1.2.3/a"`, lie(large, 5)},
-		{"less than declared", "unexpected EOF", lie(large, 1<<20+1)},
-		{"declared beyond the limit", "too large", lie(large, 500<<20+1)},
+		{"more than declared", `file "example.com/m@v1.2.3/a"`, withDeclaredSize(large, 5)},
+		{"less than declared", "unexpected EOF", withDeclaredSize(large, 1<<20+1)},
+		{"declared beyond the limit", "too large", withDeclaredSize(large, 500<<20+1)},
 		{"flipped bit", "zip for example.com/m@v1.2.3 is invalid", flipped},
 	}
 	v := verify.New(2)
@@ -146,7 +146,7 @@ func TestZipRejects(t *testing.T) {
 
 // TestZipLargeDirectory wants the bound on the directory to hold whatever the
 // record at the end of the zip claims.
-func TestZipLargeDirectory(t *testing.T) {
+func TestZipRejectsAnOversizedCentralDirectory(t *testing.T) {
 	t.Parallel()
 	var b bytes.Buffer
 	w := zip.NewWriter(&b)
@@ -170,7 +170,7 @@ type failingReader struct{ io.ReaderAt }
 
 func (failingReader) ReadAt([]byte, int64) (int, error) { return 0, errors.New("input/output error") }
 
-func TestZipReadErrorIsOurs(t *testing.T) {
+func TestZipReportsReadErrorsAsInternal(t *testing.T) {
 	t.Parallel()
 	_, err := verify.New(1).Zip(t.Context(), testModule, failingReader{}, 1000)
 	if got := cache.ReasonOf(err); err == nil || got != cache.Internal {
@@ -178,7 +178,7 @@ func TestZipReadErrorIsOurs(t *testing.T) {
 	}
 }
 
-func TestZipCancelled(t *testing.T) {
+func TestCanceledZipFailsWithoutLeakingASlot(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -195,7 +195,7 @@ func TestZipCancelled(t *testing.T) {
 	}
 }
 
-func TestZipConcurrent(t *testing.T) {
+func TestConcurrentZipCallsComputeTheCorrectHash(t *testing.T) {
 	t.Parallel()
 	data := manyFiles(t, 40)
 	f := writeFile(t, data)
@@ -219,7 +219,7 @@ func TestZipConcurrent(t *testing.T) {
 // FuzzZip wants: no panic, and what passes has the go command's own hash.
 func FuzzZip(f *testing.F) {
 	f.Add(makeZip(f, prefix+"go.mod", "module example.com/m\n", prefix+"d/", "", prefix+"d/a.go", "package d\n"))
-	f.Add(lie(makeZip(f, prefix+"a", strings.Repeat("a", 1000)), 5))
+	f.Add(withDeclaredSize(makeZip(f, prefix+"a", strings.Repeat("a", 1000)), 5))
 	f.Add([]byte("PK\x05\x06" + strings.Repeat("\x00", 18)))
 	v := verify.New(1)
 	name := filepath.Join(f.TempDir(), "m.zip")

@@ -20,28 +20,28 @@ import (
 // bodies away (MSG_TRUNC, tcp(7)): nothing is copied, so that it is the server
 // one sees and not the client beside it.
 type client struct {
-	addr string
-	from net.Addr // nil: any address of this machine
-	void []byte   // says how much to throw away at once; nothing is written to it
+	addr      string
+	localAddr net.Addr // nil: any address of this machine
+	scratch   []byte   // says how much to throw away at once; nothing is written to it
 }
 
 func newClient(addr string) *client {
-	return &client{addr: addr, void: make([]byte, 1<<20)}
+	return &client{addr: addr, scratch: make([]byte, 1<<20)}
 }
 
 // conn is one connection of a client, for one goroutine.
 type conn struct {
 	net.Conn
 
-	client *client
-	raw    syscall.RawConn
-	head   *bufio.Reader
-	free   func() bool
+	client       *client
+	raw          syscall.RawConn
+	headerReader *bufio.Reader
+	stopWatch    func() bool
 }
 
 // dial connects. The connection breaks when ctx ends.
 func (c *client) dial(ctx context.Context) (*conn, error) {
-	d := net.Dialer{LocalAddr: c.from}
+	d := net.Dialer{LocalAddr: c.localAddr}
 	nc, err := d.DialContext(ctx, "tcp", c.addr)
 	if err != nil {
 		return nil, err
@@ -50,12 +50,12 @@ func (c *client) dial(ctx context.Context) (*conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	free := context.AfterFunc(ctx, func() { nc.Close() })
-	return &conn{Conn: nc, client: c, raw: raw, head: bufio.NewReader(nc), free: free}, nil
+	stopWatch := context.AfterFunc(ctx, func() { nc.Close() })
+	return &conn{Conn: nc, client: c, raw: raw, headerReader: bufio.NewReader(nc), stopWatch: stopWatch}, nil
 }
 
 func (c *conn) Close() error {
-	c.free()
+	c.stopWatch()
 	return c.Conn.Close()
 }
 
@@ -64,7 +64,7 @@ func (c *conn) Close() error {
 // for nothing more. The same is true after last, which tells the server to close
 // the connection; only then may the server leave the length open, in which case
 // total includes the framing of its chunks.
-func (c *conn) get(path string, last bool, seen func(n int) bool) (total int64, err error) {
+func (c *conn) get(path string, last bool, onData func(n int) bool) (total int64, err error) {
 	request := "GET " + path + " HTTP/1.1\r\nHost: " + c.client.addr + "\r\n"
 	if last {
 		request += "Connection: close\r\n"
@@ -72,7 +72,7 @@ func (c *conn) get(path string, last bool, seen func(n int) bool) (total int64, 
 	if _, err := io.WriteString(c.Conn, request+"\r\n"); err != nil {
 		return 0, fmt.Errorf("asking for %s: %w", path, err)
 	}
-	resp, err := http.ReadResponse(c.head, nil) //nolint:bodyclose // discard reads the body from the connection
+	resp, err := http.ReadResponse(c.headerReader, nil) //nolint:bodyclose // discard reads the body from the connection
 	if err != nil {
 		return 0, fmt.Errorf("reading the answer for %s: %w", path, err)
 	}
@@ -83,7 +83,7 @@ func (c *conn) get(path string, last bool, seen func(n int) bool) (total int64, 
 	if resp.ContentLength < 0 && !last {
 		return 0, fmt.Errorf("asking for %s: the answer has no length", path)
 	}
-	total, err = c.discard(resp.ContentLength, seen)
+	total, err = c.discard(resp.ContentLength, onData)
 	if err != nil {
 		err = fmt.Errorf("reading %s after %d bytes: %w", path, total, err)
 	}
@@ -91,18 +91,18 @@ func (c *conn) get(path string, last bool, seen func(n int) bool) (total int64, 
 }
 
 // discard reads length bytes, or up to the end if length is negative.
-func (c *conn) discard(length int64, seen func(n int) bool) (total int64, err error) {
-	n := c.head.Buffered() // what came along with the header
+func (c *conn) discard(length int64, onData func(n int) bool) (total int64, err error) {
+	n := c.headerReader.Buffered() // what came along with the header
 	for {
 		total += int64(n)
-		if n > 0 && !seen(n) {
+		if n > 0 && !onData(n) {
 			return total, nil
 		}
 		if total == length {
-			c.head.Reset(c.Conn)
+			c.headerReader.Reset(c.Conn)
 			return total, nil
 		}
-		limit := int64(len(c.client.void))
+		limit := int64(len(c.client.scratch))
 		if length >= 0 {
 			limit = min(limit, length-total)
 		}
@@ -121,7 +121,7 @@ func (c *conn) discard(length int64, seen func(n int) bool) (total int64, err er
 // recv throws away what has arrived, at most limit bytes; 0 means the end.
 func (c *conn) recv(limit int) (n int, err error) {
 	waitErr := c.raw.Read(func(fd uintptr) bool {
-		n, _, err = syscall.Recvfrom(int(fd), c.client.void[:limit], syscall.MSG_TRUNC)
+		n, _, err = syscall.Recvfrom(int(fd), c.client.scratch[:limit], syscall.MSG_TRUNC)
 		return err != syscall.EAGAIN && err != syscall.EINTR
 	})
 	if waitErr != nil {
@@ -131,15 +131,15 @@ func (c *conn) recv(limit int) (n int, err error) {
 }
 
 // stream keeps clients downloads along t going for d and returns bytes a second.
-func stream(ctx context.Context, addr string, t *tour, clients int, d time.Duration) (float64, error) {
-	return trickle(ctx, addr, t, clients, math.MaxInt64, d)
+func stream(ctx context.Context, addr string, seq *pathSeq, clients int, d time.Duration) (float64, error) {
+	return streamLimited(ctx, addr, seq, clients, math.MaxInt64, d)
 }
 
 // trickle is stream at no more than limit bytes a second for each client.
-func trickle(ctx context.Context, addr string, t *tour, clients int, limit int64, d time.Duration) (float64, error) {
+func streamLimited(ctx context.Context, addr string, seq *pathSeq, clients int, limit int64, d time.Duration) (float64, error) {
 	var total atomic.Int64
 	c, start := newClient(addr), time.Now()
-	err := together(ctx, clients, func(ctx context.Context, _ int) error {
+	err := runConcurrently(ctx, clients, func(ctx context.Context, _ int) error {
 		conn, err := c.dial(ctx)
 		if err != nil {
 			return err
@@ -147,7 +147,7 @@ func trickle(ctx context.Context, addr string, t *tour, clients int, limit int64
 		defer conn.Close()
 		got := int64(0)
 		for err == nil && time.Since(start) < d {
-			path, ok := t.next()
+			path, ok := seq.next()
 			if !ok {
 				break
 			}
@@ -165,22 +165,22 @@ func trickle(ctx context.Context, addr string, t *tour, clients int, limit int64
 }
 
 // visit asks for each of paths once, a few at a time.
-func visit(ctx context.Context, addr string, paths []string, clients int) error {
-	_, err := newClient(addr).visit(ctx, newLap(paths...), clients)
+func requestAll(ctx context.Context, addr string, paths []string, clients int) error {
+	_, err := newClient(addr).requestAll(ctx, newSinglePass(paths...), clients)
 	return err
 }
 
 // visit follows t to its end on conns connections and returns the seconds that each
 // answer took.
-func (c *client) visit(ctx context.Context, t *tour, conns int) ([]float64, error) {
+func (c *client) requestAll(ctx context.Context, seq *pathSeq, conns int) ([]float64, error) {
 	times := make([][]float64, conns)
-	err := together(ctx, conns, func(ctx context.Context, i int) error {
+	err := runConcurrently(ctx, conns, func(ctx context.Context, i int) error {
 		conn, err := c.dial(ctx)
 		if err != nil {
 			return err
 		}
 		defer conn.Close()
-		for path, ok := t.next(); ok && err == nil; path, ok = t.next() {
+		for path, ok := seq.next(); ok && err == nil; path, ok = seq.next() {
 			start := time.Now()
 			_, err = conn.get(path, false, func(int) bool { return true })
 			times[i] = append(times[i], time.Since(start).Seconds())
@@ -194,30 +194,30 @@ func (c *client) visit(ctx context.Context, t *tour, conns int) ([]float64, erro
 // that tell clients apart.
 func newClientAt(addr string, n int) *client {
 	c := newClient(addr)
-	c.from = &net.TCPAddr{IP: net.IPv4(127, 1, byte(n>>8), byte(n))}
+	c.localAddr = &net.TCPAddr{IP: net.IPv4(127, 1, byte(n>>8), byte(n))}
 	return c
 }
 
 // herd is what many clients saw that asked for one object at the same time.
-type herd struct {
-	wall   time.Duration // until the last had all of it
-	firsts []float64     // seconds until a client's first byte, one for each
+type stampedeResult struct {
+	wall      time.Duration // until the last had all of it
+	firstByte []float64     // seconds until a client's first byte, one for each
 }
 
 // stampede lets clients new connections ask for path at once, which must have
 // size bytes.
-func stampede(ctx context.Context, addr, path string, clients int, size int64) (herd, error) {
-	h := herd{firsts: make([]float64, clients)}
+func stampede(ctx context.Context, addr, path string, clients int, size int64) (stampedeResult, error) {
+	h := stampedeResult{firstByte: make([]float64, clients)}
 	c, start := newClient(addr), time.Now()
-	err := together(ctx, clients, func(ctx context.Context, i int) error {
+	err := runConcurrently(ctx, clients, func(ctx context.Context, i int) error {
 		conn, err := c.dial(ctx)
 		if err != nil {
 			return err
 		}
 		defer conn.Close()
 		total, err := conn.get(path, true, func(int) bool {
-			if h.firsts[i] == 0 {
-				h.firsts[i] = time.Since(start).Seconds()
+			if h.firstByte[i] == 0 {
+				h.firstByte[i] = time.Since(start).Seconds()
 			}
 			return true
 		})
@@ -232,7 +232,7 @@ func stampede(ctx context.Context, addr, path string, clients int, size int64) (
 
 // together runs n copies of f and returns the first error, which also ends the
 // others.
-func together(ctx context.Context, n int, f func(ctx context.Context, i int) error) error {
+func runConcurrently(ctx context.Context, n int, f func(ctx context.Context, i int) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var wg sync.WaitGroup

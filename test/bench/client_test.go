@@ -45,7 +45,7 @@ func serveBodies(t *testing.T, size int) *httptest.Server {
 	return s
 }
 
-func TestGetKeepsTheConnectionInStep(t *testing.T) {
+func TestGetConsumesExactlyOneResponsePerCall(t *testing.T) {
 	t.Parallel()
 	const size = 3 << 20
 	s := serveBodies(t, size)
@@ -63,7 +63,7 @@ func TestGetKeepsTheConnectionInStep(t *testing.T) {
 	}
 }
 
-func TestStampede(t *testing.T) {
+func TestStampedeSucceedsOnlyForCompleteResponses(t *testing.T) {
 	t.Parallel()
 	const size = 1 << 20
 	s := serveBodies(t, size)
@@ -78,44 +78,44 @@ func TestStampede(t *testing.T) {
 			if (err == nil) != tt.ok {
 				t.Fatalf("got %v, want success: %v", err, tt.ok)
 			}
-			if first := spreadOf(h.firsts); tt.ok && (first.min <= 0 || first.max > h.wall.Seconds()) {
+			if first := spreadOf(h.firstByte); tt.ok && (first.min <= 0 || first.max > h.wall.Seconds()) {
 				t.Errorf("got first bytes at %s of %s", first, h.wall)
 			}
 		})
 	}
 }
 
-func TestStreamCountsPartsOfABody(t *testing.T) {
+func TestStreamReportsThroughputAndRequiresContentLength(t *testing.T) {
 	t.Parallel()
 	s := serveBodies(t, 1<<20)
-	rate, err := stream(t.Context(), s.Listener.Addr().String(), newLap("/plain", "/plain", "/plain"), 2, time.Minute)
+	rate, err := stream(t.Context(), s.Listener.Addr().String(), newSinglePass("/plain", "/plain", "/plain"), 2, time.Minute)
 	if err != nil || rate <= 0 {
 		t.Errorf("got %v bytes a second, %v", rate, err)
 	}
-	if _, err := stream(t.Context(), s.Listener.Addr().String(), newLap("/chunked"), 2, time.Minute); err == nil {
-		t.Error("an answer without a length on a kept connection: got no error")
+	if _, err := stream(t.Context(), s.Listener.Addr().String(), newSinglePass("/chunked"), 2, time.Minute); err == nil {
+		t.Error("response without Content-Length on a persistent connection: got no error")
 	}
 }
 
-func TestOwnLoad(t *testing.T) {
+func TestBuiltinLoadReportsRateOrFailsWithoutValidResponses(t *testing.T) {
 	t.Parallel()
 	s := serveBodies(t, 100)
-	got, err := ownLoad(t.Context(), s.Listener.Addr().String(), newLap(slices.Repeat([]string{"/plain"}, 2*loadConns)...), time.Minute)
+	got, err := builtinLoad(t.Context(), s.Listener.Addr().String(), newSinglePass(slices.Repeat([]string{"/plain"}, 2*loadConns)...), time.Minute)
 	if err != nil || got.rate <= 0 || got.p99 <= 0 {
 		t.Errorf("got %+v, %v", got, err)
 	}
-	if _, err := ownLoad(t.Context(), s.Listener.Addr().String(), newLap("/none"), time.Minute); err == nil {
+	if _, err := builtinLoad(t.Context(), s.Listener.Addr().String(), newSinglePass("/none"), time.Minute); err == nil {
 		t.Error("a status of 404: got no error")
 	}
-	if _, err := ownLoad(t.Context(), s.Listener.Addr().String(), newLap("/plain"), 0); err == nil {
+	if _, err := builtinLoad(t.Context(), s.Listener.Addr().String(), newSinglePass("/plain"), 0); err == nil {
 		t.Error("no time for a request: got no error")
 	}
 }
 
-func TestTogetherEndsTheOthers(t *testing.T) {
+func TestRunConcurrentlyCancelsOtherCallsOnError(t *testing.T) {
 	t.Parallel()
 	want := io.ErrClosedPipe
-	err := together(t.Context(), 3, func(ctx context.Context, i int) error {
+	err := runConcurrently(t.Context(), 3, func(ctx context.Context, i int) error {
 		if i == 1 {
 			return want
 		}
@@ -127,7 +127,7 @@ func TestTogetherEndsTheOthers(t *testing.T) {
 	}
 }
 
-func TestFakeUpstream(t *testing.T) {
+func TestFakeUpstreamServesValidDeterministicModules(t *testing.T) {
 	t.Parallel()
 	u := newFakeUpstream(0)
 	defer u.Close()
@@ -144,10 +144,10 @@ func TestFakeUpstream(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := modzip.CheckZip(m, file); err != nil {
-		t.Errorf("the zip is not one of a module: %v", err)
+		t.Errorf("invalid module zip: %v", err)
 	}
 	if again, err := makeZip(m, 3<<20); err != nil || !bytes.Equal(again, zip) {
-		t.Errorf("made again: got another zip, %v; want the same", err)
+		t.Errorf("second makeZip: got a different zip, %v; want the same", err)
 	}
 	list, err := fetch(t.Context(), u.Listener.Addr().String(), "/bench.example/m/@v/list")
 	if string(list) != "v1.2.0\n" || err != nil {
@@ -161,9 +161,9 @@ func TestFakeUpstream(t *testing.T) {
 	}
 }
 
-func TestNginxServesTheTree(t *testing.T) {
+func TestNginxServesFilesStaticallyAndAsACache(t *testing.T) {
 	t.Parallel()
-	nginx, _ := lookUp()
+	nginx, _ := toolPaths()
 	if nginx == "" {
 		t.Skip("nginx is not installed")
 	}
@@ -189,10 +189,10 @@ func TestNginxServesTheTree(t *testing.T) {
 	}
 }
 
-func TestServerThatEndsAtOnce(t *testing.T) {
+func TestStartRingmodFailsIfTheProcessExits(t *testing.T) {
 	t.Parallel()
 	b := &bench{options: options{ringmod: "/bin/false"}}
-	if p, err := b.startRingmod(t.Context(), node{}); err == nil {
+	if p, err := b.startRingmod(t.Context(), serveConfig{}); err == nil {
 		p.stop()
 		t.Error("got no error")
 	}

@@ -52,7 +52,7 @@ func startNaive(t *testing.T, args ...string) string {
 	return ""
 }
 
-func TestNaivePair(t *testing.T) {
+func TestNaivePairServesFilesAndRejectsBadPaths(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	files := map[string][]byte{
@@ -74,39 +74,39 @@ func TestNaivePair(t *testing.T) {
 			t.Errorf("%s: got %d bytes, want an error", name, len(got))
 		}
 	}
-	if rate, err := stream(t.Context(), addr, newLap("/odd", "/even", "/odd", "/even"), 2, time.Minute); err != nil || rate <= 0 {
+	if rate, err := stream(t.Context(), addr, newSinglePass("/odd", "/even", "/odd", "/even"), 2, time.Minute); err != nil || rate <= 0 {
 		t.Errorf("got %v bytes a second, %v", rate, err)
 	}
 }
 
-func TestNaiveCommands(t *testing.T) {
+func TestNaiveIgnoresOtherArgumentsAndReportsErrors(t *testing.T) {
 	t.Parallel()
 	for _, args := range [][]string{nil, {naiveNodeName}, {"-rows", "warm"}, {naiveGatewayName, "a", "b"}} {
 		if ok, err := naive(t.Context(), args, t.Output()); ok || err != nil {
-			t.Errorf("%q: got %v, %v; want what is for the benchmark", args, ok, err)
+			t.Errorf("%q: got %v, %v; want false, nil", args, ok, err)
 		}
 	}
 	if status := run(t.Context(), []string{naiveNodeName, filepath.Join(t.TempDir(), "none")}, t.Output(), t.Output()); status != 1 {
-		t.Errorf("a folder that is not there: got status %d, want 1", status)
+		t.Errorf("missing directory: got status %d, want 1", status)
 	}
 }
 
-func TestTour(t *testing.T) {
+func TestCycleRepeatsAndSinglePassEnds(t *testing.T) {
 	t.Parallel()
-	over, once := newTour("/a", "/b", "/c"), newLap("/a", "/b", "/c")
+	cycle, once := newCycle("/a", "/b", "/c"), newSinglePass("/a", "/b", "/c")
 	for i, want := range []string{"/a", "/b", "/c", "/a", "/b"} {
-		if got, ok := over.next(); got != want || !ok {
-			t.Errorf("over and over, %d: got %q, %v; want %q", i, got, ok, want)
+		if got, ok := cycle.next(); got != want || !ok {
+			t.Errorf("cycle, call %d: got %q, %v; want %q", i, got, ok, want)
 		}
 		if got, ok := once.next(); ok != (i < 3) || ok && got != want {
-			t.Errorf("once, %d: got %q, %v; want %q up to the third", i, got, ok, want)
+			t.Errorf("single pass, call %d: got %q, %v; want %q for the first three calls only", i, got, ok, want)
 		}
 	}
-	if over.skip(5); over.start() != 1 {
-		t.Errorf("after 10 of 3: got %d as the next, want 1", over.start())
+	if cycle.skip(5); cycle.nextIndex() != 1 {
+		t.Errorf("after 10 paths of a cycle of 3: got next index %d, want 1", cycle.nextIndex())
 	}
-	if got := once.at.Load(); got != 3 {
-		t.Errorf("got %d asked for, want 3", got)
+	if got := once.count.Load(); got != 3 {
+		t.Errorf("got count %d, want 3", got)
 	}
 }
 
@@ -131,26 +131,26 @@ func newPathLog(t *testing.T) *pathLog {
 	return l
 }
 
-func (l *pathLog) asked() []string {
+func (l *pathLog) requested() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Clone(l.paths)
 }
 
-func TestVisitAsksForEachOnce(t *testing.T) {
+func TestRequestAllRequestsEachPathOnce(t *testing.T) {
 	t.Parallel()
 	l := newPathLog(t)
 	want := []string{"/a", "/b", "/c", "/d", "/e"}
-	if err := visit(t.Context(), l.Listener.Addr().String(), want, 3); err != nil {
+	if err := requestAll(t.Context(), l.Listener.Addr().String(), want, 3); err != nil {
 		t.Fatal(err)
 	}
-	if got := l.asked(); !slices.Equal(slices.Sorted(slices.Values(got)), want) {
+	if got := l.requested(); !slices.Equal(slices.Sorted(slices.Values(got)), want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
 // The tour of wrk goes on where the one before has ended.
-func TestWrkFollowsATour(t *testing.T) {
+func TestWrkContinuesACycleFromItsCurrentPosition(t *testing.T) {
 	t.Parallel()
 	wrk, err := exec.LookPath("wrk")
 	if err != nil {
@@ -162,18 +162,18 @@ func TestWrkFollowsATour(t *testing.T) {
 	for i := range 200_000 {
 		paths = append(paths, fmt.Sprintf("/%06d", i))
 	}
-	tour := newTour(paths...)
+	seq := newCycle(paths...)
 	const start = 199_990 // so that it comes round
-	tour.skip(start)
-	got, err := b.load(t.Context(), l.Listener.Addr().String(), tour, time.Second)
+	seq.skip(start)
+	got, err := b.load(t.Context(), l.Listener.Addr().String(), seq, time.Second)
 	if err != nil || got.requests == 0 {
 		t.Fatalf("got %+v, %v; want a load", got, err)
 	}
-	if at := tour.at.Load(); at != int64(start+got.requests) {
-		t.Errorf("%d requests after %d: the tour is at %d", got.requests, start, at)
+	if count := seq.count.Load(); count != int64(start+got.requests) {
+		t.Errorf("%d requests from position %d: got position %d", got.requests, start, count)
 	}
 	seen := map[string]bool{}
-	for _, path := range l.asked() {
+	for _, path := range l.requested() {
 		seen[path] = true
 	}
 	var missing []string
@@ -183,24 +183,24 @@ func TestWrkFollowsATour(t *testing.T) {
 		}
 	}
 	if len(missing) > loadConns { // each connection may still have one on its way when it ends
-		t.Errorf("of %d requests none was for %q", got.requests, missing)
+		t.Errorf("%d requests did not include %q", got.requests, missing)
 	}
-	if most := got.requests + loadConns; len(seen) > most {
-		t.Errorf("got %d different paths, want at most %d", len(seen), most)
+	if upperBound := got.requests + loadConns; len(seen) > upperBound {
+		t.Errorf("got %d different paths, want at most %d", len(seen), upperBound)
 	}
 }
 
-func TestTrickleKeepsItsPace(t *testing.T) {
+func TestStreamLimitedStaysWithinItsRate(t *testing.T) {
 	t.Parallel()
 	s := serveBodies(t, 64<<20)
 	const limit, clients = 1 << 20, 3
-	rate, err := trickle(t.Context(), s.Listener.Addr().String(), newTour("/plain"), clients, limit, 500*time.Millisecond)
+	rate, err := streamLimited(t.Context(), s.Listener.Addr().String(), newCycle("/plain"), clients, limit, 500*time.Millisecond)
 	// What is received at once, up to 1 MB, may go beyond.
-	if most := float64(clients * (limit + 2<<20)); err != nil || rate > most {
-		t.Errorf("got %v bytes a second, %v; want at most %v", rate, err, most)
+	if upperBound := float64(clients * (limit + 2<<20)); err != nil || rate > upperBound {
+		t.Errorf("got %v bytes a second, %v; want at most %v", rate, err, upperBound)
 	}
 	// On a shared machine, connecting can take the whole 500 ms, so the rate above may be 0.
-	rate, err = trickle(t.Context(), serveBodies(t, 1<<10).Listener.Addr().String(), newLap("/plain"), clients, limit, time.Minute)
+	rate, err = streamLimited(t.Context(), serveBodies(t, 1<<10).Listener.Addr().String(), newSinglePass("/plain"), clients, limit, time.Minute)
 	if err != nil || rate <= 0 {
 		t.Errorf("got %v bytes a second, %v; want more than 0", rate, err)
 	}
@@ -210,13 +210,13 @@ func TestTrickleCountsUnfinishedDownloads(t *testing.T) { //nolint:paralleltest 
 	if testing.Short() {
 		t.Skip("needs an idle machine; run by make test-long")
 	}
-	rate, err := trickle(t.Context(), serveBodies(t, 64<<20).Listener.Addr().String(), newTour("/plain"), 3, 1<<20, 500*time.Millisecond)
+	rate, err := streamLimited(t.Context(), serveBodies(t, 64<<20).Listener.Addr().String(), newCycle("/plain"), 3, 1<<20, 500*time.Millisecond)
 	if err != nil || rate <= 0 {
 		t.Errorf("got %v bytes a second, %v; want more than 0", rate, err)
 	}
 }
 
-func TestSumMetric(t *testing.T) {
+func TestSumMetricAddsOnlySamplesWithTheExactName(t *testing.T) {
 	t.Parallel()
 	const text = `# HELP ringmod_peer_requests_total Objects asked of peers
 # TYPE ringmod_peer_requests_total counter
@@ -239,29 +239,29 @@ bad{a="b"} x
 	}
 }
 
-func TestTrafficCheck(t *testing.T) {
+func TestOriginCheckToleratesOnlySmallDeviations(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
-		name                    string
-		way                     traffic
-		asked, requests, atOnce int
-		ok                      bool
+		name                                string
+		want                                origin
+		nodeRequests, requests, concurrency int
+		ok                                  bool
 	}{
 		{"all from the node", fromNode, 1000, 1000, 8, true},
-		{"but for those that run", fromNode, 992, 1000, 8, true},
-		{"a tenth was kept", fromNode, 900, 1000, 8, false},
-		{"none from the node", kept, 0, 1000, 8, true},
-		{"a tenth from the node", kept, 100, 1000, 8, false},
-		{"it does not matter", anyway, 0, 1000, 8, true},
+		{"all from the node except those in flight", fromNode, 992, 1000, 8, true},
+		{"a tenth from the gateway", fromNode, 900, 1000, 8, false},
+		{"none from the node", fromGateway, 0, 1000, 8, true},
+		{"a tenth from the node", fromGateway, 100, 1000, 8, false},
+		{"any origin", anyOrigin, 0, 1000, 8, true},
 	}
 	for _, tt := range tests {
-		if err := tt.way.check(tt.asked, tt.requests, tt.atOnce); (err == nil) != tt.ok {
+		if err := tt.want.check(tt.nodeRequests, tt.requests, tt.concurrency); (err == nil) != tt.ok {
 			t.Errorf("%s: got %v", tt.name, err)
 		}
 	}
 }
 
-func TestMeteredCatchesOtherTraffic(t *testing.T) {
+func TestMeteredFailsIfResponsesHaveTheWrongOrigin(t *testing.T) {
 	t.Parallel()
 	admin := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Write([]byte("ringmod_peer_requests_total 5\n")) // it never asks
@@ -273,29 +273,29 @@ func TestMeteredCatchesOtherTraffic(t *testing.T) {
 	}
 	defer p.stop()
 	p.ready = map[string]string{"admin": admin.Listener.Addr().String()}
-	tour := newTour("/a")
-	f := func() error { tour.skip(1000); return nil }
-	for way, ok := range map[traffic]bool{fromNode: false, kept: true} {
-		if _, err := (side{name: clusterPair, proc: p}).metered(t.Context(), tour, way, 1, f); (err == nil) != ok {
-			t.Errorf("traffic %d: got %v", way, err)
+	seq := newCycle("/a")
+	f := func() error { seq.skip(1000); return nil }
+	for source, ok := range map[origin]bool{fromNode: false, fromGateway: true} {
+		if _, err := (side{name: clusterPair, proc: p}).metered(t.Context(), seq, source, 1, f); (err == nil) != ok {
+			t.Errorf("origin %d: got %v", source, err)
 		}
 	}
 	want := errors.New("broken")
-	if _, err := (side{name: naivePair, proc: p}).metered(t.Context(), tour, fromNode, 1, func() error { return want }); !errors.Is(err, want) {
+	if _, err := (side{name: naivePair, proc: p}).metered(t.Context(), seq, fromNode, 1, func() error { return want }); !errors.Is(err, want) {
 		t.Errorf("got %v, want %v", err, want)
 	}
 }
 
 // The node adopts only what is right, so that a mistake here would end the row.
-func TestStock(t *testing.T) {
+func TestGeneratedZipsAndInfosAreValid(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	zips, err := stockZipsOf(dir, 3, 2<<20)
+	zips, err := generateZips(dir, 3, 2<<20)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for i, path := range zips {
-		m := module.Version{Path: "bench.example/large", Version: stockVersion(i)}
+		m := module.Version{Path: "bench.example/large", Version: generatedVersion(i)}
 		if _, err := modzip.CheckZip(m, filepath.Join(dir, path)); err != nil {
 			t.Errorf("%s: %v", path, err)
 		}
@@ -303,7 +303,7 @@ func TestStock(t *testing.T) {
 			t.Errorf("%s: %v", path, err)
 		}
 	}
-	infos, err := stockInfosOf(dir, 2)
+	infos, err := generateInfos(dir, 2)
 	if err != nil || len(infos) != 2 {
 		t.Fatalf("got %q, %v", infos, err)
 	}
@@ -312,21 +312,21 @@ func TestStock(t *testing.T) {
 	if err == nil {
 		err = json.Unmarshal(text, &info)
 	}
-	if want := stockVersion(1); err != nil || info.Version != want || !strings.HasSuffix(infos[1], "/"+want+".info") {
+	if want := generatedVersion(1); err != nil || info.Version != want || !strings.HasSuffix(infos[1], "/"+want+".info") {
 		t.Errorf("got %s with %q, %v; want version %s", infos[1], text, err, want)
 	}
 }
 
-func TestGatewayThatNeverKnowsANode(t *testing.T) {
+func TestNewGatewayFailsIfTheProcessExits(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	tr := &troupe{bench: &bench{options: options{ringmod: "/bin/false"}}}
-	tr.ours.node = &process{ready: map[string]string{"gossip": l.Addr().String()}}
-	if p, err := tr.newGateway(t.Context()); err == nil {
+	cb := &clusterBench{bench: &bench{options: options{ringmod: "/bin/false"}}}
+	cb.ours.node = &process{ready: map[string]string{"gossip": l.Addr().String()}}
+	if p, err := cb.newGateway(t.Context()); err == nil {
 		p.stop()
 		t.Error("got no error")
 	}

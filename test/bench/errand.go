@@ -15,25 +15,25 @@ import (
 
 // errand is what "go mod download" asks for on behalf of a go.mod, in its order: first
 // the module graph, then for all that the file lists.
-type errand struct{ mods, infos, zips []string }
+type downloadPlan struct{ mods, infos, zips []string }
 
-func newErrand(ctx context.Context, m *mirror, mod []byte) (errand, error) {
-	var e errand
+func newDownloadPlan(ctx context.Context, m *mirror, mod []byte) (downloadPlan, error) {
+	var plan downloadPlan
 	main, err := modgraph.Parse(mod)
 	if err != nil {
-		return e, err
+		return plan, err
 	}
 	slices.SortFunc(main.Require, func(a, b module.Version) int { return strings.Compare(a.Path, b.Path) })
 	for _, r := range main.Require {
-		e.infos, e.zips = append(e.infos, filePath(r, ".info")), append(e.zips, filePath(r, ".zip"))
+		plan.infos, plan.zips = append(plan.infos, filePath(r, ".info")), append(plan.zips, filePath(r, ".zip"))
 	}
-	e.mods, err = graph(ctx, m, main)
-	return e, err
+	plan.mods, err = graph(ctx, m, main)
+	return plan, err
 }
 
 // graph returns the paths of the go.mod files that are read because of main.
 func graph(ctx context.Context, m *mirror, main modgraph.Mod) (paths []string, err error) {
-	queue, read, whole := main.Require, map[module.Version]bool{}, map[module.Version]bool{}
+	queue, read, unpruned := main.Require, map[module.Version]bool{}, map[module.Version]bool{}
 	for len(queue) > 0 {
 		v := queue[0]
 		queue = queue[1:]
@@ -45,9 +45,9 @@ func graph(ctx context.Context, m *mirror, main modgraph.Mod) (paths []string, e
 			read[v] = true
 			paths = append(paths, filePath(v, ".mod"))
 		}
-		for _, next := range mod.Next(whole[v]) {
-			if !whole[next] {
-				whole[next] = true
+		for _, next := range mod.Next(unpruned[v]) {
+			if !unpruned[next] {
+				unpruned[next] = true
 				queue = append(queue, next)
 			}
 		}
@@ -80,12 +80,12 @@ func filePath(v module.Version, suffix string) string {
 
 // run asks for all as a go command does on two processors, and throws it away, which
 // takes a client nearly nothing.
-func (e errand) run(ctx context.Context, c *client) error {
+func (plan downloadPlan) run(ctx context.Context, c *client) error {
 	for _, step := range []struct {
 		paths []string
 		conns int
-	}{{e.mods, 2}, {e.infos, 1}, {e.zips, 1}} {
-		if _, err := c.visit(ctx, newLap(step.paths...), step.conns); err != nil {
+	}{{plan.mods, 2}, {plan.infos, 1}, {plan.zips, 1}} {
+		if _, err := c.requestAll(ctx, newSinglePass(step.paths...), step.conns); err != nil {
 			return err
 		}
 	}

@@ -57,14 +57,14 @@ func (b *bench) startCluster(ctx context.Context, data, upstream, sumdb string, 
 		return members, err
 	}
 	f = append(fleet{p}, members...)
-	return f, f.together(ctx)
+	return f, f.awaitConverged(ctx)
 }
 
 // together waits until each member sees all of them, none of which moves.
-func (f fleet) together(ctx context.Context) error { return f.togetherVia(ctx, fetch) }
+func (f fleet) awaitConverged(ctx context.Context) error { return f.awaitConvergedVia(ctx, fetch) }
 
 // togetherVia is like together, and reads the members' metrics with get.
-func (f fleet) togetherVia(ctx context.Context, get func(ctx context.Context, addr, path string) ([]byte, error)) error {
+func (f fleet) awaitConvergedVia(ctx context.Context, get func(ctx context.Context, addr, path string) ([]byte, error)) error {
 	for _, p := range f {
 		err := p.await(ctx, func() bool {
 			text, err := get(ctx, p.ready["admin"], "/metrics")

@@ -76,7 +76,7 @@ func (p proxy) redact(text string) string {
 
 // reach makes sure that the first http entry has w, and returns the checksum
 // database that can be had through it, or "off".
-func (p proxy) reach(ctx context.Context, w workload) (sumdb string, err error) {
+func (p proxy) probe(ctx context.Context, w workload) (sumdb string, err error) {
 	urls := p.urls()
 	if len(urls) == 0 {
 		return "", fmt.Errorf("%w: go env GOPROXY names no module proxy", errSkipped)
@@ -214,15 +214,15 @@ func (b *bench) meteredDownload(ctx context.Context, p *process, m project, prox
 // downloadRow fills a ringmod through the go command, and then lets nginx and
 // an offline ringmod serve what was stored. The checksum database is off for
 // both.
-func downloadRow(ctx context.Context, b *bench) ([]contest, error) {
-	if _, err := b.proxy.reach(ctx, b.workload); err != nil {
+func downloadRow(ctx context.Context, b *bench) ([]comparison, error) {
+	if _, err := b.proxy.probe(ctx, b.workload); err != nil {
 		return nil, err
 	}
 	data := filepath.Join(b.dir, "download")
 	if err := b.fill(ctx, data); err != nil {
 		return nil, fmt.Errorf("filling: %w", err)
 	}
-	ringmod, err := b.startRingmod(ctx, node{dataDir: data, sumdb: "off", offline: true})
+	ringmod, err := b.startRingmod(ctx, serveConfig{dataDir: data, sumdb: "off", offline: true})
 	if err != nil {
 		return nil, err
 	}
@@ -232,22 +232,22 @@ func downloadRow(ctx context.Context, b *bench) ([]contest, error) {
 		return nil, err
 	}
 	defer nginx.stop()
-	once := func(s side, _ int) ([]float64, error) {
+	measure := func(s side, _ int) ([]float64, error) {
 		return b.meteredDownload(ctx, s.proc, b.workload.project(), "http://"+s.proc.addr, "off")
 	}
 	base, ours := side{name: "nginx", proc: nginx}, side{name: "ringmod", proc: ringmod}
 	for _, s := range []side{base, ours} {
-		if _, err := once(s, 0); err != nil {
+		if _, err := measure(s, 0); err != nil {
 			return nil, fmt.Errorf("warming %s: %w", s.name, err)
 		}
 	}
-	c := contest{metrics: downloadMetrics("warm go mod download, "+b.workload.name, 1.05)}
-	err = c.play(b.rules(b.runs), base, ours, once)
-	return []contest{c}, err
+	c := comparison{metrics: downloadMetrics("warm go mod download, "+b.workload.name, 1.05)}
+	err = c.run(b.policy(b.runs), base, ours, measure)
+	return []comparison{c}, err
 }
 
 func (b *bench) fill(ctx context.Context, dataDir string) error {
-	p, err := b.startRingmod(ctx, node{dataDir: dataDir, upstream: b.proxy.list, sumdb: "off"})
+	p, err := b.startRingmod(ctx, serveConfig{dataDir: dataDir, upstream: b.proxy.list, sumdb: "off"})
 	if err != nil {
 		return err
 	}
@@ -258,8 +258,8 @@ func (b *bench) fill(ctx context.Context, dataDir string) error {
 
 // coldRow uses the checksum database on both sides where the upstream proxy
 // passes it on. One download that is not measured warms upstream.
-func coldRow(ctx context.Context, b *bench) ([]contest, error) {
-	sumdb, err := b.proxy.reach(ctx, b.workload)
+func coldRow(ctx context.Context, b *bench) ([]comparison, error) {
+	sumdb, err := b.proxy.probe(ctx, b.workload)
 	if err != nil {
 		return nil, err
 	}
@@ -267,14 +267,14 @@ func coldRow(ctx context.Context, b *bench) ([]contest, error) {
 		return nil, err
 	}
 	name := fmt.Sprintf("cold go mod download, %s, sumdb %s", b.workload.name, sumdb)
-	c := contest{metrics: downloadMetrics(name, 1.15)}
-	err = c.play(b.rules(b.runs), side{name: "direct", proc: nil}, side{name: "ringmod", proc: nil}, func(s side, _ int) ([]float64, error) {
+	c := comparison{metrics: downloadMetrics(name, 1.15)}
+	err = c.run(b.policy(b.runs), side{name: "direct", proc: nil}, side{name: "ringmod", proc: nil}, func(s side, _ int) ([]float64, error) {
 		if s.name == "direct" {
 			return b.meteredDownload(ctx, nil, b.workload.project(), b.proxy.list, sumdb)
 		}
 		return b.coldRun(ctx, sumdb)
 	})
-	return []contest{c}, err
+	return []comparison{c}, err
 }
 
 // coldRun downloads through a new ringmod with nothing stored. What it stored
@@ -286,7 +286,7 @@ func (b *bench) coldRun(ctx context.Context, sumdb string) ([]float64, error) {
 	if err != nil {
 		return nil, err
 	}
-	p, err := b.startRingmod(ctx, node{dataDir: filepath.Join(data, "node"), upstream: b.proxy.list, sumdb: sumdb})
+	p, err := b.startRingmod(ctx, serveConfig{dataDir: filepath.Join(data, "node"), upstream: b.proxy.list, sumdb: sumdb})
 	if err != nil {
 		return nil, err
 	}

@@ -13,13 +13,13 @@ import (
 var goproxySide = side{name: "goproxy"}
 
 // goproxyRow compares ringmod with a module proxy of one process.
-func goproxyRow(ctx context.Context, b *bench) (done []contest, err error) {
-	for _, play := range []func() ([]contest, error){
-		func() ([]contest, error) { return b.warm(ctx, goproxyRival, 1) },
-		func() ([]contest, error) { return b.zips(ctx, goproxyRival, 0.90) },
+func goproxyRow(ctx context.Context, b *bench) (done []comparison, err error) {
+	for _, compare := range []func() ([]comparison, error){
+		func() ([]comparison, error) { return b.warm(ctx, goproxyBaseline, 1) },
+		func() ([]comparison, error) { return b.zips(ctx, goproxyBaseline, 0.90) },
 	} {
-		some, err := play()
-		done = append(done, some...)
+		batch, err := compare()
+		done = append(done, batch...)
 		if err != nil {
 			return done, err
 		}
@@ -30,12 +30,12 @@ func goproxyRow(ctx context.Context, b *bench) (done []contest, err error) {
 // buildGoproxy builds the program out of a module of its own, so that ringmod's
 // go.mod does not list what it requires.
 func (b *bench) buildGoproxy(ctx context.Context) error {
-	here, err := exec.CommandContext(ctx, "go", "list", "-f", "{{.Dir}}", "github.com/ringmod/ringmod/test/bench").Output()
+	benchDir, err := exec.CommandContext(ctx, "go", "list", "-f", "{{.Dir}}", "github.com/ringmod/ringmod/test/bench").Output()
 	if err != nil {
 		return fmt.Errorf("looking for the module of goproxy: %w", err)
 	}
 	b.goproxy = filepath.Join(b.dir, "goproxy")
-	dir := filepath.Join(string(bytes.TrimSpace(here)), "goproxy")
+	dir := filepath.Join(string(bytes.TrimSpace(benchDir)), "goproxy")
 	build := exec.CommandContext(ctx, "go", "build", "-C", dir, "-o", b.goproxy, "github.com/goproxy/goproxy/cmd/goproxy")
 	if text, err := build.CombinedOutput(); err != nil {
 		return fmt.Errorf("building goproxy: %w: %s", err, text)
@@ -43,7 +43,7 @@ func (b *bench) buildGoproxy(ctx context.Context) error {
 	return nil
 }
 
-func goproxyRival(ctx context.Context, b *bench, dir, _ string, u *fakeUpstream) (side, error) {
+func goproxyBaseline(ctx context.Context, b *bench, dir, _ string, u *fakeUpstream) (side, error) {
 	p, err := b.startGoproxy(ctx, dir, u.URL, "off")
 	return side{name: goproxySide.name, proc: p}, err
 }
@@ -65,11 +65,11 @@ func (b *bench) startGoproxy(ctx context.Context, dir, upstream, sumdb string) (
 		return nil, err
 	}
 	p.addr = addr
-	return p, p.await(ctx, func() bool { return listens(addr) })
+	return p, p.await(ctx, func() bool { return isListening(addr) })
 }
 
 // listens says whether a server accepts connections.
-func listens(addr string) bool {
+func isListening(addr string) bool {
 	conn, err := net.Dial("tcp", addr)
 	if err != nil {
 		return false

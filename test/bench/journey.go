@@ -25,57 +25,57 @@ const (
 const defaultSumDB = "sum.golang.org"
 
 // journey is a real project and a slow upstream that serves its dependencies.
-type journey struct {
+type projectBench struct {
 	*bench
 
-	from  *remote
-	main  project
-	files []string // request paths of every file that go.mod and go.sum name
+	upstream *remote
+	main     project
+	files    []string // request paths of every file that go.mod and go.sum name
 }
 
 // travel fills the mirror with the dependencies of w and calls f with a journey over it.
-func (b *bench) travel(ctx context.Context, w workload, delay time.Duration, f func(context.Context, *journey) ([]contest, error)) ([]contest, error) {
+func (b *bench) withProject(ctx context.Context, w workload, delay time.Duration, f func(context.Context, *projectBench) ([]comparison, error)) ([]comparison, error) {
 	m := &mirror{dir: b.mirror, proxy: b.proxy}
-	j := &journey{bench: b, from: newRemote(m, delay)}
-	defer j.from.Close()
+	pb := &projectBench{bench: b, upstream: newRemote(m, delay)}
+	defer pb.upstream.Close()
 	var err error
-	if j.main, err = mainModule(ctx, m, w); err != nil {
+	if pb.main, err = mainModule(ctx, m, w); err != nil {
 		return nil, fmt.Errorf("%w: reading %s@%s: %w", errSkipped, w.path, w.version, err)
 	}
-	if err := j.stock(ctx); err != nil {
+	if err := pb.fillMirror(ctx); err != nil {
 		return nil, fmt.Errorf("filling the mirror: %w", err)
 	}
-	return f(ctx, j)
+	return f(ctx, pb)
 }
 
 // stock sets j.files and adds them and their checksum records to the mirror. Tiles are added when a
 // run first requests them.
-func (j *journey) stock(ctx context.Context) error {
+func (pb *projectBench) fillMirror(ctx context.Context) error {
 	var lookups []string
-	for line := range strings.Lines(string(j.main.sum)) {
+	for line := range strings.Lines(string(pb.main.sum)) {
 		if f := strings.Fields(line); len(f) == 3 && strings.HasSuffix(f[1], "/go.mod") {
 			v := module.Version{Path: f[0], Version: strings.TrimSuffix(f[1], "/go.mod")}
-			j.files = append(j.files, filePath(v, ".mod"))
+			pb.files = append(pb.files, filePath(v, ".mod"))
 			lookups = append(lookups, "/sumdb/"+defaultSumDB+"/lookup"+strings.Replace(filePath(v, ""), "/@v/", "@", 1))
 		}
 	}
-	if err := j.record(ctx, slices.Concat(j.files, lookups)); err != nil {
+	if err := pb.addToMirror(ctx, slices.Concat(pb.files, lookups)); err != nil {
 		return err
 	}
-	e, err := newErrand(ctx, j.from.mirror, j.main.mod)
+	plan, err := newDownloadPlan(ctx, pb.upstream.mirror, pb.main.mod)
 	if err != nil {
 		return err
 	}
-	j.files = slices.Concat(j.files, e.infos, e.zips)
-	return j.record(ctx, j.files)
+	pb.files = slices.Concat(pb.files, plan.infos, plan.zips)
+	return pb.addToMirror(ctx, pb.files)
 }
 
 // record adds paths to the mirror.
-func (j *journey) record(ctx context.Context, paths []string) error {
-	lap := newLap(paths...)
-	return together(ctx, 16, func(ctx context.Context, _ int) error {
-		for path, ok := lap.next(); ok && ctx.Err() == nil; path, ok = lap.next() {
-			body, status, err := j.from.mirror.open(ctx, path)
+func (pb *projectBench) addToMirror(ctx context.Context, paths []string) error {
+	seq := newSinglePass(paths...)
+	return runConcurrently(ctx, 16, func(ctx context.Context, _ int) error {
+		for path, ok := seq.next(); ok && ctx.Err() == nil; path, ok = seq.next() {
+			body, status, err := pb.upstream.mirror.open(ctx, path)
 			if err != nil {
 				return err
 			}
@@ -89,9 +89,9 @@ func (j *journey) record(ctx context.Context, paths []string) error {
 }
 
 // mainModule reads the source code, go.mod and go.sum from the zip of w.
-func mainModule(ctx context.Context, t *mirror, w workload) (project, error) {
+func mainModule(ctx context.Context, m *mirror, w workload) (project, error) {
 	var p project
-	body, status, err := t.open(ctx, "/"+w.path+"/@v/"+w.version+".zip")
+	body, status, err := m.open(ctx, "/"+w.path+"/@v/"+w.version+".zip")
 	if err != nil {
 		return p, err
 	}
@@ -126,8 +126,8 @@ var (
 )
 
 // launch starts the servers of a side with an empty cache. sumdb is a checksum database or "off".
-func (j *journey) launch(ctx context.Context, s side, sumdb string) (fleet, error) {
-	data, err := os.MkdirTemp(j.dir, "cold-")
+func (pb *projectBench) launch(ctx context.Context, s side, sumdb string) (fleet, error) {
+	data, err := os.MkdirTemp(pb.dir, "cold-")
 	if err != nil {
 		return nil, err
 	}
@@ -136,13 +136,13 @@ func (j *journey) launch(ctx context.Context, s side, sumdb string) (fleet, erro
 	case directSide.name:
 		return nil, nil
 	case clusterSide.name:
-		return j.startCluster(ctx, data, j.from.URL, sumdb, 3)
+		return pb.startCluster(ctx, data, pb.upstream.URL, sumdb, 3)
 	case nginxSide.name:
-		p, err = j.startNginx(ctx, data, cachingSite(j.from.Listener.Addr().String()))
+		p, err = pb.startNginx(ctx, data, cachingSite(pb.upstream.Listener.Addr().String()))
 	case goproxySide.name:
-		p, err = j.startGoproxy(ctx, data, j.from.URL, sumdb)
+		p, err = pb.startGoproxy(ctx, data, pb.upstream.URL, sumdb)
 	default:
-		p, err = j.startRingmod(ctx, node{dataDir: data, upstream: j.from.URL, sumdb: sumdb, flags: s.flags})
+		p, err = pb.startRingmod(ctx, serveConfig{dataDir: data, upstream: pb.upstream.URL, sumdb: sumdb, flags: s.flags})
 	}
 	return fleet{p}, err
 }

@@ -61,15 +61,15 @@ func TestMirrorReplaysResponsesWithoutTheProxy(t *testing.T) {
 	}
 }
 
-func TestRemoteCounts(t *testing.T) {
+func TestRemoteCountsRequestsAndRecordsErrors(t *testing.T) {
 	t.Parallel()
 	u := newRemote(newMirror(t, map[string]string{"/a.example/@v/v1.0.0.mod": "12345", "/sumdb/db/latest": "tree"}), 0)
 	defer u.Close()
-	u.made = t.TempDir()
-	if err := os.MkdirAll(filepath.Join(u.made, "bench.example"), 0o755); err != nil {
+	u.generatedDir = t.TempDir()
+	if err := os.MkdirAll(filepath.Join(u.generatedDir, "bench.example"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(filepath.Join(u.made, "bench.example/b.zip"), []byte("123"), 0o644); err != nil {
+	if err := os.WriteFile(filepath.Join(u.generatedDir, "bench.example/b.zip"), []byte("123"), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	addr := u.Listener.Addr().String()
@@ -79,11 +79,11 @@ func TestRemoteCounts(t *testing.T) {
 		}
 	}
 	if got, err := u.settled(t.Context()); err != nil || got != (tally{requests: 3, repeated: 1, bytes: 13, sumdb: 1}) {
-		t.Errorf("got %+v, %v; want 3 requests, one of them again, 13 bytes, 1 sumdb request", got, err)
+		t.Errorf("got %+v, %v; want 3 requests, 1 repeated, 13 bytes, 1 sumdb request", got, err)
 	}
 	u.reset()
 	if _, err := fetch(t.Context(), addr, "/c.example/@latest"); err == nil {
-		t.Error("what no proxy can be asked for: got no error")
+		t.Error("path missing from a mirror without a proxy: got no error")
 	}
 	if got, err := u.settled(t.Context()); err == nil || got.requests != 1 {
 		t.Errorf("got %+v, %v; want 1 request and the error", got, err)
@@ -107,7 +107,7 @@ func TestPacedKeepsItsRate(t *testing.T) {
 }
 
 // The order is that of go 1.26 with a graph of these shapes.
-func TestErrandFollowsThePrunedGraph(t *testing.T) {
+func TestDownloadPlanFollowsThePrunedGraph(t *testing.T) {
 	t.Parallel()
 	const old, pruning = "module m.example\ngo 1.16\n", "module m.example\ngo 1.17\n"
 	m := newMirror(t, map[string]string{
@@ -118,8 +118,8 @@ func TestErrandFollowsThePrunedGraph(t *testing.T) {
 		"/unread.example/@v/v1.0.0.mod": pruning,
 	})
 	const main = "module m.example\ngo 1.26\nrequire (\n\told.example v1.0.0\n\tnew.example v1.0.0\n)\n"
-	got, err := newErrand(t.Context(), m, []byte(main))
-	want := errand{
+	got, err := newDownloadPlan(t.Context(), m, []byte(main))
+	want := downloadPlan{
 		mods:  modFiles(".mod", "new", "old", "below", "deep", "unread"),
 		infos: modFiles(".info", "new", "old"),
 		zips:  modFiles(".zip", "new", "old"),
@@ -127,15 +127,15 @@ func TestErrandFollowsThePrunedGraph(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %q, %v\nwant %q", got, err, want)
 	}
-	if _, err := newErrand(t.Context(), m, []byte("require none.example v1.0.0")); err == nil {
-		t.Error("a requirement that is nowhere: got no error")
+	if _, err := newDownloadPlan(t.Context(), m, []byte("require none.example v1.0.0")); err == nil {
+		t.Error("unknown requirement: got no error")
 	}
 	l := newPathLog(t)
 	if err := got.run(t.Context(), newClientAt(l.Listener.Addr().String(), 300)); err != nil {
 		t.Fatal(err)
 	}
-	if asked := l.asked(); !slices.Equal(asked[len(want.mods):], slices.Concat(want.infos, want.zips)) {
-		t.Errorf("got %q, want the .info and the .zip files after all .mod files", asked)
+	if requested := l.requested(); !slices.Equal(requested[len(want.mods):], slices.Concat(want.infos, want.zips)) {
+		t.Errorf("got %q, want the .info and the .zip files after all .mod files", requested)
 	}
 }
 
@@ -146,7 +146,7 @@ func modFiles(suffix string, names ...string) (paths []string) {
 	return paths
 }
 
-func TestFleetIsMeteredWhole(t *testing.T) {
+func TestFleetUsageIncludesAllProcesses(t *testing.T) {
 	t.Parallel()
 	var f fleet
 	defer func() { f.stop() }()

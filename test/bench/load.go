@@ -25,27 +25,27 @@ type load struct {
 }
 
 // load goes on with a tour over and over, on kept connections for d.
-func (b *bench) load(ctx context.Context, addr string, t *tour, d time.Duration) (load, error) {
+func (b *bench) load(ctx context.Context, addr string, seq *pathSeq, d time.Duration) (load, error) {
 	if b.wrk == "" {
-		return ownLoad(ctx, addr, t, d)
+		return builtinLoad(ctx, addr, seq, d)
 	}
 	seconds := max(1, int(d.Seconds())) // wrk knows whole seconds only
 	args := []string{"-t1", "-c" + strconv.Itoa(loadConns), fmt.Sprintf("-d%ds", seconds), "--latency"}
-	script, err := b.script(t)
+	script, err := b.script(seq)
 	if err != nil {
 		return load{}, err
 	}
 	args = append(args, script...)
-	args = append(args, "http://"+addr+t.paths[0])
+	args = append(args, "http://"+addr+seq.paths[0])
 	if script != nil {
-		args = append(args, "--", strconv.Itoa(t.start()))
+		args = append(args, "--", strconv.Itoa(seq.nextIndex()))
 	}
 	text, err := exec.CommandContext(ctx, b.wrk, args...).CombinedOutput()
 	if err != nil {
 		return load{}, fmt.Errorf("running wrk: %w: %s", err, text)
 	}
 	l, err := parseWrk(string(text))
-	t.skip(l.requests)
+	seq.skip(l.requests)
 	return l, err
 }
 
@@ -65,25 +65,25 @@ end
 
 // script returns the arguments that make wrk follow t; none are needed for a
 // single path.
-func (b *bench) script(t *tour) ([]string, error) {
-	if len(t.paths) == 1 {
+func (b *bench) script(seq *pathSeq) ([]string, error) {
+	if len(seq.paths) == 1 {
 		return nil, nil
 	}
-	if t.script == "" {
+	if seq.script == "" {
 		dir, err := os.MkdirTemp(b.dir, "wrk-")
 		if err != nil {
 			return nil, err
 		}
 		list, script := filepath.Join(dir, "paths"), filepath.Join(dir, "tour.lua")
 		err = errors.Join(
-			os.WriteFile(list, []byte(strings.Join(t.paths, "\n")+"\n"), 0o644),
+			os.WriteFile(list, []byte(strings.Join(seq.paths, "\n")+"\n"), 0o644),
 			os.WriteFile(script, fmt.Appendf(nil, wrkScript, list), 0o644))
 		if err != nil {
 			return nil, err
 		}
-		t.script = script
+		seq.script = script
 	}
-	return []string{"-s", t.script}, nil
+	return []string{"-s", seq.script}, nil
 }
 
 // parseWrk reads what wrk 4 prints with --latency. Answers other than 2xx and
@@ -112,17 +112,17 @@ func parseWrk(text string) (load, error) {
 }
 
 // ownLoad is load where there is no wrk.
-func ownLoad(ctx context.Context, addr string, t *tour, d time.Duration) (load, error) {
+func builtinLoad(ctx context.Context, addr string, seq *pathSeq, d time.Duration) (load, error) {
 	times := make([][]time.Duration, loadConns)
 	c, start := newClient(addr), time.Now()
-	err := together(ctx, loadConns, func(ctx context.Context, i int) error {
+	err := runConcurrently(ctx, loadConns, func(ctx context.Context, i int) error {
 		conn, err := c.dial(ctx)
 		if err != nil {
 			return err
 		}
 		defer conn.Close()
 		for err == nil && time.Since(start) < d {
-			path, ok := t.next()
+			path, ok := seq.next()
 			if !ok {
 				break
 			}

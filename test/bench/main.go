@@ -244,7 +244,7 @@ func (b *bench) close() {
 // row is one line of the list in the package comment.
 type row struct {
 	name string
-	run  func(context.Context, *bench) ([]contest, error)
+	run  func(context.Context, *bench) ([]comparison, error)
 	// extra rows take long and are run only when -rows names them.
 	extra bool
 }
@@ -284,8 +284,8 @@ func (b *bench) runRows(ctx context.Context, stderr io.Writer) int {
 		if !slices.Contains(b.rows, r.name) || ctx.Err() != nil {
 			continue
 		}
-		contests, err := r.run(ctx, b)
-		missed := printContests(b.out, r.name, contests)
+		comparisons, err := r.run(ctx, b)
+		missed := printComparisons(b.out, r.name, comparisons)
 		switch {
 		case errors.Is(err, errSkipped) && os.Getenv("CI") != "true":
 			fmt.Fprintf(b.out, "%s: %s\n", r.name, b.proxy.redact(err.Error()))

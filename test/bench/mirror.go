@@ -34,7 +34,7 @@ func (m *mirror) open(ctx context.Context, path string) (io.ReadSeekCloser, int,
 	if err != nil {
 		return nil, 0, fmt.Errorf("adding %s to the mirror: %w", path, err)
 	}
-	return memAnswer{bytes.NewReader(body)}, status, nil
+	return memBody{bytes.NewReader(body)}, status, nil
 }
 
 // file returns the location of a recorded response.
@@ -85,7 +85,7 @@ func writeAtomically(name string, data []byte) error {
 }
 
 // memAnswer is an answer in memory.
-type memAnswer struct{ io.ReadSeeker }
+type memBody struct{ io.ReadSeeker }
 
 // Close implements io.Closer.
-func (memAnswer) Close() error { return nil }
+func (memBody) Close() error { return nil }

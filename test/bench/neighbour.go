@@ -21,27 +21,27 @@ const (
 // other, while readahead asks the same host on behalf of another client. Nothing can be
 // predicted of its zips. The other client asks for the same in all runs: only the time at
 // which that is fetched differs.
-func neighbourRow(ctx context.Context, b *bench) ([]contest, error) {
-	return b.travel(ctx, prom, nearDelay, func(ctx context.Context, j *journey) ([]contest, error) {
-		zips, err := j.stockNeighbour()
+func neighbourRow(ctx context.Context, b *bench) ([]comparison, error) {
+	return b.withProject(ctx, prom, nearDelay, func(ctx context.Context, pb *projectBench) ([]comparison, error) {
+		zips, err := pb.generateNeighbourModules()
 		if err != nil {
 			return nil, err
 		}
-		other, err := newErrand(ctx, j.from.mirror, j.main.mod)
+		other, err := newDownloadPlan(ctx, pb.upstream.mirror, pb.main.mod)
 		if err != nil {
 			return nil, err
 		}
-		c := contest{metrics: []metric{
+		c := comparison{metrics: []metric{
 			{name: fmt.Sprintf("%d zips of 1 MB", neighbourZips), unit: "s", atMost: 1.05},
 			{name: "one of them, p50", unit: "ms"},
 			{name: "one of them, p99", unit: "ms"},
 			{name: "the other client's download", unit: "s"},
 			{name: "server CPU", unit: "s"},
 		}}
-		err = c.play(j.rules(j.runs), readaheadOff, readaheadOn, func(s side, _ int) ([]float64, error) {
-			return j.neighbours(ctx, s, other, zips)
+		err = c.run(pb.policy(pb.runs), readaheadOff, readaheadOn, func(s side, _ int) ([]float64, error) {
+			return pb.runNeighbours(ctx, s, other, zips)
 		})
-		return []contest{c}, err
+		return []comparison{c}, err
 	})
 }
 
@@ -52,20 +52,20 @@ var (
 )
 
 // stockNeighbour writes what the neighbour wants, and what readahead may want of it.
-func (j *journey) stockNeighbour() (zips []string, err error) {
-	j.from.made, err = os.MkdirTemp(j.dir, "neighbour-")
+func (pb *projectBench) generateNeighbourModules() (zips []string, err error) {
+	pb.upstream.generatedDir, err = os.MkdirTemp(pb.dir, "neighbour-")
 	if err != nil {
 		return nil, err
 	}
-	if zips, err = stockZipsOf(j.from.made, neighbourZips, neighbourSize); err != nil {
+	if zips, err = generateZips(pb.upstream.generatedDir, neighbourZips, neighbourSize); err != nil {
 		return nil, err
 	}
 	dir := path.Dir(zips[0]) + "/"
-	_, err = put(j.from.made, dir, ".mod", neighbourZips, func(string) []byte {
+	_, err = writeVersions(pb.upstream.generatedDir, dir, ".mod", neighbourZips, func(string) []byte {
 		return goMod(module.Version{Path: "bench.example/large"})
 	})
 	if err == nil {
-		_, err = put(j.from.made, dir, ".info", neighbourZips, func(version string) []byte {
+		_, err = writeVersions(pb.upstream.generatedDir, dir, ".info", neighbourZips, func(version string) []byte {
 			return fmt.Appendf(nil, `{"Version":%q,"Time":"2026-01-02T03:04:05Z"}`, version)
 		})
 	}
@@ -73,25 +73,25 @@ func (j *journey) stockNeighbour() (zips []string, err error) {
 }
 
 // neighbours runs both clients.
-func (j *journey) neighbours(ctx context.Context, s side, other errand, zips []string) ([]float64, error) {
-	servers, err := j.launch(ctx, s, "off")
+func (pb *projectBench) runNeighbours(ctx context.Context, s side, other downloadPlan, zips []string) ([]float64, error) {
+	servers, err := pb.launch(ctx, s, "off")
 	if err != nil {
 		return nil, err
 	}
 	defer servers.stop()
-	var all, lasted time.Duration
-	var each []float64
+	var zipsTook, otherTook time.Duration
+	var latencies []float64
 	spent, err := servers.metered(func() error {
 		start := time.Now()
 		group, ctx := errgroup.WithContext(ctx)
 		group.Go(func() error {
 			err := other.run(ctx, newClientAt(servers[0].addr, 1))
-			lasted = time.Since(start)
+			otherTook = time.Since(start)
 			return err
 		})
 		group.Go(func() (err error) {
-			each, err = newClientAt(servers[0].addr, 2).visit(ctx, newLap(zips...), 1)
-			all = time.Since(start)
+			latencies, err = newClientAt(servers[0].addr, 2).requestAll(ctx, newSinglePass(zips...), 1)
+			zipsTook = time.Since(start)
 			return err
 		})
 		return group.Wait()
@@ -99,6 +99,6 @@ func (j *journey) neighbours(ctx context.Context, s side, other errand, zips []s
 	if err != nil {
 		return nil, err
 	}
-	slices.Sort(each)
-	return []float64{all.Seconds(), 1000 * each[len(each)/2], 1000 * each[len(each)*99/100], lasted.Seconds(), spent.cpu}, nil
+	slices.Sort(latencies)
+	return []float64{zipsTook.Seconds(), 1000 * latencies[len(latencies)/2], 1000 * latencies[len(latencies)*99/100], otherTook.Seconds(), spent.cpu}, nil
 }

@@ -13,13 +13,13 @@ import (
 // findTools returns the paths of nginx and wrk, after installing them where
 // that is possible. Without wrk its path is empty.
 func findTools(ctx context.Context, stderr io.Writer) (nginx, wrk string, err error) {
-	if nginx, wrk = lookUp(); nginx != "" && wrk != "" {
+	if nginx, wrk = toolPaths(); nginx != "" && wrk != "" {
 		return nginx, wrk, nil
 	}
 	if _, err := exec.LookPath("apt-get"); err == nil && os.Geteuid() == 0 {
 		fmt.Fprintln(stderr, "bench: installing nginx and wrk with apt-get")
 		install(ctx, stderr)
-		nginx, wrk = lookUp()
+		nginx, wrk = toolPaths()
 	}
 	if nginx == "" {
 		return "", "", fmt.Errorf("nginx is not installed: run apt-get install nginx-light wrk")
@@ -31,7 +31,7 @@ func findTools(ctx context.Context, stderr io.Writer) (nginx, wrk string, err er
 }
 
 // lookUp also looks where Debian puts nginx, which not every PATH has.
-func lookUp() (nginx, wrk string) {
+func toolPaths() (nginx, wrk string) {
 	nginx, err := exec.LookPath("nginx")
 	if err != nil {
 		nginx, _ = exec.LookPath("/usr/sbin/nginx")
@@ -106,7 +106,7 @@ func (b *bench) startNginx(ctx context.Context, dir string, s site) (*process, e
 		return nil, err
 	}
 	p.addr = addr
-	return p, p.await(ctx, func() bool { return listens(addr) })
+	return p, p.await(ctx, func() bool { return isListening(addr) })
 }
 
 // nginxConf returns a configuration for two workers; paths in it are below the

@@ -66,7 +66,7 @@ func perProject(label string, cell func(workload) string) []string {
 func (all results) ratioTable() string {
 	var table strings.Builder
 	table.WriteString(tableHeader(perProject("Relative duration (lower is better)", workload.title)...))
-	for _, c := range comparisons {
+	for _, c := range ratioSpecs {
 		table.WriteString(tableRow(perProject(c.label, func(w workload) string {
 			return ratioCell(all[c.ours.name(w)], all[c.base.name(w)])
 		})...))

@@ -23,7 +23,7 @@ Requests/sec:  75012.34
 Transfer/sec:     26.00MB
 `
 
-func TestParseWrk(t *testing.T) {
+func TestParseWrkReadsResultsAndRejectsFailedRuns(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		name, text string
@@ -33,7 +33,7 @@ func TestParseWrk(t *testing.T) {
 		{"milliseconds", wrkGood, load{requests: 225000, rate: 75012.34, p99: 4.6}, false},
 		{"microseconds", strings.Replace(wrkGood, "4.60ms", "460.00us", 1), load{requests: 225000, rate: 75012.34, p99: 0.46}, false},
 		{"seconds, which wrk pads", strings.Replace(wrkGood, "4.60ms", "1.50s ", 1), load{requests: 225000, rate: 75012.34, p99: 1500}, false},
-		{"wrong statuses", strings.Replace(wrkGood, "Requests/sec", "  Non-2xx or 3xx responses: 5\nRequests/sec", 1), load{}, true},
+		{"error statuses", strings.Replace(wrkGood, "Requests/sec", "  Non-2xx or 3xx responses: 5\nRequests/sec", 1), load{}, true},
 		{"socket errors", strings.Replace(wrkGood, "Requests/sec", "  Socket errors: connect 0, read 7, write 0, timeout 0\nRequests/sec", 1), load{}, true},
 		{"no rate", strings.Replace(wrkGood, "Requests/sec", "Requests", 1), load{}, true},
 		{"no count", strings.Replace(wrkGood, "requests in", "answers in", 1), load{}, true},
@@ -54,7 +54,7 @@ func TestParseWrk(t *testing.T) {
 	}
 }
 
-func TestParseStat(t *testing.T) {
+func TestParseStatReadsParentAndCPUTime(t *testing.T) {
 	t.Parallel()
 	const rest = " 10 11 5 0 -1 4194560 1 2 3 4 150 50 20 30 20 0 4 0 100 1000 200 18446744073709551615"
 	tests := []struct {
@@ -64,7 +64,7 @@ func TestParseStat(t *testing.T) {
 	}{
 		{"plain", "42 (nginx) S" + rest, stat{parent: 10, cpu: 2.5}, false},
 		{"name with blanks and parentheses", "42 (a) b (c) S" + rest, stat{parent: 10, cpu: 2.5}, false},
-		{"cut", "42 (nginx) S 10 11", stat{}, true},
+		{"truncated", "42 (nginx) S 10 11", stat{}, true},
 		{"no name", "42 nginx", stat{}, true},
 		{"parent not a number", "42 (nginx) S x" + rest[3:], stat{}, true},
 		{"time not a number", "42 (nginx) S" + strings.Replace(rest, "150", "x", 1), stat{}, true},
@@ -81,7 +81,7 @@ func TestParseStat(t *testing.T) {
 	}
 }
 
-func TestParsePeak(t *testing.T) {
+func TestParsePeakReturnsVmHWMInMegabytes(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		name, status string
@@ -103,7 +103,7 @@ func TestParsePeak(t *testing.T) {
 	}
 }
 
-func TestParseMachine(t *testing.T) {
+func TestParseMachineSumsBusyTimeAndCountsCPUs(t *testing.T) {
 	t.Parallel()
 	const text = `cpu  1000 200 300 99999 88888 40 60 77777 5 6
 cpu0 500 100 150 50000 44444 20 30 0 0 0
@@ -122,7 +122,7 @@ ctxt 678
 	}
 }
 
-func TestReadTreeSeesItself(t *testing.T) {
+func TestReadTreeSucceedsOnlyForExistingProcesses(t *testing.T) {
 	t.Parallel()
 	got, err := readTree(os.Getpid())
 	if err != nil || got.rss < 1 {
@@ -134,7 +134,7 @@ func TestReadTreeSeesItself(t *testing.T) {
 	}
 }
 
-func TestParseReady(t *testing.T) {
+func TestParseReadyAcceptsOnlyReadyLines(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		line string
@@ -154,7 +154,7 @@ func TestParseReady(t *testing.T) {
 	}
 }
 
-func TestTailFindsReadyInPieces(t *testing.T) {
+func TestTailFindsASplitReadyLineAndKeepsTheEnd(t *testing.T) {
 	t.Parallel()
 	log := newTail()
 	for _, piece := range []string{"level=INFO msg=starting\nrea", "dy http=127.0.0.1:1 adm", "in=x\nready http=127.0.0.1:2\n"} {
@@ -173,7 +173,7 @@ func TestTailFindsReadyInPieces(t *testing.T) {
 	}
 }
 
-func TestRedact(t *testing.T) {
+func TestRedactRemovesProxyHostsAndCredentials(t *testing.T) {
 	t.Parallel()
 	p := proxy{"https://user:secret@one.test:8443/mod,http://two.test|direct,off"}
 	const text = "reading https://user:secret@one.test:8443/mod/x: dial one.test: proxy two.test, direct"
@@ -186,7 +186,7 @@ func TestRedact(t *testing.T) {
 	}
 }
 
-func TestParseFlags(t *testing.T) {
+func TestParseSetsDefaultsAndRejectsInvalidFlags(t *testing.T) {
 	t.Parallel()
 	o, err := parse(nil, t.Output())
 	if err != nil || len(o.rows) != 6 || o.runs != 3 || o.workload.name != "small" || o.check {

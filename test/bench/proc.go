@@ -12,7 +12,7 @@ import (
 
 // ticks is USER_HZ, the unit of CPU times in /proc: 100 a second wherever Go
 // runs on Linux.
-const ticks = 100
+const ticksPerSecond = 100
 
 // stat is what a line of /proc/PID/stat says (proc_pid_stat(5)).
 type stat struct {
@@ -38,7 +38,7 @@ func parseStat(line string) (stat, error) {
 		if err != nil {
 			return stat{}, fmt.Errorf("parsing a process's CPU time: %w", err)
 		}
-		s.cpu += n / ticks
+		s.cpu += n / ticksPerSecond
 	}
 	return s, nil
 }
@@ -105,7 +105,7 @@ func parseMachine(text string) (machine, error) {
 				if err != nil {
 					return m, fmt.Errorf("parsing the machine's CPU time: %w", err)
 				}
-				m.busy += n / ticks
+				m.busy += n / ticksPerSecond
 			}
 		}
 	}
@@ -142,8 +142,8 @@ func tree(root int) map[int]stat {
 	for pid := range all {
 		// A chain can only be as long as there are processes; while /proc is
 		// read, reused ids could make it a ring.
-		for at, left := pid, len(all); left > 0 && at != 0; at, left = all[at].parent, left-1 {
-			if at == root {
+		for ancestor, left := pid, len(all); left > 0 && ancestor != 0; ancestor, left = all[ancestor].parent, left-1 {
+			if ancestor == root {
 				within[pid] = all[pid]
 				break
 			}

@@ -14,31 +14,31 @@ import (
 
 // profiled wraps f, a run of about t.time: where -profile asks for it, what the
 // processes of our own side spend their time on meanwhile is written down.
-func (t *troupe) profiled(ctx context.Context, s side, f func() error) func() error {
-	if t.profile == "" || s.name != clusterPair {
+func (cb *clusterBench) profiled(ctx context.Context, s side, f func() error) func() error {
+	if cb.profile == "" || s.name != clusterPair {
 		return f
 	}
 	return func() error {
 		group, ctx := errgroup.WithContext(ctx)
 		group.Go(f)
 		for _, p := range []*process{s.proc, s.node} {
-			group.Go(func() error { return t.saveProfile(ctx, p, t.time) })
+			group.Go(func() error { return cb.saveProfile(ctx, p, cb.time) })
 		}
 		return group.Wait()
 	}
 }
 
 // coldProfile is how much of a cold download is profiled; it takes longer.
-const coldProfile = 8 * time.Second
+const coldProfileTime = 8 * time.Second
 
 // profiledCold begins to write down what a ringmod of its own spends its time on during a cold
 // download, where -profile asks for it. The function it returns waits for the end.
-func (j *journey) profiledCold(ctx context.Context, servers fleet) func(*error) {
-	if j.profile == "" || len(servers) != 1 || servers[0].ready["admin"] == "" {
+func (pb *projectBench) startColdProfile(ctx context.Context, servers fleet) func(*error) {
+	if pb.profile == "" || len(servers) != 1 || servers[0].ready["admin"] == "" {
 		return func(*error) {}
 	}
 	var group errgroup.Group
-	group.Go(func() error { return j.saveProfile(ctx, servers[0], coldProfile) })
+	group.Go(func() error { return pb.saveProfile(ctx, servers[0], coldProfileTime) })
 	return func(err *error) { *err = errors.Join(*err, group.Wait()) }
 }
 

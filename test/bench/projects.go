@@ -74,7 +74,7 @@ var projects = []workload{prom, restic}
 
 // projectsRow measures the scenarios that -only selects, and compares them with each other and with
 // the stored results. A failed scenario does not stop the others.
-func projectsRow(ctx context.Context, b *bench) ([]contest, error) {
+func projectsRow(ctx context.Context, b *bench) ([]comparison, error) {
 	all, err := readResults(b.results)
 	if err != nil {
 		return nil, err
@@ -85,11 +85,11 @@ func projectsRow(ctx context.Context, b *bench) ([]contest, error) {
 			if !b.only.MatchString(s.name(w)) || ctx.Err() != nil {
 				continue
 			}
-			_, err := b.travel(ctx, w, s.setup.upstream, func(ctx context.Context, j *journey) ([]contest, error) {
-				return nil, b.measure(all, s.name(w), func() (result, error) { return j.run(ctx, s) })
+			_, err := b.withProject(ctx, w, s.setup.upstream, func(ctx context.Context, pb *projectBench) ([]comparison, error) {
+				return nil, b.measure(all, s.name(w), func() (result, error) { return pb.run(ctx, s) })
 			})
 			if errors.Is(err, errSkipped) {
-				return all.contests(), cmp.Or(failed, err)
+				return all.comparisons(), cmp.Or(failed, err)
 			}
 			failed = errors.Join(failed, err)
 		}
@@ -97,14 +97,14 @@ func projectsRow(ctx context.Context, b *bench) ([]contest, error) {
 	if b.only.MatchString(largeName) && ctx.Err() == nil {
 		failed = errors.Join(failed, b.measure(all, largeName, func() (result, error) { return b.large(ctx) }))
 	}
-	return all.contests(), failed
+	return all.comparisons(), failed
 }
 
 // measure calls run -runs times, and prints and stores the result with the median duration.
 func (b *bench) measure(all results, name string, run func() (result, error)) error {
 	var runs []result
 	for range b.runs {
-		watch, err := watchOthers()
+		watch, err := watchOtherWork()
 		if err != nil {
 			return err
 		}
@@ -127,35 +127,35 @@ func (b *bench) measure(all results, name string, run func() (result, error)) er
 const maxLate = time.Second
 
 // run measures a scenario.
-func (j *journey) run(ctx context.Context, s scenario) (result, error) {
-	return j.repeatWhileLate(func() (result, error) { return j.runOnce(ctx, s) })
+func (pb *projectBench) run(ctx context.Context, s scenario) (result, error) {
+	return pb.repeatWhileLate(func() (result, error) { return pb.runOnce(ctx, s) })
 }
 
 // repeatWhileLate returns the first result of run that did not have to wait for the mirror.
-func (j *journey) repeatWhileLate(run func() (result, error)) (result, error) {
+func (pb *projectBench) repeatWhileLate(run func() (result, error)) (result, error) {
 	const attempts = 4
 	for range attempts {
 		r, err := run()
-		if err != nil || j.from.lateness() < maxLate {
+		if err != nil || pb.upstream.lateness() < maxLate {
 			return r, err
 		}
-		fmt.Fprintln(j.out, "the mirror was incomplete; repeating the run")
+		fmt.Fprintln(pb.out, "the mirror was incomplete; repeating the run")
 	}
 	return result{}, fmt.Errorf("the mirror is still incomplete after %d runs", attempts)
 }
 
-func (j *journey) runOnce(ctx context.Context, s scenario) (result, error) {
-	servers, err := j.launch(ctx, s.server, defaultSumDB)
+func (pb *projectBench) runOnce(ctx context.Context, s scenario) (result, error) {
+	servers, err := pb.launch(ctx, s.server, defaultSumDB)
 	if err != nil {
 		return result{}, err
 	}
 	defer servers.stop()
-	addr := j.from.Listener.Addr().String()
+	addr := pb.upstream.Listener.Addr().String()
 	if len(servers) > 0 {
 		addr = servers[0].addr
 	}
 	if s.setup.warm {
-		if err := j.warmUp(ctx, addr); err != nil {
+		if err := pb.warmUp(ctx, addr); err != nil {
 			return result{}, fmt.Errorf("warming the cache: %w", err)
 		}
 	}
@@ -164,13 +164,13 @@ func (j *journey) runOnce(ctx context.Context, s scenario) (result, error) {
 		defer link.Close()
 		addr = link.Listener.Addr().String()
 	}
-	j.from.reset()
+	pb.upstream.reset()
 	var took toolRun
-	var asked tally
+	var counts tally
 	spent, err := servers.metered(func() (err error) {
-		defer j.profiledCold(ctx, servers)(&err)
-		if took, err = j.runCommand(ctx, s.command, j.main, "http://"+addr, defaultSumDB); err == nil {
-			asked, err = j.from.settled(ctx)
+		defer pb.startColdProfile(ctx, servers)(&err)
+		if took, err = pb.runCommand(ctx, s.command, pb.main, "http://"+addr, defaultSumDB); err == nil {
+			counts, err = pb.upstream.settled(ctx)
 		}
 		return err
 	})
@@ -179,18 +179,18 @@ func (j *journey) runOnce(ctx context.Context, s scenario) (result, error) {
 	}
 	return result{
 		Seconds: took.seconds, ClientCPU: took.cpu, ClientPeakMB: took.rss, ServerCPU: spent.cpu,
-		ModuleRequests: asked.requests, SumDBRequests: asked.sumdb, Repeated: asked.repeated, ModuleMB: float64(asked.bytes) / 1e6,
+		ModuleRequests: counts.requests, SumDBRequests: counts.sumdb, Repeated: counts.repeated, ModuleMB: float64(counts.bytes) / 1e6,
 	}, err
 }
 
 // warmUp loads the project's files into the server at addr. The upstream responds immediately meanwhile.
-func (j *journey) warmUp(ctx context.Context, addr string) error {
-	j.from.instant.Store(true)
-	defer j.from.instant.Store(false)
-	if _, err := newClient(addr).visit(ctx, newLap(j.files...), 16); err != nil {
+func (pb *projectBench) warmUp(ctx context.Context, addr string) error {
+	pb.upstream.instant.Store(true)
+	defer pb.upstream.instant.Store(false)
+	if _, err := newClient(addr).requestAll(ctx, newSinglePass(pb.files...), 16); err != nil {
 		return err
 	}
-	_, err := j.from.settled(ctx)
+	_, err := pb.upstream.settled(ctx)
 	return err
 }
 

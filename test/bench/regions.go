@@ -47,11 +47,11 @@ var (
 func (l layout) key() string { return restic.name + "/regions/" + l.name }
 
 // regionContests compares each measured layout with the single region.
-func (all results) regionContests() (done []contest) {
+func (all results) regionComparisons() (done []comparison) {
 	base, ok := all[singleRegion.key()]
 	for _, l := range twoRegions {
 		if ours, measured := all[l.key()]; ok && measured {
-			done = append(done, contest{
+			done = append(done, comparison{
 				base: "one region", ours: "two regions", metrics: []metric{{name: l.key(), unit: "s", atMost: l.atMost}},
 				pairs: []pair{{[]float64{base.Seconds}, []float64{ours.Seconds}, max(base.OtherWork, ours.OtherWork)}},
 			})

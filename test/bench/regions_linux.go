@@ -17,30 +17,30 @@ import (
 const regionNodes = 3
 
 // regionsRow measures a cold go mod download in each layout that -only selects.
-func regionsRow(ctx context.Context, b *bench) ([]contest, error) {
+func regionsRow(ctx context.Context, b *bench) ([]comparison, error) {
 	all, err := readResults(b.results)
 	if err != nil {
 		return nil, err
 	}
-	return b.travel(ctx, restic, nearDelay, func(ctx context.Context, j *journey) ([]contest, error) {
+	return b.withProject(ctx, restic, nearDelay, func(ctx context.Context, pb *projectBench) ([]comparison, error) {
 		for _, l := range append([]layout{singleRegion}, twoRegions...) {
 			if !b.only.MatchString(l.key()) {
 				continue
 			}
-			if err := b.measure(all, l.key(), func() (result, error) { return j.runLayout(ctx, l) }); err != nil {
-				return all.regionContests(), err
+			if err := b.measure(all, l.key(), func() (result, error) { return pb.runLayout(ctx, l) }); err != nil {
+				return all.regionComparisons(), err
 			}
 		}
-		return all.regionContests(), nil
+		return all.regionComparisons(), nil
 	})
 }
 
 // runLayout measures one download. It repeats a run that had to wait for the mirror.
-func (j *journey) runLayout(ctx context.Context, l layout) (result, error) {
-	far := newRemote(j.from.mirror, l.upstream)
+func (pb *projectBench) runLayout(ctx context.Context, l layout) (result, error) {
+	far := newRemote(pb.upstream.mirror, l.upstream)
 	defer far.Close()
 	far.rate = l.rate
-	return j.repeatWhileLate(func() (result, error) {
+	return pb.repeatWhileLate(func() (result, error) {
 		network, err := wan.Open(2, wan.Path{Delay: l.distance / 2}) //nolint:contextcheck // the links must outlive the members, until Close
 		if errors.Is(err, fs.ErrPermission) {
 			return result{}, fmt.Errorf("%w: network namespaces require root: %w", errSkipped, err)
@@ -48,49 +48,49 @@ func (j *journey) runLayout(ctx context.Context, l layout) (result, error) {
 			return result{}, err
 		}
 		defer network.Close()
-		return j.downloadIn(ctx, l, network, far)
+		return pb.downloadIn(ctx, l, network, far)
 	})
 }
 
 // downloadIn starts an empty cluster and downloads through its first region. far is the second region's upstream.
-func (j *journey) downloadIn(ctx context.Context, l layout, network *wan.WAN, far *remote) (result, error) {
-	data, err := os.MkdirTemp(j.dir, "regions-")
+func (pb *projectBench) downloadIn(ctx context.Context, l layout, network *wan.WAN, far *remote) (result, error) {
+	data, err := os.MkdirTemp(pb.dir, "regions-")
 	if err != nil {
 		return result{}, err
 	}
-	c := &siteCluster{bench: j.bench, data: data, from: network.Sites[0].Transport()}
+	c := &siteCluster{bench: pb.bench, data: data, transport: network.Sites[0].Transport()}
 	defer c.stop()
 	first, second := network.Sites[0], network.Sites[1]
 	if l.distance == 0 { // spares the CPU time of the simulated link
 		second = first
 	}
-	err = c.addRegion(ctx, "first", first, j.from, true, l.firstFlags)
+	err = c.addRegion(ctx, "first", first, pb.upstream, true, l.firstFlags)
 	if err == nil && l.upstream > 0 {
 		err = c.addRegion(ctx, "second", second, far, false, l.secondFlags)
 	}
 	if err == nil {
-		err = c.members.togetherVia(ctx, c.fetch)
+		err = c.members.awaitConvergedVia(ctx, c.fetch)
 	}
 	if err != nil {
 		return result{}, err
 	}
-	j.from.reset()
+	pb.upstream.reset()
 	far.reset()
 	var took toolRun
 	spent, err := c.members.metered(func() error {
 		return first.Do(func() (err error) {
-			took, err = j.runCommand(ctx, goDownload, j.main, "http://"+c.gateway.addr, defaultSumDB)
+			took, err = pb.runCommand(ctx, goDownload, pb.main, "http://"+c.gateway.addr, defaultSumDB)
 			return err
 		})
 	})
 	r := result{Seconds: took.seconds, ClientCPU: took.cpu, ClientPeakMB: took.rss, ServerCPU: spent.cpu}
-	for _, upstream := range []*remote{j.from, far} {
-		asked, failed := upstream.settled(ctx)
-		err = errors.Join(err, failed)
-		r.ModuleRequests += asked.requests
-		r.SumDBRequests += asked.sumdb
-		r.Repeated += asked.repeated
-		r.ModuleMB += float64(asked.bytes) / 1e6
+	for _, upstream := range []*remote{pb.upstream, far} {
+		counts, errUpstream := upstream.settled(ctx)
+		err = errors.Join(err, errUpstream)
+		r.ModuleRequests += counts.requests
+		r.SumDBRequests += counts.sumdb
+		r.Repeated += counts.repeated
+		r.ModuleMB += float64(counts.bytes) / 1e6
 	}
 	return r, err
 }
@@ -100,7 +100,7 @@ type siteCluster struct {
 	*bench
 
 	data      string
-	from      *http.Transport // reaches all members
+	transport *http.Transport // reaches all members
 	members   fleet
 	gateway   *process
 	upstreams []*httptest.Server
@@ -138,11 +138,11 @@ func (c *siteCluster) addRegion(ctx context.Context, name string, site *wan.Site
 }
 
 func (c *siteCluster) fetch(ctx context.Context, addr, path string) ([]byte, error) {
-	return fetchWith(ctx, &http.Client{Transport: c.from}, addr, path)
+	return fetchWith(ctx, &http.Client{Transport: c.transport}, addr, path)
 }
 
 func (c *siteCluster) stop() {
-	c.from.CloseIdleConnections()
+	c.transport.CloseIdleConnections()
 	c.members.stop()
 	for _, server := range c.upstreams {
 		server.Close()

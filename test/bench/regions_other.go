@@ -7,6 +7,6 @@ import (
 	"fmt"
 )
 
-func regionsRow(context.Context, *bench) ([]contest, error) {
+func regionsRow(context.Context, *bench) ([]comparison, error) {
 	return nil, fmt.Errorf("%w: network namespaces require Linux", errSkipped)
 }

@@ -22,10 +22,10 @@ const remoteRate = 25e6
 // delay and at rate, and counts what it is asked for.
 type remote struct {
 	*httptest.Server
-	mirror *mirror
-	made   string // folder of modules that are made up; "" = none
-	delay  time.Duration
-	rate   float64 // bytes per second and response; 0 = remoteRate
+	mirror       *mirror
+	generatedDir string // folder of modules that are made up; "" = none
+	delay        time.Duration
+	rate         float64 // bytes per second and response; 0 = remoteRate
 
 	instant atomic.Bool // suspends the delay
 
@@ -47,8 +47,8 @@ type tally struct {
 
 func isSumDB(path string) bool { return strings.HasPrefix(path, "/sumdb/") }
 
-func newRemote(t *mirror, delay time.Duration) *remote {
-	u := &remote{mirror: t, delay: delay, seen: map[string]bool{}}
+func newRemote(m *mirror, delay time.Duration) *remote {
+	u := &remote{mirror: m, delay: delay, seen: map[string]bool{}}
 	u.Server = httptest.NewServer(u)
 	return u
 }
@@ -81,10 +81,10 @@ func (u *remote) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func (u *remote) open(r *http.Request) (io.ReadSeekCloser, int, error) {
 	if strings.HasPrefix(r.URL.Path, "/bench.example/") || strings.HasPrefix(r.URL.Path, "/"+egress.PublicProbe+"/") { // no other proxy has these
-		if f, err := os.OpenInRoot(u.made, strings.TrimPrefix(r.URL.Path, "/")); err == nil {
+		if f, err := os.OpenInRoot(u.generatedDir, strings.TrimPrefix(r.URL.Path, "/")); err == nil {
 			return f, http.StatusOK, nil
 		}
-		return memAnswer{strings.NewReader("not found: the bench knows no such file")}, http.StatusNotFound, nil
+		return memBody{strings.NewReader("not found: the bench knows no such file")}, http.StatusNotFound, nil
 	}
 	return u.mirror.open(r.Context(), r.URL.Path)
 }
@@ -139,12 +139,12 @@ func (u *remote) lateness() time.Duration {
 }
 
 // calm is how long a remote is asked for nothing when a run is over for it.
-const calm = time.Second
+const idlePeriod = time.Second
 
 // settled waits until all is answered and nothing more is asked for, and returns
 // the count.
 func (u *remote) settled(ctx context.Context) (tally, error) {
-	tick := time.NewTicker(calm / 10)
+	tick := time.NewTicker(idlePeriod / 10)
 	defer tick.Stop()
 	for {
 		select {
@@ -153,9 +153,9 @@ func (u *remote) settled(ctx context.Context) (tally, error) {
 		case <-tick.C:
 		}
 		u.mu.Lock()
-		got, err, over := u.tally, u.err, u.active == 0 && time.Since(u.last) > calm
+		got, err, idle := u.tally, u.err, u.active == 0 && time.Since(u.last) > idlePeriod
 		u.mu.Unlock()
-		if over {
+		if idle {
 			return got, err
 		}
 	}

@@ -66,13 +66,13 @@ func storeResult(file, name string, r result) error {
 }
 
 // comparison is the duration of one scenario relative to another.
-type comparison struct {
+type ratioSpec struct {
 	label      string
 	ours, base scenario
 	atMost     float64 // the goal; zero means none
 }
 
-var comparisons = []comparison{
+var ratioSpecs = []ratioSpec{
 	{"`ringmod download`, cold cluster ÷ `go mod download` directly", scenario{coldFar, clusterSide, ringmodDownload}, scenario{coldFar, directSide, goDownload}, 0.10},
 	{"`ringmod download`, cold server ÷ `go mod download` directly", scenario{coldFar, ringmodSide, ringmodDownload}, scenario{coldFar, directSide, goDownload}, 0},
 	{"`go mod download`, cold cluster ÷ directly", scenario{coldFar, clusterSide, goDownload}, scenario{coldFar, directSide, goDownload}, 0.25},
@@ -90,16 +90,16 @@ const (
 )
 
 // contests returns the comparisons for which both sides have a result, and the memory goals.
-func (all results) contests() []contest {
-	var done []contest
+func (all results) comparisons() []comparison {
+	var done []comparison
 	add := func(m metric, base, ours, other float64) {
-		done = append(done, contest{base: "base", ours: "ringmod", metrics: []metric{m}, pairs: []pair{{[]float64{base}, []float64{ours}, other}}})
+		done = append(done, comparison{base: "base", ours: "ringmod", metrics: []metric{m}, pairs: []pair{{[]float64{base}, []float64{ours}, other}}})
 	}
 	memory := func(name string, r result) {
 		add(metric{name: name + ", peak memory", unit: "MB", ceiling: maxDownloadMB}, math.NaN(), r.ClientPeakMB, r.OtherWork)
 	}
 	for _, w := range projects {
-		for _, c := range comparisons {
+		for _, c := range ratioSpecs {
 			name := c.ours.name(w)
 			ours, ok := all[name]
 			base, baseOK := all[c.base.name(w)]
@@ -113,7 +113,7 @@ func (all results) contests() []contest {
 				memory(name, ours)
 			case goDownload.name:
 				add(metric{name: name + ", from upstream", unit: "MB", atMost: maxTraffic}, base.ModuleMB, ours.ModuleMB, other)
-				add(metric{name: name + ", repeated requests", never: true}, math.NaN(), float64(ours.Repeated), other)
+				add(metric{name: name + ", repeated requests", mustBeZero: true}, math.NaN(), float64(ours.Repeated), other)
 			}
 		}
 	}

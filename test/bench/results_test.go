@@ -29,7 +29,7 @@ func TestPageAndChartMatchTheResults(t *testing.T) {
 
 func TestComparisonsUseMeasuredScenarios(t *testing.T) {
 	t.Parallel()
-	for _, c := range comparisons {
+	for _, c := range ratioSpecs {
 		for _, s := range []scenario{c.ours, c.base} {
 			if !slices.ContainsFunc(scenarios, func(have scenario) bool { return have.name(prom) == s.name(prom) }) {
 				t.Errorf("%s: no scenario %s", c.label, s.name(prom))
@@ -38,7 +38,7 @@ func TestComparisonsUseMeasuredScenarios(t *testing.T) {
 	}
 }
 
-func TestStoredResultsMerge(t *testing.T) {
+func TestStoreResultReplacesOnlyTheNamedEntry(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "results.json")
 	for i, name := range []string{"a", "b", "a"} {
@@ -64,7 +64,7 @@ func TestGoalsAreCheckedAgainstTheBaseline(t *testing.T) {
 		{result{Seconds: 9, ClientPeakMB: 200}, true},
 	} {
 		all := results{"prom/cold/direct/go-download": {Seconds: 100}, ours: tt.r}
-		if got := printContests(io.Discard, "projects", all.contests()); got != tt.missed {
+		if got := printComparisons(io.Discard, "projects", all.comparisons()); got != tt.missed {
 			t.Errorf("%v: got missed = %t, want %t", tt.r, got, tt.missed)
 		}
 	}

@@ -12,9 +12,9 @@ import (
 )
 
 // stage is a ringmod and another server that answer alike.
-type stage struct{ base, ours side }
+type serverPair struct{ base, ours side }
 
-func (s stage) stop() {
+func (s serverPair) stop() {
 	for _, p := range []*process{s.base.proc, s.ours.proc} {
 		if p != nil {
 			p.stop()
@@ -24,29 +24,29 @@ func (s stage) stop() {
 
 // rival starts what ringmod is compared with, when it has stored paths below
 // objects.
-type rival func(ctx context.Context, b *bench, dir, objects string, u *fakeUpstream) (side, error)
+type baselineFunc func(ctx context.Context, b *bench, dir, objects string, u *fakeUpstream) (side, error)
 
-func nginxRival(ctx context.Context, b *bench, dir, objects string, _ *fakeUpstream) (side, error) {
+func nginxBaseline(ctx context.Context, b *bench, dir, objects string, _ *fakeUpstream) (side, error) {
 	p, err := b.startNginx(ctx, dir, staticSite(objects))
 	return side{name: "nginx", proc: p}, err
 }
 
 // setStage lets ringmod fetch paths from upstream, starts its rival then, and makes
 // sure that both answer alike. The caller stops the stage, also after an error.
-func (b *bench) setStage(ctx context.Context, start rival, u *fakeUpstream, paths []string) (s stage, err error) {
+func (b *bench) startServerPair(ctx context.Context, start baselineFunc, u *fakeUpstream, paths []string) (s serverPair, err error) {
 	data, err := os.MkdirTemp(b.dir, "stage-")
 	if err != nil {
 		return s, err
 	}
 	s.ours.name = "ringmod"
-	s.ours.proc, err = b.startRingmod(ctx, node{dataDir: data, upstream: u.URL, sumdb: "off"})
+	s.ours.proc, err = b.startRingmod(ctx, serveConfig{dataDir: data, upstream: u.URL, sumdb: "off"})
 	if err != nil {
 		return s, err
 	}
 	bodies := map[string][]byte{}
 	for _, path := range paths {
 		if bodies[path], err = fetch(ctx, s.ours.proc.addr, path); err != nil {
-			return s, fmt.Errorf("%w\n%s", err, s.ours.proc.lastWords())
+			return s, fmt.Errorf("%w\n%s", err, s.ours.proc.logTail())
 		}
 	}
 	objects := filepath.Join(data, "objects")
@@ -71,12 +71,12 @@ func (b *bench) setStage(ctx context.Context, start rival, u *fakeUpstream, path
 // warmUp is how long a server is under load before its first measured run.
 const warmUp = 500 * time.Millisecond
 
-func warmRow(ctx context.Context, b *bench) ([]contest, error) {
-	return b.warm(ctx, nginxRival, 0.70)
+func warmRow(ctx context.Context, b *bench) ([]comparison, error) {
+	return b.warm(ctx, nginxBaseline, 0.70)
 }
 
 // warm compares small answers of every kind.
-func (b *bench) warm(ctx context.Context, start rival, goal float64) ([]contest, error) {
+func (b *bench) warm(ctx context.Context, start baselineFunc, goal float64) ([]comparison, error) {
 	u := newFakeUpstream(0)
 	defer u.Close()
 	const path, base = "bench.example/hot", "/bench.example/hot/@v/"
@@ -86,14 +86,14 @@ func (b *bench) warm(ctx context.Context, start rival, goal float64) ([]contest,
 		}
 	}
 	files := []string{base + "v1.5.0.info", base + "v1.5.0.mod", base + "list"}
-	s, err := b.setStage(ctx, start, u, files)
+	s, err := b.startServerPair(ctx, start, u, files)
 	defer s.stop()
 	if err != nil {
 		return nil, err
 	}
-	var done []contest
+	var done []comparison
 	for i, name := range []string{".info", ".mod", "@v/list"} {
-		c, err := b.warmContest(ctx, s, name, files[i], goal)
+		c, err := b.compareWarm(ctx, s, name, files[i], goal)
 		if err != nil {
 			return done, err
 		}
@@ -102,24 +102,24 @@ func (b *bench) warm(ctx context.Context, start rival, goal float64) ([]contest,
 	return done, nil
 }
 
-func (b *bench) warmContest(ctx context.Context, s stage, name, path string, goal float64) (contest, error) {
-	c := contest{metrics: []metric{
+func (b *bench) compareWarm(ctx context.Context, s serverPair, name, path string, goal float64) (comparison, error) {
+	c := comparison{metrics: []metric{
 		{name: name, unit: "req/s", atLeast: goal},
 		{name: name + " p99", unit: "ms"},
 		{name: name + " server CPU", unit: "µs/req"},
 		{name: name + " server peak RSS", unit: "MB"},
 	}}
-	t := newTour(path)
+	seq := newCycle(path)
 	for _, p := range []*process{s.base.proc, s.ours.proc} {
-		if _, err := ownLoad(ctx, p.addr, t, warmUp); err != nil {
+		if _, err := builtinLoad(ctx, p.addr, seq, warmUp); err != nil {
 			return c, err
 		}
 	}
-	err := c.play(b.rules(b.runs), s.base, s.ours, func(s side, _ int) ([]float64, error) {
+	err := c.run(b.policy(b.runs), s.base, s.ours, func(s side, _ int) ([]float64, error) {
 		var l load
 		start := time.Now()
 		u, err := metered(s.proc, func() (err error) {
-			l, err = b.load(ctx, s.proc.addr, t, b.time)
+			l, err = b.load(ctx, s.proc.addr, seq, b.time)
 			return err
 		})
 		requests := l.rate * time.Since(start).Seconds()
@@ -128,26 +128,26 @@ func (b *bench) warmContest(ctx context.Context, s stage, name, path string, goa
 	return c, err
 }
 
-func zipRow(ctx context.Context, b *bench) ([]contest, error) {
-	return b.zips(ctx, nginxRival, 0.90)
+func zipRow(ctx context.Context, b *bench) ([]comparison, error) {
+	return b.zips(ctx, nginxBaseline, 0.90)
 }
 
 // zips compares how a large zip is served.
-func (b *bench) zips(ctx context.Context, start rival, goal float64) ([]contest, error) {
+func (b *bench) zips(ctx context.Context, start baselineFunc, goal float64) ([]comparison, error) {
 	u := newFakeUpstream(0)
 	defer u.Close()
 	const path, zip = "bench.example/large", "/bench.example/large/@v/v1.0.0.zip"
 	if err := u.add(module.Version{Path: path, Version: "v1.0.0"}, 69e6); err != nil {
 		return nil, err
 	}
-	s, err := b.setStage(ctx, start, u, []string{zip})
+	s, err := b.startServerPair(ctx, start, u, []string{zip})
 	defer s.stop()
 	if err != nil {
 		return nil, err
 	}
-	var done []contest
+	var done []comparison
 	for _, clients := range []int{1, 8} {
-		c, err := b.zipContest(ctx, s, zip, clients, goal)
+		c, err := b.compareZip(ctx, s, zip, clients, goal)
 		if err != nil {
 			return done, err
 		}
@@ -156,24 +156,24 @@ func (b *bench) zips(ctx context.Context, start rival, goal float64) ([]contest,
 	return done, nil
 }
 
-func (b *bench) zipContest(ctx context.Context, s stage, path string, clients int, goal float64) (contest, error) {
+func (b *bench) compareZip(ctx context.Context, s serverPair, path string, clients int, goal float64) (comparison, error) {
 	name := fmt.Sprintf("69 MB zip, %d at once", clients)
-	c := contest{metrics: []metric{
+	c := comparison{metrics: []metric{
 		{name: name, unit: "GB/s", atLeast: goal},
 		{name: name + ", server CPU", unit: "s/GB"},
 		{name: name + ", server peak RSS", unit: "MB"},
 	}}
-	t := newTour(path)
+	seq := newCycle(path)
 	for _, p := range []*process{s.base.proc, s.ours.proc} {
-		if _, err := stream(ctx, p.addr, t, clients, warmUp); err != nil {
+		if _, err := stream(ctx, p.addr, seq, clients, warmUp); err != nil {
 			return c, err
 		}
 	}
-	err := c.play(b.rules(b.runs), s.base, s.ours, func(s side, _ int) ([]float64, error) {
+	err := c.run(b.policy(b.runs), s.base, s.ours, func(s side, _ int) ([]float64, error) {
 		var rate float64
 		start := time.Now()
 		u, err := metered(s.proc, func() (err error) {
-			rate, err = stream(ctx, s.proc.addr, t, clients, b.time)
+			rate, err = stream(ctx, s.proc.addr, seq, clients, b.time)
 			return err
 		})
 		gigabytes := rate * time.Since(start).Seconds() / 1e9
@@ -187,11 +187,11 @@ const herdSize = 200
 
 // herdRow gives each run a version of its own, so that it is cold; the first
 // one is not measured.
-func herdRow(ctx context.Context, b *bench) ([]contest, error) {
+func herdRow(ctx context.Context, b *bench) ([]comparison, error) {
 	u := newFakeUpstream(20 * time.Millisecond)
 	defer u.Close()
-	rules := b.rules(b.runs + 2) // they are short
-	for i := range rules.attempts + 1 {
+	policy := b.policy(b.runs + 2) // they are short
+	for i := range policy.attempts + 1 {
 		if err := u.add(module.Version{Path: "bench.example/herd", Version: herdVersion(i)}, 7e6); err != nil {
 			return nil, err
 		}
@@ -201,7 +201,7 @@ func herdRow(ctx context.Context, b *bench) ([]contest, error) {
 		return nil, err
 	}
 	defer nginx.stop()
-	ringmod, err := b.startRingmod(ctx, node{dataDir: filepath.Join(b.dir, "herd"), upstream: u.URL, sumdb: "off"})
+	ringmod, err := b.startRingmod(ctx, serveConfig{dataDir: filepath.Join(b.dir, "herd"), upstream: u.URL, sumdb: "off"})
 	if err != nil {
 		return nil, err
 	}
@@ -211,17 +211,17 @@ func herdRow(ctx context.Context, b *bench) ([]contest, error) {
 			return nil, err
 		}
 	}
-	c := contest{metrics: []metric{
+	c := comparison{metrics: []metric{
 		{name: "200 cold zips of 7 MB", unit: "s", atMost: 2},
 		{name: "first byte, p50", unit: "s"},
 		{name: "upstream zip requests", unit: "", atMost: 1, strict: true},
 		{name: "server CPU", unit: "s"},
 		{name: "server peak RSS", unit: "MB"},
 	}}
-	err = c.play(rules, side{name: "nginx cache", proc: nginx}, side{name: "ringmod", proc: ringmod}, func(s side, run int) ([]float64, error) {
+	err = c.run(policy, side{name: "nginx cache", proc: nginx}, side{name: "ringmod", proc: ringmod}, func(s side, run int) ([]float64, error) {
 		return herdRun(ctx, u, s.proc, run+1)
 	})
-	return []contest{c}, err
+	return []comparison{c}, err
 }
 
 func herdVersion(run int) string { return fmt.Sprintf("v1.%d.0", run) }
@@ -230,7 +230,7 @@ func herdRun(ctx context.Context, u *fakeUpstream, p *process, run int) ([]float
 	path := "/bench.example/herd/@v/" + herdVersion(run) + ".zip"
 	want := u.files[path]
 	before := u.zips.Load()
-	var h herd
+	var h stampedeResult
 	took, err := metered(p, func() (err error) {
 		h, err = stampede(ctx, p.addr, path, herdSize, int64(len(want)))
 		return err
@@ -238,10 +238,10 @@ func herdRun(ctx context.Context, u *fakeUpstream, p *process, run int) ([]float
 	if err != nil {
 		return nil, err
 	}
-	asked := u.zips.Load() - before
+	upstreamRequests := u.zips.Load() - before
 	got, err := fetch(ctx, p.addr, path)
 	if err == nil && !bytes.Equal(got, want) {
 		err = fmt.Errorf("the stored %s differs from upstream's", path)
 	}
-	return []float64{h.wall.Seconds(), spreadOf(h.firsts).median, float64(asked), took.cpu, took.rss}, err
+	return []float64{h.wall.Seconds(), spreadOf(h.firstByte).median, float64(upstreamRequests), took.cpu, took.rss}, err
 }

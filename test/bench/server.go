@@ -16,7 +16,7 @@ import (
 )
 
 // startLimit bounds how long a server may take until it serves.
-const startLimit = time.Minute
+const startTimeout = time.Minute
 
 // process is a server that runs as a child until stop.
 type process struct {
@@ -58,12 +58,12 @@ func (p *process) stop() {
 }
 
 // lastWords returns the end of what the server printed.
-func (p *process) lastWords() string { return p.log.String() }
+func (p *process) logTail() string { return p.log.String() }
 
 // await waits until ready yields true. It stops the process and returns its
 // last words if it ends first or takes longer than startLimit.
 func (p *process) await(ctx context.Context, ready func() bool) error {
-	ctx, cancel := context.WithTimeout(ctx, startLimit)
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
@@ -71,17 +71,17 @@ func (p *process) await(ctx context.Context, ready func() bool) error {
 		select {
 		case <-tick.C:
 		case <-p.done:
-			return fmt.Errorf("%s ended at once: %s", filepath.Base(p.cmd.Path), p.lastWords())
+			return fmt.Errorf("%s ended at once: %s", filepath.Base(p.cmd.Path), p.logTail())
 		case <-ctx.Done():
 			p.stop()
-			return fmt.Errorf("%s was not ready in %s: %s", filepath.Base(p.cmd.Path), startLimit, p.lastWords())
+			return fmt.Errorf("%s was not ready in %s: %s", filepath.Base(p.cmd.Path), startTimeout, p.logTail())
 		}
 	}
 	return nil
 }
 
 // node says how ringmod is started: on which data, with which upstream.
-type node struct {
+type serveConfig struct {
 	dataDir  string
 	upstream string // GOPROXY syntax; ignored when offline
 	sumdb    string // "off" or a name
@@ -89,18 +89,18 @@ type node struct {
 	flags    []string // more of them
 }
 
-func (b *bench) startRingmod(ctx context.Context, n node) (*process, error) {
+func (b *bench) startRingmod(ctx context.Context, cfg serveConfig) (*process, error) {
 	const free = "127.0.0.1:0"
 	args := []string{
 		"serve", "--http-addr", free, "--grpc-addr", free, "--gossip-addr", free, "--admin-addr", free,
-		"--data-dir", n.dataDir, "--sumdb", n.sumdb, "--log-level", b.logLevel,
+		"--data-dir", cfg.dataDir, "--sumdb", cfg.sumdb, "--log-level", b.logLevel,
 	}
-	if n.offline {
+	if cfg.offline {
 		args = append(args, "--offline")
 	} else {
-		args = append(args, "--upstream", n.upstream)
+		args = append(args, "--upstream", cfg.upstream)
 	}
-	return spawnReady(ctx, b.ringmod, append(args, n.flags...)...)
+	return spawnReady(ctx, b.ringmod, append(args, cfg.flags...)...)
 }
 
 // spawnReady starts a program that says with a ready line when it serves, and
@@ -191,7 +191,7 @@ func (t *tail) String() string {
 // awaitFiles waits until the files of a tree are there, and are not empty: a
 // server may answer a little earlier than it stores.
 func awaitFiles(ctx context.Context, root string, paths ...string) error {
-	ctx, cancel := context.WithTimeout(ctx, startLimit)
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	for _, path := range paths {
 		for {

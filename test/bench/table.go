@@ -45,13 +45,13 @@ func number(v float64) string {
 
 // column returns the spreads of the i-th metric: both sides and the ratios of
 // neighbouring runs.
-func (c *contest) column(i int) (base, ours, ratio spread) {
-	var bases, ourses, ratios []float64
+func (c *comparison) column(i int) (base, ours, ratio spread) {
+	var baseValues, ourValues, ratios []float64
 	for _, p := range c.pairs {
-		bases, ourses = append(bases, p.base[i]), append(ourses, p.ours[i])
+		baseValues, ourValues = append(baseValues, p.base[i]), append(ourValues, p.ours[i])
 		ratios = append(ratios, p.ours[i]/p.base[i])
 	}
-	return spreadOf(bases), spreadOf(ourses), spreadOf(ratios)
+	return spreadOf(baseValues), spreadOf(ourValues), spreadOf(ratios)
 }
 
 // goal returns the goal in words, and the empty string for none.
@@ -61,7 +61,7 @@ func (m metric) goal() string {
 		return fmt.Sprintf(">= %.2f", m.atLeast)
 	case m.atMost > 0:
 		return fmt.Sprintf("<= %.2f", m.atMost)
-	case m.never:
+	case m.mustBeZero:
 		return "= 0"
 	case m.ceiling > 0:
 		return "<= " + number(m.ceiling) + " " + m.unit
@@ -79,7 +79,7 @@ func (m metric) verdict(ours, ratio spread) string {
 	switch {
 	case m.goal() == "":
 		return ""
-	case m.atLeast > 0 && low >= m.atLeast, m.atMost > 0 && high <= m.atMost, m.ceiling > 0 && ours.max <= m.ceiling, m.never && ours.max == 0:
+	case m.atLeast > 0 && low >= m.atLeast, m.atMost > 0 && high <= m.atMost, m.ceiling > 0 && ours.max <= m.ceiling, m.mustBeZero && ours.max == 0:
 		return "PASS"
 	}
 	return "MISS"
@@ -87,19 +87,19 @@ func (m metric) verdict(ours, ratio spread) string {
 
 // printContests prints a table, or one for each pair of sides, and says whether a
 // goal was missed. Contests that broke off are left out.
-func printContests(w io.Writer, row string, contests []contest) (missed bool) {
-	contests = slices.DeleteFunc(contests, func(c contest) bool { return len(c.pairs) == 0 })
-	if len(contests) == 0 {
+func printComparisons(w io.Writer, row string, comparisons []comparison) (missed bool) {
+	comparisons = slices.DeleteFunc(comparisons, func(c comparison) bool { return len(c.pairs) == 0 })
+	if len(comparisons) == 0 {
 		return false
 	}
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	for i, c := range contests {
-		if i == 0 || c.base != contests[i-1].base || c.ours != contests[i-1].ours {
+	for i, c := range comparisons {
+		if i == 0 || c.base != comparisons[i-1].base || c.ours != comparisons[i-1].ours {
 			fmt.Fprintf(tw, "\n%s\tunit\t%s\t%s\tratio\tgoal\t\tother work\n", strings.ToUpper(row), c.base, c.ours)
 		}
 		other := 0.0
 		for _, p := range c.pairs {
-			other = max(other, p.other)
+			other = max(other, p.otherWork)
 		}
 		for i, m := range c.metrics {
 			base, ours, ratio := c.column(i)

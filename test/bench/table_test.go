@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func TestSpread(t *testing.T) {
+func TestSpreadFormatsMinMedianAndMax(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		name   string
@@ -29,7 +29,7 @@ func TestSpread(t *testing.T) {
 	}
 }
 
-func TestVerdict(t *testing.T) {
+func TestVerdictChecksEachKindOfGoal(t *testing.T) {
 	t.Parallel()
 	r := spread{0.6, 0.8, 1.2}
 	tests := []struct {
@@ -43,13 +43,13 @@ func TestVerdict(t *testing.T) {
 		{"at least, missed", metric{atLeast: 0.81}, r, "MISS"},
 		{"at most, reached", metric{atMost: 0.8}, r, "PASS"},
 		{"at most, missed", metric{atMost: 0.79}, r, "MISS"},
-		{"strict looks at the worst", metric{atMost: 1, strict: true}, r, "MISS"},
+		{"strict at most uses the highest ratio", metric{atMost: 1, strict: true}, r, "MISS"},
 		{"strict, reached", metric{atMost: 1.2, strict: true}, r, "PASS"},
-		{"strict looks at the lowest", metric{atLeast: 0.7, strict: true}, r, "MISS"},
+		{"strict at least uses the lowest ratio", metric{atLeast: 0.7, strict: true}, r, "MISS"},
 		{"not measured", metric{atMost: 1}, spreadOf(nil), "MISS"},
 		{"ceiling", metric{ceiling: 120}, r, "PASS"},
-		{"ceiling looks at the worst", metric{ceiling: 119}, r, "MISS"},
-		{"never", metric{never: true}, r, "MISS"},
+		{"ceiling uses the highest value", metric{ceiling: 119}, r, "MISS"},
+		{"must be zero", metric{mustBeZero: true}, r, "MISS"},
 	}
 	for _, tt := range tests {
 		if got := tt.metric.verdict(spread{100, 110, 120}, tt.ratio); got != tt.want {
@@ -58,14 +58,14 @@ func TestVerdict(t *testing.T) {
 	}
 }
 
-func TestPrintContests(t *testing.T) {
+func TestPrintComparisonsFormatsResultsAndReportsMisses(t *testing.T) {
 	t.Parallel()
-	done := contest{
+	done := comparison{
 		base: "nginx", ours: "ringmod",
 		metrics: []metric{{name: ".info", unit: "req/s", atLeast: 0.7}, {name: "CPU", unit: "s"}},
 		pairs: []pair{
-			{base: []float64{100, math.NaN()}, ours: []float64{60, 1}, other: 0.02},
-			{base: []float64{200, math.NaN()}, ours: []float64{100, 1}, other: 0.3},
+			{base: []float64{100, math.NaN()}, ours: []float64{60, 1}, otherWork: 0.02},
+			{base: []float64{200, math.NaN()}, ours: []float64{100, 1}, otherWork: 0.3},
 			{base: []float64{100, math.NaN()}, ours: []float64{90, 1}},
 		},
 	}
@@ -75,7 +75,7 @@ WARM   unit   nginx        ringmod    ratio        goal           other work
 CPU    s      -            1/1/1      -                           30%
 `
 	var got strings.Builder
-	if missed := printContests(&got, "warm", []contest{{metrics: done.metrics}, done}); !missed {
+	if missed := printComparisons(&got, "warm", []comparison{{metrics: done.metrics}, done}); !missed {
 		t.Error("got no missed goal, want one")
 	}
 	if got.String() != want {
@@ -83,10 +83,10 @@ CPU    s      -            1/1/1      -                           30%
 	}
 }
 
-func TestPrintContestsOfSeveralSides(t *testing.T) {
+func TestPrintComparisonsRepeatsTheHeaderWhenSidesChange(t *testing.T) {
 	t.Parallel()
-	with := func(base string, m metric) contest {
-		return contest{base: base, ours: "ours", metrics: []metric{m}, pairs: []pair{{base: []float64{100}, ours: []float64{130}}}}
+	with := func(base string, m metric) comparison {
+		return comparison{base: base, ours: "ours", metrics: []metric{m}, pairs: []pair{{base: []float64{100}, ours: []float64{130}}}}
 	}
 	const want = `
 ROW  unit  a            ours         ratio        goal             other work
@@ -97,7 +97,7 @@ ROW  unit  b            ours         ratio        goal    other work
 z    MB    100/100/100  130/130/130  1.3/1.3/1.3          0%
 `
 	var got strings.Builder
-	missed := printContests(&got, "row", []contest{
+	missed := printComparisons(&got, "row", []comparison{
 		with("a", metric{name: "x", unit: "MB", ceiling: 130}),
 		with("a", metric{name: "y", unit: "MB", ceiling: 120}),
 		with("b", metric{name: "z", unit: "MB"}),
@@ -110,11 +110,11 @@ z    MB    100/100/100  130/130/130  1.3/1.3/1.3          0%
 	}
 }
 
-func TestPlayAlternates(t *testing.T) {
+func TestComparisonAlternatesSidesAndKeepsPairsAfterAnError(t *testing.T) {
 	t.Parallel()
 	var order string
-	var c contest
-	err := c.play(rules{runs: 2}, side{name: "a", proc: nil}, side{name: "b", proc: nil}, func(s side, run int) ([]float64, error) {
+	var c comparison
+	err := c.run(runPolicy{runs: 2}, side{name: "a", proc: nil}, side{name: "b", proc: nil}, func(s side, run int) ([]float64, error) {
 		order += s.name
 		return []float64{float64(run)}, nil
 	})
@@ -122,7 +122,7 @@ func TestPlayAlternates(t *testing.T) {
 		t.Errorf("got order %s, %d pairs, %v; want abba…, 2 pairs", order, len(c.pairs), err)
 	}
 	want := errors.New("broken")
-	err = c.play(rules{runs: 2}, side{name: "a", proc: nil}, side{name: "b", proc: nil}, func(_ side, run int) ([]float64, error) {
+	err = c.run(runPolicy{runs: 2}, side{name: "a", proc: nil}, side{name: "b", proc: nil}, func(_ side, run int) ([]float64, error) {
 		if run == 1 {
 			return nil, want
 		}
@@ -133,33 +133,33 @@ func TestPlayAlternates(t *testing.T) {
 	}
 }
 
-func TestRulesAllow(t *testing.T) {
+func TestRunPolicyLimitsOnlyExtraPairs(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
-	r := rules{runs: 2, attempts: 4, until: now}
+	r := runPolicy{runs: 2, attempts: 4, until: now}
 	tests := []struct {
-		name   string
-		played int
-		at     time.Time
-		want   bool
+		name      string
+		completed int
+		at        time.Time
+		want      bool
 	}{
-		{"wanted", 1, now.Add(-time.Second), true},
-		{"wanted although late", 1, now.Add(time.Second), true},
+		{"required", 1, now.Add(-time.Second), true},
+		{"required, after the deadline", 1, now.Add(time.Second), true},
 		{"extra", 3, now.Add(-time.Second), true},
-		{"extra but late", 3, now, false},
-		{"enough", 4, now.Add(-time.Second), false},
+		{"extra, at the deadline", 3, now, false},
+		{"attempts exhausted", 4, now.Add(-time.Second), false},
 	}
 	for _, tt := range tests {
-		if got := r.allow(tt.played, tt.at); got != tt.want {
+		if got := r.allow(tt.completed, tt.at); got != tt.want {
 			t.Errorf("%s: got %v, want %v", tt.name, got, tt.want)
 		}
 	}
 }
 
-func TestQuietest(t *testing.T) {
+func TestQuietestKeepsThePairsWithLeastOtherWork(t *testing.T) {
 	t.Parallel()
-	pairs := quietest([]pair{{other: 0.5}, {other: 0.1}, {other: 0.3}}, 2)
-	if len(pairs) != 2 || pairs[0].other != 0.1 || pairs[1].other != 0.3 {
+	pairs := quietest([]pair{{otherWork: 0.5}, {otherWork: 0.1}, {otherWork: 0.3}}, 2)
+	if len(pairs) != 2 || pairs[0].otherWork != 0.1 || pairs[1].otherWork != 0.3 {
 		t.Errorf("got %+v, want the pairs with 0.1 and 0.3", pairs)
 	}
 }

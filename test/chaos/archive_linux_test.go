@@ -231,7 +231,7 @@ func (c *chaos) checkUploads(purged []string) {
 			c.t.Errorf("A1 the archive lacks %s, which was acknowledged", f.name)
 		}
 		for _, gateway := range c.gateways {
-			systest.Within(c.t, cachedAbsence, "A1 "+f.name+" to be served", func() error { return systest.FetchWhole(gateway, f.name, f.sum) })
+			systest.Within(c.t, cachedAbsence, "A1 "+f.name+" to be served", func() error { return systest.FetchAndVerify(gateway, f.name, f.sum) })
 		}
 	}
 	systest.Within(c.t, whole, "A4 purged files to be deleted from the archive", func() error {

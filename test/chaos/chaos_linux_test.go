@@ -121,8 +121,8 @@ func newChaos(t *testing.T, seed uint64) *chaos {
 	c.stock = stock{fake: c.fake, held: c.held.Any(), fresh: systest.Objects{}}
 	c.takedowns = newTakedowns(t, c.fake, 40)
 	for _, gateway := range c.gateways {
-		systest.ReadTogether(t, gateway, c.held)
-		systest.ReadTogether(t, gateway, c.takedowns.sums)
+		systest.ReadConcurrently(t, gateway, c.held)
+		systest.ReadConcurrently(t, gateway, c.takedowns.sums)
 	}
 	c.copied()
 	c.fake.Reset()
@@ -178,8 +178,8 @@ func (c *chaos) judge(lists *history) {
 	}
 	t.Logf("%d answers about %d versions of %s, %d about %d that were purged", len(lists.told), len(lists.published), growing, len(c.takedowns.told), len(c.takedowns.orders))
 	for _, gateway := range c.gateways {
-		systest.ReadTogether(t, gateway, c.held)
-		systest.ReadTogether(t, gateway, c.stock.fresh)
+		systest.ReadConcurrently(t, gateway, c.held)
+		systest.ReadConcurrently(t, gateway, c.stock.fresh)
 	}
 	for _, p := range c.cluster.Running() {
 		if strings.Contains(p.Log(), "panic") {

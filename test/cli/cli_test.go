@@ -59,7 +59,7 @@ func TestBadCommandLinesAreExplained(t *testing.T) {
 		{name: "bad upstream", args: serve("--upstream", "ftp://mirror.example.com"), status: 2, want: "ftp"},
 		{name: "bad environment", env: []string{"RINGMOD_OFFLINE=perhaps"}, args: serve(), status: 2, want: "RINGMOD_OFFLINE"},
 		{name: "bad configuration", args: serve("--config", config), status: 2, want: `unknown key "htp-addr"`},
-		{name: "services for other machines", args: serve("--offline", "--grpc-addr", ":0"), status: 2, want: "loopback"},
+		{name: "non-loopback gRPC address", args: serve("--offline", "--grpc-addr", ":0"), status: 2, want: "loopback"},
 		{name: "bad region", args: serve("--offline", "--region", "eu west"), status: 2, want: "region"},
 		{name: "bad replicas", args: serve("--offline", "--replicas", "9"), status: 2, want: "--replicas"},
 		{name: "bad node id", args: serve("--offline", "--data-dir", t.TempDir(), "--node-id", "a|b"), status: 2, want: "node id"},
@@ -67,11 +67,11 @@ func TestBadCommandLinesAreExplained(t *testing.T) {
 		{name: "no go command", env: []string{"PATH=" + dir}, args: serve("--data-dir", dir), status: 2, want: "set --upstream"},
 		{name: "certificate without key", args: serve("--tls-cert", file), status: 2, want: "--tls-key"},
 		{name: "address in use", args: serve("--http-addr", busy.Addr().String(), "--offline"), status: 1, want: "in use by another process"},
-		{name: "data folder is a file", args: serve("--offline", "--data-dir", file), status: 1, want: file},
-		{name: "data folder in use", args: serve("--offline", "--data-dir", used), status: 1, want: "in use by another process"},
-		{name: "data folder of a newer version", args: serve("--offline", "--data-dir", newer), status: 1, want: "newer"},
-		{name: "trouble that is only noted, and then an error", env: []string{"NETRC=" + dir + "/none"}, args: serve("--upstream", "https://mirror.example.com", "--data-dir", filepath.Join(dir, "new"), "--auth-file", dir+"/none"), status: 2, want: "--auth-file"},
-		{name: "data folder not writable", args: serve("--offline", "--data-dir", "/proc/ringmod"), status: 1, want: "/proc/ringmod"},
+		{name: "data directory is a file", args: serve("--offline", "--data-dir", file), status: 1, want: file},
+		{name: "data directory in use", args: serve("--offline", "--data-dir", used), status: 1, want: "in use by another process"},
+		{name: "data directory of a newer version", args: serve("--offline", "--data-dir", newer), status: 1, want: "newer"},
+		{name: "warning followed by an error", env: []string{"NETRC=" + dir + "/none"}, args: serve("--upstream", "https://mirror.example.com", "--data-dir", filepath.Join(dir, "new"), "--auth-file", dir+"/none"), status: 2, want: "--auth-file"},
+		{name: "data directory not writable", args: serve("--offline", "--data-dir", "/proc/ringmod"), status: 1, want: "/proc/ringmod"},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -103,11 +103,11 @@ func TestOwnAddressAsUpstreamIsRefused(t *testing.T) {
 
 // TestOwnAddressInGOPROXYIsNoUpstream starts where the developer's go command points here
 // already: the go command's own default is the upstream then.
-func TestOwnAddressInGOPROXYIsNoUpstream(t *testing.T) {
+func TestOwnAddressInGOPROXYFallsBackToTheDefaultUpstream(t *testing.T) {
 	t.Parallel()
 	p := harness.ServeEnv(t, []string{"GOPROXY=http://127.0.0.1:1,direct", "RINGMOD_LOG_FORMAT=json"}, "--data-dir", t.TempDir())
 	if got := p.Log(); strings.Contains(got, "points back") {
-		t.Errorf("an upstream elsewhere was taken for ourselves: %s", got)
+		t.Errorf("another address was mistaken for the gateway's own: %s", got)
 	}
 	p.Stop()
 	addr := reserve.Address(t)
@@ -120,7 +120,7 @@ func TestOwnAddressInGOPROXYIsNoUpstream(t *testing.T) {
 
 // TestCommandLineWinsOverEnvironmentAndFile checks that the command line wins over the environment and the
 // environment over the file.
-func TestCommandLineWinsOverEnvironmentAndFile(t *testing.T) {
+func TestFlagOverridesTheConfigFile(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	config := filepath.Join(dir, "ringmod.yaml")
@@ -138,28 +138,28 @@ func TestCommandLineWinsOverEnvironmentAndFile(t *testing.T) {
 
 // TestNodeTakesAnotherNameUntilItHasMetOthers checks that a cache on one machine can become a member of a cluster, whose
 // certificates have names of their own.
-func TestNodeTakesAnotherNameUntilItHasMetOthers(t *testing.T) {
+func TestNodeIDCanChangeUntilTheNodeHasMetAPeer(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	harness.Serve(t, "--upstream", "off", "--data-dir", dir).Stop()
 	node := []string{"node", "--upstream", "off", "--admin-addr", "127.0.0.1:0", "--grpc-addr", "127.0.0.1:0", "--gossip-addr", "127.0.0.1:0", "--data-dir"}
 	n1 := harness.Start(t, nil, append(node, dir, "--node-id", "n1")...)
 	n2 := harness.Start(t, nil, append(node, t.TempDir(), "--node-id", "n2", "--join", n1.Gossip)...)
-	systest.Eventually(t, "n1 has written down that it has met n2", func() bool {
-		kept, err := os.ReadFile(filepath.Join(dir, "members.json"))
-		return err == nil && strings.Contains(string(kept), n2.Gossip)
+	systest.Eventually(t, "n1 has saved n2 in members.json", func() bool {
+		saved, err := os.ReadFile(filepath.Join(dir, "members.json"))
+		return err == nil && strings.Contains(string(saved), n2.Gossip)
 	})
 	n1.Stop()
 	n2.Stop()
 	want := fmt.Sprintf("the data directory %s belongs to node %q, not %q", dir, "n1", "n3")
-	if status, _, said := harness.Run(t, nil, append(node, dir, "--node-id", "n3")...); status != 2 || !strings.Contains(said, want) {
-		t.Errorf("%d: %s, want %s", status, said, want)
+	if status, _, stderr := harness.Run(t, nil, append(node, dir, "--node-id", "n3")...); status != 2 || !strings.Contains(stderr, want) {
+		t.Errorf("%d: %s, want %s", status, stderr, want)
 	}
 }
 
 // TestOneFileServesNodeAndGatewayOfAMachine checks that a gateway learns the members from nodes where the file says for the node
 // beside it which members to join.
-func TestOneFileServesNodeAndGatewayOfAMachine(t *testing.T) {
+func TestNodeAndGatewayCanShareAConfigFile(t *testing.T) {
 	t.Parallel()
 	gossip, grpc, config := reserve.Address(t), reserve.Address(t), filepath.Join(t.TempDir(), "config.yaml")
 	text := fmt.Sprintf("join: [%s]\ngossip-addr: %s\nview-from: [%s]\ngrpc-addr: %s\nupstream: off\n", gossip, gossip, grpc, grpc)
@@ -172,7 +172,7 @@ func TestOneFileServesNodeAndGatewayOfAMachine(t *testing.T) {
 }
 
 // TestStartTellsWhatMatters reads in the log of a start where modules come from and go to.
-func TestStartTellsWhatMatters(t *testing.T) {
+func TestStartupLogsTheMainSettings(t *testing.T) {
 	t.Parallel()
 	data, fake := t.TempDir(), upstreamtest.New(t)
 	p := harness.Serve(t, "--data-dir", data, "--upstream", fake.URL, "--sumdb", fake.SumdbKey(), "--private", "*.corp.example.com")

@@ -14,7 +14,7 @@ import (
 
 // TestDevServesAndLeavesNothingBehind runs a cluster in one process: it serves, it knows its members, and it
 // leaves nothing behind.
-func TestDevServesAndLeavesNothingBehind(t *testing.T) {
+func TestDevClusterServesModulesAndRemovesItsTemporaryData(t *testing.T) {
 	t.Parallel()
 	m := upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0", Pad: 1 << 20}
 	fake := upstreamtest.New(t, m)

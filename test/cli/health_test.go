@@ -12,7 +12,7 @@ import (
 
 // TestStatusSaysWhatIsWrong takes the upstream and a node from a cluster: the command, its exit
 // status, the page and the metric say so alike, and what to do about it works.
-func TestStatusSaysWhatIsWrong(t *testing.T) {
+func TestStatusReportsUpstreamAndNodeFailures(t *testing.T) {
 	t.Parallel()
 	const upstream = "127.0.0.1:1" // nothing listens there; a port that was free may be another test's by now
 	c := harness.NewCluster(t, "--upstream", "http://"+upstream)
@@ -49,7 +49,7 @@ func TestStatusSaysWhatIsWrong(t *testing.T) {
 	if status, out, text := harness.Run(t, nil, "forget", "n3", "--addr", c.Member("n1").GRPC); status != 0 {
 		t.Fatalf("forget: %d\n%s%s", status, out, text)
 	}
-	systest.Eventually(t, "n3 to be no trouble any more", func() bool {
+	systest.Eventually(t, "status to stop reporting n3", func() bool {
 		_, out, _ := harness.Run(t, nil, "status", "--addr", c.Member("n1").GRPC)
 		return !strings.Contains(out, "Node n3")
 	})
@@ -57,11 +57,11 @@ func TestStatusSaysWhatIsWrong(t *testing.T) {
 
 // wantStatus waits until 'ringmod status' ends so and says all that, whichever node is asked: the
 // first address leads nowhere.
-func wantStatus(t *testing.T, c *harness.Cluster, exit int, says ...string) {
+func wantStatus(t *testing.T, c *harness.Cluster, exit int, texts ...string) {
 	t.Helper()
-	systest.Eventually(t, strings.Join(says, " and "), func() bool {
+	systest.Eventually(t, strings.Join(texts, " and "), func() bool {
 		status, out, _ := harness.Run(t, nil, "status", "--addr", "127.0.0.1:1,"+c.Member("n1").GRPC)
-		for _, text := range says {
+		for _, text := range texts {
 			if !strings.Contains(out, text) {
 				return false
 			}

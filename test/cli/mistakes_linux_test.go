@@ -23,9 +23,9 @@ func mistakes() []mistake {
 	return []mistake{
 		{"port in use", "serve --http-addr $HTTP", 1, "--http-addr $HTTP is in use by another process; stop it or choose another address (port 0 picks a free port)"},
 		{"address of another machine", "serve --http-addr 192.0.2.1:8080", 1, "--http-addr 192.0.2.1:8080 is not an address of this machine: use one of its addresses, or :PORT for all"},
-		{"folder in use", "node --data-dir DIR/used", 1, "--data-dir: opening data directory DIR/used: in use by another process: stop that process or choose another directory"},
-		{"folder of another node", "node --data-dir DIR/n7 --node-id n8", 2, `the data directory DIR/n7 belongs to node "n7", not "n8"; use --node-id n7 or another --data-dir`},
-		{"folder that is a file", "node --data-dir DIR/file", 1, "--data-dir DIR/file is a file, not a directory"},
+		{"directory in use", "node --data-dir DIR/used", 1, "--data-dir: opening data directory DIR/used: in use by another process: stop that process or choose another directory"},
+		{"directory of another node", "node --data-dir DIR/n7 --node-id n8", 2, `the data directory DIR/n7 belongs to node "n7", not "n8"; use --node-id n7 or another --data-dir`},
+		{"directory is a file", "node --data-dir DIR/file", 1, "--data-dir DIR/file is a file, not a directory"},
 		{"misspelt flag", "node --data-dri DIR/new", 2, "unknown flag --data-dri: did you mean --data-dir?"},
 		{"certificate and key swapped", "serve --tls-cert DIR/key.pem --tls-key DIR/cert.pem", 2, "--tls-cert, --tls-key: DIR/key.pem contains the key and DIR/cert.pem the certificate: swap them"},
 		{"token file missing", "serve --data-dir DIR/a --auth-file DIR/none", 2, "--auth-file: stat DIR/none: no such file or directory"},
@@ -33,10 +33,10 @@ func mistakes() []mistake {
 		{"URL for a seed", "node --join http://$GOSSIP", 2, `--join "http://$GOSSIP" must be host:port, such as n1.example.com:8083`},
 		{"seed without port", "gateway --view-from n1", 2, `--view-from "n1" must be host:port, such as n1.example.com:8082`},
 		{"upstream by FTP", "serve --upstream ftp://mirror.example.com", 2, "ftp"},
-		{"upstream of no private modules", "serve --private none --private-upstream https://mods.example.org", 2, "--private-upstream requires --private, which lists the private modules"},
+		{"private upstream without private modules", "serve --private none --private-upstream https://mods.example.org", 2, "--private-upstream requires --private, which lists the private modules"},
 		{"upstream without scheme", "serve --data-dir DIR/c --upstream mirror.example.com", 0, `"upstream":"https://mirror.example.com","from":"--upstream"`},
 		{"disk limit larger than the disk", "node --data-dir DIR/d --disk-limit 900TiB", 0, "disk limit is larger than the disk: lower --disk-limit, or use a percentage such as 90%"},
-		{"joins oneself", "node --data-dir DIR/e --gossip-addr $FREE --join $FREE", 0, "--join names only this process: add the --gossip-addr of another member"},
+		{"joins itself", "node --data-dir DIR/e --gossip-addr $FREE --join $FREE", 0, "--join names only this process: add the --gossip-addr of another member"},
 		{"joins an HTTP port", "node --data-dir DIR/f --join $HTTP", 0, "not a gossip port: --join needs the port of a member's --gossip-addr, 8083 by default"},
 		{"joins a gRPC port", "node --data-dir DIR/g --join $GRPC", 0, "not a gossip port: --join needs the port of a member's --gossip-addr, 8083 by default"},
 		{"joins a closed port", "node --data-dir DIR/h --join 127.0.0.1:1", 0, "connection refused: check that the member is running and that this is its --gossip-addr"},
@@ -73,8 +73,8 @@ func TestOrdinaryMistakesAreExplained(t *testing.T) {
 	for _, tt := range mistakes() {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			at := strings.NewReplacer("DIR", dir, "$HTTP", p.HTTP, "$GRPC", p.GRPC, "$GOSSIP", p.Gossip, "$FREE", reserve.Address(t))
-			args, want := strings.Fields(at.Replace(tt.args)), at.Replace(tt.want)
+			placeholders := strings.NewReplacer("DIR", dir, "$HTTP", p.HTTP, "$GRPC", p.GRPC, "$GOSSIP", p.Gossip, "$FREE", reserve.Address(t))
+			args, want := strings.Fields(placeholders.Replace(tt.args)), placeholders.Replace(tt.want)
 			if tt.status == 0 {
 				started := harness.Start(t, env, args...)
 				systest.Eventually(t, "the log says "+want, func() bool { return strings.Contains(started.Log(), want) })

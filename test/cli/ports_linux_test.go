@@ -13,7 +13,7 @@ import (
 
 // TestStatusTellsOfClosedPorts closes one protocol between two sites, as firewalls do, and opens
 // it again.
-func TestStatusTellsOfClosedPorts(t *testing.T) {
+func TestStatusReportsBlockedPortsUntilTheyReopen(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name string
@@ -35,12 +35,12 @@ func TestStatusTellsOfClosedPorts(t *testing.T) {
 						for _, port := range reportsOf(t, p)[p.Name].GetClosedPorts() {
 							other := c.Running()[1-i]
 							if port.GetMember() != other.Name || port.GetAddress() != other.Gossip && port.GetAddress() != other.GRPC || port.GetAge() == nil {
-								t.Errorf("%s tells of %v", p.Name, port)
+								t.Errorf("%s reports %v", p.Name, port)
 							}
 							got = append(got, port.GetPort())
 						}
 						if slices.Sort(got); !slices.Equal(got, want) {
-							return fmt.Errorf("%s tells of %q, want %q", p.Name, got, want)
+							return fmt.Errorf("%s reports %q, want %q", p.Name, got, want)
 						}
 					}
 					return nil
@@ -52,7 +52,7 @@ func TestStatusTellsOfClosedPorts(t *testing.T) {
 			w.SetBoth(w.Sites[:1], w.Sites[1:], wan.Path{Cut: tt.cut})
 			systest.Within(t, 2*time.Minute, "the closed ports", check(tt.want))
 			w.SetBoth(w.Sites[:1], w.Sites[1:], wan.Path{})
-			systest.Within(t, 2*time.Minute, "that they are open again", check(nil))
+			systest.Within(t, 2*time.Minute, "the ports to be reported as open", check(nil))
 		})
 	}
 }

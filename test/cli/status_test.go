@@ -24,11 +24,11 @@ import (
 func reportsOf(t *testing.T, p *harness.Process, flags ...string) map[string]*ringmodv1.MemberReport {
 	t.Helper()
 	code, text := p.Command(t.Context(), append([]string{"status", "--json"}, flags...)...)
-	var answer json.RawMessage
-	err := json.NewDecoder(strings.NewReader(text)).Decode(&answer)
+	var raw json.RawMessage
+	err := json.NewDecoder(strings.NewReader(text)).Decode(&raw)
 	var resp ringmodv1.StatusResponse
 	if err == nil {
-		err = protojson.Unmarshal(answer, &resp)
+		err = protojson.Unmarshal(raw, &resp)
 	}
 	if err != nil {
 		t.Fatalf("status --json ended with %d: %v: %s", code, err, text)
@@ -59,7 +59,7 @@ func gatewaysOf(t *testing.T, p *harness.Process, flags ...string) map[string]*r
 // TestStatusTellsHowGatewaysDo has developers ask gateways that gossip and gateways that follow
 // a node, two of which share an id, while the upstream fails: operators see it, and which one it
 // is.
-func TestStatusTellsHowGatewaysDo(t *testing.T) {
+func TestStatusReportsRequestsAndFailuresPerGateway(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
 	c, gateways := systest.StartCluster(t, fake, 2, 1)
@@ -88,14 +88,14 @@ func TestStatusTellsHowGatewaysDo(t *testing.T) {
 			}
 		}
 		if len(all) != len(gateways) {
-			return errors.New("there are others")
+			return errors.New("status lists unexpected gateways")
 		}
 		return nil
 	})
 }
 
 // TestStatusTellsOfTheGatewayInANode asks a process that is both.
-func TestStatusTellsOfTheGatewayInANode(t *testing.T) {
+func TestStatusReportsTheGatewayOfAServeProcess(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
 	p := systest.ServeUnverified(t, fake)
@@ -113,7 +113,7 @@ func TestStatusTellsOfTheGatewayInANode(t *testing.T) {
 
 // TestStatusTellsWhereModulesComeFrom takes the checksum database away while a developer wants
 // something new, and gives it back.
-func TestStatusTellsWhereModulesComeFrom(t *testing.T) {
+func TestStatusReportsChecksumDatabaseOutageAndRecovery(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0"})
 	p := systest.ServeVerifying(t, fake, t.TempDir())
@@ -121,12 +121,12 @@ func TestStatusTellsWhereModulesComeFrom(t *testing.T) {
 	if got, err := systest.Fetch(t, p.URL()+"/example.com/m/@v/v1.0.0.mod"); err != nil || got.Status != 502 {
 		t.Fatalf("without the checksum database: %d %s, %v", got.Status, got.Body, err)
 	}
-	check := func(what string, lost bool) {
+	check := func(what string, down bool) {
 		t.Helper()
 		systest.Within(t, time.Minute, what, func() error {
 			for _, r := range reportsOf(t, p) {
 				db := r.GetChecksumDatabases()[0]
-				if (db.GetUnreachable() != nil) != lost || strings.Contains(db.GetLastError(), "database is down") != lost {
+				if (db.GetUnreachable() != nil) != down || strings.Contains(db.GetLastError(), "database is down") != down {
 					return fmt.Errorf("got %v", db)
 				}
 				if host := r.GetHosts()[0]; !host.GetUpstream() || "http://"+host.GetHost() != fake.URL {
@@ -136,25 +136,25 @@ func TestStatusTellsWhereModulesComeFrom(t *testing.T) {
 			return nil
 		})
 	}
-	check("that the database cannot be reached", true)
+	check("the database to be reported as unreachable", true)
 	fake.Heal()
-	check("that it can again, though no developer asks", false)
+	check("the database to recover without a client request", false)
 }
 
 // TestStatusTellsOfACacheThatIsTooSmall reads more than fits.
-func TestStatusTellsOfACacheThatIsTooSmall(t *testing.T) {
+func TestStatusReportsEvictionOfRecentlyUsedModules(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
 	p := harness.Serve(t, "--data-dir", t.TempDir(), "--upstream", fake.URL, "--sumdb", "off", "--disk-limit", "4MiB", "--log-level", "error")
-	check := func(early bool) func() error {
+	check := func(evicting bool) func() error {
 		return func() error {
 			for _, r := range reportsOf(t, p) {
 				unused := r.GetEvictedUnused()
-				if r.GetDiskConfigured() != 4<<20 || (unused != nil) != early || unused.AsDuration() > time.Hour {
+				if r.GetDiskConfigured() != 4<<20 || (unused != nil) != evicting || unused.AsDuration() > time.Hour {
 					return fmt.Errorf("got %v", r)
 				}
 			}
-			if metric := p.Metric("ringmod_disk_evicted_unused_seconds"); (metric < 3600) != early {
+			if metric := p.Metric("ringmod_disk_evicted_unused_seconds"); (metric < 3600) != evicting {
 				return fmt.Errorf("the metric is %v", metric)
 			}
 			return nil
@@ -162,11 +162,11 @@ func TestStatusTellsOfACacheThatIsTooSmall(t *testing.T) {
 	}
 	systest.Within(t, time.Minute, "nothing to be evicted", check(false))
 	systest.ReadAll(t, p, systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", 20, 300<<10)))
-	systest.Within(t, time.Minute, "that modules are evicted which were used just now", check(true))
+	systest.Within(t, time.Minute, "recently used modules to be evicted", check(true))
 }
 
 // TestStatusTellsWhenCertificatesEnd renews those of a node and of a gateway while they run.
-func TestStatusTellsWhenCertificatesEnd(t *testing.T) {
+func TestStatusReportsCertificateExpiryAcrossRenewals(t *testing.T) {
 	t.Parallel()
 	ca, err := identity.NewCA("safe")
 	if err != nil {
@@ -176,7 +176,7 @@ func TestStatusTellsWhenCertificatesEnd(t *testing.T) {
 	pair := func(kind, name string) []string {
 		return []string{"--" + kind + "-cert", filepath.Join(dir, name+".pem"), "--" + kind + "-key", filepath.Join(dir, name+"-key.pem")}
 	}
-	issue := func(role identity.Role, name string) (until int64) {
+	issue := func(role identity.Role, name string) (expiry int64) {
 		cert, key, err := ca.Issue(identity.Identity{Cluster: "safe", Role: role, ID: name})
 		if err != nil {
 			t.Fatal(err)
@@ -199,23 +199,23 @@ func TestStatusTellsWhenCertificatesEnd(t *testing.T) {
 	issue(identity.Operator, "me")
 	issue(identity.Node, "n1")
 	issue(identity.Gateway, "g1")
-	me := append(pair("peer", "me"), "--peer-ca", caFile)
+	operatorFlags := append(pair("peer", "me"), "--peer-ca", caFile)
 	c := harness.NewCluster(t, "--cluster", "safe", "--peer-ca", caFile, "--upstream", "off")
 	node := c.StartNode(harness.Spec{Name: "n1", Flags: pair("peer", "n1")})
 	c.StartGateway(harness.Spec{Name: "g1", ViewFrom: []string{node.GRPC}, Flags: append(pair("peer", "g1"), pair("tls", "g1")...)})
 	check := func(n1, g1 int64) {
 		t.Helper()
-		systest.Within(t, time.Minute, "the ends of the certificates", func() error {
-			all := reportsOf(t, node, me...)["n1"]
+		systest.Within(t, time.Minute, "the certificates' expiry times", func() error {
+			all := reportsOf(t, node, operatorFlags...)["n1"]
 			want := fmt.Sprint("member ", n1, " authority ", ca.Expires().Unix())
-			if got := endsOf(all.GetCertificates()); got != want {
+			if got := formatExpiries(all.GetCertificates()); got != want {
 				return fmt.Errorf("the node's: got %s, want %s", got, want)
 			}
 			if len(all.GetGateways()) != 1 {
-				return errors.New("the gateway has not told the node")
+				return errors.New("the gateway has not reported to the node")
 			}
 			want = fmt.Sprint("member ", g1, " authority ", ca.Expires().Unix(), " https ", g1)
-			if got := endsOf(all.GetGateways()[0].GetCertificates()); got != want {
+			if got := formatExpiries(all.GetGateways()[0].GetCertificates()); got != want {
 				return fmt.Errorf("the gateway's: got %s, want %s", got, want)
 			}
 			return nil
@@ -231,7 +231,7 @@ func TestStatusTellsWhenCertificatesEnd(t *testing.T) {
 	check(issue(identity.Node, "n1"), issue(identity.Gateway, "g1"))
 }
 
-func endsOf(certs []*ringmodv1.CertificateStatus) string {
+func formatExpiries(certs []*ringmodv1.CertificateStatus) string {
 	var all []string
 	for _, c := range certs {
 		all = append(all, fmt.Sprint(c.GetUse(), " ", c.GetNotAfter().GetSeconds()))

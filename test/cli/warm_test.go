@@ -16,7 +16,7 @@ import (
 // What was warmed is there for a go command when no upstream is left to be asked, with
 // all proofs of the checksum database; a second warm asks upstream for nothing; what
 // cannot be had is named.
-func TestWarmedModulesAreThereOffline(t *testing.T) {
+func TestWarmedModulesAreAvailableOffline(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t,
 		upstreamtest.Module{Path: "example.com/a", Version: "v1.0.0", Files: map[string]string{"go.mod": "module example.com/a\n\ngo 1.21\n\nrequire example.com/b v1.0.0\n"}},
@@ -55,6 +55,6 @@ func TestWarmedModulesAreThereOffline(t *testing.T) {
 	}
 	defer resp.Body.Close()
 	if body, _ := io.ReadAll(resp.Body); resp.StatusCode != http.StatusNotFound {
-		t.Errorf("a zip that the graph is pruned of: %d, %s", resp.StatusCode, body)
+		t.Errorf("the zip of an unselected version: %d, %s, want 404", resp.StatusCode, body)
 	}
 }

@@ -13,11 +13,11 @@ import (
 // TestNodesDieUnderLoad kills a node and freezes another while clients read what
 // both ranks hold. No client notices, and nothing is fetched of which a copy is
 // left.
-func TestNodesDieUnderLoad(t *testing.T) { //nolint:paralleltest // a long one reports latencies
-	frozen, mods := 30*time.Second, 120
+func TestReadsSucceedWhileNodesAreKilledAndFrozen(t *testing.T) { //nolint:paralleltest // a long one reports latencies
+	freezeTime, mods := 30*time.Second, 120
 	if testing.Short() {
 		t.Parallel()
-		frozen, mods = 3*time.Second, 20
+		freezeTime, mods = 3*time.Second, 20
 	}
 	fake := upstreamtest.New(t)
 	c, gateways := systest.StartCluster(t, fake, 5, 2)
@@ -25,25 +25,25 @@ func TestNodesDieUnderLoad(t *testing.T) { //nolint:paralleltest // a long one r
 	orphan := func(name string) bool { // of which n2 and n4 have the only copies
 		return slices.Equal(slices.Sorted(slices.Values(c.Replicas("default", name))), []string{"n2", "n4"})
 	}
-	held := func(name string) bool { return !orphan(name) }
+	available := func(name string) bool { return !orphan(name) }
 	l := systest.StartLoad(t, 20, objects.Any(), gateways...)
 	l.More(t, 300)
 	for _, step := range []struct {
-		name  string
-		do    func()
-		lasts time.Duration
+		name     string
+		do       func()
+		duration time.Duration
 	}{
 		{"all nodes", func() {}, 0},
 		{"n2 killed", c.Member("n2").Kill, 0},
-		{"n4 frozen too", c.Member("n4").Freeze, frozen},
+		{"n4 frozen too", c.Member("n4").Freeze, freezeTime},
 		{"n4 thawed", c.Member("n4").Thaw, 0},
 		{"n2 restarted", func() { c.Restart("n2") }, 0},
 	} {
 		start := time.Now()
 		step.do()
-		time.Sleep(step.lasts)
+		time.Sleep(step.duration)
 		l.More(t, 300)
-		l.Report(t, step.name, start, time.Now(), held)
+		l.Report(t, step.name, start, time.Now(), available)
 		l.Report(t, step.name+", objects of n2 and n4 alone", start, time.Now(), orphan)
 	}
 	c.WaitConverged()
@@ -52,6 +52,6 @@ func TestNodesDieUnderLoad(t *testing.T) { //nolint:paralleltest // a long one r
 	refetched := slices.DeleteFunc(slices.Clone(fake.Requests()), func(request string) bool { return orphan(strings.TrimPrefix(request, "GET /")) })
 	systest.WantNoRefetch(t, refetched)
 	if c.Member("n4").Metric("ringmod_node_answers_total") == 0 {
-		t.Error("the node that was frozen has answered nothing; the test shows nothing")
+		t.Error("the frozen node served no requests, so the test is ineffective")
 	}
 }

@@ -17,7 +17,7 @@ import (
 
 // TestTwoCopiesThatDisagree lets two nodes hold different bytes of one .info, for which no
 // checksum database can speak: the older copy wins on both, the other one is kept aside.
-func TestTwoCopiesThatDisagree(t *testing.T) {
+func TestOlderCopyWinsAReplicaConflict(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/m/@v/v1.0.0.info"
 	// Copies of equal age are ordered by hash, which would favor the younger one.
@@ -48,11 +48,11 @@ func TestTwoCopiesThatDisagree(t *testing.T) {
 		return string(data)
 	}
 	systest.Eventually(t, "both to hold the older copy", func() bool { return onDisk("n1") == older && onDisk("n2") == older })
-	aside, err := filepath.Glob(filepath.Join(c.DataDir("n2"), "quarantine", "*"))
-	if err != nil || len(aside) != 1 {
-		t.Fatalf("quarantine of n2 holds %q, %v, want the younger copy", aside, err)
+	quarantined, err := filepath.Glob(filepath.Join(c.DataDir("n2"), "quarantine", "*"))
+	if err != nil || len(quarantined) != 1 {
+		t.Fatalf("quarantine of n2 holds %q, %v, want the younger copy", quarantined, err)
 	}
-	if data, err := os.ReadFile(aside[0]); err != nil || string(data) != younger {
+	if data, err := os.ReadFile(quarantined[0]); err != nil || string(data) != younger {
 		t.Errorf("quarantine of n2 holds %q, %v", data, err)
 	}
 	n2 := c.Member("n2")

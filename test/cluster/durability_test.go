@@ -15,7 +15,7 @@ import (
 
 // TestDurabilityTwoStoresTwiceBeforeTheAnswerEnds kills the node that has fetched a module the moment that its client
 // has it: another node has it by then, and upstream is not asked again.
-func TestDurabilityTwoStoresTwiceBeforeTheAnswerEnds(t *testing.T) {
+func TestDurabilityTwoStoresTwoCopiesBeforeTheResponseEnds(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
 	c := harness.NewCluster(t, "--upstream", fake.URL)
@@ -62,7 +62,7 @@ func TestDurabilityTwoWorksWithOneNode(t *testing.T) {
 	objects := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", 1, 300<<10))
 	for name, sum := range objects {
 		start := time.Now()
-		if err := systest.FetchWhole(front, name, sum); err != nil {
+		if err := systest.FetchAndVerify(front, name, sum); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
 		t.Logf("%s took %v", name, time.Since(start))
@@ -80,7 +80,7 @@ func TestDurabilityTwoWorksWithOneNode(t *testing.T) {
 	if got := n1.Metric(`ringmod_replication_secured_total{result="alone"}`) + n1.Metric(`ringmod_replication_secured_total{result="failed"}`); got != float64(len(objects)+1) {
 		t.Errorf("%v objects are counted as not secured, want %d", got, len(objects)+1)
 	}
-	systest.Eventually(t, "the log tells", func() bool { return strings.Contains(n1.Log(), "object has only one copy") })
+	systest.Eventually(t, "a log entry about the single copy", func() bool { return strings.Contains(n1.Log(), "object has only one copy") })
 	c.Restart("n2")
 	for name := range objects {
 		systest.Eventually(t, name+" at both nodes", func() bool {
@@ -89,7 +89,7 @@ func TestDurabilityTwoWorksWithOneNode(t *testing.T) {
 	}
 }
 
-func TestReplicationLagEndsAtZero(t *testing.T) {
+func TestReplicationLagIsReportedAndReturnsToZero(t *testing.T) {
 	t.Parallel()
 	replicateBurst(t)
 }
@@ -118,12 +118,12 @@ func replicateBurst(t *testing.T) float64 {
 		return longest
 	}
 	objects := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", 40, 1<<20))
-	systest.ReadTogether(t, gateways[0], objects)
+	systest.ReadConcurrently(t, gateways[0], objects)
 	const reportTimeout = 2 * time.Second // after which status omits a node's report
-	start, most, shown, due := time.Now(), 0., false, false
+	start, maxLag, shown, mustShow := time.Now(), 0., false, false
 	systest.Eventually(t, "all copies", func() bool {
 		now := lag()
-		most = max(most, now)
+		maxLag = max(maxLag, now)
 		if now > 0 && !shown {
 			began := time.Now()
 			_, text, _ := harness.Run(t, nil, "status", "--addr", c.Member("n1").GRPC)
@@ -131,7 +131,7 @@ func replicateBurst(t *testing.T) float64 {
 			// Status must show a lag only if one copy was pending for the whole command.
 			after := lag()
 			took := time.Since(began)
-			due = due || after >= took.Seconds() && took < reportTimeout
+			mustShow = mustShow || after >= took.Seconds() && took < reportTimeout
 		}
 		for name := range objects {
 			if len(c.Holders(name)) < 2 {
@@ -140,16 +140,16 @@ func replicateBurst(t *testing.T) float64 {
 		}
 		return now == 0
 	})
-	t.Logf("all copies %v after the last answer, longest lag %.1f s, status has shown it: %t", time.Since(start), most, shown)
-	if due && !shown {
+	t.Logf("all copies %v after the last answer, longest lag %.1f s, status has shown it: %t", time.Since(start), maxLag, shown)
+	if mustShow && !shown {
 		t.Error("status has never shown a lag")
 	}
-	return most
+	return maxLag
 }
 
 // TestDurabilityTwoAtASpareRank fetches while one of three nodes is away: the two others
 // have everything, and the one that comes back gets its copies from either.
-func TestDurabilityTwoAtASpareRank(t *testing.T) {
+func TestDurabilityTwoUsesASpareRankWhileAReplicaIsDown(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
 	c := harness.NewCluster(t, "--upstream", fake.URL)

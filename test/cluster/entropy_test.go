@@ -15,7 +15,7 @@ import (
 
 // TestCopiesComeBack takes the disk of a node away. When it is back with an empty one,
 // it gets its copies again by itself, from the others and not from upstream.
-func TestCopiesComeBack(t *testing.T) { //nolint:paralleltest // a long one reports a time
+func TestCopiesComeBackFromPeersAfterDiskLoss(t *testing.T) { //nolint:paralleltest // a long one reports a time
 	mods := 200
 	if testing.Short() {
 		t.Parallel()
@@ -24,7 +24,7 @@ func TestCopiesComeBack(t *testing.T) { //nolint:paralleltest // a long one repo
 	fake := upstreamtest.New(t)
 	c, gateways := systest.StartCluster(t, fake, 3, 1)
 	objects := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", mods, 200<<10))
-	systest.ReadTogether(t, gateways[0], objects)
+	systest.ReadConcurrently(t, gateways[0], objects)
 	systest.WaitForCopies(t, c, objects)
 	fetched := len(fake.Requests())
 	c.Member("n2").Kill()
@@ -45,7 +45,7 @@ func TestCopiesComeBack(t *testing.T) { //nolint:paralleltest // a long one repo
 // TestLostForGood kills a node that does not come back. Once it is forgotten, there are
 // two copies of everything again, by themselves, without upstream, and no reader misses
 // anything.
-func TestLostForGood(t *testing.T) { //nolint:paralleltest // a long one reports a time
+func TestCopiesAreRestoredAfterANodeIsForgotten(t *testing.T) { //nolint:paralleltest // a long one reports a time
 	mods := 200
 	if testing.Short() {
 		t.Parallel()
@@ -54,10 +54,10 @@ func TestLostForGood(t *testing.T) { //nolint:paralleltest // a long one reports
 	fake := upstreamtest.New(t)
 	c, gateways := systest.StartCluster(t, fake, 4, 1)
 	objects := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", mods, 200<<10))
-	systest.ReadTogether(t, gateways[0], objects)
+	systest.ReadConcurrently(t, gateways[0], objects)
 	systest.WaitForCopies(t, c, objects)
 	fetched := len(fake.Requests())
-	short := func() (n int) {
+	underReplicated := func() (n int) {
 		for name := range objects {
 			if len(slices.DeleteFunc(c.Holders(name), func(node string) bool { return node == "n4" })) < 2 {
 				n++
@@ -66,7 +66,7 @@ func TestLostForGood(t *testing.T) { //nolint:paralleltest // a long one reports
 		return n
 	}
 	c.Member("n4").Kill()
-	lost := short()
+	lost := underReplicated()
 	if lost == 0 {
 		t.Fatal("n4 held nothing")
 	}
@@ -76,7 +76,7 @@ func TestLostForGood(t *testing.T) { //nolint:paralleltest // a long one reports
 		return status == 0
 	})
 	took := systest.Within(t, 2*time.Minute, "re-replication after the node was forgotten", func() error {
-		if n := short(); n > 0 {
+		if n := underReplicated(); n > 0 {
 			return fmt.Errorf("%d of %d objects have one copy", n, lost)
 		}
 		return nil

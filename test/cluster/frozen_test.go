@@ -24,35 +24,35 @@ import (
 
 // TestFrozenNodes stops one node after the other, as SIGSTOP does, while 32 clients read held files
 // and new ones. All are answered, and upstream is asked once for each file, see checkUpstream. A long run reports how long clients waited, and what that cost.
-func TestFrozenNodes(t *testing.T) { //nolint:paralleltest // under load, nodes that run would look frozen too
+func TestFrozenNodesCauseNoFailedRequests(t *testing.T) { //nolint:paralleltest // under load, nodes that run would look frozen too
 	systest.Alone(t)
 	systest.UseRealFailureDetector(t)
-	sizes, freezes, lasts := []int{3, 6}, 10, 4*time.Second
+	sizes, freezes, duration := []int{3, 6}, 10, 4*time.Second
 	if testing.Short() {
-		sizes, freezes, lasts = []int{3}, 2, time.Second
+		sizes, freezes, duration = []int{3}, 2, time.Second
 	}
 	for _, nodes := range sizes {
 		t.Run(fmt.Sprintf("%d nodes", nodes), func(t *testing.T) {
-			f := startFrozen(t, nodes, 300*freezes)
-			began := f.cost()
-			f.during("no freeze", lasts, func() {})
-			calm := f.cost()
+			f := startFreezeTest(t, nodes, 300*freezes)
+			initial := f.counts()
+			f.runPhase("no freeze", duration, func() {})
+			beforeFreezes := f.counts()
 			for i := range freezes {
 				node := f.cluster.Member(fmt.Sprintf("n%d", 1+i%nodes))
-				f.during("frozen", lasts, node.Freeze)
-				f.during("thawed", 1500*time.Millisecond, node.Thaw)
+				f.runPhase("frozen", duration, node.Freeze)
+				f.runPhase("thawed", 1500*time.Millisecond, node.Thaw)
 			}
 			f.load.Finish(t)
 			f.report(t)
-			all, without := f.cost().since(calm), calm.since(began)
-			t.Logf("members asked each other %.3f times per request, without a freeze %.3f times: %+.1f %%",
+			all, without := f.counts().ratioSince(beforeFreezes), beforeFreezes.ratioSince(initial)
+			t.Logf("%.3f peer requests per client request, %.3f without freezes: %+.1f %%",
 				all, without, 100*(all/without-1))
 		})
 	}
 }
 
 // frozen is a cluster with a load, of which nodes are stopped.
-type frozen struct {
+type freezeTest struct {
 	cluster *harness.Cluster
 	front   *cluster.Cluster // a gateway without memory, else nodes would be asked for little
 	fake    *upstreamtest.Server
@@ -67,14 +67,14 @@ type phase struct {
 }
 
 // startFrozen starts nodes, a gateway and the load, with so many new versions.
-func startFrozen(t *testing.T, nodes, versions int) *frozen {
+func startFreezeTest(t *testing.T, nodes, versions int) *freezeTest {
 	t.Helper()
-	f := &frozen{fake: upstreamtest.New(t)}
+	f := &freezeTest{fake: upstreamtest.New(t)}
 	f.cluster, _ = systest.StartCluster(t, f.fake, nodes, 0, "--sumdb", f.fake.SumdbKey())
 	f.front = f.cluster.Fronts(1)[0]
-	held := systest.Place(t, f.cluster, f.fake, systest.AddModules(t, f.fake, "held", 200, 20<<10))
+	cached := systest.Place(t, f.cluster, f.fake, systest.AddModules(t, f.fake, "held", 200, 20<<10))
 	large := onlyZips(systest.Place(t, f.cluster, f.fake, systest.AddModules(t, f.fake, "stream", 20, 2<<20)))
-	for _, objects := range []systest.Objects{held, large} { // a node looks closely at what it finds
+	for _, objects := range []systest.Objects{cached, large} { // a node looks closely at what it finds
 		for name, want := range objects {
 			if _, err := f.read(t.Context(), name, want, 0); err != nil {
 				t.Fatal(err)
@@ -84,9 +84,9 @@ func startFrozen(t *testing.T, nodes, versions int) *frozen {
 	f.fake.Fault("/new", upstreamtest.Fault{DelayHeader: 50 * time.Millisecond})
 	f.load = &systest.Load{}
 	t.Cleanup(func() { f.load.Stopping.Store(true) })
-	f.clients(t, 20, inTurn(held, 1), 0)
-	f.clients(t, 8, inTurn(systest.ObjectsOf(f.fake, systest.AddModules(t, f.fake, "new", versions, 20<<10)), 2), 0)
-	f.clients(t, 4, inTurn(large, 1), 50*time.Millisecond)
+	f.startClients(t, 20, roundRobin(cached, 1), 0)
+	f.startClients(t, 8, roundRobin(systest.ObjectsOf(f.fake, systest.AddModules(t, f.fake, "new", versions, 20<<10)), 2), 0)
+	f.startClients(t, 4, roundRobin(large, 1), 50*time.Millisecond)
 	f.load.More(t, 100)
 	return f
 }
@@ -101,18 +101,18 @@ func onlyZips(objects systest.Objects) systest.Objects {
 }
 
 // inTurn draws one object after the other, each so many times.
-func inTurn(o systest.Objects, times int64) systest.Chooser {
+func roundRobin(o systest.Objects, repeat int64) systest.Chooser {
 	names := slices.Sorted(maps.Keys(o))
 	rand.New(rand.NewPCG(1, 0)).Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
 	var drawn atomic.Int64
 	return func(*rand.Rand) (string, [32]byte) {
-		name := names[(drawn.Add(1)-1)/times%int64(len(names))]
+		name := names[(drawn.Add(1)-1)/repeat%int64(len(names))]
 		return name, o[name]
 	}
 }
 
 // clients read objects, with pauses between them and between the parts of each.
-func (f *frozen) clients(t *testing.T, n int, next systest.Chooser, pause time.Duration) {
+func (f *freezeTest) startClients(t *testing.T, n int, next systest.Chooser, pause time.Duration) {
 	t.Helper()
 	for i := range n {
 		random := rand.New(rand.NewPCG(uint64(i), uint64(n)))
@@ -121,20 +121,20 @@ func (f *frozen) clients(t *testing.T, n int, next systest.Chooser, pause time.D
 				<-time.After(time.Duration(random.Int64N(int64(400 * time.Millisecond))))
 				name, want := next(random)
 				took, err := f.read(t.Context(), name, want, pause)
-				f.load.Note(name, time.Now().Add(-took), err)
+				f.load.Record(name, time.Now().Add(-took), err)
 			}
 		})
 	}
 }
 
 // read reads an object whole, with a pause behind each 128 KiB, and returns how long it had to wait.
-func (f *frozen) read(ctx context.Context, name string, want [32]byte, pause time.Duration) (took time.Duration, err error) {
+func (f *freezeTest) read(ctx context.Context, name string, want [32]byte, pause time.Duration) (took time.Duration, err error) {
 	start := time.Now()
-	of, err := target.Parse(name)
+	parsed, err := target.Parse(name)
 	if err != nil {
 		return 0, err
 	}
-	obj, err := f.front.Get(ctx, cache.Request{Target: of})
+	obj, err := f.front.Get(ctx, cache.Request{Target: parsed})
 	took = time.Since(start)
 	if err != nil {
 		return took, err
@@ -154,18 +154,18 @@ func (f *frozen) read(ctx context.Context, name string, want [32]byte, pause tim
 }
 
 // during does something, and lets the load go on for a while.
-func (f *frozen) during(name string, lasts time.Duration, do func()) {
+func (f *freezeTest) runPhase(name string, duration time.Duration, do func()) {
 	from := time.Now()
 	do()
-	<-time.After(lasts)
+	<-time.After(duration)
 	f.phases = append(f.phases, phase{name, from, time.Now()})
 }
 
 // cost is what members have asked each other, and what clients have asked.
-type cost struct{ members, clients float64 }
+type requestCounts struct{ members, clients float64 }
 
-func (f *frozen) cost() cost {
-	c := cost{clients: float64(f.load.Count())}
+func (f *freezeTest) counts() requestCounts {
+	c := requestCounts{clients: float64(f.load.Count())}
 	for _, metric := range []string{"ringmod_peer_requests_total", "ringmod_peer_probes_total"} {
 		c.members += f.cluster.FrontMetric(metric)
 		for _, p := range f.cluster.Running() {
@@ -176,12 +176,12 @@ func (f *frozen) cost() cost {
 }
 
 // since returns how often members have asked for each request of a client.
-func (c cost) since(before cost) float64 {
+func (c requestCounts) ratioSince(before requestCounts) float64 {
 	return (c.members - before.members) / (c.clients - before.clients)
 }
 
 // report logs what a user would see, and checks how often upstream was asked.
-func (f *frozen) report(t *testing.T) {
+func (f *freezeTest) report(t *testing.T) {
 	t.Helper()
 	for _, p := range f.phases {
 		for _, kind := range []string{"held", "stream", "new"} {
@@ -193,27 +193,27 @@ func (f *frozen) report(t *testing.T) {
 
 // checkUpstream allows one more request for what was on its way when a node was stopped, which may
 // have asked already, or went on, when members may differ for a moment about which one asks.
-func (f *frozen) checkUpstream(t *testing.T) {
+func (f *freezeTest) checkUpstream(t *testing.T) {
 	t.Helper()
-	asked, again := map[string]int{}, 0
+	requests, repeated := map[string]int{}, 0
 	for _, request := range f.fake.Requests() {
 		if name := strings.TrimPrefix(request, "GET /"); strings.Contains(name, "/@v/") {
-			asked[name]++
+			requests[name]++
 		}
 	}
-	for name, n := range asked {
+	for name, n := range requests {
 		switch {
 		case n == 2 && f.interrupted(name):
-			again++
+			repeated++
 		case n > 1 || !strings.Contains(name, "/new"):
 			t.Errorf("upstream was asked %d times for %s", n, name)
 		}
 	}
-	t.Logf("upstream was asked for %d files, for %d of them once more: they were on their way when a node was stopped or went on", len(asked), again)
+	t.Logf("upstream served %d files, %d of them twice because they were in flight at a freeze or thaw", len(requests), repeated)
 }
 
 // interrupted reports whether a node was stopped or went on while clients waited for an object.
-func (f *frozen) interrupted(name string) bool {
+func (f *freezeTest) interrupted(name string) bool {
 	const settling = 100 * time.Millisecond
 	return slices.ContainsFunc(f.load.Requests, func(r systest.Request) bool {
 		return r.Name == name && slices.ContainsFunc(f.phases, func(p phase) bool {

@@ -13,7 +13,7 @@ import (
 )
 
 // settled is how long a cluster of a test may take to have its copies where they belong.
-const settled = 3 * time.Minute
+const settleTimeout = 3 * time.Minute
 
 // TestGrowAndShrinkKeepsEveryObject changes the nodes of a cluster that can ask no upstream, while
 // clients read at random: one joins, one is drained, one dies for good. No client notices,
@@ -27,7 +27,7 @@ func TestGrowAndShrinkKeepsEveryObject(t *testing.T) { //nolint:paralleltest // 
 	fake := upstreamtest.New(t)
 	c, gateways := systest.StartCluster(t, fake, 3, 2)
 	objects := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", versions, 50<<10))
-	systest.ReadTogether(t, gateways[0], objects)
+	systest.ReadConcurrently(t, gateways[0], objects)
 	systest.WaitForCopies(t, c, objects)
 	fake.Fault("", upstreamtest.Fault{Status: 503})
 	fake.Reset()
@@ -44,27 +44,27 @@ func TestGrowAndShrinkKeepsEveryObject(t *testing.T) { //nolint:paralleltest // 
 		}
 	}
 	step("before", func() {})
-	step("a fourth node joins", func() { join(t, c, "n4", objects) })
+	step("a fourth node joins", func() { joinNode(t, c, "n4", objects) })
 	step("after", func() {})
-	step("a node is drained", func() { drain(t, c, "n2", objects) })
-	step("a node dies for good", func() { lose(t, c, "n3", objects) })
-	step("at last", func() {})
+	step("a node is drained", func() { drainNode(t, c, "n2", objects) })
+	step("a node is lost", func() { killAndForget(t, c, "n3", objects) })
+	step("after the loss", func() {})
 }
 
 // join starts a node and waits until it and all copies are where they belong.
-func join(t *testing.T, c *harness.Cluster, name string, objects systest.Objects) {
+func joinNode(t *testing.T, c *harness.Cluster, name string, objects systest.Objects) {
 	t.Helper()
-	moved := -pulled(c)
+	moved := -pulledBytes(c)
 	start := time.Now()
-	ready := c.StartNode(harness.Spec{Name: name}).WaitReady(settled)
+	ready := c.StartNode(harness.Spec{Name: name}).WaitReady(settleTimeout)
 	systest.WaitForCopies(t, c, objects)
-	all := time.Since(start)
+	elapsed := time.Since(start)
 	c.WaitConverged()
-	moved += pulled(c)
-	sizes, total := share(c, objects)
+	moved += pulledBytes(c)
+	sizes, total := ownedBytes(c, objects)
 	nodes := float64(len(sizes))
 	fair := total / nodes
-	t.Logf("%s was ready after %v, all copies were there after %v; %.2f of a fair share was moved", name, ready.Round(10*time.Millisecond), all.Round(10*time.Millisecond), moved/fair)
+	t.Logf("%s was ready after %v, all copies were there after %v; %.2f of a fair share was moved", name, ready.Round(10*time.Millisecond), elapsed.Round(10*time.Millisecond), moved/fair)
 	for node, size := range sizes {
 		t.Logf("%s holds %.2f of the mean", node, size/fair)
 		if size > 1.25*fair {
@@ -77,7 +77,7 @@ func join(t *testing.T, c *harness.Cluster, name string, objects systest.Objects
 }
 
 // pulled returns how many bytes the nodes that run have got from each other.
-func pulled(c *harness.Cluster) float64 {
+func pulledBytes(c *harness.Cluster) float64 {
 	var n float64
 	for _, p := range c.Running() {
 		if p.GRPC != "" {
@@ -88,7 +88,7 @@ func pulled(c *harness.Cluster) float64 {
 }
 
 // share returns how many bytes each node should hold, and all together.
-func share(c *harness.Cluster, objects systest.Objects) (sizes map[string]float64, total float64) {
+func ownedBytes(c *harness.Cluster, objects systest.Objects) (sizes map[string]float64, total float64) {
 	sizes = map[string]float64{}
 	for name := range objects {
 		for _, node := range c.Replicas("default", name) {
@@ -101,7 +101,7 @@ func share(c *harness.Cluster, objects systest.Objects) (sizes map[string]float6
 }
 
 // drain takes a node out by the command, which ends when it has left.
-func drain(t *testing.T, c *harness.Cluster, name string, objects systest.Objects) {
+func drainNode(t *testing.T, c *harness.Cluster, name string, objects systest.Objects) {
 	t.Helper()
 	p, start := c.Member(name), time.Now()
 	// Use another node: one that is already leaving may exit before the command connects.
@@ -120,7 +120,7 @@ func drain(t *testing.T, c *harness.Cluster, name string, objects systest.Object
 }
 
 // lose kills a node and says that it will not come back.
-func lose(t *testing.T, c *harness.Cluster, name string, objects systest.Objects) {
+func killAndForget(t *testing.T, c *harness.Cluster, name string, objects systest.Objects) {
 	t.Helper()
 	forget := func() (int, string) {
 		code, out, errOut := harness.Run(t, nil, "forget", name, "--addr", c.Running()[0].GRPC)
@@ -138,7 +138,7 @@ func lose(t *testing.T, c *harness.Cluster, name string, objects systest.Objects
 	c.Remove(name)
 	systest.WaitForCopies(t, c, objects)
 	t.Logf("all copies were there %v after %s was killed", time.Since(start).Round(10*time.Millisecond), name)
-	c.Eventually(settled, "all members to have forgotten it", func(p *harness.Process) error {
+	c.Eventually(settleTimeout, "all members to have forgotten it", func(p *harness.Process) error {
 		if n := p.Metric(`ringmod_members{role="node",state="forgotten"}`); n != 1 {
 			return fmt.Errorf("%s knows %v forgotten nodes, want 1", p.Name, n)
 		}
@@ -149,7 +149,7 @@ func lose(t *testing.T, c *harness.Cluster, name string, objects systest.Objects
 // TestManyMovesAtOnce lets two nodes join while another leaves, and kills one of each
 // kind in the middle of it. They go on when they are started again, and no client
 // notices.
-func TestManyMovesAtOnce(t *testing.T) {
+func TestConcurrentJoinsAndDrainResumeAfterKills(t *testing.T) {
 	t.Parallel()
 	versions := 300
 	if testing.Short() {
@@ -158,7 +158,7 @@ func TestManyMovesAtOnce(t *testing.T) {
 	fake := upstreamtest.New(t)
 	c, gateways := systest.StartCluster(t, fake, 4, 2)
 	objects := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", versions, 100<<10))
-	systest.ReadTogether(t, gateways[0], objects)
+	systest.ReadConcurrently(t, gateways[0], objects)
 	systest.WaitForCopies(t, c, objects)
 	fake.Fault("", upstreamtest.Fault{Status: 503})
 	fake.Reset()
@@ -168,26 +168,26 @@ func TestManyMovesAtOnce(t *testing.T) {
 	c.StartNode(harness.Spec{Name: "n5"})
 	c.StartNode(harness.Spec{Name: "n6"})
 	leaving := func(p *harness.Process) bool { return p.Metric(`ringmod_members{role="node",state="leaving"}`) == 1 }
-	first := make(chan string)
+	drainOutput := make(chan string)
 	go func() {
 		_, out, errOut := harness.Run(t, nil, "drain", "n1", "--addr", c.Member("n2").GRPC)
-		first <- out + errOut
+		drainOutput <- out + errOut
 	}()
 	c.Member("n5").Kill()
 	systest.Eventually(t, "n1 to leave", func() bool { return leaving(c.Member("n2")) })
 	c.Member("n1").Kill()
-	if out := <-first; strings.Contains(out, "has left") {
-		t.Errorf("the command says that a node has left that was killed while it did:\n%s", out)
+	if out := <-drainOutput; strings.Contains(out, "has left") {
+		t.Errorf("drain reported success for a node that was killed while draining:\n%s", out)
 	}
 	c.Restart("n5")
 	c.Restart("n1")
-	systest.Eventually(t, "n1 to go on leaving", func() bool { // and it may be fast
+	systest.Eventually(t, "n1 to resume draining", func() bool { // and it may be fast
 		n2 := c.Member("n2")
 		return n2.Metric(`ringmod_members_up{role="node",state="leaving"}`) == 1 || n2.Metric(`ringmod_members{role="node",state="left"}`) == 1
 	})
-	drain(t, c, "n1", objects)
+	drainNode(t, c, "n1", objects)
 	for _, name := range []string{"n5", "n6"} {
-		c.Member(name).WaitReady(settled)
+		c.Member(name).WaitReady(settleTimeout)
 	}
 	systest.WaitForCopies(t, c, objects)
 	c.WaitConverged()

@@ -43,7 +43,7 @@ func startHerd(t *testing.T) *herd {
 	for i := range herdClients {
 		gateway, name := h.gateways[i%len(h.gateways)], h.names[i%len(h.names)]
 		h.clients.Go(func() {
-			if err := systest.FetchWhole(gateway, name, objects[name]); err != nil {
+			if err := systest.FetchAndVerify(gateway, name, objects[name]); err != nil {
 				h.mu.Lock()
 				defer h.mu.Unlock()
 				h.failures = append(h.failures, fmt.Sprintf("%s: %v", name, err))
@@ -62,7 +62,7 @@ func startHerd(t *testing.T) *herd {
 
 // finish lets upstream go on and checks what the clients got, and how often
 // upstream was asked: at most so many times for each file, or once by each node after failovers.
-func (h *herd) finish(t *testing.T, most int) {
+func (h *herd) finish(t *testing.T, limit int) {
 	t.Helper()
 	done := make(chan struct{})
 	go func() { defer close(done); h.clients.Wait() }()
@@ -78,31 +78,31 @@ func (h *herd) finish(t *testing.T, most int) {
 	for _, failure := range h.failures[:min(len(h.failures), systest.MaxFailures)] {
 		t.Error(failure)
 	}
-	most = max(most, min(1+systest.Stalls(h.cluster), herdNodes))
+	limit = max(limit, min(1+systest.Stalls(h.cluster), herdNodes))
 	for _, name := range h.names {
-		if got := h.fake.Count("/" + name); got < 1 || got > most {
-			t.Errorf("upstream was asked %d times for %s, want at most %d", got, name, most)
+		if got := h.fake.Count("/" + name); got < 1 || got > limit {
+			t.Errorf("upstream was asked %d times for %s, want at most %d", got, name, limit)
 		}
 	}
-	if got := len(h.fake.Requests()); got > most*len(h.names) {
+	if got := len(h.fake.Requests()); got > limit*len(h.names) {
 		t.Errorf("upstream requests %q, want nothing but the files", h.fake.Requests())
 	}
 	for name, want := range systest.ObjectsOf(h.fake, []upstreamtest.Module{h.module}) {
 		for _, gateway := range h.gateways {
-			if err := systest.FetchWhole(gateway, name, want); err != nil {
+			if err := systest.FetchAndVerify(gateway, name, want); err != nil {
 				t.Errorf("afterwards: %v", err)
 			}
 		}
 	}
 }
 
-func TestHerdOverFourGateways(t *testing.T) {
+func TestConcurrentRequestsToFourGatewaysShareOneFetch(t *testing.T) {
 	t.Parallel()
 	startHerd(t).finish(t, 1)
 }
 
 // TestCoordinatorDiesInMidFetch kills the node that fetches for the herd.
-func TestCoordinatorDiesInMidFetch(t *testing.T) {
+func TestDownloadsCompleteWhenTheCoordinatorDiesMidFetch(t *testing.T) {
 	t.Parallel()
 	h := startHerd(t)
 	h.cluster.Member(h.cluster.Ranks("default", h.names[0])[0]).Kill()
@@ -111,7 +111,7 @@ func TestCoordinatorDiesInMidFetch(t *testing.T) {
 
 // TestNodeJoinsInMidFetch lets a node join that may become the coordinator of
 // what is being fetched.
-func TestNodeJoinsInMidFetch(t *testing.T) {
+func TestDownloadsCompleteWhenANodeJoinsMidFetch(t *testing.T) {
 	t.Parallel()
 	h := startHerd(t)
 	h.cluster.StartNode(harness.Spec{Name: "n4"})

@@ -19,7 +19,7 @@ import (
 )
 
 // asker asks one of many gateways for an object and compares it.
-type asker func(random *rand.Rand, name string, want [32]byte) error
+type fetchFunc func(random *rand.Rand, name string, want [32]byte) error
 
 // TestHotModuleIsServedByMoreNodes has a module that is a fifth of all requests. Gateways with memory and
 // spools would hide it from the nodes, so there are neither: first as many gateways as
@@ -42,38 +42,38 @@ func TestHotModuleIsServedByMoreNodes(t *testing.T) { //nolint:paralleltest // w
 	fake.Reset()
 
 	fronts := c.Fronts(20)
-	spread := func(suffix string, clients int, ask asker) {
+	spread := func(suffix string, clients int, fetch fetchFunc) {
 		t.Helper()
-		of := func(o systest.Objects) systest.Objects {
-			some := systest.Objects{}
+		filter := func(o systest.Objects) systest.Objects {
+			matching := systest.Objects{}
 			for name, sum := range o {
 				if strings.HasSuffix(name, suffix) {
-					some[name] = sum
+					matching[name] = sum
 				}
 			}
-			return some
+			return matching
 		}
-		load := startHotLoad(t, clients, of(hot).Any(), of(cold).Any(), ask)
+		load := startHotLoad(t, clients, filter(hot).Any(), filter(cold).Any(), fetch)
 		defer load.Finish(t)
 		time.Sleep(10 * time.Second)
-		before := served(c)
+		before := nodeLoads(c)
 		time.Sleep(10 * time.Second)
-		checkSpread(t, suffix, before, served(c))
+		checkSpread(t, suffix, before, nodeLoads(c))
 	}
 	spread(".mod", 16, func(random *rand.Rand, name string, want [32]byte) error {
-		return askFront(t.Context(), systest.Pick(random, fronts), name, want)
+		return fetchFromFront(t.Context(), systest.Pick(random, fronts), name, want)
 	})
 	spread(".zip", 12, func(random *rand.Rand, name string, want [32]byte) error {
-		return systest.FetchWhole(systest.Pick(random, gateways), name, want)
+		return systest.FetchAndVerify(systest.Pick(random, gateways), name, want)
 	})
 	if got := fake.Requests(); len(got) > 0 {
 		t.Errorf("upstream was asked: %q", got)
 	}
-	helped := 0.
+	spareReads := 0.
 	for _, p := range gateways {
-		helped += p.Metric(`ringmod_cluster_spread_total{result="ok"}`)
+		spareReads += p.Metric(`ringmod_cluster_spread_total{result="ok"}`)
 	}
-	if helped == 0 {
+	if spareReads == 0 {
 		t.Error("no spare rank has answered a gateway")
 	}
 	status, text, _ := harness.Run(t, nil, "status", "--addr", c.Member("n1").GRPC)
@@ -81,7 +81,7 @@ func TestHotModuleIsServedByMoreNodes(t *testing.T) { //nolint:paralleltest // w
 }
 
 // startHotLoad lets clients ask until finish, every fifth time for what is hot.
-func startHotLoad(t *testing.T, clients int, hot, cold systest.Chooser, ask asker) *systest.Load {
+func startHotLoad(t *testing.T, clients int, hot, cold systest.Chooser, fetch fetchFunc) *systest.Load {
 	t.Helper()
 	l := &systest.Load{}
 	for i := range clients {
@@ -94,7 +94,7 @@ func startHotLoad(t *testing.T, clients int, hot, cold systest.Chooser, ask aske
 				}
 				name, want := next(random)
 				start := time.Now()
-				l.Note(name, start, ask(random, name, want))
+				l.Record(name, start, fetch(random, name, want))
 			}
 		})
 	}
@@ -102,7 +102,7 @@ func startHotLoad(t *testing.T, clients int, hot, cold systest.Chooser, ask aske
 	return l
 }
 
-func askFront(ctx context.Context, front *cluster.Cluster, name string, want [32]byte) error {
+func fetchFromFront(ctx context.Context, front *cluster.Cluster, name string, want [32]byte) error {
 	parsed, err := target.Parse(name)
 	if err != nil {
 		return err
@@ -120,29 +120,29 @@ func askFront(ctx context.Context, front *cluster.Cluster, name string, want [32
 }
 
 // service is what a node has done so far.
-type service struct{ requests, bytes float64 }
+type nodeLoad struct{ requests, bytes float64 }
 
-func served(c *harness.Cluster) map[string]service {
-	all := map[string]service{}
+func nodeLoads(c *harness.Cluster) map[string]nodeLoad {
+	all := map[string]nodeLoad{}
 	for _, p := range c.Running() {
 		if p.GRPC != "" {
-			all[p.Name] = service{p.Metric("ringmod_node_answers_total"), p.Metric("ringmod_node_sent_bytes_total")}
+			all[p.Name] = nodeLoad{p.Metric("ringmod_node_answers_total"), p.Metric("ringmod_node_sent_bytes_total")}
 		}
 	}
 	return all
 }
 
 // checkSpread wants no node to have done more than twice the mean.
-func checkSpread(t *testing.T, what string, before, after map[string]service) {
+func checkSpread(t *testing.T, what string, before, after map[string]nodeLoad) {
 	t.Helper()
-	var sum, most service
+	var sum, peak nodeLoad
 	for name := range after {
 		requests, bytes := after[name].requests-before[name].requests, after[name].bytes-before[name].bytes
 		t.Logf("%s: %s answered %.0f requests with %.1f MiB", what, name, requests, bytes/(1<<20))
-		sum, most = service{sum.requests + requests, sum.bytes + bytes}, service{max(most.requests, requests), max(most.bytes, bytes)}
+		sum, peak = nodeLoad{sum.requests + requests, sum.bytes + bytes}, nodeLoad{max(peak.requests, requests), max(peak.bytes, bytes)}
 	}
 	nodes := float64(len(after))
-	requests, bytes := most.requests/sum.requests*nodes, most.bytes/sum.bytes*nodes
+	requests, bytes := peak.requests/sum.requests*nodes, peak.bytes/sum.bytes*nodes
 	t.Logf("%s: %.0f requests, the busiest node did %.2f times the mean, and sent %.2f times the mean of bytes", what, sum.requests, requests, bytes)
 	if requests > 2 || bytes > 2 {
 		t.Errorf("%s: the busiest node did %.2f times the mean, and sent %.2f times the mean of bytes; want 2 at most", what, requests, bytes)

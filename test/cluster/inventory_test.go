@@ -42,7 +42,7 @@ func TestInventoryPagesSurviveMembershipChanges(t *testing.T) {
 		}
 		return nil
 	})
-	asked := []string{"n1", "n3"}
+	queried := []string{"n1", "n3"}
 	for page, token := 0, ""; page == 0 || token != ""; page++ {
 		switch page {
 		case 2:
@@ -50,7 +50,7 @@ func TestInventoryPagesSurviveMembershipChanges(t *testing.T) {
 		case 4:
 			c.StartNode(harness.Spec{Name: "n4"})
 		}
-		resp := listVersions(t, c.Member(asked[page%2]), &ringmodv1.ListVersionsRequest{PageSize: 3, PageToken: token})
+		resp := listVersions(t, c.Member(queried[page%2]), &ringmodv1.ListVersionsRequest{PageSize: 3, PageToken: token})
 		if partial := resp.GetCoverage().GetPartial(); partial != (page >= 2) {
 			t.Errorf("page %d: coverage = %v", page, resp.GetCoverage())
 		}

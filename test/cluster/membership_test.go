@@ -20,7 +20,7 @@ import (
 // small starts a cluster of two nodes and a gateway around a module that
 // upstream has, and returns a check that it works and that its members know so
 // many nodes.
-func small(t *testing.T, flags ...string) (_ *harness.Cluster, works func(nodes int)) {
+func startSmallCluster(t *testing.T, flags ...string) (_ *harness.Cluster, wantWorking func(nodes int)) {
 	t.Helper()
 	fake := upstreamtest.New(t)
 	c, gateways := systest.StartCluster(t, fake, 2, 1, flags...)
@@ -37,25 +37,25 @@ func small(t *testing.T, flags ...string) (_ *harness.Cluster, works func(nodes 
 }
 
 // stays checks for a while that a node knows no member but itself.
-func stays(t *testing.T, p *harness.Process) {
+func wantIsolated(t *testing.T, p *harness.Process) {
 	t.Helper()
 	for range 50 {
 		if err := p.Knows(1, 1); err != nil {
-			t.Fatalf("a stranger got in: %v", err)
+			t.Fatalf("the node is not isolated: %v", err)
 		}
 		<-time.After(20 * time.Millisecond)
 	}
 }
 
-func TestNodeOfAnotherClusterStaysOutside(t *testing.T) {
+func TestNodeOfAnotherClusterCannotJoin(t *testing.T) {
 	t.Parallel()
-	c, works := small(t)
+	c, wantWorking := startSmallCluster(t)
 	stranger := c.StartNode(harness.Spec{Name: "n9", Flags: []string{"--cluster", "other"}})
-	stays(t, stranger)
-	works(2)
+	wantIsolated(t, stranger)
+	wantWorking(2)
 }
 
-func TestNodeWithAnotherGossipKeyStaysOutside(t *testing.T) {
+func TestNodeWithAWrongOrMissingGossipKeyCannotJoin(t *testing.T) {
 	t.Parallel()
 	keyFile := func() string {
 		key := make([]byte, 32)
@@ -66,17 +66,17 @@ func TestNodeWithAnotherGossipKeyStaysOutside(t *testing.T) {
 		}
 		return file
 	}
-	c, works := small(t, "--gossip-key-file", keyFile())
-	stays(t, c.StartNode(harness.Spec{Name: "n8", Flags: []string{"--gossip-key-file", keyFile()}}))
-	stays(t, c.StartNode(harness.Spec{Name: "n9", Flags: []string{"--gossip-key-file", ""}}))
-	works(2)
+	c, wantWorking := startSmallCluster(t, "--gossip-key-file", keyFile())
+	wantIsolated(t, c.StartNode(harness.Spec{Name: "n8", Flags: []string{"--gossip-key-file", keyFile()}}))
+	wantIsolated(t, c.StartNode(harness.Spec{Name: "n9", Flags: []string{"--gossip-key-file", ""}}))
+	wantWorking(2)
 }
 
 // TestSecondProcessOfANodeIDEnds starts a second process with the id of another: it goes, and says
 // why.
-func TestSecondProcessOfANodeIDEnds(t *testing.T) {
+func TestSecondProcessWithTheSameNodeIDExits(t *testing.T) {
 	t.Parallel()
-	c, works := small(t)
+	c, wantWorking := startSmallCluster(t)
 	time.Sleep(6 * time.Second) // processes that start at the same time draw lots
 	twin := c.StartNode(harness.Spec{Name: "twin", Flags: []string{"--node-id", "n1"}})
 	if err := twin.Wait(); err == nil || !strings.Contains(twin.Log(), "node id is in use by another process: n1 at ") || !strings.Contains(twin.Log(), "use a different --node-id") {
@@ -85,12 +85,12 @@ func TestSecondProcessOfANodeIDEnds(t *testing.T) {
 	if !c.Member("n1").Running() {
 		t.Error("the first process of the id gave way to the second")
 	}
-	works(2)
+	wantWorking(2)
 }
 
 // TestGatewayWaitsForNodes starts a gateway alone: it says that it knows no node,
 // and works when one comes.
-func TestGatewayWaitsForNodes(t *testing.T) {
+func TestGatewayIsUnavailableUntilANodeJoins(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
 	c := harness.NewCluster(t)
@@ -118,7 +118,7 @@ func TestGatewayWaitsForNodes(t *testing.T) {
 
 // TestGatewayWithoutNodesFetchesItself takes the only node away from a gateway that has an upstream: it
 // fetches itself, but nothing that is purged.
-func TestGatewayWithoutNodesFetchesItself(t *testing.T) {
+func TestGatewayWithoutNodesFallsBackToUpstreamExceptForPurges(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
 	c, gateways := systest.StartCluster(t, fake, 1, 1)
@@ -127,14 +127,14 @@ func TestGatewayWithoutNodesFetchesItself(t *testing.T) {
 		t.Fatalf("purge ended with %d: %s", status, stderr)
 	}
 	// Before a node has told it what is purged, a gateway fetches nothing by itself.
-	systest.Within(t, time.Minute, "the gateway to know without the node", func() error {
+	systest.Within(t, time.Minute, "the gateway to enforce the purge without the node", func() error {
 		c.Member("n1").Freeze()
 		defer c.Member("n1").Thaw()
-		return purgedAt(gateways[0], "leaked", leaked...)
+		return checkPurged(gateways[0], "leaked", leaked...)
 	})
 	c.Member("n1").Kill()
 	systest.ReadAll(t, gateways[0], objects)
-	if err := purgedAt(gateways[0], "leaked", leaked...); err != nil {
+	if err := checkPurged(gateways[0], "leaked", leaked...); err != nil {
 		t.Errorf("without a node: %v", err)
 	}
 }

@@ -17,9 +17,9 @@ import (
 // TestPurgeDuringSplit purges on one side of a split, while the other goes on serving. When
 // it has healed, no node serves what was purged, and no repair brings it back: neither
 // reads that find copies missing, nor announcements, nor comparisons.
-func TestPurgeDuringSplit(t *testing.T) {
+func TestPurgeDuringAPartitionSpreadsAfterItHeals(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes a minute; the keepers of purges are split in virtual time")
+		t.Skip("takes a minute; other tests cover purges during partitions in virtual time")
 	}
 	t.Parallel()
 	w := wan.New(t, 2, wan.Path{}, 1)
@@ -36,14 +36,14 @@ func TestPurgeDuringSplit(t *testing.T) {
 	c.WaitConverged()
 	all := systest.AddModules(t, fake, "m", 20, 200<<10)
 	objects := systest.Place(t, c, fake, all)
-	bad, rest := systest.Objects{}, maps.Clone(objects)
-	maps.Copy(bad, systest.ObjectsOf(fake, all[:10]))
-	for name := range bad {
+	purged, rest := systest.Objects{}, maps.Clone(objects)
+	maps.Copy(purged, systest.ObjectsOf(fake, all[:10]))
+	for name := range purged {
 		delete(rest, name)
 	}
-	names := slices.Sorted(maps.Keys(bad))
+	names := slices.Sorted(maps.Keys(purged))
 	for _, g := range gateways {
-		systest.ReadTogether(t, g, objects)
+		systest.ReadConcurrently(t, g, objects)
 	}
 
 	w.SetBoth(w.Sites[:1], w.Sites[1:], wan.Path{Cut: wan.Everything})
@@ -57,13 +57,13 @@ func TestPurgeDuringSplit(t *testing.T) {
 			t.Fatalf("confirmed by %v, not by %v, %v", resp.GetConfirmed(), resp.GetUnconfirmed(), err)
 		}
 	}
-	systest.Within(t, systest.Timeout, "the gateway of that side to know", func() error { return purgedAt(gateways[0], "split", names...) })
-	systest.ReadAll(t, gateways[1], bad) // they cannot know
-	asked := len(fake.Requests())
+	systest.Within(t, systest.Timeout, "the gateway of that side to know", func() error { return checkPurged(gateways[0], "split", names...) })
+	systest.ReadAll(t, gateways[1], purged) // they cannot know
+	requestsBefore := len(fake.Requests())
 
 	w.SetBoth(w.Sites[:1], w.Sites[1:], wan.Path{})
 	healed := time.Now()
-	systest.Within(t, time.Minute, "the other side to know", func() error { return purgedAt(gateways[1], "split", names...) })
+	systest.Within(t, time.Minute, "the other side to know", func() error { return checkPurged(gateways[1], "split", names...) })
 	t.Logf("the other side knows %v after the split has healed", time.Since(healed))
 	systest.Within(t, systest.Timeout, "all copies to be gone", func() error {
 		for _, name := range names {
@@ -77,17 +77,17 @@ func TestPurgeDuringSplit(t *testing.T) {
 	l := systest.StartLoad(t, 8, rest.Any(), gateways...)
 	for end := time.Now().Add(20 * time.Second); time.Now().Before(end); time.Sleep(500 * time.Millisecond) {
 		for _, g := range gateways {
-			if err := purgedAt(g, "split", names...); err != nil {
+			if err := checkPurged(g, "split", names...); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
 	l.Finish(t)
-	wantGone(t, c, fake, asked, names)
+	wantGone(t, c, fake, requestsBefore, names)
 	if _, err := admin.Purge(t.Context(), &ringmodv1.PurgeRequest{
 		Subject: &ringmodv1.PurgeRequest_Module{Module: &ringmodv1.ModuleVersion{Path: all[0].Path, Version: all[0].Version}}, Lift: true,
 	}); err != nil {
 		t.Fatal(err)
 	}
-	systest.Within(t, systest.Timeout, "what was lifted to be there again", func() error { return systest.FetchWhole(gateways[1], names[0], bad[names[0]]) })
+	systest.Within(t, systest.Timeout, "the version to be served after the lift", func() error { return systest.FetchAndVerify(gateways[1], names[0], purged[names[0]]) })
 }

@@ -16,7 +16,7 @@ import (
 )
 
 // purgedAt returns an error unless a gateway answers that these were purged.
-func purgedAt(p *harness.Process, reason string, names ...string) error {
+func checkPurged(p *harness.Process, reason string, names ...string) error {
 	for _, name := range names {
 		status, text, err := systest.Get(p, name)
 		if err != nil {
@@ -32,7 +32,7 @@ func purgedAt(p *harness.Process, reason string, names ...string) error {
 // TestPurgedVersionIsGoneAndStaysAway purges a version by the command line while a node is stopped: at once no gateway
 // answers it, upstream's copy stays where it is, and the node that was away, which has lost
 // its index too, does not bring it back. Then the purge is lifted.
-func TestPurgedVersionIsGoneAndStaysAway(t *testing.T) {
+func TestPurgeAlsoAppliesToANodeThatWasStopped(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
 	c, gateways := systest.StartCluster(t, fake, 3, 2)
@@ -44,50 +44,50 @@ func TestPurgedVersionIsGoneAndStaysAway(t *testing.T) {
 	newer.Version = "v1.1.0"
 	fake.Add(newer)
 	objects := systest.ObjectsOf(fake, append(all, newer))
-	bad := slices.Sorted(maps.Keys(systest.ObjectsOf(fake, all[:1])))
+	purged := slices.Sorted(maps.Keys(systest.ObjectsOf(fake, all[:1])))
 	for _, g := range gateways {
-		systest.ReadTogether(t, g, objects)
+		systest.ReadConcurrently(t, g, objects)
 		wantList(t, g, "v1.0.0\nv1.1.0\n")
 	}
 	systest.WaitForCopies(t, c, objects)
-	away := c.Replicas("default", bad[0])[0]
-	c.Member(away).Stop()
-	asked := len(fake.Requests())
+	stopped := c.Replicas("default", purged[0])[0]
+	c.Member(stopped).Stop()
+	requestsBefore := len(fake.Requests())
 
 	status, out, errOut := harness.Run(t, nil, "purge", "example.com/m0@v1.0.0", "--reason", "leaked", "--addr", c.Running()[0].GRPC)
-	if status != 1 || !strings.Contains(out, "NOT CONFIRMED by "+away) || !strings.Contains(errOut, away) {
+	if status != 1 || !strings.Contains(out, "NOT CONFIRMED by "+stopped) || !strings.Contains(errOut, stopped) {
 		t.Errorf("purge ended with %d:\n%s%s", status, out, errOut)
 	}
 	for _, g := range gateways {
-		t.Logf("%s answers so %v after the command has ended", g.Name, systest.Within(t, systest.Timeout, g.Name+" to know", func() error { return purgedAt(g, "leaked", bad...) }))
+		t.Logf("%s refuses the version %v after the command finished", g.Name, systest.Within(t, systest.Timeout, g.Name+" to know", func() error { return checkPurged(g, "leaked", purged...) }))
 		wantList(t, g, "v1.1.0\n")
 	}
-	if got := c.Holders(bad[2]); !slices.Equal(got, []string{away}) {
-		t.Errorf("held by %v, want %v alone", got, away)
+	if got := c.Holders(purged[2]); !slices.Equal(got, []string{stopped}) {
+		t.Errorf("held by %v, want %v alone", got, stopped)
 	}
 
 	// With its index the node has lost all that it knew but the files.
-	if err := os.Remove(filepath.Join(c.DataDir(away), "index.db")); err != nil {
+	if err := os.Remove(filepath.Join(c.DataDir(stopped), "index.db")); err != nil {
 		t.Fatal(err)
 	}
-	c.Restart(away)
+	c.Restart(stopped)
 	systest.Within(t, systest.Timeout, "the node to remove what it holds", func() error {
-		if got := c.Holders(bad[2]); len(got) > 0 {
+		if got := c.Holders(purged[2]); len(got) > 0 {
 			return fmt.Errorf("held by %v", got)
 		}
 		return nil
 	})
 	c.WaitConverged()
 	for _, g := range gateways {
-		delete(objects, bad[0])
-		delete(objects, bad[1])
-		delete(objects, bad[2])
-		systest.ReadTogether(t, g, objects)
-		if err := purgedAt(g, "leaked", bad...); err != nil {
+		delete(objects, purged[0])
+		delete(objects, purged[1])
+		delete(objects, purged[2])
+		systest.ReadConcurrently(t, g, objects)
+		if err := checkPurged(g, "leaked", purged...); err != nil {
 			t.Error(err)
 		}
 	}
-	wantGone(t, c, fake, asked, bad)
+	wantGone(t, c, fake, requestsBefore, purged)
 
 	status, out, errOut = harness.Run(t, nil, "explain", "example.com/m0@v1.0.0", "--addr", c.Running()[0].GRPC)
 	if status != 0 || !strings.Contains(out, "PURGED by an operator") || !strings.Contains(out, "leaked") || !strings.Contains(out, "not cached on any node") {
@@ -99,18 +99,18 @@ func TestPurgedVersionIsGoneAndStaysAway(t *testing.T) {
 	}
 	again := systest.ObjectsOf(fake, all[:1])
 	for _, g := range gateways {
-		systest.Within(t, systest.Timeout, g.Name+" to answer again", func() error { return systest.FetchWhole(g, bad[2], again[bad[2]]) })
+		systest.Within(t, systest.Timeout, g.Name+" to answer again", func() error { return systest.FetchAndVerify(g, purged[2], again[purged[2]]) })
 	}
 }
 
 // wantGone fails the test when a node holds one of these or upstream was asked for it.
-func wantGone(t *testing.T, c *harness.Cluster, fake *upstreamtest.Server, asked int, names []string) {
+func wantGone(t *testing.T, c *harness.Cluster, fake *upstreamtest.Server, skip int, names []string) {
 	t.Helper()
 	for _, name := range names {
 		if got := c.Holders(name); len(got) > 0 {
 			t.Errorf("%s is held by %v", name, got)
 		}
-		for _, r := range fake.Requests()[asked:] {
+		for _, r := range fake.Requests()[skip:] {
 			if strings.HasSuffix(r, name) {
 				t.Errorf("upstream was asked for %s", name)
 			}

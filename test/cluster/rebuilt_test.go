@@ -32,7 +32,7 @@ func TestSavedPurgeStaysOnTheGatewayUntilItsFileIsDeleted(t *testing.T) {
 	g = start("--join", old.Gossip+","+rebuilt.Gossip)
 	g.WaitReady(systest.Timeout)
 	awaitSaved(t, dir, rebuilt.Gossip)
-	if err := purgedAt(g, "leaked", zip); err != nil {
+	if err := checkPurged(g, "leaked", zip); err != nil {
 		t.Error(err)
 	}
 	if status, text := rebuilt.Command(t.Context(), "purge", "--list"); status != 0 || strings.Contains(text, "leaked0") {

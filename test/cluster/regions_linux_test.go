@@ -13,13 +13,13 @@ import (
 )
 
 // far is how far regions lie apart in one direction.
-const far = 80 * time.Millisecond
+const regionDelay = 80 * time.Millisecond
 
 // world adds the steps of the test to a multi-region cluster.
-type world struct{ *systest.Regions }
+type regionTest struct{ *systest.Regions }
 
 // crossed counts the bytes of the nodes' services that have crossed a border.
-func (w world) crossed() int64 {
+func (w regionTest) crossRegionBytes() int64 {
 	var sum int64
 	for _, from := range w.Sites {
 		for _, to := range w.Sites {
@@ -39,21 +39,21 @@ func (w world) crossed() int64 {
 // three regions.
 func TestRegionsDoNotWaitForEachOther(t *testing.T) {
 	t.Parallel()
-	w := world{systest.StartRegions(t, 3, wan.Path{Delay: far})}
+	w := regionTest{systest.StartRegions(t, 3, wan.Path{Delay: regionDelay})}
 	warm := systest.Place(t, w.Cluster, w.Fake, systest.AddModules(t, w.Fake, "warm", 20, 300<<10))
-	w.warm(t, warm)
-	w.cold(t)
-	w.cut(t, warm)
+	w.checkWarmReads(t, warm)
+	w.checkColdReads(t)
+	w.checkPartition(t, warm)
 }
 
 // warm reads what every region holds: no request waits for another region.
-func (w world) warm(t *testing.T, objects systest.Objects) {
+func (w regionTest) checkWarmReads(t *testing.T, objects systest.Objects) {
 	t.Helper()
 	for i, gateway := range w.Gateways {
-		before := w.crossed()
+		before := w.crossRegionBytes()
 		systest.ReadAll(t, gateway, objects)
 		// Pings and probes of health may pass, a zip may not.
-		if got := w.crossed() - before; got > 64<<10 {
+		if got := w.crossRegionBytes() - before; got > 64<<10 {
 			t.Errorf("%d bytes between nodes and gateways crossed borders during warm reads in %s, want none of the objects", got, systest.RegionName(i))
 		}
 	}
@@ -66,22 +66,22 @@ func TestDistantRegionsDoNotSlowDownWarmReads(t *testing.T) { //nolint:parallelt
 	if testing.Short() {
 		t.Skip("needs an idle machine; run by make test-long")
 	}
-	w := world{systest.StartRegions(t, 3, wan.Path{Delay: far})}
+	w := regionTest{systest.StartRegions(t, 3, wan.Path{Delay: regionDelay})}
 	objects := systest.Place(t, w.Cluster, w.Fake, systest.AddModules(t, w.Fake, "warm", 20, 300<<10))
-	w.warm(t, objects)
-	apart := w.measure(t, "apart", objects)
+	w.checkWarmReads(t, objects)
+	apart := w.medianLatency(t, "apart", objects)
 	w.SetBoth(w.Sites, w.Sites, wan.Path{})
-	near := w.measure(t, "near", objects)
+	near := w.medianLatency(t, "near", objects)
 	systest.WantNoRefetch(t, w.Fake.Requests())
-	t.Logf("median of warm reads: %v with %v to other regions, %v without", apart, far, near)
-	if apart > near+far {
-		t.Errorf("warm reads take %v with %v to other regions and %v without, want no difference", apart, far, near)
+	t.Logf("median of warm reads: %v with %v to other regions, %v without", apart, regionDelay, near)
+	if apart > near+regionDelay {
+		t.Errorf("warm reads take %v with %v to other regions and %v without, want no difference", apart, regionDelay, near)
 	}
 }
 
 // measure reads through a new gateway of the first region, which has nothing in
 // memory, and returns the median of the times.
-func (w world) measure(t *testing.T, name string, objects systest.Objects) time.Duration {
+func (w regionTest) medianLatency(t *testing.T, name string, objects systest.Objects) time.Duration {
 	t.Helper()
 	gateway := w.Cluster.StartGateway(harness.Spec{Name: name, Region: systest.RegionName(0), Host: w.Sites[0]})
 	defer gateway.Kill()
@@ -91,24 +91,24 @@ func (w world) measure(t *testing.T, name string, objects systest.Objects) time.
 }
 
 // cold reads in all regions at once what no node holds.
-func (w world) cold(t *testing.T) {
+func (w regionTest) checkColdReads(t *testing.T) {
 	t.Helper()
 	objects := systest.ObjectsOf(w.Fake, systest.AddModules(t, w.Fake, "cold", 10, 300<<10))
-	before := w.crossed()
+	before := w.crossRegionBytes()
 	var readers sync.WaitGroup
 	for _, gateway := range w.Gateways {
-		readers.Go(func() { systest.ReadTogether(t, gateway, objects) })
+		readers.Go(func() { systest.ReadConcurrently(t, gateway, objects) })
 	}
 	readers.Wait()
 	systest.WantFetchedOnce(t, w.Cluster, w.Fake, objects)
-	if got := w.crossed() - before; got < 10*300<<10 {
-		t.Errorf("%d bytes crossed borders for cold reads; the counts of this test show nothing", got)
+	if got := w.crossRegionBytes() - before; got < 10*300<<10 {
+		t.Errorf("only %d bytes crossed regions for cold reads, so the byte counts are ineffective", got)
 	}
 }
 
 // cut takes the first region away from the others for a while, in which both
 // sides serve what they have, and fetch what they have not.
-func (w world) cut(t *testing.T, warm systest.Objects) {
+func (w regionTest) checkPartition(t *testing.T, warm systest.Objects) {
 	t.Helper()
 	here, there := systest.ObjectsOf(w.Fake, systest.AddModules(t, w.Fake, "here", 5, 300<<10)), systest.ObjectsOf(w.Fake, systest.AddModules(t, w.Fake, "there", 5, 300<<10))
 	fresh := []systest.Objects{here, there, there} // by gateway: what is new there
@@ -117,7 +117,7 @@ func (w world) cut(t *testing.T, warm systest.Objects) {
 	w.Fake.Reset()
 	w.SetBoth(w.Sites[:1], w.Sites[1:], wan.Path{Cut: wan.Everything})
 	start := time.Now()
-	w.everywhere(t, warm, fresh)
+	w.readInAllRegions(t, warm, fresh)
 	w.Cluster.Eventually(2*time.Minute, "each side to detect the partition", func(p *harness.Process) error {
 		if strings.HasPrefix(p.Name, systest.RegionName(0)) {
 			return p.Knows(2, 6)
@@ -127,20 +127,20 @@ func (w world) cut(t *testing.T, warm systest.Objects) {
 	// The partition must outlast the connections that cross it. Otherwise, a pending call reaches its
 	// coordinator when the link is restored, and that one fetches too.
 	time.Sleep(time.Until(start.Add(40 * time.Second)))
-	w.everywhere(t, warm, fresh)
-	w.fetched(t, "during the partition", both, warm)
+	w.readInAllRegions(t, warm, fresh)
+	w.wantFetches(t, "during the partition", both, warm)
 
-	w.SetBoth(w.Sites[:1], w.Sites[1:], wan.Path{Delay: far})
+	w.SetBoth(w.Sites[:1], w.Sites[1:], wan.Path{Delay: regionDelay})
 	healed := time.Now()
 	w.Cluster.Eventually(2*time.Minute, "one view after healing", func(p *harness.Process) error { return p.Knows(6, 6) })
 	w.Cluster.WaitConverged()
 	t.Logf("one view %v after the cut had healed", time.Since(healed))
-	w.everywhere(t, warm, []systest.Objects{both, both, both})
-	w.fetched(t, "after the partition", both, warm)
+	w.readInAllRegions(t, warm, []systest.Objects{both, both, both})
+	w.wantFetches(t, "after the partition", both, warm)
 }
 
 // fetched checks that upstream received one request for each fresh object, and none for the warm ones.
-func (w world) fetched(t *testing.T, when string, fresh, warm systest.Objects) {
+func (w regionTest) wantFetches(t *testing.T, when string, fresh, warm systest.Objects) {
 	t.Helper()
 	for name := range fresh {
 		if got := w.Fake.Count("/" + name); got != 1 {
@@ -155,13 +155,13 @@ func (w world) fetched(t *testing.T, when string, fresh, warm systest.Objects) {
 }
 
 // everywhere reads in all regions what they had and what is new there.
-func (w world) everywhere(t *testing.T, warm systest.Objects, fresh []systest.Objects) {
+func (w regionTest) readInAllRegions(t *testing.T, warm systest.Objects, fresh []systest.Objects) {
 	t.Helper()
 	var readers sync.WaitGroup
 	for i, gateway := range w.Gateways {
 		readers.Go(func() {
-			systest.ReadTogether(t, gateway, warm)
-			systest.ReadTogether(t, gateway, fresh[i])
+			systest.ReadConcurrently(t, gateway, warm)
+			systest.ReadConcurrently(t, gateway, fresh[i])
 		})
 	}
 	readers.Wait()

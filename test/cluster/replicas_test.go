@@ -17,7 +17,7 @@ import (
 // TestReplicasChangeNodeByNode restarts the nodes of a cluster one by one with --replicas 3, and
 // then with 2 again, while clients read by way of gateways of all kinds what only nodes have, and no
 // upstream can be asked. No client notices, and afterwards all copies are where they belong.
-func TestReplicasChangeNodeByNode(t *testing.T) { //nolint:paralleltest // a long one reports latencies
+func TestReplicationFactorChangesWithoutFailedReads(t *testing.T) { //nolint:paralleltest // a long one reports latencies
 	versions, reads, nodes := 300, 500, []string{"n1", "n2", "n3", "n4", "n5", "serve"}
 	if testing.Short() {
 		t.Parallel()
@@ -30,8 +30,8 @@ func TestReplicasChangeNodeByNode(t *testing.T) { //nolint:paralleltest // a lon
 	c.WaitConverged()
 	objects, fresh := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", versions, 300<<10)), systest.ObjectsOf(fake, systest.AddModules(t, fake, "fresh", 5*versions, 0))
 	first := c.StartGateway(harness.Spec{Name: "first"})
-	systest.ReadTogether(t, first, objects)
-	systest.ReadTogether(t, first, fresh)
+	systest.ReadConcurrently(t, first, objects)
+	systest.ReadConcurrently(t, first, fresh)
 	first.Stop()
 	systest.WaitForCopies(t, c, objects)
 	systest.WaitForCopies(t, c, fresh)
@@ -40,36 +40,36 @@ func TestReplicasChangeNodeByNode(t *testing.T) { //nolint:paralleltest // a lon
 	next := mostlyZips(objects, fresh)
 	l := systest.StartLoad(t, 10, next, gateways...)
 	defer l.Finish(t)
-	own := systest.StartLoad(t, 5, next, c.Member("serve"))
+	serveLoad := systest.StartLoad(t, 5, next, c.Member("serve"))
 	for _, replicas := range []int{3, 2} {
 		start := time.Now()
 		for _, name := range nodes {
 			l.More(t, reads)
 			if name == "serve" { // clients go elsewhere while a gateway is down, and are back at once
-				own.Finish(t)
+				serveLoad.Finish(t)
 			}
 			c.Member(name).Stop()
 			l.More(t, reads)
 			p := c.Restart(name, "--replicas", strconv.Itoa(replicas))
 			if name == "serve" {
-				own = systest.StartLoad(t, 5, next, p)
+				serveLoad = systest.StartLoad(t, 5, next, p)
 			}
-			t.Logf("%s was ready %v after its start", name, p.WaitReady(settled).Round(10*time.Millisecond))
+			t.Logf("%s was ready %v after its start", name, p.WaitReady(settleTimeout).Round(10*time.Millisecond))
 		}
 		c.SetReplicas(replicas)
 		c.WaitConverged()
 		systest.WaitForCopies(t, c, objects)
 		l.More(t, reads)
-		own.More(t, reads)
+		serveLoad.More(t, reads)
 		l.Report(t, fmt.Sprint(replicas, " copies"), start, time.Now(), nil)
-		c.Eventually(settled, "all to keep as many copies", func(p *harness.Process) error {
+		c.Eventually(settleTimeout, "all to keep as many copies", func(p *harness.Process) error {
 			if n := p.Metric("ringmod_view_replicas"); int(n) != replicas {
 				return fmt.Errorf("%s keeps %v copies, want %d", p.Name, n, replicas)
 			}
 			return nil
 		})
 	}
-	own.Finish(t)
+	serveLoad.Finish(t)
 	if got := fake.Requests(); len(got) > 0 {
 		t.Errorf("upstream requests %q, want none", got[:min(len(got), 10)])
 	}

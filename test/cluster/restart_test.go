@@ -83,7 +83,7 @@ func TestGatewayRestartedWithoutNodesServesPublicModules(t *testing.T) {
 			g = start()
 			systest.ReadAll(t, g, public)
 			wantProbes(t, g, http.StatusOK)
-			if err := purgedAt(g, "leaked", "example.com/leaked0/@v/v1.0.0.zip"); err != nil {
+			if err := checkPurged(g, "leaked", "example.com/leaked0/@v/v1.0.0.zip"); err != nil {
 				t.Error(err)
 			}
 			if got := statusOf(t, g.URL()+"/corp.example.com/m/@v/list"); got != http.StatusServiceUnavailable {

@@ -15,21 +15,21 @@ import (
 
 // relay is a gateway and two nodes that hold the same large zip, each at a site of
 // its own, so that what each node sends is known to the byte.
-type relay struct {
+type resumeTest struct {
 	*wan.WAN
 
-	cluster *harness.Cluster
-	door    *wan.Site // of the gateway
-	nodes   map[string]*wan.Site
-	zip     string
-	size    int64
-	sum     [32]byte
+	cluster     *harness.Cluster
+	gatewaySite *wan.Site // of the gateway
+	nodes       map[string]*wan.Site
+	zip         string
+	size        int64
+	sum         [32]byte
 }
 
-func newRelay(t *testing.T, size int64, seed uint64) *relay {
+func newResumeTest(t *testing.T, size int64, seed uint64) *resumeTest {
 	t.Helper()
 	w := wan.New(t, 3, wan.Path{Rate: 100 << 20}, seed)
-	r := &relay{WAN: w, cluster: harness.NewCluster(t, "--offline"), door: w.Sites[2], nodes: make(map[string]*wan.Site)}
+	r := &resumeTest{WAN: w, cluster: harness.NewCluster(t, "--offline"), gatewaySite: w.Sites[2], nodes: make(map[string]*wan.Site)}
 	for i, site := range w.Sites[:2] {
 		name := fmt.Sprintf("n%d", i+1)
 		r.cluster.StartNode(harness.Spec{Name: name, Host: site})
@@ -43,13 +43,13 @@ func newRelay(t *testing.T, size int64, seed uint64) *relay {
 }
 
 // sent returns how many bytes a node has sent towards the gateway.
-func (r *relay) sent(name string) int64 { return r.Stats(r.nodes[name], r.door).Bytes }
+func (r *resumeTest) sent(name string) int64 { return r.Stats(r.nodes[name], r.gatewaySite).Bytes }
 
 // killAt kills the node that has sent at bytes more than it had.
-func (r *relay) killAt(at int64, stop <-chan struct{}) (victim string) {
+func (r *resumeTest) killAfter(n int64, stop <-chan struct{}) (victim string) {
 	limits := make(map[string]int64)
 	for name := range r.nodes {
-		limits[name] = r.sent(name) + at
+		limits[name] = r.sent(name) + n
 	}
 	for {
 		for name := range r.nodes {
@@ -67,25 +67,25 @@ func (r *relay) killAt(at int64, stop <-chan struct{}) (victim string) {
 }
 
 // round downloads the zip and kills the node that sends it after at bytes.
-func (r *relay) round(t *testing.T, at int64, env []string) {
+func (r *resumeTest) round(t *testing.T, offset int64, env []string) {
 	t.Helper()
-	gateway := r.cluster.StartGateway(harness.Spec{Name: "g1", Host: r.door, Env: env}) // a new one knows of no failures
+	gateway := r.cluster.StartGateway(harness.Spec{Name: "g1", Host: r.gatewaySite, Env: env}) // a new one knows of no failures
 	defer gateway.Kill()
 	r.cluster.WaitConverged()
 	before := r.sent("n1") + r.sent("n2")
 	victim, stop := make(chan string, 1), make(chan struct{})
-	go func() { victim <- r.killAt(at, stop) }()
-	if err := systest.FetchWhole(gateway, r.zip, r.sum); err != nil {
-		t.Errorf("killed after %d bytes: %v", at, err)
+	go func() { victim <- r.killAfter(offset, stop) }()
+	if err := systest.FetchAndVerify(gateway, r.zip, r.sum); err != nil {
+		t.Errorf("killed after %d bytes: %v", offset, err)
 	}
 	close(stop)
 	// Headers, gossip and what was in the buffers come on top.
 	const slack = 8 << 20
 	if all := r.sent("n1") + r.sent("n2") - before; all > r.size+r.size/20+slack {
-		t.Errorf("killed after %d bytes: the nodes sent %d bytes of a zip of %d, want no byte twice", at, all, r.size)
+		t.Errorf("killed after %d bytes: the nodes sent %d bytes of a zip of %d, want no byte twice", offset, all, r.size)
 	}
-	if resumed := gateway.Metric(`ringmod_cluster_resumes_total{result="ok"}`); resumed == 0 && at < r.size-slack {
-		t.Errorf("killed after %d bytes of %d: the gateway did not go on with the other node", at, r.size)
+	if resumed := gateway.Metric(`ringmod_cluster_resumes_total{result="ok"}`); resumed == 0 && offset < r.size-slack {
+		t.Errorf("killed after %d bytes of %d: the gateway did not resume from the other node", offset, r.size)
 	}
 	if name := <-victim; name != "" {
 		r.cluster.Restart(name)
@@ -95,7 +95,7 @@ func (r *relay) round(t *testing.T, at int64, env []string) {
 // TestNodeDiesWhileItSends kills the node that sends a large zip, in a long run at random
 // points: the client gets the file whole, and of the other rank the gateway asks
 // what is missing and no more.
-func TestNodeDiesWhileItSends(t *testing.T) { //nolint:paralleltest // moves a lot of bytes
+func TestDownloadResumesFromAnotherReplicaWhenANodeDies(t *testing.T) { //nolint:paralleltest // moves a lot of bytes
 	rounds, size := 200, int64(50<<20)
 	seed := uint64(time.Now().UnixNano())
 	if testing.Short() {
@@ -103,7 +103,7 @@ func TestNodeDiesWhileItSends(t *testing.T) { //nolint:paralleltest // moves a l
 	}
 	t.Logf("seed %d, %d rounds", seed, rounds)
 	random := rand.New(rand.NewPCG(seed, 0))
-	r := newRelay(t, size, seed)
+	r := newResumeTest(t, size, seed)
 	for i := range rounds {
 		r.round(t, random.Int64N(r.size), [][]string{nil, systest.NoSpool}[i%2])
 	}

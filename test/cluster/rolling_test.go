@@ -14,18 +14,18 @@ import (
 // TestRollingUpgrade restarts all nodes one after the other under load, each on
 // other ports than before and as soon as the one before is ready. No client notices,
 // and no object moves.
-func TestRollingUpgrade(t *testing.T) { //nolint:paralleltest // a long one reports latencies
+func TestRollingRestartFailsNoRequestsAndMovesNoObjects(t *testing.T) { //nolint:paralleltest // a long one reports latencies
 	if testing.Short() {
 		t.Parallel()
 	}
 	for _, nodes := range []int{3, 6} {
 		if nodes == 3 || !testing.Short() {
-			t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) { upgrade(t, nodes) })
+			t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) { rollingRestart(t, nodes) })
 		}
 	}
 }
 
-func upgrade(t *testing.T, nodes int) {
+func rollingRestart(t *testing.T, nodes int) {
 	t.Helper()
 	mods := 40 * nodes
 	if testing.Short() {

@@ -13,29 +13,29 @@ import (
 
 // TestCertificates runs a cluster between machines as README says, with a gateway
 // that gossips and one that must not.
-func TestCertificates(t *testing.T) {
+func TestClusterServesModulesWithMutualTLS(t *testing.T) {
 	t.Parallel()
 	certs := makeCerts(t)
 	w := wan.New(t, 2, wan.Path{}, 1)
 	fake := upstreamtest.NewUnstarted(t)
 	c := harness.NewCluster(t, "--insecure=false", "--cluster", "safe", "--peer-ca", filepath.Join(certs, "ca.pem"))
-	spec := func(name, role string, at int, flags ...string) harness.Spec {
+	spec := func(name, role string, site int, flags ...string) harness.Spec {
 		pair := filepath.Join(certs, role+"-"+name)
-		return harness.Spec{Name: name, Host: w.Sites[at], Flags: append([]string{
-			"--peer-cert", pair + ".pem", "--peer-key", pair + "-key.pem", "--upstream", systest.ServeAt(t, w.Sites[at], fake),
+		return harness.Spec{Name: name, Host: w.Sites[site], Flags: append([]string{
+			"--peer-cert", pair + ".pem", "--peer-key", pair + "-key.pem", "--upstream", systest.ServeAt(t, w.Sites[site], fake),
 		}, flags...)}
 	}
 	key := []string{"--gossip-key-file", filepath.Join(certs, "gossip.key")}
 	c.StartNode(spec("n1", "node", 0, key...))
 	c.StartNode(spec("n2", "node", 1, key...))
-	gossips := c.StartGateway(spec("g1", "gateway", 1, key...))
+	gossipGateway := c.StartGateway(spec("g1", "gateway", 1, key...))
 	follower := spec("g2", "gateway", 1)
 	follower.ViewFrom = []string{c.Member("n2").GRPC}
-	follows := c.StartGateway(follower)
+	viewGateway := c.StartGateway(follower)
 	c.WaitConverged()
 	objects := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", 10, 300<<10))
-	systest.ReadTogether(t, gossips, objects)
-	systest.ReadTogether(t, follows, objects)
+	systest.ReadConcurrently(t, gossipGateway, objects)
+	systest.ReadConcurrently(t, viewGateway, objects)
 	systest.WantFetchedOnce(t, c, fake, objects)
 }
 
@@ -52,7 +52,7 @@ func makeCerts(t *testing.T) string {
 
 // TestCertificateOfAnother starts members with certificates of another id and
 // another role: they are refused before they serve.
-func TestCertificateOfAnother(t *testing.T) {
+func TestMemberExitsIfItsCertificateHasAnotherIDOrRole(t *testing.T) {
 	t.Parallel()
 	certs := makeCerts(t)
 	for _, test := range []struct{ name, command, id, pair string }{

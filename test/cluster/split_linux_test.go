@@ -14,7 +14,7 @@ import (
 // TestSplitHeals cuts a region of six nodes into halves for a minute, under
 // load on both sides: no client notices, and afterwards all know each other
 // again.
-func TestSplitHeals(t *testing.T) {
+func TestPartitionedRegionKeepsServingAndReconverges(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes two minutes; the simulator splits in virtual time")
 	}
@@ -43,7 +43,7 @@ func TestSplitHeals(t *testing.T) {
 	l.Report(t, "split", start, time.Now(), nil)
 	w.SetBoth(w.Sites[:1], w.Sites[1:], wan.Path{})
 	healed := time.Now()
-	c.Eventually(healing, "all to know all", func(p *harness.Process) error { return p.Knows(6, 6) })
+	c.Eventually(healing, "all members to see all nodes", func(p *harness.Process) error { return p.Knows(6, 6) })
 	c.WaitConverged()
 	t.Logf("one view %v after the split had healed", time.Since(healed))
 	l.More(t, 100)

@@ -50,7 +50,7 @@ func TestGatewayWaitsForItsOnlyNode(t *testing.T) {
 					_, err := io.Copy(transferred, resp.Body)
 					results <- err
 				}()
-				results <- systest.FetchWhole(gateway, "example.com/large/@v/v1.0.0.mod", sha256.Sum256(fake.Mod("example.com/large", "v1.0.0")))
+				results <- systest.FetchAndVerify(gateway, "example.com/large/@v/v1.0.0.mod", sha256.Sum256(fake.Mod("example.com/large", "v1.0.0")))
 			}).Stop()
 			interrupt(c, time.After(outage))
 			for range cap(results) {

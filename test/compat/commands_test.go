@@ -24,15 +24,15 @@ var arguments = map[string][]string{ //nolint:gochecknoglobals // a table
 
 // option is a flag as the help of a command shows it.
 type option struct {
-	short   string
-	value   bool // takes one
-	initial string
+	short        string
+	takesValue   bool // takes one
+	defaultValue string
 }
 
 var (
 	commandLine = regexp.MustCompile(`(?m)^  ([a-z][a-z-]*)  +\S`)
 	optionLine  = regexp.MustCompile(`(?m)^ +(?:-(\w), )? *--([a-z][a-z0-9-]*)(?: (\S.*?))?   +\S.*$`)
-	initialText = regexp.MustCompile(`\(default (\S.*)\)$`)
+	defaultText = regexp.MustCompile(`\(default (\S.*)\)$`)
 )
 
 func commandsOf(help string) (commands []string) {
@@ -48,9 +48,9 @@ func optionsOf(help string) map[string]option {
 	options := map[string]option{}
 	_, list, _ := strings.Cut(help, "\nFlags:\n")
 	for _, line := range optionLine.FindAllStringSubmatch(list, -1) {
-		o := option{short: line[1], value: line[3] != ""}
-		if initial := initialText.FindStringSubmatch(line[0]); initial != nil {
-			o.initial = strings.Trim(initial[1], `"[]`)
+		o := option{short: line[1], takesValue: line[3] != ""}
+		if match := defaultText.FindStringSubmatch(line[0]); match != nil {
+			o.defaultValue = strings.Trim(match[1], `"[]`)
 		}
 		if line[2] != "help" {
 			options[line[2]] = o
@@ -73,7 +73,7 @@ func helpOf(t *testing.T, program string) map[string]map[string]option {
 
 // Each command, flag and short form of the release is there, and takes the value that was its
 // default, or any where it had none.
-func TestCommandsAndFlagsAreThere(t *testing.T) {
+func TestReleasedCommandsAndFlagsAreStillAccepted(t *testing.T) {
 	t.Parallel()
 	program := released(t)
 	help := helpOf(t, program)
@@ -85,7 +85,7 @@ func TestCommandsAndFlagsAreThere(t *testing.T) {
 		}
 		for _, program := range []string{program, harness.Binary(t)} {
 			if status, _, text := harness.RunProgram(t, program, nil, append(args, "--help")...); status != 0 {
-				t.Errorf("%s does not take what the release takes: %s", program, text)
+				t.Errorf("%s rejects the flags of the release: %s", program, text)
 			}
 		}
 	}
@@ -106,20 +106,20 @@ func namesIn(help map[string]map[string]option) names {
 }
 
 // sample is a value that the release takes, after before; "" for a flag without one.
-func (o option) sample(before string) string {
+func (o option) sample(prefix string) string {
 	switch {
-	case !o.value:
+	case !o.takesValue:
 		return ""
-	case o.initial != "":
-		return before + o.initial
+	case o.defaultValue != "":
+		return prefix + o.defaultValue
 	default:
-		return before + "1"
+		return prefix + "1"
 	}
 }
 
 // Each flag of the release has its key in the configuration file. A key that there cannot be
 // comes last: it is the one that is refused.
-func TestConfigurationKeysAreThere(t *testing.T) {
+func TestReleasedConfigurationKeysAreStillAccepted(t *testing.T) {
 	t.Parallel()
 	for command, options := range helpOf(t, released(t)) {
 		if _, configured := options["config"]; !configured {
@@ -129,7 +129,7 @@ func TestConfigurationKeysAreThere(t *testing.T) {
 		var text strings.Builder
 		for _, name := range slices.Sorted(maps.Keys(options)) {
 			value := options[name].sample("")
-			if !options[name].value {
+			if !options[name].takesValue {
 				value = "true"
 			}
 			fmt.Fprintf(&text, "%s: %q\n", name, value)
@@ -140,24 +140,24 @@ func TestConfigurationKeysAreThere(t *testing.T) {
 			t.Fatal(err)
 		}
 		if status, _, text := harness.Run(t, nil, command, "--config", file); status != 2 || !strings.Contains(text, "such-a-key-there-is-not") {
-			t.Errorf("%s does not take a configuration file of the release: %s", command, text)
+			t.Errorf("%s rejects a configuration file of the release: %s", command, text)
 		}
 	}
 }
 
 // Each flag of the release has its environment variable. The program names the variable that
 // a misspelt one was to be, so that nothing has to be started for this.
-func TestVariablesAreThere(t *testing.T) {
+func TestReleasedEnvironmentVariablesAreStillRecognized(t *testing.T) {
 	t.Parallel()
-	closed, err := net.Listen("tcp", "127.0.0.1:0")
+	unresponsive, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer closed.Close() // nothing is answered there, should a command get so far
+	defer unresponsive.Close() // nothing is answered there, should a command get so far
 	for command, options := range helpOf(t, released(t)) {
 		args := append([]string{command}, arguments[command]...)
-		if _, asks := options["addr"]; asks {
-			args = append(args, "--addr", closed.Addr().String(), "--timeout", "1s")
+		if _, hasAddr := options["addr"]; hasAddr {
+			args = append(args, "--addr", unresponsive.Addr().String(), "--timeout", "1s")
 		} else if _, configured := options["config"]; !configured {
 			continue // certs and version read no environment
 		}
@@ -177,7 +177,7 @@ func TestVariablesAreThere(t *testing.T) {
 }
 
 // A flag that is gone or has lost its short form is noticed.
-func TestHelpIsRead(t *testing.T) {
+func TestHelpIsParsedAndMissingNamesAreDetected(t *testing.T) {
 	t.Parallel()
 	const help = `Words.
 
@@ -197,13 +197,13 @@ Flags:
 		t.Errorf("commands %q, want %q", got, want)
 	}
 	want := map[string]option{
-		"addr": {value: true, initial: "127.0.0.1:1"}, "contact": {value: true}, "json": {}, "output": {short: "o", value: true},
-		"sumdb": {value: true, initial: "a b"},
+		"addr": {takesValue: true, defaultValue: "127.0.0.1:1"}, "contact": {takesValue: true}, "json": {}, "output": {short: "o", takesValue: true},
+		"sumdb": {takesValue: true, defaultValue: "a b"},
 	}
 	if got := optionsOf(help); !maps.Equal(got, want) {
 		t.Errorf("flags %+v, want %+v", got, want)
 	}
-	if got := (names{"a": true, "new": true}).lacks(names{"a": true, "c": true, "b": true}); !slices.Equal(got, []string{"b", "c"}) {
-		t.Errorf("gone are %q, want b and c", got)
+	if got := (names{"a": true, "new": true}).missing(names{"a": true, "c": true, "b": true}); !slices.Equal(got, []string{"b", "c"}) {
+		t.Errorf("missing names %q, want b and c", got)
 	}
 }

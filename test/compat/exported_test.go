@@ -23,7 +23,7 @@ const module = "github.com/ringmod/ringmod"
 // What programs can import of the release is there: packages, identifiers, fields and methods,
 // with their types. A type may have moved below internal/ behind an alias, for which apidiff
 // would report it.
-func TestExportedGoIsThere(t *testing.T) {
+func TestReleasedGoAPIIsStillExported(t *testing.T) {
 	t.Parallel()
 	source := filepath.Dir(released(t))
 	wantAll(t, "exported identifiers", exportedBelow(t, "../..").lines, exportedBelow(t, source).lines)
@@ -50,12 +50,12 @@ func TestPublicAPIMatchesItsListing(t *testing.T) {
 	for line := range strings.Lines(string(text)) {
 		listed[strings.TrimSpace(line)] = true
 	}
-	if added := listed.lacks(exported); len(added) > 0 {
+	if added := listed.missing(exported); len(added) > 0 {
 		t.Errorf("the public API has additions that are not in test/compat/%s:\n+ %s\n"+
 			"Released identifiers can never be removed. Unexport them or move them under internal/. "+
 			"If the addition is deliberate, run 'make api' and commit the file.", apiFile, strings.Join(added, "\n+ "))
 	}
-	if removed := exported.lacks(listed); len(removed) > 0 {
+	if removed := exported.missing(listed); len(removed) > 0 {
 		t.Errorf("identifiers in test/compat/%s were removed or changed:\n- %s\n"+
 			"Restore them. If they were never released ('make compat' checks this), run 'make api' and commit the file.",
 			apiFile, strings.Join(removed, "\n- "))
@@ -73,16 +73,16 @@ func exportedBelow(t *testing.T, dir string) api {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var offered []*types.Package
+	var public []*types.Package
 	for _, p := range all {
 		for _, err := range p.Errors {
 			t.Fatal(err)
 		}
 		if !isInternal(p.PkgPath) && p.Name != "main" {
-			offered = append(offered, p.Types)
+			public = append(public, p.Types)
 		}
 	}
-	return describe(offered)
+	return describe(public)
 }
 
 // trackTree makes the files below dir inputs of the test. The test cache records the directories that a test
@@ -117,10 +117,10 @@ func (a api) listing() names {
 	return lines
 }
 
-func describe(offered []*types.Package) api {
+func describe(public []*types.Package) api {
 	a := api{lines: names{}, implied: names{}, aliases: map[*types.TypeName]string{}}
-	each := func(do func(name string, object types.Object)) {
-		for _, p := range offered {
+	forEachExported := func(do func(name string, object types.Object)) {
+		for _, p := range public {
 			for _, name := range p.Scope().Names() {
 				if object := p.Scope().Lookup(name); object.Exported() {
 					do(strings.TrimPrefix(p.Path(), module+"/")+"."+name, object)
@@ -128,14 +128,14 @@ func describe(offered []*types.Package) api {
 			}
 		}
 	}
-	each(func(name string, object types.Object) {
+	forEachExported(func(name string, object types.Object) {
 		if named, ok := types.Unalias(object.Type()).(*types.Named); ok && named.Obj().Pkg() != nil && isInternal(named.Obj().Pkg().Path()) {
 			if _, isType := object.(*types.TypeName); isType && a.aliases[named.Obj()] == "" {
 				a.aliases[named.Obj()] = name
 			}
 		}
 	})
-	each(func(name string, object types.Object) {
+	forEachExported(func(name string, object types.Object) {
 		if _, ok := object.(*types.TypeName); ok {
 			a.addType(name, types.Unalias(object.Type()))
 		} else {
@@ -165,16 +165,16 @@ func (a api) addType(name string, t types.Type) {
 		a.lines[name+" "+a.text(under)] = true
 	}
 	valueMethods := types.NewMethodSet(t)
-	for what, of := range map[string]types.Type{"": t, "*": types.NewPointer(t)} {
-		if types.IsInterface(t) && what == "*" {
+	for star, receiver := range map[string]types.Type{"": t, "*": types.NewPointer(t)} {
+		if types.IsInterface(t) && star == "*" {
 			continue
 		}
-		for method := range types.NewMethodSet(of).Methods() {
+		for method := range types.NewMethodSet(receiver).Methods() {
 			if m := method.Obj(); m.Exported() {
-				line := fmt.Sprintf("(%s%s).%s %s", what, name, m.Name(), a.text(method.Type()))
+				line := fmt.Sprintf("(%s%s).%s %s", star, name, m.Name(), a.text(method.Type()))
 				a.lines[line] = true
 				foreign := m.Pkg() == nil || !strings.HasPrefix(m.Pkg().Path(), module)
-				a.implied[line] = foreign || what == "*" && valueMethods.Lookup(m.Pkg(), m.Name()) != nil
+				a.implied[line] = foreign || star == "*" && valueMethods.Lookup(m.Pkg(), m.Name()) != nil
 			}
 		}
 	}
@@ -223,27 +223,27 @@ func (a api) list(open string, n int, at func(int) types.Type, closing string) s
 	return open + strings.Join(all, ", ") + closing
 }
 
-func (a api) name(of *types.TypeName) string {
+func (a api) name(obj *types.TypeName) string {
 	switch {
-	case a.aliases[of] != "":
-		return a.aliases[of]
-	case of.Pkg() == nil:
-		return of.Name()
-	case isInternal(of.Pkg().Path()):
-		return "internal " + of.Name()
+	case a.aliases[obj] != "":
+		return a.aliases[obj]
+	case obj.Pkg() == nil:
+		return obj.Name()
+	case isInternal(obj.Pkg().Path()):
+		return "internal " + obj.Name()
 	default:
-		return strings.TrimPrefix(of.Pkg().Path(), module+"/") + "." + of.Name()
+		return strings.TrimPrefix(obj.Pkg().Path(), module+"/") + "." + obj.Name()
 	}
 }
 
 // A type that moves below internal/ behind an alias is there; a field, a method or a parameter
 // that changes is noticed, and a method more in an interface.
-func TestExportedIdentifiersAreCompared(t *testing.T) {
+func TestAPIComparisonAllowsAliasesAndDetectsBreakingChanges(t *testing.T) {
 	t.Parallel()
 	check := func(files ...string) names {
 		t.Helper()
 		checked, set := map[string]*types.Package{}, token.NewFileSet()
-		var offered []*types.Package
+		var public []*types.Package
 		for _, file := range files {
 			path, source, _ := strings.Cut(file, ": ")
 			parsed, err := parser.ParseFile(set, path, source, 0)
@@ -257,21 +257,21 @@ func TestExportedIdentifiersAreCompared(t *testing.T) {
 			}
 			checked[p.Path()] = p
 			if !isInternal(path) {
-				offered = append(offered, p)
+				public = append(public, p)
 			}
 		}
-		return describe(offered).lines
+		return describe(public).lines
 	}
 	old := check("a: package a; type T struct{ F int }; func (*T) M(x int) {}; type I interface{ A() }; func New(I) *T { return nil }")
 	moved := check("a/internal/b: package b; type U struct{ F, G int }; func (*U) M(int) {}; type I interface{ A() }",
 		`a: package a; import "github.com/ringmod/ringmod/a/internal/b"; type T = b.U; type I = b.I; func New(b.I) *b.U { return nil }`)
-	if gone := moved.lacks(old); len(gone) > 0 {
-		t.Errorf("gone are %q, want nothing", gone)
+	if missing := moved.missing(old); len(missing) > 0 {
+		t.Errorf("missing %q, want none", missing)
 	}
 	changed := check("a: package a; type T struct{ F string }; func (*T) M(int, int) {}; type I interface{ A(); B() }; func New(*T) *T { return nil }")
 	want := []string{"(*a.T).M func(int)", "a.I interface{Afunc()}", "a.New func(a.I) (*a.T)", "a.T.F int"}
-	if gone := changed.lacks(old); !slices.Equal(gone, want) {
-		t.Errorf("gone are %q, want %q", gone, want)
+	if missing := changed.missing(old); !slices.Equal(missing, want) {
+		t.Errorf("missing %q, want %q", missing, want)
 	}
 }
 

@@ -58,7 +58,7 @@ func uncommittedFilesAreRecovered(t *testing.T, program string) {
 	for name, record := range map[string]string{"example.com/a/@v/v1.0.0.mod": "journal/*", "example.com/a/@v/v1.0.0.zip": "tmp/*.whole"} {
 		t.Run(filepath.Dir(record), func(t *testing.T) {
 			t.Parallel()
-			fake, _ := library(t)
+			fake, _ := newUpstream(t)
 			var dir, body string
 			systest.EventuallyWithin(t, waitLimit, "a kill between response and commit", func() bool {
 				dir = t.TempDir()
@@ -94,10 +94,10 @@ func TestModuleIndexIsUnchanged(t *testing.T) {
 
 func moduleIndexIsUnchanged(t *testing.T, program string) {
 	t.Helper()
-	fake, asked := library(t)
+	fake, targets := newUpstream(t)
 	dir := t.TempDir()
 	old := harness.ServeProgram(t, program, nil, "--data-dir", dir, "--upstream", fake.URL, "--sumdb", fake.SumdbKey())
-	for _, name := range asked {
+	for _, name := range targets {
 		mustGet(t, old, name)
 	}
 	var index string
@@ -106,8 +106,8 @@ func moduleIndexIsUnchanged(t *testing.T, program string) {
 		return strings.Count(index, "\n") == 3
 	})
 	old.Stop()
-	now := harness.Serve(t, "--data-dir", dir, "--offline", "--sumdb", fake.SumdbKey())
-	systest.EventuallyWithin(t, waitLimit, "the index\n"+index, func() bool { return mustGet(t, now, "-/index") == index })
+	current := harness.Serve(t, "--data-dir", dir, "--offline", "--sumdb", fake.SumdbKey())
+	systest.EventuallyWithin(t, waitLimit, "the index\n"+index, func() bool { return mustGet(t, current, "-/index") == index })
 }
 
 // The release's archive marks are kept, and its archive alone is enough to serve fetched and published versions.
@@ -118,13 +118,13 @@ func TestArchiveAndItsMarksAreRead(t *testing.T) {
 
 func archiveAndItsMarksAreRead(t *testing.T, program string) {
 	t.Helper()
-	fake, asked := library(t)
+	fake, targets := newUpstream(t)
 	dir, archive := t.TempDir(), t.TempDir()
 	flags := []string{"--archive", "file://" + archive, "--sumdb", fake.SumdbKey(), "--private", published}
 	old := harness.ServeProgram(t, program, nil, append(flags, "--data-dir", dir, "--upstream", fake.URL, "--private-upstream", fake.URL)...)
 	run(t, program, "publish", publishable(t), published+"@v1.0.0", "--addr", old.GRPC)
 	want := map[string]string{}
-	for _, name := range append(asked, published+"/@v/v1.0.0.info", published+"/@v/v1.0.0.mod", published+"/@v/v1.0.0.zip") {
+	for _, name := range append(targets, published+"/@v/v1.0.0.info", published+"/@v/v1.0.0.mod", published+"/@v/v1.0.0.zip") {
 		if strings.Contains(name, "/@v/v") {
 			want[name] = mustGet(t, old, name)
 		}
@@ -152,15 +152,15 @@ func archiveAndItsMarksAreRead(t *testing.T, program string) {
 	}
 
 	before := contents(t, archive)
-	now := harness.Serve(t, append(flags, "--data-dir", t.TempDir(), "--offline")...)
+	current := harness.Serve(t, append(flags, "--data-dir", t.TempDir(), "--offline")...)
 	for name, body := range want {
-		wantBody(t, now, name, body)
+		wantBody(t, current, name, body)
 	}
-	wantBody(t, now, "example.com/a/@v/list", "v1.0.0\nv1.1.0\n")
-	wantBody(t, now, published+"/@v/list", "v1.0.0\n")
-	wantBody(t, now, published+"/@latest", want[published+"/@v/v1.0.0.info"])
-	harness.NewGo(t, "GOPROXY="+now.URL(), "GOSUMDB="+fake.SumdbKey()).Must("mod", "download", "example.com/a@v1.1.0")
-	now.Stop()
+	wantBody(t, current, "example.com/a/@v/list", "v1.0.0\nv1.1.0\n")
+	wantBody(t, current, published+"/@v/list", "v1.0.0\n")
+	wantBody(t, current, published+"/@latest", want[published+"/@v/v1.0.0.info"])
+	harness.NewGo(t, "GOPROXY="+current.URL(), "GOSUMDB="+fake.SumdbKey()).Must("mod", "download", "example.com/a@v1.1.0")
+	current.Stop()
 	after := contents(t, archive)
 	for name, body := range want {
 		if before[name] != body || after[name] != body {

@@ -22,13 +22,13 @@ import (
 
 // What scripts and dashboards read of a cluster is there: each field of --json and each metric
 // with its labels that the released program has after the same story.
-func TestFieldsAndMetricsAreThere(t *testing.T) {
+func TestReleasedJSONFieldsAndMetricsStillExist(t *testing.T) {
 	t.Parallel()
 	program := released(t)
-	oldFields, oldMetrics := story(t, program)
-	fields, metrics := story(t, harness.Binary(t))
-	if len(fields.lacks(oldFields))+len(metrics.lacks(oldMetrics)) > 0 { // some are told at certain moments alone
-		more, moreMetrics := story(t, harness.Binary(t))
+	oldFields, oldMetrics := runScenario(t, program)
+	fields, metrics := runScenario(t, harness.Binary(t))
+	if len(fields.missing(oldFields))+len(metrics.missing(oldMetrics)) > 0 { // some are told at certain moments alone
+		more, moreMetrics := runScenario(t, harness.Binary(t))
 		maps.Copy(fields, more)
 		maps.Copy(metrics, moreMetrics)
 	}
@@ -38,7 +38,7 @@ func TestFieldsAndMetricsAreThere(t *testing.T) {
 
 // story runs a cluster of a program, asks it for modules and runs each command that prints
 // JSON. It returns the fields that those have printed and the metrics of all members.
-func story(t *testing.T, program string) (fields, metrics names) {
+func runScenario(t *testing.T, program string) (fields, metrics names) {
 	t.Helper()
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/a", Version: "v1.0.0", Pad: 100 << 10}, upstreamtest.Module{Path: "example.com/b", Version: "v1.0.0"})
 	c := harness.NewCluster(t, "--upstream", fake.URL, "--private", published, "--sumdb", fake.SumdbKey(), "--log-level", "error")
@@ -57,12 +57,12 @@ func story(t *testing.T, program string) (fields, metrics names) {
 	}
 	fields = names{}
 	bundle := filepath.Join(t.TempDir(), "bundle.tar")
-	for _, command := range slices.SortedFunc(maps.Keys(help), byHarm) {
+	for _, command := range slices.SortedFunc(maps.Keys(help), byRunOrder) {
 		if _, prints := help[command]["json"]; !prints {
 			continue
 		}
 		args, known := arguments[command]
-		where := []string{"--addr", n1.GRPC}
+		addrFlags := []string{"--addr", n1.GRPC}
 		switch {
 		case !known:
 			t.Errorf("%s prints JSON, and the test does not know its arguments", command)
@@ -73,12 +73,12 @@ func story(t *testing.T, program string) (fields, metrics names) {
 		case command == "publish":
 			args = []string{publishable(t), published + "@v1.0.0"}
 		case command == "rules":
-			where = []string{"--gateway", gateway.URL()}
+			addrFlags = []string{"--gateway", gateway.URL()}
 			args = []string{"check", "--rules", denyingRules(t), "example.com/a@v1.0.0"}
 		case command == "forget":
 			c.Member("n3").Kill()
 		}
-		_, out, text := harness.RunProgram(t, program, nil, slices.Concat([]string{command, "--json"}, where, args)...)
+		_, out, text := harness.RunProgram(t, program, nil, slices.Concat([]string{command, "--json"}, addrFlags, args)...)
 		found, err := fieldsOf(command, out)
 		if err != nil || len(found) == 0 {
 			t.Errorf("%s --json printed no JSON: %v, %q, %s", command, err, out, text)
@@ -105,7 +105,7 @@ func story(t *testing.T, program string) (fields, metrics names) {
 }
 
 // byHarm sorts commands so that those which need what others take away come first.
-func byHarm(a, b string) int {
+func byRunOrder(a, b string) int {
 	order := []string{"export", "import", "purge", "drain", "forget"}
 	if d := slices.Index(order, a) - slices.Index(order, b); d != 0 {
 		return d
@@ -116,17 +116,17 @@ func byHarm(a, b string) int {
 // fieldsOf returns the names of the fields of what a command has printed, each with the way to it.
 func fieldsOf(command, text string) (names, error) {
 	fields := names{}
-	var collect func(at string, value any)
-	collect = func(at string, value any) {
+	var collect func(path string, value any)
+	collect = func(path string, value any) {
 		switch value := value.(type) {
 		case map[string]any:
 			for key, inner := range value {
-				fields[at+"."+key] = true
-				collect(at+"."+key, inner)
+				fields[path+"."+key] = true
+				collect(path+"."+key, inner)
 			}
 		case []any:
 			for _, inner := range value {
-				collect(at+"[]", inner)
+				collect(path+"[]", inner)
 			}
 		}
 	}
@@ -186,7 +186,7 @@ func wantBody(t *testing.T, p *harness.Process, name, want string) {
 }
 
 // A field or label that is gone is noticed.
-func TestFieldsAndLabelsAreRead(t *testing.T) {
+func TestJSONFieldsAndMetricLabelsAreExtracted(t *testing.T) {
 	t.Parallel()
 	fields, err := fieldsOf("status", `{"nodes":[{"id":"n1"},{"up":true}],"well":null} {"more":1}`)
 	want := names{"status --json: .nodes": true, "status --json: .nodes[].id": true, "status --json: .nodes[].up": true, "status --json: .well": true, "status --json: .more": true}

@@ -66,23 +66,23 @@ func eachReleaseFrom(t *testing.T, skip int, test func(t *testing.T, program str
 type names map[string]bool
 
 // lacks returns those of the release that n does not have.
-func (n names) lacks(release names) []string {
-	var gone []string
+func (n names) missing(release names) []string {
+	var absent []string
 	for name := range release {
 		if !n[name] {
-			gone = append(gone, name)
+			absent = append(absent, name)
 		}
 	}
-	slices.Sort(gone)
-	return gone
+	slices.Sort(absent)
+	return absent
 }
 
-func wantAll(t *testing.T, what string, now, release names) {
+func wantAll(t *testing.T, what string, current, release names) {
 	t.Helper()
 	if len(release) == 0 {
-		t.Errorf("the release has no %s: the test shows nothing", what)
+		t.Errorf("the release has no %s, so the test checks nothing", what)
 	}
-	if gone := now.lacks(release); len(gone) > 0 {
-		t.Errorf("%d of %d %s of the release are gone:\n%s", len(gone), len(release), what, strings.Join(gone, "\n"))
+	if missing := current.missing(release); len(missing) > 0 {
+		t.Errorf("%d of %d %s of the release are missing:\n%s", len(missing), len(release), what, strings.Join(missing, "\n"))
 	}
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // library is what upstream has, and asked is what clients want of it.
-func library(t *testing.T) (fake *upstreamtest.Server, asked []string) {
+func newUpstream(t *testing.T) (fake *upstreamtest.Server, targets []string) {
 	t.Helper()
 	fake = upstreamtest.New(t,
 		upstreamtest.Module{Path: "example.com/a", Version: "v1.0.0", Pad: 1 << 20}, upstreamtest.Module{Path: "example.com/a", Version: "v1.1.0"},
@@ -21,9 +21,9 @@ func library(t *testing.T) (fake *upstreamtest.Server, asked []string) {
 	)
 	fake.Query("example.com/a", "main", "v1.1.0")
 	for _, version := range []string{"example.com/a/@v/v1.0.0", "example.com/a/@v/v1.1.0", "example.com/!upper/@v/v0.1.0"} {
-		asked = append(asked, version+".info", version+".mod", version+".zip")
+		targets = append(targets, version+".info", version+".mod", version+".zip")
 	}
-	return fake, append(asked, "example.com/a/@v/list", "example.com/a/@latest", "example.com/a/@v/main.info",
+	return fake, append(targets, "example.com/a/@v/list", "example.com/a/@latest", "example.com/a/@v/main.info",
 		"sumdb/"+fake.SumdbName()+"/lookup/example.com/a@v1.0.0", "sumdb/"+fake.SumdbName()+"/latest")
 }
 
@@ -37,23 +37,23 @@ func run(t *testing.T, program string, args ...string) {
 
 // A data folder that the release has written is opened whole: each object and each answer
 // that changes is read back without an upstream, and what was purged stays away.
-func TestDataFolderIsOpenedWhole(t *testing.T) {
+func TestReleasedDataDirectoryIsFullyReadable(t *testing.T) {
 	t.Parallel()
-	eachRelease(t, dataFolderIsOpenedWhole)
+	eachRelease(t, dataDirectoryIsFullyReadable)
 }
 
-func dataFolderIsOpenedWhole(t *testing.T, program string) {
+func dataDirectoryIsFullyReadable(t *testing.T, program string) {
 	t.Helper()
-	fake, asked := library(t)
+	fake, targets := newUpstream(t)
 	dir := t.TempDir()
 	old := harness.ServeProgram(t, program, nil, "--data-dir", dir, "--upstream", fake.URL, "--sumdb", fake.SumdbKey())
 	const bad = "example.com/bad/@v/v1.0.0.mod"
 	get(t, old, bad)
 	stored := map[string]string{}
-	for _, name := range asked {
+	for _, name := range targets {
 		status, body := get(t, old, name)
 		if status != http.StatusOK {
-			t.Fatalf("the release answers %s with %d, %s", name, status, body)
+			t.Fatalf("release: %s: status %d, %s", name, status, body)
 		}
 		stored[name] = body
 	}
@@ -61,44 +61,44 @@ func dataFolderIsOpenedWhole(t *testing.T, program string) {
 	old.Stop()
 
 	maps.Copy(stored, contents(t, filepath.Join(dir, "objects")))
-	now := harness.Serve(t, "--data-dir", dir, "--offline", "--sumdb", fake.SumdbKey())
+	current := harness.Serve(t, "--data-dir", dir, "--offline", "--sumdb", fake.SumdbKey())
 	for name, body := range stored {
-		wantBody(t, now, name, body)
+		wantBody(t, current, name, body)
 	}
-	if status, body := get(t, now, bad); status != http.StatusGone || !strings.Contains(body, "leaked") {
-		t.Errorf("what was purged is answered with %d, %s", status, body)
+	if status, body := get(t, current, bad); status != http.StatusGone || !strings.Contains(body, "leaked") {
+		t.Errorf("purged version: status %d, %s", status, body)
 	}
-	run(t, harness.Binary(t), "scrub", "--all", "--addr", now.GRPC)
-	if got := now.Metric("ringmod_scrub_repairs_total"); got != 0 {
-		t.Errorf("%v objects were taken for bad", got)
+	run(t, harness.Binary(t), "scrub", "--all", "--addr", current.GRPC)
+	if got := current.Metric("ringmod_scrub_repairs_total"); got != 0 {
+		t.Errorf("scrub treated %v objects as corrupt", got)
 	}
 }
 
 // A bundle of the release is imported whole where there is no upstream.
-func TestBundleIsImportedWhole(t *testing.T) {
+func TestReleasedBundleIsImportedOffline(t *testing.T) {
 	t.Parallel()
-	eachRelease(t, bundleIsImportedWhole)
+	eachRelease(t, bundleIsImportedOffline)
 }
 
-func bundleIsImportedWhole(t *testing.T, program string) {
+func bundleIsImportedOffline(t *testing.T, program string) {
 	t.Helper()
-	fake, _ := library(t)
+	fake, _ := newUpstream(t)
 	bundle := filepath.Join(t.TempDir(), "bundle.tar")
 	old := harness.ServeProgram(t, program, nil, "--data-dir", t.TempDir(), "--upstream", fake.URL, "--sumdb", fake.SumdbKey())
 	run(t, program, "export", "--addr", old.GRPC, "--sumdb", fake.SumdbKey(), "--output", bundle, "example.com/a@v1.0.0", "example.com/Upper@v0.1.0")
-	now := harness.Serve(t, "--data-dir", t.TempDir(), "--offline", "--sumdb", fake.SumdbKey())
-	run(t, harness.Binary(t), "import", "--addr", now.GRPC, bundle)
+	current := harness.Serve(t, "--data-dir", t.TempDir(), "--offline", "--sumdb", fake.SumdbKey())
+	run(t, harness.Binary(t), "import", "--addr", current.GRPC, bundle)
 	for name, module := range map[string]upstreamtest.Module{
 		"example.com/a/@v/v1.0.0": {Path: "example.com/a", Version: "v1.0.0"}, "example.com/!upper/@v/v0.1.0": {Path: "example.com/Upper", Version: "v0.1.0"},
 	} {
-		wantBody(t, now, name+".info", string(fake.Info(module.Path, module.Version)))
-		wantBody(t, now, name+".mod", string(fake.Mod(module.Path, module.Version)))
-		wantBody(t, now, name+".zip", string(fake.Zip(module.Path, module.Version)))
+		wantBody(t, current, name+".info", string(fake.Info(module.Path, module.Version)))
+		wantBody(t, current, name+".mod", string(fake.Mod(module.Path, module.Version)))
+		wantBody(t, current, name+".zip", string(fake.Zip(module.Path, module.Version)))
 	}
 }
 
 // files are what an operator of the release has written, by name; $DIR is their folder.
-var files = map[string]string{ //nolint:gochecknoglobals // a constant in all but name
+var operatorFiles = map[string]string{ //nolint:gochecknoglobals // a constant in all but name
 	"tokens":      "# who may read what\nteam secret-of-the-team example.com/a\nci secret-of-ci-builds *\n",
 	"hooks":       "secret-of-the-hooks\n",
 	"credentials": "git.example.com/team/*:\n  login: bot\n  password: secret-of-the-bot\ngit.example.com/ops:\n  token: secret-of-ops\n  host: [git.example.com]\n",
@@ -121,16 +121,16 @@ log-format: json
 }
 
 // The files of an operator and of 'ringmod certs' mean what they meant.
-func TestFilesOfAnOperatorAreTaken(t *testing.T) {
+func TestReleasedConfigFilesAndCertificatesStillWork(t *testing.T) {
 	t.Parallel()
-	eachRelease(t, filesOfAnOperatorAreTaken)
+	eachRelease(t, configFilesAndCertificatesStillWork)
 }
 
-func filesOfAnOperatorAreTaken(t *testing.T, program string) {
+func configFilesAndCertificatesStillWork(t *testing.T, program string) {
 	t.Helper()
-	fake, _ := library(t)
+	fake, _ := newUpstream(t)
 	dir := t.TempDir()
-	for name, text := range files {
+	for name, text := range operatorFiles {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(strings.ReplaceAll(text, "$DIR", dir)), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -154,7 +154,7 @@ func filesOfAnOperatorAreTaken(t *testing.T, program string) {
 			}
 			resp.Body.Close()
 			if resp.StatusCode != want {
-				t.Errorf("%s answers token %q with %d, want %d", program, token, resp.StatusCode, want)
+				t.Errorf("%s: token %q: status %d, want %d", program, token, resp.StatusCode, want)
 			}
 		}
 		run(t, program, "status", "--addr", p.GRPC, "--peer-cert", filepath.Join(certs, "operator-me.pem"),

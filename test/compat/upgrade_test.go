@@ -18,31 +18,31 @@ import (
 // balancer sends requests to gateways in turn. One that is taken out gets no new request,
 // and may still be sending what it was asked for.
 type balancer struct {
-	asking   sync.RWMutex
+	mu       sync.RWMutex
 	gateways []*harness.Process
 	turn     atomic.Int64
 }
 
 func (b *balancer) get(name string) (*http.Response, error) {
-	b.asking.RLock()
-	defer b.asking.RUnlock()
+	b.mu.RLock()
+	defer b.mu.RUnlock()
 	gateway := b.gateways[b.turn.Add(1)%int64(len(b.gateways))]
 	return gateway.Client().Get(gateway.URL() + "/" + name)
 }
 
 func (b *balancer) set(gateways ...*harness.Process) {
-	b.asking.Lock()
-	defer b.asking.Unlock()
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	b.gateways = gateways
 }
 
 // traffic is clients that read objects until the test stops them.
 type traffic struct {
-	to       balancer
-	want     map[string][]byte
-	answered atomic.Int64
-	stopping atomic.Bool
-	clients  sync.WaitGroup
+	to        balancer
+	want      map[string][]byte
+	completed atomic.Int64
+	stopping  atomic.Bool
+	clients   sync.WaitGroup
 }
 
 func (tr *traffic) start(t *testing.T, clients int) {
@@ -55,7 +55,7 @@ func (tr *traffic) start(t *testing.T, clients int) {
 						t.Errorf("%s %v", time.Now().Format("15:04:05.000"), err)
 						return
 					}
-					tr.answered.Add(1)
+					tr.completed.Add(1)
 				}
 			}
 		})
@@ -72,10 +72,10 @@ func (tr *traffic) stop() {
 func (tr *traffic) more(t *testing.T) {
 	t.Helper()
 	const n = 200
-	want := tr.answered.Load() + n
-	for deadline := time.Now().Add(time.Minute); tr.answered.Load() < want; time.Sleep(10 * time.Millisecond) {
+	want := tr.completed.Load() + n
+	for deadline := time.Now().Add(time.Minute); tr.completed.Load() < want; time.Sleep(10 * time.Millisecond) {
 		if t.Failed() || time.Now().After(deadline) {
-			t.Fatalf("%d of %d requests were not answered", want-tr.answered.Load(), n)
+			t.Fatalf("%d of %d requests were not answered", want-tr.completed.Load(), n)
 		}
 	}
 }

@@ -22,38 +22,38 @@ import (
 )
 
 // TestEachAlertIsBroughtAbout looks for the rules in the tests below.
-func TestEachAlertIsBroughtAbout(t *testing.T) {
+func TestEveryAlertHasATestThatFiresIt(t *testing.T) {
 	t.Parallel()
 	tests := readText(t, "alerts_linux_test.go")
 	for _, rule := range regexp.MustCompile(`- alert: (\w+)`).FindAllStringSubmatch(readText(t, rulesFile), -1) {
 		if !strings.Contains(tests, `w.fires("`+rule[1]+`"`) {
-			t.Errorf("no test has %s fire", rule[1])
+			t.Errorf("no test makes %s fire", rule[1])
 		}
 	}
 }
 
 // TestAlertsFire brings about what the alert rules are for, one after the other.
-func TestAlertsFire(t *testing.T) {
+func TestClusterFailuresFireTheirAlerts(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("takes a minute")
 	}
 	harness.NeedPrometheus(t)
 	fake := upstreamtest.New(t)
-	way := httptest.NewServer(fake)
-	t.Cleanup(way.Close)
+	upstream := httptest.NewServer(fake)
+	t.Cleanup(upstream.Close)
 	disk := baddisk.New(t)
-	c := harness.NewCluster(t, "--upstream", way.URL, "--sumdb", fake.SumdbKey())
+	c := harness.NewCluster(t, "--upstream", upstream.URL, "--sumdb", fake.SumdbKey())
 	c.StartNode(harness.Spec{Name: "n1", Flags: []string{"--data-dir", disk.Dir}})
 	c.StartNode(harness.Spec{Name: "n2"})
 	c.StartNode(harness.Spec{Name: "n3"})
 	gateway := c.StartGateway(harness.Spec{Name: "g1"})
 	c.WaitConverged()
 	w := watch(t, c, nil, fake, gateway)
-	if err := w.use(); err != nil {
+	if err := w.sendTraffic(); err != nil {
 		t.Fatal(err)
 	}
-	w.silent("in a cluster that is well")
+	w.awaitNoAlerts("in a healthy cluster")
 
 	disk.FailWrites(syscall.EIO)
 	w.fires("RingmodDiskFails", "instance", "n1")
@@ -74,9 +74,9 @@ func TestAlertsFire(t *testing.T) {
 	c.Member("g2").Kill()
 	w.fires("RingmodDegraded", "reason", "gateway-down")
 
-	way.CloseClientConnections()
-	way.Close()
-	w.fires("RingmodUpstreamDown", "host", way.Listener.Addr().String())
+	upstream.CloseClientConnections()
+	upstream.Close()
+	w.fires("RingmodUpstreamDown", "host", upstream.Listener.Addr().String())
 
 	c.Member("n2").Kill()
 	c.Member("n3").Kill()
@@ -88,19 +88,19 @@ func TestAlertsFire(t *testing.T) {
 	w.fires("RingmodNoGateway", "job", "ringmod")
 }
 
-func TestVulnerabilityAlertsFire(t *testing.T) {
+func TestAlertsFireForAStaleVulnDBAndNewVulnerabilities(t *testing.T) {
 	t.Parallel()
 	harness.NeedPrometheus(t)
 	fake := upstreamtest.New(t)
 	db := vulndbtest.NewServer(t, time.Now().AddDate(0, 0, -40), vulndbtest.Record{ID: "GO-2026-0001", Module: "example.com/used"})
 	c, gateways := systest.StartCluster(t, fake, 2, 1, "--vulndb", db.URL)
 	w := watch(t, c, nil, fake, gateways...)
-	w.silent("before the database is used")
+	w.awaitNoAlerts("before the database is used")
 	// Downloads must be recorded before the first check, because the next one is 10 minutes later.
 	w.Eventually("a download to be recorded", func() error {
-		return errors.Join(w.use(), hasVersionInUse(gateways[0]))
+		return errors.Join(w.sendTraffic(), hasVersionInUse(gateways[0]))
 	})
-	w.Eventually("the database", func() error { return answers(gateways[0], "-/api/v1/vulns") })
+	w.Eventually("the database", func() error { return getOK(gateways[0], "-/api/v1/vulns") })
 	w.fires("RingmodVulnDBStale", "severity", "ticket")
 	w.fires("RingmodNewVulnerabilities", "severity", "ticket")
 }
@@ -132,13 +132,13 @@ func hasVersionInUse(gateway *harness.Process) error {
 }
 
 // TestAlertOfLostModules lets the only copy of modules rot that upstream does not have any more.
-func TestAlertOfLostModules(t *testing.T) {
+func TestAlertFiresWhenModulesCannotBeRepaired(t *testing.T) {
 	t.Parallel()
 	harness.NeedPrometheus(t)
 	fake := upstreamtest.New(t)
 	c, gateways := systest.StartCluster(t, fake, 1, 1)
 	w := watch(t, c, nil, fake, gateways...)
-	if err := w.use(); err != nil {
+	if err := w.sendTraffic(); err != nil {
 		t.Fatal(err)
 	}
 	systest.Eventually(t, "the files to be stored", func() bool { return len(systest.StoredObjects(t, c, "n1")) == 3 })
@@ -150,7 +150,7 @@ func TestAlertOfLostModules(t *testing.T) {
 }
 
 // TestAlertsOfRegions cuts the line between two regions, one of which has the Prometheus.
-func TestAlertsOfRegions(t *testing.T) {
+func TestRegionAlertFiresDuringAPartitionAndClearsAfterward(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("takes a minute")
@@ -158,10 +158,10 @@ func TestAlertsOfRegions(t *testing.T) {
 	harness.NeedPrometheus(t)
 	world := systest.StartRegions(t, 2, wan.Path{})
 	w := watch(t, world.Cluster, world.Sites[0], world.Fake, world.Gateways...)
-	w.silent("between regions that are well")
+	w.awaitNoAlerts("while both regions are healthy")
 	world.SetBoth(world.Sites[:1], world.Sites[1:], wan.Path{Cut: wan.Everything})
 	w.gateways = world.Gateways[:1]
 	w.fires("RingmodRegionDown", "instance", "r1-n1")
 	world.SetBoth(world.Sites[:1], world.Sites[1:], wan.Path{})
-	w.silent("after the line was mended")
+	w.awaitNoAlerts("after the link was restored")
 }

@@ -25,7 +25,7 @@ type composeService struct {
 
 // TestComposeRuns starts the services of deploy/compose.yaml. The nodes find each other, a developer builds by way of
 // the port that is open to them, and Prometheus sees all.
-func TestComposeRuns(t *testing.T) {
+func TestComposeServicesFormAWorkingCluster(t *testing.T) {
 	t.Parallel()
 	harness.NeedPrometheus(t)
 	var file struct{ Services map[string]composeService }
@@ -41,20 +41,20 @@ func TestComposeRuns(t *testing.T) {
 	d := newDeployment(t, containers)
 	d.run()
 	_, port, _ := strings.Cut(file.Services["gateway"].Ports[0], "127.0.0.1:8080:")
-	d.at("berlin developer", "go env -w GOPROXY=http://gateway:"+port)
+	d.runOn("berlin developer", "go env -w GOPROXY=http://gateway:"+port)
 	d.build("berlin", "first")
-	d.asked("first", 1)
+	d.wantFetches("first", 1)
 	// What 'docker compose exec n1 ringmod status' does.
-	d.at("n1 node", "RINGMOD_ADDR="+file.Services["n1"].Environment["RINGMOD_ADDR"]+" ringmod status")
+	d.runOn("n1 node", "RINGMOD_ADDR="+file.Services["n1"].Environment["RINGMOD_ADDR"]+" ringmod status")
 
 	from, to, _ := strings.Cut(strings.TrimSuffix(file.Services["prometheus"].Volumes[0], ":ro"), ":")
 	dir, err := filepath.Abs(filepath.Join("../../deploy", from))
 	if err != nil {
 		t.Fatal(err)
 	}
-	d.at("berlin developer", "mkdir -p "+to+"\ncp "+dir+"/* "+to)
+	d.runOn("berlin developer", "mkdir -p "+to+"\ncp "+dir+"/* "+to)
 	p := d.machines["berlin developer"].StartPrometheus()
-	p.Eventually("all to be scraped", func() error {
+	p.Eventually("all members to be scraped", func() error {
 		up, err := p.Query(`up{job="ringmod"} == 1`)
 		if err == nil && len(up) != len(containers) {
 			err = fmt.Errorf("%d of %d are up", len(up), len(containers))

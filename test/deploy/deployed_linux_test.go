@@ -58,7 +58,7 @@ func newDeployment(t *testing.T, containers []container) *deployment {
 	d := &deployment{guide: newGuide(t, "deploy/kubernetes.md", members), containers: containers}
 	d.sources = filepath.Join(d.machines["berlin developer"].Dir, "sources")
 	for name := range d.machines {
-		d.at(name, hosts+"END\n")
+		d.runOn(name, hosts+"END\n")
 	}
 	return d
 }
@@ -70,18 +70,18 @@ func (d *deployment) run() {
 		if c.grace < daemon.StopTime {
 			d.t.Errorf("%s is killed %v after SIGTERM, want %v or more", c.name, c.grace, daemon.StopTime)
 		}
-		d.at(c.machine(), `install "$PROGRAM" /usr/local/bin/ringmod`+"\n"+d.install(c))
+		d.runOn(c.machine(), `install "$PROGRAM" /usr/local/bin/ringmod`+"\n"+d.install(c))
 		// What has no --upstream asks its go command, which is to name the one of the test and no host outside.
 		env := slices.Concat([]string{"GOPROXY=https://mirror.example.com"}, c.env, d.variables(c))
 		p := d.machines[c.machine()].StartContainer(env, c.args...)
-		d.listens(c, p)
+		d.checkPorts(c, p)
 	}
 	for _, c := range d.containers {
 		for _, path := range c.probes {
 			d.eventually(c.name+path, func() error { return d.probe(c, path) })
 		}
 		if c.args[0] == "node" {
-			d.eventually(c.name+" knows all", func() error { return d.knowsAll(c) })
+			d.eventually(c.name+" to see all nodes", func() error { return d.checkStatus(c) })
 		}
 	}
 }
@@ -112,7 +112,7 @@ func (d *deployment) variables(c container) (env []string) {
 }
 
 // listens compares the ports of a container with those that its process has open to others.
-func (d *deployment) listens(c container, p *harness.Process) {
+func (d *deployment) checkPorts(c container, p *harness.Process) {
 	d.t.Helper()
 	for name, addr := range map[string]string{"http": p.HTTP, "grpc": p.GRPC, "gossip": p.Gossip, "admin": p.Admin} {
 		if want := fmt.Sprintf(":%d", c.ports[name]); addr != "" && !strings.HasSuffix(addr, want) || addr == "" && want != ":0" {
@@ -140,20 +140,20 @@ func (d *deployment) probe(c container, path string) error {
 }
 
 // knowsAll asks a node by its own certificate.
-func (d *deployment) knowsAll(c container) error {
-	ask := fmt.Sprintf("ringmod status --addr %s:%d", c.addr, c.ports["grpc"])
+func (d *deployment) checkStatus(c container) error {
+	command := fmt.Sprintf("ringmod status --addr %s:%d", c.addr, c.ports["grpc"])
 	for _, arg := range c.args {
 		if strings.HasPrefix(arg, "--peer-") {
-			ask += " " + arg
+			command += " " + arg
 		}
 	}
-	out, err := d.machines[c.machine()].Run(ask)
+	out, err := d.machines[c.machine()].Run(command)
 	if err == nil && !strings.Contains(out, "\nok ") {
-		err = errors.New("not all is well")
+		err = errors.New("status is not ok")
 	}
 	for _, other := range d.containers {
 		if other.args[0] == "node" && !strings.Contains(out, other.name+" ") {
-			err = errors.Join(err, errors.New("it does not know "+other.name))
+			err = errors.Join(err, errors.New("status does not list "+other.name))
 		}
 	}
 	if err != nil {
@@ -163,7 +163,7 @@ func (d *deployment) knowsAll(c container) error {
 }
 
 // makeSource writes a file of a source.
-func (d *deployment) makeSource(source, name, text string) {
+func (d *deployment) writeSecret(source, name, text string) {
 	d.t.Helper()
 	file := filepath.Join(d.sources, source, name)
 	if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o755), os.WriteFile(file, []byte(text), 0o600)); err != nil {

@@ -49,13 +49,13 @@ func newGuide(t *testing.T, page string, members []member) *guide {
 	for _, m := range regexp.MustCompile(`(?m)^\| (node|gateway) (\S+) \| (\S+) \| ([0-9.]+) \|$`).FindAllStringSubmatch(g.page, -1) {
 		g.members = append(g.members, member{m[1], m[2], m[3], m[4]})
 	}
-	at := []string{"berlin developer 192.0.2.100", "lisbon developer 198.51.100.100", "upstream upstream " + guideUpstream}
+	hosts := []string{"berlin developer 192.0.2.100", "lisbon developer 198.51.100.100", "upstream upstream " + guideUpstream}
 	var names []string
 	var addrs []netip.Addr
 	for _, m := range g.members {
-		at = append(at, m.name+" "+m.role+" "+m.addr)
+		hosts = append(hosts, m.name+" "+m.role+" "+m.addr)
 	}
-	for _, line := range at {
+	for _, line := range hosts {
 		f := strings.Fields(line)
 		names, addrs = append(names, f[0]+" "+f[1]), append(addrs, netip.MustParseAddr(f[2]))
 	}
@@ -104,17 +104,17 @@ func (g *guide) follow(page string) {
 	for _, m := range block.FindAllStringSubmatch(page, -1) {
 		switch place, text := m[1], m[2]; place {
 		case "admin":
-			g.at("berlin developer", `make() { install -D "$PROGRAM" bin/ringmod; }`+"\nPATH=bin:$PATH\n"+text)
+			g.runOn("berlin developer", `make() { install -D "$PROGRAM" bin/ringmod; }`+"\nPATH=bin:$PATH\n"+text)
 		case "berlin", "lisbon":
-			g.at(place+" developer", text)
+			g.runOn(place+" developer", text)
 		default:
-			g.atMembers(place, text)
+			g.runOnMembers(place, text)
 		}
 	}
 }
 
 // at runs text on a machine.
-func (g *guide) at(name, text string) string {
+func (g *guide) runOn(name, text string) string {
 	g.t.Helper()
 	out, err := g.machines[name].Run(text)
 	if err != nil {
@@ -125,7 +125,7 @@ func (g *guide) at(name, text string) string {
 
 // atMembers runs a block on all machines of a role, or on all. Its first line is that of one of
 // them, which the page has the others change.
-func (g *guide) atMembers(role, text string) {
+func (g *guide) runOnMembers(role, text string) {
 	g.t.Helper()
 	for _, m := range g.members {
 		if role != m.role && role != "all" {
@@ -141,8 +141,8 @@ func (g *guide) atMembers(role, text string) {
 				g.t.Fatal(err)
 			}
 		}
-		own := regexp.MustCompile(`(?m)^(region=\S+ )?address=.*$`).ReplaceAllString(text, fmt.Sprintf("region=%s address=%s", m.region, m.addr))
-		g.at(m.name+" "+m.role, regexp.MustCompile(`scp certs/\w+/\* \S+:`).ReplaceAllString(own, "cp certs/"+m.name+"/* "))
+		script := regexp.MustCompile(`(?m)^(region=\S+ )?address=.*$`).ReplaceAllString(text, fmt.Sprintf("region=%s address=%s", m.region, m.addr))
+		g.runOn(m.name+" "+m.role, regexp.MustCompile(`scp certs/\w+/\* \S+:`).ReplaceAllString(script, "cp certs/"+m.name+"/* "))
 	}
 }
 
@@ -150,7 +150,7 @@ func (g *guide) atMembers(role, text string) {
 // has no modules yet.
 func (g *guide) build(office, name string) {
 	g.t.Helper()
-	g.at(office+" developer", fmt.Sprintf(`cd "$(mktemp -d -p .)"
+	g.runOn(office+" developer", fmt.Sprintf(`cd "$(mktemp -d -p .)"
 export GOMODCACHE="$PWD/mod" GOFLAGS=-modcacherw\ -mod=mod GOTOOLCHAIN=local
 printf 'module example.com/work\n\ngo 1.24\n\nrequire example.com/%[1]s v1.0.0\n' >go.mod
 printf 'package main\n\nimport _ "example.com/%[1]s"\n\nfunc main() {}\n' >main.go
@@ -158,10 +158,10 @@ go build -o /dev/null .`, name))
 }
 
 // asked fails the test unless upstream was asked so many times for the zip of a module.
-func (g *guide) asked(name string, want int) {
+func (g *guide) wantFetches(name string, want int) {
 	g.t.Helper()
 	if got := g.fake.Count("/example.com/" + name + "/@v/v1.0.0.zip"); got != want {
-		g.t.Errorf("upstream was asked %d times for %s, want %d", got, name, want)
+		g.t.Errorf("upstream received %d requests for %s, want %d", got, name, want)
 	}
 }
 
@@ -171,8 +171,8 @@ func (g *guide) fetchedOnce(name string) int {
 	g.t.Helper()
 	got := g.fake.Count("/example.com/" + name + "/@v/v1.0.0.zip")
 	if got != 1 {
-		if spare := g.failovers(); got < 1 || got > 1+spare {
-			g.t.Errorf("upstream received %d requests for %s, want 1 and at most %d more after failovers", got, name, spare)
+		if allowance := g.failovers(); got < 1 || got > 1+allowance {
+			g.t.Errorf("upstream received %d requests for %s, want 1 and at most %d more after failovers", got, name, allowance)
 		}
 	}
 	return got
@@ -192,7 +192,7 @@ func (g *guide) failovers() (n int) {
 }
 
 // isWell returns an error unless the overall status is ok.
-func (g *guide) isWell() error {
+func (g *guide) checkHealthy() error {
 	if out := g.status(); !strings.Contains(out, "\nok ") {
 		return fmt.Errorf("status says %s", out)
 	}
@@ -201,9 +201,9 @@ func (g *guide) isWell() error {
 
 func (g *guide) status() string {
 	g.t.Helper()
-	_, look, _ := strings.Cut(readPage(g.t, "deploy/systemd.md"), "export RINGMOD_ADDR")
-	look, _, _ = strings.Cut(look, "```")
-	return g.at("berlin developer", "PATH=bin:$PATH\nexport RINGMOD_ADDR"+look)
+	_, script, _ := strings.Cut(readPage(g.t, "deploy/systemd.md"), "export RINGMOD_ADDR")
+	script, _, _ = strings.Cut(script, "```")
+	return g.runOn("berlin developer", "PATH=bin:$PATH\nexport RINGMOD_ADDR"+script)
 }
 
 func (g *guide) eventually(what string, check func() error) {

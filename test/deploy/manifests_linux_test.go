@@ -19,7 +19,7 @@ import (
 
 // TestManifestsRun starts the pods of each manifest with the Secrets that it needs, those of members made as
 // docs/deploy/kubernetes.md says. The pods find each other by the names of the Services, and a developer builds by way of them.
-func TestManifestsRun(t *testing.T) {
+func TestKubernetesManifestsFormAWorkingCluster(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("../../deploy/kubernetes/*.yaml")
 	if err != nil || len(files) == 0 {
@@ -34,11 +34,11 @@ func TestManifestsRun(t *testing.T) {
 			d.run()
 			for _, c := range d.containers {
 				if c.args[0] == "gateway" {
-					d.at("berlin developer", "go env -w GOPROXY=http://"+c.names[0]+":8080")
+					d.runOn("berlin developer", "go env -w GOPROXY=http://"+c.names[0]+":8080")
 					d.build("berlin", "first")
 				}
 			}
-			d.asked("first", 1)
+			d.wantFetches("first", 1)
 		})
 	}
 }
@@ -71,27 +71,27 @@ func (d *deployment) makeSecrets(all manifest) {
 			}
 		}
 	}
-	d.at("berlin developer", script)
-	d.makeSource("ringmod-tokens", "tokens", "anyone - *\n")
-	d.makeSource("ringmod-credentials", "credentials.yaml", "git.example.com: {token: 0123456789abcdef}\n")
-	for _, variable := range d.bucket() {
+	d.runOn("berlin developer", script)
+	d.writeSecret("ringmod-tokens", "tokens", "anyone - *\n")
+	d.writeSecret("ringmod-credentials", "credentials.yaml", "git.example.com: {token: 0123456789abcdef}\n")
+	for _, variable := range d.startBucket() {
 		name, value, _ := strings.Cut(variable, "=")
-		d.makeSource("ringmod-archive", name, value)
+		d.writeSecret("ringmod-archive", name, value)
 	}
 }
 
 // bucket serves an S3 server beside the upstream, and returns the variables that lead to it.
-func (d *deployment) bucket() []string {
+func (d *deployment) startBucket() []string {
 	d.t.Helper()
 	l, err := d.Sites[2].ListenOn(d.t.Context(), 9000)
 	if err != nil {
 		d.t.Fatal(err)
 	}
 	s := archivetest.NewServer(d.t)
-	there := &httptest.Server{Listener: l, Config: &http.Server{Handler: s}}
-	there.Start()
-	d.t.Cleanup(there.Close)
-	s.URL = there.URL
+	server := &httptest.Server{Listener: l, Config: &http.Server{Handler: s}}
+	server.Start()
+	d.t.Cleanup(server.Close)
+	s.URL = server.URL
 	return s.Environ()
 }
 
@@ -206,25 +206,25 @@ func selects(selector map[string]any, labels map[string]string) bool {
 // container returns the one of a pod with this name and address.
 func (o object) container(name, addr string) container {
 	spec := o.Spec.Template.Spec
-	one := spec.Containers[0]
-	c := container{name: name, addr: addr, ports: map[string]int{}, probes: []string{one.Liveness.HTTPGet.Path, one.Readiness.HTTPGet.Path}}
-	c.grace = time.Duration(spec.Grace-one.Lifecycle.PreStop.Sleep.Seconds) * time.Second
+	first := spec.Containers[0]
+	c := container{name: name, addr: addr, ports: map[string]int{}, probes: []string{first.Liveness.HTTPGet.Path, first.Readiness.HTTPGet.Path}}
+	c.grace = time.Duration(spec.Grace-first.Lifecycle.PreStop.Sleep.Seconds) * time.Second
 	fields := map[string]string{"metadata.name": name, "status.podIP": addr}
 	var expand []string
-	for _, e := range one.Env {
+	for _, e := range first.Env {
 		value := e.Value + fields[e.ValueFrom.FieldRef.FieldPath]
 		c.env, expand = append(c.env, e.Name+"="+value), append(expand, "$("+e.Name+")", value)
 	}
-	for _, arg := range one.Args {
+	for _, arg := range first.Args {
 		c.args = append(c.args, strings.NewReplacer(expand...).Replace(arg))
 	}
-	for _, p := range one.Ports {
+	for _, p := range first.Ports {
 		c.ports[p.Name] = p.Port
 	}
-	for _, from := range one.EnvFrom {
+	for _, from := range first.EnvFrom {
 		c.envFrom = append(c.envFrom, from.SecretRef.Name)
 	}
-	for _, m := range one.Mounts {
+	for _, m := range first.Mounts {
 		if m.Path != "/tmp" {
 			c.mounts = append(c.mounts, spec.mounts(m.Name, m.Path)...)
 		}

@@ -25,38 +25,38 @@ const (
 )
 
 // watched is a cluster that a Prometheus watches.
-type watched struct {
+type monitoredCluster struct {
 	*harness.Prometheus
 
 	t        *testing.T
 	fake     *upstreamtest.Server
 	gateways []*harness.Process
-	asked    int // versions of example.com/used
+	versions int // versions of example.com/used
 }
 
 // watch has a Prometheus watch a cluster by the alert rules without their patience: they fire
 // as soon as a cause is seen.
-func watch(t *testing.T, c *harness.Cluster, host harness.Host, fake *upstreamtest.Server, gateways ...*harness.Process) *watched {
+func watch(t *testing.T, c *harness.Cluster, host harness.Host, fake *upstreamtest.Server, gateways ...*harness.Process) *monitoredCluster {
 	t.Helper()
 	rules := regexp.MustCompile(`(?m)^ +for: .*\n`).ReplaceAllString(readText(t, rulesFile), "")
-	return &watched{Prometheus: c.StartPrometheus(host, rules), t: t, fake: fake, gateways: gateways}
+	return &monitoredCluster{Prometheus: c.StartPrometheus(host, rules), t: t, fake: fake, gateways: gateways}
 }
 
 // use asks each gateway for a new version, and for the one before.
-func (w *watched) use() (failed error) {
-	w.asked++
-	w.fake.Add(upstreamtest.Module{Path: "example.com/used", Version: fmt.Sprintf("v1.0.%d", w.asked)})
+func (w *monitoredCluster) sendTraffic() (failed error) {
+	w.versions++
+	w.fake.Add(upstreamtest.Module{Path: "example.com/used", Version: fmt.Sprintf("v1.0.%d", w.versions)})
 	for _, gateway := range w.gateways {
-		for _, version := range []int{max(1, w.asked-1), w.asked} {
+		for _, version := range []int{max(1, w.versions-1), w.versions} {
 			for _, kind := range []string{"info", "mod", "zip"} {
-				failed = errors.Join(failed, answers(gateway, fmt.Sprintf("example.com/used/@v/v1.0.%d.%s", version, kind)))
+				failed = errors.Join(failed, getOK(gateway, fmt.Sprintf("example.com/used/@v/v1.0.%d.%s", version, kind)))
 			}
 		}
 	}
 	return failed
 }
 
-func answers(gateway *harness.Process, name string) error {
+func getOK(gateway *harness.Process, name string) error {
 	resp, err := gateway.Client().Get(gateway.URL() + "/" + name)
 	if err != nil {
 		return err
@@ -69,10 +69,10 @@ func answers(gateway *harness.Process, name string) error {
 }
 
 // yields waits until an expression has results, each a number with these labels.
-func (w *watched) yields(what, expr string, labels ...string) {
+func (w *monitoredCluster) awaitData(what, expr string, labels ...string) {
 	w.t.Helper()
 	w.Eventually(what+" to have data", func() error {
-		_ = w.use()
+		_ = w.sendTraffic()
 		samples, err := w.Query(expr)
 		if err == nil && len(samples) == 0 {
 			err = errors.New("nothing")
@@ -95,7 +95,7 @@ func (w *watched) yields(what, expr string, labels ...string) {
 }
 
 // silent waits until no alert is active.
-func (w *watched) silent(when string) {
+func (w *monitoredCluster) awaitNoAlerts(when string) {
 	w.t.Helper()
 	w.Eventually("no alert "+when, func() error {
 		alerts, err := w.Alerts()
@@ -107,10 +107,10 @@ func (w *watched) silent(when string) {
 }
 
 // fires waits until an alert fires that has this label, while developers use the cluster.
-func (w *watched) fires(name, label, value string) {
+func (w *monitoredCluster) fires(name, label, value string) {
 	w.t.Helper()
 	w.Eventually(name, func() error {
-		_ = w.use()
+		_ = w.sendTraffic()
 		alerts, err := w.Alerts()
 		for _, a := range alerts {
 			if a.Labels["alertname"] == name && a.Labels[label] == value && a.State == "firing" {
@@ -134,7 +134,7 @@ func readText(t *testing.T, file string) string {
 // TestMonitoringHasData runs each expression of the dashboard, and what each alert rule reads,
 // on a cluster that is used: a misspelt metric, label or value yields nothing. Then it upgrades
 // the cluster, during which no alert lasts longer than a node is away.
-func TestMonitoringHasData(t *testing.T) {
+func TestDashboardAndAlertQueriesReturnData(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
 	db := vulndbtest.NewServer(t, time.Now(), vulndbtest.Record{ID: "GO-2026-0001", Module: "example.com/unused"})
@@ -142,35 +142,35 @@ func TestMonitoringHasData(t *testing.T) {
 	cert, key := systest.Certificate(t)
 	c.StartGateway(harness.Spec{Name: "https", Flags: []string{"--tls-cert", cert, "--tls-key", key}})
 	w := watch(t, c, nil, fake, gateways...)
-	w.Eventually("the database", func() error { return answers(gateways[0], "-/api/v1/vulns") })
-	read := regexp.MustCompile(`\b(?:ringmod_[a-z0-9_]+|up\b)(?:\{[^}]*\})?`)
-	for _, series := range read.FindAllString(readText(t, rulesFile), -1) {
-		w.yields("an alert rule", series)
+	w.Eventually("the database", func() error { return getOK(gateways[0], "-/api/v1/vulns") })
+	seriesPattern := regexp.MustCompile(`\b(?:ringmod_[a-z0-9_]+|up\b)(?:\{[^}]*\})?`)
+	for _, series := range seriesPattern.FindAllString(readText(t, rulesFile), -1) {
+		w.awaitData("an alert rule", series)
 	}
 	for _, panel := range readDashboard(t).Panels {
 		for _, target := range panel.Targets {
-			for _, series := range read.FindAllString(target.filled(), -1) {
-				w.yields(panel.Title, series)
+			for _, series := range seriesPattern.FindAllString(target.expanded(), -1) {
+				w.awaitData(panel.Title, series)
 			}
-			w.yields(panel.Title, target.filled(), target.labels()...)
+			w.awaitData(panel.Title, target.expanded(), target.labels()...)
 		}
 	}
 	for _, name := range []string{"n1", "n2", "n3"} {
-		w.silent("before " + name + " is upgraded")
+		w.awaitNoAlerts("before " + name + " is upgraded")
 		c.Member(name).Stop()
-		if err := w.use(); err != nil {
-			t.Errorf("while %s is away: %v", name, err)
+		if err := w.sendTraffic(); err != nil {
+			t.Errorf("while %s is down: %v", name, err)
 		}
 		p := c.Restart(name)
 		w.Scrape()
 		p.WaitReady(systest.Timeout)
 	}
-	w.silent("after the upgrade")
+	w.awaitNoAlerts("after the upgrade")
 }
 
 // TestPrometheusTakesWhatDocsSay has Prometheus check the configurations in the page, with the
 // rules. Debian's is built without Kubernetes, so that its pods are taken out.
-func TestPrometheusTakesWhatDocsSay(t *testing.T) {
+func TestDocumentedPrometheusConfigsAreValid(t *testing.T) {
 	t.Parallel()
 	harness.NeedPrometheus(t)
 	blocks := regexp.MustCompile("(?ms)^```yaml\n(rule_files: .*?)^```$").FindAllStringSubmatch(readText(t, "../../docs/operate/monitoring.md"), -1)
@@ -210,7 +210,7 @@ func readDashboard(t *testing.T) (d dashboard) {
 }
 
 // filled is the expression with what Grafana puts in for all regions and nodes.
-func (p panelTarget) filled() string {
+func (p panelTarget) expanded() string {
 	return strings.NewReplacer("$__rate_interval", "1m", "$node", ".+").Replace(p.Expr)
 }
 

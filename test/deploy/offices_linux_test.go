@@ -14,11 +14,11 @@ import (
 func TestOffices(t *testing.T) {
 	t.Parallel()
 	g := newGuide(t, "deploy/multi-region.md", nil)
-	g.installByHand()
+	g.installManually()
 	g.follow(g.page)
-	g.eventually("all are well", g.isWell)
-	fetches := g.newModule()
-	g.cutLine(fetches)
+	g.eventually("a healthy cluster", g.checkHealthy)
+	fetches := g.buildUncachedModule()
+	g.partitionOffices(fetches)
 	g.loseNodes(fetches)
 	g.loseGateway()
 	g.closePorts()
@@ -31,24 +31,24 @@ func TestOperations(t *testing.T) {
 		{"node", "n1", "", "192.0.2.1"}, {"node", "n2", "", "192.0.2.2"}, {"node", "n3", "", "192.0.2.3"}, {"gateway", "ringmod", "", "192.0.2.10"},
 	})
 	g.follow(g.page)
-	g.eventually("all are well", g.isWell)
-	g.at("berlin developer", "go env -w GOPROXY=http://192.0.2.10:8080")
+	g.eventually("a healthy cluster", g.checkHealthy)
+	g.runOn("berlin developer", "go env -w GOPROXY=http://192.0.2.10:8080")
 	g.build("berlin", "first")
 	g.fetchedOnce("first")
 	g.addSecrets()
-	g.eventually("all are well with private modules", g.isWell)
+	g.eventually("a healthy cluster with private modules", g.checkHealthy)
 	g.build("berlin", "during")
 }
 
 // installByHand does what docs/deploy/systemd.md says in place of a package.
-func (g *guide) installByHand() {
+func (g *guide) installManually() {
 	g.t.Helper()
 	block := regexp.MustCompile("(?s)```sh\n(id -u ringmod .*?)```").FindStringSubmatch(readPage(g.t, "deploy/systemd.md"))
 	if block == nil {
 		g.t.Fatal("the page has no commands for a manual installation")
 	}
-	g.at("berlin developer", `install -D "$PROGRAM" bin/ringmod`)
-	g.atMembers("all", block[1])
+	g.runOn("berlin developer", `install -D "$PROGRAM" bin/ringmod`)
+	g.runOnMembers("all", block[1])
 }
 
 // addSecrets does what docs/guides/private-modules.md says of systemd.
@@ -57,30 +57,30 @@ func (g *guide) addSecrets() {
 	page := readPage(g.t, "guides/private-modules.md")
 	_, files, _ := strings.Cut(page, "chmod 600 team.token\n")
 	files, _, _ = strings.Cut(files, "ringmod serve")
-	g.atMembers("node", "echo 0123456789abcdef >team.token\n"+files)
+	g.runOnMembers("node", "echo 0123456789abcdef >team.token\n"+files)
 	g.follow(page)
 }
 
 // newModule has both offices build with what no node holds: it crosses the upstream's line once.
 // It returns the number of upstream requests, which later steps must not increase.
-func (g *guide) newModule() (fetches int) {
+func (g *guide) buildUncachedModule() (fetches int) {
 	g.build("berlin", "first")
 	g.build("lisbon", "first")
 	return g.fetchedOnce("first")
 }
 
 // cutLine has both offices go on alone, with what they had and with what is new.
-func (g *guide) cutLine(fetches int) {
+func (g *guide) partitionOffices(fetches int) {
 	berlin, lisbon := g.office("berlin"), g.office("lisbon")
 	g.SetBoth(berlin, lisbon, wan.Path{Cut: wan.Everything})
 	for _, office := range []string{"berlin", "lisbon"} {
 		g.build(office, "first")
 		g.build(office, "during")
 	}
-	g.asked("first", fetches)
-	g.asked("during", 2)
+	g.wantFetches("first", fetches)
+	g.wantFetches("during", 2)
 	g.SetBoth(berlin, lisbon, wan.Path{})
-	g.eventually("all are well after the cut", g.isWell)
+	g.eventually("a healthy cluster after the partition", g.checkHealthy)
 }
 
 // office returns the places of an office.
@@ -98,16 +98,16 @@ func (g *guide) office(name string) []*wan.Site {
 func (g *guide) loseNodes(fetches int) {
 	g.stop("lisbon")
 	g.build("lisbon", "first")
-	g.asked("first", fetches)
+	g.wantFetches("first", fetches)
 	g.stop("berlin")
 	g.build("lisbon", "alone")
-	g.asked("alone", 1)
+	g.wantFetches("alone", 1)
 	for _, m := range g.members {
 		if m.role == "node" {
 			g.machines[m.name+" node"].StartUnit("ringmod-node")
 		}
 	}
-	g.eventually("all are well after a restart", g.isWell)
+	g.eventually("a healthy cluster after a restart", g.checkHealthy)
 }
 
 func (g *guide) stop(region string) {
@@ -128,23 +128,23 @@ func (g *guide) loseGateway() {
 // closePorts closes each port of one node that others need: status or the log tells.
 func (g *guide) closePorts() {
 	for _, port := range []string{"tcp dport 8082", "udp dport 8083", "tcp dport 8083"} {
-		g.at("l2 node", "nft insert rule inet ringmod input "+port+" drop")
-		g.eventually(port+" is closed, and told", func() error {
-			if g.isWell() == nil && !g.logged(regexp.MustCompile(`UDP probes failed|198.51.100.2:8083: i/o timeout`)) {
-				return errors.New("nothing says so")
+		g.runOn("l2 node", "nft insert rule inet ringmod input "+port+" drop")
+		g.eventually(port+" to be reported as blocked", func() error {
+			if g.checkHealthy() == nil && !g.logged(regexp.MustCompile(`UDP probes failed|198.51.100.2:8083: i/o timeout`)) {
+				return errors.New("neither the status nor a log reports it")
 			}
 			return nil
 		})
-		g.at("l2 node", "nft -f /etc/ringmod/firewall.nft")
-		g.eventually("all are well with "+port, g.isWell)
+		g.runOn("l2 node", "nft -f /etc/ringmod/firewall.nft")
+		g.eventually("a healthy cluster after unblocking "+port, g.checkHealthy)
 	}
 }
 
 // logged tells whether a member that has not been restarted has logged it.
-func (g *guide) logged(what *regexp.Regexp) bool {
+func (g *guide) logged(pattern *regexp.Regexp) bool {
 	for _, m := range g.members {
 		for _, unit := range g.machines[m.name+" "+m.role].Units {
-			if what.MatchString(unit.Log()) {
+			if pattern.MatchString(unit.Log()) {
 				return true
 			}
 		}

@@ -16,7 +16,7 @@ import (
 )
 
 // piece is what a CI system or BuildKit makes of a block of docs/clients.md.
-type piece struct {
+type snippet struct {
 	env    map[string]string
 	script []string
 }
@@ -26,19 +26,19 @@ const ciToken = "ci-JX2wq5bTdcqHmS"
 
 // TestPiecesForCIBuild runs the commands of each piece on a machine without modules, by way of a gateway at
 // https://go.example.com that wants a token.
-func TestPiecesForCIBuild(t *testing.T) {
+func TestDocumentedCISnippetsBuildThroughAGateway(t *testing.T) {
 	t.Parallel()
 	g := newGuide(t, "clients.md", []member{{"serve", "ringmod", "", "192.0.2.1"}})
 	gateway := g.machines["ringmod serve"]
-	g.at("ringmod serve", "install \"$PROGRAM\" /usr/local/bin/ringmod\ninstall -d -o 65534 /var/lib/ringmod\n"+
+	g.runOn("ringmod serve", "install \"$PROGRAM\" /usr/local/bin/ringmod\ninstall -d -o 65534 /var/lib/ringmod\n"+
 		"echo 'ci "+ciToken+" *' >/etc/tokens; chown 65534 /etc/tokens; chmod 600 /etc/tokens")
 	gateway.StartContainer(nil, "serve", "--http-addr=192.0.2.1:8080", "--data-dir=/var/lib/ringmod", "--upstream=https://mirror.example.com",
 		"--auth-file=/etc/tokens", "--public-url=https://go.example.com")
-	endTLS(t, gateway.Host.(*wan.Site)) //nolint:forcetypeassert // made in newGuide
-	g.at("berlin developer", "echo 192.0.2.1 go.example.com >>/etc/hosts")
+	terminateTLS(t, gateway.Host.(*wan.Site)) //nolint:forcetypeassert // made in newGuide
+	g.runOn("berlin developer", "echo 192.0.2.1 go.example.com >>/etc/hosts")
 
 	page := strings.NewReplacer("${{ secrets.RINGMOD_TOKEN }}", ciToken).Replace(g.page)
-	for name, p := range map[string]piece{"GitHub": gitHub(t, page), "GitLab": gitLab(t, page), "BuildKit": buildKit(page)} {
+	for name, p := range map[string]snippet{"GitHub": gitHubSnippet(t, page), "GitLab": gitLabSnippet(t, page), "BuildKit": buildKitSnippet(page)} {
 		if len(p.script) < 2 || p.env["GOPROXY"] != "https://go.example.com" {
 			t.Fatalf("%s: read %v", name, p)
 		}
@@ -49,13 +49,13 @@ func TestPiecesForCIBuild(t *testing.T) {
 		script += `mkdir "$HOME/src"; cd "$HOME/src"` + "\n" +
 			`printf 'module example.com/work\n\ngo 1.24\n\nrequire example.com/first v1.0.0\n' >go.mod` + "\n" +
 			`printf 'package main\n\nimport _ "example.com/first"\n\nfunc main() {}\n' >main.go` + "\n"
-		g.at("berlin developer", script+strings.Join(p.script, "\n"))
+		g.runOn("berlin developer", script+strings.Join(p.script, "\n"))
 	}
-	g.asked("first", 1)
+	g.wantFetches("first", 1)
 }
 
 // endTLS stands in for an ingress before the gateway of a place.
-func endTLS(t *testing.T, site *wan.Site) {
+func terminateTLS(t *testing.T, site *wan.Site) {
 	t.Helper()
 	l, err := site.ListenOn(t.Context(), 443)
 	if err != nil {
@@ -77,7 +77,7 @@ func fenced(page, title string) string {
 	return text
 }
 
-func gitHub(t *testing.T, page string) piece {
+func gitHubSnippet(t *testing.T, page string) snippet {
 	t.Helper()
 	var file struct {
 		Env  map[string]string
@@ -91,7 +91,7 @@ func gitHub(t *testing.T, page string) piece {
 	if err := yaml.Unmarshal([]byte(fenced(page, "GitHub Actions")), &file); err != nil {
 		t.Fatal(err)
 	}
-	p := piece{env: file.Env}
+	p := snippet{env: file.Env}
 	for _, step := range file.Jobs["test"].Steps {
 		command := step.Run
 		for variable, value := range step.Env {
@@ -104,7 +104,7 @@ func gitHub(t *testing.T, page string) piece {
 	return p
 }
 
-func gitLab(t *testing.T, page string) piece {
+func gitLabSnippet(t *testing.T, page string) snippet {
 	t.Helper()
 	var file struct {
 		Test struct {
@@ -116,12 +116,12 @@ func gitLab(t *testing.T, page string) piece {
 		t.Fatal(err)
 	}
 	file.Test.Variables["RINGMOD_TOKEN"] = ciToken
-	return piece{file.Test.Variables, file.Test.Script}
+	return snippet{file.Test.Variables, file.Test.Script}
 }
 
 // buildKit has the netrc file where the mount of the secret has it, and the arguments of 'docker build'.
-func buildKit(page string) piece {
-	p := piece{env: map[string]string{}, script: []string{"echo 'machine go.example.com login token password " + ciToken + "' >~/.netrc"}}
+func buildKitSnippet(page string) snippet {
+	p := snippet{env: map[string]string{}, script: []string{"echo 'machine go.example.com login token password " + ciToken + "' >~/.netrc"}}
 	for _, m := range regexp.MustCompile(`--build-arg (\w+)=(\S+)`).FindAllStringSubmatch(page, -1) {
 		p.env[m[1]] = m[2]
 	}

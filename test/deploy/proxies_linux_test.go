@@ -17,7 +17,7 @@ import (
 
 // TestPiecesForReverseProxiesKeepOldURLs runs the proxies of docs/deploy/migration.md before a gateway, and asks it as
 // jobs asked the proxy that was there.
-func TestPiecesForReverseProxiesKeepOldURLs(t *testing.T) {
+func TestDocumentedReverseProxiesKeepOldURLsWorking(t *testing.T) {
 	t.Parallel()
 	page, err := os.ReadFile("../../docs/deploy/migration.md")
 	if err != nil {
@@ -47,7 +47,7 @@ func TestPiecesForReverseProxiesKeepOldURLs(t *testing.T) {
 			addr, dir := reserve.Address(t), t.TempDir()
 			config := strings.NewReplacer("PIECE", fenced(string(page), proxy.title), "DIR", dir).Replace(proxy.config)
 			config = strings.NewReplacer("listen 443", "listen "+addr, "bind :443", "bind "+addr, "127.0.0.1:8080", gateway.HTTP,
-				"/etc/ssl/tools.pem", cert, "/etc/ssl/tools.key", key, "/etc/ssl/tools.all", joined(t, cert, key)).Replace(config)
+				"/etc/ssl/tools.pem", cert, "/etc/ssl/tools.key", key, "/etc/ssl/tools.all", combinePEM(t, cert, key)).Replace(config)
 			if err := os.WriteFile(dir+"/config", []byte(config), 0o600); err != nil {
 				t.Fatal(err)
 			}
@@ -71,12 +71,12 @@ func lookForServer(name string) (string, error) {
 }
 
 // joined writes a certificate and its key into one file.
-func joined(t *testing.T, cert, key string) string {
+func combinePEM(t *testing.T, cert, key string) string {
 	t.Helper()
 	first, err := os.ReadFile(cert)
-	second, again := os.ReadFile(key)
+	second, errKey := os.ReadFile(key)
 	name := filepath.Join(t.TempDir(), "all")
-	if err := errors.Join(err, again, os.WriteFile(name, append(first, second...), 0o600)); err != nil {
+	if err := errors.Join(err, errKey, os.WriteFile(name, append(first, second...), 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	return name

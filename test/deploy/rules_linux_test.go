@@ -11,7 +11,7 @@ import (
 
 // TestUpstreamAlertIsOfWhatHurts has an upstream down for an hour beside the host of a repository: it is a page
 // where developers get errors, in the name of the upstream alone, and a ticket in any case.
-func TestUpstreamAlertIsOfWhatHurts(t *testing.T) {
+func TestUpstreamOutagePagesOnlyIfClientsGetErrors(t *testing.T) {
 	t.Parallel()
 	harness.NeedPrometheus(t)
 	const down = `
@@ -26,7 +26,7 @@ tests:
       - {series: 'ringmod_http_requests_total{instance="g1",kind="zip",status="200"}', values: '0+1000x90'}
       - {series: 'ringmod_http_requests_in_flight{job="ringmod",instance="g1"}', values: '0x90'}
 `
-	for errors, want := range map[string]string{
+	for errorSeries, want := range map[string]string{
 		"0+1x90": `
           - {labels: '{alertname="RingmodUpstreamDown",host="mods.example.org"}', value: 1}
           - {labels: '{alertname="RingmodDegraded",reason="upstream-down"}', value: 1}`,
@@ -34,7 +34,7 @@ tests:
           - {labels: '{alertname="RingmodDegraded",reason="upstream-down"}', value: 1}`, // another upstream serves
 	} {
 		text := down + `
-      - {series: 'ringmod_http_requests_total{instance="g1",kind="zip",status="502"}', values: '` + errors + `'}
+      - {series: 'ringmod_http_requests_total{instance="g1",kind="zip",status="502"}', values: '` + errorSeries + `'}
     promql_expr_test:
       - expr: count by (alertname, host, reason) (ALERTS{alertstate="firing"})
         eval_time: 80m

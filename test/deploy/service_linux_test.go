@@ -18,14 +18,14 @@ func TestRestartedServiceRefusesNoClient(t *testing.T) {
 		return s.Start(nil, harness.Binary(t), "serve", "--http-addr", addr, "--grpc-addr", "127.0.0.1:0", "--gossip-addr", "127.0.0.1:0",
 			"--admin-addr", "127.0.0.1:0", "--data-dir", data, "--upstream", fake.URL, "--sumdb", "off")
 	}
-	const own = "127.0.0.77:0" // no other test takes a port there once it is free
-	p := start(own)
+	const listenAddr = "127.0.0.77:0" // no other test takes a port there once it is free
+	p := start(listenAddr)
 	addr := p.HTTP
 	clients := harness.AskAnew(t, "http://"+addr+"/example.com/m/@v/v1.0.0.info")
 	for range 3 {
 		clients.More(100)
 		p.Stop()
-		if p = start(own); p.HTTP != addr {
+		if p = start(listenAddr); p.HTTP != addr {
 			t.Errorf("the service listens on %s after a restart, want %s", p.HTTP, addr)
 		}
 	}

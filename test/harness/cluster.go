@@ -31,24 +31,24 @@ type Spec struct {
 // process. Its methods may be called by several goroutines, those of one
 // member by one at a time.
 type Cluster struct {
-	t     testing.TB
-	label string
-	dir   string
-	spec  ring.Spec
-	flags []string
-	asked *prometheus.Registry // by Fronts
+	t            testing.TB
+	label        string
+	dir          string
+	spec         ring.Spec
+	flags        []string
+	frontMetrics *prometheus.Registry // by Fronts
 
-	mu      sync.Mutex
-	members map[string]*clusterMember
-	order   []string    // names as they were started first
-	placed  *ring.Table // by the nodes of members; nil: to be made
+	mu        sync.Mutex
+	members   map[string]*clusterMember
+	order     []string    // names as they were started first
+	placement *ring.Table // by the nodes of members; nil: to be made
 }
 
 type clusterMember struct {
 	spec    Spec
 	command string // node, gateway or serve, which is both
 	process *Process
-	out     bool // is not expected back
+	removed bool // is not expected back
 }
 
 func (m *clusterMember) isNode() bool { return m.command != "gateway" }
@@ -63,8 +63,8 @@ func NewCluster(t testing.TB, flags ...string) *Cluster {
 	}
 	return &Cluster{
 		t: t, label: "test-" + rand.Text(), dir: t.TempDir(), spec: ring.DefaultSpec(),
-		flags: slices.Concat([]string{"--insecure", "--log-level", "info"}, flags),
-		asked: prometheus.NewRegistry(), members: make(map[string]*clusterMember),
+		flags:        slices.Concat([]string{"--insecure", "--log-level", "info"}, flags),
+		frontMetrics: prometheus.NewRegistry(), members: make(map[string]*clusterMember),
 	}
 }
 
@@ -103,7 +103,7 @@ func (c *Cluster) SetReplicas(n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.spec.Replicas = n
-	c.placed = nil
+	c.placement = nil
 }
 
 // Upgrade is Restart with the ringmod of this work tree.
@@ -129,7 +129,7 @@ func (c *Cluster) start(m *clusterMember) *Process {
 	defer c.mu.Unlock()
 	if _, known := c.members[m.spec.Name]; !known {
 		c.order = append(c.order, m.spec.Name)
-		c.placed = nil
+		c.placement = nil
 	}
 	c.members[m.spec.Name] = m
 	return p
@@ -139,8 +139,8 @@ func (c *Cluster) start(m *clusterMember) *Process {
 func (c *Cluster) Remove(name string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.members[name].out = true
-	c.placed = nil
+	c.members[name].removed = true
+	c.placement = nil
 }
 
 // args is the command line of a member.
@@ -169,12 +169,12 @@ func (c *Cluster) args(m *clusterMember) []string {
 		args = append(args, "--gossip-addr", ip+":0")
 		args = append(args, c.seeds(m)...)
 	}
-	other := "--vulndb" // the flag that only the other role has
+	otherRoleFlag := "--vulndb" // the flag that only the other role has
 	if m.command == "node" {
-		other = "--rules"
+		otherRoleFlag = "--rules"
 	}
 	shared := c.flags
-	if i := slices.Index(shared, other); i >= 0 && m.command != "serve" {
+	if i := slices.Index(shared, otherRoleFlag); i >= 0 && m.command != "serve" {
 		shared = slices.Concat(shared[:i], shared[i+2:])
 	}
 	return slices.Concat(args, shared, m.spec.Flags)

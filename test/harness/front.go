@@ -39,8 +39,8 @@ func (c *Cluster) Fronts(n int) []*cluster.Cluster {
 	run(view.Run)
 	var all []*cluster.Cluster
 	for i := range n {
-		asked := prometheus.WrapRegistererWith(prometheus.Labels{"front": strconv.Itoa(i)}, c.asked)
-		nodes := conns.New(conns.Config{Region: Spec{}.region(), View: view, Metrics: asked})
+		metrics := prometheus.WrapRegistererWith(prometheus.Labels{"front": strconv.Itoa(i)}, c.frontMetrics)
+		nodes := conns.New(conns.Config{Region: Spec{}.region(), View: view, Metrics: metrics})
 		run(nodes.Run)
 		all = append(all, cluster.New(cluster.Config{Cluster: c.label, Region: Spec{}.region(), Peers: nodes, View: view, SpoolLimit: -1}))
 	}
@@ -55,7 +55,7 @@ func (c *Cluster) Fronts(n int) []*cluster.Cluster {
 // FrontMetric is Process.Metric for what all Fronts count of the nodes.
 func (c *Cluster) FrontMetric(prefix string) (sum float64) {
 	c.t.Helper()
-	families, err := c.asked.Gather()
+	families, err := c.frontMetrics.Gather()
 	if err != nil {
 		c.t.Fatal(err)
 	}

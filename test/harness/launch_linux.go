@@ -10,8 +10,8 @@ import (
 // launches are commands on their way to the thread that starts them all. The
 // kernel kills a child of that thread when the thread ends, which is when this
 // process ends, be it by a panic: a test leaves no process behind.
-var launches = sync.OnceValue(func() chan<- launching { //nolint:gochecknoglobals // one thread for all tests of a binary
-	queue := make(chan launching)
+var launchQueue = sync.OnceValue(func() chan<- launchRequest { //nolint:gochecknoglobals // one thread for all tests of a binary
+	queue := make(chan launchRequest)
 	go func() {
 		runtime.LockOSThread() // never unlocked
 		for l := range queue {
@@ -21,7 +21,7 @@ var launches = sync.OnceValue(func() chan<- launching { //nolint:gochecknoglobal
 	return queue
 })
 
-type launching struct {
+type launchRequest struct {
 	cmd    *exec.Cmd
 	host   Host
 	result chan error
@@ -33,12 +33,12 @@ func startCommand(cmd *exec.Cmd, host Host) error {
 		cmd.SysProcAttr = &syscall.SysProcAttr{}
 	}
 	cmd.SysProcAttr.Pdeathsig = syscall.SIGKILL
-	l := launching{cmd, host, make(chan error, 1)}
-	launches() <- l
+	l := launchRequest{cmd, host, make(chan error, 1)}
+	launchQueue() <- l
 	return <-l.result
 }
 
-func (l launching) start() error {
+func (l launchRequest) start() error {
 	if l.host == nil {
 		return l.cmd.Start()
 	}
@@ -47,8 +47,8 @@ func (l launching) start() error {
 		return err
 	}
 	err = l.cmd.Start()
-	if left := leave(); left != nil {
-		panic(left) // all that is started later would be in the wrong place
+	if errLeave := leave(); errLeave != nil {
+		panic(errLeave) // all that is started later would be in the wrong place
 	}
 	return err
 }

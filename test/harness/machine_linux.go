@@ -123,7 +123,7 @@ func (m *Machine) StartPrometheus() *Prometheus {
 		NeedPrometheus(m.t), "--config.file=/etc/prometheus/prometheus.yml", "--storage.tsdb.path=/var/lib/prometheus",
 	})...)
 	cmd.Env = append(os.Environ(), m.env...)
-	listening(m.t, m.Host, cmd)
+	startAndWaitForAddr(m.t, m.Host, cmd)
 	p := &Prometheus{t: m.t, URL: "http://" + m.IP().String() + ":9090"}
 	p.client.Transport = &http.Transport{DialContext: m.Dial}
 	m.t.Cleanup(p.client.CloseIdleConnections)

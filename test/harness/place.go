@@ -18,13 +18,13 @@ import (
 // started and not removed.
 func (c *Cluster) Ranks(region, name string) []string {
 	c.t.Helper()
-	of, err := target.Parse(name)
+	parsed, err := target.Parse(name)
 	if err != nil {
 		c.t.Fatal(err)
 	}
 	table := c.table()
 	var names []string
-	for _, i := range table.Ranks(region, ring.OfTarget(of)) {
+	for _, i := range table.Ranks(region, ring.OfTarget(parsed)) {
 		names = append(names, table.Member(i).ID)
 	}
 	return names
@@ -40,12 +40,12 @@ func (c *Cluster) Replicas(region, name string) []string {
 func (c *Cluster) table() *ring.Table {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.placed != nil {
-		return c.placed
+	if c.placement != nil {
+		return c.placement
 	}
 	var members ring.Members
 	for _, m := range c.members {
-		if !m.isNode() || m.out {
+		if !m.isNode() || m.removed {
 			continue
 		}
 		if _, err := members.Put(ring.Member{
@@ -59,8 +59,8 @@ func (c *Cluster) table() *ring.Table {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	c.placed = view.Current()
-	return c.placed
+	c.placement = view.Current()
+	return c.placement
 }
 
 // Place puts the files of a version on its replicas in every region, as if they

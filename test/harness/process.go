@@ -94,15 +94,15 @@ func launch(t testing.TB, name string, host Host, env, command []string, files .
 // watch passes the ready line on and waits for the end.
 func (p *Process) watch(stdout io.Reader, ready chan<- string) {
 	lines := bufio.NewScanner(stdout)
-	var listened Process
+	var addrs Process
 	for lines.Scan() {
 		if line, ok := strings.CutPrefix(lines.Text(), "ready "); ok {
-			listened.parse(line)
+			addrs.parse(line)
 			ready <- line
 		}
 	}
 	err := p.cmd.Wait()
-	reserve.Retire(listened.HTTP, listened.GRPC, listened.Gossip, listened.Admin)
+	reserve.Retire(addrs.HTTP, addrs.GRPC, addrs.Gossip, addrs.Admin)
 	p.mu.Lock()
 	p.err = err
 	p.mu.Unlock()
@@ -254,8 +254,8 @@ func (p *Process) metric(prefix string) (float64, error) {
 }
 
 // admin reads a page of the admin address.
-func (p *Process) admin(path string, within time.Duration) (string, error) {
-	ctx, cancel := context.WithTimeout(p.t.Context(), within)
+func (p *Process) admin(path string, timeout time.Duration) (string, error) {
+	ctx, cancel := context.WithTimeout(p.t.Context(), timeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+p.Admin+path, nil)
 	if err != nil {

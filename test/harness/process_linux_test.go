@@ -18,13 +18,13 @@ func TestMain(m *testing.M) {
 }
 
 // orphans makes the test binary start a process and die.
-const orphans = "RINGMOD_TEST_ORPHANS"
+const pidFileEnv = "RINGMOD_TEST_ORPHANS"
 
 // TestPanicLeavesNoProcess lets a test binary die with a process of its own
 // running, by a panic that no cleanup sees.
 func TestPanicLeavesNoProcess(t *testing.T) {
 	t.Parallel()
-	if file := os.Getenv(orphans); file != "" {
+	if file := os.Getenv(pidFileEnv); file != "" {
 		p := Serve(t, "--data-dir", t.TempDir(), "--upstream", "off", "--sumdb", "off")
 		if err := os.WriteFile(file, []byte(strconv.Itoa(p.PID())), 0o600); err != nil {
 			t.Fatal(err)
@@ -34,7 +34,7 @@ func TestPanicLeavesNoProcess(t *testing.T) {
 	}
 	file := t.TempDir() + "/pid"
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run", "^TestPanicLeavesNoProcess$") //nolint:gosec // ourselves
-	cmd.Env = append(os.Environ(), orphans+"="+file, "TMPDIR="+t.TempDir())
+	cmd.Env = append(os.Environ(), pidFileEnv+"="+file, "TMPDIR="+t.TempDir())
 	if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), "as ordered") {
 		t.Fatalf("the test binary ended with %v, want its panic:\n%s", err, out)
 	}
@@ -57,11 +57,11 @@ func alive(pid string) bool {
 	return err == nil && !strings.HasPrefix(state, "Z")
 }
 
-func TestFreezeAndThaw(t *testing.T) {
+func TestFrozenProcessIsUnresponsiveUntilThawed(t *testing.T) {
 	t.Parallel()
 	p := Serve(t, "--data-dir", t.TempDir(), "--upstream", "off", "--sumdb", "off")
-	healthz := func(patience time.Duration) error {
-		client := http.Client{Transport: p.Client().Transport, Timeout: patience}
+	healthz := func(timeout time.Duration) error {
+		client := http.Client{Transport: p.Client().Transport, Timeout: timeout}
 		resp, err := client.Get(p.URL() + "/healthz")
 		if err == nil {
 			resp.Body.Close()
@@ -71,11 +71,11 @@ func TestFreezeAndThaw(t *testing.T) {
 	p.Freeze()
 	for deadline := time.Now().Add(startTimeout); healthz(100*time.Millisecond) == nil; { // signals take their time
 		if time.Now().After(deadline) {
-			t.Fatal("a frozen process answers")
+			t.Fatal("a frozen process still responds")
 		}
 	}
 	if !p.Running() {
-		t.Error("a frozen process counts as ended")
+		t.Error("a frozen process is reported as exited")
 	}
 	p.Thaw()
 	if err := healthz(startTimeout); err != nil {
@@ -84,6 +84,6 @@ func TestFreezeAndThaw(t *testing.T) {
 	p.Freeze()
 	p.Kill()
 	if p.Running() {
-		t.Error("a frozen process survives its end")
+		t.Error("a frozen process survived Kill")
 	}
 }

@@ -35,7 +35,7 @@ type Sample struct {
 }
 
 // scrapePause is the time between two looks at what changes with each scrape.
-const scrapePause = 200 * time.Millisecond
+const prometheusPollInterval = 200 * time.Millisecond
 
 const prometheusConfig = `
 global: {scrape_interval: 500ms, evaluation_interval: 500ms}
@@ -76,14 +76,14 @@ func (c *Cluster) StartPrometheus(host Host, rules string) *Prometheus {
 			c.t.Fatal(err)
 		}
 	}
-	m.URL = "http://" + listening(c.t, host, exec.Command(program, "--config.file", filepath.Join(dir, "prometheus.yml"),
+	m.URL = "http://" + startAndWaitForAddr(c.t, host, exec.Command(program, "--config.file", filepath.Join(dir, "prometheus.yml"),
 		"--storage.tsdb.path", filepath.Join(dir, "data"), "--web.listen-address", ip+":0"))
 	c.t.Cleanup(m.client.CloseIdleConnections)
 	return m
 }
 
 // listening starts cmd, which the test ends, and returns the address that its log names.
-func listening(t testing.TB, host Host, cmd *exec.Cmd) string {
+func startAndWaitForAddr(t testing.TB, host Host, cmd *exec.Cmd) string {
 	t.Helper()
 	log, err := cmd.StderrPipe()
 	if err != nil {
@@ -98,8 +98,8 @@ func listening(t testing.TB, host Host, cmd *exec.Cmd) string {
 		var text strings.Builder
 		for lines := bufio.NewScanner(log); lines.Scan(); {
 			text.WriteString(lines.Text() + "\n")
-			if _, at, found := strings.Cut(lines.Text(), `msg="Listening on" address=`); found {
-				address <- at
+			if _, addr, found := strings.Cut(lines.Text(), `msg="Listening on" address=`); found {
+				address <- addr
 			}
 		}
 		_ = cmd.Wait()
@@ -111,11 +111,11 @@ func listening(t testing.TB, host Host, cmd *exec.Cmd) string {
 		_ = cmd.Process.Kill()
 		<-ended
 	})
-	at := <-address
-	if strings.HasPrefix(at, "\n") {
-		t.Fatalf("%s ended:%s", cmd.Path, at)
+	addr := <-address
+	if strings.HasPrefix(addr, "\n") {
+		t.Fatalf("%s ended:%s", cmd.Path, addr)
 	}
-	return at
+	return addr
 }
 
 // Scrape has Prometheus scrape the members where they listen now; those that have ended stay
@@ -181,16 +181,16 @@ func (m *Prometheus) get(path string, data any) error {
 		return err
 	}
 	defer resp.Body.Close()
-	answer := struct {
+	result := struct {
 		Data  any    `json:"data"`
 		Error string `json:"error"`
 	}{Data: data}
 	body, err := io.ReadAll(resp.Body)
 	if err == nil {
-		err = json.Unmarshal(body, &answer)
+		err = json.Unmarshal(body, &result)
 	}
-	if err == nil && answer.Error != "" {
-		err = errors.New(answer.Error)
+	if err == nil && result.Error != "" {
+		err = errors.New(result.Error)
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %s: %w", path, resp.Status, err)
@@ -201,15 +201,15 @@ func (m *Prometheus) get(path string, data any) error {
 // Eventually waits until check is content.
 func (m *Prometheus) Eventually(what string, check func() error) {
 	m.t.Helper()
-	deadline := time.Now().Add(convergence)
+	deadline := time.Now().Add(convergenceTimeout)
 	for {
 		err := check()
 		if err == nil {
 			return
 		}
 		if time.Now().After(deadline) {
-			m.t.Fatalf("waited %v for %s: %v", convergence, what, err)
+			m.t.Fatalf("waited %v for %s: %v", convergenceTimeout, what, err)
 		}
-		time.Sleep(scrapePause)
+		time.Sleep(prometheusPollInterval)
 	}
 }

@@ -52,7 +52,7 @@ func NewService(t testing.TB) *Service {
 // Start runs a command that becomes ringmod, and waits for its ready line. Processes before it have ended.
 func (s *Service) Start(env []string, command ...string) *Process {
 	s.t.Helper()
-	names, files := s.kept()
+	names, files := s.storedFiles()
 	defer func() {
 		for _, f := range files {
 			f.Close()
@@ -63,7 +63,7 @@ func (s *Service) Start(env []string, command ...string) *Process {
 }
 
 // kept returns copies of the files, as the new process may have one removed while it is being started.
-func (s *Service) kept() (names string, files []*os.File) {
+func (s *Service) storedFiles() (names string, files []*os.File) {
 	s.t.Helper()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -89,11 +89,11 @@ func (s *Service) listen() {
 		if messages, err := syscall.ParseSocketControlMessage(rights[:m]); err == nil && len(messages) > 0 {
 			fds, _ = syscall.ParseUnixRights(&messages[0])
 		}
-		s.take(string(text[:n]), fds)
+		s.handleMessage(string(text[:n]), fds)
 	}
 }
 
-func (s *Service) take(text string, fds []int) {
+func (s *Service) handleMessage(text string, fds []int) {
 	_, name, _ := strings.Cut(text, "\nFDNAME=")
 	switch {
 	case strings.HasPrefix(text, "FDSTORE=1\n") && len(fds) == 1:
@@ -102,18 +102,18 @@ func (s *Service) take(text string, fds []int) {
 		s.names, s.files = append(s.names, name), append(s.files, os.NewFile(uintptr(fds[0]), name))
 		return
 	case strings.HasPrefix(text, "FDSTOREREMOVE=1\n"):
-		s.drop(func(each string) bool { return each == name })
+		s.drop(func(stored string) bool { return stored == name })
 	}
 	for _, fd := range fds {
 		_ = syscall.Close(fd)
 	}
 }
 
-func (s *Service) drop(which func(name string) bool) {
+func (s *Service) drop(match func(name string) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i, name := range slices.Backward(s.names) {
-		if which(name) {
+		if match(name) {
 			s.files[i].Close()
 			s.names, s.files = slices.Delete(s.names, i, i+1), slices.Delete(s.files, i, i+1)
 		}
@@ -122,10 +122,10 @@ func (s *Service) drop(which func(name string) bool) {
 
 // Clients ask for one URL again and again, each time by a new connection.
 type Clients struct {
-	t       testing.TB
-	answers atomic.Int64
-	stop    chan struct{}
-	group   sync.WaitGroup
+	t         testing.TB
+	responses atomic.Int64
+	stop      chan struct{}
+	group     sync.WaitGroup
 }
 
 // AskAnew starts clients. Any answer but 200, or none, fails the test.
@@ -135,7 +135,7 @@ func AskAnew(t testing.TB, url string) *Clients {
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 	for range 4 {
 		c.group.Go(func() {
-			for c.ask(client, url) {
+			for c.get(client, url) {
 				select {
 				case <-c.stop:
 					return
@@ -147,7 +147,7 @@ func AskAnew(t testing.TB, url string) *Clients {
 	return c
 }
 
-func (c *Clients) ask(client *http.Client, url string) bool {
+func (c *Clients) get(client *http.Client, url string) bool {
 	resp, err := client.Get(url)
 	if err != nil {
 		c.t.Errorf("a client: %v", err)
@@ -158,17 +158,17 @@ func (c *Clients) ask(client *http.Client, url string) bool {
 		c.t.Errorf("a client: %s", resp.Status)
 		return false
 	}
-	c.answers.Add(1)
+	c.responses.Add(1)
 	return true
 }
 
 // More waits for n more answers.
 func (c *Clients) More(n int64) {
 	c.t.Helper()
-	want := c.answers.Load() + n
-	for deadline := time.Now().Add(startTimeout); c.answers.Load() < want; time.Sleep(5 * time.Millisecond) {
+	want := c.responses.Load() + n
+	for deadline := time.Now().Add(startTimeout); c.responses.Load() < want; time.Sleep(5 * time.Millisecond) {
 		if c.t.Failed() || time.Now().After(deadline) {
-			c.t.Fatalf("%d answers, want %d", c.answers.Load(), want)
+			c.t.Fatalf("%d answers, want %d", c.responses.Load(), want)
 		}
 	}
 }

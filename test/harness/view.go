@@ -9,23 +9,23 @@ import (
 
 const (
 	// convergence is how long members may take to agree.
-	convergence = 60 * time.Second
+	convergenceTimeout = 60 * time.Second
 	// pollPause is the time between two looks at what should happen.
-	pollPause = 20 * time.Millisecond
+	pollInterval = 20 * time.Millisecond
 	// pollLimit is how long one look may take: a frozen process answers nothing.
-	pollLimit = 5 * time.Second
+	pollTimeout = 5 * time.Second
 )
 
 // view is the cluster as one member sees it.
 type view struct {
-	digest string
-	in, up int // nodes, the member itself included
-	moving int // that join or leave, by the placement in use
+	digest    string
+	total, up int // nodes, the member itself included
+	moving    int // that join or leave, by the placement in use
 }
 
 func (p *Process) view() (view, error) {
 	var v view
-	body, err := p.admin("/metrics", pollLimit)
+	body, err := p.admin("/metrics", pollTimeout)
 	if err != nil {
 		return v, fmt.Errorf("asking %s: %w", p.Name, err)
 	}
@@ -39,7 +39,7 @@ func (p *Process) view() (view, error) {
 			v.moving = n
 		case !strings.Contains(name, `role="node"`), strings.Contains(name, `state="left"`), strings.Contains(name, `state="forgotten"`):
 		case strings.HasPrefix(name, "ringmod_members{"):
-			v.in += n
+			v.total += n
 		case strings.HasPrefix(name, "ringmod_members_up{"):
 			v.up += n
 		}
@@ -49,28 +49,28 @@ func (p *Process) view() (view, error) {
 
 // Knows returns an error unless the process sees so many nodes up and so many in
 // the cluster, itself included.
-func (p *Process) Knows(up, in int) error {
+func (p *Process) Knows(up, total int) error {
 	v, err := p.view()
-	if err == nil && (v.up != up || v.in != in) {
-		err = fmt.Errorf("%s sees %d nodes up and %d in, want %d and %d", p.Name, v.up, v.in, up, in)
+	if err == nil && (v.up != up || v.total != total) {
+		err = fmt.Errorf("%s sees %d nodes up and %d in, want %d and %d", p.Name, v.up, v.total, up, total)
 	}
 	return err
 }
 
 // WaitReady waits until the process says that a roll-out may go on, and returns how
 // long that took.
-func (p *Process) WaitReady(within time.Duration) time.Duration {
+func (p *Process) WaitReady(timeout time.Duration) time.Duration {
 	p.t.Helper()
 	start := time.Now()
 	for {
-		_, err := p.admin("/readyz", pollLimit)
+		_, err := p.admin("/readyz", pollTimeout)
 		if err == nil {
 			return time.Since(start)
 		}
-		if time.Since(start) > within {
-			p.t.Fatalf("%s was not ready within %v: %v", p.Name, within, err)
+		if time.Since(start) > timeout {
+			p.t.Fatalf("%s was not ready within %v: %v", p.Name, timeout, err)
 		}
-		time.Sleep(pollPause)
+		time.Sleep(pollInterval)
 	}
 }
 
@@ -85,19 +85,19 @@ func (c *Cluster) WaitConverged() {
 		}
 	}
 	digest := ""
-	c.Eventually(convergence, "all members to agree", func(p *Process) error {
+	c.Eventually(convergenceTimeout, "all members to agree", func(p *Process) error {
 		v, err := p.view()
 		switch {
 		case err != nil:
 			return err
-		case v.up != nodes || v.in < nodes:
-			return fmt.Errorf("%s sees %d nodes up and %d in, %d run", p.Name, v.up, v.in, nodes)
+		case v.up != nodes || v.total < nodes:
+			return fmt.Errorf("%s sees %d nodes up and %d in, %d run", p.Name, v.up, v.total, nodes)
 		case v.moving > 0:
 			return fmt.Errorf("%s sees %d nodes that join or leave", p.Name, v.moving)
 		case v.digest != digest:
-			was := digest
+			previous := digest
 			digest = v.digest
-			return fmt.Errorf("%s has the view %q, the one before %q", p.Name, v.digest, was)
+			return fmt.Errorf("%s has the view %q, the one before %q", p.Name, v.digest, previous)
 		}
 		return nil
 	})
@@ -105,24 +105,24 @@ func (c *Cluster) WaitConverged() {
 
 // Eventually waits until check is content with all members that run, one after
 // the other.
-func (c *Cluster) Eventually(within time.Duration, what string, check func(*Process) error) {
+func (c *Cluster) Eventually(timeout time.Duration, what string, check func(*Process) error) {
 	c.t.Helper()
-	deadline := time.Now().Add(within)
+	deadline := time.Now().Add(timeout)
 	for {
-		err := c.check(check)
+		err := c.checkAll(check)
 		if err == nil {
 			return
 		}
 		if time.Now().After(deadline) {
-			c.t.Fatalf("waited %v for %s: %v", within, what, err)
+			c.t.Fatalf("waited %v for %s: %v", timeout, what, err)
 		}
-		time.Sleep(pollPause)
+		time.Sleep(pollInterval)
 	}
 }
 
-func (c *Cluster) check(each func(*Process) error) error {
+func (c *Cluster) checkAll(check func(*Process) error) error {
 	for _, p := range c.Running() {
-		if err := each(p); err != nil {
+		if err := check(p); err != nil {
 			return err
 		}
 	}

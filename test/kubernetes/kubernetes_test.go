@@ -27,11 +27,11 @@ import (
 
 // operator has a shell in a folder where the commands of the page work.
 type operator struct {
-	t     *testing.T
-	dir   string
-	page  string
-	fake  *upstreamtest.Server
-	words *strings.Replacer // what the page can only give an example of
+	t            *testing.T
+	dir          string
+	page         string
+	fake         *upstreamtest.Server
+	placeholders *strings.Replacer // what the page can only give an example of
 }
 
 // newOperator serves an upstream to the pods, and gives the chart what depends on this machine.
@@ -62,7 +62,7 @@ gateway: {resources: {requests: {cpu: 10m}}}
 	if err := os.WriteFile(filepath.Join(o.dir, "values.yaml"), []byte(values), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	o.words = strings.NewReplacer("registry.example.com/", "ghcr.io/ringmod/", "https://mirror.example.com", server.URL,
+	o.placeholders = strings.NewReplacer("registry.example.com/", "ghcr.io/ringmod/", "https://mirror.example.com", server.URL,
 		"helm install ringmod deploy/helm", "helm install ringmod deploy/helm -f values.yaml")
 	o.run(`ln -s "$REPO/deploy" . && install -D "$PROGRAM" bin/ringmod`)
 	return o
@@ -82,7 +82,7 @@ func (o *operator) follow(place string) {
 func (o *operator) run(script string) string {
 	o.t.Helper()
 	repo, _ := filepath.Abs("../..")
-	cmd := exec.CommandContext(o.t.Context(), "bash", "-c", "set -eu -o pipefail\nPATH=bin:$PATH\n"+o.words.Replace(script))
+	cmd := exec.CommandContext(o.t.Context(), "bash", "-c", "set -eu -o pipefail\nPATH=bin:$PATH\n"+o.placeholders.Replace(script))
 	cmd.Dir = o.dir
 	cmd.Env = append(os.Environ(), "REPO="+repo, "PROGRAM="+harness.Binary(o.t),
 		"RINGMOD_PEER_CA=certs/ca.pem", "RINGMOD_PEER_CERT=certs/operator-me.pem", "RINGMOD_PEER_KEY=certs/operator-me-key.pem")
@@ -101,21 +101,21 @@ func (o *operator) ready() {
 }
 
 // during downloads by way of the Service, each time over a new connection, while something happens.
-func (o *operator) during(what string, happens func()) {
+func (o *operator) during(what string, action func()) {
 	o.t.Helper()
 	url := o.service() + "/example.com/first/@v/v1.0.0.zip"
 	want, result := o.fake.Zip("example.com/first", "v1.0.0"), make(chan error, 1)
-	var over atomic.Bool
+	var done atomic.Bool
 	go func() {
 		for range time.Tick(20 * time.Millisecond) {
-			if err := download(o.t.Context(), url, want); err != nil || over.Load() {
+			if err := download(o.t.Context(), url, want); err != nil || done.Load() {
 				result <- err
 				return
 			}
 		}
 	}()
-	happens()
-	over.Store(true)
+	action()
+	done.Store(true)
 	if err := <-result; err != nil {
 		o.t.Errorf("%s: a client got %v\n%s", what, err, o.run("kubectl get node,pod,endpointslice && kubectl get event --sort-by=.lastTimestamp | tail -n 50"))
 	}
@@ -138,14 +138,14 @@ func download(ctx context.Context, url string, want []byte) error {
 		return err
 	}
 	r.Close = true
-	answer, err := http.DefaultClient.Do(r)
+	resp, err := http.DefaultClient.Do(r)
 	if err != nil {
 		return err
 	}
-	defer answer.Body.Close()
-	got, err := io.ReadAll(answer.Body)
+	defer resp.Body.Close()
+	got, err := io.ReadAll(resp.Body)
 	if err == nil && !bytes.Equal(got, want) {
-		err = fmt.Errorf("%s and %d bytes of %d", answer.Status, len(got), len(want))
+		err = fmt.Errorf("%s and %d bytes of %d", resp.Status, len(got), len(want))
 	}
 	return err
 }
@@ -166,30 +166,30 @@ func TestOperator(t *testing.T) {
 	g := harness.NewGo(t, "GOPROXY="+o.service(), "GOSUMDB="+o.fake.SumdbKey())
 	g.Must("mod", "download", "example.com/first@v1.0.0")
 
-	o.during("a roll-out", func() {
+	o.during("rolling upgrade", func() {
 		o.run("helm upgrade ringmod deploy/helm --reset-then-reuse-values --set node.env.ANY=1,gateway.env.ANY=1")
 		o.ready()
 	})
-	o.during("a loss", func() {
+	o.during("deleting a node pod", func() {
 		o.run("kubectl delete pod ringmod-node-1")
 		o.ready()
 	})
-	o.during("enlarging", func() {
+	o.during("enlarging the volumes", func() {
 		o.follow("enlarge")
 		o.ready()
 	})
-	o.during("growing", func() {
+	o.during("adding nodes", func() {
 		o.follow("grow")
 		o.ready()
 	})
 	o.forward("ringmod-node-0", "8082")
-	o.during("shrinking", func() {
+	o.during("removing nodes", func() {
 		o.follow("shrink")
 		o.ready()
 	})
 	o.run("helm uninstall ringmod && kubectl wait --for=delete pod --all --timeout=2m")
 	o.run("kubectl apply --dry-run=server -f deploy/kubernetes/laptop.yaml -f deploy/kubernetes/ringmod.yaml")
 	if left := o.run("kubectl get all,pdb,pvc,secret -o name | grep ringmod | grep -v data-ringmod-node"); left != "secret/ringmod-gateway\nsecret/ringmod-node\n" {
-		t.Errorf("beside the modules it left %s", left)
+		t.Errorf("got remaining objects %s, want only the Secrets and the nodes' volumes", left)
 	}
 }

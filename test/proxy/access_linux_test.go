@@ -12,23 +12,23 @@ import (
 
 // TestTokensOpenWhatTheyMayRead has go commands sign in by what they read from netrc files. SSL_CERT_FILE, by
 // which they trust the gateway, counts on Linux.
-func TestTokensOpenWhatTheyMayRead(t *testing.T) {
+func TestTokensLimitWhichModulesTheGoCommandCanRead(t *testing.T) {
 	t.Parallel()
 	const team, ci = "payments-8vR3nLk0", "ci-JX2wq5bTdcqHmS"
 	fake := systest.NewSampleUpstream(t)
 	cert, key := systest.Certificate(t)
-	readers := filepath.Join(t.TempDir(), "tokens")
-	if err := os.WriteFile(readers, []byte("payments "+team+" example.com/m\nci "+ci+" *\n"), 0o600); err != nil {
+	tokenFile := filepath.Join(t.TempDir(), "tokens")
+	if err := os.WriteFile(tokenFile, []byte("payments "+team+" example.com/m\nci "+ci+" *\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	p := systest.ServeVerifying(t, fake, t.TempDir(), "--auth-file", readers, "--tls-cert", cert, "--tls-key", key)
+	p := systest.ServeVerifying(t, fake, t.TempDir(), "--auth-file", tokenFile, "--tls-cert", cert, "--tls-key", key)
 	for _, tt := range []struct {
 		name, token, module string
 		want                string
 	}{
-		{"of a team", team, "example.com/m@latest", "added example.com/m v1.2.0"},
-		{"of a team, elsewhere", team, "example.com/old@latest", "403 Forbidden"},
-		{"for everything", ci, "example.com/top@latest", "added example.com/old v2.0.0+incompatible"},
+		{"team token", team, "example.com/m@latest", "added example.com/m v1.2.0"},
+		{"team token for another module", team, "example.com/old@latest", "403 Forbidden"},
+		{"token for all modules", ci, "example.com/top@latest", "added example.com/old v2.0.0+incompatible"},
 		{"in the URL", "url " + ci, "example.com/m@latest", "added example.com/m v1.2.0"},
 		{"none", "", "example.com/m@latest", "authentication required"},
 		{"unknown", "guess", "example.com/m@latest", "unknown token"},

@@ -13,90 +13,90 @@ import (
 )
 
 // badDay is one misbehaviour of the upstream and what the developer gets.
-type badDay struct {
+type faultCase struct {
 	name   string
 	fault  upstreamtest.Fault
 	target string // default: the zip
 	status int    // 0: the answer is cut
 	text   string
 	header map[string]string
-	kept   bool // the answer is remembered as absence
+	cached bool // the answer is remembered as absence
 }
 
 const (
-	bdModule = "example.com/m"
-	bdZip    = bdModule + "/@v/v1.0.0.zip"
-	bdMod    = bdModule + "/@v/v1.0.0.mod"
-	bdInfo   = bdModule + "/@v/v1.0.0.info"
-	bdList   = bdModule + "/@v/list"
+	faultModule = "example.com/m"
+	faultZip    = faultModule + "/@v/v1.0.0.zip"
+	faultMod    = faultModule + "/@v/v1.0.0.mod"
+	faultInfo   = faultModule + "/@v/v1.0.0.info"
+	faultList   = faultModule + "/@v/list"
 )
 
-func TestUpstreamBadDays(t *testing.T) {
+func TestUpstreamFaultsReturnErrorsAndStoreNothing(t *testing.T) {
 	t.Parallel()
 	const html = "<!doctype html><title>sign in</title>"
 	garbage := func([]byte) []byte { return []byte("this is no zip") }
-	tests := []badDay{
+	tests := []faultCase{
 		{name: "403", fault: upstreamtest.Fault{Status: 403, Body: "blocked by policy"}, status: 403, text: "blocked by policy"},
-		{name: "404", fault: upstreamtest.Fault{Status: 404, Body: "not found: no such version"}, status: 404, text: "not found: example.com/m@v1.0.0", kept: true},
-		{name: "410", fault: upstreamtest.Fault{Status: 410, Body: "gone"}, status: 410, text: "gone", kept: true},
+		{name: "404", fault: upstreamtest.Fault{Status: 404, Body: "not found: no such version"}, status: 404, text: "not found: example.com/m@v1.0.0", cached: true},
+		{name: "410", fault: upstreamtest.Fault{Status: 410, Body: "gone"}, status: 410, text: "gone", cached: true},
 		{name: "429", fault: upstreamtest.Fault{Status: 429, Header: http.Header{"Retry-After": {"30"}}}, status: 503, text: "429", header: map[string]string{"Retry-After": "30"}},
 		{name: "500", fault: upstreamtest.Fault{Status: 500, Body: "oops"}, status: 502, text: "500"},
 		{name: "503", fault: upstreamtest.Fault{Status: 503}, status: 502, text: "503"},
 		{name: "504", fault: upstreamtest.Fault{Status: 504}, status: 502, text: "504"},
-		{name: "HTML with 200 for a list", target: bdList, fault: upstreamtest.Fault{Body: html, ContentType: "text/html"}, status: 502, text: "HTML"},
-		{name: "HTML with 200 for a .mod", target: bdMod, fault: upstreamtest.Fault{Body: html, ContentType: "text/plain"}, status: 502, text: bdModule},
-		{name: "HTML with 200 for an .info", target: bdInfo, fault: upstreamtest.Fault{Body: html, ContentType: "application/json"}, status: 502, text: bdModule},
-		{name: "HTML with 200 for a zip", fault: upstreamtest.Fault{Body: html, ContentType: "text/html"}, status: 502, text: bdModule},
+		{name: "HTML with 200 for a list", target: faultList, fault: upstreamtest.Fault{Body: html, ContentType: "text/html"}, status: 502, text: "HTML"},
+		{name: "HTML with 200 for a .mod", target: faultMod, fault: upstreamtest.Fault{Body: html, ContentType: "text/plain"}, status: 502, text: faultModule},
+		{name: "HTML with 200 for an .info", target: faultInfo, fault: upstreamtest.Fault{Body: html, ContentType: "application/json"}, status: 502, text: faultModule},
+		{name: "HTML with 200 for a zip", fault: upstreamtest.Fault{Body: html, ContentType: "text/html"}, status: 502, text: faultModule},
 		{name: "wrong length", fault: upstreamtest.Fault{WrongLength: true, NoRange: true}},
-		{name: "cut body", fault: upstreamtest.Fault{CutAfter: 200_000, NoRange: true}},
-		{name: "cut body of a .mod", target: bdMod, fault: upstreamtest.Fault{CutAfter: 3, NoRange: true}, status: 502, text: bdModule},
-		{name: "endless .mod", target: bdMod, fault: upstreamtest.Fault{Endless: true}, status: 502, text: "MiB limit"},
-		{name: "endless list", target: bdList, fault: upstreamtest.Fault{Endless: true}, status: 502, text: "MiB limit"},
+		{name: "truncated body", fault: upstreamtest.Fault{CutAfter: 200_000, NoRange: true}},
+		{name: "truncated .mod", target: faultMod, fault: upstreamtest.Fault{CutAfter: 3, NoRange: true}, status: 502, text: faultModule},
+		{name: "endless .mod", target: faultMod, fault: upstreamtest.Fault{Endless: true}, status: 502, text: "MiB limit"},
+		{name: "endless list", target: faultList, fault: upstreamtest.Fault{Endless: true}, status: 502, text: "MiB limit"},
 		{name: "stalled body", fault: upstreamtest.Fault{StallAfter: 200_000, NoRange: true}},
-		{name: "stalled .mod", target: bdMod, fault: upstreamtest.Fault{StallAfter: 3, NoRange: true}, status: 504, text: bdModule},
-		{name: "no answer", fault: upstreamtest.Fault{DelayHeader: time.Minute}, status: 504, text: bdModule},
+		{name: "stalled .mod", target: faultMod, fault: upstreamtest.Fault{StallAfter: 3, NoRange: true}, status: 504, text: faultModule},
+		{name: "no response", fault: upstreamtest.Fault{DelayHeader: time.Minute}, status: 504, text: faultModule},
 		{name: "bad zip", fault: upstreamtest.Fault{Corrupt: garbage}, status: 502, text: "zip"},
 		{name: "dropped connection", fault: upstreamtest.Fault{Drop: true}, status: 502, text: "connection"},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
-			fake := upstreamtest.New(t, upstreamtest.Module{Path: bdModule, Version: "v1.0.0", Pad: 1 << 20})
+			fake := upstreamtest.New(t, upstreamtest.Module{Path: faultModule, Version: "v1.0.0", Pad: 1 << 20})
 			fake.Fault("", test.fault)
 			stack := harness.NewStack(t, t.TempDir(), upstream.Config{List: fake.URL, Timeouts: systest.ShortTimeouts})
 			test.check(t, stack)
 			fake.Heal()
-			test.checkAfter(t, stack)
+			test.checkRecovered(t, stack)
 		})
 	}
 }
 
 // TestUpstreamBelowHTTP takes away the connection, the name or the trust.
-func TestUpstreamBelowHTTP(t *testing.T) {
+func TestUnreachableUpstreamReturns502(t *testing.T) {
 	t.Parallel()
 	for _, broken := range upstreamtest.Broken(t) {
 		t.Run(broken.Name, func(t *testing.T) {
 			t.Parallel()
 			stack := harness.NewStack(t, t.TempDir(), upstream.Config{List: broken.URL, Dial: broken.Dial, Timeouts: systest.ShortTimeouts})
-			badDay{status: 502, text: broken.Text}.check(t, stack)
+			faultCase{status: 502, text: broken.Text}.check(t, stack)
 		})
 	}
 }
 
-func (b badDay) path() string {
+func (b faultCase) path() string {
 	if b.target == "" {
-		return bdZip
+		return faultZip
 	}
 	return b.target
 }
 
 // check asks and compares status, headers and text; and that nothing stays.
-func (b badDay) check(t *testing.T, stack *harness.Stack) {
+func (b faultCase) check(t *testing.T, stack *harness.Stack) {
 	t.Helper()
 	got, err := systest.Fetch(t, stack.URL+"/"+b.path())
 	if b.status == 0 {
 		if err == nil {
-			t.Errorf("got status %d and a complete body of %d bytes, want a cut answer", got.Status, len(got.Body))
+			t.Errorf("got status %d and a complete body of %d bytes, want an aborted response", got.Status, len(got.Body))
 		}
 	} else {
 		if err != nil || got.Status != b.status || !strings.Contains(got.Body, b.text) {
@@ -105,8 +105,8 @@ func (b badDay) check(t *testing.T, stack *harness.Stack) {
 		if got, want := got.Header.Get("Content-Type"), "text/plain; charset=utf-8"; got != want {
 			t.Errorf("Content-Type %q, want %q", got, want)
 		}
-		if cacheable := strings.Contains(got.Header.Get("Cache-Control"), "max-age"); cacheable != b.kept {
-			t.Errorf("Cache-Control %q: cacheable %v, want %v", got.Header.Get("Cache-Control"), cacheable, b.kept)
+		if cacheable := strings.Contains(got.Header.Get("Cache-Control"), "max-age"); cacheable != b.cached {
+			t.Errorf("Cache-Control %q: cacheable %v, want %v", got.Header.Get("Cache-Control"), cacheable, b.cached)
 		}
 		if strings.Count(strings.TrimRight(got.Body, "\n"), "\n") > 7 || len(got.Body) > 648 {
 			t.Errorf("the text is more than the go command shows: %q", got.Body)
@@ -124,10 +124,10 @@ func (b badDay) check(t *testing.T, stack *harness.Stack) {
 
 // checkAfter asks again when the upstream is well: only absence is remembered, and for
 // seconds that no upstream could be reached.
-func (b badDay) checkAfter(t *testing.T, stack *harness.Stack) {
+func (b faultCase) checkRecovered(t *testing.T, stack *harness.Stack) {
 	t.Helper()
 	want := http.StatusOK
-	if b.kept || b.header["Retry-After"] != "" { // the upstream asked us to stay away
+	if b.cached || b.header["Retry-After"] != "" { // the upstream asked us to stay away
 		want = b.status
 	}
 	got, err := systest.Fetch(t, stack.URL+"/"+b.path())
@@ -136,6 +136,6 @@ func (b badDay) checkAfter(t *testing.T, stack *harness.Stack) {
 		got, err = systest.Fetch(t, stack.URL+"/"+b.path())
 	}
 	if err != nil || got.Status != want {
-		t.Errorf("when the upstream is well again: %v, %v (%.200q), want status %d", got.Status, err, got.Body, want)
+		t.Errorf("after upstream recovered: %v, %v (%.200q), want status %d", got.Status, err, got.Body, want)
 	}
 }

@@ -13,23 +13,23 @@ import (
 )
 
 const (
-	csBase = "example.com/m/@v/v1.0.0"
+	versionBase = "example.com/m/@v/v1.0.0"
 )
 
 // distrust is a way in which content is not what it should be.
-type distrust struct {
-	name    string
-	prepare func(*upstreamtest.Server)
-	heal    func(*upstreamtest.Server) // nil: it cannot be mended
-	target  string
-	status  int
-	text    []string
-	cut     bool // the answer may have begun: then it must not end cleanly
+type verifyCase struct {
+	name     string
+	prepare  func(*upstreamtest.Server)
+	heal     func(*upstreamtest.Server) // nil: it cannot be mended
+	target   string
+	status   int
+	text     []string
+	mayAbort bool // the answer may have begun: then it must not end cleanly
 }
 
 // TestContentThatDoesNotVerify checks that such content is told from absence,
 // names the source not to trust, and leaves nothing behind.
-func TestContentThatDoesNotVerify(t *testing.T) {
+func TestUnverifiedContentIsRejectedAndNotStored(t *testing.T) {
 	t.Parallel()
 	fault := func(match string, f upstreamtest.Fault) func(*upstreamtest.Server) {
 		return func(s *upstreamtest.Server) { s.Fault(match, f) }
@@ -38,22 +38,22 @@ func TestContentThatDoesNotVerify(t *testing.T) {
 	swap := func(ext string) func(s *upstreamtest.Server) {
 		return func(s *upstreamtest.Server) {
 			other := map[string][]byte{".zip": s.Zip("example.com/other", "v1.0.0"), ".mod": s.Mod("example.com/other", "v1.0.0")}[ext]
-			s.Fault(csBase+ext, upstreamtest.Fault{Corrupt: func([]byte) []byte { return other }})
+			s.Fault(versionBase+ext, upstreamtest.Fault{Corrupt: func([]byte) []byte { return other }})
 		}
 	}
 	lie := func(s *upstreamtest.Server) { s.Lie("example.com/m", "v1.0.0") }
 	lieZip := func(s *upstreamtest.Server) { s.LieZip("example.com/m", "v1.0.0") }
 	heal := (*upstreamtest.Server).Heal
-	oops := upstreamtest.Fault{Status: http.StatusInternalServerError, Body: "database is down"}
-	tests := []distrust{
+	serverError := upstreamtest.Fault{Status: http.StatusInternalServerError, Body: "database is down"}
+	tests := []verifyCase{
 		{name: "zip", prepare: lie, target: ".zip", status: 502, text: []string{"example.com/m@v1.0.0", systest.SumdbName, "mismatch"}},
 		{name: "zip only", prepare: lieZip, target: ".zip", status: 502, text: []string{"example.com/m@v1.0.0", systest.SumdbName, "mismatch"}},
 		{name: "go.mod", prepare: lie, target: ".mod", status: 502, text: []string{"example.com/m@v1.0.0", systest.SumdbName, "mismatch"}},
 		{name: "zip of another module", prepare: swap(".zip"), heal: heal, target: ".zip", status: 502, text: []string{"example.com/m@v1.0.0", "example.com/other"}},
 		{name: "go.mod of another module", prepare: swap(".mod"), heal: heal, target: ".mod", status: 502, text: []string{"example.com/m@v1.0.0"}},
-		{name: "database fails", prepare: fault("/lookup/", oops), heal: heal, target: ".zip", status: 502, text: []string{"example.com/m@v1.0.0", systest.SumdbName}},
-		{name: "database fails for a go.mod", prepare: fault("/lookup/", oops), heal: heal, target: ".mod", status: 502, text: []string{"example.com/m@v1.0.0", systest.SumdbName}},
-		{name: "no tiles", prepare: fault("/tile/", oops), heal: heal, target: ".mod", status: 502, text: []string{"example.com/m@v1.0.0", systest.SumdbName}},
+		{name: "database fails", prepare: fault("/lookup/", serverError), heal: heal, target: ".zip", status: 502, text: []string{"example.com/m@v1.0.0", systest.SumdbName}},
+		{name: "database fails for a go.mod", prepare: fault("/lookup/", serverError), heal: heal, target: ".mod", status: 502, text: []string{"example.com/m@v1.0.0", systest.SumdbName}},
+		{name: "no tiles", prepare: fault("/tile/", serverError), heal: heal, target: ".mod", status: 502, text: []string{"example.com/m@v1.0.0", systest.SumdbName}},
 		{name: "database denies", prepare: fault("/lookup/", upstreamtest.Fault{Status: 403}), heal: heal, target: ".mod", status: 403, text: []string{"example.com/m@v1.0.0", systest.SumdbName}},
 		{name: "database busy", prepare: fault("/lookup/", upstreamtest.Fault{Status: 503, Header: http.Header{"Retry-After": {"600"}}}), target: ".mod", status: 503, text: []string{"example.com/m@v1.0.0"}},
 		{name: "version unknown to the database", prepare: fault("/lookup/", upstreamtest.Fault{Status: 404, Body: "not found"}), target: ".mod", status: 502, text: []string{"example.com/m@v1.0.0", systest.SumdbName, "--private"}},
@@ -65,7 +65,7 @@ func TestContentThatDoesNotVerify(t *testing.T) {
 			}
 			name := test.name
 			if size > 0 {
-				name, test.cut = name+", large", true
+				name, test.mayAbort = name+", large", true
 			}
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
@@ -75,7 +75,7 @@ func TestContentThatDoesNotVerify(t *testing.T) {
 	}
 }
 
-func (d distrust) run(t *testing.T, size int64) {
+func (d verifyCase) run(t *testing.T, size int64) {
 	t.Helper()
 	fake := upstreamtest.New(t,
 		upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0", Pad: size},
@@ -83,7 +83,7 @@ func (d distrust) run(t *testing.T, size int64) {
 	d.prepare(fake)
 	dir := t.TempDir()
 	p := systest.ServeVerifying(t, fake, dir)
-	url := p.URL() + "/" + csBase + d.target
+	url := p.URL() + "/" + versionBase + d.target
 	for range 2 {
 		d.check(t, fake, url)
 	}
@@ -92,9 +92,9 @@ func (d distrust) run(t *testing.T, size int64) {
 			t.Errorf("stored though it did not verify: %s", file)
 		}
 	}
-	asked := fake.Count(csBase + d.target)
-	if asked == 0 {
-		t.Error("upstream was not asked; the test shows nothing")
+	requests := fake.Count(versionBase + d.target)
+	if requests == 0 {
+		t.Error("upstream received no request, so the test is ineffective")
 	}
 	if d.heal == nil {
 		return
@@ -107,12 +107,12 @@ func (d distrust) run(t *testing.T, size int64) {
 	}
 }
 
-func (d distrust) check(t *testing.T, fake *upstreamtest.Server, url string) {
+func (d verifyCase) check(t *testing.T, fake *upstreamtest.Server, url string) {
 	t.Helper()
 	got, err := systest.Fetch(t, url)
-	if d.cut && err != nil {
+	if d.mayAbort && err != nil {
 		if whole := string(fake.Zip("example.com/m", "v1.0.0")); len(got.Body) >= len(whole) {
-			t.Errorf("the cut answer holds all %d bytes", len(got.Body))
+			t.Errorf("the aborted response contains all %d bytes", len(got.Body))
 		}
 		return
 	}
@@ -137,15 +137,15 @@ func (d distrust) check(t *testing.T, fake *upstreamtest.Server, url string) {
 
 // TestPrivateModules checks that no host outside hears of a private module: no
 // http upstream, no checksum database, whatever is asked for.
-func TestPrivateModules(t *testing.T) {
+func TestPrivateModuleNamesNeverReachPublicHosts(t *testing.T) {
 	t.Parallel()
 	m := upstreamtest.Module{Path: "corp.example.com/secret", Version: "v1.0.0"}
 	fake := upstreamtest.New(t, m, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0"})
-	folder := t.TempDir()
+	upstreamDir := t.TempDir()
 	files := map[string][]byte{
 		"v1.0.0.info": fake.Info(m.Path, m.Version), "v1.0.0.mod": fake.Mod(m.Path, m.Version), "v1.0.0.zip": fake.Zip(m.Path, m.Version), "list": fake.List(m.Path),
 	}
-	base := filepath.Join(folder, filepath.FromSlash(m.Path), "@v")
+	base := filepath.Join(upstreamDir, filepath.FromSlash(m.Path), "@v")
 	if err := os.MkdirAll(base, 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -155,13 +155,13 @@ func TestPrivateModules(t *testing.T) {
 		}
 	}
 	dir := t.TempDir()
-	p := systest.ServeVerifying(t, fake, dir, "--private", "*.example.com", "--upstream", fake.URL+",file://"+folder)
+	p := systest.ServeVerifying(t, fake, dir, "--private", "*.example.com", "--upstream", fake.URL+",file://"+upstreamDir)
 
 	for range 2 { // from upstream, then from the cache
 		for name, want := range files {
 			got, err := systest.Fetch(t, p.URL()+"/"+m.Path+"/@v/"+name)
 			if err != nil || got.Status != http.StatusOK || got.Body != string(want) {
-				t.Errorf("%s: %d %.80q, %v, want the file of the folder", name, got.Status, got.Body, err)
+				t.Errorf("%s: %d %.80q, %v, want the file from the file:// upstream", name, got.Status, got.Body, err)
 			}
 			if cc := got.Header.Get("Cache-Control"); !strings.HasPrefix(cc, "private, max-age=") {
 				t.Errorf("%s: Cache-Control %q, want private", name, cc)
@@ -190,7 +190,7 @@ func TestPrivateModules(t *testing.T) {
 			t.Errorf("%s: %q, want the line to paste: %s", test.target, got.Body, line)
 		}
 		if cc := got.Header.Get("Cache-Control"); strings.Contains(cc, "public") {
-			t.Errorf("%s: Cache-Control %q lets others keep what is said of a private module", test.target, cc)
+			t.Errorf("%s: Cache-Control %q lets shared caches store a response about a private module", test.target, cc)
 		}
 	}
 	for _, request := range fake.Requests() {
@@ -206,7 +206,7 @@ func TestPrivateModules(t *testing.T) {
 }
 
 // TestToolchainModule fetches a toolchain as the go command does.
-func TestToolchainModule(t *testing.T) {
+func TestToolchainZipIsVerifiedWithoutFetchingItsGoMod(t *testing.T) {
 	t.Parallel()
 	const version = "v0.0.1-go1.99.9.linux-amd64"
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "golang.org/toolchain", Version: version})
@@ -222,7 +222,7 @@ func TestToolchainModule(t *testing.T) {
 
 // TestChecksumDatabasesServed asks for databases by name: only those of --sumdb
 // are answered, and no other name reaches anybody.
-func TestChecksumDatabasesServed(t *testing.T) {
+func TestOnlyConfiguredChecksumDatabasesAreProxied(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0"})
 	host := strings.TrimPrefix(fake.URL, "http://")
@@ -249,11 +249,11 @@ func TestChecksumDatabasesServed(t *testing.T) {
 
 // TestChecksumDatabaseByURL gives the address of the database, which is then
 // asked itself and not through a proxy, as the go command does.
-func TestChecksumDatabaseByURL(t *testing.T) {
+func TestChecksumDatabaseWithAURLIsContactedDirectly(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0"})
 	p := harness.Serve(t, "--data-dir", t.TempDir(), "--upstream", fake.URL, "--sumdb", fake.SumdbKey()+" "+fake.SumdbURL())
-	got, err := systest.Fetch(t, p.URL()+"/"+csBase+".zip")
+	got, err := systest.Fetch(t, p.URL()+"/"+versionBase+".zip")
 	if err != nil || got.Status != http.StatusOK {
 		t.Errorf("got %d %q, %v, want the zip", got.Status, got.Body, err)
 	}

@@ -20,7 +20,7 @@ func codeHost(t *testing.T, manner gitserver.Manner) (s *gitserver.Server, gitCo
 	t.Helper()
 	s = gitserver.New(t)
 	s.Manner = manner
-	s.Repo(chLib).Commit(map[string]string{"go.mod": "module " + chLib + "\n", "lib.go": "package lib\n"}, "v1.0.0")
+	s.Repo(privateLib).Commit(map[string]string{"go.mod": "module " + privateLib + "\n", "lib.go": "package lib\n"}, "v1.0.0")
 	s.Guard("git.example.com/", "bot", "hunter2")
 	gitConfig = filepath.Join(t.TempDir(), "gitconfig")
 	helper := "[credential \"https://git.example.com\"]\n\thelper = \"!f() { echo username=bot; echo password=hunter2; }; f\"\n"
@@ -30,11 +30,11 @@ func codeHost(t *testing.T, manner gitserver.Manner) (s *gitserver.Server, gitCo
 	return s, gitConfig
 }
 
-const chLib = "git.example.com/group/sub/lib"
+const privateLib = "git.example.com/group/sub/lib"
 
 // TestWhatCodeHostsHide asks for a repository and for one that does not exist, with and
 // without a login. "Not found" lets a go command with "direct" in GOPROXY go around ringmod.
-func TestWhatCodeHostsHide(t *testing.T) {
+func TestPrivateRepositoryWithoutCredentialsReturns403Not404(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name    string
@@ -45,10 +45,10 @@ func TestWhatCodeHostsHide(t *testing.T) {
 		status  int
 		text    string
 	}{
-		{"GitLab's subgroup with a login", gitserver.GitLab, "git.example.com", true, chLib, http.StatusOK, ""},
-		{"GitLab's subgroup without one", gitserver.GitLab, "git.example.com", false, chLib, http.StatusForbidden, "has no credentials"},
-		{"GitHub's private repository with a login", gitserver.GitHub, "git.example.com", true, chLib, http.StatusOK, ""},
-		{"GitHub's private repository without one", gitserver.GitHub, "git.example.com", false, chLib + ".git", http.StatusForbidden, "has no credentials"},
+		{"GitLab's subgroup with a login", gitserver.GitLab, "git.example.com", true, privateLib, http.StatusOK, ""},
+		{"GitLab's subgroup without one", gitserver.GitLab, "git.example.com", false, privateLib, http.StatusForbidden, "has no credentials"},
+		{"GitHub's private repository with a login", gitserver.GitHub, "git.example.com", true, privateLib, http.StatusOK, ""},
+		{"GitHub's private repository without one", gitserver.GitHub, "git.example.com", false, privateLib + ".git", http.StatusForbidden, "has no credentials"},
 		{"GitHub without the repository", gitserver.GitHub, "", false, "git.example.com/group/typo.git", http.StatusNotFound, "if it is private"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -86,11 +86,11 @@ func TestModulesDoNotShareClones(t *testing.T) {
 	env := slices.Concat(s.Env(), []string{"HOME=" + t.TempDir(), "NETRC=", "GIT_CONFIG_GLOBAL=", "SSH_AUTH_SOCK=", "GIT_SSH_COMMAND=false"})
 	p := harness.ServeEnv(t, env, "--data-dir", t.TempDir(), "--upstream", "direct", "--private", "git.example.com,team.example.com", "--sumdb", "off",
 		"--log-level", "error", "--credentials", file)
-	if got, err := systest.Fetch(t, p.URL()+"/"+chLib+"/@v/v1.0.0.zip"); err != nil || got.Status != http.StatusOK {
+	if got, err := systest.Fetch(t, p.URL()+"/"+privateLib+"/@v/v1.0.0.zip"); err != nil || got.Status != http.StatusOK {
 		t.Fatalf("got %d %.600q, %v", got.Status, got.Body, err)
 	}
 	for _, module := range []string{"vanity.example.com/lib", "team.example.com/lib"} {
-		s.Name(module, chLib)
+		s.Name(module, privateLib)
 		for _, file := range []string{"v1.0.0.info", "v1.0.0.mod", "v1.0.0.zip"} {
 			if got, err := systest.Fetch(t, p.URL()+"/"+module+"/@v/"+file); err != nil || got.Status != http.StatusForbidden {
 				t.Errorf("%s/@v/%s: got %d %.600q, %v, want a refusal", module, file, got.Status, got.Body, err)

@@ -18,31 +18,31 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-const dvLib = "git.example.com/lib"
+const directLib = "git.example.com/lib"
 
 // tagged is a repository with so many tags, a module in a folder, a second major
 // version, a retracted version and a commit without a tag, and 1 MiB that does not
 // compress. It returns that commit.
-func tagged(s *gitserver.Server, tags int) (commit string) {
+func addTaggedRepo(s *gitserver.Server, tags int) (commit string) {
 	noise := make([]byte, 3<<18)
 	random := rand.New(rand.NewPCG(1, 0))
 	for i := range noise {
 		noise[i] = byte(random.IntN(256))
 	}
-	r := s.Repo(dvLib)
+	r := s.Repo(directLib)
 	r.Commit(map[string]string{
-		"go.mod": "module " + dvLib + "\n\ngo 1.20\n", "lib.go": "package lib\n\nconst Release = 0\n",
+		"go.mod": "module " + directLib + "\n\ngo 1.20\n", "lib.go": "package lib\n\nconst Release = 0\n",
 		"noise.txt": base64.StdEncoding.EncodeToString(noise), "LICENSE": "Do as you like.\n",
-		"sub/go.mod": "module " + dvLib + "/sub\n", "sub/sub.go": "package sub\n",
+		"sub/go.mod": "module " + directLib + "/sub\n", "sub/sub.go": "package sub\n",
 	}, "v1.0.0", "sub/v0.1.0")
 	for i := range tags - 1 {
 		r.Commit(map[string]string{"lib.go": fmt.Sprintf("package lib\n\nconst Release = %d\n", i+1)}, fmt.Sprintf("v1.%d.0", i+1))
 	}
 	r.Commit(map[string]string{"sub/sub.go": "package sub // again\n"}, "sub/v0.2.0")
-	r.Commit(map[string]string{"go.mod": "module " + dvLib + "\n\ngo 1.20\n\nretract v1.1.0 // it deletes files\n"}, fmt.Sprintf("v1.%d.0", tags))
+	r.Commit(map[string]string{"go.mod": "module " + directLib + "\n\ngo 1.20\n\nretract v1.1.0 // it deletes files\n"}, fmt.Sprintf("v1.%d.0", tags))
 	commit = r.Commit(map[string]string{"lib.go": "package lib // without a tag\n"})
 	r.Git("checkout", "-q", "-b", "v2")
-	r.Commit(map[string]string{"go.mod": "module " + dvLib + "/v2\n\ngo 1.20\n"}, "v2.0.0", "v2.1.0-rc.1")
+	r.Commit(map[string]string{"go.mod": "module " + directLib + "/v2\n\ngo 1.20\n"}, "v2.0.0", "v2.1.0-rc.1")
 	r.Git("checkout", "-q", "main")
 	return commit
 }
@@ -71,7 +71,7 @@ func downloadAll(t *testing.T, g *harness.Go, modules []string) map[string]downl
 func cloneSize(t *testing.T, s *gitserver.Server) int64 {
 	t.Helper()
 	before := s.Sent()
-	cmd := exec.CommandContext(t.Context(), "git", "clone", "-q", "--bare", "https://"+dvLib+".git", filepath.Join(t.TempDir(), "clone"))
+	cmd := exec.CommandContext(t.Context(), "git", "clone", "-q", "--bare", "https://"+directLib+".git", filepath.Join(t.TempDir(), "clone"))
 	cmd.Env = append(cmd.Environ(), s.Env()...)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
@@ -81,45 +81,45 @@ func cloneSize(t *testing.T, s *gitserver.Server) int64 {
 
 // TestDirectGetsWhatAGoCommandGets gets all of a repository with a real go command, by way of ringmod and
 // without it: what comes is the same, and the host is asked for little.
-func TestDirectGetsWhatAGoCommandGets(t *testing.T) {
+func TestDirectUpstreamMatchesTheGoCommand(t *testing.T) {
 	t.Parallel()
 	tags := 60
 	if testing.Short() {
 		tags = 5
 	}
 	s := gitserver.New(t)
-	commit := tagged(s, tags)
+	commit := addTaggedRepo(s, tags)
 	clone := cloneSize(t, s)
 	data := t.TempDir()
 	p := harness.ServeEnv(t, append(s.Env(), "GIT_CONFIG_GLOBAL="), "--data-dir", data, "--upstream", "direct", "--private", "", "--sumdb", "off", "--log-level", "error")
-	through := harness.NewGo(t, "GOPROXY="+p.URL(), "GOSUMDB=off", "GOVCS=*:off", "HTTPS_PROXY=http://127.0.0.1:1")
-	itself := harness.NewGo(t, append(s.Env(), "GOPROXY=direct", "GOSUMDB=off")...)
+	proxied := harness.NewGo(t, "GOPROXY="+p.URL(), "GOSUMDB=off", "GOVCS=*:off", "HTTPS_PROXY=http://127.0.0.1:1")
+	direct := harness.NewGo(t, append(s.Env(), "GOPROXY=direct", "GOSUMDB=off")...)
 
 	// Versions and queries; the first clone is in here.
 	for _, args := range [][]string{
-		{dvLib + "@latest"},
-		{"-versions", dvLib},
-		{"-versions", "-retracted", dvLib},
-		{"-versions", dvLib + "/sub"},
-		{"-versions", dvLib + "/v2"},
-		{dvLib + "/v2@latest"},
-		{dvLib + "/v2@v2.1.0-rc.1"},
-		{dvLib + "@" + commit},
-		{dvLib + "@main"},
-		{dvLib + "@v1.2"},
-		{dvLib + "/sub@" + commit[:12]},
+		{directLib + "@latest"},
+		{"-versions", directLib},
+		{"-versions", "-retracted", directLib},
+		{"-versions", directLib + "/sub"},
+		{"-versions", directLib + "/v2"},
+		{directLib + "/v2@latest"},
+		{directLib + "/v2@v2.1.0-rc.1"},
+		{directLib + "@" + commit},
+		{directLib + "@main"},
+		{directLib + "@v1.2"},
+		{directLib + "/sub@" + commit[:12]},
 	} {
 		args = append([]string{"list", "-m"}, args...)
-		if got, want := through.Must(args...), itself.Must(args...); got != want {
+		if got, want := proxied.Must(args...), direct.Must(args...); got != want {
 			t.Errorf("go %v: got %q, want %q", args, got, want)
 		}
 	}
-	pseudo := strings.Fields(through.Must("list", "-m", dvLib+"@"+commit))[1]
-	first := s.Sent()
+	pseudo := strings.Fields(proxied.Must("list", "-m", directLib+"@"+commit))[1]
+	sentBefore := s.Sent()
 
-	modules := []string{dvLib + "@" + pseudo, dvLib + "/sub@v0.1.0", dvLib + "/sub@v0.2.0", dvLib + "/v2@v2.0.0", dvLib + "/v2@v2.1.0-rc.1"}
+	modules := []string{directLib + "@" + pseudo, directLib + "/sub@v0.1.0", directLib + "/sub@v0.2.0", directLib + "/v2@v2.0.0", directLib + "/v2@v2.1.0-rc.1"}
 	for i := range tags + 1 {
-		modules = append(modules, fmt.Sprintf("%s@v1.%d.0", dvLib, i))
+		modules = append(modules, fmt.Sprintf("%s@v1.%d.0", directLib, i))
 	}
 	for _, m := range modules {
 		path, version, _ := strings.Cut(m, "@")
@@ -128,15 +128,15 @@ func TestDirectGetsWhatAGoCommandGets(t *testing.T) {
 		}
 	}
 	if zips := slices.DeleteFunc(systest.FilesBelow(t, data), func(name string) bool { return !strings.HasSuffix(name, ".zip") }); len(zips) > 0 {
-		t.Errorf("go.mod files had zips made: %q", zips)
+		t.Errorf("requests for go.mod files created zips: %q", zips)
 	}
-	got := downloadAll(t, through, modules)
-	cost := s.Sent() - first
+	got := downloadAll(t, proxied, modules)
+	cost := s.Sent() - sentBefore
 	if limit := clone * int64(tags-1) / 10; cost > limit {
 		t.Errorf("tags 2 to %d cost the host %d bytes, want at most %d; a clone is %d", tags, cost, limit, clone)
 	}
 	t.Logf("%d versions cost the host %d bytes, a clone is %d: %.2f %% of %d clones", len(modules), cost, clone, 100*float64(cost)/float64(clone*int64(tags-1)), tags-1)
-	want := downloadAll(t, itself, modules)
+	want := downloadAll(t, direct, modules)
 	if len(want) != len(modules) {
 		t.Fatalf("the go command by itself got %d of %d", len(want), len(modules))
 	}

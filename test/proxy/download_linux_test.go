@@ -14,7 +14,7 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-func TestDownloadOntoAFullDiskLeavesASoundCache(t *testing.T) {
+func TestDownloadOntoAFullDiskLeavesAConsistentCache(t *testing.T) {
 	t.Parallel()
 	const modules = 6 // each takes about 730 KiB
 	p := newDownloadProject(t, modules)
@@ -30,7 +30,7 @@ func TestDownloadOntoAFullDiskLeavesASoundCache(t *testing.T) {
 		if err := resize(64 << 20); err != nil {
 			t.Fatal(err)
 		}
-		if complete := p.wantSound(t, g); complete == modules {
+		if complete := p.wantConsistent(t, g); complete == modules {
 			t.Errorf("%d bytes were enough for all modules", size)
 		}
 	}

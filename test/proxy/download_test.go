@@ -86,7 +86,7 @@ func mustDownload(t *testing.T, g *harness.Go) string {
 
 // wantSound checks that each version that the go command considers complete has exactly the right
 // files, and that the go command can finish the download.
-func (p *downloadProject) wantSound(t *testing.T, g *harness.Go) (complete int) {
+func (p *downloadProject) wantConsistent(t *testing.T, g *harness.Go) (complete int) {
 	t.Helper()
 	if err := os.MkdirAll(g.ModCache, 0o755); err != nil {
 		t.Fatal(err)
@@ -164,7 +164,7 @@ func TestDownloadSendsTokensFromNetrc(t *testing.T) {
 	}
 }
 
-func TestDownloadLeavesTheRestToTheGoCommand(t *testing.T) {
+func TestDownloadLeavesModulesMissingFromGoSumToTheGoCommand(t *testing.T) {
 	t.Parallel()
 	p := newDownloadProject(t, 2)
 	goSum, err := os.ReadFile(filepath.Join(p.dir, "go.sum"))
@@ -198,11 +198,11 @@ func TestDownloadRejectsTamperedFiles(t *testing.T) {
 		if status, _, stderr := runDownload(t, g); status != 1 || !strings.Contains(stderr, "SECURITY ERROR") || !strings.Contains(stderr, "example.com/Lib1@v1.0.0") {
 			t.Errorf("%s: exit status %d, %q", ext, status, stderr)
 		}
-		p.wantSound(t, g)
+		p.wantConsistent(t, g)
 	}
 }
 
-func TestKilledDownloadLeavesASoundCache(t *testing.T) {
+func TestKilledDownloadLeavesAConsistentCache(t *testing.T) {
 	t.Parallel()
 	const modules = 12
 	p := newDownloadProject(t, modules)
@@ -236,7 +236,7 @@ func TestKilledDownloadLeavesASoundCache(t *testing.T) {
 		if round%2 == 1 { // ringmod, not the go command, finds the leftovers
 			mustDownload(t, g)
 		}
-		if p.wantSound(t, g) < modules {
+		if p.wantConsistent(t, g) < modules {
 			interrupted++
 		}
 	}

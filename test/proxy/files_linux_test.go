@@ -15,7 +15,7 @@ import (
 
 // Clients keep their connections open, as the go command does, and each wants something
 // that has to come from upstream.
-func TestMoreClientsThanFilesMayBeOpenAreAllAnswered(t *testing.T) {
+func TestAllClientsAreServedWhenTheyOutnumberTheFileLimit(t *testing.T) {
 	t.Parallel()
 	const clients, files = 300, 128
 	fake := upstreamtest.New(t)
@@ -24,9 +24,9 @@ func TestMoreClientsThanFilesMayBeOpenAreAllAnswered(t *testing.T) {
 		fake.Add(upstreamtest.Module{Path: path(i), Version: "v1.0.0", Pad: 64 << 10})
 	}
 	p := harness.ServeFiles(t, files, "--data-dir", t.TempDir(), "--upstream", fake.URL, "--sumdb", fake.SumdbKey(), "--log-level", "warn")
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for i := range clients {
-		all.Go(func() {
+		wg.Go(func() {
 			client := &http.Client{Transport: &http.Transport{}}
 			t.Cleanup(client.CloseIdleConnections)
 			for _, kind := range []string{"info", "mod", "zip"} {
@@ -43,7 +43,7 @@ func TestMoreClientsThanFilesMayBeOpenAreAllAnswered(t *testing.T) {
 			}
 		})
 	}
-	all.Wait()
+	wg.Wait()
 	systest.Eventually(t, "the file limit to be logged", func() bool { return strings.Contains(p.Log(), `"files":128`) })
 	if status, text := p.Command(t.Context(), "status"); status != 0 {
 		t.Errorf("status: %d %s", status, text)

@@ -49,7 +49,7 @@ func runGoCommands(t *testing.T, fake *upstreamtest.Server, p *harness.Process, 
 
 // TestGoCommand uses the real go command through ringmod, with a checksum
 // database; again when the upstream is away; and again after a restart.
-func TestGoCommand(t *testing.T) {
+func TestGoCommandsKeepWorkingWhileUpstreamIsDown(t *testing.T) {
 	t.Parallel()
 	fake := systest.NewSampleUpstream(t)
 	dir := t.TempDir()
@@ -79,7 +79,7 @@ func TestGoCommand(t *testing.T) {
 
 // TestGoCommandWithStaleLists waits until lists and the like have outlived their
 // time while the upstream is away.
-func TestGoCommandWithStaleLists(t *testing.T) {
+func TestGoCommandsUseStaleListsWhileUpstreamIsDown(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("waits for more than a minute")
@@ -93,24 +93,24 @@ func TestGoCommandWithStaleLists(t *testing.T) {
 	runGoCommands(t, fake, p, false)
 	got, err := systest.Fetch(t, p.URL()+"/example.com/m/@v/list")
 	if err != nil || !strings.Contains(got.Header.Get("Cache-Status"), "fwd=stale") || fake.Count("/example.com/m/@v/list") == 0 {
-		t.Errorf("list: Cache-Status %q, %v, %d attempts to renew it, want a stale one that was tried to renew",
+		t.Errorf("list: Cache-Status %q, %v, %d refresh attempts, want a stale list and at least one attempt",
 			got.Header.Get("Cache-Status"), err, fake.Count("/example.com/m/@v/list"))
 	}
 }
 
 // TestTroubleInTerminal checks what the developer reads when a module cannot be
 // had, and that trouble does not lead past us: only absence may.
-func TestTroubleInTerminal(t *testing.T) {
+func TestGoCommandShowsUpstreamErrorsAndFallsBackOnlyIfNotFound(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
-		name   string
-		fault  upstreamtest.Fault
-		status string
-		text   []string
-		past   bool // the next entry of GOPROXY is asked
+		name      string
+		fault     upstreamtest.Fault
+		status    string
+		text      []string
+		fallsBack bool // the next entry of GOPROXY is asked
 	}{
-		{name: "404", fault: upstreamtest.Fault{Status: 404, Body: "not found: no tag v1.0.0"}, status: "404 Not Found", text: []string{"not found: example.com/m@v1.0.0", "no tag v1.0.0"}, past: true},
-		{name: "410", fault: upstreamtest.Fault{Status: 410, Body: "withdrawn by its author"}, status: "410 Gone", text: []string{"not found: example.com/m@v1.0.0", "withdrawn by its author"}, past: true},
+		{name: "404", fault: upstreamtest.Fault{Status: 404, Body: "not found: no tag v1.0.0"}, status: "404 Not Found", text: []string{"not found: example.com/m@v1.0.0", "no tag v1.0.0"}, fallsBack: true},
+		{name: "410", fault: upstreamtest.Fault{Status: 410, Body: "withdrawn by its author"}, status: "410 Gone", text: []string{"not found: example.com/m@v1.0.0", "withdrawn by its author"}, fallsBack: true},
 		{name: "403", fault: upstreamtest.Fault{Status: 403, Body: "license not approved"}, status: "403 Forbidden", text: []string{"example.com/m@v1.0.0: denied", "license not approved"}},
 		{name: "502", fault: upstreamtest.Fault{Status: 500, Body: "out of disk"}, status: "502 Bad Gateway", text: []string{"example.com/m@v1.0.0", "upstream error", "500 Internal Server Error: out of disk"}},
 		{name: "502 for a dropped connection", fault: upstreamtest.Fault{Drop: true}, status: "502 Bad Gateway", text: []string{"example.com/m@v1.0.0", "upstream error", "connection reset"}},
@@ -121,11 +121,11 @@ func TestTroubleInTerminal(t *testing.T) {
 			t.Parallel()
 			fake, other := systest.NewSampleUpstream(t), systest.NewSampleUpstream(t)
 			fake.Fault("example.com/m", test.fault)
-			times := systest.ShortTimeouts
+			timeouts := systest.ShortTimeouts
 			if test.fault.Block != nil { // in the other cases, a late response must not become a 504
-				times.Header = 2 * time.Second
+				timeouts.Header = 2 * time.Second
 			}
-			stack := harness.NewStack(t, t.TempDir(), upstream.Config{List: fake.URL, Timeouts: times})
+			stack := harness.NewStack(t, t.TempDir(), upstream.Config{List: fake.URL, Timeouts: timeouts})
 			host := strings.TrimPrefix(fake.URL, "http://")
 
 			g := systest.NewGo(t, fake, stack.URL, "GOSUMDB=off")
@@ -141,17 +141,17 @@ func TestTroubleInTerminal(t *testing.T) {
 
 			g = systest.NewGo(t, fake, stack.URL+","+other.URL, "GOSUMDB=off")
 			out, err = g.Run("mod", "download", "example.com/m@v1.0.0")
-			if past := len(other.Requests()) > 0; past != test.past || (err == nil) != test.past {
-				t.Errorf("with another proxy behind: %v, printed %q; it was asked %q, want that: %v", err, out, other.Requests(), test.past)
+			if fallsBack := len(other.Requests()) > 0; fallsBack != test.fallsBack || (err == nil) != test.fallsBack {
+				t.Errorf("with a second proxy: %v, printed %q; that proxy received %q, want fallback = %v", err, out, other.Requests(), test.fallsBack)
 			}
 
 			g = systest.NewGo(t, fake, stack.URL+",direct", "GOSUMDB=off")
 			out, err = g.Run("mod", "download", "example.com/m@v1.0.0")
-			if past := !strings.Contains(out, test.status); err == nil || past != test.past {
-				t.Errorf("with direct behind: %v, printed %q, want our answer in it: %v", err, out, !test.past)
+			if fallsBack := !strings.Contains(out, test.status); err == nil || fallsBack != test.fallsBack {
+				t.Errorf("with ,direct: %v, printed %q, want ringmod's status in the output = %v", err, out, !test.fallsBack)
 			}
-			if past := strings.Contains(out, "go-get=1"); past != test.past {
-				t.Errorf("with direct behind: printed %q, want an attempt to go direct: %v", out, test.past)
+			if fallsBack := strings.Contains(out, "go-get=1"); fallsBack != test.fallsBack {
+				t.Errorf("with ,direct: printed %q, want a direct fetch = %v", out, test.fallsBack)
 			}
 		})
 	}
@@ -160,7 +160,7 @@ func TestTroubleInTerminal(t *testing.T) {
 // TestMismatchInTerminal checks what the developer reads when the checksum
 // database contradicts the upstream: it comes from us, before the go command has
 // stored anything, and leads past us neither.
-func TestMismatchInTerminal(t *testing.T) {
+func TestGoCommandShowsChecksumMismatchAndDoesNotFallBack(t *testing.T) {
 	t.Parallel()
 	fake := systest.NewSampleUpstream(t)
 	fake.LieZip("example.com/m", "v1.0.0")

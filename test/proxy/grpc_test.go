@@ -19,7 +19,7 @@ import (
 
 // TestServicesAnswerOverGRPC asks a process over gRPC, as another member will: health, a zip
 // that has to be filled, and something that upstream does not have.
-func TestServicesAnswerOverGRPC(t *testing.T) {
+func TestGRPCServesHealthZipsAndNotFoundErrors(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0", Pad: 1 << 20})
 	p := harness.Serve(t, "--data-dir", t.TempDir(), "--upstream", fake.URL, "--sumdb", "off")

@@ -17,7 +17,7 @@ import (
 )
 
 // inFlight waits until the process is answering so many requests.
-func inFlight(t *testing.T, p *harness.Process, want int) {
+func waitInFlight(t *testing.T, p *harness.Process, want int) {
 	t.Helper()
 	systest.Eventually(t, fmt.Sprintf("%d requests in flight", want), func() bool {
 		return p.Metric("ringmod_http_requests_in_flight") == float64(want)
@@ -25,7 +25,7 @@ func inFlight(t *testing.T, p *harness.Process, want int) {
 }
 
 // TestHerdForOneZip has 200 clients ask at once for a zip that is not here.
-func TestHerdForOneZip(t *testing.T) {
+func TestConcurrentRequestsForAZipShareOneFetch(t *testing.T) {
 	t.Parallel()
 	const clients = 200
 	m := upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0", Pad: 1 << 20}
@@ -41,7 +41,7 @@ func TestHerdForOneZip(t *testing.T) {
 			}
 		})
 	}
-	inFlight(t, p, clients)
+	waitInFlight(t, p, clients)
 	fake.Heal()
 	group.Wait()
 	if got := fake.Requests(); len(got) != 1 {
@@ -51,7 +51,7 @@ func TestHerdForOneZip(t *testing.T) {
 
 // TestHerdForGoMods has 300 clients ask for the go.mod of 10 modules: that
 // fetches each of them once, and neither a zip nor anything else.
-func TestHerdForGoMods(t *testing.T) {
+func TestConcurrentRequestsForGoModFilesFetchEachOnce(t *testing.T) {
 	t.Parallel()
 	const modules, clients = 10, 300
 	fake := upstreamtest.New(t)
@@ -70,7 +70,7 @@ func TestHerdForGoMods(t *testing.T) {
 			}
 		})
 	}
-	inFlight(t, p, clients)
+	waitInFlight(t, p, clients)
 	fake.Heal()
 	group.Wait()
 	if got := fake.Count(".mod"); got != modules || len(fake.Requests()) != modules {
@@ -80,7 +80,7 @@ func TestHerdForGoMods(t *testing.T) {
 
 // TestFirstOfHerdLeaves takes away the client that started a fill while half of
 // the zip is still to come.
-func TestFirstOfHerdLeaves(t *testing.T) {
+func TestFillContinuesAfterItsFirstClientDisconnects(t *testing.T) {
 	t.Parallel()
 	const clients = 20
 	m := upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0", Pad: 4 << 20}
@@ -90,8 +90,8 @@ func TestFirstOfHerdLeaves(t *testing.T) {
 	url := p.URL() + "/example.com/m/@v/v1.0.0.zip"
 	want := sha256.Sum256(fake.Zip(m.Path, m.Version))
 
-	ctx, leave := context.WithCancel(t.Context())
-	defer leave()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
 	first, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -112,9 +112,9 @@ func TestFirstOfHerdLeaves(t *testing.T) {
 			}
 		})
 	}
-	inFlight(t, p, 1+clients)
-	leave()
-	inFlight(t, p, clients)
+	waitInFlight(t, p, 1+clients)
+	cancel()
+	waitInFlight(t, p, clients)
 	fake.Release()
 	group.Wait()
 	if got := fake.Count(".zip"); got != 1 {
@@ -124,11 +124,11 @@ func TestFirstOfHerdLeaves(t *testing.T) {
 
 // TestHitsWhileFetchesHang asks for what is held, from memory and from disk,
 // while 200 fetches wait for an upstream that does not answer.
-func TestHitsWhileFetchesHang(t *testing.T) {
+func TestHungFetchesDoNotSlowDownCacheHits(t *testing.T) {
 	t.Parallel()
 	p, fake := serveWithHangingUpstream(t)
 	measureHits(t, p) // fills the cache
-	whileHanging(t, p, fake, "once")
+	measureWhileHanging(t, p, fake, "once")
 }
 
 // serveWithHangingUpstream starts ringmod in front of an upstream that has one module and never responds for example.com/hanging.
@@ -152,7 +152,7 @@ func TestHangingFetchesDoNotSlowDownHits(t *testing.T) { //nolint:paralleltest /
 		for round := range rounds {
 			measureHits(t, p) // the first after a change pays for what the last one left behind
 			idle = append(idle, measureHits(t, p))
-			hanging = append(hanging, whileHanging(t, p, fake, fmt.Sprintf("r%d-%d", attempt, round)))
+			hanging = append(hanging, measureWhileHanging(t, p, fake, fmt.Sprintf("r%d-%d", attempt, round)))
 		}
 		ratio = float64(median(hanging)) / float64(median(idle))
 		t.Logf("p99 of 1,000 hits: idle %v, while 200 fetches hang %v, ratio %.2f", median(idle), median(hanging), ratio)
@@ -165,7 +165,7 @@ func TestHangingFetchesDoNotSlowDownHits(t *testing.T) { //nolint:paralleltest /
 
 // whileHanging measures while 200 requests for modules that are not here hang,
 // and lets them go.
-func whileHanging(t *testing.T, p *harness.Process, fake *upstreamtest.Server, name string) time.Duration {
+func measureWhileHanging(t *testing.T, p *harness.Process, fake *upstreamtest.Server, name string) time.Duration {
 	t.Helper()
 	const clients = 200
 	var group sync.WaitGroup
@@ -173,14 +173,14 @@ func whileHanging(t *testing.T, p *harness.Process, fake *upstreamtest.Server, n
 		group.Go(func() {
 			url := fmt.Sprintf("%s/example.com/hanging/%s/m%d/@v/v1.0.0.zip", p.URL(), name, i)
 			if got, err := systest.Fetch(t, url); err != nil || got.Status != http.StatusNotFound {
-				t.Errorf("when let go: %d %q, %v, want upstream's 404", got.Status, got.Body, err)
+				t.Errorf("after the release: %d %q, %v, want upstream's 404", got.Status, got.Body, err)
 			}
 		})
 	}
-	inFlight(t, p, clients)
+	waitInFlight(t, p, clients)
 	measureHits(t, p)
 	took := measureHits(t, p)
-	inFlight(t, p, clients) // they hang still
+	waitInFlight(t, p, clients) // they hang still
 	released := make(chan struct{})
 	go func() { // more come to the upstream as others leave it
 		defer close(released)

@@ -23,10 +23,10 @@ import (
 )
 
 // indexed is a line of the module index.
-type indexed struct{ Path, Version, Timestamp string }
+type indexEntry struct{ Path, Version, Timestamp string }
 
 // readIndex reads a page of it, with a token unless that is empty.
-func readIndex(t *testing.T, p *harness.Process, token, query string) (all []indexed) {
+func readIndex(t *testing.T, p *harness.Process, token, query string) (all []indexEntry) {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, p.URL()+"/-/index?"+query, nil)
 	if err != nil {
@@ -44,7 +44,7 @@ func readIndex(t *testing.T, p *harness.Process, token, query string) (all []ind
 		t.Fatalf("the index at %s is %s", p.HTTP, resp.Status)
 	}
 	for lines := bufio.NewScanner(resp.Body); lines.Scan(); {
-		var line indexed
+		var line indexEntry
 		if err := json.Unmarshal(lines.Bytes(), &line); err != nil {
 			t.Fatalf("%q: %v", lines.Text(), err)
 		}
@@ -134,20 +134,20 @@ func TestIndexHasEachVersionOnceWhileNodesJoinAndDie(t *testing.T) {
 		if len(holders) == 0 { // a killed node has taken it along, and the next client brings it back
 			_, _ = systest.Digest(t.Context(), gateways[0].URL()+"/"+zip)
 		}
-		return fmt.Errorf("%d of %d versions, without %s, which %q hold", len(r.seen), versions, mods[i].Path, holders)
+		return fmt.Errorf("%d of %d versions; %s is missing, and is stored on %q", len(r.seen), versions, mods[i].Path, holders)
 	})
 	for v, n := range r.seen {
 		if n != 1 {
 			t.Errorf("%s was seen %d times", v, n)
 		}
 	}
-	if all := readIndex(t, gateways[0], "", ""); !slices.IsSortedFunc(all, func(a, b indexed) int { return strings.Compare(a.Timestamp, b.Timestamp) }) {
+	if all := readIndex(t, gateways[0], "", ""); !slices.IsSortedFunc(all, func(a, b indexEntry) int { return strings.Compare(a.Timestamp, b.Timestamp) }) {
 		t.Error("the index is not sorted by time")
 	}
 }
 
 // TestTokensDecideWhatIsInTheIndex publishes a public and a private module.
-func TestTokensDecideWhatIsInTheIndex(t *testing.T) {
+func TestIndexListsPrivateModulesOnlyOnRequestAndWithAToken(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "tokens")
 	text := "anyone - *,!example.com/lib\nci " + systest.PublishToken + " * publish=example.com\n"
@@ -158,7 +158,7 @@ func TestTokensDecideWhatIsInTheIndex(t *testing.T) {
 	mods := systest.AddModules(t, fake, "m", 1, 1<<10)
 	p := harness.Serve(t, "--data-dir", t.TempDir(), "--upstream", fake.URL, "--sumdb", "off", "--private", "example.com/lib",
 		"--archive", "file://"+t.TempDir(), "--auth-file", file)
-	publishes(t, p, systest.PublishToken, "v1.0.0", "", http.StatusCreated)
+	wantPublish(t, p, systest.PublishToken, "v1.0.0", "", http.StatusCreated)
 	if _, err := systest.Digest(t.Context(), p.URL()+"/"+mods[0].Path+"/@v/"+mods[0].Version+".zip"); err != nil {
 		t.Fatal(err)
 	}
@@ -187,18 +187,18 @@ func TestTokensDecideWhatIsInTheIndex(t *testing.T) {
 // TestPkgsiteShowsAPublishedModule has the site of pkg.go.dev read a private module, which no other source has.
 func TestPkgsiteShowsAPublishedModule(t *testing.T) {
 	t.Parallel()
-	program, err := filepath.Abs("../../.tmp/bin/pkgsite")
+	binary, err := filepath.Abs("../../.tmp/bin/pkgsite")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := os.Stat(program); err != nil {
+	if _, err := os.Stat(binary); err != nil {
 		t.Skip("pkgsite is missing: make tools")
 	}
 	p := harness.Serve(t, "--data-dir", t.TempDir(), "--upstream", upstreamtest.New(t).URL, "--sumdb", "off", "--private", "example.com/lib",
 		"--archive", "file://"+t.TempDir(), "--auth-file", systest.TokenFile(t))
-	publishes(t, p, systest.PublishToken, "v1.0.0", "", http.StatusCreated)
+	wantPublish(t, p, systest.PublishToken, "v1.0.0", "", http.StatusCreated)
 	addr := reserve.Address(t)
-	site := exec.CommandContext(t.Context(), program, "-proxy", "-http", addr)
+	site := exec.CommandContext(t.Context(), binary, "-proxy", "-http", addr)
 	site.Env = append(os.Environ(), "GOPROXY="+p.URL(), "GONOSUMDB=*")
 	site.Stdout, site.Stderr = t.Output(), t.Output()
 	if err := site.Start(); err != nil {

@@ -59,7 +59,7 @@ var malformed = []string{ //nolint:gochecknoglobals // a table
 }
 
 // walled is a process whose folders lie beside secrets.
-type walled struct {
+type guardedServer struct {
 	*harness.Process
 
 	fake   *upstreamtest.Server
@@ -67,29 +67,29 @@ type walled struct {
 	before map[string]string
 }
 
-func newWalled(t *testing.T) *walled {
+func newGuardedServer(t *testing.T) *guardedServer {
 	t.Helper()
-	w := &walled{fake: upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0"}), parent: t.TempDir()}
+	s := &guardedServer{fake: upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0"}), parent: t.TempDir()}
 	for _, name := range []string{"secret", "secret.zip", "secret.info", "secret.mod", "list"} {
-		if err := os.WriteFile(filepath.Join(w.parent, name), []byte(secret), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(s.parent, name), []byte(secret), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
-	folder := filepath.Join(w.parent, "folder")
-	if err := os.Mkdir(folder, 0o755); err != nil {
+	upstreamDir := filepath.Join(s.parent, "folder")
+	if err := os.Mkdir(upstreamDir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	w.before = w.outside(t)
-	w.Process = systest.ServeVerifying(t, w.fake, filepath.Join(w.parent, "data"), "--upstream", "file://"+folder+","+w.fake.URL)
-	return w
+	s.before = s.snapshotOutside(t)
+	s.Process = systest.ServeVerifying(t, s.fake, filepath.Join(s.parent, "data"), "--upstream", "file://"+upstreamDir+","+s.fake.URL)
+	return s
 }
 
 // outside returns path, content and times of all beside the data folder.
-func (w *walled) outside(t *testing.T) map[string]string {
+func (s *guardedServer) snapshotOutside(t *testing.T) map[string]string {
 	t.Helper()
 	files := map[string]string{}
-	for _, path := range systest.FilesBelow(t, w.parent) {
-		if !strings.HasPrefix(path, filepath.Join(w.parent, "data")+"/") {
+	for _, path := range systest.FilesBelow(t, s.parent) {
+		if !strings.HasPrefix(path, filepath.Join(s.parent, "data")+"/") {
 			info, err := os.Stat(path)
 			if err != nil {
 				t.Fatal(err)
@@ -103,27 +103,27 @@ func (w *walled) outside(t *testing.T) map[string]string {
 
 // intact checks that the process serves, touched nothing outside of its folder,
 // stored nothing and asked no host.
-func (w *walled) intact(t *testing.T) {
+func (s *guardedServer) wantIntact(t *testing.T) {
 	t.Helper()
-	if got := w.fake.Requests(); len(got) > 0 {
+	if got := s.fake.Requests(); len(got) > 0 {
 		t.Errorf("upstream was asked: %q", got)
 	}
-	if after := w.outside(t); !maps.Equal(w.before, after) {
-		t.Errorf("outside of the data folder there is now %q, want %q", slices.Collect(maps.Keys(after)), slices.Collect(maps.Keys(w.before)))
+	if after := s.snapshotOutside(t); !maps.Equal(s.before, after) {
+		t.Errorf("outside of the data folder there is now %q, want %q", slices.Collect(maps.Keys(after)), slices.Collect(maps.Keys(s.before)))
 	}
-	if got := systest.FilesBelow(t, filepath.Join(w.parent, "data", "objects")); len(got) > 0 {
+	if got := systest.FilesBelow(t, filepath.Join(s.parent, "data", "objects")); len(got) > 0 {
 		t.Errorf("stored: %q", got)
 	}
-	got, err := systest.Fetch(t, w.URL()+"/"+csBase+".mod")
+	got, err := systest.Fetch(t, s.URL()+"/"+versionBase+".mod")
 	if err != nil || got.Status != http.StatusOK || got.Body != "module example.com/m\n" {
 		t.Errorf("a regular request afterwards: %d %q, %v", got.Status, got.Body, err)
 	}
 }
 
 // dial connects to the process's front door.
-func (w *walled) dial(t *testing.T) net.Conn {
+func (s *guardedServer) dial(t *testing.T) net.Conn {
 	t.Helper()
-	conn, err := net.Dial("tcp", w.HTTP)
+	conn, err := net.Dial("tcp", s.HTTP)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -135,9 +135,9 @@ func (w *walled) dial(t *testing.T) net.Conn {
 }
 
 // raw sends bytes and reads one answer. No answer at all has status 0.
-func (w *walled) raw(t *testing.T, request string) systest.Response {
+func (s *guardedServer) sendRaw(t *testing.T, request string) systest.Response {
 	t.Helper()
-	conn := w.dial(t)
+	conn := s.dial(t)
 	sent := make(chan struct{})
 	go func() { // the answer may come before all is sent
 		defer close(sent)
@@ -156,12 +156,12 @@ func (w *walled) raw(t *testing.T, request string) systest.Response {
 	return systest.Response{Status: resp.StatusCode, Header: resp.Header, Body: string(body)}
 }
 
-func TestMalformedTargets(t *testing.T) {
+func TestMalformedTargetsAreRejectedWithoutSideEffects(t *testing.T) {
 	t.Parallel()
-	w := newWalled(t)
+	s := newGuardedServer(t)
 	for _, target := range malformed {
 		for _, method := range []string{"GET", "HEAD"} {
-			got := w.raw(t, method+" "+target+" HTTP/1.1\r\nHost: ringmod.test\r\nConnection: close\r\n\r\n")
+			got := s.sendRaw(t, method+" "+target+" HTTP/1.1\r\nHost: ringmod.test\r\nConnection: close\r\n\r\n")
 			if got.Status != http.StatusNotFound && got.Status != http.StatusBadRequest && got.Status != http.StatusRequestURITooLong {
 				t.Errorf("%s %.200q: %d %.200q, want 404 or 400", method, target, got.Status, got.Body)
 			}
@@ -173,13 +173,13 @@ func TestMalformedTargets(t *testing.T) {
 			}
 		}
 	}
-	w.intact(t)
+	s.wantIntact(t)
 }
 
-func TestBadRequests(t *testing.T) {
+func TestInvalidHTTPRequestsAreRejected(t *testing.T) {
 	t.Parallel()
-	w := newWalled(t)
-	const valid, host = "/" + csBase + ".mod", "Host: ringmod.test\r\nConnection: close\r\n"
+	s := newGuardedServer(t)
+	const valid, host = "/" + versionBase + ".mod", "Host: ringmod.test\r\nConnection: close\r\n"
 	get := func(target, header string) string { return "GET " + target + " HTTP/1.1\r\n" + host + header + "\r\n" }
 	with := func(method, header string) string {
 		return method + " " + valid + " HTTP/1.1\r\n" + host + header + "\r\n"
@@ -192,8 +192,8 @@ func TestBadRequests(t *testing.T) {
 		{"query of 8 KiB and more", get(valid+"?"+strings.Repeat("q", 9<<10), ""), []int{414, 431}},
 		{"URL of 1 MiB", get("/example.com/"+strings.Repeat("m", 1<<20)+"/@v/list", ""), []int{414, 431, 0}},
 		{"POST", with("POST", "Content-Length: 0\r\n"), []int{405}},
-		{"POST with a body that does not come", with("POST", "Content-Length: 1000000000\r\n"), []int{405}},
-		{"POST with a chunk that does not come", with("POST", "Transfer-Encoding: chunked\r\n"), []int{405}},
+		{"POST with a missing body", with("POST", "Content-Length: 1000000000\r\n"), []int{405}},
+		{"POST with a missing chunk", with("POST", "Transfer-Encoding: chunked\r\n"), []int{405}},
 		{"PUT", with("PUT", "Content-Length: 0\r\n"), []int{405}},
 		{"DELETE", with("DELETE", ""), []int{405}},
 		{"OPTIONS", "OPTIONS * HTTP/1.1\r\n" + host + "\r\n", []int{405}},
@@ -208,14 +208,14 @@ func TestBadRequests(t *testing.T) {
 		{"length and chunks", with("POST", "Content-Length: 5\r\nTransfer-Encoding: chunked\r\n") + "0\r\n\r\n", []int{400, 405}},
 		{"relative target", "GET example.com/m/@v/list HTTP/1.1\r\n" + host + "\r\n", []int{400}},
 		{"HTTP/9.9", "GET " + valid + " HTTP/9.9\r\n" + host + "\r\n", []int{400, 505}},
-		{"HTTP/2 without being asked", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", []int{400, 405, 505, 0}},
+		{"HTTP/2 preface", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", []int{400, 405, 505, 0}},
 		{"TLS on the plain port", "\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + strings.Repeat("\x00", 512), []int{400, 0}},
 		{"another protocol", "EHLO mail.test\r\n\r\n", []int{400}},
 		{"zeros", strings.Repeat("\x00", 100<<10) + "\n\n", []int{400, 431, 0}},
 		{"noise", strings.Repeat("\xde\xad\xbe\xef\r\n", 1000), []int{400, 0}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			got := w.raw(t, test.request)
+			got := s.sendRaw(t, test.request)
 			if !slices.Contains(test.status, got.Status) {
 				t.Errorf("got %d %.200q, want %d", got.Status, got.Body, test.status)
 			}
@@ -224,18 +224,18 @@ func TestBadRequests(t *testing.T) {
 			}
 		})
 	}
-	w.intact(t)
+	s.wantIntact(t)
 }
 
 // TestSlowClientsHoldUpNoOther holds connections without ever finishing a request: they are
 // ended, and meanwhile no other client notices.
-func TestSlowClientsHoldUpNoOther(t *testing.T) {
+func TestSlowClientsAreDisconnectedAndDoNotBlockOthers(t *testing.T) {
 	t.Parallel()
-	w := newWalled(t)
+	s := newGuardedServer(t)
 	var group sync.WaitGroup
 	for i := range 90 {
-		start := []string{"", "GET /" + csBase + ".mod HT", "GET /" + csBase + ".mod HTTP/1.1\r\nHost: ringmod.test\r\nX-Slow: "}[i%3]
-		conn := w.dial(t)
+		start := []string{"", "GET /" + versionBase + ".mod HT", "GET /" + versionBase + ".mod HTTP/1.1\r\nHost: ringmod.test\r\nX-Slow: "}[i%3]
+		conn := s.dial(t)
 		if _, err := io.WriteString(conn, start); err != nil {
 			t.Fatal(err)
 		}
@@ -261,9 +261,9 @@ func TestSlowClientsHoldUpNoOther(t *testing.T) {
 			}
 		})
 	}
-	w.intact(t)
+	s.wantIntact(t)
 	group.Wait()
-	if got := w.raw(t, "GET /healthz HTTP/1.1\r\nHost: ringmod.test\r\nConnection: close\r\n\r\n"); got.Status != http.StatusOK {
+	if got := s.sendRaw(t, "GET /healthz HTTP/1.1\r\nHost: ringmod.test\r\nConnection: close\r\n\r\n"); got.Status != http.StatusOK {
 		t.Errorf("afterwards: %d %q", got.Status, got.Body)
 	}
 }
@@ -274,8 +274,8 @@ func TestIdleConnectionIsClosed(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for two minutes")
 	}
-	w := newWalled(t)
-	conn := w.dial(t)
+	s := newGuardedServer(t)
+	conn := s.dial(t)
 	const limit = 3 * time.Minute
 	if err := conn.SetDeadline(time.Now().Add(limit)); err != nil {
 		t.Fatal(err)
@@ -286,5 +286,5 @@ func TestIdleConnectionIsClosed(t *testing.T) {
 	if _, err := io.Copy(io.Discard, conn); err != nil {
 		t.Errorf("an idle connection was still open after %v: %v", limit, err)
 	}
-	w.intact(t)
+	s.wantIntact(t)
 }

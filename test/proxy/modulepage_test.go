@@ -13,7 +13,7 @@ import (
 	"github.com/ringmod/ringmod/test/internal/systest"
 )
 
-func TestModulePagesFetchNothingAndAreNotAUse(t *testing.T) {
+func TestModulePagesFetchNothingAndDoNotCountAsUse(t *testing.T) {
 	t.Parallel()
 	const path, name = "example.com/lib", "example.com/lib@v1.0.0"
 	m := upstreamtest.Module{Path: path, Version: "v1.0.0", Commit: strings.Repeat("a", 40), Pad: 1 << 20, Files: map[string]string{
@@ -71,7 +71,7 @@ func TestModulePagesFetchNothingAndAreNotAUse(t *testing.T) {
 			systest.Eventually(t, address, func() bool { return shows(gateway, address, 200, text) })
 		}
 		if !shows(gateway, "example.com/dep@v1.0.0", 404, "") {
-			t.Error("a module that only upstream has is not absent")
+			t.Error("the page of an uncached module did not return 404")
 		}
 	}
 	if requests := fake.Requests(); len(requests) > 0 {

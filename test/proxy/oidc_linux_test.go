@@ -31,7 +31,7 @@ func writePrivate(t *testing.T, name, text string) string {
 }
 
 // withBearer returns the status and body of a response.
-func withBearer(t *testing.T, method, url, token string) (int, string) {
+func requestWithBearer(t *testing.T, method, url, token string) (int, string) {
 	t.Helper()
 	req, _ := http.NewRequestWithContext(t.Context(), method, url, nil)
 	req.Header.Set("Authorization", "Bearer "+token)
@@ -81,14 +81,14 @@ func TestInvalidOIDCTokensAreRejectedOnEveryRoute(t *testing.T) {
 		}
 		for _, route := range routes {
 			method, path, _ := strings.Cut(route, " ")
-			status, body := withBearer(t, method, p.URL()+path, tt.token)
+			status, body := requestWithBearer(t, method, p.URL()+path, tt.token)
 			t.Logf("%s: %s", name, body)
 			if status != tt.status || strings.Contains(body+p.Log(), tt.token[len(tt.token)-16:]) {
 				t.Errorf("%s, %s: got %d %s; want %d, and the token in neither body nor log", name, route, status, body, tt.status)
 			}
 		}
 	}
-	if status, body := withBearer(t, http.MethodGet, p.URL()+"/example.com/m/@v/v1.0.0.zip", valid); status != http.StatusOK {
+	if status, body := requestWithBearer(t, http.MethodGet, p.URL()+"/example.com/m/@v/v1.0.0.zip", valid); status != http.StatusOK {
 		t.Errorf("valid token: got %d %s", status, body)
 	}
 	if n := untrusted.Requests(); n != 0 {
@@ -102,7 +102,7 @@ func TestOIDCKeysSurviveRestartDuringOutage(t *testing.T) {
 	tokens := writePrivate(t, "tokens", issuer.Line("ci", "*"))
 	for range 2 {
 		p := systest.ServeVerifying(t, fake, dir, "--auth-file", tokens)
-		if status, body := withBearer(t, http.MethodGet, p.URL()+"/example.com/m/@v/list", issuer.Token(nil)); status != http.StatusOK {
+		if status, body := requestWithBearer(t, http.MethodGet, p.URL()+"/example.com/m/@v/list", issuer.Token(nil)); status != http.StatusOK {
 			t.Errorf("got %d %s", status, body)
 		}
 		p.Stop()
@@ -124,7 +124,7 @@ func TestSeparateGatewaySavesOIDCKeysInItsCacheDirectory(t *testing.T) {
 	first.Stop()
 	gateway := c.Restart("g")
 	c.WaitConverged()
-	if status, body := withBearer(t, http.MethodGet, gateway.URL()+"/example.com/m/@v/list", issuer.Token(nil)); status != http.StatusOK {
+	if status, body := requestWithBearer(t, http.MethodGet, gateway.URL()+"/example.com/m/@v/list", issuer.Token(nil)); status != http.StatusOK {
 		t.Errorf("got %d %s", status, body)
 	}
 }

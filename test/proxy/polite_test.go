@@ -18,48 +18,48 @@ import (
 
 // touchy is an upstream that has had enough at some time and says for how long. From then on
 // it is well, and notes which clients come.
-type touchy struct {
+type throttlingUpstream struct {
 	*upstreamtest.Server
 
-	after time.Duration // Retry-After
-	once  chan struct{} // closed: one of the requests that wait is told to go away
-	free  chan struct{} // closed: the others go on
+	retryAfter time.Duration // Retry-After
+	reject     chan struct{} // closed: one of the requests that wait is told to go away
+	release    chan struct{} // closed: the others go on
 
-	mu      sync.Mutex
-	waiting int
-	told    time.Time // when it had enough
-	came    []time.Time
+	mu         sync.Mutex
+	requests   int
+	rejectedAt time.Time // when it had enough
+	arrivals   []time.Time
 }
 
-func (u *touchy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (u *throttlingUpstream) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	u.mu.Lock()
-	enough := !u.told.IsZero()
-	u.waiting++
-	u.came = append(u.came, time.Now())
+	rejected := !u.rejectedAt.IsZero()
+	u.requests++
+	u.arrivals = append(u.arrivals, time.Now())
 	u.mu.Unlock()
-	if enough {
+	if rejected {
 		u.Server.ServeHTTP(w, r)
 		return
 	}
-	<-u.once
+	<-u.reject
 	u.mu.Lock()
-	first := u.told.IsZero()
+	first := u.rejectedAt.IsZero()
 	if first {
-		u.told = time.Now()
+		u.rejectedAt = time.Now()
 	}
 	u.mu.Unlock()
 	if first {
-		w.Header().Set("Retry-After", strconv.Itoa(int(u.after.Seconds())))
+		w.Header().Set("Retry-After", strconv.Itoa(int(u.retryAfter.Seconds())))
 		http.Error(w, "slow down, please", http.StatusTooManyRequests)
 		return
 	}
-	<-u.free
+	<-u.release
 	u.Server.ServeHTTP(w, r)
 }
 
 // holdSpread reports whether all nodes have backed off. A stalled node can miss the hold entirely,
 // so once it has expired, one node besides the one that received the 429 is enough.
-func (u *touchy) holdSpread(c *harness.Cluster, nodes int) bool {
+func (u *throttlingUpstream) backoffSpread(c *harness.Cluster, nodes int) bool {
 	informed := 0
 	for _, p := range c.Running() {
 		if p.GRPC != "" && strings.Contains(p.Log(), "backing off from upstream host") {
@@ -68,17 +68,17 @@ func (u *touchy) holdSpread(c *harness.Cluster, nodes int) bool {
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return informed == nodes || informed > 1 && time.Since(u.told) >= u.after
+	return informed == nodes || informed > 1 && time.Since(u.rejectedAt) >= u.retryAfter
 }
 
 // since returns when requests came, counted from the moment it had enough.
-func (u *touchy) since() []time.Duration {
+func (u *throttlingUpstream) arrivalsSinceRejection() []time.Duration {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	var since []time.Duration
-	for _, at := range u.came {
-		if !at.Before(u.told) {
-			since = append(since, at.Sub(u.told))
+	for _, at := range u.arrivals {
+		if !at.Before(u.rejectedAt) {
+			since = append(since, at.Sub(u.rejectedAt))
 		}
 	}
 	slices.Sort(since)
@@ -88,12 +88,12 @@ func (u *touchy) since() []time.Duration {
 // TestClusterKeepsToWhatAHostAllows queues 100 modules at five nodes. Their host tells one of them to go away
 // while it works for the others; no node may come back before its time, and then not faster than
 // the cluster may. Requests that were there already are finished.
-func TestClusterKeepsToWhatAHostAllows(t *testing.T) {
+func TestClusterRespectsRetryAfterAndTheHostRateLimit(t *testing.T) {
 	t.Parallel()
 	// Clients wait for a hold of this length instead of receiving 503.
-	throttleCluster(t, 4*time.Second, func(c *harness.Cluster, host *touchy) {
-		systest.Eventually(t, "the other nodes to learn of the hold", func() bool { return host.holdSpread(c, throttledNodes) })
-		close(host.free)
+	throttleCluster(t, 4*time.Second, func(c *harness.Cluster, host *throttlingUpstream) {
+		systest.Eventually(t, "the other nodes to learn of the hold", func() bool { return host.backoffSpread(c, throttledNodes) })
+		close(host.release)
 	})
 }
 
@@ -101,16 +101,16 @@ func TestLongHoldSpreadsWithinASecondAndSurvivesARestart(t *testing.T) { //nolin
 	if testing.Short() {
 		t.Skip("needs an idle machine; run by make test-long")
 	}
-	refused := throttleCluster(t, 30*time.Second, func(c *harness.Cluster, host *touchy) {
+	refused := throttleCluster(t, 30*time.Second, func(c *harness.Cluster, host *throttlingUpstream) {
 		<-time.After(time.Second) // the limit for the notification
-		close(host.free)
+		close(host.release)
 		<-time.After(5 * time.Second)
 		c.Member("n3").Stop()
 		c.Restart("n3") // it must learn of the hold again
 		c.WaitConverged()
 	})
 	if refused == 0 {
-		t.Error("no client was told to come later")
+		t.Error("no client received a 503")
 	}
 }
 
@@ -118,16 +118,16 @@ const throttledNodes = 5
 
 // throttleCluster has upstream respond to one request with 429 and this Retry-After, checks that the cluster complies,
 // and returns the number of 503 responses to clients. during runs after the 429 and must close host.free.
-func throttleCluster(t *testing.T, after time.Duration, during func(c *harness.Cluster, host *touchy)) int {
+func throttleCluster(t *testing.T, after time.Duration, during func(c *harness.Cluster, host *throttlingUpstream)) int {
 	t.Helper()
-	const modules, rate, atOnce = 100, 20, 10
-	host := &touchy{Server: upstreamtest.NewUnstarted(t), after: after, once: make(chan struct{}), free: make(chan struct{})}
+	const modules, rate, concurrency = 100, 20, 10
+	host := &throttlingUpstream{Server: upstreamtest.NewUnstarted(t), retryAfter: after, reject: make(chan struct{}), release: make(chan struct{})}
 	srv := httptest.NewServer(host)
 	t.Cleanup(srv.Close)
 	for i := range modules {
 		host.Add(upstreamtest.Module{Path: fmt.Sprintf("example.com/m%d", i), Version: "v1.0.0"})
 	}
-	c := harness.NewCluster(t, "--upstream", srv.URL, "--host-rate", strconv.Itoa(rate), "--host-requests", strconv.Itoa(atOnce))
+	c := harness.NewCluster(t, "--upstream", srv.URL, "--host-rate", strconv.Itoa(rate), "--host-requests", strconv.Itoa(concurrency))
 	for i := range throttledNodes {
 		c.StartNode(harness.Spec{Name: fmt.Sprintf("n%d", i)})
 	}
@@ -157,12 +157,12 @@ func throttleCluster(t *testing.T, after time.Duration, during func(c *harness.C
 			}
 		})
 	}
-	systest.Eventually(t, "a crowd at the upstream", func() bool {
+	systest.Eventually(t, "all upstream slots to be in use", func() bool {
 		host.mu.Lock()
 		defer host.mu.Unlock()
-		return host.waiting == atOnce
+		return host.requests == concurrency
 	})
-	close(host.once)
+	close(host.reject)
 	// The pending requests occupy the slots of the other nodes until those know of the hold.
 	during(c, host)
 	clients.Wait()
@@ -181,19 +181,19 @@ func throttleCluster(t *testing.T, after time.Duration, during func(c *harness.C
 }
 
 // check looks at which clients came since the host had enough.
-func (u *touchy) check(t *testing.T, rate int) {
+func (u *throttlingUpstream) check(t *testing.T, rate int) {
 	t.Helper()
-	came := u.since()
-	if len(came) == 0 || came[0] < u.after {
-		t.Fatalf("asked to be left alone for %v, the first came after %v", u.after, came[:min(len(came), 5)])
+	arrivals := u.arrivalsSinceRejection()
+	if len(arrivals) == 0 || arrivals[0] < u.retryAfter {
+		t.Fatalf("Retry-After was %v, but the first requests arrived after %v", u.retryAfter, arrivals[:min(len(arrivals), 5)])
 	}
-	t.Logf("%d requests, the first %v after the answer, the last %v", len(came), came[0], came[len(came)-1])
-	const held = time.Second // that a busy machine may hold up some, which then come with those behind them
-	for i, from := range came {
-		for j, to := range came[i:] {
+	t.Logf("%d requests, the first %v after the answer, the last %v", len(arrivals), arrivals[0], arrivals[len(arrivals)-1])
+	const slack = time.Second // that a busy machine may hold up some, which then come with those behind them
+	for i, from := range arrivals {
+		for j, to := range arrivals[i:] {
 			// What is saved up beside that is one request at each node.
-			if n, most := j+1, int(float64(rate)*(to-from+held).Seconds())+10; n > most {
-				t.Fatalf("%d requests within %v, want at most %d", n, to-from, most)
+			if n, limit := j+1, int(float64(rate)*(to-from+slack).Seconds())+10; n > limit {
+				t.Fatalf("%d requests within %v, want at most %d", n, to-from, limit)
 			}
 		}
 	}

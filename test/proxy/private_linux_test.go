@@ -21,16 +21,16 @@ import (
 )
 
 const (
-	pvTeam = "git.example.com/private/team"
-	pvSSH  = "git.example.com/ssh/tools.git" // the suffix spares ?go-get=1, which has no login here
-	pvMore = "git.example.com/private/more"
+	teamModule  = "git.example.com/private/team"
+	sshModule   = "git.example.com/ssh/tools.git" // the suffix spares ?go-get=1, which has no login here
+	extraModule = "git.example.com/private/more"
 )
 
 // privateHost has three private repositories.
 func privateHost(t *testing.T, token string) *gitserver.Server {
 	t.Helper()
 	s := gitserver.New(t)
-	for _, module := range []string{pvTeam, pvSSH, pvMore} {
+	for _, module := range []string{teamModule, sshModule, extraModule} {
 		files := map[string]string{"go.mod": "module " + module + "\n", "a.go": "package a\n\nconst Word = \"private\"\n"}
 		s.Repo(strings.TrimSuffix(module, ".git")).Commit(files, "v1.0.0", "v1.1.0")
 	}
@@ -59,7 +59,7 @@ func privateDeveloper(t *testing.T, gateway *harness.Process) *harness.Go {
 }
 
 // peeper reads the command lines of all processes, over and over.
-type peeper struct {
+type procScanner struct {
 	secrets []string
 	stop    chan struct{}
 	done    sync.WaitGroup
@@ -68,11 +68,11 @@ type peeper struct {
 	seen  map[string]bool // names of programs
 }
 
-func peep(secrets ...string) *peeper {
-	p := &peeper{secrets: secrets, stop: make(chan struct{}), seen: make(map[string]bool)}
+func startProcScanner(secrets ...string) *procScanner {
+	p := &procScanner{secrets: secrets, stop: make(chan struct{}), seen: make(map[string]bool)}
 	p.done.Go(func() {
 		for {
-			p.look()
+			p.scan()
 			select {
 			case <-p.stop:
 				return
@@ -83,7 +83,7 @@ func peep(secrets ...string) *peeper {
 	return p
 }
 
-func (p *peeper) look() {
+func (p *procScanner) scan() {
 	processes, _ := filepath.Glob("/proc/[0-9]*")
 	for _, process := range processes {
 		line, _ := os.ReadFile(filepath.Join(process, "cmdline")) // it may have ended
@@ -99,14 +99,14 @@ func (p *peeper) look() {
 }
 
 // end returns the command lines that told a secret, or whose environment did.
-func (p *peeper) end() []string {
+func (p *procScanner) finish() []string {
 	close(p.stop)
 	p.done.Wait()
 	return p.found
 }
 
 // below returns the files that hold one of the secrets.
-func below(t *testing.T, dir string, secrets ...string) (found []string) {
+func filesContaining(t *testing.T, dir string, secrets ...string) (found []string) {
 	t.Helper()
 	for _, name := range systest.FilesBelow(t, dir) {
 		data, err := os.ReadFile(name)
@@ -122,7 +122,7 @@ func below(t *testing.T, dir string, secrets ...string) (found []string) {
 
 // TestPrivateRepositories gets modules of a host that wants a token, and another one by SSH,
 // through a gateway that knows neither; and then looks for the token.
-func TestPrivateRepositories(t *testing.T) {
+func TestPrivateFetchesNeverLeakTheToken(t *testing.T) {
 	t.Parallel()
 	token := "glpat-" + rand.Text()
 	secrets := []string{token, base64.StdEncoding.EncodeToString([]byte("bot:" + token))[:20]}
@@ -140,21 +140,21 @@ func TestPrivateRepositories(t *testing.T) {
 	write("known_hosts", ssh.KnownHosts)
 	file := write("credentials.yaml", fmt.Sprintf(
 		"%s: {login: bot, password: 'file:token'}\ngit.example.com/ssh: {ssh-key: 'file:%s', known-hosts: 'file:known_hosts', ssh-host: '%s', ssh-user: %s}\n",
-		pvTeam, ssh.Key, ssh.Addr, ssh.User))
-	spy := peep(secrets...)
+		teamModule, ssh.Key, ssh.Addr, ssh.User))
+	scanner := startProcScanner(secrets...)
 	c, gateway := privateCluster(t, s, "--credentials", file)
 
 	g := privateDeveloper(t, gateway)
-	for _, module := range []string{pvTeam, pvSSH} {
+	for _, module := range []string{teamModule, sshModule} {
 		if got := g.Must("get", module+"@latest"); !strings.Contains(got, "added "+module+" v1.1.0") {
 			t.Errorf("go get printed %q", got)
 		}
 	}
-	g.Write("main.go", fmt.Sprintf("package main\n\nimport (\n\ta %q\n\tb %q\n)\n\nfunc main() { println(a.Word, b.Word) }\n", pvTeam, pvSSH))
+	g.Write("main.go", fmt.Sprintf("package main\n\nimport (\n\ta %q\n\tb %q\n)\n\nfunc main() { println(a.Word, b.Word) }\n", teamModule, sshModule))
 	if got := g.Must("run", "."); got != "private private\n" {
 		t.Errorf("the program printed %q", got)
 	}
-	out, err := g.Run("get", pvMore+"@latest") // for which there are no credentials
+	out, err := g.Run("get", extraModule+"@latest") // for which there are no credentials
 	for _, want := range []string{"403 Forbidden", "this node has no credentials", "add git.example.com/private", "--credentials"} {
 		if err == nil || !strings.Contains(out, want) {
 			t.Errorf("without credentials: %v, %q, want %q", err, out, want)
@@ -163,34 +163,34 @@ func TestPrivateRepositories(t *testing.T) {
 	if n := strings.Count(out, "\n"); n > 8 {
 		t.Errorf("without credentials the developer reads %d lines:\n%s", n, out)
 	}
-	checkPrivateAnswers(t, gateway)
+	checkPrivateCacheControl(t, gateway)
 
 	// The token changes at the host, then here.
 	next := "glpat-" + rand.Text()
 	s.Guard("git.example.com/", "bot", next)
-	out, err = g.Run("list", "-m", pvTeam+"@v1.2.0")
-	if err == nil || !strings.Contains(out, "rejected the credentials for "+pvTeam) {
+	out, err = g.Run("list", "-m", teamModule+"@v1.2.0")
+	if err == nil || !strings.Contains(out, "rejected the credentials for "+teamModule) {
 		t.Errorf("with the former token: %v, %q", err, out)
 	}
 	write("token", next)
 	secrets = append(secrets, next, base64.StdEncoding.EncodeToString([]byte("bot:" + next))[:20])
 	systest.Eventually(t, "the new token is used", func() bool {
-		out, _ := g.Run("list", "-m", pvTeam+"@v1.2.0")
+		out, _ := g.Run("list", "-m", teamModule+"@v1.2.0")
 		return strings.Contains(out, "404 Not Found")
 	})
 
-	if found := spy.end(); len(found) > 0 || !spy.seen["git"] || !spy.seen["ssh"] {
-		t.Errorf("processes told the token: %q; git was seen: %v, ssh: %v", found, spy.seen["git"], spy.seen["ssh"])
+	if found := scanner.finish(); len(found) > 0 || !scanner.seen["git"] || !scanner.seen["ssh"] {
+		t.Errorf("processes exposed the token: %q; git was seen: %v, ssh: %v", found, scanner.seen["git"], scanner.seen["ssh"])
 	}
 	for _, p := range c.Running() {
 		for _, secret := range secrets {
 			if strings.Contains(p.Log(), secret) || strings.Contains(out, secret) {
-				t.Errorf("%s has told the token:\n%s", p.Name, p.Log())
+				t.Errorf("%s exposed the token:\n%s", p.Name, p.Log())
 			}
 		}
 	}
 	data := c.DataDir("n1")
-	if found := below(t, data, append(secrets, "PRIVATE KEY")...); len(found) > 0 || len(systest.FilesBelow(t, filepath.Join(data, "direct"))) == 0 {
+	if found := filesContaining(t, data, append(secrets, "PRIVATE KEY")...); len(found) > 0 || len(systest.FilesBelow(t, filepath.Join(data, "direct"))) == 0 {
 		t.Errorf("the token or the key is in %q", found)
 	}
 	if got := s.Refused(); len(got) > 0 {
@@ -199,11 +199,11 @@ func TestPrivateRepositories(t *testing.T) {
 }
 
 // checkPrivateAnswers looks at what an HTTP cache in between is told.
-func checkPrivateAnswers(t *testing.T, gateway *harness.Process) {
+func checkPrivateCacheControl(t *testing.T, gateway *harness.Process) {
 	t.Helper()
 	for path, status := range map[string]int{
-		pvTeam + "/@v/v1.1.0.info": 200, pvTeam + "/@v/v1.1.0.zip": 200, pvTeam + "/@v/list": 200, pvTeam + "/@latest": 200,
-		pvTeam + "/@v/v1.3.0.info": 404,
+		teamModule + "/@v/v1.1.0.info": 200, teamModule + "/@v/v1.1.0.zip": 200, teamModule + "/@v/list": 200, teamModule + "/@latest": 200,
+		teamModule + "/@v/v1.3.0.info": 404,
 	} {
 		got, err := systest.Fetch(t, gateway.URL()+"/"+path)
 		if caching := got.Header.Get("Cache-Control"); err != nil || got.Status != status || !strings.HasPrefix(caching, "private") {
@@ -214,7 +214,7 @@ func checkPrivateAnswers(t *testing.T, gateway *harness.Process) {
 
 // TestCredentialsStayAtTheirHost lets the host redirect elsewhere, where no host may see
 // a login; and asks for what the pattern does not cover.
-func TestCredentialsStayAtTheirHost(t *testing.T) {
+func TestCredentialsAreSentOnlyToMatchingHostsAndPaths(t *testing.T) {
 	t.Parallel()
 	token := "glpat-" + rand.Text()
 	s := privateHost(t, token)
@@ -227,32 +227,32 @@ func TestCredentialsStayAtTheirHost(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, gateway := privateCluster(t, s, "--credentials", file)
-	for _, module := range []string{"git.example.com/private/away", "git.example.com/private/half", pvSSH} {
+	for _, module := range []string{"git.example.com/private/away", "git.example.com/private/half", sshModule} {
 		got, err := systest.Fetch(t, gateway.URL()+"/"+module+"/@v/v1.0.0.info")
 		if err != nil || got.Status == http.StatusOK || strings.Contains(got.Body, token) {
 			t.Errorf("%s: got %d %q, %v, want a refusal", module, got.Status, got.Body, err)
 		}
 	}
-	asked, shown := 0, 0
+	redirected, authenticated := 0, 0
 	for _, r := range s.Requests() {
 		if r.Host == "other.example.com" {
-			asked++
+			redirected++
 		}
 		if r.Password != "" && r.Host == "git.example.com" {
-			shown++
+			authenticated++
 		}
 		if r.Password != "" && (r.Host != "git.example.com" || strings.HasPrefix(r.Path, "/ssh/")) {
 			t.Errorf("the token went to %s%s", r.Host, r.Path)
 		}
 	}
-	if asked == 0 || shown == 0 {
-		t.Errorf("the other host was asked %d times, the token shown %d times: the test shows nothing", asked, shown)
+	if redirected == 0 || authenticated == 0 {
+		t.Errorf("%d requests to the other host and %d with the token, so the test is ineffective", redirected, authenticated)
 	}
 }
 
 // TestCredentialHelperAndSSHOpenRepositories gets a module by what an operator may have besides a file of
 // credentials, and looks at what developers read when SSH goes wrong.
-func TestCredentialHelperAndSSHOpenRepositories(t *testing.T) {
+func TestNetrcAndCredentialHelpersGrantAccess(t *testing.T) {
 	t.Parallel()
 	const token = "hunter2"
 	s := privateHost(t, token)
@@ -281,12 +281,12 @@ func TestCredentialHelperAndSSHOpenRepositories(t *testing.T) {
 		env, flags   []string
 		want         string // in an error; "" = it works
 	}{
-		{"netrc", pvTeam, []string{"NETRC=" + write("netrc", "machine git.example.com login bot password "+token+"\n")}, nil, ""},
-		{"credential helper", pvTeam, nil, []string{"--git-config", write("helper", helper("git.example.com"))}, ""},
-		{"helper of another host", pvTeam, nil, []string{"--git-config", write("elsewhere", helper("other.example.com"))}, "has no credentials"},
-		{"unknown host key", pvSSH, nil, []string{"--credentials", write("unknown.yaml", entry(ssh.Key, known+" "+string(other)))}, "'ssh-keyscan HOST'"},
-		{"key that is not let in", pvSSH, nil, []string{"--credentials", write("stranger.yaml", entry(ssh.OtherKey, ssh.KnownHosts))}, "rejected the credentials for git.example.com"},
-		{"authority that is not known", pvTeam, []string{"SSL_CERT_FILE=" + write("none.pem", ""), "GIT_SSL_CAINFO="}, nil, "certificate"},
+		{"netrc", teamModule, []string{"NETRC=" + write("netrc", "machine git.example.com login bot password "+token+"\n")}, nil, ""},
+		{"credential helper", teamModule, nil, []string{"--git-config", write("helper", helper("git.example.com"))}, ""},
+		{"helper of another host", teamModule, nil, []string{"--git-config", write("elsewhere", helper("other.example.com"))}, "has no credentials"},
+		{"unknown host key", sshModule, nil, []string{"--credentials", write("unknown.yaml", entry(ssh.Key, known+" "+string(other)))}, "'ssh-keyscan HOST'"},
+		{"unauthorized key", sshModule, nil, []string{"--credentials", write("stranger.yaml", entry(ssh.OtherKey, ssh.KnownHosts))}, "rejected the credentials for git.example.com"},
+		{"unknown CA", teamModule, []string{"SSL_CERT_FILE=" + write("none.pem", ""), "GIT_SSL_CAINFO="}, nil, "certificate"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
@@ -298,7 +298,7 @@ func TestCredentialHelperAndSSHOpenRepositories(t *testing.T) {
 				t.Errorf("got %d %.700q, %v, want %q in an error", got.Status, got.Body, err, test.want)
 			}
 			if len(got.Body) > 648 && got.Status != http.StatusOK || strings.Contains(got.Body+p.Log(), token) {
-				t.Errorf("the developer reads %q, the operator %q", got.Body, p.Log())
+				t.Errorf("the response is too long or the token leaked: body %q, log %q", got.Body, p.Log())
 			}
 		})
 	}

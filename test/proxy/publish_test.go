@@ -47,16 +47,16 @@ func zipOf(t *testing.T, version, text string, pad []byte) []byte {
 }
 
 // publishes has a gateway publish a version of example.com/lib with that text in it, and wants that status.
-func publishes(t *testing.T, gateway *harness.Process, token, version, text string, want int) {
+func wantPublish(t *testing.T, gateway *harness.Process, token, version, text string, want int) {
 	t.Helper()
 	content := zipOf(t, version, text, nil)
-	if got, said := put(t, gateway, token, version, bytes.NewReader(content), int64(len(content))); got != want {
-		t.Fatalf("%s with %q by %q: got %d %s, want %d", version, text, token, got, said, want)
+	if got, body := putZip(t, gateway, token, version, bytes.NewReader(content), int64(len(content))); got != want {
+		t.Fatalf("%s with %q by %q: got %d %s, want %d", version, text, token, got, body, want)
 	}
 }
 
 // put publishes a version of example.com/lib at a gateway.
-func put(t *testing.T, gateway *harness.Process, token, version string, content io.Reader, size int64) (status int, text string) {
+func putZip(t *testing.T, gateway *harness.Process, token, version string, content io.Reader, size int64) (status int, text string) {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodPut, gateway.URL()+"/-/publish/example.com/lib/@v/"+version+".zip", content)
 	if err != nil {
@@ -80,19 +80,19 @@ func TestPublishedVersionIsFoundByGoCommand(t *testing.T) {
 	p := harness.Serve(t, "--data-dir", t.TempDir(), "--upstream", fake.URL, "--sumdb", "off", "--archive", "file://"+t.TempDir(), "--auth-file", systest.TokenFile(t))
 	g := harness.NewGo(t, "GOPROXY="+p.URL(), "GOSUMDB=off")
 	g.Write("go.mod", "module example.com/main\n\ngo 1.21\n")
-	if said, err := g.Run("get", "example.com/lib@latest"); err == nil {
-		t.Fatalf("the module is there before it was published:\n%s", said)
+	if out, err := g.Run("get", "example.com/lib@latest"); err == nil {
+		t.Fatalf("the module is there before it was published:\n%s", out)
 	}
-	publishes(t, p, "reader-Zk3uVq8w-x", "v1.0.0", "first", http.StatusForbidden)
-	publishes(t, p, systest.PublishToken, "v1.0.0", "first", http.StatusCreated)
-	publishes(t, p, systest.PublishToken, "v1.0.0", "first", http.StatusOK)
-	publishes(t, p, systest.PublishToken, "v1.0.0", "second", http.StatusConflict)
-	if said := g.Must("get", "example.com/lib@latest"); !strings.Contains(said, "added example.com/lib v1.0.0") {
-		t.Errorf("go get says\n%s", said)
+	wantPublish(t, p, "reader-Zk3uVq8w-x", "v1.0.0", "first", http.StatusForbidden)
+	wantPublish(t, p, systest.PublishToken, "v1.0.0", "first", http.StatusCreated)
+	wantPublish(t, p, systest.PublishToken, "v1.0.0", "first", http.StatusOK)
+	wantPublish(t, p, systest.PublishToken, "v1.0.0", "second", http.StatusConflict)
+	if out := g.Must("get", "example.com/lib@latest"); !strings.Contains(out, "added example.com/lib v1.0.0") {
+		t.Errorf("go get says\n%s", out)
 	}
-	publishes(t, p, systest.PublishToken, "v1.1.0", "third", http.StatusCreated)
-	if said := g.Must("get", "example.com/lib@latest"); !strings.Contains(said, "v1.0.0 => v1.1.0") {
-		t.Errorf("go get says\n%s", said)
+	wantPublish(t, p, systest.PublishToken, "v1.1.0", "third", http.StatusCreated)
+	if out := g.Must("get", "example.com/lib@latest"); !strings.Contains(out, "v1.0.0 => v1.1.0") {
+		t.Errorf("go get says\n%s", out)
 	}
 }
 
@@ -116,7 +116,7 @@ func TestPublishThroughGatewayReportsFilesAndLogsToken(t *testing.T) {
 	if status != 0 {
 		t.Fatalf("publish exited with status %d: %s", status, stderr)
 	}
-	status, body := put(t, gateway, systest.PublishToken, "v1.0.0", &upload, int64(upload.Len()))
+	status, body := putZip(t, gateway, systest.PublishToken, "v1.0.0", &upload, int64(upload.Len()))
 	if status != http.StatusOK {
 		t.Errorf("PUT of the same files: got %d %s, want 200", status, body)
 	}
@@ -132,7 +132,7 @@ func TestPublishThroughGatewayReportsFilesAndLogsToken(t *testing.T) {
 }
 
 // isLatest tells what a gateway has for @latest instead of version.
-func isLatest(t *testing.T, g *harness.Process, version string) error {
+func checkLatest(t *testing.T, g *harness.Process, version string) error {
 	t.Helper()
 	resp, err := g.Client().Get(g.URL() + "/example.com/lib/@latest")
 	if err != nil {
@@ -153,8 +153,8 @@ func TestPublishedVersionIsSeenWhileUpstreamHangs(t *testing.T) {
 	p := harness.Serve(t, "--data-dir", t.TempDir(), "--upstream", fake.URL, "--sumdb", "off", "--archive", "file://"+store, "--auth-file", systest.TokenFile(t))
 	fake.Fault("example.com", upstreamtest.Fault{DelayHeader: time.Hour})
 	for _, version := range []string{"v1.0.0", "v1.1.0"} {
-		publishes(t, p, systest.PublishToken, version, "", http.StatusCreated)
-		if err := isLatest(t, p, version); err != nil {
+		wantPublish(t, p, systest.PublishToken, version, "", http.StatusCreated)
+		if err := checkLatest(t, p, version); err != nil {
 			t.Error(err)
 		}
 		for _, file := range []string{".info", ".mod", ".zip"} {
@@ -163,14 +163,14 @@ func TestPublishedVersionIsSeenWhileUpstreamHangs(t *testing.T) {
 			}
 		}
 	}
-	if status, said := p.Command(t.Context(), "purge", "example.com/lib@v1.1.0"); status != 0 {
-		t.Fatalf("purge ends with %d: %s", status, said)
+	if status, out := p.Command(t.Context(), "purge", "example.com/lib@v1.1.0"); status != 0 {
+		t.Fatalf("purge ends with %d: %s", status, out)
 	}
-	if err := isLatest(t, p, "v1.0.0"); err != nil {
+	if err := checkLatest(t, p, "v1.0.0"); err != nil {
 		t.Error(err)
 	}
-	publishes(t, p, systest.PublishToken, "v1.1.0", "", http.StatusGone)
-	systest.Eventually(t, "what was purged leaves the archive", func() bool {
+	wantPublish(t, p, systest.PublishToken, "v1.1.0", "", http.StatusGone)
+	systest.Eventually(t, "the purged zip is deleted from the archive", func() bool {
 		_, err := os.Stat(filepath.Join(store, "example.com/lib/@v/v1.1.0.zip"))
 		return errors.Is(err, fs.ErrNotExist)
 	})

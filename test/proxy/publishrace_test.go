@@ -25,40 +25,40 @@ const (
 )
 
 // race counts the steps of one race: each publisher sends parts, and gets an answer.
-type race struct {
+type countdown struct {
 	left atomic.Int64 // steps until the moment
-	come *work.Latch  // opened then
+	done *work.Latch  // opened then
 }
 
-func newRace(moment int) *race {
-	r := &race{come: work.NewLatch()}
-	r.left.Store(int64(moment))
+func newCountdown(steps int) *countdown {
+	r := &countdown{done: work.NewLatch()}
+	r.left.Store(int64(steps))
 	return r
 }
 
-func (r *race) step() {
+func (r *countdown) step() {
 	if r.left.Add(-1) == 0 {
-		r.come.Open()
+		r.done.Open()
 	}
 }
 
 // sent is a zip that makes a step with each part.
-type sent struct {
-	content *bytes.Reader
-	race    *race
-	left    int // parts
+type steppingReader struct {
+	content   *bytes.Reader
+	countdown *countdown
+	left      int // parts
 }
 
 // Read implements io.Reader.
-func (s *sent) Read(p []byte) (int, error) {
+func (s *steppingReader) Read(p []byte) (int, error) {
 	for ; s.left > 0 && s.content.Len() <= int(s.content.Size())*(s.left-1)/parts; s.left-- {
-		s.race.step()
+		s.countdown.step()
 	}
 	return s.content.Read(p)
 }
 
 // contest is a cluster of three nodes with an archive, and three gateways.
-type contest struct {
+type publishCluster struct {
 	*harness.Cluster
 
 	t        *testing.T
@@ -69,7 +69,7 @@ type contest struct {
 
 // TestOnePublisherWins has 20 publishers create each version with contents of their own, through
 // three gateways, while a node is killed or stopped: earlier or later in each round.
-func TestOnePublisherWins(t *testing.T) {
+func TestOnePublisherWinsEachRace(t *testing.T) {
 	t.Parallel()
 	rounds, pad := 3, 1<<20
 	if !testing.Short() {
@@ -79,7 +79,7 @@ func TestOnePublisherWins(t *testing.T) {
 		rounds = given
 	}
 	fake, store := upstreamtest.New(t), "file://"+t.TempDir()
-	c := &contest{t: t, Cluster: harness.NewCluster(t, "--upstream", fake.URL, "--sumdb", "off", "--log-level", "error"), pad: make([]byte, pad)}
+	c := &publishCluster{t: t, Cluster: harness.NewCluster(t, "--upstream", fake.URL, "--sumdb", "off", "--log-level", "error"), pad: make([]byte, pad)}
 	_, _ = rand.Read(c.pad) // it never fails
 	for _, name := range []string{"n1", "n2", "n3"} {
 		c.StartNode(harness.Spec{Name: name, Flags: []string{"--archive", store, "--disk-limit", "500MiB"}})
@@ -97,10 +97,10 @@ func TestOnePublisherWins(t *testing.T) {
 }
 
 // round has all publish a version, and ends a node at that step.
-func (c *contest) round(version, victim string, moment int) {
+func (c *publishCluster) round(version, victim string, stopAt int) {
 	c.t.Helper()
-	contents, r := make([][]byte, publishers), newRace(moment)
-	statuses, said := make([]int, publishers), make([]string, publishers)
+	contents, r := make([][]byte, publishers), newCountdown(stopAt)
+	statuses, bodies := make([]int, publishers), make([]string, publishers)
 	for i := range contents {
 		contents[i] = zipOf(c.t, version, strconv.Itoa(i), c.pad)
 	}
@@ -108,26 +108,26 @@ func (c *contest) round(version, victim string, moment int) {
 	for i, content := range contents {
 		publishing.Go(func() {
 			defer r.step()
-			body := &sent{bytes.NewReader(content), r, parts}
-			statuses[i], said[i] = put(c.t, c.gateways[i%3], systest.PublishToken, version, body, int64(len(content)))
+			body := &steppingReader{bytes.NewReader(content), r, parts}
+			statuses[i], bodies[i] = putZip(c.t, c.gateways[i%3], systest.PublishToken, version, body, int64(len(content)))
 		})
 	}
 	go func() { // a gateway need not read all of a zip
 		publishing.Wait()
-		r.come.Open()
+		r.done.Open()
 	}()
-	<-r.come.Opened()
-	if moment%2 == 0 {
+	<-r.done.Opened()
+	if stopAt%2 == 0 {
 		c.Member(victim).Kill()
 	} else {
 		c.Member(victim).Stop()
 	}
 	publishing.Wait()
-	answered := time.Now()
+	finished := time.Now()
 	for _, g := range c.gateways {
-		c.Eventually(systest.Timeout, version+" is @latest", func(*harness.Process) error { return isLatest(c.t, g, version) })
+		c.Eventually(systest.Timeout, version+" is @latest", func(*harness.Process) error { return checkLatest(c.t, g, version) })
 	}
-	c.slowest = max(c.slowest, time.Since(answered))
+	c.slowest = max(c.slowest, time.Since(finished))
 	winner := -1
 	for i, status := range statuses {
 		switch {
@@ -135,7 +135,7 @@ func (c *contest) round(version, victim string, moment int) {
 		case winner < 0 && (status == http.StatusCreated || status == http.StatusOK):
 			winner = i
 		default:
-			c.t.Errorf("%s: publisher %d got %d %s", version, i, status, said[i])
+			c.t.Errorf("%s: publisher %d got %d %s", version, i, status, bodies[i])
 		}
 	}
 	if winner < 0 {

@@ -21,13 +21,13 @@ import (
 
 const (
 	hookSecret = "a secret that only we know"
-	pushed     = "example.com/owner/repo"
+	pushedRepo = "example.com/owner/repo"
 )
 
 // tellPush tells a gateway of a push as GitHub does, and returns what it answers.
-func tellPush(t *testing.T, g *harness.Process, key, tag string) string {
+func sendPush(t *testing.T, g *harness.Process, key, tag string) string {
 	t.Helper()
-	body := []byte(`{"ref":"refs/tags/` + tag + `","repository":{"clone_url":"https://` + pushed + `.git"}}`)
+	body := []byte(`{"ref":"refs/tags/` + tag + `","repository":{"clone_url":"https://` + pushedRepo + `.git"}}`)
 	m := hmac.New(sha256.New, []byte(key))
 	m.Write(body)
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, g.URL()+"/-/hooks/push", bytes.NewReader(body))
@@ -47,7 +47,7 @@ func tellPush(t *testing.T, g *harness.Process, key, tag string) string {
 }
 
 // hasTag returns an error unless a gateway lists a tag and has its .info.
-func hasTag(g *harness.Process, path, tag string) error {
+func checkTag(g *harness.Process, path, tag string) error {
 	status, list, err := systest.Get(g, path+"/@v/list")
 	if err != nil || status != http.StatusOK || !strings.Contains(list, tag+"\n") {
 		return fmt.Errorf("%s lists %q with %d, %w", g.Name, list, status, err)
@@ -59,7 +59,7 @@ func hasTag(g *harness.Process, path, tag string) error {
 }
 
 // lacksTag fails the test when a gateway knows of v1.1.0.
-func lacksTag(t *testing.T, g *harness.Process, path string) {
+func wantNoNewTag(t *testing.T, g *harness.Process, path string) {
 	t.Helper()
 	if _, list, err := systest.Get(g, path+"/@v/list"); err != nil || strings.Contains(list, "v1.1.0") {
 		t.Errorf("%s lists %q, %v", g.Name, list, err)
@@ -70,9 +70,9 @@ func lacksTag(t *testing.T, g *harness.Process, path string) {
 }
 
 // asked returns how often upstream was asked for what ends so.
-func asked(fake *upstreamtest.Server, name string) (n int) {
+func countRequests(fake *upstreamtest.Server, suffix string) (n int) {
 	for _, r := range fake.Requests() {
-		if strings.HasSuffix(r, name) {
+		if strings.HasSuffix(r, suffix) {
 			n++
 		}
 	}
@@ -82,7 +82,7 @@ func asked(fake *upstreamtest.Server, name string) (n int) {
 // TestPushMakesANewVersionKnown publishes a tag of which all clients have just been told that it does not exist. A signed hook
 // at one gateway makes it known at all of them before their caches expire, for one question to upstream;
 // badly signed and replayed ones change nothing; without any it takes a minute.
-func TestPushMakesANewVersionKnown(t *testing.T) {
+func TestPushWebhookMakesANewTagVisibleOnAllGateways(t *testing.T) {
 	t.Parallel()
 	secrets := filepath.Join(t.TempDir(), "secrets")
 	if err := os.WriteFile(secrets, []byte(hookSecret+"\n"), 0o600); err != nil {
@@ -94,64 +94,64 @@ func TestPushMakesANewVersionKnown(t *testing.T) {
 		c.StartNode(harness.Spec{Name: name})
 	}
 	gateways := []*harness.Process{c.StartGateway(harness.Spec{Name: "g1"})}
-	listening := c.StartGateway(harness.Spec{Name: "g2", Flags: []string{"--hook-secret-file", secrets}})
+	hookGateway := c.StartGateway(harness.Spec{Name: "g2", Flags: []string{"--hook-secret-file", secrets}})
 	follower := c.StartGateway(harness.Spec{Name: "g3", ViewFrom: []string{c.Member("n1").GRPC}})
-	gateways = append(gateways, listening, follower)
+	gateways = append(gateways, hookGateway, follower)
 	c.WaitConverged()
 	tag := func(path, version string) {
 		fake.Add(upstreamtest.Module{Path: path, Version: version, Files: map[string]string{"go.mod": "module " + path + "\n"}})
 	}
-	for _, path := range []string{pushed, pushed + "/sub", "example.com/owner/other"} {
+	for _, path := range []string{pushedRepo, pushedRepo + "/sub", "example.com/owner/other"} {
 		tag(path, "v1.0.0")
 		for _, g := range gateways {
-			lacksTag(t, g, path)
+			wantNoNewTag(t, g, path)
 		}
 		tag(path, "v1.1.0")
 	}
 	for what, got := range map[string]string{
-		"a bad signature":   tellPush(t, listening, "another secret, of no host", "v1.1.0"),
-		"no hooks here":     tellPush(t, gateways[0], hookSecret, "v1.1.0"),
-		"no hooks here too": tellPush(t, follower, hookSecret, "v1.1.0"),
+		"a bad signature":                        sendPush(t, hookGateway, "another secret, of no host", "v1.1.0"),
+		"a gateway without a secret":             sendPush(t, gateways[0], hookSecret, "v1.1.0"),
+		"a --view-from gateway without a secret": sendPush(t, follower, hookSecret, "v1.1.0"),
 	} {
 		if !strings.HasPrefix(got, "403 ") && !strings.HasPrefix(got, "404 ") {
 			t.Errorf("%s: %s", what, got)
 		}
 	}
 	for _, g := range gateways {
-		lacksTag(t, g, pushed)
+		wantNoNewTag(t, g, pushedRepo)
 	}
-	lists := asked(fake, pushed+"/@v/list")
-	if got := tellPush(t, listening, hookSecret, "v1.1.0"); !strings.HasPrefix(got, "200 refreshing") {
+	lists := countRequests(fake, pushedRepo+"/@v/list")
+	if got := sendPush(t, hookGateway, hookSecret, "v1.1.0"); !strings.HasPrefix(got, "200 refreshing") {
 		t.Fatal(got)
 	}
 	for _, g := range gateways {
-		for _, path := range []string{pushed, pushed + "/sub"} {
-			t.Logf("%s knows of %s %v after the hook", g.Name, path, systest.Within(t, systest.Timeout, g.Name+" to know", func() error { return hasTag(g, path, "v1.1.0") }))
+		for _, path := range []string{pushedRepo, pushedRepo + "/sub"} {
+			t.Logf("%s knows of %s %v after the hook", g.Name, path, systest.Within(t, systest.Timeout, g.Name+" to know", func() error { return checkTag(g, path, "v1.1.0") }))
 		}
-		lacksTag(t, g, "example.com/owner/other")
+		wantNoNewTag(t, g, "example.com/owner/other")
 	}
-	if n, spare := asked(fake, pushed+"/@v/list")-lists, systest.Stalls(c); n < 1 || n > 1+spare {
+	if n, spare := countRequests(fake, pushedRepo+"/@v/list")-lists, systest.Stalls(c); n < 1 || n > 1+spare {
 		t.Errorf("upstream received %d requests for the list after the hook, want 1 and at most %d more after failovers", n, spare)
 	}
 
-	tag(pushed, "v1.2.0")
-	if got := tellPush(t, listening, hookSecret+"?", "v1.2.0"); !strings.HasPrefix(got, "403 ") {
+	tag(pushedRepo, "v1.2.0")
+	if got := sendPush(t, hookGateway, hookSecret+"?", "v1.2.0"); !strings.HasPrefix(got, "403 ") {
 		t.Errorf("a bad signature: %s", got)
 	}
-	if got := tellPush(t, listening, hookSecret, "v1.1.0"); !strings.Contains(got, "duplicate delivery") {
+	if got := sendPush(t, hookGateway, hookSecret, "v1.1.0"); !strings.Contains(got, "duplicate delivery") {
 		t.Errorf("the same hook again: %s", got)
 	}
 	for _, g := range gateways {
-		if _, list, err := systest.Get(g, pushed+"/@v/list"); err != nil || strings.Contains(list, "v1.2.0") {
+		if _, list, err := systest.Get(g, pushedRepo+"/@v/list"); err != nil || strings.Contains(list, "v1.2.0") {
 			t.Errorf("%s lists %q after a replay, %v", g.Name, list, err)
 		}
 	}
-	status, out, errOut := harness.Run(t, nil, "refresh", pushed, "example.com/none", "--addr", c.Running()[0].GRPC)
+	status, out, errOut := harness.Run(t, nil, "refresh", pushedRepo, "example.com/none", "--addr", c.Running()[0].GRPC)
 	if status != 1 || !strings.Contains(out, "updated, 3 versions") || !strings.Contains(out, "Notified: g1, g2, g3, n1, n2 and n3.") || strings.Contains(out, "NOT NOTIFIED") {
 		t.Errorf("refresh ended with %d:\n%s%s", status, out, errOut)
 	}
 	for _, g := range gateways {
-		systest.Within(t, systest.Timeout, g.Name+" to know", func() error { return hasTag(g, pushed, "v1.2.0") })
+		systest.Within(t, systest.Timeout, g.Name+" to know", func() error { return checkTag(g, pushedRepo, "v1.2.0") })
 	}
 }
 
@@ -169,16 +169,16 @@ func TestTagWithoutAWebhookIsListedWithinAMinute(t *testing.T) {
 		if i == 0 {
 			fake.Add(upstreamtest.Module{Path: path, Version: "v1.0.0"})
 		}
-		if err := hasTag(g, path, "v1.0.0"); err != nil {
+		if err := checkTag(g, path, "v1.0.0"); err != nil {
 			t.Fatal(err)
 		}
-		lacksTag(t, g, path)
+		wantNoNewTag(t, g, path)
 		time.Sleep(5 * time.Second)
 	}
 	fake.Add(upstreamtest.Module{Path: path, Version: "v1.1.0"})
 	start := time.Now()
 	for _, g := range gateways {
-		systest.Within(t, time.Minute-time.Since(start), g.Name+" to know", func() error { return hasTag(g, path, "v1.1.0") })
+		systest.Within(t, time.Minute-time.Since(start), g.Name+" to know", func() error { return checkTag(g, path, "v1.1.0") })
 		t.Logf("%s knows %v after the tag", g.Name, time.Since(start).Round(time.Millisecond))
 	}
 }

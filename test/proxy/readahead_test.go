@@ -25,7 +25,7 @@ import (
 )
 
 // away is how long the upstream of a project takes for each answer.
-const away = 10 * time.Millisecond
+const upstreamDelay = 10 * time.Millisecond
 
 // project is a main module and the graph of what it needs, all below example.com/<name>.
 type project struct {
@@ -64,16 +64,16 @@ func newProject(fake *upstreamtest.Server, name string, size int, pad int64) *pr
 func (p *project) path(i int) string { return fmt.Sprintf("example.com/%s/m%02d", p.name, i) }
 
 // checkout returns a go command in the folder of a new developer.
-func (p *project) checkout(t *testing.T, from *harness.Process, env ...string) *harness.Go {
+func (p *project) checkout(t *testing.T, gateway *harness.Process, env ...string) *harness.Go {
 	t.Helper()
-	g := harness.NewGo(t, append([]string{"GOPROXY=" + from.URL(), "GOSUMDB=off", "GOFLAGS=-modcacherw -mod=mod"}, env...)...)
+	g := harness.NewGo(t, append([]string{"GOPROXY=" + gateway.URL(), "GOSUMDB=off", "GOFLAGS=-modcacherw -mod=mod"}, env...)...)
 	g.Write("go.mod", p.goMod)
 	g.Write("main.go", p.source)
 	return g
 }
 
 // twice returns what upstream was asked for more than once.
-func twice(fake *upstreamtest.Server) (names []string) {
+func duplicateRequests(fake *upstreamtest.Server) (names []string) {
 	requests := fake.Requests()
 	slices.Sort(requests)
 	for i, name := range requests[min(1, len(requests)):] {
@@ -85,10 +85,10 @@ func twice(fake *upstreamtest.Server) (names []string) {
 }
 
 // farUpstream returns a fake upstream that is slow.
-func farUpstream(t *testing.T) *upstreamtest.Server {
+func slowUpstream(t *testing.T) *upstreamtest.Server {
 	t.Helper()
 	fake := upstreamtest.New(t)
-	fake.Fault("", upstreamtest.Fault{DelayHeader: away})
+	fake.Fault("", upstreamtest.Fault{DelayHeader: upstreamDelay})
 	return fake
 }
 
@@ -129,13 +129,13 @@ func TestReadaheadFetchesEachFileOnce(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			fake := farUpstream(t)
+			fake := slowUpstream(t)
 			gateways, failovers := start(t, fake)
 			var developers sync.WaitGroup
 			for command, args := range commands() {
 				p := newProject(fake, command, 30, 4<<10)
-				for i, processors := range []string{"1", "16"} { // and so many requests at a time
-					g := p.checkout(t, gateways[i%len(gateways)], "GOMAXPROCS="+processors)
+				for i, procs := range []string{"1", "16"} { // and so many requests at a time
+					g := p.checkout(t, gateways[i%len(gateways)], "GOMAXPROCS="+procs)
 					developers.Go(func() {
 						if out, err := g.Run(args...); err != nil {
 							t.Errorf("go %v: %v\n%s", args, err, out)
@@ -144,15 +144,15 @@ func TestReadaheadFetchesEachFileOnce(t *testing.T) {
 				}
 			}
 			developers.Wait()
-			if names, excused := twice(fake), failovers(); len(names) > excused {
-				t.Errorf("%d files were fetched more than once, after %d failovers: %q", len(names), excused, names)
+			if names, allowed := duplicateRequests(fake), failovers(); len(names) > allowed {
+				t.Errorf("%d files were fetched more than once, after %d failovers: %q", len(names), allowed, names)
 			}
 			used := 0.0
 			for _, gateway := range gateways {
 				used += gateway.Metric(`ringmod_readahead_objects_total{kind="mod",result="used"`)
 			}
 			if used == 0 {
-				t.Error("nothing was read ahead: the test shows nothing")
+				t.Error("nothing was prefetched, so the test is ineffective")
 			}
 		})
 	}
@@ -164,7 +164,7 @@ func TestReadaheadFetchesNoZipsForModuleGraphs(t *testing.T) {
 	for _, command := range []string{"graph", "list"} {
 		t.Run(command, func(t *testing.T) {
 			t.Parallel()
-			fake := farUpstream(t)
+			fake := slowUpstream(t)
 			p := newProject(fake, command, 30, 4<<10)
 			node := systest.ServeUnverified(t, fake)
 			p.checkout(t, node).Must(commands()[command]...)
@@ -179,7 +179,7 @@ func TestReadaheadFetchesNoZipsForModuleGraphs(t *testing.T) {
 }
 
 // inventory is a node that holds the go.mod of each module of a project, and nothing else.
-func inventory(t *testing.T, fake *upstreamtest.Server, p *project) (dir string) {
+func dataDirWithGoMods(t *testing.T, fake *upstreamtest.Server, p *project) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
 	node := harness.Serve(t, "--data-dir", dir, "--upstream", fake.URL, "--sumdb", "off", "--readahead", "off")
@@ -195,35 +195,35 @@ func inventory(t *testing.T, fake *upstreamtest.Server, p *project) (dir string)
 
 // Whoever does not want anything to be fetched gets that from readahead, too, in the middle of a run
 // that reads ahead otherwise.
-func TestReadaheadKeepsToWhatClientsAndOperatorsForbid(t *testing.T) {
+func TestReadaheadRespectsClientAndOperatorOptOuts(t *testing.T) {
 	t.Parallel()
 	first := "GET /example.com/first/@v/v1.0.0.mod"
-	for _, row := range []struct {
+	for _, tt := range []struct {
 		name   string
 		flags  []string
-		below  string
+		prefix string
 		header string
 		want   []string // nil: more than what was asked for
 	}{
 		{name: "nothing forbidden"},
 		{name: "--readahead off", flags: []string{"--readahead", "off"}, want: []string{first}},
 		{name: "--offline", flags: []string{"--offline"}, want: []string{}},
-		{name: "/cached-only/", below: "/cached-only", want: []string{first}},
+		{name: "/cached-only/", prefix: "/cached-only", want: []string{first}},
 		{name: "Disable-Module-Fetch", header: "Disable-Module-Fetch", want: []string{first}},
 	} {
-		t.Run(row.name, func(t *testing.T) {
+		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/first", Version: "v1.0.0"})
 			p := newProject(fake, "held", 20, 0)
-			node := harness.Serve(t, slices.Concat([]string{"--data-dir", inventory(t, fake, p), "--upstream", fake.URL, "--sumdb", "off"}, row.flags)...)
+			node := harness.Serve(t, slices.Concat([]string{"--data-dir", dataDirWithGoMods(t, fake, p), "--upstream", fake.URL, "--sumdb", "off"}, tt.flags)...)
 			_, _ = systest.Fetch(t, node.URL()+"/example.com/first/@v/v1.0.0.mod") // begins a run
 			for i := range p.size {
-				req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, node.URL()+row.below+"/"+p.path(i)+"/@v/v1.2.0.mod", nil)
+				req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, node.URL()+tt.prefix+"/"+p.path(i)+"/@v/v1.2.0.mod", nil)
 				if err != nil {
 					t.Fatal(err)
 				}
-				if row.header != "" {
-					req.Header.Set(row.header, "true")
+				if tt.header != "" {
+					req.Header.Set(tt.header, "true")
 				}
 				resp, err := http.DefaultClient.Do(req)
 				if err != nil {
@@ -234,13 +234,13 @@ func TestReadaheadKeepsToWhatClientsAndOperatorsForbid(t *testing.T) {
 					t.Errorf("%s: %s", req.URL, resp.Status)
 				}
 			}
-			if row.want == nil {
+			if tt.want == nil {
 				systest.Eventually(t, "readahead", func() bool { return len(fake.Requests()) > 1 })
 				return
 			}
 			node.Stop()
-			if got := fake.Requests(); !slices.Equal(got, row.want) {
-				t.Errorf("upstream was asked %q, want %q", got, row.want)
+			if got := fake.Requests(); !slices.Equal(got, tt.want) {
+				t.Errorf("upstream was asked %q, want %q", got, tt.want)
 			}
 		})
 	}
@@ -248,7 +248,7 @@ func TestReadaheadKeepsToWhatClientsAndOperatorsForbid(t *testing.T) {
 
 // What no module proxy has is left to the client, which then gets it from its repository. Of private
 // modules no host hears ahead.
-func TestReadaheadNeverAsksVersionControl(t *testing.T) {
+func TestReadaheadNeverUsesVersionControl(t *testing.T) {
 	t.Parallel()
 	const lib = "git.example.com/lib"
 	for _, private := range []string{"", "git.example.com"} {
@@ -270,15 +270,15 @@ func TestReadaheadNeverAsksVersionControl(t *testing.T) {
 			want := 0
 			if private == "" {
 				want = 1
-				systest.Eventually(t, "the proxy is asked ahead, in vain", func() bool {
+				systest.Eventually(t, "a failed prefetch from the proxy", func() bool {
 					return node.Metric(`ringmod_readahead_objects_total{kind="mod",result="missing"`)+node.Metric(`ringmod_readahead_objects_total{kind="mod",result="refused"`) > 0
 				})
 			}
 			if got := fake.Count(lib + "/@v/v1.0.0.mod"); got != want {
-				t.Errorf("the proxy was asked %d times for what is not there, want %d", got, want)
+				t.Errorf("the proxy received %d requests for the missing module, want %d", got, want)
 			}
 			if got := s.Requests(); len(got) > 0 {
-				t.Errorf("version control was asked for what no client wants: %v", got)
+				t.Errorf("readahead sent requests to version control: %v", got)
 			}
 			if got, err := systest.Fetch(t, node.URL()+"/"+lib+"/@v/v1.0.0.mod"); err != nil || got.Status != http.StatusOK {
 				t.Errorf("a client that wants it gets %d %s, %v", got.Status, got.Body, err)
@@ -289,9 +289,9 @@ func TestReadaheadNeverAsksVersionControl(t *testing.T) {
 
 // An update bot asks for a list, and then for the .info of all versions in it, ten at a time. It
 // causes no request that it does not make itself.
-func TestUpdateBotsAreServedAhead(t *testing.T) {
+func TestReadaheadPrefetchesInfoFilesForUpdateBots(t *testing.T) {
 	t.Parallel()
-	fake := farUpstream(t)
+	fake := slowUpstream(t)
 	const versions = 60
 	for i := range versions {
 		fake.Add(upstreamtest.Module{Path: "example.com/m", Version: fmt.Sprintf("v1.%d.0", i)})
@@ -319,15 +319,15 @@ func TestUpdateBotsAreServedAhead(t *testing.T) {
 		t.Errorf("%v of %d .info files were read ahead", used, versions)
 	}
 	node.Stop()
-	if got := fake.Requests(); len(got) != versions+1 || len(twice(fake)) > 0 {
+	if got := fake.Requests(); len(got) != versions+1 || len(duplicateRequests(fake)) > 0 {
 		t.Errorf("upstream was asked %d times: %q", len(got), got)
 	}
 }
 
 // A developer who interrupts a download, and begins again, finds what had come.
-func TestReadaheadOutlivesAClientThatIsKilled(t *testing.T) {
+func TestReadaheadFetchesNothingTwiceAfterAClientIsKilled(t *testing.T) {
 	t.Parallel()
-	fake := farUpstream(t)
+	fake := slowUpstream(t)
 	p := newProject(fake, "killed", 40, 4<<10)
 	node := systest.ServeUnverified(t, fake)
 	ctx, kill := context.WithCancel(t.Context())
@@ -342,13 +342,13 @@ func TestReadaheadOutlivesAClientThatIsKilled(t *testing.T) {
 	kill()
 	_ = cmd.Wait()
 	p.checkout(t, node).Must("mod", "download")
-	if names := twice(fake); len(names) > 0 {
+	if names := duplicateRequests(fake); len(names) > 0 {
 		t.Errorf("%d files were fetched more than once: %q", len(names), names)
 	}
 }
 
 // tired is an upstream that once has enough, and tells for how long.
-type tired struct {
+type throttleOnceUpstream struct {
 	*upstreamtest.Server
 
 	mu     sync.Mutex
@@ -359,24 +359,24 @@ type tired struct {
 	noticed chan struct{} // closed when the node has received the 429
 }
 
-func (u *tired) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (u *throttleOnceUpstream) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	u.mu.Lock()
 	u.left--
-	now := u.left == 0
-	rest := time.Until(u.until)
-	if now {
+	reject := u.left == 0
+	remaining := time.Until(u.until)
+	if reject {
 		u.until = time.Now().Add(time.Second)
-	} else if rest > 0 {
+	} else if remaining > 0 {
 		u.during++
 	}
 	u.mu.Unlock()
-	if rest > 0 { // a response that overtook the 429 would free a slot for another legitimate request
+	if remaining > 0 { // a response that overtook the 429 would free a slot for another legitimate request
 		select {
 		case <-u.noticed:
-		case <-time.After(rest):
+		case <-time.After(remaining):
 		}
 	}
-	if now {
+	if reject {
 		w.Header().Set("Retry-After", "1")
 		http.Error(w, "slow down, please", http.StatusTooManyRequests)
 		return
@@ -385,15 +385,15 @@ func (u *tired) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // An upstream that wants a pause gets one from readahead as well: only what was on its way comes.
-func TestReadaheadHeedsRetryAfter(t *testing.T) {
+func TestReadaheadRespectsRetryAfter(t *testing.T) {
 	t.Parallel()
-	const atOnce = 12
-	host := &tired{Server: upstreamtest.NewUnstarted(t), left: 50, noticed: make(chan struct{})}
-	host.Fault("", upstreamtest.Fault{DelayHeader: away})
+	const concurrency = 12
+	host := &throttleOnceUpstream{Server: upstreamtest.NewUnstarted(t), left: 50, noticed: make(chan struct{})}
+	host.Fault("", upstreamtest.Fault{DelayHeader: upstreamDelay})
 	srv := httptest.NewServer(host)
 	t.Cleanup(srv.Close)
 	p := newProject(host.Server, "tired", 40, 4<<10)
-	node := harness.Serve(t, "--data-dir", t.TempDir(), "--upstream", srv.URL, "--sumdb", "off", "--host-requests", strconv.Itoa(atOnce))
+	node := harness.Serve(t, "--data-dir", t.TempDir(), "--upstream", srv.URL, "--sumdb", "off", "--host-requests", strconv.Itoa(concurrency))
 	g := p.checkout(t, node)
 	var developer sync.WaitGroup
 	defer developer.Wait()
@@ -408,15 +408,15 @@ func TestReadaheadHeedsRetryAfter(t *testing.T) {
 	developer.Wait()
 	host.mu.Lock()
 	defer host.mu.Unlock()
-	if host.until.IsZero() || host.during > atOnce {
-		t.Errorf("%d requests came while the host wanted none, want at most %d", host.during, atOnce)
+	if host.until.IsZero() || host.during > concurrency {
+		t.Errorf("%d requests arrived during Retry-After, want at most %d", host.during, concurrency)
 	}
 }
 
 // An upstream that goes down in the middle of a download is left alone, and found again.
-func TestReadaheadGetsOverAnUpstreamThatWasDown(t *testing.T) {
+func TestReadaheadRecoversAfterAnUpstreamOutage(t *testing.T) {
 	t.Parallel()
-	fake := farUpstream(t)
+	fake := slowUpstream(t)
 	p := newProject(fake, "down", 40, 4<<10)
 	node := systest.ServeUnverified(t, fake)
 	g := p.checkout(t, node)
@@ -431,12 +431,12 @@ func TestReadaheadGetsOverAnUpstreamThatWasDown(t *testing.T) {
 	<-ended
 	fake.Heal()
 	fake.Reset()
-	fake.Fault("", upstreamtest.Fault{DelayHeader: away})
+	fake.Fault("", upstreamtest.Fault{DelayHeader: upstreamDelay})
 	systest.Eventually(t, "the same download", func() bool {
 		_, err := g.Run("mod", "download")
 		return err == nil
 	})
-	if names := twice(fake); len(names) > 0 {
+	if names := duplicateRequests(fake); len(names) > 0 {
 		t.Errorf("%d files were fetched more than once: %q", len(names), names)
 	}
 }
@@ -444,11 +444,11 @@ func TestReadaheadGetsOverAnUpstreamThatWasDown(t *testing.T) {
 // On a disk that is too small for a project nothing is fetched ahead that has to go before it is wanted.
 func TestReadaheadFetchesNothingTwiceOnASmallDisk(t *testing.T) {
 	t.Parallel()
-	fake := farUpstream(t)
+	fake := slowUpstream(t)
 	p := newProject(fake, "small", 40, 1<<20)
 	node := harness.Serve(t, "--data-dir", t.TempDir(), "--disk-limit", "20MiB", "--upstream", fake.URL, "--sumdb", "off")
 	p.checkout(t, node).Must("mod", "download")
-	if names := twice(fake); len(names) > 0 {
+	if names := duplicateRequests(fake); len(names) > 0 {
 		t.Errorf("%d files were fetched more than once: %q", len(names), names)
 	}
 }

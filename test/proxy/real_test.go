@@ -72,30 +72,30 @@ func main() {
 // TestRealDownloadAndBuild is the main job: a big graph through an empty cache
 // with the checksum database on, again from a cache that is offline, and again
 // from the files alone.
-func TestRealDownloadAndBuild(t *testing.T) { //nolint:paralleltest // needs the machine for itself
+func TestRealProjectBuildsOnlineOfflineAndFromTheDataDirectory(t *testing.T) { //nolint:paralleltest // needs the machine for itself
 	upstream := realUpstream(t)
 	dir := t.TempDir()
 
 	online := harness.Serve(t, "--data-dir", dir, "--upstream", upstream)
-	download(t, "GOPROXY="+online.URL())
+	downloadAndBuild(t, "GOPROXY="+online.URL())
 	if got := online.Metric("ringmod_upstream_requests_total"); got == 0 {
 		t.Error("no upstream request was counted while the cache was filled")
 	}
 	online.Stop()
 
 	offline := harness.Serve(t, "--data-dir", dir, "--offline")
-	download(t, "GOPROXY="+offline.URL())
+	downloadAndBuild(t, "GOPROXY="+offline.URL())
 	if got := offline.Metric("ringmod_upstream_requests_total"); got != 0 {
 		t.Errorf("upstream requests while offline: %v, want 0", got)
 	}
 	offline.Stop()
 
-	download(t, "GOPROXY=file://"+filepath.Join(dir, "objects"))
+	downloadAndBuild(t, "GOPROXY=file://"+filepath.Join(dir, "objects"))
 }
 
 // download runs go mod download and go build with an empty module cache and
 // the default checksum database.
-func download(t *testing.T, env ...string) {
+func downloadAndBuild(t *testing.T, env ...string) {
 	t.Helper()
 	g := harness.NewGo(t, env...)
 	g.Write("go.mod", bigModule)
@@ -116,7 +116,7 @@ func proxyKind(env string) string {
 
 // TestRealCommands uses the go command as developers do, with the checksum
 // database on.
-func TestRealCommands(t *testing.T) { //nolint:paralleltest // needs the machine for itself
+func TestRealGoCommandsWorkWithTheDefaultChecksumDatabase(t *testing.T) { //nolint:paralleltest // needs the machine for itself
 	p := harness.Serve(t, "--data-dir", t.TempDir(), "--upstream", realUpstream(t))
 
 	t.Run("install", func(t *testing.T) {
@@ -152,7 +152,7 @@ func TestRealCommands(t *testing.T) { //nolint:paralleltest // needs the machine
 
 // TestRealServeByDefault starts ringmod as the README says, with no flag but
 // the addresses, and asks it for a module.
-func TestRealServeByDefault(t *testing.T) {
+func TestRealServeWorksWithDefaultSettings(t *testing.T) {
 	realUpstream(t)
 	t.Setenv("XDG_CACHE_HOME", t.TempDir())
 	start := time.Now()
@@ -168,10 +168,10 @@ func TestRealServeByDefault(t *testing.T) {
 
 // TestRealCluster tries a cluster as a new user would: a real download through a
 // gateway, once more from what the nodes hold, and the table of its members.
-func TestRealCluster(t *testing.T) { //nolint:paralleltest // needs the machine for itself
+func TestRealDevClusterServesBuildsAndReportsHealthyMembers(t *testing.T) { //nolint:paralleltest // needs the machine for itself
 	p := harness.Dev(t, t.TempDir(), "--nodes", "3", "--gateways", "2", "--upstream", realUpstream(t))
 	for range 2 {
-		download(t, "GOPROXY="+p.URL())
+		downloadAndBuild(t, "GOPROXY="+p.URL())
 	}
 	status, stdout, stderr := harness.Run(t, nil, "status", "--addr", p.GRPC)
 	for _, member := range []string{"n1", "n2", "n3", "g1", "g2"} {

@@ -24,25 +24,25 @@ const knownRecord = "sumdb/" + systest.SumdbName + "/lookup/example.com/m@v1.0.0
 
 // know fetches v1.0.0 with a go command, checksums included, and v1.1.0, so that the tree
 // has two records.
-func know(t *testing.T, p *harness.Process, fake *upstreamtest.Server) {
+func cacheTwoVersions(t *testing.T, p *harness.Process, fake *upstreamtest.Server) {
 	t.Helper()
-	checkKnown(t, p, fake)
+	wantVerifiedDownload(t, p, fake)
 	if got, err := systest.Fetch(t, p.URL()+"/example.com/m/@v/v1.1.0.zip"); err != nil || got.Status != http.StatusOK {
 		t.Fatalf("v1.1.0: %d %q, %v", got.Status, got.Body, err)
 	}
 }
 
 // checkKnown has a developer with an empty cache download what is known, with all checks.
-func checkKnown(t *testing.T, p *harness.Process, fake *upstreamtest.Server) {
+func wantVerifiedDownload(t *testing.T, p *harness.Process, fake *upstreamtest.Server) {
 	t.Helper()
 	g := harness.NewGo(t, "GOPROXY="+p.URL(), "GOSUMDB="+fake.SumdbKey(), "GONOSUMDB=", "GOPRIVATE=", "GONOPROXY=")
 	if out, err := g.Run("mod", "download", "example.com/m@v1.0.0"); err != nil {
-		t.Errorf("a go command that wants what is known: %v\n%s", err, out)
+		t.Errorf("go mod download of v1.0.0: %v\n%s", err, out)
 	}
 }
 
 // storedBelow reads all objects. What was about to be written is not among them.
-func storedBelow(t *testing.T, dir string) map[string][]byte {
+func readObjects(t *testing.T, dir string) map[string][]byte {
 	t.Helper()
 	stored := map[string][]byte{}
 	for _, file := range systest.FilesBelow(t, filepath.Join(dir, "objects")) {
@@ -58,7 +58,7 @@ func storedBelow(t *testing.T, dir string) map[string][]byte {
 // TestLyingChecksumDatabase plays a database, or the way to it, that lies: a tile is corrupted,
 // its history forks. Both are refused and reported, nothing of them is stored, and a client that wants
 // what is known notices nothing; when it is honest again, so is the answer.
-func TestLyingChecksumDatabase(t *testing.T) {
+func TestInconsistentChecksumDatabaseIsRejectedAndReported(t *testing.T) {
 	t.Parallel()
 	flip := func(b []byte) []byte { b[len(b)/2] ^= 1; return b }
 	corrupt := func(fake *upstreamtest.Server) func() {
@@ -70,7 +70,7 @@ func TestLyingChecksumDatabase(t *testing.T) {
 	}
 	for _, test := range []struct {
 		name, reason string
-		lie          func(*upstreamtest.Server) (undo func())
+		tamper       func(*upstreamtest.Server) (undo func())
 	}{
 		{"corrupted tile", "altered", corrupt},
 		{"fork that is older", "forked", fork(0)},
@@ -82,18 +82,18 @@ func TestLyingChecksumDatabase(t *testing.T) {
 			fake := upstreamtest.New(t, systest.FourVersions()...)
 			dir := t.TempDir()
 			p := systest.ServeVerifying(t, fake, dir)
-			know(t, p, fake)
+			cacheTwoVersions(t, p, fake)
 			p.Stop() // all is stored
-			before := storedBelow(t, dir)
+			before := readObjects(t, dir)
 			p = systest.ServeVerifying(t, fake, dir)
-			undo := test.lie(fake)
+			undo := test.tamper(fake)
 			for _, name := range []string{"example.com/m/@v/v1.2.0.zip", "example.com/m/@v/v1.2.0.mod", "sumdb/" + systest.SumdbName + "/lookup/example.com/m@v1.2.0"} {
 				got, err := systest.Fetch(t, p.URL()+"/"+name)
 				if err != nil || got.Status != http.StatusBadGateway || !strings.Contains(got.Body, systest.SumdbName) {
 					t.Errorf("%s: %d %q, %v, want 502 that names the database", name, got.Status, got.Body, err)
 				}
 			}
-			checkKnown(t, p, fake)
+			wantVerifiedDownload(t, p, fake)
 			if n := p.Metric(`ringmod_sumdb_refused_total{reason="` + test.reason + `"`); n == 0 {
 				t.Errorf("ringmod_sumdb_refused_total does not count %q", test.reason)
 			}
@@ -104,7 +104,7 @@ func TestLyingChecksumDatabase(t *testing.T) {
 			}
 			t.Logf("ringmod status: %s", systest.Tail(strings.TrimSpace(out), 1))
 			p.Stop()
-			if after := storedBelow(t, dir); !maps.EqualFunc(before, after, bytes.Equal) {
+			if after := readObjects(t, dir); !maps.EqualFunc(before, after, bytes.Equal) {
 				t.Errorf("%d files are stored, before the lie %d", len(after), len(before))
 			}
 			undo()
@@ -124,7 +124,7 @@ func TestOlderTreeHeadIsRefused(t *testing.T) {
 	dir := t.TempDir()
 	p := systest.ServeVerifying(t, fake, dir)
 	latest := p.URL() + "/sumdb/" + systest.SumdbName + "/latest"
-	know(t, p, fake)
+	cacheTwoVersions(t, p, fake)
 	old, err := systest.Fetch(t, latest)
 	if err != nil || old.Status != http.StatusOK {
 		t.Fatalf("latest: %d %q, %v", old.Status, old.Body, err)
@@ -147,7 +147,7 @@ func TestOlderTreeHeadIsRefused(t *testing.T) {
 	if want := "tree head of 2 records, older than the known head of 3 records (older)"; !strings.Contains(out, want) {
 		t.Errorf("ringmod status does not say %q:\n%s", want, out)
 	}
-	checkKnown(t, p, fake)
+	wantVerifiedDownload(t, p, fake)
 	if got, err := systest.Fetch(t, p.URL()+"/example.com/m/@v/v1.3.0.zip"); err != nil || got.Status != http.StatusOK {
 		t.Errorf("a version that is not known yet: %d %q, %v", got.Status, got.Body, err)
 	}
@@ -169,16 +169,16 @@ func secondDatabase(t *testing.T) string {
 
 // TestChecksumDatabaseDown has two databases, of which the first cannot be reached: what is
 // known of it stays to be had, and the other one is as ever.
-func TestChecksumDatabaseDown(t *testing.T) {
+func TestChecksumDatabaseOutageAffectsOnlyItsUncachedRecords(t *testing.T) {
 	t.Parallel()
 	fake, second := upstreamtest.New(t, systest.FourVersions()...), secondDatabase(t)
 	dir := t.TempDir()
 	p := systest.ServeVerifying(t, fake, dir, "--sumdb", second)
-	know(t, p, fake)
+	cacheTwoVersions(t, p, fake)
 	p.Stop()
 	fake.Fault("/sumdb/", upstreamtest.Fault{Drop: true})
 	p = systest.ServeVerifying(t, fake, dir, "--sumdb", second)
-	checkKnown(t, p, fake)
+	wantVerifiedDownload(t, p, fake)
 	for name, status := range map[string]int{
 		knownRecord: http.StatusOK,
 		"sumdb/" + systest.SumdbName + "/lookup/example.com/m@v1.3.0": http.StatusBadGateway,

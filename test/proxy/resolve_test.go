@@ -56,7 +56,7 @@ const (
 )
 
 // retracting serves example.com/m, whose v1.0.1 retracts itself and v1.0.0.
-func retracting(t *testing.T) *upstreamtest.Server {
+func retractingUpstream(t *testing.T) *upstreamtest.Server {
 	t.Helper()
 	fake := upstreamtest.New(t)
 	for _, version := range []string{"v0.1.0", "v0.2.0", "v0.3.0", "v1.0.0", "v1.0.1", untagged} {
@@ -76,7 +76,7 @@ func retracting(t *testing.T) *upstreamtest.Server {
 // With one replica, the versions of a module are on other nodes than its list.
 func TestCachedVersionsResolveWithoutUpstream(t *testing.T) {
 	t.Parallel()
-	fake := retracting(t)
+	fake := retractingUpstream(t)
 	c, gateways := systest.StartCluster(t, fake, 3, 1, "--sumdb", "off", "--replicas", "1", "--readahead=false")
 	g := gateways[0]
 	fetchFiles(t, g, "@v/list", "@latest", "@v/v0.3.0.info", "@v/v0.3.0.mod", "@v/v1.0.1.info", "@v/v1.0.1.mod")
@@ -125,14 +125,14 @@ func TestArchiveKeepsRetractions(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	flags := []string{"--archive", "file://" + dir, "--sumdb", "off", "--readahead=false"}
-	p := harness.Serve(t, append(flags, "--data-dir", t.TempDir(), "--upstream", retracting(t).URL)...)
-	plain := httptest.NewServer(http.FileServer(http.Dir(dir)))
-	t.Cleanup(plain.Close)
+	p := harness.Serve(t, append(flags, "--data-dir", t.TempDir(), "--upstream", retractingUpstream(t).URL)...)
+	fileServer := httptest.NewServer(http.FileServer(http.Dir(dir)))
+	t.Cleanup(fileServer.Close)
 	fetchFiles(t, p, "@v/v0.2.0.zip", "@v/v1.0.0.zip")
-	wantResolved(t, plain.URL+"/example.com/m", map[string]string{"@v/list": "v0.2.0 v1.0.0"})
+	wantResolved(t, fileServer.URL+"/example.com/m", map[string]string{"@v/list": "v0.2.0 v1.0.0"})
 	wantResolved(t, p.URL()+"/example.com/m", map[string]string{"@latest": "v0.3.0"}) // which reads the retractions
 	want := map[string]string{"@v/list": "v0.2.0", "@latest": "v0.2.0"}
-	wantResolved(t, plain.URL+"/example.com/m", want)
+	wantResolved(t, fileServer.URL+"/example.com/m", want)
 	p.Stop()
 
 	restored := harness.Serve(t, append(flags, "--data-dir", t.TempDir(), "--offline")...)

@@ -87,7 +87,7 @@ func matrixModules(places ...string) (all []matrixModule) {
 type zipRoute struct {
 	name, method, prefix, host string
 	header                     []string            // name and value; ETAG stands for the zip's entity tag
-	spell                      func(string) string // rewrites the object's name
+	rewrite                    func(string) string // rewrites the object's name
 	status                     int                 // of an allowed zip; 0 means 200
 }
 
@@ -109,19 +109,19 @@ func zipRoutes() []zipRoute {
 		{name: "age 1h", prefix: "/-/age/1h"},
 		{name: "age 90d", prefix: "/-/age/90d"},
 		{name: "all prefixes", prefix: "/go/-/age/0/cached-only", host: matrixHost},
-		{name: "encoded path", spell: replace("example", "%65xample")},
-		{name: "encoded case", spell: replace("!", "%21")},
-		{name: "encoded version", spell: replace("@v/v1.", "%40v/v1%2E")},
-		{name: "encoded extension", spell: replace(".zip", "%2ezi%70")},
-		{name: "query string", spell: replace(".zip", ".zip?x=.mod")},
+		{name: "encoded path", rewrite: replace("example", "%65xample")},
+		{name: "encoded case", rewrite: replace("!", "%21")},
+		{name: "encoded version", rewrite: replace("@v/v1.", "%40v/v1%2E")},
+		{name: "encoded extension", rewrite: replace(".zip", "%2ezi%70")},
+		{name: "query string", rewrite: replace(".zip", ".zip?x=.mod")},
 		{name: "leading slashes", prefix: "//"},
 		{name: "slashes after cached-only", prefix: "/cached-only/"},
 		{name: "slashes after the public URL", prefix: "/go/"},
 		{name: "slashes after the age", prefix: "/-/age/0/"},
-		{name: "trailing slash", spell: replace(".zip", ".zip/")},
+		{name: "trailing slash", rewrite: replace(".zip", ".zip/")},
 		// These name no object, whatever the rules.
-		{name: "inner slashes", spell: replace("/@v/", "//@v/"), status: http.StatusBadRequest},
-		{name: "encoded slash", spell: replace("/@v/", "%2F@v/"), status: http.StatusBadRequest},
+		{name: "inner slashes", rewrite: replace("/@v/", "//@v/"), status: http.StatusBadRequest},
+		{name: "encoded slash", rewrite: replace("/@v/", "%2F@v/"), status: http.StatusBadRequest},
 	}
 }
 
@@ -248,8 +248,8 @@ func (x *rulesMatrix) warm(p *harness.Process) {
 
 func (x *rulesMatrix) request(p *harness.Process, route zipRoute, who identity, m matrixModule, version string) systest.Response {
 	name := m.file(version, ".zip")
-	if route.spell != nil {
-		name = route.spell(name)
+	if route.rewrite != nil {
+		name = route.rewrite(name)
 	}
 	req, err := http.NewRequestWithContext(x.t.Context(), route.method, p.URL()+route.prefix+"/"+name, nil)
 	if err != nil {

@@ -54,7 +54,7 @@ func TestRulesApplyToPublishedAndArchivedVersionsOffline(t *testing.T) {
 
 	online := harness.Serve(t, append([]string{"--data-dir", t.TempDir(), "--auth-file", systest.TokenFile(t)}, flags...)...)
 	for version := range want {
-		publishes(t, online, systest.PublishToken, version, "text", http.StatusCreated)
+		wantPublish(t, online, systest.PublishToken, version, "text", http.StatusCreated)
 		systest.Eventually(t, version+" is archived", func() bool {
 			_, err := os.Stat(filepath.Join(archive, "example.com/lib/@v", version+".zip"))
 			return err == nil && online.Metric("ringmod_archive_waiting_objects") == 0

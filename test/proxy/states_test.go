@@ -23,7 +23,7 @@ import (
 var updateStates = flag.Bool("update-states", false, "write what developers see into testdata/states")
 
 // state is how the upstream does.
-type state struct {
+type upstreamState struct {
 	name   string
 	fault  upstreamtest.Fault
 	broken string // or which of upstreamtest.Broken it is
@@ -31,7 +31,7 @@ type state struct {
 	absent bool // it says that there is no such thing: the next entry of a list may have it
 }
 
-var states = []state{ //nolint:gochecknoglobals // a table
+var states = []upstreamState{ //nolint:gochecknoglobals // a table
 	{name: "up", works: true},
 	{name: "slow", fault: upstreamtest.Fault{DelayHeader: 300 * time.Millisecond}, works: true},
 	{name: "404", fault: upstreamtest.Fault{Status: 404, Body: "not found: no such module"}, absent: true},
@@ -50,7 +50,7 @@ var states = []state{ //nolint:gochecknoglobals // a table
 
 // kinds are what a go command begins with. (Looking for the module of a package asks for modules that do not
 // exist anywhere, whatever the state.)
-var kinds = []struct { //nolint:gochecknoglobals // a table
+var requestKinds = []struct { //nolint:gochecknoglobals // a table
 	name string
 	args []string
 }{
@@ -64,23 +64,23 @@ var kinds = []struct { //nolint:gochecknoglobals // a table
 type origin struct {
 	url string
 
-	mu    sync.Mutex
-	asked []string
+	mu       sync.Mutex
+	received []string
 }
 
 func newOrigin(t *testing.T) *origin {
 	t.Helper()
-	has, o := systest.NewSampleUpstream(t), &origin{}
+	modules, o := systest.NewSampleUpstream(t), &origin{}
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		o.mu.Lock()
-		o.asked = append(o.asked, r.Method+" "+r.URL.Host+r.URL.Path)
+		o.received = append(o.received, r.Method+" "+r.URL.Host+r.URL.Path)
 		o.mu.Unlock()
 		switch path, files := strings.CutPrefix(r.URL.Path, "/mod/"); {
 		case r.Method == http.MethodConnect:
 			http.Error(w, "no TLS here", http.StatusBadGateway)
 		case files:
 			r.URL.Path = "/" + path
-			has.ServeHTTP(w, r)
+			modules.ServeHTTP(w, r)
 		default:
 			fmt.Fprint(w, `<meta name="go-import" content="example.com/m mod http://example.com/mod">`)
 		}
@@ -93,12 +93,12 @@ func newOrigin(t *testing.T) *origin {
 func (o *origin) requests() []string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.asked
+	return o.received
 }
 
 // cell is one go command.
-type cell struct {
-	state state
+type stateCase struct {
+	state upstreamState
 	kind  string
 	args  []string
 	list  string // of which US stands for us
@@ -107,18 +107,18 @@ type cell struct {
 // TestUpstreamStates is a table: how the upstream does, what the go command wants, where else it may look. What developers see
 // is in testdata/states; a module's origin is asked only where the upstream says that there is no such
 // module, or the developer wants it asked whatever is wrong.
-func TestUpstreamStates(t *testing.T) {
+func TestUpstreamStatesProduceTheExpectedOutputAndFallback(t *testing.T) {
 	t.Parallel()
 	for _, s := range states {
 		t.Run(s.name, func(t *testing.T) {
 			t.Parallel()
 			var seen strings.Builder
-			for _, k := range kinds {
+			for _, k := range requestKinds {
 				for _, list := range []string{"US", "US,direct", "US|direct"} {
 					if testing.Short() && (k.name != "download" || list == "US|direct") {
 						continue
 					}
-					text := cell{s, k.name, k.args, list}.run(t)
+					text := stateCase{s, k.name, k.args, list}.run(t)
 					if list == "US" {
 						fmt.Fprintf(&seen, "$ go %s\n%s\n", strings.Join(k.args, " "), text)
 					}
@@ -130,7 +130,7 @@ func TestUpstreamStates(t *testing.T) {
 }
 
 // compare holds what was seen against the golden file.
-func (s state) compare(t *testing.T, seen string) {
+func (s upstreamState) compare(t *testing.T, seen string) {
 	t.Helper()
 	name := filepath.Join("testdata", "states", strings.ReplaceAll(s.name, " ", "-")+".txt")
 	if *updateStates {
@@ -151,54 +151,54 @@ func (s state) compare(t *testing.T, seen string) {
 }
 
 // run starts everything anew, runs the command and returns what it printed.
-func (c cell) run(t *testing.T) string {
+func (c stateCase) run(t *testing.T) string {
 	t.Helper()
-	at := surround(t, c)
-	stack := harness.NewStack(t, t.TempDir(), at.upstream)
-	g := systest.NewGo(t, at.fake, strings.ReplaceAll(c.list, "US", stack.URL), "GOSUMDB=off", "GOINSECURE=example.com",
-		"HTTP_PROXY="+at.origin.url, "HTTPS_PROXY="+at.origin.url)
+	env := newStateEnv(t, c)
+	stack := harness.NewStack(t, t.TempDir(), env.upstream)
+	g := systest.NewGo(t, env.fake, strings.ReplaceAll(c.list, "US", stack.URL), "GOSUMDB=off", "GOINSECURE=example.com",
+		"HTTP_PROXY="+env.origin.url, "HTTPS_PROXY="+env.origin.url)
 	out, err := g.Run(c.args...)
 	direct := strings.HasSuffix(c.list, "|direct") && !c.state.works || strings.HasSuffix(c.list, ",direct") && c.state.absent
 	if worked := err == nil; worked != (c.state.works || direct) {
 		t.Errorf("go %s with %s: %v, printed %q, want it to work: %v", c.kind, c.list, err, out, !worked)
 	}
-	if asked := at.origin.requests(); (len(asked) > 0) != direct {
-		t.Errorf("go %s with %s: the module's origin was asked %q, want that: %v", c.kind, c.list, asked, direct)
+	if requests := env.origin.requests(); (len(requests) > 0) != direct {
+		t.Errorf("go %s with %s: the module's origin received %q, want requests = %v", c.kind, c.list, requests, direct)
 	}
-	out = strings.NewReplacer(stack.URL, "http://US", strings.TrimPrefix(at.upstream.List, "http://"), "UPSTREAM",
-		strings.TrimPrefix(at.upstream.List, "https://"), "UPSTREAM").Replace(out)
-	return changing.ReplaceAllString(out, "$1 N $2")
+	out = strings.NewReplacer(stack.URL, "http://US", strings.TrimPrefix(env.upstream.List, "http://"), "UPSTREAM",
+		strings.TrimPrefix(env.upstream.List, "https://"), "UPSTREAM").Replace(out)
+	return varyingNumbers.ReplaceAllString(out, "$1 N $2")
 }
 
 // changing is what differs from run to run.
-var changing = regexp.MustCompile(`\b(in|after) \d+ (s|of)\b`)
+var varyingNumbers = regexp.MustCompile(`\b(in|after) \d+ (s|of)\b`)
 
 // around is what surrounds us.
-type around struct {
+type stateEnv struct {
 	fake     *upstreamtest.Server
 	upstream upstream.Config
 	origin   *origin
 }
 
-func surround(t *testing.T, c cell) around {
+func newStateEnv(t *testing.T, c stateCase) stateEnv {
 	t.Helper()
-	times := systest.ShortTimeouts
-	times.Header, times.Stall, times.Retry = systest.Timeout, systest.Timeout, 200*time.Millisecond
+	timeouts := systest.ShortTimeouts
+	timeouts.Header, timeouts.Stall, timeouts.Retry = systest.Timeout, systest.Timeout, 200*time.Millisecond
 	switch { // shorten only the timeout that the state is meant to trigger
 	case c.state.fault.Block != nil:
-		times.Header = 2 * time.Second
+		timeouts.Header = 2 * time.Second
 	case c.state.fault.StallAfter != 0:
-		times.Stall = time.Second
+		timeouts.Stall = time.Second
 	}
-	a := around{fake: systest.NewSampleUpstream(t), origin: newOrigin(t)}
-	a.upstream = upstream.Config{List: a.fake.URL, Timeouts: times}
+	env := stateEnv{fake: systest.NewSampleUpstream(t), origin: newOrigin(t)}
+	env.upstream = upstream.Config{List: env.fake.URL, Timeouts: timeouts}
 	for _, broken := range upstreamtest.Broken(t) {
 		if broken.Name == c.state.broken {
-			a.upstream.List, a.upstream.Dial = broken.URL, broken.Dial
+			env.upstream.List, env.upstream.Dial = broken.URL, broken.Dial
 		}
 	}
 	if c.state.fault.Status != 0 || c.state.fault.DelayHeader != 0 || c.state.fault.Block != nil || c.state.fault.StallAfter != 0 {
-		a.fake.Fault("", c.state.fault)
+		env.fake.Fault("", c.state.fault)
 	}
-	return a
+	return env
 }

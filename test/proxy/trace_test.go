@@ -42,34 +42,34 @@ func TestTraceLeadsFromClientToUpstream(t *testing.T) {
 	const modules = 8
 	for i := range modules {
 		fake.Add(upstreamtest.Module{Path: fmt.Sprintf("example.com/m%d", i), Version: "v1.0.0"})
-		traced(t, gw, fmt.Sprintf("/example.com/m%d/@v/v1.0.0.mod", i), cold(i))
+		getTraced(t, gw, fmt.Sprintf("/example.com/m%d/@v/v1.0.0.mod", i), coldTraceID(i))
 	}
-	far, detours := 0, 0
+	crossRegion, detours := 0, 0
 	for i := range modules {
-		path := collector.path(t, cold(i), func(s span) bool { return s.GetName() == "upstream GET" })
+		path := collector.waitChain(t, coldTraceID(i), func(s span) bool { return s.GetName() == "upstream GET" })
 		if through := visited(path); slices.Equal(through, []string{"us1", "eu1", "gw"}) {
-			far++
+			crossRegion++
 		} else if want := []string{"eu1", "gw"}; !slices.Equal(through, want) {
 			if detours++; detours > c.Failovers() {
-				t.Errorf("m%d went through %v, want %v, and us1 first where it is at home there", i, through, want)
+				t.Errorf("m%d went through %v, want %v, preceded by us1 if that is its home region", i, through, want)
 			}
 		}
-		systest.Eventually(t, "the access log names the trace "+cold(i), func() bool { return strings.Contains(gw.Log(), cold(i)) })
+		systest.Eventually(t, "the access log names the trace "+coldTraceID(i), func() bool { return strings.Contains(gw.Log(), coldTraceID(i)) })
 	}
-	if far == 0 || far == modules {
-		t.Errorf("%d of %d traces crossed the regions, want some", far, modules)
+	if crossRegion == 0 || crossRegion == modules {
+		t.Errorf("%d of %d traces crossed the regions, want some", crossRegion, modules)
 	}
 
 	next := c.StartGateway(harness.Spec{Name: "gw2", Region: "eu", Env: append(collector.grpcEnv(), "OTEL_TRACES_SAMPLER=parentbased_always_off")})
 	c.WaitConverged()
-	traced(t, next, "/example.com/m0/@v/v1.0.0.mod", warm)
-	path := collector.path(t, warm, func(s span) bool { return s.process == "eu1" })
+	getTraced(t, next, "/example.com/m0/@v/v1.0.0.mod", warmTraceID)
+	path := collector.waitChain(t, warmTraceID, func(s span) bool { return s.process == "eu1" })
 	if got, want := visited(path), []string{"eu1", "gw2"}; !slices.Equal(got, want) {
-		t.Errorf("what is held went through %v, want %v", got, want)
+		t.Errorf("the cache hit went through %v, want %v", got, want)
 	}
 	for _, secret := range []string{"hunter2", "opensesame"} {
 		if collector.saw(secret) {
-			t.Errorf("the collector was told %q", secret)
+			t.Errorf("the collector received %q", secret)
 		}
 	}
 }
@@ -77,12 +77,12 @@ func TestTraceLeadsFromClientToUpstream(t *testing.T) {
 // clientSpan is the span of the client in its traces.
 const clientSpan = "b7ad6b7169203331"
 
-const warm = "0af7651916cd43dd8448eb211c80319c"
+const warmTraceID = "0af7651916cd43dd8448eb211c80319c"
 
-func cold(i int) string { return fmt.Sprintf("%032x", 0xc01d00+i) }
+func coldTraceID(i int) string { return fmt.Sprintf("%032x", 0xc01d00+i) }
 
 // traced asks as part of a trace, with credentials that no trace may hold.
-func traced(t *testing.T, p *harness.Process, path, trace string) {
+func getTraced(t *testing.T, p *harness.Process, path, trace string) {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, p.URL()+path+"?token=hunter2", nil)
 	if err != nil {
@@ -105,7 +105,7 @@ func traced(t *testing.T, p *harness.Process, path, trace string) {
 // TestTraceOfWhoJoins has a second client wait for what a first one makes the node fetch:
 // that is in the first one's trace, to which the second one's leads. A second client that
 // came too late to wait tries again.
-func TestTraceOfWhoJoins(t *testing.T) {
+func TestTraceOfACoalescedRequestLinksToTheFirstTrace(t *testing.T) {
 	t.Parallel()
 	collector := newCollector(t)
 	fake := upstreamtest.New(t)
@@ -115,42 +115,42 @@ func TestTraceOfWhoJoins(t *testing.T) {
 		n++
 		zip := fmt.Sprintf("/example.com/m%d/@v/v1.0.0.zip", n)
 		fake.Add(upstreamtest.Module{Path: fmt.Sprintf("example.com/m%d", n), Version: "v1.0.0"})
-		held := make(chan struct{})
-		fake.Fault(zip, upstreamtest.Fault{Block: held})
+		release := make(chan struct{})
+		fake.Fault(zip, upstreamtest.Fault{Block: release})
 		var clients sync.WaitGroup
 		for i := range 2 {
-			clients.Go(func() { traced(t, p, zip, cold(2*n+i)) })
-			inFlight(t, p, i+1)
+			clients.Go(func() { getTraced(t, p, zip, coldTraceID(2*n+i)) })
+			waitInFlight(t, p, i+1)
 		}
-		close(held)
+		close(release)
 		clients.Wait()
-		way := collector.path(t, cold(2*n+1), func(span) bool { return true })
-		return slices.ContainsFunc(way[0].GetLinks(), func(l *tracepb.Span_Link) bool { return fmt.Sprintf("%x", l.GetTraceId()) == cold(2*n) })
+		chain := collector.waitChain(t, coldTraceID(2*n+1), func(span) bool { return true })
+		return slices.ContainsFunc(chain[0].GetLinks(), func(l *tracepb.Span_Link) bool { return fmt.Sprintf("%x", l.GetTraceId()) == coldTraceID(2*n) })
 	})
 }
 
 // TestTraceTroubleHarmsNoRequest plays variables that make no sense and a collector that is not there:
 // a line in the log says so, and builds go on.
-func TestTraceTroubleHarmsNoRequest(t *testing.T) {
+func TestTracingErrorsAreLoggedAndDoNotFailRequests(t *testing.T) {
 	t.Parallel()
-	gone := "http://" + reserve.Address(t)
+	closedURL := "http://" + reserve.Address(t)
 	for _, test := range []struct {
 		name string
 		env  []string
 		want string
 	}{
-		{"an exporter of another kind", []string{"OTEL_TRACES_EXPORTER=zipkin"}, `tracing is disabled.*OTEL_TRACES_EXPORTER.*otlp, or to none`},
+		{"unsupported exporter", []string{"OTEL_TRACES_EXPORTER=zipkin"}, `tracing is disabled.*OTEL_TRACES_EXPORTER.*otlp, or to none`},
 		{"no URL", []string{"OTEL_EXPORTER_OTLP_ENDPOINT=collector:4318"}, `tracing is disabled.*OTEL_EXPORTER_OTLP_ENDPOINT must be an http or https URL`},
-		{"a protocol of another kind", []string{"OTEL_EXPORTER_OTLP_ENDPOINT=" + gone, "OTEL_EXPORTER_OTLP_PROTOCOL=http/json"}, `tracing is disabled.*http/protobuf or grpc`},
-		{"no collector there", []string{"OTEL_EXPORTER_OTLP_ENDPOINT=" + gone, "OTEL_BSP_SCHEDULE_DELAY=50", "OTEL_EXPORTER_OTLP_TIMEOUT=1000"}, `cannot export traces`},
+		{"unsupported protocol", []string{"OTEL_EXPORTER_OTLP_ENDPOINT=" + closedURL, "OTEL_EXPORTER_OTLP_PROTOCOL=http/json"}, `tracing is disabled.*http/protobuf or grpc`},
+		{"unreachable collector", []string{"OTEL_EXPORTER_OTLP_ENDPOINT=" + closedURL, "OTEL_BSP_SCHEDULE_DELAY=50", "OTEL_EXPORTER_OTLP_TIMEOUT=1000"}, `cannot export traces`},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
 			fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0"})
 			p := harness.ServeEnv(t, test.env, "--data-dir", t.TempDir(), "--upstream", fake.URL, "--sumdb", "off")
-			traced(t, p, "/example.com/m/@v/v1.0.0.info", warm)
-			said := regexp.MustCompile(test.want)
-			systest.Eventually(t, "a line in the log: "+test.want, func() bool { return said.MatchString(p.Log()) })
+			getTraced(t, p, "/example.com/m/@v/v1.0.0.info", warmTraceID)
+			pattern := regexp.MustCompile(test.want)
+			systest.Eventually(t, "a line in the log: "+test.want, func() bool { return pattern.MatchString(p.Log()) })
 			p.Stop()
 		})
 	}
@@ -184,11 +184,11 @@ func newCollector(t *testing.T) *collector {
 			err = proto.Unmarshal(body, &req)
 		}
 		if err != nil || r.URL.Path != "/v1/traces" {
-			t.Errorf("a collector was sent to %s: %v", r.URL.Path, err)
+			t.Errorf("invalid export request to %s: %v", r.URL.Path, err)
 			w.WriteHeader(http.StatusBadRequest)
 			return
 		}
-		c.take(body, &req)
+		c.record(body, &req)
 	}))
 	t.Cleanup(srv.Close)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -207,7 +207,7 @@ func newCollector(t *testing.T) *collector {
 func (c *collector) Export(_ context.Context, req *coltracepb.ExportTraceServiceRequest) (*coltracepb.ExportTraceServiceResponse, error) {
 	body, err := proto.Marshal(req)
 	if err == nil {
-		c.take(body, req)
+		c.record(body, req)
 	}
 	return &coltracepb.ExportTraceServiceResponse{}, err
 }
@@ -221,7 +221,7 @@ func (c *collector) grpcEnv() []string {
 	return []string{"OTEL_EXPORTER_OTLP_ENDPOINT=" + c.grpcURL, "OTEL_EXPORTER_OTLP_PROTOCOL=grpc", "OTEL_BSP_SCHEDULE_DELAY=50"}
 }
 
-func (c *collector) take(body []byte, req *coltracepb.ExportTraceServiceRequest) {
+func (c *collector) record(body []byte, req *coltracepb.ExportTraceServiceRequest) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.raw = append(c.raw, body...)
@@ -247,27 +247,27 @@ func (c *collector) saw(text string) bool {
 }
 
 // path waits for the whole way from a span to the one that the client's is the parent of.
-func (c *collector) path(t *testing.T, trace string, from func(span) bool) (way []span) {
+func (c *collector) waitChain(t *testing.T, trace string, match func(span) bool) (chain []span) {
 	t.Helper()
 	systest.Eventually(t, "trace "+trace+" leads to the client's span", func() bool {
-		way = c.way(trace, from)
-		return len(way) > 0 && fmt.Sprintf("%x", way[len(way)-1].GetParentSpanId()) == clientSpan
+		chain = c.ancestors(trace, match)
+		return len(chain) > 0 && fmt.Sprintf("%x", chain[len(chain)-1].GetParentSpanId()) == clientSpan
 	})
-	return way
+	return chain
 }
 
-func (c *collector) way(trace string, from func(span) bool) (way []span) {
+func (c *collector) ancestors(trace string, match func(span) bool) (way []span) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	byID := make(map[string]span)
 	var s span
-	for _, each := range c.spans {
-		if fmt.Sprintf("%x", each.GetTraceId()) != trace {
+	for _, candidate := range c.spans {
+		if fmt.Sprintf("%x", candidate.GetTraceId()) != trace {
 			continue
 		}
-		byID[string(each.GetSpanId())] = each
-		if from(each) {
-			s = each
+		byID[string(candidate.GetSpanId())] = candidate
+		if match(candidate) {
+			s = candidate
 		}
 	}
 	for ok := s.Span != nil; ok; s, ok = byID[string(s.GetParentSpanId())] {
@@ -277,8 +277,8 @@ func (c *collector) way(trace string, from func(span) bool) (way []span) {
 }
 
 // visited lists the processes on a way, each once in a row.
-func visited(way []span) (names []string) {
-	for _, s := range way {
+func visited(chain []span) (names []string) {
+	for _, s := range chain {
 		names = append(names, s.process)
 	}
 	return slices.Compact(names)

@@ -14,20 +14,20 @@ import (
 )
 
 const (
-	vhLib   = "go.example.com/lib"
-	vhRepo  = "code.example.com/lib"
-	vhHosts = "198.18.0.1" // of both names
-	vhCache = "192.0.2.1"
-	vhUser  = "192.0.2.100"
+	vanityLib     = "go.example.com/lib"
+	vanityRepo    = "code.example.com/lib"
+	vanityHostsIP = "198.18.0.1" // of both names
+	vanityCacheIP = "192.0.2.1"
+	vanityUserIP  = "192.0.2.100"
 
 	// vhUnit is ringmod as a service of its machine.
-	vhUnit = `ExecStart=ringmod serve
+	vanityUnit = `ExecStart=ringmod serve
 User=root
 StateDirectory=ringmod
 Environment=RINGMOD_DATA_DIR=/var/lib/ringmod
 EnvironmentFile=/etc/ringmod.env
 `
-	vhSettings = `RINGMOD_HTTP_ADDR=:443
+	vanitySettings = `RINGMOD_HTTP_ADDR=:443
 RINGMOD_TLS_CERT=/etc/cert.pem
 RINGMOD_TLS_KEY=/etc/key.pem
 RINGMOD_VANITY_HOST=go.example.com
@@ -48,15 +48,15 @@ type vanity struct {
 func newVanity(t *testing.T) *vanity {
 	t.Helper()
 	v := &vanity{t: t, s: gitserver.New(t)}
-	v.repo = v.s.Repo(vhRepo)
-	v.s.Name(vhLib, vhRepo)
+	v.repo = v.s.Repo(vanityRepo)
+	v.s.Name(vanityLib, vanityRepo)
 	v.repo.Commit(map[string]string{
-		"go.mod": "module " + vhLib + "\n\ngo 1.24\n", "pkg/pkg.go": "package pkg\n\nconst Word = \"lib\"\n",
+		"go.mod": "module " + vanityLib + "\n\ngo 1.24\n", "pkg/pkg.go": "package pkg\n\nconst Word = \"lib\"\n",
 		"cmd/tool/main.go": "package main\n\nfunc main() { println(\"tool\") }\n",
-		"sub/go.mod":       "module " + vhLib + "/sub\n\ngo 1.24\n", "sub/sub.go": "package sub\n\nconst Word = \"sub\"\n",
-		"v2/go.mod": "module " + vhLib + "/v2\n\ngo 1.24\n", "v2/two.go": "package two\n\nconst Word = \"two\"\n",
+		"sub/go.mod":       "module " + vanityLib + "/sub\n\ngo 1.24\n", "sub/sub.go": "package sub\n\nconst Word = \"sub\"\n",
+		"v2/go.mod": "module " + vanityLib + "/v2\n\ngo 1.24\n", "v2/two.go": "package two\n\nconst Word = \"two\"\n",
 	}, "v1.0.0", "sub/v0.1.0", "v2.0.0")
-	w := wan.NewAt(t, []netip.Addr{netip.MustParseAddr(vhHosts), netip.MustParseAddr(vhCache), netip.MustParseAddr(vhUser)}, wan.Path{}, 1)
+	w := wan.NewAt(t, []netip.Addr{netip.MustParseAddr(vanityHostsIP), netip.MustParseAddr(vanityCacheIP), netip.MustParseAddr(vanityUserIP)}, wan.Path{}, 1)
 	l, err := w.Sites[0].ListenOn(t.Context(), 443)
 	if err != nil {
 		t.Fatal(err)
@@ -74,19 +74,19 @@ func newVanity(t *testing.T) *vanity {
 	cert, key := systest.Certificate(t)
 	files := map[string]string{
 		"ssl/certs/ca-certificates.crt": contentOf(t, v.s.CAFile) + contentOf(t, cert), "cert.pem": contentOf(t, cert), "key.pem": contentOf(t, key),
-		"systemd/system/ringmod.service": vhUnit, "ringmod.env": vhSettings,
+		"systemd/system/ringmod.service": vanityUnit, "ringmod.env": vanitySettings,
 	}
 	env := []string{
 		"PATH=" + t.TempDir() + ":" + os.Getenv("PATH"), "GOFLAGS=-modcacherw", "GOTOOLCHAIN=local", "GOPRIVATE=go.example.com",
 		"SSL_CERT_FILE=/etc/ssl/certs/ca-certificates.crt", "GIT_SSL_CAINFO=/etc/ssl/certs/ca-certificates.crt", "NETRC=", "HTTPS_PROXY=", "HTTP_PROXY=",
 	}
-	program := strings.TrimPrefix(strings.SplitN(env[0], ":", 2)[0], "PATH=") + "/ringmod"
-	if err := os.Symlink(harness.Binary(t), program); err != nil {
+	binary := strings.TrimPrefix(strings.SplitN(env[0], ":", 2)[0], "PATH=") + "/ringmod"
+	if err := os.Symlink(harness.Binary(t), binary); err != nil {
 		t.Fatal(err)
 	}
 	v.cache = harness.NewMachine(t, "cache", w.Sites[1], files, env...)
 	v.user = harness.NewMachine(t, "user", w.Sites[2], files, env...)
-	v.point(vhHosts)
+	v.setVanityIP(vanityHostsIP)
 	v.cache.StartUnit("ringmod")
 	return v
 }
@@ -101,11 +101,11 @@ func contentOf(t *testing.T, file string) string {
 }
 
 // point has the name of the vanity host lead somewhere, on both machines.
-func (v *vanity) point(to string) {
+func (v *vanity) setVanityIP(ip string) {
 	v.t.Helper()
-	hosts := "127.0.0.1 localhost\n" + vhHosts + " code.example.com\n" + vhCache + " cache.example.com\n"
-	if to != "" {
-		hosts += to + " go.example.com\n"
+	hosts := "127.0.0.1 localhost\n" + vanityHostsIP + " code.example.com\n" + vanityCacheIP + " cache.example.com\n"
+	if ip != "" {
+		hosts += ip + " go.example.com\n"
 	}
 	for _, m := range []*harness.Machine{v.cache, v.user} {
 		if out, err := m.Run("cat >/etc/hosts <<'END'\n" + hosts + "END\n"); err != nil {
@@ -115,24 +115,24 @@ func (v *vanity) point(to string) {
 }
 
 // develop runs commands of a developer in a new module, with an empty module cache.
-func (v *vanity) develop(proxy, text string) (string, error) {
+func (v *vanity) runScript(proxy, script string) (string, error) {
 	v.t.Helper()
 	return v.user.Run("export GOPROXY=" + proxy + " GOPATH=$(mktemp -d -p $PWD) GOWORK=off\n" +
-		"cd $(mktemp -d -p $PWD) && go mod init example.com/app\n" + text)
+		"cd $(mktemp -d -p $PWD) && go mod init example.com/app\n" + script)
 }
 
 // TestBuildsGoOnWhileAVanityHostIsDown fetches modules once, switches DNS over, and then publishes another version
 // in the repository.
-func TestBuildsGoOnWhileAVanityHostIsDown(t *testing.T) {
+func TestBuildsSucceedWhenRingmodReplacesAVanityHost(t *testing.T) {
 	t.Parallel()
 	v := newVanity(t)
-	const all = vhLib + "@latest " + vhLib + "/sub@latest " + vhLib + "/v2@latest\n"
-	if out, err := v.develop("https://cache.example.com", "GONOPROXY=none go mod download "+all); err != nil {
+	const all = vanityLib + "@latest " + vanityLib + "/sub@latest " + vanityLib + "/v2@latest\n"
+	if out, err := v.runScript("https://cache.example.com", "GONOPROXY=none go mod download "+all); err != nil {
 		t.Fatalf("before the outage: %v\n%s", err, out)
 	}
-	v.point(vhCache)
+	v.setVanityIP(vanityCacheIP)
 	v.repo.Commit(map[string]string{"pkg/pkg.go": "package pkg\n\nconst Word = \"newer\"\n"}, "v1.1.0")
-	out, err := v.develop("direct", `
+	out, err := v.runScript("direct", `
 cat >main.go <<'END'
 package main
 
@@ -153,13 +153,13 @@ go run .
 go install go.example.com/lib/cmd/tool@latest
 $GOPATH/bin/tool
 `)
-	if err = errors.Join(err, missing(out, "lib sub two\n", "newer sub two\n", "tool\n")); err != nil {
+	if err = errors.Join(err, checkContains(out, "lib sub two\n", "newer sub two\n", "tool\n")); err != nil {
 		t.Errorf("%v\n%s", err, out)
 	}
 }
 
 // missing returns an error that names what a text lacks.
-func missing(text string, parts ...string) error {
+func checkContains(text string, parts ...string) error {
 	var errs []error
 	for _, part := range parts {
 		if !strings.Contains(text, part) {

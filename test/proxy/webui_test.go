@@ -244,7 +244,7 @@ func (c *uiCluster) waitRefused(t *testing.T, path, version string) {
 	}
 }
 
-func TestWebUIFetchesNothingAndIsNotAUse(t *testing.T) {
+func TestWebUIFetchesNothingAndDoesNotCountAsUse(t *testing.T) {
 	t.Parallel()
 	c := newUICluster(t)
 	uncached := uiModule("public.example/uncached", "v1.0.0")

@@ -26,7 +26,7 @@ type container struct {
 	args []string
 }
 
-const nameless = "123456:0"
+const arbitraryUser = "123456:0"
 
 // blob is all that the tests want to know of a document in an image.
 type blob struct {
@@ -59,9 +59,9 @@ func newContainer(t *testing.T, image string) *container {
 		return b
 	}
 	var manifest blob
-	for _, each := range read(path(read(filepath.Join(layout, "index.json")).Manifests[0].Digest)).Manifests {
-		if each.Platform.Architecture == runtime.GOARCH {
-			manifest = read(path(each.Digest))
+	for _, entry := range read(path(read(filepath.Join(layout, "index.json")).Manifests[0].Digest)).Manifests {
+		if entry.Platform.Architecture == runtime.GOARCH {
+			manifest = read(path(entry.Digest))
 		}
 	}
 	config := read(path(manifest.Config.Digest)).Config
@@ -80,12 +80,12 @@ func newContainer(t *testing.T, image string) *container {
 // serve runs the image.
 func (c *container) serve(env []string, flags ...string) *harness.Process {
 	c.t.Helper()
-	var only []string // what is in the environment of the test is not there
-	for _, each := range os.Environ() {
-		name, _, _ := strings.Cut(each, "=")
-		only = append(only, "--unset="+name)
+	var unset []string // what is in the environment of the test is not there
+	for _, variable := range os.Environ() {
+		name, _, _ := strings.Cut(variable, "=")
+		unset = append(unset, "--unset="+name)
 	}
-	command := slices.Concat([]string{"env"}, only, []string{"HOME=/"}, c.env, env, []string{"/usr/sbin/chroot", "--userspec=" + nameless, c.root}, c.args, []string{
+	command := slices.Concat([]string{"env"}, unset, []string{"HOME=/"}, c.env, env, []string{"/usr/sbin/chroot", "--userspec=" + arbitraryUser, c.root}, c.args, []string{
 		"serve", "--http-addr=127.0.0.1:0", "--grpc-addr=127.0.0.1:0", "--gossip-addr=127.0.0.1:0", "--admin-addr=127.0.0.1:0", "--sumdb=off",
 	}, flags)
 	return harness.NewService(c.t).Start(nil, command...)
@@ -105,14 +105,14 @@ func (c *container) write(name, text string) string {
 
 func TestImageServesFromAProxy(t *testing.T) {
 	t.Parallel()
-	c := newContainer(t, result(t, "_image.tar"))
+	c := newContainer(t, firstArtifact(t, "_image.tar"))
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0"})
 	download(t, c.serve(nil, "--upstream", fake.URL))
 }
 
-func TestImageForDirectServesFromRepositories(t *testing.T) {
+func TestDirectImageServesFromGitOverHTTPSAndSSH(t *testing.T) {
 	t.Parallel()
-	c := newContainer(t, result(t, "_image-direct.tar"))
+	c := newContainer(t, firstArtifact(t, "_image-direct.tar"))
 	s := gitserver.New(t)
 	modules := []string{"git.example.com/https/m", "git.example.com/ssh/m.git"} // the suffix spares ?go-get=1
 	for _, module := range modules {
@@ -127,18 +127,18 @@ func TestImageForDirectServesFromRepositories(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	authorities := c.write("/tmp/ca.pem", string(ca))
+	caFile := c.write("/tmp/ca.pem", string(ca))
 	c.write("/tmp/key", string(key))
 	c.write("/tmp/known_hosts", ssh.KnownHosts)
 	credentials := c.write("/tmp/credentials.yaml", fmt.Sprintf(
 		"git.example.com/ssh: {ssh-key: 'file:key', known-hosts: 'file:known_hosts', ssh-host: '%s', ssh-user: %s}\n", ssh.Addr, ssh.User))
-	env := append(s.Env(), "SSL_CERT_FILE="+authorities, "GIT_SSL_CAINFO="+authorities)
+	env := append(s.Env(), "SSL_CERT_FILE="+caFile, "GIT_SSL_CAINFO="+caFile)
 	p := c.serve(env, "--upstream", "direct", "--private", "git.example.com", "--credentials", credentials)
 	g := harness.NewGo(t, "GOPROXY="+p.URL(), "GOSUMDB=off", "GOVCS=*:off")
 	for _, module := range modules {
 		g.Must("mod", "download", module+"@v1.0.0")
 	}
 	if !strings.Contains(ssh.Log(), "Accepted publickey") {
-		t.Errorf("nothing came by SSH: %s", ssh.Log())
+		t.Errorf("no SSH login: %s", ssh.Log())
 	}
 }

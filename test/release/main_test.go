@@ -27,8 +27,8 @@ var tool = flag.String("tool", "", "program that makes releases, built from tool
 
 // versions that the tests release, one after the other.
 const (
-	first  = "v0.98.0"
-	second = "v0.99.0"
+	firstVersion  = "v0.98.0"
+	secondVersion = "v0.99.0"
 )
 
 // TestMain runs the tests where mounts are seen by no other process, and end with them.
@@ -36,7 +36,7 @@ func TestMain(m *testing.M) {
 	flag.Parse()
 	if *tool == "" || os.Getenv("IN_NAMESPACE") != "" {
 		status := m.Run()
-		os.RemoveAll(place)
+		os.RemoveAll(sharedDir)
 		harness.RemoveBinary()
 		os.Exit(status)
 	}
@@ -49,34 +49,34 @@ func TestMain(m *testing.M) {
 }
 
 // place is the folder of what all tests share.
-var place string //nolint:gochecknoglobals // as said
+var sharedDir string //nolint:gochecknoglobals // as said
 
 // made are the results of the first version.
-var made = sync.OnceValues(func() (string, error) { //nolint:gochecknoglobals // one build for all tests
+var firstRelease = sync.OnceValues(func() (string, error) { //nolint:gochecknoglobals // one build for all tests
 	var err error
-	if place, err = os.MkdirTemp("", "ringmod-release-"); err != nil {
+	if sharedDir, err = os.MkdirTemp("", "ringmod-release-"); err != nil {
 		return "", err
 	}
-	return place, makeRelease(place, first, "archives packages image direct")
+	return sharedDir, makeRelease(sharedDir, firstVersion, "archives packages image direct")
 })
 
 // next are the packages of the second version.
-var next = sync.OnceValues(func() (string, error) { //nolint:gochecknoglobals // as above
-	dir, err := made()
+var secondRelease = sync.OnceValues(func() (string, error) { //nolint:gochecknoglobals // as above
+	dir, err := firstRelease()
 	if err == nil {
 		dir = filepath.Join(dir, "next")
-		err = errors.Join(os.Mkdir(dir, 0o755), makeRelease(dir, second, "packages"))
+		err = errors.Join(os.Mkdir(dir, 0o755), makeRelease(dir, secondVersion, "packages"))
 	}
 	return filepath.Join(dir, "dist"), err
 })
 
-func newer(t *testing.T, suffix string) string {
+func secondArtifact(t *testing.T, suffix string) string {
 	t.Helper()
-	dir, err := next()
+	dir, err := secondRelease()
 	if err != nil {
 		t.Fatal(err)
 	}
-	return only(t, dir, suffix)
+	return findOne(t, dir, suffix)
 }
 
 // needTool skips a test outside make release-test, which supplies the release tool, root and a mount namespace.
@@ -88,17 +88,17 @@ func needTool(t *testing.T) {
 }
 
 // result returns the file of the first version whose name ends like that.
-func result(t *testing.T, suffix string) string {
+func firstArtifact(t *testing.T, suffix string) string {
 	t.Helper()
 	needTool(t)
-	dir, err := made()
+	dir, err := firstRelease()
 	if err != nil {
 		t.Fatal(err)
 	}
-	return only(t, filepath.Join(dir, "dist"), suffix)
+	return findOne(t, filepath.Join(dir, "dist"), suffix)
 }
 
-func only(t *testing.T, dir, suffix string) string {
+func findOne(t *testing.T, dir, suffix string) string {
 	t.Helper()
 	found, _ := filepath.Glob(filepath.Join(dir, "*"+suffix))
 	if len(found) != 1 {
@@ -125,7 +125,7 @@ fi
 	if err != nil {
 		return err
 	}
-	cmd.Env = append(os.Environ(), "DIR="+dir, "PLACE="+place, "VERSION="+version, "PARTS="+parts, "PLATFORM=linux/"+runtime.GOARCH, "TOOL="+absolute,
+	cmd.Env = append(os.Environ(), "DIR="+dir, "PLACE="+sharedDir, "VERSION="+version, "PARTS="+parts, "PLATFORM=linux/"+runtime.GOARCH, "TOOL="+absolute,
 		"GIT_COMMITTER_DATE=2026-01-02T03:04:05Z")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("releasing %s: %w\n%s", version, err, out)
@@ -134,8 +134,8 @@ fi
 }
 
 // TestSameCommitGivesTheSameBytes releases it once more in another folder.
-func TestSameCommitGivesTheSameBytes(t *testing.T) { //nolint:paralleltest // uses all processors
-	want, err := os.ReadFile(result(t, "SHA256SUMS"))
+func TestReleaseIsReproducible(t *testing.T) { //nolint:paralleltest // uses all processors
+	want, err := os.ReadFile(firstArtifact(t, "SHA256SUMS"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -143,7 +143,7 @@ func TestSameCommitGivesTheSameBytes(t *testing.T) { //nolint:paralleltest // us
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := makeRelease(dir, first, "archives packages image"); err != nil {
+	if err := makeRelease(dir, firstVersion, "archives packages image"); err != nil {
 		t.Fatal(err)
 	}
 	got, err := os.ReadFile(filepath.Join(dir, "dist", "SHA256SUMS"))
@@ -169,38 +169,38 @@ func run(t *testing.T, script string, env ...string) string {
 	return string(out)
 }
 
-func TestArchiveHasTheProgramOfThisVersion(t *testing.T) {
+func TestBinaryInTarballReportsTheReleaseVersion(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	run(t, `tar -xzf "$FILE" -C "$DIR" --strip-components=1`, "FILE="+result(t, ".tar.gz"), "DIR="+dir)
-	if got := run(t, `"$DIR/ringmod" version`, "DIR="+dir); !strings.HasPrefix(got, "ringmod "+first+" ") {
-		t.Errorf("it says %q, want %s", got, first)
+	run(t, `tar -xzf "$FILE" -C "$DIR" --strip-components=1`, "FILE="+firstArtifact(t, ".tar.gz"), "DIR="+dir)
+	if got := run(t, `"$DIR/ringmod" version`, "DIR="+dir); !strings.HasPrefix(got, "ringmod "+firstVersion+" ") {
+		t.Errorf("got version %q, want %s", got, firstVersion)
 	}
 }
 
 // TestGoInstallSaysTheVersion installs the commit as a module, from a folder that stands for a proxy. All else comes
 // from the modules that are here.
-func TestGoInstallSaysTheVersion(t *testing.T) {
+func TestGoInstalledBinaryReportsTheReleaseVersion(t *testing.T) {
 	t.Parallel()
-	clone := filepath.Join(filepath.Dir(filepath.Dir(result(t, "SHA256SUMS"))), "clone")
-	proxy, path := t.TempDir(), module.Version{Path: "github.com/ringmod/ringmod", Version: first}
+	clone := filepath.Join(filepath.Dir(filepath.Dir(firstArtifact(t, "SHA256SUMS"))), "clone")
+	proxy, path := t.TempDir(), module.Version{Path: "github.com/ringmod/ringmod", Version: firstVersion}
 	versions := filepath.Join(proxy, path.Path, "@v")
 	run(t, `mkdir -p "$TO"
 echo "$VERSION" >"$TO/list"
 echo "{\"Version\":\"$VERSION\"}" >"$TO/$VERSION.info"
-cp "$CLONE/go.mod" "$TO/$VERSION.mod"`, "TO="+versions, "VERSION="+first, "CLONE="+clone)
-	f, err := os.Create(filepath.Join(versions, first+".zip"))
+cp "$CLONE/go.mod" "$TO/$VERSION.mod"`, "TO="+versions, "VERSION="+firstVersion, "CLONE="+clone)
+	f, err := os.Create(filepath.Join(versions, firstVersion+".zip"))
 	if err == nil {
-		err = errors.Join(zip.CreateFromVCS(f, path, clone, first, ""), f.Close())
+		err = errors.Join(zip.CreateFromVCS(f, path, clone, firstVersion, ""), f.Close())
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	here := strings.TrimSpace(run(t, "go env GOMODCACHE"))
-	g := harness.NewGo(t, "GOPROXY=file://"+proxy+",file://"+here+"/cache/download", "GOSUMDB=off",
+	modCache := strings.TrimSpace(run(t, "go env GOMODCACHE"))
+	g := harness.NewGo(t, "GOPROXY=file://"+proxy+",file://"+modCache+"/cache/download", "GOSUMDB=off",
 		"CGO_ENABLED=0", "GOFLAGS=-modcacherw -trimpath -pgo=off")
-	g.Must("install", path.Path+"/cmd/ringmod@"+first)
-	if got := run(t, `"$BIN/ringmod" version`, "BIN="+filepath.Join(filepath.Dir(g.Dir), "bin")); !strings.HasPrefix(got, "ringmod "+first+" ") {
-		t.Errorf("it says %q, want %s", got, first)
+	g.Must("install", path.Path+"/cmd/ringmod@"+firstVersion)
+	if got := run(t, `"$BIN/ringmod" version`, "BIN="+filepath.Join(filepath.Dir(g.Dir), "bin")); !strings.HasPrefix(got, "ringmod "+firstVersion+" ") {
+		t.Errorf("got version %q, want %s", got, firstVersion)
 	}
 }

@@ -76,13 +76,13 @@ func (m *machine) follow(place string) string {
 	}
 	block := regexp.MustCompile("(?s)<!-- run by TestPackage\\w* at " + place + " -->\n```sh\n(.*?)```").FindSubmatch(page)
 	if block == nil {
-		m.t.Fatalf("the page says nothing to do at %s", place)
+		m.t.Fatalf("the page has no block for %s", place)
 	}
 	return m.run("cd /root; exec 2>&1 </dev/null\n" + string(block[1]))
 }
 
 // orders returns what the service manager was told since the last call.
-func (m *machine) orders() string {
+func (m *machine) systemctlCalls() string {
 	m.t.Helper()
 	return m.run("cat /run/orders; rm /run/orders")
 }
@@ -93,16 +93,16 @@ install -d -o ringmod -g ringmod "/var/lib/$(value StateDirectory)"
 while read -r line; do export "$line"; done < <(value Environment)
 exec setpriv --reuid ringmod --regid ringmod --init-groups --no-new-privs --bounding-set -all $(value ExecStart)`
 
-func TestPackageInstallsUpgradesAndLeaves(t *testing.T) {
+func TestPackageInstallsUpgradesAndUninstalls(t *testing.T) {
 	t.Parallel()
-	old, next := result(t, ".deb"), newer(t, ".deb")
+	old, next := firstArtifact(t, ".deb"), secondArtifact(t, ".deb")
 	m := newMachine(t)
 	m.install(old)
-	if orders := m.orders(); regexp.MustCompile(`(?m)^(enable|start|restart)`).MatchString(orders) {
-		t.Errorf("the installation starts something: %s", orders)
+	if calls := m.systemctlCalls(); regexp.MustCompile(`(?m)^(enable|start|restart)`).MatchString(calls) {
+		t.Errorf("the installation starts something: %s", calls)
 	}
 	if out := m.run("systemd-analyze verify --man=no /usr/lib/systemd/system/ringmod*.service 2>&1"); out != "" {
-		t.Errorf("of the units systemd says %s", out)
+		t.Errorf("systemd-analyze verify: %s", out)
 	}
 
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0"})
@@ -121,8 +121,8 @@ setpriv --reuid ringmod --regid ringmod --clear-groups cat /etc/ringmod/node-key
 
 	clients := harness.AskAnew(t, p.URL()+"/example.com/m/@v/v1.0.0.info")
 	m.install(next)
-	if orders := m.orders(); !regexp.MustCompile(`(?m)^try-restart .*\bringmod.service`).MatchString(orders) {
-		t.Errorf("an upgrade does not restart what runs: %s", orders)
+	if calls := m.systemctlCalls(); !regexp.MustCompile(`(?m)^try-restart .*\bringmod.service`).MatchString(calls) {
+		t.Errorf("the upgrade did not restart the running service: %s", calls)
 	}
 	p.Stop()
 	p = start()
@@ -130,30 +130,30 @@ setpriv --reuid ringmod --regid ringmod --clear-groups cat /etc/ringmod/node-key
 	clients.End()
 	download(t, p)
 	if n := fake.Count("/example.com/m/@v/v1.0.0.zip"); n != 1 {
-		t.Errorf("upstream was asked %d times for a zip: the upgrade has lost it", n)
+		t.Errorf("upstream received %d requests for a zip that should have survived the upgrade", n)
 	}
-	if got := m.run("ringmod version"); !strings.HasPrefix(got, "ringmod "+second+" ") {
-		t.Errorf("after the upgrade the program says %q", got)
+	if got := m.run("ringmod version"); !strings.HasPrefix(got, "ringmod "+secondVersion+" ") {
+		t.Errorf("got version %q after the upgrade", got)
 	}
 	if after := m.run("sha256sum /etc/ringmod/*"); after != before {
 		t.Errorf("the upgrade has changed\n%s\nto\n%s", before, after)
 	}
 	p.Stop()
-	m.leaves(old)
+	m.checkRemoveAndReinstall(old)
 }
 
 // leaves removes the package, and puts it back over a configuration that nobody has changed.
-func (m *machine) leaves(deb string) {
+func (m *machine) checkRemoveAndReinstall(deb string) {
 	m.t.Helper()
 	files := m.run("dpkg -L ringmod")
-	printed, orders := m.follow("end"), m.orders()
+	printed, calls := m.follow("end"), m.systemctlCalls()
 	for _, command := range []string{"rm -r /etc/ringmod", "rm -r /var/lib/ringmod", "userdel ringmod"} {
 		if !strings.Contains(printed, command) {
 			m.t.Errorf("the removal output does not suggest %q: %s", command, printed)
 		}
 	}
-	if !strings.Contains(orders, "disable --now") {
-		m.t.Errorf("the removal stops nothing: %s", orders)
+	if !strings.Contains(calls, "disable --now") {
+		m.t.Errorf("the removal stops nothing: %s", calls)
 	}
 	for file := range strings.Lines(files) {
 		file = strings.TrimSpace(file)
@@ -172,14 +172,14 @@ func (m *machine) leaves(deb string) {
 // readConfig fails where the units could not read their settings.
 const readConfig = "setpriv --reuid ringmod --regid ringmod --clear-groups grep http-addr /etc/ringmod/config.yaml"
 
-func TestRPMInstallsUpgradesAndLeaves(t *testing.T) {
+func TestRPMInstallsUpgradesAndUninstalls(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t)
-	for i, rpm := range []string{result(t, ".rpm"), newer(t, ".rpm")} {
+	for i, rpm := range []string{firstArtifact(t, ".rpm"), secondArtifact(t, ".rpm")} {
 		run(t, `cp "$RPM" "$ROOT/root/ringmod.rpm"`, "RPM="+rpm, "ROOT="+m.root)
 		m.run("rpm -U --nodeps /root/ringmod.rpm; " + readConfig) // Debian's packages are not in its records
-		if got := m.run("ringmod version"); !strings.HasPrefix(got, "ringmod "+[]string{first, second}[i]+" ") {
-			t.Errorf("the program says %q", got)
+		if got := m.run("ringmod version"); !strings.HasPrefix(got, "ringmod "+[]string{firstVersion, secondVersion}[i]+" ") {
+			t.Errorf("got version %q", got)
 		}
 	}
 	m.run("echo 'upstream: off' >/etc/ringmod/config.yaml; rpm -U --nodeps --replacepkgs /root/ringmod.rpm; grep -x 'upstream: off' /etc/ringmod/config.yaml")

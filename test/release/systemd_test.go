@@ -13,7 +13,7 @@ import (
 
 // trial is what happens on a machine that systemd has started: an upgrade under a client that connects anew for
 // each request, and a removal.
-const trial = `exec >/root/printed 2>&1
+const trialScript = `exec >/root/printed 2>&1
 systemctl start ringmod
 until curl -sf http://127.0.0.1:8080/healthz; do sleep 0.1; done
 pid=$(systemctl show -p MainPID --value ringmod)
@@ -40,7 +40,7 @@ ExecStopPost=/bin/systemctl --no-block poweroff
 
 func TestUpgradeUnderSystemdFailsNoRequest(t *testing.T) {
 	t.Parallel()
-	old, next := result(t, ".deb"), newer(t, ".deb")
+	old, next := firstArtifact(t, ".deb"), secondArtifact(t, ".deb")
 	m := newMachine(t)
 	m.install(old)
 	run(t, `cp "$NEXT" "$ROOT/root/next.deb"`, "NEXT="+next, "ROOT="+m.root)
@@ -49,7 +49,7 @@ rm -rf /usr/local/bin/systemctl /etc/systemd/system/*.wants /etc/machine-id
 touch /etc/machine-id
 mkdir /etc/systemd/system/multi-user.target.wants
 ln -s ../trial.service /etc/systemd/system/multi-user.target.wants/`)
-	for name, text := range map[string]string{"root/trial.sh": trial, "etc/systemd/system/trial.service": trialUnit} {
+	for name, text := range map[string]string{"root/trial.sh": trialScript, "etc/systemd/system/trial.service": trialUnit} {
 		if err := os.WriteFile(filepath.Join(m.root, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}

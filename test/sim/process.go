@@ -52,7 +52,7 @@ func (w *World) boot(m *machine) (*process, error) {
 		return nil, err
 	}
 	options := &daemon.Options{
-		Parts: daemon.Parts{Node: m.node(), Gateway: !m.node()}, Cluster: "sim", NodeID: m.id, Region: m.region, Zone: m.zone, Weight: 1,
+		Roles: daemon.Roles{Node: m.node(), Gateway: !m.node()}, Cluster: "sim", NodeID: m.id, Region: m.region, Zone: m.zone, Weight: 1,
 		Replicas: w.spec.Replicas, Durability: 1, DataDir: m.disk.dir, Join: w.seeds(m), Sumdbs: []string{w.sums.key},
 		HostRate: polite.DefaultRate, HostRequests: polite.DefaultAtOnce, Fetch: w.modes[m.region],
 	}

@@ -22,25 +22,25 @@ import (
 )
 
 // archivePlace is an archive for a test.
-type archivePlace struct {
-	url   string // --archive
-	env   []string
-	plain string // GOPROXY that has its files, without ringmod
+type testArchive struct {
+	url     string // --archive
+	env     []string
+	goproxy string // GOPROXY that has its files, without ringmod
 }
 
 // archivePlaces are the kinds of archive to test.
-var archivePlaces = map[string]func(t *testing.T) archivePlace{ //nolint:gochecknoglobals // a table
-	"folder": func(t *testing.T) archivePlace {
+var archiveKinds = map[string]func(t *testing.T) testArchive{ //nolint:gochecknoglobals // a table
+	"directory": func(t *testing.T) testArchive {
 		t.Helper()
 		dir := t.TempDir()
-		return archivePlace{url: "file://" + dir, plain: "file://" + dir}
+		return testArchive{url: "file://" + dir, goproxy: "file://" + dir}
 	},
-	"bucket": func(t *testing.T) archivePlace {
+	"bucket": func(t *testing.T) testArchive {
 		t.Helper()
 		s := archivetest.NewServer(t)
-		return archivePlace{url: "s3://modules/go", env: s.Environ(), plain: s.URL + "/modules/go"}
+		return testArchive{url: "s3://modules/go", env: s.Environ(), goproxy: s.URL + "/modules/go"}
 	},
-	"real bucket": func(t *testing.T) archivePlace {
+	"real bucket": func(t *testing.T) testArchive {
 		t.Helper()
 		if testing.Short() {
 			t.Skip("needs versitygw; run by make test-long")
@@ -48,7 +48,7 @@ var archivePlaces = map[string]func(t *testing.T) archivePlace{ //nolint:gocheck
 		s := archivetest.NewReal(t)
 		files := httptest.NewServer(http.FileServer(http.Dir(s.Folder)))
 		t.Cleanup(files.Close)
-		return archivePlace{url: "s3://modules/go", env: s.Environ(s.URL), plain: files.URL + "/go"}
+		return testArchive{url: "s3://modules/go", env: s.Environ(s.URL), goproxy: files.URL + "/go"}
 	},
 }
 
@@ -62,11 +62,11 @@ func libraries(n int) []upstreamtest.Module {
 }
 
 // archiving starts three nodes and a gateway that share an archive.
-func archiving(t *testing.T, place archivePlace, flags ...string) (*harness.Cluster, *harness.Process) {
+func startArchiveCluster(t *testing.T, archive testArchive, flags ...string) (*harness.Cluster, *harness.Process) {
 	t.Helper()
 	c := harness.NewCluster(t, flags...)
 	for _, name := range []string{"n1", "n2", "n3"} {
-		c.StartNode(harness.Spec{Name: name, Flags: []string{"--archive", place.url}, Env: place.env})
+		c.StartNode(harness.Spec{Name: name, Flags: []string{"--archive", archive.url}, Env: archive.env})
 	}
 	gateway := c.StartGateway(harness.Spec{Name: "g1"})
 	c.WaitConverged()
@@ -74,7 +74,7 @@ func archiving(t *testing.T, place archivePlace, flags ...string) (*harness.Clus
 }
 
 // sums fetches all files of modules, and returns their hashes.
-func sums(t *testing.T, gateway *harness.Process, mods []upstreamtest.Module) map[string][32]byte {
+func fetchHashes(t *testing.T, gateway *harness.Process, mods []upstreamtest.Module) map[string][32]byte {
 	t.Helper()
 	all := make(map[string][32]byte)
 	var mu sync.Mutex
@@ -119,54 +119,54 @@ func waitArchived(t *testing.T, c *harness.Cluster, objects int) {
 // TestClusterStartsAnewFromItsArchive takes the disks of all nodes away, and upstream and checksum
 // database with them. Everything is served as it was, and go commands that ask the archive itself,
 // without ringmod, get the same.
-func TestClusterStartsAnewFromItsArchive(t *testing.T) {
+func TestEmptyClusterServesEverythingFromItsArchive(t *testing.T) {
 	t.Parallel()
 	count := 300
 	if testing.Short() {
 		count = 10
 	}
-	for name, open := range archivePlaces {
+	for name, open := range archiveKinds {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			place, mods := open(t), libraries(count)
+			archive, mods := open(t), libraries(count)
 			fake := upstreamtest.New(t, mods...)
 			flags := []string{"--upstream", fake.URL, "--sumdb", fake.SumdbKey(), "--log-level", "warn"}
-			c, gateway := archiving(t, place, flags...)
-			want := sums(t, gateway, mods)
+			c, gateway := startArchiveCluster(t, archive, flags...)
+			want := fetchHashes(t, gateway, mods)
 			waitArchived(t, c, len(want))
 			for _, p := range c.Running() {
 				p.Stop()
 			}
 			fake.Fault("", upstreamtest.Fault{Drop: true})
 
-			c, gateway = archiving(t, place, flags...) // with empty disks
+			c, gateway = startArchiveCluster(t, archive, flags...) // with empty disks
 			for _, p := range c.Running() {
 				if p.GRPC == "" {
 					continue
 				}
 				const m0 = "example.com/Lib/m0@v1.1.0"
-				if _, said := p.Command(t.Context(), "explain", m0); !strings.Contains(said, "In the archive, and restored on the next request: "+m0) {
-					t.Errorf("explain says of what the archive has\n%s", said)
+				if _, out := p.Command(t.Context(), "explain", m0); !strings.Contains(out, "In the archive, and restored on the next request: "+m0) {
+					t.Errorf("explain does not report the archived version:\n%s", out)
 				}
 			}
-			for file, sum := range sums(t, gateway, mods) {
+			for file, sum := range fetchHashes(t, gateway, mods) {
 				if sum != want[file] {
 					t.Errorf("%s has other bytes than before", file)
 				}
 			}
-			for who, proxy := range map[string]string{"the cluster": gateway.URL(), "the archive alone": place.plain} {
+			for source, proxy := range map[string]string{"the cluster": gateway.URL(), "the archive alone": archive.goproxy} {
 				g := harness.NewGo(t, "GOPROXY="+proxy, "GOSUMDB="+fake.SumdbKey())
 				g.Write("go.mod", "module example.com/main\n\ngo 1.21\n")
-				if said := g.Must("get", "example.com/Lib/m0@latest"); !strings.Contains(said, "added example.com/Lib/m0 v1.1.0") {
-					t.Errorf("%s: go get says\n%s", who, said)
+				if out := g.Must("get", "example.com/Lib/m0@latest"); !strings.Contains(out, "added example.com/Lib/m0 v1.1.0") {
+					t.Errorf("%s: go get says\n%s", source, out)
 				}
 				all := "module example.com/main\n\ngo 1.21\n"
 				for _, m := range mods[1:] { // without the older version of the first
 					all += "\nrequire " + m.Path + " " + m.Version + "\n"
 				}
 				g.Write("go.mod", all)
-				if said, err := g.Run("mod", "download"); err != nil {
-					t.Errorf("%s: go mod download: %v\n%s", who, err, said)
+				if out, err := g.Run("mod", "download"); err != nil {
+					t.Errorf("%s: go mod download: %v\n%s", source, err, out)
 				}
 			}
 		})
@@ -176,7 +176,7 @@ func TestClusterStartsAnewFromItsArchive(t *testing.T) {
 // TestArchiveInTroubleCostsNoDownload kills the archive, lets it hang, and has it refuse in every
 // way, while clients fetch. All of them get what they want, and later the archive has everything,
 // written once.
-func TestArchiveInTroubleCostsNoDownload(t *testing.T) {
+func TestArchiveFailuresDoNotFailDownloads(t *testing.T) {
 	t.Parallel()
 	troubleArchive(t, nil, 30, 2*time.Second)
 }
@@ -193,17 +193,17 @@ func TestFailuresOfARealBucketCostNoDownload(t *testing.T) {
 func troubleArchive(t *testing.T, process *archivetest.Real, count int, phase time.Duration) {
 	t.Helper()
 	s := archivetest.NewServer(t)
-	place := archivePlace{url: "s3://modules", env: s.Environ()}
+	archive := testArchive{url: "s3://modules", env: s.Environ()}
 	if process != nil {
 		s = archivetest.NewFront(t, process.URL)
-		place.env = process.Environ(s.URL)
+		archive.env = process.Environ(s.URL)
 	}
 	mods := libraries(count)
 	fake := upstreamtest.New(t, mods...)
-	c, gateway := archiving(t, place, "--upstream", fake.URL, "--sumdb", fake.SumdbKey(), "--log-level", "error")
+	c, gateway := startArchiveCluster(t, archive, "--upstream", fake.URL, "--sumdb", fake.SumdbKey(), "--log-level", "error")
 
 	hang := make(chan struct{})
-	moods := []func(*archivetest.Server, http.ResponseWriter, *http.Request) bool{
+	faults := []func(*archivetest.Server, http.ResponseWriter, *http.Request) bool{
 		archivetest.Refuse(http.StatusServiceUnavailable), archivetest.Refuse(http.StatusForbidden), archivetest.Refuse(http.StatusInternalServerError),
 		func(*archivetest.Server, http.ResponseWriter, *http.Request) bool { panic(http.ErrAbortHandler) },
 		func(_ *archivetest.Server, _ http.ResponseWriter, r *http.Request) bool {
@@ -219,22 +219,22 @@ func troubleArchive(t *testing.T, process *archivetest.Real, count int, phase ti
 		},
 	}
 	if process != nil { // the real one is killed, too, and hangs itself
-		moods = append(moods, nil, nil)
+		faults = append(faults, nil, nil)
 	}
-	share := (len(mods) + len(moods) - 1) / len(moods)
-	for i, mood := range moods {
-		s.Trouble(mood)
+	batchSize := (len(mods) + len(faults) - 1) / len(faults)
+	for i, fault := range faults {
+		s.Trouble(fault)
 		switch {
-		case mood != nil:
-		case i == len(moods)-2:
+		case fault != nil:
+		case i == len(faults)-2:
 			process.Kill()
 		default:
 			process.Start()
 			process.Freeze()
 		}
 		began := time.Now()
-		some := mods[min(len(mods), i*share):min(len(mods), (i+1)*share)]
-		sums(t, gateway, some)
+		batch := mods[min(len(mods), i*batchSize):min(len(mods), (i+1)*batchSize)]
+		fetchHashes(t, gateway, batch)
 		if took := time.Since(began); took < phase {
 			time.Sleep(phase - took)
 		}
@@ -270,7 +270,7 @@ func troubleArchive(t *testing.T, process *archivetest.Real, count int, phase ti
 }
 
 // TestDamagedFileInTheArchiveCostsNoDownload puts other bytes in the place of zips, as people and disks do.
-func TestDamagedFileInTheArchiveCostsNoDownload(t *testing.T) {
+func TestCorruptZipsInTheArchiveDoNotFailDownloads(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
 	dir := t.TempDir()
@@ -282,11 +282,11 @@ func TestDamagedFileInTheArchiveCostsNoDownload(t *testing.T) {
 	for i, damage := range damages {
 		m := upstreamtest.Module{Path: fmt.Sprintf("example.com/m%d", i), Version: "v1.0.0", Pad: 20_000}
 		fake.Add(m)
-		folder := filepath.Join(dir, m.Path, "@v")
-		if err := os.MkdirAll(folder, 0o777); err != nil {
+		versionDir := filepath.Join(dir, m.Path, "@v")
+		if err := os.MkdirAll(versionDir, 0o777); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(filepath.Join(folder, "v1.0.0.zip"), damage(fake.Zip(m.Path, m.Version)), 0o666); err != nil {
+		if err := os.WriteFile(filepath.Join(versionDir, "v1.0.0.zip"), damage(fake.Zip(m.Path, m.Version)), 0o666); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -49,13 +49,13 @@ func TestImportOfTenTimesTheDiskLimitLosesNothing(t *testing.T) {
 				c.StartServe(harness.Spec{Name: fmt.Sprint("n", i), Flags: append([]string{"--archive", archive}, smallOffline...)})
 			}
 			c.WaitConverged()
-			imports(t, c.Member("n0"), dir, 0)
+			wantImport(t, c.Member("n0"), dir, 0)
 			for name, want := range zips {
 				if got, err := systest.Digest(t.Context(), c.Member(fmt.Sprint("n", nodes-1)).URL()+"/"+name); err != nil || got != want {
 					t.Errorf("%s: wrong content or error: %v", name, err)
 				}
 			}
-			if list := body(t, c.Member("n0"), "corp.test/m0/@v/list"); list != "v1.0.0\n" {
+			if list := getBody(t, c.Member("n0"), "corp.test/m0/@v/list"); list != "v1.0.0\n" {
 				t.Errorf("the list of an evicted module is %q", list)
 			}
 		})
@@ -67,14 +67,14 @@ func TestImportWithoutArchiveFailsInsteadOfEvicting(t *testing.T) {
 	dir, _ := oldStore(t, 48)
 	p := harness.Serve(t, append(slices.Clone(smallOffline), "--data-dir", t.TempDir(), "--sumdb", "off", "--disk-limit", "8MiB")...)
 	for range 2 { // a repetition must not push out the first part
-		imports(t, p, dir, 1, "--disk-limit")
+		wantImport(t, p, dir, 1, "--disk-limit")
 	}
 	if evicted := p.Metric("ringmod_disk_evicted_objects_total"); evicted != 0 {
 		t.Errorf("%v objects were evicted", evicted)
 	}
 }
 
-func TestPurgeReportsOnlyCopiesAndRefusedDeletes(t *testing.T) {
+func TestPurgeReportsPublishedVersionsAndFailedArchiveDeletes(t *testing.T) {
 	t.Parallel()
 	bucket := archivetest.NewServer(t)
 	p := harness.NewCluster(t).StartServe(harness.Spec{Name: "n", Flags: append([]string{"--archive", "s3://modules"}, smallOffline...), Env: bucket.Environ()})
@@ -96,7 +96,7 @@ func TestPurgeReportsOnlyCopiesAndRefusedDeletes(t *testing.T) {
 	if err := json.Unmarshal([]byte(run(0, "purge", "--dry-run", version)), &preview); err != nil || !slices.Equal(preview.Published, []string{version}) {
 		t.Errorf("the dry run names %q as published, %v", preview.Published, err)
 	}
-	body(t, p, "corp.test/lib/@v/v1.0.0.mod")
+	getBody(t, p, "corp.test/lib/@v/v1.0.0.mod")
 
 	refuse := archivetest.Refuse(http.StatusForbidden)
 	bucket.Trouble(func(s *archivetest.Server, w http.ResponseWriter, r *http.Request) bool {

@@ -27,14 +27,14 @@ func commitOf(letter string) string { return strings.Repeat(letter, 40) }
 func auditNow(t *testing.T, p *harness.Process, versions int, args ...string) (found map[string]string) {
 	t.Helper()
 	systest.Eventually(t, fmt.Sprintf("%d versions to be looked at", versions), func() bool {
-		var looked int
-		found, looked = auditOnce(t, p, args...)
-		return looked == versions
+		var checked int
+		found, checked = auditOnce(t, p, args...)
+		return checked == versions
 	})
 	return found
 }
 
-func auditOnce(t *testing.T, p *harness.Process, args ...string) (found map[string]string, looked int) {
+func auditOnce(t *testing.T, p *harness.Process, args ...string) (found map[string]string, checked int) {
 	t.Helper()
 	status, out, stderr := harness.Run(t, nil, append([]string{"audit", "--now", "--json", "--addr", p.GRPC}, args...)...)
 	if status != 0 {
@@ -47,7 +47,7 @@ func auditOnce(t *testing.T, p *harness.Process, args ...string) (found map[stri
 			t.Fatalf("%v in %s", err, line)
 		}
 		if r.GetDone() {
-			looked += int(r.GetLooked())
+			checked += int(r.GetLooked())
 		}
 		for _, f := range r.GetFindings() {
 			text := fmt.Sprintf("%s>%s", f.GetOldCommit(), f.GetNewCommit())
@@ -57,7 +57,7 @@ func auditOnce(t *testing.T, p *harness.Process, args ...string) (found map[stri
 			found[f.GetModule().GetPath()+"@"+f.GetModule().GetVersion()] = text
 		}
 	}
-	return found, looked
+	return found, checked
 }
 
 func checkFound(t *testing.T, when string, got, want map[string]string) {
@@ -95,7 +95,7 @@ func checkFiles(t *testing.T, when string, got, want map[string]string) {
 
 // TestAuditListsWhatAProxyHasMovedOrRemoved moves a tag and deletes another behind a proxy: "ringmod audit" of a
 // cluster reports both with their commits, and the bytes stay.
-func TestAuditListsWhatAProxyHasMovedOrRemoved(t *testing.T) {
+func TestAuditReportsTagsMovedOrDeletedAtAProxy(t *testing.T) {
 	t.Parallel()
 	const path = "example.com/m"
 	module := func(version, commit, goMod string) upstreamtest.Module {
@@ -153,8 +153,8 @@ func TestAuditListsWhatAProxyHasMovedOrRemoved(t *testing.T) {
 	if got, err := systest.Fetch(t, gateways[0].URL()+"/"+path+"/@v/list"); err != nil || got.Status != http.StatusOK {
 		t.Fatalf("list: %d, %v", got.Status, err)
 	}
-	explained(t, n1, path+"@v1.0.0", "MOVED upstream from commit aaaaaaaaaaaa to ffffffffffff", "RETRACTED by the go.mod of v1.2.0: loses data")
-	explained(t, c.Member("n2"), path, path+"@v1.1.0 was DELETED upstream, previously commit bbbbbbbbbbbb", "v1.0.0 RETRACTED")
+	waitExplain(t, n1, path+"@v1.0.0", "MOVED upstream from commit aaaaaaaaaaaa to ffffffffffff", "RETRACTED by the go.mod of v1.2.0: loses data")
+	waitExplain(t, c.Member("n2"), path, path+"@v1.1.0 was DELETED upstream, previously commit bbbbbbbbbbbb", "v1.0.0 RETRACTED")
 
 	c.Member("n3").Kill()
 	status, out, stderr := harness.Run(t, nil, "audit", "--addr", n1.GRPC)
@@ -164,7 +164,7 @@ func TestAuditListsWhatAProxyHasMovedOrRemoved(t *testing.T) {
 }
 
 // explained waits until "ringmod explain", which omits nodes that take more than 2 s, prints all of want.
-func explained(t *testing.T, p *harness.Process, subject string, want ...string) {
+func waitExplain(t *testing.T, p *harness.Process, subject string, want ...string) {
 	t.Helper()
 	systest.Within(t, systest.Timeout, "explain "+subject, func() error {
 		status, out, stderr := harness.Run(t, nil, "explain", subject, "--addr", p.GRPC)
@@ -179,7 +179,7 @@ func explained(t *testing.T, p *harness.Process, subject string, want ...string)
 
 // TestAuditListsWhatARepositoryHasMovedOrRemoved is the same with version control: nothing is cloned for it, a tag
 // that comes back is told of, and what was found outlives a restart.
-func TestAuditListsWhatARepositoryHasMovedOrRemoved(t *testing.T) {
+func TestAuditReportsTagsMovedOrDeletedInARepository(t *testing.T) {
 	t.Parallel()
 	const path = "git.example.com/repo"
 	s := gitserver.New(t)
@@ -198,10 +198,10 @@ func TestAuditListsWhatARepositoryHasMovedOrRemoved(t *testing.T) {
 	second := r.Commit(map[string]string{"a.go": "package repo\n"})
 	r.Git("tag", "-f", "v1.0.0")
 	r.Git("tag", "-d", "v1.1.0")
-	objects := objectsBelow(t, filepath.Join(dir, "direct", "mod", "cache", "vcs"))
+	objects := countFiles(t, filepath.Join(dir, "direct", "mod", "cache", "vcs"))
 	want := map[string]string{path + "@v1.0.0": first + ">" + second, path + "@v1.1.0": first + ">"}
 	checkFound(t, "changed", auditNow(t, p, 2, path), want)
-	if got := objectsBelow(t, filepath.Join(dir, "direct", "mod", "cache", "vcs")); got != objects {
+	if got := countFiles(t, filepath.Join(dir, "direct", "mod", "cache", "vcs")); got != objects {
 		t.Errorf("the clones have %d files, before the audit %d", got, objects)
 	}
 	checkFiles(t, "after the audit", filesOf(t, p, path, "v1.0.0", "v1.1.0"), before)
@@ -226,7 +226,7 @@ func TestAuditListsWhatARepositoryHasMovedOrRemoved(t *testing.T) {
 }
 
 // objectsBelow counts files.
-func objectsBelow(t *testing.T, dir string) int {
+func countFiles(t *testing.T, dir string) int {
 	t.Helper()
 	n := 0
 	err := filepath.WalkDir(dir, func(_ string, e os.DirEntry, err error) error {

@@ -17,9 +17,9 @@ import (
 
 // TestDiskFailsToWrite gives a node a disk that answers each write with EIO for a while.
 // Clients see nothing of it; people do.
-func TestDiskFailsToWrite(t *testing.T) {
+func TestNodeKeepsServingWhileDiskWritesFail(t *testing.T) {
 	t.Parallel()
-	v := newVolumes(t, 12)
+	v := newLargeModules(t, 12)
 	d := baddisk.New(t)
 	p := harness.Serve(t, "--data-dir", d.Dir, "--sumdb", "off", "--upstream", v.fake.URL)
 	for i := range v.count / 2 {
@@ -44,9 +44,9 @@ func TestDiskFailsToWrite(t *testing.T) {
 
 // TestDiskDies lets the disk of one node of three fail or hang altogether, under clients
 // that read what the others hold, too. They see nothing of it, nor does upstream.
-func TestDiskDies(t *testing.T) {
+func TestReadsFailOverWhenADiskFailsOrHangs(t *testing.T) {
 	t.Parallel()
-	for name, ill := range map[string]func(*baddisk.Disk){
+	for name, breakDisk := range map[string]func(*baddisk.Disk){
 		"fails": func(d *baddisk.Disk) { d.Fail(syscall.EIO) },
 		"hangs": (*baddisk.Disk).Hang,
 	} {
@@ -64,25 +64,25 @@ func TestDiskDies(t *testing.T) {
 			gateway := c.StartGateway(harness.Spec{Name: "g1"})
 			c.WaitConverged()
 			all := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", 20, 100<<10))
-			systest.ReadTogether(t, gateway, all)
+			systest.ReadConcurrently(t, gateway, all)
 			systest.Eventually(t, "everything to have its copies", func() bool {
-				held, lag := 0.0, 0.0
+				stored, lag := 0.0, 0.0
 				for _, p := range c.Running() {
 					if p.GRPC != "" {
-						held += p.Metric("ringmod_disk_objects")
+						stored += p.Metric("ringmod_disk_objects")
 						lag += p.Metric("ringmod_replication_lag_seconds")
 					}
 				}
-				return held >= float64(2*len(all)) && lag == 0
+				return stored >= float64(2*len(all)) && lag == 0
 			})
 			fake.Reset()
 
 			clients := systest.StartLoad(t, 2, all.Any(), gateway)
-			ill(d)
+			breakDisk(d)
 			began := time.Now()
 			wantServing(t, n1, grpc_health_v1.HealthCheckResponse_NOT_SERVING)
-			found := time.Since(began)
-			t.Logf("NOT_SERVING after %v", found)
+			detectionTime := time.Since(began)
+			t.Logf("NOT_SERVING after %v", detectionTime)
 			systest.Within(t, systest.Timeout, "n2 to report the disk of n1", func() error {
 				_, status, _ := harness.Run(t, nil, "status", "--addr", c.Member("n2").GRPC)
 				if !strings.Contains(status, "cannot be read (") || !strings.Contains(status, "n1 cannot store new modules") {
@@ -94,12 +94,12 @@ func TestDiskDies(t *testing.T) {
 			wantServing(t, n1, grpc_health_v1.HealthCheckResponse_SERVING)
 			clients.Finish(t)
 			clients.Report(t, "requests", time.Time{}, time.Now(), nil)
-			if answered := clients.Answered(began, began.Add(found)); name == "hangs" && answered < 100 {
-				t.Errorf("%d requests were answered before the disk was found to be ill: they waited for it although other nodes have copies", answered)
+			if answered := clients.CountBetween(began, began.Add(detectionTime)); name == "hangs" && answered < 100 {
+				t.Errorf("only %d requests completed before the disk failure was detected, although other nodes have copies", answered)
 			}
 			systest.WantNoRefetch(t, fake.Requests())
 			if got := n1.Metric("ringmod_scrub_repairs_total"); got != 0 {
-				t.Errorf("%v copies were taken for bad", got)
+				t.Errorf("%v intact copies were treated as corrupt", got)
 			}
 		})
 	}

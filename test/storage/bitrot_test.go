@@ -17,7 +17,7 @@ import (
 
 // rotting is a data folder that was filled from an upstream with a checksum
 // database, and what its objects are.
-type rotting struct {
+type bitrotTest struct {
 	fake   *upstreamtest.Server
 	dir    string
 	want   map[string]string // by target
@@ -25,27 +25,27 @@ type rotting struct {
 }
 
 const (
-	brBase   = "example.com/m/@v/v1.0.0"
-	brLookup = "sumdb/sum.upstream.test/lookup/example.com/m@v1.0.0"
-	brTile   = "sumdb/sum.upstream.test/tile/8/0/000.p/1"
-	brLatest = "sumdb/sum.upstream.test/latest"
-	brList   = "example.com/m/@v/list"
+	bitrotBase   = "example.com/m/@v/v1.0.0"
+	bitrotLookup = "sumdb/sum.upstream.test/lookup/example.com/m@v1.0.0"
+	bitrotTile   = "sumdb/sum.upstream.test/tile/8/0/000.p/1"
+	bitrotLatest = "sumdb/sum.upstream.test/latest"
+	bitrotList   = "example.com/m/@v/list"
 )
 
 // newRotting fills a folder. The zip is larger than what a gateway keeps in
 // memory, so that each answer comes from the disk.
-func newRotting(t *testing.T) *rotting {
+func newBitrotTest(t *testing.T) *bitrotTest {
 	t.Helper()
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
-	r := &rotting{
+	r := &bitrotTest{
 		fake:   upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0", Pad: 512 << 10}),
 		dir:    t.TempDir(),
 		want:   map[string]string{},
 		random: rand.New(rand.NewPCG(seed, 0)),
 	}
 	p := r.serve(t, r.dir, false)
-	for _, name := range []string{brBase + ".zip", brBase + ".mod", brBase + ".info", brList, brLookup, brTile, brLatest} {
+	for _, name := range []string{bitrotBase + ".zip", bitrotBase + ".mod", bitrotBase + ".info", bitrotList, bitrotLookup, bitrotTile, bitrotLatest} {
 		got, err := systest.Fetch(t, p.URL()+"/"+name)
 		if err != nil || got.Status != http.StatusOK {
 			t.Fatalf("filling %s: %d %q, %v", name, got.Status, got.Body, err)
@@ -54,15 +54,15 @@ func newRotting(t *testing.T) *rotting {
 	}
 	p.Stop()
 	for _, ext := range []string{".zip", ".mod", ".info"} {
-		if got := r.onDisk(brBase + ext); got != r.want[brBase+ext] {
-			t.Fatalf("the folder has %d bytes of %s, want the %d that were served", len(got), ext, len(r.want[brBase+ext]))
+		if got := r.onDisk(bitrotBase + ext); got != r.want[bitrotBase+ext] {
+			t.Fatalf("the folder has %d bytes of %s, want the %d that were served", len(got), ext, len(r.want[bitrotBase+ext]))
 		}
 	}
 	return r
 }
 
 // serve starts ringmod over dir with an empty memory.
-func (r *rotting) serve(t *testing.T, dir string, offline bool) *harness.Process {
+func (r *bitrotTest) serve(t *testing.T, dir string, offline bool) *harness.Process {
 	t.Helper()
 	flags := []string{"--data-dir", dir, "--sumdb", r.fake.SumdbKey(), "--log-level", "warn", "--upstream", r.fake.URL}
 	if offline {
@@ -71,24 +71,24 @@ func (r *rotting) serve(t *testing.T, dir string, offline bool) *harness.Process
 	return harness.Serve(t, flags...)
 }
 
-func (r *rotting) file(name string) string {
+func (r *bitrotTest) file(name string) string {
 	return filepath.Join(r.dir, "objects", filepath.FromSlash(name))
 }
 
-func (r *rotting) onDisk(name string) string {
+func (r *bitrotTest) onDisk(name string) string {
 	data, _ := os.ReadFile(r.file(name))
 	return string(data)
 }
 
 // flip changes one bit of a file.
-func (r *rotting) flip(t *testing.T, path string) (bad string) {
+func (r *bitrotTest) flip(t *testing.T, path string) (bad string) {
 	t.Helper()
 	return r.flipWhere(t, path, func(byte) bool { return true })
 }
 
 // flipWhere changes one bit of a byte that suits, in place, and keeps the time
 // of the file's last change as a failing disk does. It returns what the file now holds.
-func (r *rotting) flipWhere(t *testing.T, path string, suits func(byte) bool) (bad string) {
+func (r *bitrotTest) flipWhere(t *testing.T, path string, match func(byte) bool) (bad string) {
 	t.Helper()
 	before, err := os.Stat(path)
 	if err != nil {
@@ -104,7 +104,7 @@ func (r *rotting) flipWhere(t *testing.T, path string, suits func(byte) bool) (b
 		t.Fatal(err)
 	}
 	at := r.random.IntN(len(data))
-	for !suits(data[at]) {
+	for !match(data[at]) {
 		at = r.random.IntN(len(data))
 	}
 	data[at] ^= 1 << r.random.IntN(8)
@@ -119,7 +119,7 @@ func (r *rotting) flipWhere(t *testing.T, path string, suits func(byte) bool) (b
 }
 
 // wantRight asks for name and takes nothing but the right bytes.
-func (r *rotting) wantRight(t *testing.T, p *harness.Process, name string) {
+func (r *bitrotTest) wantCorrect(t *testing.T, p *harness.Process, name string) {
 	t.Helper()
 	got, err := systest.Fetch(t, p.URL()+"/"+name)
 	if err != nil || got.Status != http.StatusOK || got.Body != r.want[name] {
@@ -128,18 +128,18 @@ func (r *rotting) wantRight(t *testing.T, p *harness.Process, name string) {
 }
 
 // wantRightOrNone asks for name of a process that has nowhere to get it from.
-func (r *rotting) wantRightOrNone(t *testing.T, p *harness.Process, name string) (status int) {
+func (r *bitrotTest) wantCorrectOrMissing(t *testing.T, p *harness.Process, name string) (status int) {
 	t.Helper()
 	got, err := systest.Fetch(t, p.URL()+"/"+name)
-	none := got.Status == http.StatusNotFound || got.Status == http.StatusServiceUnavailable
-	if err != nil || !none && (got.Status != http.StatusOK || got.Body != r.want[name]) {
+	missing := got.Status == http.StatusNotFound || got.Status == http.StatusServiceUnavailable
+	if err != nil || !missing && (got.Status != http.StatusOK || got.Body != r.want[name]) {
 		t.Errorf("%s offline: %d, %d bytes %.80q, %v, want 404, 503 or the right bytes", name, got.Status, len(got.Body), got.Body, err)
 	}
 	return got.Status
 }
 
 // wantQuarantined checks that the bad copy of name lies in the quarantine.
-func (r *rotting) wantQuarantined(t *testing.T, name, bad string) {
+func (r *bitrotTest) wantQuarantined(t *testing.T, name, bad string) {
 	t.Helper()
 	suffix := strings.ReplaceAll(name, "/", "%2f")
 	for _, file := range systest.FilesBelow(t, filepath.Join(r.dir, "quarantine")) {
@@ -151,7 +151,7 @@ func (r *rotting) wantQuarantined(t *testing.T, name, bad string) {
 }
 
 // wantHealed checks that name was fetched once and is right on the disk.
-func (r *rotting) wantHealed(t *testing.T, name string) {
+func (r *bitrotTest) wantRepaired(t *testing.T, name string) {
 	t.Helper()
 	if got := r.fake.Count(name); got != 1 {
 		t.Errorf("upstream requests for %s after its copy was found bad: %d, want 1", name, got)
@@ -161,33 +161,33 @@ func (r *rotting) wantHealed(t *testing.T, name string) {
 
 // TestBitrotAtRest flips a bit of each kind of stored file between two lives of
 // the process: in one without upstream, then in one that can fetch it again.
-func TestBitrotAtRest(t *testing.T) {
+func TestFileCorruptedAtRestIsQuarantinedAndRepaired(t *testing.T) {
 	t.Parallel()
 	rounds := 20
 	if testing.Short() {
 		rounds = 1
 	}
-	for _, name := range []string{brBase + ".zip", brBase + ".mod", brBase + ".info", brLookup, brTile} {
+	for _, name := range []string{bitrotBase + ".zip", bitrotBase + ".mod", bitrotBase + ".info", bitrotLookup, bitrotTile} {
 		t.Run(strings.ReplaceAll(name, "/", "_"), func(t *testing.T) {
 			t.Parallel()
-			r := newRotting(t)
+			r := newBitrotTest(t)
 			for round := range rounds {
 				bad := r.flip(t, r.file(name))
 				if round%2 == 0 {
 					p := r.serve(t, r.dir, true)
-					if status := r.wantRightOrNone(t, p, name); status == http.StatusOK {
+					if status := r.wantCorrectOrMissing(t, p, name); status == http.StatusOK {
 						t.Errorf("%s offline: 200 from a folder that has only a bad copy", name)
 					}
 					p.Stop()
 				}
 				r.fake.Reset()
 				p := r.serve(t, r.dir, false)
-				r.wantRight(t, p, name)
+				r.wantCorrect(t, p, name)
 				r.wantQuarantined(t, name, bad)
-				r.wantHealed(t, name)
+				r.wantRepaired(t, name)
 				p.Stop()
 				p = r.serve(t, r.dir, true)
-				r.wantRight(t, p, name)
+				r.wantCorrect(t, p, name)
 				p.Stop()
 			}
 		})
@@ -196,42 +196,42 @@ func TestBitrotAtRest(t *testing.T) {
 
 // TestBitrotAfterServing flips a bit of a zip that the process has sent a moment
 // ago and knows to be good.
-func TestBitrotAfterServing(t *testing.T) {
+func TestZipCorruptedAfterServingIsQuarantinedAndRepaired(t *testing.T) {
 	t.Parallel()
 	rounds := 100
 	if testing.Short() {
 		rounds = 3
 	}
-	const name = brBase + ".zip"
-	r := newRotting(t)
+	const name = bitrotBase + ".zip"
+	r := newBitrotTest(t)
 	p := r.serve(t, r.dir, false)
 	for range rounds {
-		r.wantRight(t, p, name)
-		r.wantRight(t, p, name)
+		r.wantCorrect(t, p, name)
+		r.wantCorrect(t, p, name)
 		bad := r.flip(t, r.file(name))
 		r.fake.Reset()
-		r.wantRight(t, p, name)
+		r.wantCorrect(t, p, name)
 		r.wantQuarantined(t, name, bad)
-		r.wantHealed(t, name)
+		r.wantRepaired(t, name)
 	}
 	p.Stop()
 	p = r.serve(t, r.dir, true)
-	r.wantRight(t, p, name)
+	r.wantCorrect(t, p, name)
 	r.flip(t, r.file(name))
-	if status := r.wantRightOrNone(t, p, name); status == http.StatusOK {
+	if status := r.wantCorrectOrMissing(t, p, name); status == http.StatusOK {
 		t.Error("offline: 200 from a folder that has only a bad copy")
 	}
 }
 
 // TestBitrotOfIndex flips a bit of index.db, at rest or under a running
 // process, and reads everything.
-func TestBitrotOfIndex(t *testing.T) {
+func TestCorruptIndexNeverCausesWrongContent(t *testing.T) {
 	t.Parallel()
 	rounds := 120
 	if testing.Short() {
 		rounds = 4
 	}
-	r := newRotting(t)
+	r := newBitrotTest(t)
 	for round := range rounds {
 		dir := t.TempDir()
 		if err := os.CopyFS(dir, os.DirFS(r.dir)); err != nil {
@@ -257,13 +257,13 @@ func TestBitrotOfIndex(t *testing.T) {
 
 // readAll reads everything. Without upstream only what is a file of its own has
 // to outlast the index.
-func (r *rotting) readAll(t *testing.T, p *harness.Process, offline bool) {
+func (r *bitrotTest) readAll(t *testing.T, p *harness.Process, offline bool) {
 	t.Helper()
 	for name := range r.want {
-		if offline && !strings.HasPrefix(name, brBase) {
-			r.wantRightOrNone(t, p, name)
+		if offline && !strings.HasPrefix(name, bitrotBase) {
+			r.wantCorrectOrMissing(t, p, name)
 		} else {
-			r.wantRight(t, p, name)
+			r.wantCorrect(t, p, name)
 		}
 	}
 }

@@ -86,12 +86,12 @@ func TestBundleCarriesAgesAndFileTimesDoNot(t *testing.T) {
 				history = &ringmodv1.AgeEvidence{Trees: []*ringmodv1.TreeObservation{{Key: key, Size: 1, Time: timestamppb.New(past)}}}
 			}
 			outside := harness.Serve(t, "--data-dir", t.TempDir(), "--upstream", fake.URL, "--sumdb", key, "--log-level", "error")
-			runs(t, outside, 0, " 0 failed", "warm", "example.com/a@v1.0.0")
+			wantCommand(t, outside, 0, " 0 failed", "warm", "example.com/a@v1.0.0")
 			if _, err := ringmodv1.NewAgeServiceClient(outside.Conn()).ImportAges(t.Context(), &ringmodv1.ImportAgesRequest{Evidence: history}); err != nil {
 				t.Fatal(err)
 			}
 			bundle := filepath.Join(t.TempDir(), "deps.tar")
-			runs(t, outside, 0, " 0 failed", "export", "-o", bundle, "example.com/a@v1.0.0", "example.com/a@v1.1.0")
+			wantCommand(t, outside, 0, " 0 failed", "export", "-o", bundle, "example.com/a@v1.0.0", "example.com/a@v1.1.0")
 
 			offline := func(dir string) *harness.Process {
 				return harness.Serve(t, "--data-dir", dir, "--upstream", "off", "--offline", "--sumdb", key, "--log-level", "error")
@@ -100,12 +100,12 @@ func TestBundleCarriesAgesAndFileTimesDoNot(t *testing.T) {
 			for _, source := range []string{file, dir} {
 				data := t.TempDir()
 				inside := offline(data)
-				runs(t, inside, 0, " 0 failed", "import", source)
+				wantCommand(t, inside, 0, " 0 failed", "import", source)
 				if got := weekOldVersions(t, inside); got != "" {
 					t.Errorf("after importing %s, the file times date %q", source, got)
 				}
 				// The modules are already present, so this adds only their ages.
-				runs(t, inside, 0, " 0 failed", "import", bundle)
+				wantCommand(t, inside, 0, " 0 failed", "import", bundle)
 				inside.Stop()
 				if got := weekOldVersions(t, offline(data)); got != "v1.0.0\n" {
 					t.Errorf("after importing the bundle and restarting, the old versions are %q", got)

@@ -17,7 +17,7 @@ import (
 
 // rewrite copies a bundle; change returns the content of a file as it is to be, nil to
 // leave it out.
-func rewrite(t *testing.T, from string, change func(name string, content []byte) []byte) string {
+func rewriteBundle(t *testing.T, from string, change func(name string, content []byte) []byte) string {
 	t.Helper()
 	data, err := os.ReadFile(from)
 	if err != nil {
@@ -61,17 +61,17 @@ func rewrite(t *testing.T, from string, change func(name string, content []byte)
 }
 
 // runs has a command that asks p end with that status, and print that text.
-func runs(t *testing.T, p *harness.Process, status int, want string, args ...string) {
+func wantCommand(t *testing.T, p *harness.Process, status int, want string, args ...string) {
 	t.Helper()
-	if got, said := p.Command(t.Context(), args...); got != status || !strings.Contains(said, want) {
-		t.Errorf("%v: status %d\n%s\nwant status %d and %q", args, got, said, status, want)
+	if got, out := p.Command(t.Context(), args...); got != status || !strings.Contains(out, want) {
+		t.Errorf("%v: status %d\n%s\nwant status %d and %q", args, got, out, status, want)
 	}
 }
 
 // Modules go in a bundle to a cluster without an upstream, whose nodes all come to have
 // them; a go command there checks them against the checksum database. What is
 // not what the database says, or has no proof, is refused, and the rest is stored.
-func TestBundleIsStoredWhereThereIsNoUpstream(t *testing.T) {
+func TestBundleIsVerifiedAndImportedIntoAnOfflineCluster(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t,
 		upstreamtest.Module{Path: "example.com/a", Version: "v1.0.0", Pad: 1 << 20},
@@ -81,10 +81,10 @@ func TestBundleIsStoredWhereThereIsNoUpstream(t *testing.T) {
 	key := fake.SumdbKey()
 	outside := systest.ServeVerifying(t, fake, t.TempDir())
 	bundle := filepath.Join(t.TempDir(), "deps.tar")
-	runs(t, outside, 0, "8 files of 2 module versions: 8 packed", "export", "-o", bundle, "example.com/a@v1.0.0", "example.com/b@v1.0.0")
+	wantCommand(t, outside, 0, "8 files of 2 module versions: 8 packed", "export", "-o", bundle, "example.com/a@v1.0.0", "example.com/b@v1.0.0")
 	more := filepath.Join(t.TempDir(), "more.tar")
-	runs(t, outside, 0, "4 packed", "export", "--sumdb", key, "-o", more, "--since", bundle, "example.com/b@v1.1.0", "example.com/b@v1.0.0")
-	runs(t, outside, 1, "could not be packed", "export", "--sumdb", key, "-o", more+"x", "example.com/none@v1.0.0")
+	wantCommand(t, outside, 0, "4 packed", "export", "--sumdb", key, "-o", more, "--since", bundle, "example.com/b@v1.1.0", "example.com/b@v1.0.0")
+	wantCommand(t, outside, 1, "could not be packed", "export", "--sumdb", key, "-o", more+"x", "example.com/none@v1.0.0")
 	if _, err := os.Stat(more + "x"); err == nil {
 		t.Error("a bundle that lacks something was written")
 	}
@@ -95,7 +95,7 @@ func TestBundleIsStoredWhereThereIsNoUpstream(t *testing.T) {
 	gateway := inside.StartGateway(harness.Spec{Name: "g1"})
 	inside.WaitConverged()
 
-	bad := rewrite(t, bundle, func(name string, content []byte) []byte {
+	bad := rewriteBundle(t, bundle, func(name string, content []byte) []byte {
 		if name == "example.com/a/@v/v1.0.0.zip" {
 			return fake.Zip("example.com/b", "v1.0.0")
 		}
@@ -104,8 +104,8 @@ func TestBundleIsStoredWhereThereIsNoUpstream(t *testing.T) {
 		}
 		return content
 	})
-	runs(t, n1, 1, "example.com/a/@v/v1.0.0.zip: ", "import", bad)
-	runs(t, n1, 1, "cannot be verified yet: example.com/b@v1.0.0.", "import", bad)
+	wantCommand(t, n1, 1, "example.com/a/@v/v1.0.0.zip: ", "import", bad)
+	wantCommand(t, n1, 1, "cannot be verified yet: example.com/b@v1.0.0.", "import", bad)
 	for _, name := range []string{"example.com/a/@v/v1.0.0.zip", "example.com/b/@v/v1.0.0.zip", "example.com/b/@v/v1.0.0.mod"} {
 		if holders := inside.Holders(name); len(holders) > 0 {
 			t.Errorf("%s is stored at %v", name, holders)
@@ -119,12 +119,12 @@ func TestBundleIsStoredWhereThereIsNoUpstream(t *testing.T) {
 	if err := os.WriteFile(short, data[:len(data)/2], 0o600); err != nil {
 		t.Fatal(err)
 	}
-	runs(t, n1, 1, "truncated", "import", short)
-	runs(t, n1, 1, "not a tar archive", "import", os.Args[0])
-	runs(t, n1, 2, "no such file", "import", bundle+"x")
+	wantCommand(t, n1, 1, "truncated", "import", short)
+	wantCommand(t, n1, 1, "not a tar archive", "import", os.Args[0])
+	wantCommand(t, n1, 2, "no such file", "import", bundle+"x")
 
-	runs(t, n1, 0, " 0 failed", "import", bundle)
-	runs(t, n1, 0, " 0 failed", "import", more, bundle)
+	wantCommand(t, n1, 0, " 0 failed", "import", bundle)
+	wantCommand(t, n1, 0, " 0 failed", "import", more, bundle)
 	g := harness.NewGo(t, "GOPROXY="+gateway.URL(), "GOSUMDB="+key)
 	g.Write("go.mod", "module example.com/main\n\ngo 1.21\n\nrequire (\n\texample.com/a v1.0.0\n\texample.com/b v1.1.0\n)\n")
 	g.Must("mod", "download", "all")
@@ -140,7 +140,7 @@ func TestBundleIsStoredWhereThereIsNoUpstream(t *testing.T) {
 
 // A bundle that builds on another one may come before it in one command. Alone it says which other
 // one it needs, and so does one whose modules have no proofs, or those of another database.
-func TestBundlesAreTakenInAnyOrder(t *testing.T) {
+func TestBundlesCanBeImportedInAnyOrder(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t,
 		upstreamtest.Module{Path: "example.com/a", Version: "v1.0.0"}, upstreamtest.Module{Path: "example.com/b", Version: "v1.0.0"},
@@ -148,7 +148,7 @@ func TestBundlesAreTakenInAnyOrder(t *testing.T) {
 	key := fake.SumdbKey()
 	// The database has both records before the cluster asks, so that one tree proves both.
 	early := systest.ServeVerifying(t, fake, t.TempDir())
-	runs(t, early, 0, "", "warm", "example.com/a@v1.0.0", "example.com/b@v1.0.0")
+	wantCommand(t, early, 0, "", "warm", "example.com/a@v1.0.0", "example.com/b@v1.0.0")
 	outside := systest.ServeVerifying(t, fake, t.TempDir())
 	dir := t.TempDir()
 	first, second, bare := filepath.Join(dir, "first.tar"), filepath.Join(dir, "second.tar"), filepath.Join(dir, "bare.tar")
@@ -157,24 +157,24 @@ func TestBundlesAreTakenInAnyOrder(t *testing.T) {
 	}
 	one, two, three := inside(), inside(), inside()
 	other := harness.Serve(t, "--data-dir", t.TempDir(), "--offline", "--log-level", "error") // it verifies by sum.golang.org
-	runs(t, outside, 0, "", "export", "-o", first, "example.com/a@v1.0.0")
-	runs(t, outside, 0, "", "export", "-o", second, "--since", first, "example.com/a@v1.0.0", "example.com/b@v1.0.0")
-	runs(t, outside, 0, "", "export", "-o", bare, "--sumdb", "off", "example.com/b@v1.0.0")
+	wantCommand(t, outside, 0, "", "export", "-o", first, "example.com/a@v1.0.0")
+	wantCommand(t, outside, 0, "", "export", "-o", second, "--since", first, "example.com/a@v1.0.0", "example.com/b@v1.0.0")
+	wantCommand(t, outside, 0, "", "export", "-o", bare, "--sumdb", "off", "example.com/b@v1.0.0")
 
-	runs(t, one, 1, "yet: example.com/b@v1.0.0.\nTheir proofs are in first.tar", "import", second)
-	runs(t, one, 0, "3 stored", "import", first)
-	runs(t, one, 0, "3 stored", "import", second)
-	runs(t, one, 0, "0 stored (0B), 6 already present", "import", second, first)
-	runs(t, two, 0, "6 stored", "import", second, first)
-	runs(t, three, 1, "--private", "import", bare)
-	runs(t, three, 0, " 0 failed", "import", bare, second, first)
-	runs(t, other, 1, "them again with --sumdb", "import", first)
-	runs(t, other, 1, " 0 already present, 5 failed", "import", first)
+	wantCommand(t, one, 1, "yet: example.com/b@v1.0.0.\nTheir proofs are in first.tar", "import", second)
+	wantCommand(t, one, 0, "3 stored", "import", first)
+	wantCommand(t, one, 0, "3 stored", "import", second)
+	wantCommand(t, one, 0, "0 stored (0B), 6 already present", "import", second, first)
+	wantCommand(t, two, 0, "6 stored", "import", second, first)
+	wantCommand(t, three, 1, "--private", "import", bare)
+	wantCommand(t, three, 0, " 0 failed", "import", bare, second, first)
+	wantCommand(t, other, 1, "them again with --sumdb", "import", first)
+	wantCommand(t, other, 1, " 0 already present, 5 failed", "import", first)
 }
 
 // A tidy project can be made tidy again where there is no upstream: its go.sum tells which modules
 // the tests of its dependencies import. What go.sum has and upstream no more is left out.
-func TestBundleHasWhatGoModTidyNeeds(t *testing.T) {
+func TestBundleSupportsGoModTidy(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t,
 		upstreamtest.Module{Path: "example.com/a", Version: "v1.0.0", Files: map[string]string{
@@ -201,24 +201,24 @@ func TestBundleHasWhatGoModTidyNeeds(t *testing.T) {
 	}
 
 	inside := harness.Serve(t, "--data-dir", t.TempDir(), "--offline", "--sumdb", key, "--log-level", "error")
-	runs(t, inside, 0, "", "import", bundle)
-	there := harness.NewGo(t, "GOPROXY="+inside.URL(), "GOSUMDB="+key)
+	wantCommand(t, inside, 0, "", "import", bundle)
+	offlineGo := harness.NewGo(t, "GOPROXY="+inside.URL(), "GOSUMDB="+key)
 	for _, name := range []string{"main.go", "go.mod"} {
 		data, err := os.ReadFile(filepath.Join(g.Dir, name))
 		if err != nil {
 			t.Fatal(err)
 		}
-		there.Write(name, string(data))
+		offlineGo.Write(name, string(data))
 	}
-	there.Must("mod", "tidy")
-	if got, err := os.ReadFile(filepath.Join(there.Dir, "go.sum")); err != nil || string(got) != string(sums) {
+	offlineGo.Must("mod", "tidy")
+	if got, err := os.ReadFile(filepath.Join(offlineGo.Dir, "go.sum")); err != nil || string(got) != string(sums) {
 		t.Errorf("go.sum is\n%s%v\nand was\n%s", got, err, sums)
 	}
 }
 
 // Private modules are packed where that is asked for, and are taken by a cluster to which
 // they are private, too: no checksum database knows them.
-func TestBundleOfPrivateModulesIsTakenWhereTheyArePrivate(t *testing.T) {
+func TestPrivateModulesAreImportedOnlyWhereTheyArePrivate(t *testing.T) {
 	t.Parallel()
 	module := upstreamtest.Module{Path: "example.com/secret", Version: "v1.0.0"}
 	fake := upstreamtest.New(t, module)
@@ -230,11 +230,11 @@ func TestBundleOfPrivateModulesIsTakenWhereTheyArePrivate(t *testing.T) {
 	}
 	outside, n1 := cluster("--private", "example.com/secret")
 	outside.Place(fake, module)
-	_, there := cluster("--private", "example.com/*")
-	_, elsewhere := cluster()
+	_, withPrivate := cluster("--private", "example.com/*")
+	_, withoutPrivate := cluster()
 	bundle := filepath.Join(t.TempDir(), "private.tar")
-	runs(t, n1, 1, "use --with-private", "export", "-o", bundle, "example.com/secret@v1.0.0")
-	runs(t, n1, 0, "3 packed", "export", "--with-private", "-o", bundle, "example.com/secret@v1.0.0")
-	runs(t, there, 0, " 0 failed", "import", bundle)
-	runs(t, elsewhere, 1, "3 failed", "import", bundle)
+	wantCommand(t, n1, 1, "use --with-private", "export", "-o", bundle, "example.com/secret@v1.0.0")
+	wantCommand(t, n1, 0, "3 packed", "export", "--with-private", "-o", bundle, "example.com/secret@v1.0.0")
+	wantCommand(t, withPrivate, 0, " 0 failed", "import", bundle)
+	wantCommand(t, withoutPrivate, 1, "3 failed", "import", bundle)
 }

@@ -32,7 +32,7 @@ func exportFiles(t *testing.T, from *harness.Process, args ...string) (bundle st
 	if status, out := from.Command(t.Context(), append([]string{"export", "-o", bundle}, args...)...); status != 0 {
 		t.Fatalf("export %v: status %d\n%s", args, status, out)
 	}
-	rewrite(t, bundle, func(name string, _ []byte) []byte {
+	rewriteBundle(t, bundle, func(name string, _ []byte) []byte {
 		names = append(names, name)
 		return nil
 	})
@@ -43,7 +43,7 @@ func exportFiles(t *testing.T, from *harness.Process, args ...string) (bundle st
 func airGapped(t *testing.T, key, bundle string) *harness.Go {
 	t.Helper()
 	inside := harness.Serve(t, "--data-dir", t.TempDir(), "--offline", "--sumdb", key, "--log-level", "error")
-	runs(t, inside, 0, "", "import", bundle)
+	wantCommand(t, inside, 0, "", "import", bundle)
 	return harness.NewGo(t, "GOPROXY="+inside.URL(), "GOSUMDB="+key, "GOFLAGS=-modcacherw", "GOWORK=", "GOBIN="+t.TempDir())
 }
 
@@ -99,7 +99,7 @@ func TestBundleSupportsWorkspace(t *testing.T) {
 	}
 	writeTo(dir)
 	outside := systest.ServeVerifying(t, fake, t.TempDir())
-	runs(t, outside, 0, filepath.Join(dir, "go.work"), "warm", filepath.Join(dir, "a"))
+	wantCommand(t, outside, 0, filepath.Join(dir, "go.work"), "warm", filepath.Join(dir, "a"))
 	bundle, _ := exportFiles(t, outside, dir)
 	g := airGapped(t, fake.SumdbKey(), bundle)
 	writeTo(g.Dir)
@@ -123,11 +123,11 @@ func TestBundleHasToolchainsOfChosenPlatforms(t *testing.T) {
 	if _, names := exportFiles(t, outside, "--platform", "none", goMod); strings.Contains(strings.Join(names, " "), "toolchain") {
 		t.Errorf("--platform none: %v", names)
 	}
-	runs(t, outside, 0, "absent/arm", "warm", "--platform", "absent/arm", goMod)
+	wantCommand(t, outside, 0, "absent/arm", "warm", "--platform", "absent/arm", goMod)
 	fake.Fault("golang.org/toolchain", upstreamtest.Fault{Status: http.StatusBadGateway})
-	runs(t, outside, 0, "go1.99.1", "warm", goMod)
-	runs(t, outside, 1, "go1.99.1", "warm", "--platform", "linux/mips", goMod)
-	runs(t, outside, 2, "--platform", "warm", "--platform", "linux", goMod)
+	wantCommand(t, outside, 0, "go1.99.1", "warm", goMod)
+	wantCommand(t, outside, 1, "go1.99.1", "warm", "--platform", "linux/mips", goMod)
+	wantCommand(t, outside, 2, "--platform", "warm", "--platform", "linux", goMod)
 }
 
 func TestBundleHasLatestGoModOnlyIfItRetracts(t *testing.T) {

@@ -20,7 +20,7 @@ import (
 // TestKillDuringFills kills the process at random moments while it fills, and
 // after each restart reads everything that its disk claims to hold: each object
 // is whole, or it is absent.
-func TestKillDuringFills(t *testing.T) { //nolint:paralleltest // its load would delay the timings of others
+func TestObjectsAreCompleteOrAbsentAfterAKill(t *testing.T) { //nolint:paralleltest // its load would delay the timings of others
 	rounds, seed := 300, uint64(time.Now().UnixNano())
 	if testing.Short() {
 		rounds, seed = 8, 1
@@ -57,30 +57,30 @@ func TestKillDuringFills(t *testing.T) { //nolint:paralleltest // its load would
 	}
 	t.Logf("after %d kills: %d objects read whole, %d absent", rounds, whole, absent)
 	if whole == 0 || absent == 0 {
-		t.Error("the kills did not fall among the fills; the test shows nothing")
+		t.Error("the kills did not interrupt the fills, so the test is ineffective")
 	}
 }
 
 // killWhileReading asks for everything at once and kills the process a moment
 // after so many answers have come.
-func killWhileReading(t *testing.T, p *harness.Process, want map[string][32]byte, answers int, moment time.Duration) {
+func killWhileReading(t *testing.T, p *harness.Process, want map[string][32]byte, responses int, delay time.Duration) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var readers sync.WaitGroup
-	answered := make(chan struct{}, len(want))
+	done := make(chan struct{}, len(want))
 	for name := range want {
 		readers.Go(func() {
 			if got, err := systest.Digest(ctx, p.URL()+"/"+name); err == nil && got != want[name] {
 				t.Errorf("%s: a client got wrong bytes", name)
 			}
-			answered <- struct{}{}
+			done <- struct{}{}
 		})
 	}
-	for range answers {
-		<-answered
+	for range responses {
+		<-done
 	}
-	<-time.After(moment)
+	<-time.After(delay)
 	p.Kill()
 	cancel()
 	readers.Wait()

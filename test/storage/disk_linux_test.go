@@ -17,30 +17,30 @@ import (
 )
 
 // volumes are modules whose zips no gateway keeps in memory.
-type volumes struct {
+type largeModules struct {
 	fake  *upstreamtest.Server
 	count int
 }
 
-const volumeSize = 1 << 20
+const largeModuleSize = 1 << 20
 
-func newVolumes(t *testing.T, count int) *volumes {
+func newLargeModules(t *testing.T, count int) *largeModules {
 	t.Helper()
-	v := &volumes{fake: upstreamtest.New(t), count: count}
+	v := &largeModules{fake: upstreamtest.New(t), count: count}
 	for i := range count {
-		v.fake.Add(upstreamtest.Module{Path: v.path(i), Version: "v1.0.0", Pad: volumeSize})
+		v.fake.Add(upstreamtest.Module{Path: v.path(i), Version: "v1.0.0", Pad: largeModuleSize})
 	}
 	return v
 }
 
-func (*volumes) path(i int) string { return fmt.Sprintf("example.com/m%02d", i) }
+func (*largeModules) path(i int) string { return fmt.Sprintf("example.com/m%02d", i) }
 
-func (*volumes) file(i int, kind string) string {
+func (*largeModules) file(i int, kind string) string {
 	return fmt.Sprintf("example.com/m%02d/@v/v1.0.0.%s", i, kind)
 }
 
 // read reads version i in full; whatever is not right fails the test.
-func (v *volumes) read(t *testing.T, p *harness.Process, i int) {
+func (v *largeModules) read(t *testing.T, p *harness.Process, i int) {
 	t.Helper()
 	for kind, want := range map[string][]byte{
 		"info": v.fake.Info(v.path(i), "v1.0.0"), "mod": v.fake.Mod(v.path(i), "v1.0.0"), "zip": v.fake.Zip(v.path(i), "v1.0.0"),
@@ -52,7 +52,7 @@ func (v *volumes) read(t *testing.T, p *harness.Process, i int) {
 	}
 }
 
-func (v *volumes) readAll(t *testing.T, p *harness.Process) {
+func (v *largeModules) readAll(t *testing.T, p *harness.Process) {
 	t.Helper()
 	var clients sync.WaitGroup
 	for c := range 3 {
@@ -79,9 +79,9 @@ func smallDisk(t *testing.T, megabytes int) (dir string, resize func(megabytes i
 
 // TestDiskRunsFull gives a node a disk that is too small for what it is told to keep.
 // Clients see nothing of it; people do, until there is space.
-func TestDiskRunsFull(t *testing.T) {
+func TestNodeKeepsServingWhileItsDiskIsFull(t *testing.T) {
 	t.Parallel()
-	v := newVolumes(t, 24)
+	v := newLargeModules(t, 24)
 	dir, resize := smallDisk(t, 16)
 	p := harness.Serve(t, "--data-dir", dir, "--disk-limit", "1TiB", "--sumdb", "off", "--upstream", v.fake.URL)
 	v.readAll(t, p)
@@ -124,17 +124,17 @@ func wantReadOnly(t *testing.T, p *harness.Process, want bool) {
 
 // TestDiskLimitIsKept fills a node with twice as much as it may take while a tenth of it is
 // read now and then.
-func TestDiskLimitIsKept(t *testing.T) {
+func TestEvictionEnforcesTheDiskLimitAndKeepsPopularModules(t *testing.T) {
 	t.Parallel()
 	const limit, hot = 20 << 20, 4
-	v := newVolumes(t, 40)
+	v := newLargeModules(t, 40)
 	dir := t.TempDir()
 	p := harness.Serve(t, "--data-dir", dir, "--disk-limit", "20MiB", "--sumdb", "off", "--upstream", v.fake.URL)
 	done := make(chan struct{})
 	var watch sync.WaitGroup
 	watch.Go(func() {
 		for {
-			if got := takenBelow(dir); got > limit+volumeSize {
+			if got := diskUsage(dir); got > limit+largeModuleSize {
 				t.Errorf("the data folder takes %d bytes, limit %d", got, limit)
 			}
 			select {
@@ -162,7 +162,7 @@ func TestDiskLimitIsKept(t *testing.T) {
 	if misses*100 > reads*5 {
 		t.Errorf("%d of %d reads of the hot tenth were misses, want at most 5 %%", misses, reads)
 	}
-	if got := p.Metric("ringmod_disk_evicted_bytes_total"); got < float64(v.count*volumeSize-limit) {
+	if got := p.Metric("ringmod_disk_evicted_bytes_total"); got < float64(v.count*largeModuleSize-limit) {
 		t.Errorf("%v bytes were evicted", got)
 	}
 	if _, status, _ := harness.Run(t, nil, "status", "--addr", p.GRPC); strings.Contains(status, "read-only") {
@@ -171,7 +171,7 @@ func TestDiskLimitIsKept(t *testing.T) {
 }
 
 // takenBelow returns what the files below dir take.
-func takenBelow(dir string) (sum int64) {
+func diskUsage(dir string) (sum int64) {
 	_ = filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {
 		if err != nil || e.IsDir() {
 			return nil //nolint:nilerr // it goes while we look

@@ -21,24 +21,24 @@ import (
 )
 
 // imports runs 'ringmod import' and wants that status, and each text in what is printed.
-func imports(t *testing.T, node *harness.Process, folder string, status int, wants ...string) string {
+func wantImport(t *testing.T, node *harness.Process, dir string, status int, wants ...string) string {
 	t.Helper()
-	got, out, stderr := harness.Run(t, nil, "import", "--addr", node.GRPC, folder)
+	got, out, stderr := harness.Run(t, nil, "import", "--addr", node.GRPC, dir)
 	for _, want := range wants {
 		if !strings.Contains(out+stderr, want) {
-			t.Errorf("import %s lacks %q", folder, want)
+			t.Errorf("import %s lacks %q", dir, want)
 		}
 	}
 	if got != status || t.Failed() {
-		t.Errorf("import %s: status %d, want %d\n%s%s", folder, got, status, out, stderr)
+		t.Errorf("import %s: status %d, want %d\n%s%s", dir, got, status, out, stderr)
 	}
 	return out
 }
 
 // body returns what a gateway answers.
-func body(t *testing.T, from *harness.Process, name string) string {
+func getBody(t *testing.T, gateway *harness.Process, name string) string {
 	t.Helper()
-	got, err := systest.Fetch(t, from.URL()+"/"+name)
+	got, err := systest.Fetch(t, gateway.URL()+"/"+name)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -46,7 +46,7 @@ func body(t *testing.T, from *harness.Process, name string) string {
 }
 
 // replace writes other content into a file of a module cache, nil removes it.
-func replace(t *testing.T, name string, content []byte) {
+func replaceFile(t *testing.T, name string, content []byte) {
 	t.Helper()
 	err := os.Remove(name)
 	if err == nil && content != nil {
@@ -58,7 +58,7 @@ func replace(t *testing.T, name string, content []byte) {
 }
 
 // others are modules with all that makes names and proofs differ.
-func others() []upstreamtest.Module {
+func importModules() []upstreamtest.Module {
 	return []upstreamtest.Module{
 		{Path: "example.com/a", Version: "v1.0.0"},
 		{Path: "example.com/a", Version: "v1.1.0", Pad: 1 << 20, Files: map[string]string{
@@ -72,7 +72,7 @@ func others() []upstreamtest.Module {
 	}
 }
 
-const needsOthers = `module example.com/main
+const importGoMod = `module example.com/main
 
 go 1.16
 
@@ -90,23 +90,23 @@ require (
 // is named. Then no upstream is needed any more, and go commands verify what they get.
 func TestModuleCacheIsImported(t *testing.T) {
 	t.Parallel()
-	fake := upstreamtest.New(t, others()...)
+	fake := upstreamtest.New(t, importModules()...)
 	outside := harness.NewGo(t, "GOPROXY="+fake.URL, "GOSUMDB="+fake.SumdbKey(), "GONOSUMDB=example.com/secret")
-	outside.Write("go.mod", needsOthers)
+	outside.Write("go.mod", importGoMod)
 	outside.Must("mod", "download", "-x", "all")
 	outside.Must("mod", "download", "example.com/a@v1.0.0")
 	fake.Remove("example.com/a", "v1.1.0")
 	fake.Remove("example.com/Big/Lib", "v1.0.0-RC1")
 
 	flags := []string{"--sumdb", fake.SumdbKey(), "--private", "example.com/secret", "--log-level", "error"}
-	alone := []string{"--private-upstream", "off"}
+	nodeFlags := []string{"--private-upstream", "off"}
 	c := harness.NewCluster(t, append(flags, "--upstream", fake.URL)...)
-	n1 := c.StartNode(harness.Spec{Name: "n1", Flags: alone})
-	c.StartNode(harness.Spec{Name: "n2", Flags: alone})
-	c.StartNode(harness.Spec{Name: "n3", Flags: alone})
+	n1 := c.StartNode(harness.Spec{Name: "n1", Flags: nodeFlags})
+	c.StartNode(harness.Spec{Name: "n2", Flags: nodeFlags})
+	c.StartNode(harness.Spec{Name: "n3", Flags: nodeFlags})
 	gateway := c.StartGateway(harness.Spec{Name: "g1"})
 	c.WaitConverged()
-	if got := body(t, gateway, "example.com/a/@v/list"); got != "v1.0.0\n" {
+	if got := getBody(t, gateway, "example.com/a/@v/list"); got != "v1.0.0\n" {
 		t.Errorf("upstream lists %q", got)
 	}
 
@@ -117,16 +117,16 @@ func TestModuleCacheIsImported(t *testing.T) {
 		t.Fatal(err)
 	}
 	old := filepath.Join(download, "old", "@v", "v1.2.0.zip")
-	replace(t, secret, []byte("h1:47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU="))
-	replace(t, old, fake.Zip("example.com/old", "v1.2.0")[:100])
-	replace(t, filepath.Join(download, "!big", "!lib", "@v", "v1.0.0-!r!c1.info"), nil)
-	imports(t, n1, outside.ModCache, 1, "its hash file says h1:47DEQ", "example.com/old/@v/v1.2.0.zip: ", "fetched from upstream instead", " 2 failed")
+	replaceFile(t, secret, []byte("h1:47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU="))
+	replaceFile(t, old, fake.Zip("example.com/old", "v1.2.0")[:100])
+	replaceFile(t, filepath.Join(download, "!big", "!lib", "@v", "v1.0.0-!r!c1.info"), nil)
+	wantImport(t, n1, outside.ModCache, 1, "its hash file says h1:47DEQ", "example.com/old/@v/v1.2.0.zip: ", "fetched from upstream instead", " 2 failed")
 	if log := n1.Log(); strings.Contains(log, "checksum_mismatch") {
-		t.Errorf("what a folder has damaged is no error of the node:\n%s", log)
+		t.Errorf("a corrupt imported file was logged as a checksum mismatch:\n%s", log)
 	}
-	replace(t, secret, hash)
-	imports(t, n1, download, 0, " 2 stored", " 0 failed")
-	imports(t, n1, filepath.Join(download, "a"), 0, " 0 stored")
+	replaceFile(t, secret, hash)
+	wantImport(t, n1, download, 0, " 2 stored", " 0 failed")
+	wantImport(t, n1, filepath.Join(download, "a"), 0, " 0 stored")
 
 	for _, name := range []string{"example.com/a/@v/v1.1.0.zip", "example.com/!big/!lib/@v/v1.0.0-!r!c1.info", "example.com/secret/@v/v1.0.0.zip"} {
 		c.Eventually(systest.Timeout, name+" is at its replicas", func(*harness.Process) error {
@@ -140,10 +140,10 @@ func TestModuleCacheIsImported(t *testing.T) {
 		})
 	}
 	for name, want := range map[string]string{
-		"example.com/a/@v/list": "v1.0.0\nv1.1.0\n", "example.com/a/@latest": string(outsideInfo(t, download)), "example.com/!big/!lib/@v/list": "v1.0.0-RC1\n",
+		"example.com/a/@v/list": "v1.0.0\nv1.1.0\n", "example.com/a/@latest": string(removedVersionInfo(t, download)), "example.com/!big/!lib/@v/list": "v1.0.0-RC1\n",
 	} {
 		c.Eventually(systest.Timeout, name+" names what upstream has lost", func(*harness.Process) error {
-			if got := body(t, gateway, name); got != want {
+			if got := getBody(t, gateway, name); got != want {
 				return errors.New(got)
 			}
 			return nil
@@ -154,11 +154,11 @@ func TestModuleCacheIsImported(t *testing.T) {
 		c.Restart(id, "--offline")
 	}
 	c.WaitConverged()
-	developerHasAll(t, fake, gateway)
+	wantAllDownloadable(t, fake, gateway)
 }
 
 // outsideInfo returns the .info that a module cache has of the version that upstream loses.
-func outsideInfo(t *testing.T, download string) []byte {
+func removedVersionInfo(t *testing.T, download string) []byte {
 	t.Helper()
 	data, err := os.ReadFile(filepath.Join(download, "a", "@v", "v1.1.0.info"))
 	if err != nil {
@@ -168,10 +168,10 @@ func outsideInfo(t *testing.T, download string) []byte {
 }
 
 // developerHasAll has a go command download what needsOthers says, and verify all but the private module.
-func developerHasAll(t *testing.T, fake *upstreamtest.Server, gateway *harness.Process) {
+func wantAllDownloadable(t *testing.T, fake *upstreamtest.Server, gateway *harness.Process) {
 	t.Helper()
 	g := harness.NewGo(t, "GOPROXY="+gateway.URL(), "GOSUMDB="+fake.SumdbKey(), "GONOSUMDB=example.com/secret")
-	g.Write("go.mod", needsOthers)
+	g.Write("go.mod", importGoMod)
 	g.Must("mod", "download", "all")
 	if got := g.Must("list", "-m", "-versions", "example.com/a"); got != "example.com/a v1.0.0 v1.1.0\n" {
 		t.Errorf("go list -m -versions: %q", got)
@@ -180,22 +180,22 @@ func developerHasAll(t *testing.T, fake *upstreamtest.Server, gateway *harness.P
 
 // takesOver imports the store of another proxy, and then serves it without any upstream. What an import calls stored
 // outlives a crash, with the records that go commands verify it by.
-func takesOver(t *testing.T, fake *upstreamtest.Server, store string) {
+func checkMigration(t *testing.T, fake *upstreamtest.Server, store string) {
 	t.Helper()
 	dir := t.TempDir()
 	node := systest.ServeVerifying(t, fake, dir, "--private", "example.com/secret", "--private-upstream", "off")
-	imports(t, node, store, 0, " 0 failed")
+	wantImport(t, node, store, 0, " 0 failed")
 	node.Kill()
 	node = harness.Serve(t, "--data-dir", dir, "--offline", "--sumdb", fake.SumdbKey(), "--private", "example.com/secret", "--log-level", "error")
-	imports(t, node, store, 0, " 0 stored")
-	developerHasAll(t, fake, node)
+	wantImport(t, node, store, 0, " 0 stored")
+	wantAllDownloadable(t, fake, node)
 }
 
 // lay writes the files of others into a folder, under the names that name returns; "" leaves one out.
-func lay(t *testing.T, fake *upstreamtest.Server, name func(m upstreamtest.Module, kind string) string) string {
+func writeStore(t *testing.T, fake *upstreamtest.Server, name func(m upstreamtest.Module, kind string) string) string {
 	t.Helper()
 	top := t.TempDir()
-	for _, m := range others() {
+	for _, m := range importModules() {
 		for kind, data := range map[string][]byte{
 			".info": fake.Info(m.Path, m.Version), ".mod": fake.Mod(m.Path, m.Version), ".zip": fake.Zip(m.Path, m.Version),
 		} {
@@ -220,16 +220,16 @@ func TestStoresOfOtherProxiesAreImported(t *testing.T) {
 		"Athens": func(m upstreamtest.Module, kind string) string {
 			return m.Path + "/" + m.Version + "/" + map[string]string{".info": m.Version + ".info", ".mod": "go.mod", ".zip": "source.zip"}[kind]
 		},
-		"bucket without capitals escaped": func(m upstreamtest.Module, kind string) string {
+		"bucket with unescaped uppercase letters": func(m upstreamtest.Module, kind string) string {
 			return "proxy/cache/" + m.Path + "/@v/" + m.Version + kind
 		},
-		"copied by way of a disk that has lost the capitals": func(m upstreamtest.Module, kind string) string {
+		"names converted to lowercase": func(m upstreamtest.Module, kind string) string {
 			return strings.ToLower(m.Path + "/@v/" + m.Version + kind)
 		},
-		"two repositories in a folder": func(m upstreamtest.Module, kind string) string {
+		"two repositories in one directory": func(m upstreamtest.Module, kind string) string {
 			return map[bool]string{true: "go-local/", false: "go-remote-cache/"}[m.Version == "v1.0.0"] + m.Path + "/@v/" + m.Version + kind
 		},
-		"zips alone": func(m upstreamtest.Module, kind string) string {
+		"only zips": func(m upstreamtest.Module, kind string) string {
 			if kind != ".zip" {
 				return ""
 			}
@@ -238,18 +238,18 @@ func TestStoresOfOtherProxiesAreImported(t *testing.T) {
 	} {
 		t.Run(store, func(t *testing.T) {
 			t.Parallel()
-			fake := upstreamtest.New(t, others()...)
-			takesOver(t, fake, lay(t, fake, name))
+			fake := upstreamtest.New(t, importModules()...)
+			checkMigration(t, fake, writeStore(t, fake, name))
 		})
 	}
 }
 
 // Damaged records in a folder keep nothing away, as the checksum database itself can be asked, which is not blamed.
-func TestDamagedProofsInAFolderDoNoHarm(t *testing.T) {
+func TestImportSucceedsDespiteCorruptProofsInTheModuleCache(t *testing.T) {
 	t.Parallel()
-	fake := upstreamtest.New(t, others()...)
+	fake := upstreamtest.New(t, importModules()...)
 	outside := harness.NewGo(t, "GOPROXY="+fake.URL, "GOSUMDB="+fake.SumdbKey(), "GONOSUMDB=example.com/secret")
-	outside.Write("go.mod", needsOthers)
+	outside.Write("go.mod", importGoMod)
 	outside.Must("mod", "download", "all")
 	damaged := 0
 	err := filepath.WalkDir(filepath.Join(outside.ModCache, "cache", "download", "sumdb"), func(name string, e fs.DirEntry, err error) error {
@@ -260,7 +260,7 @@ func TestDamagedProofsInAFolderDoNoHarm(t *testing.T) {
 		if err == nil {
 			data[len(data)/2] ^= 1
 			damaged++
-			replace(t, name, data)
+			replaceFile(t, name, data)
 		}
 		return err
 	})
@@ -268,9 +268,9 @@ func TestDamagedProofsInAFolderDoNoHarm(t *testing.T) {
 		t.Fatal(damaged, err)
 	}
 	node := systest.ServeVerifying(t, fake, t.TempDir(), "--private", "example.com/secret", "--private-upstream", "off")
-	imports(t, node, outside.ModCache, 0, " 0 failed")
-	if status, said := node.Command(t.Context(), "status"); status != 0 || strings.Contains(said, "(sumdb-") {
-		t.Errorf("status %d:\n%s", status, said)
+	wantImport(t, node, outside.ModCache, 0, " 0 failed")
+	if status, out := node.Command(t.Context(), "status"); status != 0 || strings.Contains(out, "(sumdb-") {
+		t.Errorf("status %d:\n%s", status, out)
 	}
 }
 
@@ -280,13 +280,13 @@ func TestRealGoproxyStoreIsImported(t *testing.T) {
 	if testing.Short() {
 		t.Skip("the go command may have to fetch the program; run without -short (make e2e)")
 	}
-	program := filepath.Join(t.TempDir(), "goproxy")
-	if out, err := exec.Command("go", "build", "-C", "../bench/goproxy", "-o", program, "github.com/goproxy/goproxy/cmd/goproxy").CombinedOutput(); err != nil {
+	binary := filepath.Join(t.TempDir(), "goproxy")
+	if out, err := exec.Command("go", "build", "-C", "../bench/goproxy", "-o", binary, "github.com/goproxy/goproxy/cmd/goproxy").CombinedOutput(); err != nil {
 		t.Fatalf("building goproxy: %v\n%s", err, out)
 	}
-	fake := upstreamtest.New(t, others()...)
+	fake := upstreamtest.New(t, importModules()...)
 	store, addr := t.TempDir(), reserve.Address(t)
-	cmd := exec.CommandContext(t.Context(), program, "server", "--address", addr, "--cacher-dir", store, "--temp-dir", t.TempDir())
+	cmd := exec.CommandContext(t.Context(), binary, "server", "--address", addr, "--cacher-dir", store, "--temp-dir", t.TempDir())
 	cmd.Env = append(os.Environ(), "GOPROXY="+fake.URL, "GOSUMDB=off", "GOPRIVATE=", "GONOPROXY=", "GONOSUMDB=")
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
@@ -300,15 +300,15 @@ func TestRealGoproxyStoreIsImported(t *testing.T) {
 		return err == nil
 	})
 	g := harness.NewGo(t, "GOPROXY=http://"+addr, "GOSUMDB=off")
-	g.Write("go.mod", needsOthers)
+	g.Write("go.mod", importGoMod)
 	g.Must("mod", "download", "all")
 	g.Must("mod", "download", "example.com/a@v1.0.0")
-	takesOver(t, fake, store)
+	checkMigration(t, fake, store)
 }
 
 // TestNodesThatImportAtOnceLoseNoVersion has three nodes import versions of one module at the same time,
 // which upstream has lost: the list names all of them.
-func TestNodesThatImportAtOnceLoseNoVersion(t *testing.T) {
+func TestConcurrentImportsLoseNoVersion(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t)
 	c := harness.NewCluster(t, "--upstream", fake.URL, "--sumdb", "off", "--log-level", "error")
@@ -318,32 +318,32 @@ func TestNodesThatImportAtOnceLoseNoVersion(t *testing.T) {
 	}
 	gateway := c.StartGateway(harness.Spec{Name: "g1"})
 	c.WaitConverged()
-	const each = 5
+	const perNode = 5
 	var importing sync.WaitGroup
 	var want []string
 	for n, node := range nodes {
-		folder := t.TempDir()
-		for i := range each {
+		dir := t.TempDir()
+		for i := range perNode {
 			m := upstreamtest.Module{Path: "example.com/lib", Version: fmt.Sprintf("v1.%d.%d", n, i)}
 			want = append(want, m.Version)
 			fake.Add(m)
 			for name, data := range harness.Files(fake, m) {
-				file := filepath.Join(folder, filepath.FromSlash(name))
+				file := filepath.Join(dir, filepath.FromSlash(name))
 				if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o777), os.WriteFile(file, data, 0o600)); err != nil {
 					t.Fatal(err)
 				}
 			}
 			fake.Remove(m.Path, m.Version)
 		}
-		importing.Go(func() { imports(t, node, folder, 0, " 15 stored", " 0 failed") })
+		importing.Go(func() { wantImport(t, node, dir, 0, " 15 stored", " 0 failed") })
 	}
 	importing.Wait()
 	all := strings.Join(want, "\n") + "\n"
 	c.Eventually(systest.Timeout, "the list has all versions", func(*harness.Process) error {
-		if status, said := nodes[0].Command(t.Context(), "refresh", "example.com/lib"); status != 0 { // or the gateway has it for a minute
-			return errors.New(said)
+		if status, out := nodes[0].Command(t.Context(), "refresh", "example.com/lib"); status != 0 { // or the gateway has it for a minute
+			return errors.New(out)
 		}
-		if got := body(t, gateway, "example.com/lib/@v/list"); sorted(got) != all {
+		if got := getBody(t, gateway, "example.com/lib/@v/list"); sortVersions(got) != all {
 			return fmt.Errorf("it has\n%s", got)
 		}
 		return nil
@@ -351,7 +351,7 @@ func TestNodesThatImportAtOnceLoseNoVersion(t *testing.T) {
 }
 
 // sorted returns the lines of a list in their order.
-func sorted(list string) string {
+func sortVersions(list string) string {
 	versions := strings.Fields(list)
 	semver.Sort(versions)
 	return strings.Join(append(versions, ""), "\n")

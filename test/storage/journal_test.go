@@ -14,7 +14,7 @@ import (
 )
 
 // TestKillTakesNoSmallFile kills a process before it has stored what it has just answered.
-func TestKillTakesNoSmallFile(t *testing.T) {
+func TestServedSmallFilesSurviveAKill(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, systest.FourVersions()...)
 	dir := t.TempDir()
@@ -67,7 +67,7 @@ func onDisk(t *testing.T, dir string, names []string) bool {
 }
 
 // TestKillAfterDownloadTakesNothing kills a process when a go command has ended, which is before the zip is committed.
-func TestKillAfterDownloadTakesNothing(t *testing.T) {
+func TestDownloadedModuleSurvivesAnImmediateKill(t *testing.T) {
 	t.Parallel()
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0", Pad: 1 << 20})
 	dir := t.TempDir()

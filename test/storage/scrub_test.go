@@ -17,7 +17,7 @@ import (
 // TestScrubRepairsEverything flips a bit in every object of one node of three, under
 // clients that read everything all the time. They get the right bytes, and after one scrub so
 // does whoever reads the node's disk; upstream hears nothing of it.
-func TestScrubRepairsEverything(t *testing.T) {
+func TestScrubRepairsAllCorruptCopiesFromPeers(t *testing.T) {
 	t.Parallel()
 	count, size := 30, int64(300<<10)
 	if !testing.Short() {
@@ -26,15 +26,15 @@ func TestScrubRepairsEverything(t *testing.T) {
 	fake := upstreamtest.New(t)
 	c, gateways := systest.StartCluster(t, fake, 3, 2)
 	all := systest.ObjectsOf(fake, systest.AddModules(t, fake, "m", count, size))
-	systest.ReadTogether(t, gateways[0], all)
+	systest.ReadConcurrently(t, gateways[0], all)
 	systest.WaitForCopies(t, c, all) // the count below also includes extra copies made by failovers
 	systest.Eventually(t, "everything to have its copies", func() bool {
-		held, lag := 0, 0.0
+		stored, lag := 0, 0.0
 		for _, node := range []string{"n1", "n2", "n3"} {
-			held += len(systest.StoredObjects(t, c, node))
+			stored += len(systest.StoredObjects(t, c, node))
 			lag += c.Member(node).Metric("ringmod_replication_lag_seconds")
 		}
-		return held >= 2*len(all) && lag == 0
+		return stored >= 2*len(all) && lag == 0
 	})
 	good := systest.StoredObjects(t, c, "n1")
 	fake.Reset()
@@ -79,29 +79,29 @@ func TestScrubRepairsEverything(t *testing.T) {
 
 // readAllOf returns how many objects it has read, and fails the test for each that is not
 // right.
-func readAllOf(t *testing.T, gateway *harness.Process, all systest.Objects) (right int) {
+func readAllOf(t *testing.T, gateway *harness.Process, all systest.Objects) (correct int) {
 	t.Helper()
 	for name, want := range all {
-		if err := systest.FetchWhole(gateway, name, want); err != nil {
+		if err := systest.FetchAndVerify(gateway, name, want); err != nil {
 			t.Errorf("%s: %v", name, err)
 			continue
 		}
-		right++
+		correct++
 	}
-	return right
+	return correct
 }
 
 // TestScrubSaysWhatItCannotRepair has a bad copy of which there is no other, offline and with an
 // upstream that has changed its mind.
-func TestScrubSaysWhatItCannotRepair(t *testing.T) {
+func TestScrubReportsUnrepairedCopyAndAcceptsOnlyTheOriginal(t *testing.T) {
 	t.Parallel()
 	const name = "example.com/m/@v/v1.0.0.zip"
 	fake := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0", Pad: 1 << 20})
 	dir := t.TempDir()
-	fill := func(upstream string, more ...string) *harness.Process {
+	serve := func(upstream string, more ...string) *harness.Process {
 		return harness.Serve(t, append([]string{"--data-dir", dir, "--sumdb", "off", "--upstream", upstream, "--node-id", "only"}, more...)...)
 	}
-	p := fill(fake.URL)
+	p := serve(fake.URL)
 	if got, err := systest.Fetch(t, p.URL()+"/"+name); err != nil || got.Status != http.StatusOK {
 		t.Fatalf("filling: %d, %v", got.Status, err)
 	}
@@ -116,7 +116,7 @@ func TestScrubSaysWhatItCannotRepair(t *testing.T) {
 	if err := os.WriteFile(file, bad, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	p = fill(fake.URL, "--offline")
+	p = serve(fake.URL, "--offline")
 	status, out, stderr := harness.Run(t, nil, "scrub", "--all", "--addr", p.GRPC)
 	t.Logf("offline: status %d\n%s%s", status, out, stderr)
 	if status != 1 || !strings.Contains(out, "only: "+name+": NOT repaired") || !strings.Contains(stderr, "1 corrupt copy was not repaired") {
@@ -124,7 +124,7 @@ func TestScrubSaysWhatItCannotRepair(t *testing.T) {
 	}
 	p.Stop()
 	other := upstreamtest.New(t, upstreamtest.Module{Path: "example.com/m", Version: "v1.0.0", Pad: 2 << 20})
-	p = fill(other.URL)
+	p = serve(other.URL)
 	systest.Eventually(t, "upstream to be asked", func() bool { return other.Count(name) > 0 })
 	systest.Eventually(t, "its answer to be refused", func() bool {
 		return strings.Contains(p.Log(), "differs from the recorded hash of the quarantined copy")
@@ -136,7 +136,7 @@ func TestScrubSaysWhatItCannotRepair(t *testing.T) {
 		t.Error("other bytes have taken the place of the bad copy")
 	}
 	p.Stop()
-	p = fill(fake.URL)
+	p = serve(fake.URL)
 	systest.Eventually(t, "the right bytes", func() bool {
 		got, err := os.ReadFile(file)
 		return err == nil && bytes.Equal(got, good)

@@ -23,9 +23,9 @@ import (
 
 func needGovulncheck(t *testing.T) string {
 	t.Helper()
-	program, err := filepath.Abs("../../.tmp/bin/govulncheck")
+	binary, err := filepath.Abs("../../.tmp/bin/govulncheck")
 	if err == nil {
-		_, err = os.Stat(program)
+		_, err = os.Stat(binary)
 	}
 	if err != nil && os.Getenv("CI") != "true" {
 		t.Skipf("%v: make test-system installs it", err)
@@ -33,7 +33,7 @@ func needGovulncheck(t *testing.T) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return program
+	return binary
 }
 
 // findings returns the sorted findings of govulncheck for the project of g. With a site, it runs there.
@@ -118,8 +118,8 @@ func TestGovulncheckFindsTheSameThroughAGatewayAndAfterAnImport(t *testing.T) {
 		t.Errorf("the zip was fetched %d times and is cached on %v", fake.Count(zip), outside.Holders(zip))
 	}
 	both, only := filepath.Join(t.TempDir(), "both.tar"), filepath.Join(t.TempDir(), "only.tar")
-	runs(t, outside.Member("n2"), 0, "", "export", "--with-vulndb", "-o", both, lib+"@v1.0.0")
-	runs(t, outside.Member("n2"), 0, "", "export", "--with-vulndb", "-o", only, "--since", both)
+	wantCommand(t, outside.Member("n2"), 0, "", "export", "--with-vulndb", "-o", both, lib+"@v1.0.0")
+	wantCommand(t, outside.Member("n2"), 0, "", "export", "--with-vulndb", "-o", only, "--since", both)
 
 	site := wan.New(t, 1, wan.Path{}, 1).Sites[0]
 	inside := harness.NewCluster(t, "--upstream", "off", "--offline", "--sumdb", fake.SumdbKey())
@@ -127,13 +127,13 @@ func TestGovulncheckFindsTheSameThroughAGatewayAndAfterAnImport(t *testing.T) {
 	n2 := inside.StartNode(harness.Spec{Name: "n2", Host: site})
 	gateway := inside.StartGateway(harness.Spec{Name: "g1", Host: site})
 	inside.WaitConverged()
-	corrupt := rewrite(t, only, func(_ string, content []byte) []byte { return content[:len(content)-1] })
-	runs(t, n1, 1, "", "import", corrupt)
+	corrupt := rewriteBundle(t, only, func(_ string, content []byte) []byte { return content[:len(content)-1] })
+	wantCommand(t, n1, 1, "", "import", corrupt)
 	if status := vulnDBStatus(t, gateway); status != http.StatusServiceUnavailable {
 		t.Errorf("status %d before the import", status)
 	}
-	runs(t, n1, 0, `"result":"stored","target":"vulndb"`, "import", "--json", both)
-	runs(t, n1, 0, `"result":"held","target":"vulndb"`, "import", "--json", only)
+	wantCommand(t, n1, 0, `"result":"stored","target":"vulndb"`, "import", "--json", both)
+	wantCommand(t, n1, 0, `"result":"held","target":"vulndb"`, "import", "--json", only)
 	systest.EventuallyWithin(t, time.Minute, "the other node has the database", func() bool {
 		info, err := os.Stat(filepath.Join(inside.DataDir("n2"), "vulndb"))
 		return err == nil && info.Size() > 0

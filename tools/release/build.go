@@ -22,7 +22,7 @@ func (r *release) build() error {
 	if err := r.identify(r.binary(r.platforms[0])); err != nil {
 		return err
 	}
-	return r.beside()
+	return r.generateFiles()
 }
 
 func (r *release) binary(p platform) string {
@@ -69,7 +69,7 @@ func (r *release) identify(binary string) error {
 }
 
 // beside has a program for this machine write the files that lie beside it.
-func (r *release) beside() error {
+func (r *release) generateFiles() error {
 	here := platform{runtime.GOOS, runtime.GOARCH}
 	if _, err := os.Stat(r.binary(here)); err != nil {
 		if err := r.compile(here, ".", r.binary(here), "./cmd/ringmod"); err != nil {

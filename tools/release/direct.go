@@ -54,23 +54,23 @@ func (r *release) directImage() error {
 
 // debian unpacks the tools for a platform, whichever this machine has.
 func (r *release) debian(p platform) ([]entry, error) {
-	var out, complaints bytes.Buffer
+	var out, stderr bytes.Buffer
 	names := filepath.Join(r.work, p.String(), "debs")
 	cmd := exec.Command("mmdebstrap", "--variant=extract", "--architectures="+p.arch, "--include="+strings.Join(tools, ","), "--format=tar",
 		`--extract-hook=ls "$1/var/cache/apt/archives" >"$NAMES"`, suite, "-")
 	cmd.Env = append(os.Environ(), fmt.Sprintf("SOURCE_DATE_EPOCH=%d", r.time.Unix()), "NAMES="+names)
-	cmd.Stdout, cmd.Stderr = &out, &complaints
+	cmd.Stdout, cmd.Stderr = &out, &stderr
 	if err := cmd.Run(); err != nil {
-		return nil, fmt.Errorf("%v: %w\n%s", cmd, err, &complaints)
+		return nil, fmt.Errorf("%v: %w\n%s", cmd, err, &stderr)
 	}
-	if err := r.noteDebs(names); err != nil {
+	if err := r.recordDebs(names); err != nil {
 		return nil, err
 	}
 	return r.unpack(&out)
 }
 
 // noteDebs reads names of packages, such as git_1%3a2.39.5-0+deb12u2_amd64.deb, for the bill of materials.
-func (r *release) noteDebs(file string) error {
+func (r *release) recordDebs(file string) error {
 	names, err := os.ReadFile(file)
 	for name := range strings.Lines(string(names)) {
 		if parts := strings.Split(strings.TrimSpace(name), "_"); len(parts) == 3 {
@@ -121,10 +121,10 @@ func (r *release) goCommand(p platform) ([]entry, error) {
 		return nil, err
 	}
 	const to = "usr/local/go/"
-	places := map[string]string{to + "bin/go": binary}
+	sources := map[string]string{to + "bin/go": binary}
 	for _, name := range []string{"VERSION", "go.env", "LICENSE"} {
-		places[to+name] = filepath.Join(goroot, name)
+		sources[to+name] = filepath.Join(goroot, name)
 	}
-	all, err := load(places)
+	all, err := load(sources)
 	return append(all, entry{name: to + "pkg/tool", mode: fs.ModeDir | 0o755}), err // by which it knows its folder
 }

@@ -43,17 +43,17 @@ func (r *release) programLayer(p platform) ([]entry, error) {
 
 // common returns what any image needs. It may run as any user, with a name or without.
 func common() []entry {
-	var authorities bytes.Buffer
+	var rootCAs bytes.Buffer
 	for root := range bundle.Roots() {
-		_ = pem.Encode(&authorities, &pem.Block{Type: "CERTIFICATE", Bytes: root.Certificate}) // into memory
+		_ = pem.Encode(&rootCAs, &pem.Block{Type: "CERTIFICATE", Bytes: root.Certificate}) // into memory
 	}
-	anyone := fs.ModeDir | fs.ModeSticky | 0o777
+	worldWritable := fs.ModeDir | fs.ModeSticky | 0o777
 	return []entry{
 		{name: "etc/group", mode: 0o644, data: []byte("root:x:0:\nnogroup:x:65534:\n")},
 		{name: "etc/passwd", mode: 0o644, data: []byte("root:x:0:0::/root:/bin/sh\nnobody:x:65534:65534::/nonexistent:/bin/false\n")},
-		{name: "etc/ssl/certs/ca-certificates.crt", mode: 0o644, data: authorities.Bytes()},
-		{name: "tmp", mode: anyone},
-		{name: "var/lib/ringmod", mode: anyone},
+		{name: "etc/ssl/certs/ca-certificates.crt", mode: 0o644, data: rootCAs.Bytes()},
+		{name: "tmp", mode: worldWritable},
+		{name: "var/lib/ringmod", mode: worldWritable},
 	}
 }
 

@@ -69,7 +69,7 @@ func (r *release) run(parts []string) (err error) {
 			return fmt.Errorf("%s: %w", part, err)
 		}
 	}
-	for _, last := range []func() error{r.materials, r.notes, r.checksums} {
+	for _, last := range []func() error{r.sbom, r.notes, r.checksums} {
 		if err := last(); err != nil {
 			return err
 		}

@@ -13,7 +13,7 @@ import (
 
 // materials writes what the files are made of, as a CycloneDX document: Go modules, the standard library,
 // and the Debian packages of the image that has some.
-func (r *release) materials() error {
+func (r *release) sbom() error {
 	all := map[string]cdx.Component{}
 	add := func(kind, group, name, version string) {
 		url := "pkg:" + kind + "/" + group + name + "@" + strings.ReplaceAll(version, "+", "%2B")

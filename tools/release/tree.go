@@ -21,8 +21,8 @@ type entry struct {
 }
 
 // load reads files, and all that is in folders, by their names in the package.
-func load(places map[string]string) (all []entry, err error) {
-	for name, from := range places {
+func load(sources map[string]string) (all []entry, err error) {
+	for name, from := range sources {
 		err = errors.Join(err, filepath.WalkDir(from, func(file string, d fs.DirEntry, err error) error {
 			if err != nil || d.IsDir() {
 				return err

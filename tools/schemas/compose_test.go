@@ -11,7 +11,7 @@ import (
 )
 
 // TestComposeIsRead has the library of docker compose read deploy/compose.yaml by its schema, which refuses unknown keys.
-func TestComposeIsRead(t *testing.T) {
+func TestComposeFileMatchesSchema(t *testing.T) {
 	t.Parallel()
 	read := func(change *strings.Replacer) (*compose.Project, error) {
 		text, err := os.ReadFile("../../deploy/compose.yaml")
@@ -32,9 +32,9 @@ func TestComposeIsRead(t *testing.T) {
 	}
 	build := project.Services["n1"].Build
 	if _, err := os.Stat(filepath.Join(build.Context, build.Dockerfile)); err != nil || build.DockerfileInline != "" {
-		t.Errorf("%v; want a file, as only BuildKit reads what is inline", err)
+		t.Errorf("%v; want a Dockerfile, because only BuildKit supports inline ones", err)
 	}
 	if _, err := read(strings.NewReplacer("hostname: n2", "hostnam: n2")); err == nil {
-		t.Error("a misspelt key was read")
+		t.Error("a misspelled key was accepted")
 	}
 }

@@ -38,7 +38,7 @@ func types() map[string]any {
 }
 
 // strict reads a manifest as an API server that refuses unknown and duplicate fields would.
-func strict(t *testing.T, name string, manifest []byte) (objects []any) {
+func decodeStrict(t *testing.T, name string, manifest []byte) (objects []any) {
 	t.Helper()
 	for text := range bytes.SplitSeq(manifest, []byte("\n---\n")) {
 		var kind struct{ APIVersion, Kind string }
@@ -58,13 +58,13 @@ func strict(t *testing.T, name string, manifest []byte) (objects []any) {
 		}
 		objects = append(objects, into)
 	}
-	for _, wrong := range astray(objects) {
-		t.Errorf("%s: %s", name, wrong)
+	for _, problems := range checkReferences(objects) {
+		t.Errorf("%s: %s", name, problems)
 	}
 	return objects
 }
 
-func TestKubernetesReadsManifests(t *testing.T) {
+func TestManifestsDecodeStrictly(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("../../deploy/kubernetes/*.yaml")
 	if err != nil || len(files) < 3 {
@@ -75,16 +75,16 @@ func TestKubernetesReadsManifests(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if n := len(strict(t, filepath.Base(file), text)); n < 6 {
+		if n := len(decodeStrict(t, filepath.Base(file), text)); n < 6 {
 			t.Errorf("%s has %d objects", file, n)
 		}
 	}
 }
 
 // TestChart renders the chart with what the examples leave out, and with values that are refused.
-func TestChart(t *testing.T) {
+func TestChartRendersValidValuesAndRejectsInvalidOnes(t *testing.T) {
 	t.Parallel()
-	for _, tt := range []struct{ set, refusal string }{
+	for _, tt := range []struct{ set, errText string }{
 		{set: "monitoring.enabled=true,monitoring.dashboard=true"},
 		{set: "certificates.from=cert-manager,certificates.issuer.name=company,certificates.issuer.kind=ClusterIssuer"},
 		{set: "node.storage.class=fast,secrets.hooks=hooks,gateway.env.GOGC=100,node.settings.join={a.example.com:8083}"},
@@ -92,25 +92,25 @@ func TestChart(t *testing.T) {
 		{set: "gateway.service.type=LoadBalancer,gateway.pod.priorityClassName=high,node.pod.serviceAccountName=bucket"},
 		{set: "enabled=true,gateway.pod.securityContext.runAsNonRoot=true,gateway.podLabels.team=go,gateway.podAnnotations.a=b,gateway.env.Y=1"},
 		{set: "node.podLabels=null,gateway.podAnnotations=null"}, // as an upgrade with --reuse-values has what is new
-		{set: "replicas=4", refusal: "'replicas' not allowed"},
-		{set: "node.replcas=4", refusal: "'replcas' not allowed"},
-		{set: "node.replicas=four", refusal: "got string, want integer"},
-		{set: "settings.upstraem=off", refusal: "'upstraem' not allowed"},
-		{set: "gateway.settings.archive=s3://modules", refusal: "'archive' not allowed"},
-		{set: "regions[0].nodes=3", refusal: "'nodes' not allowed"},
-		{set: "certificates.from=vault", refusal: "'none'"},
+		{set: "replicas=4", errText: "'replicas' not allowed"},
+		{set: "node.replcas=4", errText: "'replcas' not allowed"},
+		{set: "node.replicas=four", errText: "got string, want integer"},
+		{set: "settings.upstraem=off", errText: "'upstraem' not allowed"},
+		{set: "gateway.settings.archive=s3://modules", errText: "'archive' not allowed"},
+		{set: "regions[0].nodes=3", errText: "'nodes' not allowed"},
+		{set: "certificates.from=vault", errText: "'none'"},
 	} {
-		manifest, refusal := render(t, "--set", tt.set)
-		if tt.refusal == "" && refusal == "" {
-			strict(t, tt.set, manifest)
-		} else if tt.refusal == "" || !strings.Contains(refusal, tt.refusal) {
-			t.Errorf("%s: want a refusal with %q: %s", tt.set, tt.refusal, refusal)
+		manifest, errText := render(t, "--set", tt.set)
+		if tt.errText == "" && errText == "" {
+			decodeStrict(t, tt.set, manifest)
+		} else if tt.errText == "" || !strings.Contains(errText, tt.errText) {
+			t.Errorf("%s: want a refusal with %q: %s", tt.set, tt.errText, errText)
 		}
 	}
 }
 
 // TestChartWritesWhatIsMeant has values that YAML reads as something else.
-func TestChartWritesWhatIsMeant(t *testing.T) {
+func TestChartRendersAmbiguousYAMLValuesCorrectly(t *testing.T) {
 	t.Parallel()
 	for values, want := range map[string]string{
 		"settings: {sumdb: off}":                                                "- --sumdb=off\n",
@@ -124,14 +124,14 @@ func TestChartWritesWhatIsMeant(t *testing.T) {
 		if err := os.WriteFile(file, []byte(values), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if manifest, refusal := render(t, "-f", file); !strings.Contains(string(manifest), want) {
-			t.Errorf("%s: no %q: %s", values, want, refusal)
+		if manifest, errText := render(t, "-f", file); !strings.Contains(string(manifest), want) {
+			t.Errorf("%s: no %q: %s", values, want, errText)
 		}
 	}
 }
 
 // render returns the manifest that the chart makes, or why it makes none.
-func render(t *testing.T, args ...string) (manifest []byte, refusal string) {
+func render(t *testing.T, args ...string) (manifest []byte, errText string) {
 	t.Helper()
 	var stderr bytes.Buffer
 	cmd := exec.CommandContext(t.Context(), cmp.Or(os.Getenv("HELM"), "helm"), append([]string{"template", "ringmod", "../../deploy/helm"}, args...)...)

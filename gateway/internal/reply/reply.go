@@ -8,15 +8,15 @@ import (
 
 // Write sends the whole answer to r. No cache may keep it.
 func Write(w http.ResponseWriter, r *http.Request, status int, line string) {
-	to := w.Header()
-	to.Set("Content-Type", "text/plain; charset=utf-8")
-	to.Set("X-Content-Type-Options", "nosniff")
-	to.Set("Cache-Control", "no-store")
+	h := w.Header()
+	h.Set("Content-Type", "text/plain; charset=utf-8")
+	h.Set("X-Content-Type-Options", "nosniff")
+	h.Set("Cache-Control", "no-store")
 	if status >= http.StatusBadRequest && r.ProtoMajor == 1 {
-		to.Set("Connection", "close") // the body may not have been read; HTTP/2 ends its stream alone
+		h.Set("Connection", "close") // the body may not have been read; HTTP/2 ends its stream alone
 	}
 	if status == http.StatusServiceUnavailable {
-		to.Set("Retry-After", "5")
+		h.Set("Retry-After", "5")
 	}
 	w.WriteHeader(status)
 	_, _ = io.WriteString(w, line+"\n")

@@ -18,13 +18,13 @@ import (
 type spool struct {
 	state
 
-	key      key
-	cancel   context.CancelFunc
-	changed  chan struct{} // closed and replaced at each change of state
-	clients  int
-	shared   bool // it may not be passed through: several have asked for it
-	reserved int64
-	left     time.Time // when the last client went
+	key       key
+	cancel    context.CancelFunc
+	changed   chan struct{} // closed and replaced at each change of state
+	clients   int
+	shared    bool // it may not be passed through: several have asked for it
+	reserved  int64
+	idleSince time.Time // when the last client went
 }
 
 // state is what a client sees at one moment. It goes from nothing to obj (the header is
@@ -41,18 +41,18 @@ type state struct {
 
 // readable returns how many bytes of the file may be read: no client may have all of what may
 // not be right.
-func (now state) readable() int64 {
-	if whole := now.done && now.err == nil; !whole && now.obj != nil && now.written == now.obj.Size {
-		return now.written - 1
+func (st state) readable() int64 {
+	if complete := st.done && st.err == nil; !complete && st.obj != nil && st.written == st.obj.Size {
+		return st.written - 1
 	}
-	return now.written
+	return st.written
 }
 
 // isKept reports whether s, which can be joined, waits for that alone.
-func (s *spool) isKept() bool { return s.done && s.clients == 0 }
+func (s *spool) isIdle() bool { return s.done && s.clients == 0 }
 
 // change applies a change of state and wakes all clients.
-func (s *spool) change(apply func()) {
+func (s *spool) update(apply func()) {
 	apply()
 	close(s.changed)
 	s.changed = make(chan struct{})
@@ -60,18 +60,18 @@ func (s *spool) change(apply func()) {
 
 // await waits until the state is what the caller wants, or final. An error is that of the
 // state or of ctx.
-func (ss *Spools) await(ctx context.Context, s *spool, wanted func(state) bool) (state, error) {
+func (ss *Spools) await(ctx context.Context, s *spool, ready func(state) bool) (state, error) {
 	for {
 		ss.mu.Lock()
-		now, changed := s.state, s.changed
+		st, changed := s.state, s.changed
 		ss.mu.Unlock()
-		if now.done || wanted(now) {
-			return now, now.err
+		if st.done || ready(st) {
+			return st, st.err
 		}
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return now, ctx.Err()
+			return st, ctx.Err()
 		}
 	}
 }
@@ -95,8 +95,8 @@ const maxSize = math.MaxInt64
 // reopen returns f, of size bytes, with an offset of its own. Where that can be another
 // *os.File, the kernel can copy from it to a socket.
 func reopen(f *os.File, size int64) file {
-	if own, err := os.Open(fmt.Sprintf("/proc/self/fd/%d", f.Fd())); err == nil {
-		return own
+	if reopened, err := os.Open(fmt.Sprintf("/proc/self/fd/%d", f.Fd())); err == nil {
+		return reopened
 	}
 	return section{io.NewSectionReader(f, 0, size)}
 }
@@ -106,19 +106,19 @@ type section struct{ *io.SectionReader }
 func (section) Close() error { return nil }
 
 // whole reads a spool that is complete.
-type whole struct {
+type completeBody struct {
 	file
 
 	leave func()
 }
 
 // WriteTo implements io.WriterTo; from a file to a socket the kernel does the copying.
-func (f *whole) WriteTo(w io.Writer) (int64, error) {
+func (f *completeBody) WriteTo(w io.Writer) (int64, error) {
 	return io.Copy(w, &io.LimitedReader{R: f.file, N: maxSize})
 }
 
 // Close lets the spool go.
-func (f *whole) Close() error {
+func (f *completeBody) Close() error {
 	defer f.leave()
 	return f.file.Close()
 }
@@ -133,21 +133,21 @@ type follower struct {
 	leave  func()
 	offset int64
 
-	own io.ReadCloser // the rest, once the spool has failed
+	direct io.ReadCloser // the rest, once the spool has failed
 }
 
 // wait returns how many bytes can be read, or the error to end with, io.EOF at the end.
 // Once own is set, that has the rest.
 func (f *follower) wait() (int64, error) {
-	if f.own != nil {
+	if f.direct != nil {
 		return 0, nil
 	}
-	now, err := f.ss.await(f.ctx, f.spool, func(now state) bool { return now.readable() > f.offset })
+	st, err := f.ss.await(f.ctx, f.spool, func(st state) bool { return st.readable() > f.offset })
 	switch {
-	case now.readable() > f.offset:
-		return now.readable() - f.offset, nil
+	case st.readable() > f.offset:
+		return st.readable() - f.offset, nil
 	case errors.Is(err, errSpool):
-		return 0, f.part(now.obj)
+		return 0, f.detach(st.obj)
 	case err != nil:
 		return 0, err
 	default:
@@ -156,7 +156,7 @@ func (f *follower) wait() (int64, error) {
 }
 
 // part goes on without the spool, which holds no more than what was read.
-func (f *follower) part(obj *cache.Object) (err error) {
+func (f *follower) detach(obj *cache.Object) (err error) {
 	at := Position{Offset: f.offset}
 	if obj.SHA256 != [32]byte{} {
 		at.Resume = &wire.Resume{Offset: f.offset, SHA256: obj.SHA256}
@@ -170,7 +170,7 @@ func (f *follower) part(obj *cache.Object) (err error) {
 		}
 		at.Sum = [32]byte(sum.Sum(nil))
 	}
-	f.own, err = f.rest(obj.Size, at)
+	f.direct, err = f.rest(obj.Size, at)
 	return err
 }
 
@@ -180,8 +180,8 @@ func (f *follower) Read(p []byte) (int, error) {
 	switch {
 	case err != nil:
 		return 0, err
-	case f.own != nil:
-		return f.own.Read(p)
+	case f.direct != nil:
+		return f.direct.Read(p)
 	}
 	n, err := f.file.Read(p[:min(int64(len(p)), available)])
 	f.offset += int64(n)
@@ -198,8 +198,8 @@ func (f *follower) WriteTo(w io.Writer) (total int64, err error) {
 			return total, nil
 		case err != nil:
 			return total, err
-		case f.own != nil:
-			n, err := io.Copy(w, f.own)
+		case f.direct != nil:
+			n, err := io.Copy(w, f.direct)
 			return total + n, err
 		}
 		n, err := io.CopyN(w, f.file, available)
@@ -214,21 +214,21 @@ func (f *follower) WriteTo(w io.Writer) (total int64, err error) {
 // Close lets the spool go.
 func (f *follower) Close() error {
 	defer f.leave()
-	if f.own != nil {
-		_ = f.own.Close()
+	if f.direct != nil {
+		_ = f.direct.Close()
 	}
 	return f.file.Close()
 }
 
 // Held is an object in memory; it can seek.
-type Held struct {
+type MemoryBody struct {
 	io.ReadSeeker
 
 	Done func() // nil = nothing is left to do
 }
 
 // Close lets go of what brought the object.
-func (b *Held) Close() error {
+func (b *MemoryBody) Close() error {
 	if b.Done != nil {
 		b.Done()
 	}
@@ -236,17 +236,17 @@ func (b *Held) Close() error {
 }
 
 // Released is a body with something to do when it is closed.
-type Released struct {
+type ReleasingBody struct {
 	io.ReadCloser
 
 	Done func()
 }
 
 // WriteTo implements io.WriterTo.
-func (b *Released) WriteTo(w io.Writer) (int64, error) { return io.Copy(w, b.ReadCloser) }
+func (b *ReleasingBody) WriteTo(w io.Writer) (int64, error) { return io.Copy(w, b.ReadCloser) }
 
 // Close gives up what has not come.
-func (b *Released) Close() error {
+func (b *ReleasingBody) Close() error {
 	defer b.Done()
 	return b.ReadCloser.Close()
 }

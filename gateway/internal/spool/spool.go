@@ -26,12 +26,12 @@ import (
 const (
 	defaultLimit = 1 << 30
 	maxSpools    = 1024             // files at a time
-	step         = 4 << 20          // bytes reserved at a time where the size is unknown
-	keep         = 10 * time.Second // after the last client has left
-	pause        = 30 * time.Second // after the folder has failed
+	reserveStep  = 4 << 20          // bytes reserved at a time where the size is unknown
+	retention    = 10 * time.Second // after the last client has left
+	failurePause = 30 * time.Second // after the folder has failed
 
-	maxAlone  = 64   // zips at a time that are passed through
-	maxLately = 4096 // zips that are remembered as passed through
+	maxPassing = 64   // zips at a time that are passed through
+	maxPassed  = 4096 // zips that are remembered as passed through
 )
 
 // errSpool says that there is no file, or none for the rest: each client goes on without.
@@ -55,17 +55,17 @@ type Spools struct {
 
 	running sync.WaitGroup
 
-	mu     sync.Mutex
-	closed bool
-	all    map[key]*spool // those that can be joined; without clients they are kept for a while
-	files  int
-	used   int64     // bytes reserved
-	paused time.Time // until then the folder is left alone
+	mu          sync.Mutex
+	closed      bool
+	all         map[key]*spool // those that can be joined; without clients they are kept for a while
+	files       int
+	used        int64     // bytes reserved
+	pausedUntil time.Time // until then the folder is left alone
 
 	// When the zips that were passed through have ended, zero for those that have not,
 	// which are alone many.
-	lately map[string]time.Time
-	alone  int
+	passed  map[string]time.Time
+	passing int
 }
 
 type key struct {
@@ -76,7 +76,7 @@ type key struct {
 // New returns Spools in the folder dir, "" for the system's, of limit bytes: 0 means 1 GiB,
 // less that nothing is spooled.
 func New(dir string, limit int64, log *slog.Logger) *Spools {
-	return &Spools{dir: dir, limit: cmp.Or(limit, defaultLimit), log: log, all: make(map[key]*spool), lately: make(map[string]time.Time)}
+	return &Spools{dir: dir, limit: cmp.Or(limit, defaultLimit), log: log, all: make(map[key]*spool), passed: make(map[string]time.Time)}
 }
 
 // Used returns how many bytes are reserved and how many files there are.
@@ -93,12 +93,12 @@ func (ss *Spools) Get(ctx context.Context, req cache.Request, src Source) (obj *
 	if s == nil {
 		return nil, false, nil
 	}
-	now, err := ss.await(ctx, s, func(now state) bool { return now.obj != nil })
+	st, err := ss.await(ctx, s, func(st state) bool { return st.obj != nil })
 	if err == nil {
-		return ss.answer(ctx, s, now, joined, src), joined, nil
+		return ss.newObject(ctx, s, st, joined, src), joined, nil
 	}
 	ss.leave(s)
-	if _, said := errors.AsType[*cache.Error](err); said {
+	if _, fromSource := errors.AsType[*cache.Error](err); fromSource {
 		return nil, joined, err
 	}
 	return nil, joined, ctx.Err() // else it is the spool's own trouble
@@ -111,36 +111,36 @@ func (ss *Spools) Whole(ctx context.Context, req cache.Request) (*cache.Object, 
 	if s == nil {
 		return nil, nil
 	}
-	now, err := ss.await(ctx, s, func(state) bool { return false })
+	st, err := ss.await(ctx, s, func(state) bool { return false })
 	if err != nil {
 		ss.leave(s)
 		return nil, ctx.Err()
 	}
-	return ss.answer(ctx, s, now, true, Source{}), nil
+	return ss.newObject(ctx, s, st, true, Source{}), nil
 }
 
 // answer makes the answer for one client, which leaves when its body is closed.
-func (ss *Spools) answer(ctx context.Context, s *spool, now state, joined bool, src Source) *cache.Object {
-	obj := *now.obj
+func (ss *Spools) newObject(ctx context.Context, s *spool, st state, joined bool, src Source) *cache.Object {
+	obj := *st.obj
 	leave := sync.OnceFunc(func() { ss.leave(s) })
-	if now.stream != nil {
-		stay := context.AfterFunc(ctx, s.cancel)
-		obj.Body = &Released{now.stream, func() { stay(); leave() }}
+	if st.stream != nil {
+		stop := context.AfterFunc(ctx, s.cancel)
+		obj.Body = &ReleasingBody{st.stream, func() { stop(); leave() }}
 		return &obj
 	}
 	switch {
-	case joined && now.done:
+	case joined && st.done:
 		obj.Source = cache.Memory
 	case joined && (obj.Source == cache.Upstream || obj.Source == cache.Archive):
 		obj.Source = cache.Inflight
 	}
 	switch {
-	case now.data != nil:
-		obj.Body = &Held{bytes.NewReader(now.data), leave}
-	case now.done:
-		obj.Body = &whole{reopen(now.file, now.written), leave}
+	case st.data != nil:
+		obj.Body = &MemoryBody{bytes.NewReader(st.data), leave}
+	case st.done:
+		obj.Body = &completeBody{reopen(st.file, st.written), leave}
 	default:
-		obj.Body = &follower{ss: ss, spool: s, ctx: ctx, file: reopen(now.file, maxSize), rest: src.Rest, leave: leave}
+		obj.Body = &follower{ss: ss, spool: s, ctx: ctx, file: reopen(st.file, maxSize), rest: src.Rest, leave: leave}
 	}
 	return &obj
 }
@@ -174,37 +174,37 @@ func (ss *Spools) join(ctx context.Context, req cache.Request, src *Source) (s *
 func (ss *Spools) hasRoom() bool {
 	used, files := ss.used, ss.files
 	for _, s := range ss.all {
-		if s.isKept() {
+		if s.isIdle() {
 			used -= s.reserved
 			files--
 		}
 	}
-	return !ss.closed && used < ss.limit && files < maxSpools && time.Now().After(ss.paused)
+	return !ss.closed && used < ss.limit && files < maxSpools && time.Now().After(ss.pausedUntil)
 }
 
 // mayPass reports whether a zip may be passed through if only one client asks for
 // it: it was not a moment ago. ss.mu is held.
 func (ss *Spools) mayPass(name string) bool {
-	recent := func(ended time.Time) bool { return ended.IsZero() || time.Since(ended) < keep }
-	if len(ss.lately) >= maxLately {
-		maps.DeleteFunc(ss.lately, func(_ string, ended time.Time) bool { return !recent(ended) })
+	recent := func(ended time.Time) bool { return ended.IsZero() || time.Since(ended) < retention }
+	if len(ss.passed) >= maxPassed {
+		maps.DeleteFunc(ss.passed, func(_ string, ended time.Time) bool { return !recent(ended) })
 	}
-	ended, known := ss.lately[name]
-	return ss.alone < maxAlone && len(ss.lately) < maxLately && !(known && recent(ended))
+	ended, known := ss.passed[name]
+	return ss.passing < maxPassing && len(ss.passed) < maxPassed && !(known && recent(ended))
 }
 
 // pass gives s's only client the stream of obj, if it has one client alone. No other can join
 // it then.
-func (ss *Spools) pass(s *spool, about *cache.Object, stream io.ReadCloser) bool {
+func (ss *Spools) pass(s *spool, meta *cache.Object, stream io.ReadCloser) bool {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
 	if s.shared || s.clients == 0 || !ss.mayPass(s.key.name) {
 		return false
 	}
 	ss.forget(s)
-	ss.lately[s.key.name] = time.Time{}
-	ss.alone++
-	s.change(func() { s.obj, s.stream, s.done = about, stream, true })
+	ss.passed[s.key.name] = time.Time{}
+	ss.passing++
+	s.update(func() { s.obj, s.stream, s.done = meta, stream, true })
 	return true
 }
 
@@ -212,7 +212,7 @@ func (ss *Spools) pass(s *spool, about *cache.Object, stream io.ReadCloser) bool
 func (ss *Spools) Close() {
 	ss.mu.Lock()
 	ss.closed = true
-	ss.end(func(string) bool { return true })
+	ss.invalidate(func(string) bool { return true })
 	ss.mu.Unlock()
 	ss.running.Wait()
 }
@@ -222,16 +222,16 @@ func (ss *Spools) Close() {
 func (ss *Spools) Purge(purged func(name string) bool) {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
-	ss.end(purged)
+	ss.invalidate(purged)
 }
 
 // end lets no client join the spools of these names, and gives up what they wait for. ss.mu
 // is held, as in what follows.
-func (ss *Spools) end(names func(string) bool) {
+func (ss *Spools) invalidate(match func(string) bool) {
 	for key, s := range ss.all {
 		switch {
-		case !names(key.name):
-		case s.isKept():
+		case !match(key.name):
+		case s.isIdle():
 			ss.drop(s)
 		default:
 			ss.forget(s)
@@ -243,20 +243,20 @@ func (ss *Spools) end(names func(string) bool) {
 }
 
 // settle ends s, or keeps it for a while, when it has no client.
-func (ss *Spools) settle(s *spool) {
+func (ss *Spools) releaseIfUnused(s *spool) {
 	switch {
 	case s.clients > 0:
 	case s.stream != nil:
 		s.cancel()
 		_ = s.stream.Close() // the client may have left without it
-		ss.lately[s.key.name] = time.Now()
-		ss.alone--
+		ss.passed[s.key.name] = time.Now()
+		ss.passing--
 	case !s.done:
 		ss.forget(s)
 		s.cancel()
 	case ss.all[s.key] == s && !ss.closed:
-		s.left = time.Now()
-		time.AfterFunc(keep, func() { ss.expire(s) })
+		s.idleSince = time.Now()
+		time.AfterFunc(retention, func() { ss.expire(s) })
 	default:
 		ss.drop(s)
 	}
@@ -283,7 +283,7 @@ func (ss *Spools) drop(s *spool) {
 func (ss *Spools) expire(s *spool) {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
-	if ss.all[s.key] == s && s.isKept() && time.Since(s.left) >= keep {
+	if ss.all[s.key] == s && s.isIdle() && time.Since(s.idleSince) >= retention {
 		ss.drop(s)
 	}
 }
@@ -293,7 +293,7 @@ func (ss *Spools) leave(s *spool) {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
 	s.clients--
-	ss.settle(s)
+	ss.releaseIfUnused(s)
 }
 
 // reserve makes room for s to have size bytes, if need be in place of what is kept, the one
@@ -301,12 +301,12 @@ func (ss *Spools) leave(s *spool) {
 func (ss *Spools) reserve(s *spool, size int64) bool {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
-	more := size - s.reserved
-	for ss.used+more > ss.limit {
+	extra := size - s.reserved
+	for ss.used+extra > ss.limit {
 		var oldest *spool
-		for _, each := range ss.all {
-			if each.isKept() && (oldest == nil || each.left.Before(oldest.left)) {
-				oldest = each
+		for _, other := range ss.all {
+			if other.isIdle() && (oldest == nil || other.idleSince.Before(oldest.idleSince)) {
+				oldest = other
 			}
 		}
 		if oldest == nil {
@@ -317,29 +317,29 @@ func (ss *Spools) reserve(s *spool, size int64) bool {
 	if ss.closed {
 		return false
 	}
-	ss.used += more
+	ss.used += extra
 	s.reserved = size
 	return true
 }
 
 // create gives s a file without a name: its disk space is free again when it is closed,
 // however this process ends.
-func (ss *Spools) create(s *spool, about *cache.Object) error {
-	if !ss.reserve(s, max(about.Size, step)) {
+func (ss *Spools) create(s *spool, meta *cache.Object) error {
+	if !ss.reserve(s, max(meta.Size, reserveStep)) {
 		return errSpool
 	}
 	file, err := sysfile.CreateUnlinked(ss.dir, "ringmod-spool-*")
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
 	if err != nil {
-		if time.Now().After(ss.paused) {
+		if time.Now().After(ss.pausedUntil) {
 			ss.log.Warn("cannot create spool file, streaming zips without spooling", "err", err)
 		}
-		ss.paused = time.Now().Add(pause)
+		ss.pausedUntil = time.Now().Add(failurePause)
 		return errSpool
 	}
 	ss.files++
-	s.change(func() { s.file, s.obj = file, about })
+	s.update(func() { s.file, s.obj = file, meta })
 	return nil
 }
 
@@ -353,14 +353,14 @@ func (ss *Spools) run(ctx context.Context, s *spool, src Source, slow bool) {
 			return
 		}
 		s.cancel()
-		s.change(func() { s.done, s.err = true, err })
+		s.update(func() { s.done, s.err = true, err })
 		if err == nil && s.file != nil && !s.obj.Unverified { // what is small, the gateway keeps
 			ss.used += s.written - s.reserved
 			s.reserved = s.written
 		} else {
 			ss.forget(s)
 		}
-		ss.settle(s)
+		ss.releaseIfUnused(s)
 	}()
 	defer work.Recover(ctx, ss.log, "spooling", nil, "key", s.key.name)
 	err = ss.fill(ctx, s, src, slow)
@@ -371,23 +371,23 @@ func (ss *Spools) fill(ctx context.Context, s *spool, src Source, slow bool) err
 	if err != nil {
 		return err
 	}
-	about := *obj
-	about.Body = nil
-	_, held := obj.Body.(*Held)
-	if !held && ss.pass(s, &about, obj.Body) {
+	meta := *obj
+	meta.Body = nil
+	_, inMemory := obj.Body.(*MemoryBody)
+	if !inMemory && ss.pass(s, &meta, obj.Body) {
 		return nil
 	}
 	defer obj.Body.Close()
-	if held {
+	if inMemory {
 		data, err := io.ReadAll(obj.Body)
 		if err == nil {
 			ss.mu.Lock()
 			defer ss.mu.Unlock()
-			s.change(func() { s.obj, s.data = &about, data })
+			s.update(func() { s.obj, s.data = &meta, data })
 		}
 		return err
 	}
-	if err := ss.create(s, &about); err != nil {
+	if err := ss.create(s, &meta); err != nil {
 		return err
 	}
 	w := &writer{ss: ss, s: s}
@@ -413,13 +413,13 @@ type writer struct {
 }
 
 func (w *writer) Write(p []byte) (n int, err error) {
-	if end := w.s.written + int64(len(p)); end > w.s.reserved && !w.ss.reserve(w.s, end+step) {
+	if end := w.s.written + int64(len(p)); end > w.s.reserved && !w.ss.reserve(w.s, end+reserveStep) {
 		w.err = errFull
 		return 0, w.err
 	}
 	n, w.err = w.s.file.Write(p)
 	w.ss.mu.Lock()
 	defer w.ss.mu.Unlock()
-	w.s.change(func() { w.s.written += int64(n) })
+	w.s.update(func() { w.s.written += int64(n) })
 	return n, w.err
 }

@@ -53,7 +53,7 @@ func newCluster(t *testing.T, first ring.State) (fakeNodes, *Recorder) {
 	t.Helper()
 	n1 := ringtest.Node("n1", "eu")
 	n1.State = first
-	cluster, nodes := ringtest.Still(ringtest.View(t, n1, ringtest.Node("n2", "eu"))), fakeNodes{}
+	cluster, nodes := ringtest.Static(ringtest.View(t, n1, ringtest.Node("n2", "eu"))), fakeNodes{}
 	for _, id := range []string{"n1", "n2"} {
 		s, _ := newStore()
 		nodes[id] = &fakeNode{Replicator: NewReplicator(ReplicatorConfig{Self: id, Store: s, Cluster: cluster, Conns: nodes})}

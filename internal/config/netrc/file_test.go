@@ -9,7 +9,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/netrc"
 )
 
-func TestFileIsReadAgainWhenItChanges(t *testing.T) {
+func TestFileIsReloadedWhenItChanges(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "netrc")
 	f, err := netrc.Open(path, nil)
@@ -27,7 +27,7 @@ func TestFileIsReadAgainWhenItChanges(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		got := f.Now(t.Context())
+		got := f.Current(t.Context())
 		if password == "" && len(got) > 0 || password != "" && (len(got) != 1 || got[0].Password != password) {
 			t.Errorf("%q: got %q", password, got)
 		}
@@ -36,6 +36,6 @@ func TestFileIsReadAgainWhenItChanges(t *testing.T) {
 		t.Errorf("no path: %v", err)
 	}
 	if _, err := netrc.Open(t.TempDir(), nil); err == nil {
-		t.Error("a folder was accepted")
+		t.Error("a directory was accepted")
 	}
 }

@@ -129,10 +129,10 @@ func hostOf(name string) string {
 }
 
 // For returns the login for u: that of its host and port, else that of its host.
-func (all Machines) For(u *url.URL) (m Machine, ok bool) {
+func (ms Machines) For(u *url.URL) (m Machine, ok bool) {
 	port := cmp.Or(u.Port(), map[string]string{"http": "80", "https": "443"}[u.Scheme])
 	for _, name := range []string{net.JoinHostPort(u.Hostname(), port), u.Host, u.Hostname()} {
-		for _, m := range all {
+		for _, m := range ms {
 			if strings.EqualFold(m.Name, name) {
 				return m, true
 			}

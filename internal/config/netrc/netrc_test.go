@@ -10,7 +10,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/netrc"
 )
 
-func TestParse(t *testing.T) {
+func TestParseAcceptsGoAndCurlSyntax(t *testing.T) {
 	t.Parallel()
 	a := netrc.Machine{Name: "a.test", Login: "me", Password: "pw"}
 	b := netrc.Machine{Name: "b.test", Login: "you", Password: "wp"}
@@ -27,9 +27,9 @@ func TestParse(t *testing.T) {
 		{"no password", "machine a.test login me\nmachine b.test login you password wp", netrc.Machines{b}},
 		{"default ends a line", "machine a.test login me password pw\ndefault login x password y", netrc.Machines{a}},
 		{"comments", "# machine c.test login no password no\nmachine a.test login me password pw # why", netrc.Machines{a}},
-		{"no comment", "machine a.test login me password #pw", netrc.Machines{{Name: "a.test", Login: "me", Password: "#pw"}}},
+		{"password starting with #", "machine a.test login me password #pw", netrc.Machines{{Name: "a.test", Login: "me", Password: "#pw"}}},
 		{"macro", "macdef init\nmachine c.test login no password no\n\nmachine a.test login me password pw", netrc.Machines{a}},
-		{"half a pair", "machine a.test login me password", nil},
+		{"key without a value", "machine a.test login me password", nil},
 
 		{"byte-order mark", "\ufeffmachine a.test login me password pw\r\n", netrc.Machines{a}},
 		{"UTF-16", "\xff\xfe" + strings.Join(strings.Split("machine a.test login me password pw\n", ""), "\x00") + "\x00", netrc.Machines{a}},
@@ -51,7 +51,7 @@ func TestParse(t *testing.T) {
 	}
 }
 
-func TestFor(t *testing.T) {
+func TestForPrefersTheEntryWithTheMatchingPort(t *testing.T) {
 	t.Parallel()
 	machines := netrc.Parse([]byte(`
 machine a.test login host password pw
@@ -81,7 +81,7 @@ func FuzzParse(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte, login, password string) {
 		for _, m := range netrc.Parse(data) {
 			if m.Name == "" || m.Login == "" || m.Password == "" || strings.Contains(m.Name, "/") {
-				t.Errorf("%q is no login for a host", m)
+				t.Errorf("invalid entry %q", m)
 			}
 		}
 		for _, value := range []string{login, password} {

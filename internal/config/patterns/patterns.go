@@ -30,11 +30,11 @@ const none = "none"
 func Parse(text string) (string, error) {
 	var list []string
 	for _, word := range split(text) {
-		p, ok := readURL(word)
+		p, ok := normalizeURL(word)
 		if !ok {
-			return "", refusal(word)
+			return "", invalidPatternError(word)
 		}
-		list = append(list, spellings(p)...)
+		list = append(list, gitVariants(p)...)
 	}
 	return join(list), nil
 }
@@ -42,22 +42,22 @@ func Parse(text string) (string, error) {
 // Rule reads what a reader may read, a list in which ! takes out what the pattern behind
 // it matches. It is stricter than Parse: what is no pattern, such as a URL, is refused,
 // and so is a comma without a pattern on both sides.
-func Rule(text string) (may, not string, err error) {
-	if gap.MatchString(textfile.Unquote(text)) {
+func ParseRule(text string) (include, exclude string, err error) {
+	if emptyElement.MatchString(textfile.Unquote(text)) {
 		return "", "", errors.New("empty pattern next to a comma")
 	}
 	var in, out []string
 	for _, word := range split(text) {
-		pattern, exception := strings.CutPrefix(word, "!")
-		found, err := One(pattern)
-		switch meant, ok := read(strings.TrimLeft(pattern, `-!\`)); {
+		pattern, negated := strings.CutPrefix(word, "!")
+		found, err := ParseOne(pattern)
+		switch corrected, ok := normalize(strings.TrimLeft(pattern, `-!\`)); {
 		case err != nil && ok:
-			return "", "", fmt.Errorf("%q: write !%s", word, meant)
-		case err != nil && exception:
+			return "", "", fmt.Errorf("%q: write !%s", word, corrected)
+		case err != nil && negated:
 			return "", "", fmt.Errorf("after !: %w", err)
 		case err != nil:
 			return "", "", err
-		case exception:
+		case negated:
 			out = append(out, found...)
 		default:
 			in = append(in, found...)
@@ -67,35 +67,35 @@ func Rule(text string) (may, not string, err error) {
 }
 
 // gap matches a separator at an end of a list or beside another one.
-var gap = regexp.MustCompile(`(^|[,;])([,;]|$)`)
+var emptyElement = regexp.MustCompile(`(^|[,;])([,;]|$)`)
 
 // One reads a single pattern that is a key, as strictly as Rule does. It returns each
 // spelling of it.
-func One(text string) ([]string, error) {
-	p, ok := read(text)
+func ParseOne(text string) ([]string, error) {
+	p, ok := normalize(text)
 	if !ok {
-		return nil, refusal(text)
+		return nil, invalidPatternError(text)
 	}
-	return spellings(p), nil
+	return gitVariants(p), nil
 }
 
 // Strict is like One, but it rejects a pattern that needs normalizing, and the word none.
-func Strict(text string) ([]string, error) {
-	p, ok := read(text)
+func ParseStrict(text string) ([]string, error) {
+	p, ok := normalize(text)
 	switch {
 	case p == none:
 		return nil, fmt.Errorf("%q matches no module: remove it", text)
 	case ok && p != text:
-		return nil, fmt.Errorf("%q cannot match any module path: write %s", short(text), short(p))
+		return nil, fmt.Errorf("%q cannot match any module path: write %s", abbreviate(text), abbreviate(p))
 	}
-	return One(text)
+	return ParseOne(text)
 }
 
 // split returns the patterns of a list as they are written. What lies between two commas
 // and matches something stays whole: its white space is part of a class. Brackets around
 // the whole are those of a JSON list, as a class no path matches them.
 func split(list string) (words []string) {
-	list = textfile.Unquote(strings.TrimFunc(list, separates))
+	list = textfile.Unquote(strings.TrimFunc(list, isSeparator))
 	if inner := strings.TrimPrefix(strings.TrimSuffix(list, "]"), "["); "["+inner+"]" == list && !strings.ContainsAny(inner, "[]") {
 		list = inner
 	}
@@ -104,7 +104,7 @@ func split(list string) (words []string) {
 			words = append(words, part)
 			continue
 		}
-		for word := range strings.FieldsFuncSeq(part, separates) {
+		for word := range strings.FieldsFuncSeq(part, isSeparator) {
 			if word = textfile.Unquote(word); word != "" {
 				words = append(words, word)
 			}
@@ -113,16 +113,16 @@ func split(list string) (words []string) {
 	return words
 }
 
-func separates(c rune) bool { return c == ',' || c == ';' || unicode.IsSpace(c) }
+func isSeparator(c rune) bool { return c == ',' || c == ';' || unicode.IsSpace(c) }
 
 // url has as groups the scheme, the host and the path. Without a scheme, a user has no
 // dot: in example.com@v1.2.3 the host comes first.
-var url = regexp.MustCompile(`^(?:([A-Za-z][A-Za-z0-9+.-]*://)(?:[^/]*@)?|[^/@.]*@)?([^/@:]+)(?::[0-9]+)?(/.*)?$`)
+var urlPattern = regexp.MustCompile(`^(?:([A-Za-z][A-Za-z0-9+.-]*://)(?:[^/]*@)?|[^/@.]*@)?([^/@:]+)(?::[0-9]+)?(/.*)?$`)
 
 // bare returns the host and path of text, and whether it is a URL.
-func bare(text string) (path string, isURL bool) {
+func stripURL(text string) (path string, isURL bool) {
 	text = strings.TrimRight(text, "/")
-	parts := url.FindStringSubmatch(text)
+	parts := urlPattern.FindStringSubmatch(text)
 	if matchable(text) || parts == nil {
 		return text, false
 	}
@@ -131,18 +131,18 @@ func bare(text string) (path string, isURL bool) {
 
 // readURL is read for what may have the form of a URL. It takes none of a repository or of
 // a page about one: the module has another path.
-func readURL(text string) (pattern string, ok bool) {
-	path, isURL := bare(text)
-	pattern, ok = read(path)
+func normalizeURL(text string) (pattern string, ok bool) {
+	path, isURL := stripURL(text)
+	pattern, ok = normalize(path)
 	if ok && isURL && !strings.ContainsAny(pattern, wildcards) {
-		module := nameIn(text).Path
+		module := moduleName(text).Path
 		ok = module == "" || module == pattern
 	}
 	return pattern, ok
 }
 
 // read returns the pattern that text means, and whether it can match a module path.
-func read(text string) (pattern string, ok bool) {
+func normalize(text string) (pattern string, ok bool) {
 	if matchable(text) {
 		return text, true
 	}
@@ -154,10 +154,10 @@ func read(text string) (pattern string, ok bool) {
 
 // spellings returns a pattern, and beside the path of a repository with .git the one
 // without: many hosts take both, and the module has either.
-func spellings(pattern string) []string {
-	short, ok := strings.CutSuffix(pattern, ".git")
-	if ok && strings.Contains(short, "/") && !strings.ContainsAny(short, wildcards) && !strings.HasSuffix(short, ".git") && matchable(short) {
-		return []string{pattern, short}
+func gitVariants(pattern string) []string {
+	trimmed, ok := strings.CutSuffix(pattern, ".git")
+	if ok && strings.Contains(trimmed, "/") && !strings.ContainsAny(trimmed, wildcards) && !strings.HasSuffix(trimmed, ".git") && matchable(trimmed) {
+		return []string{pattern, trimmed}
 	}
 	return []string{pattern}
 }
@@ -166,9 +166,9 @@ func spellings(pattern string) []string {
 func join(list []string) string {
 	seen := make(map[string]bool)
 	return strings.Join(slices.DeleteFunc(list, func(p string) bool {
-		twice := seen[p]
+		duplicate := seen[p]
 		seen[p] = true
-		return twice
+		return duplicate
 	}), ",")
 }
 
@@ -177,7 +177,7 @@ func matchable(pattern string) bool { return check(pattern) == nil }
 
 // check returns why a pattern cannot match any module path. It never errs that way; a few
 // patterns that match nothing pass, such as com[1-9], a name that Windows reserves.
-func check(pattern string) error { return module.CheckPath(sample(pattern)) }
+func check(pattern string) error { return module.CheckPath(samplePath(pattern)) }
 
 // wildcards are the characters that do not stand for themselves in a pattern.
 const wildcards = `*?[\`
@@ -186,15 +186,15 @@ const wildcards = `*?[\`
 var special = regexp.MustCompile(`(?s)\\.|\[(?:\\.|[^\\\]])*\]|[*?]`)
 
 // single stands for one character, whichever a path may have there.
-const single = "?"
+const anyChar = "?"
 
 // ends finds single at an end of an element.
-var ends = regexp.MustCompile(`(^|/)\?|\?(/|$)`)
+var anyCharAtEdge = regexp.MustCompile(`(^|/)\?|\?(/|$)`)
 
 // sample returns a module path below what a pattern matches, and an invalid one where it
 // matches none. No rule of module paths objects to a q. A wildcard may be the dot that a
 // host needs, though no single character at an end of an element is one.
-func sample(pattern string) string {
+func samplePath(pattern string) string {
 	path := special.ReplaceAllStringFunc(pattern, func(s string) string {
 		switch s[0] {
 		case '\\':
@@ -203,19 +203,19 @@ func sample(pattern string) string {
 			}
 			return s[1:]
 		case '[':
-			return member(s)
+			return sampleClass(s)
 		case '?':
-			return single
+			return anyChar
 		default:
 			return "q.q"
 		}
 	})
-	path = ends.ReplaceAllString(path, "${1}q$2")
-	return strings.ReplaceAll(path, single, "q.q") + "/q.v1" // the end that gopkg.in wants
+	path = anyCharAtEdge.ReplaceAllString(path, "${1}q$2")
+	return strings.ReplaceAll(path, anyChar, "q.q") + "/q.v1" // the end that gopkg.in wants
 }
 
 // member returns what stands for the characters of a class.
-func member(class string) string {
+func sampleClass(class string) string {
 	has := func(chars string) bool {
 		return strings.ContainsFunc(chars, func(c rune) bool {
 			ok, _ := path.Match(class, string(c))
@@ -227,7 +227,7 @@ func member(class string) string {
 	case strings.Contains(class, "/"): // it counts as one between elements
 		return "/"
 	case dot && host:
-		return single
+		return anyChar
 	case dot:
 		return "."
 	case host:

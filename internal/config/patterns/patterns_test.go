@@ -10,7 +10,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/patterns"
 )
 
-func TestParseTakesWhatIsClear(t *testing.T) {
+func TestParseNormalizesUnambiguousInput(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct{ text, want string }{
 		{"", ""},
@@ -58,7 +58,7 @@ func TestParseTakesWhatIsClear(t *testing.T) {
 	}
 }
 
-func TestParseRefusesWhatMatchesNothingWithTheRightSpelling(t *testing.T) {
+func TestParseRejectsUnmatchablePatternsWithAHint(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct{ text, want string }{
 		{"corp", "start with a host, such as corp.example.com"},
@@ -110,14 +110,14 @@ func TestParseRefusesWhatMatchesNothingWithTheRightSpelling(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), tt.want) || strings.Contains(err.Error(), "\n") {
 			t.Errorf("%q: got %q, %v, want one line with %q", tt.text, got, err, tt.want)
 		} else if strings.Contains(err.Error(), "hunter2") {
-			t.Errorf("%q: the error holds a password: %v", tt.text, err)
+			t.Errorf("%q: the error contains a password: %v", tt.text, err)
 		}
 	}
 }
 
-func TestRule(t *testing.T) {
+func TestParseRuleSplitsExclusionsAndRejectsInvalidLists(t *testing.T) {
 	t.Parallel()
-	for _, tt := range []struct{ text, may, not, err string }{
+	for _, tt := range []struct{ text, include, exclude, err string }{
 		{"*", "*", "", ""},
 		{"git.example.com/a,git.example.com/b;git.example.com/c/...", "git.example.com/a,git.example.com/b,git.example.com/c", "", ""},
 		{"*,!github.com/acme/...", "*", "github.com/acme", ""},
@@ -141,9 +141,9 @@ func TestRule(t *testing.T) {
 		{"git.example.com:443/team", "", "", "write git.example.com/team"},
 		{"git.example.com/team/", "", "", "write git.example.com/team"},
 	} {
-		may, not, err := patterns.Rule(tt.text)
-		if may != tt.may || not != tt.not || (err != nil) != (tt.err != "") || err != nil && !strings.Contains(err.Error(), tt.err) {
-			t.Errorf("%q: got %q, %q, %v, want %q, %q, %q", tt.text, may, not, err, tt.may, tt.not, tt.err)
+		include, exclude, err := patterns.ParseRule(tt.text)
+		if include != tt.include || exclude != tt.exclude || (err != nil) != (tt.err != "") || err != nil && !strings.Contains(err.Error(), tt.err) {
+			t.Errorf("%q: got %q, %q, %v, want %q, %q, %q", tt.text, include, exclude, err, tt.include, tt.exclude, tt.err)
 		}
 	}
 }
@@ -155,16 +155,16 @@ var paths = []string{
 }
 
 // A list that matched something before it was read here matches it afterwards.
-func TestParseKeepsWhatMatched(t *testing.T) {
+func TestParsePreservesMatchesOfValidPatterns(t *testing.T) {
 	t.Parallel()
-	draw := rand.New(rand.NewPCG(1, 2))
+	rng := rand.New(rand.NewPCG(1, 2))
 	for range 2_000 {
 		var list, matched []string
-		for range 1 + draw.IntN(3) {
-			p := paths[draw.IntN(len(paths))]
-			list, matched = append(list, glob(draw, p)), append(matched, p)
+		for range 1 + rng.IntN(3) {
+			p := paths[rng.IntN(len(paths))]
+			list, matched = append(list, glob(rng, p)), append(matched, p)
 		}
-		text := strings.Join(list, []string{",", ",,", "/,"}[draw.IntN(3)])
+		text := strings.Join(list, []string{",", ",,", "/,"}[rng.IntN(3)])
 		got, err := patterns.Parse(text)
 		for _, p := range matched {
 			if !module.MatchPrefixPatterns(text, p) {
@@ -178,11 +178,11 @@ func TestParseKeepsWhatMatched(t *testing.T) {
 }
 
 // glob returns a pattern for the beginning of a path.
-func glob(draw *rand.Rand, p string) string {
+func glob(rng *rand.Rand, p string) string {
 	elems := strings.Split(p, "/")
 	var b strings.Builder
-	for _, c := range strings.Join(elems[:1+draw.IntN(len(elems))], "/") {
-		switch n := draw.IntN(24); {
+	for _, c := range strings.Join(elems[:1+rng.IntN(len(elems))], "/") {
+		switch n := rng.IntN(24); {
 		case c == '/' || n > 6:
 			b.WriteRune(c)
 		case n == 0:
@@ -205,26 +205,26 @@ func glob(draw *rand.Rand, p string) string {
 }
 
 // However a list of hosts is written, each name below one of them is matched.
-func TestParseMatchesAllBelowTheHostsOfAList(t *testing.T) {
+func TestHostListInAnyFormatMatchesModulesOnItsHosts(t *testing.T) {
 	t.Parallel()
-	draw := rand.New(rand.NewPCG(3, 4))
-	one := func(of ...string) string { return of[draw.IntN(len(of))] }
+	rng := rand.New(rand.NewPCG(3, 4))
+	pick := func(choices ...string) string { return choices[rng.IntN(len(choices))] }
 	for range 2_000 {
 		var text strings.Builder
 		var below []string
-		whole, quote := one("", "", `"`, "`"), one("", "'")
-		for n := range 1 + draw.IntN(4) {
+		outerQuote, quote := pick("", "", `"`, "`"), pick("", "'")
+		for n := range 1 + rng.IntN(4) {
 			if n > 0 {
-				text.WriteString(one(",", ", ", " ", "\n", "\r\n", ";", " ; ", "\u00a0", ",\n  ", "\t"))
+				text.WriteString(pick(",", ", ", " ", "\n", "\r\n", ";", " ; ", "\u00a0", ",\n  ", "\t"))
 			}
-			host := one("git.example.com", "corp.example.com", "a-b.example", "x.y.z.example")
-			below = append(below, host+one("", "/lib", "/Team/lib", "/team/lib/v2"))
-			if draw.IntN(3) == 0 {
-				host = one(strings.ToUpper(host), strings.ToUpper(host[:1])+host[1:])
+			host := pick("git.example.com", "corp.example.com", "a-b.example", "x.y.z.example")
+			below = append(below, host+pick("", "/lib", "/Team/lib", "/team/lib/v2"))
+			if rng.IntN(3) == 0 {
+				host = pick(strings.ToUpper(host), strings.ToUpper(host[:1])+host[1:])
 			}
-			text.WriteString(quote + one("", "", "https://", "ssh://git@") + host + one("", "", ":8443") + one("", "", "/", "/...") + quote)
+			text.WriteString(quote + pick("", "", "https://", "ssh://git@") + host + pick("", "", ":8443") + pick("", "", "/", "/...") + quote)
 		}
-		list := whole + text.String() + whole + one("", "\n", "\r\n", " ", ",")
+		list := outerQuote + text.String() + outerQuote + pick("", "\n", "\r\n", " ", ",")
 		got, err := patterns.Parse(list)
 		for _, p := range below {
 			if err != nil || !module.MatchPrefixPatterns(got, p) {

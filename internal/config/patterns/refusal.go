@@ -11,12 +11,12 @@ import (
 )
 
 // refusal says what to write in place of text, which can match nothing.
-func refusal(text string) error {
+func invalidPatternError(text string) error {
 	text = withoutLogin(text)
-	better, name := suggestion(text), nameIn(text)
-	path, _ := bare(text)
+	suggested, name := suggestion(text), moduleName(text)
+	path, _ := stripURL(text)
 	host, _, _ := strings.Cut(path, "/")
-	switch text = short(text); {
+	switch text = abbreviate(text); {
 	case text == "all":
 		return fmt.Errorf("%q: write * for all modules", text)
 	case text == "off":
@@ -27,12 +27,12 @@ func refusal(text string) error {
 		return fmt.Errorf("%q: separate patterns with commas, not |", text)
 	case !strings.ContainsAny(host, ".*?["):
 		return fmt.Errorf("%q: a module path must start with a host, such as %s", text, example(path))
-	case better == "*"+text: // it began with a dot
-		return fmt.Errorf("%q: write %s, and %s as well to include that host", text, better, text[1:])
-	case better != "" && name.Version != "":
-		return fmt.Errorf("%q: patterns cannot name a version: write %s", text, better)
-	case better != "":
-		return fmt.Errorf("%q: write %s", text, better)
+	case suggested == "*"+text: // it began with a dot
+		return fmt.Errorf("%q: write %s, and %s as well to include that host", text, suggested, text[1:])
+	case suggested != "" && name.Version != "":
+		return fmt.Errorf("%q: patterns cannot name a version: write %s", text, suggested)
+	case suggested != "":
+		return fmt.Errorf("%q: write %s", text, suggested)
 	}
 	reason := check(path)
 	if invalid := (*module.InvalidPathError)(nil); errors.As(reason, &invalid) {
@@ -42,7 +42,7 @@ func refusal(text string) error {
 }
 
 // short returns the part of text that an error repeats. What follows a = may be a token.
-func short(text string) string {
+func abbreviate(text string) string {
 	if key, _, ok := strings.Cut(text, "="); ok {
 		text = key + "=…"
 	}
@@ -68,7 +68,7 @@ func withoutLogin(text string) string {
 // example returns a path that begins with a host in place of one that does not.
 func example(path string) string {
 	host, rest, _ := strings.Cut(path, "/")
-	if p, ok := read(strings.TrimSuffix(host+".example.com/"+rest, "/")); ok {
+	if p, ok := normalize(strings.TrimSuffix(host+".example.com/"+rest, "/")); ok {
 		return p
 	}
 	return "git.example.com"
@@ -76,26 +76,26 @@ func example(path string) string {
 
 // foreign translates regular expressions, the wildcard of the go command and what is left
 // of quotes.
-var foreign = strings.NewReplacer("...", "*", "…", "*", "[^/]*", "*", "[^/]+", "*", ".*", "*", ".+", "*", `\.`, ".",
+var globReplacer = strings.NewReplacer("...", "*", "…", "*", "[^/]*", "*", "[^/]+", "*", ".*", "*", ".+", "*", `\.`, ".",
 	"^", "", "$", "", `"`, "", "'", "", "“", "", "”", "")
 
 // suggestion returns the pattern that text seems to mean; "" if that is not clear.
 func suggestion(text string) string {
-	plain := strings.Replace(foreign.Replace(text)+"/", "./", "/", 1)
-	if strings.HasPrefix(plain, ".") {
-		plain = "*" + plain
+	glob := strings.Replace(globReplacer.Replace(text)+"/", "./", "/", 1)
+	if strings.HasPrefix(glob, ".") {
+		glob = "*" + glob
 	}
-	if p, ok := readURL(plain); ok && p != none {
+	if p, ok := normalizeURL(glob); ok && p != none {
 		return p
 	}
-	return nameIn(text).Path
+	return moduleName(text).Path
 }
 
 // nameIn returns the name of the module that text is, or that a page is about.
-func nameIn(text string) modname.Name {
+func moduleName(text string) modname.Name {
 	name, err := modname.Parse(text)
-	if e := (*modname.Error)(nil); errors.As(err, &e) && len(e.Instead) > 0 && strings.Contains(text, "://") {
-		name, _ = modname.Parse(e.Instead[0])
+	if e := (*modname.Error)(nil); errors.As(err, &e) && len(e.Suggestions) > 0 && strings.Contains(text, "://") {
+		name, _ = modname.Parse(e.Suggestions[0])
 	}
 	return name
 }

@@ -9,10 +9,10 @@ import (
 )
 
 // marks finds BEGIN and END lines, also with the dashes that word processors make of "--".
-var marks = regexp.MustCompile(`\p{Pd}{2,} ?(BEGIN|END) ([A-Z0-9. ]+?) ?\p{Pd}{2,5}`)
+var markerPattern = regexp.MustCompile(`\p{Pd}{2,} ?(BEGIN|END) ([A-Z0-9. ]+?) ?\p{Pd}{2,5}`)
 
 // mark is a BEGIN or END line, or what is left of one, at text[from:to].
-type mark struct {
+type marker struct {
 	begin    bool
 	kind     string // such as CERTIFICATE
 	from, to int
@@ -28,13 +28,13 @@ type block struct {
 
 // blocksOf returns the blocks of a text. Every mark outside comments must belong to one:
 // half a block would silently not count.
-func blocksOf(text []byte) (all []block, err error) {
-	found := marksOf(text)
+func parseBlocks(text []byte) (all []block, err error) {
+	found := findMarkers(text)
 	for i := 0; i < len(found); i++ {
 		m := found[i]
-		whole := m.begin && i+1 < len(found) && !found[i+1].begin
+		paired := m.begin && i+1 < len(found) && !found[i+1].begin
 		var body []byte
-		if whole {
+		if paired {
 			i++
 			body = text[m.to:found[i].from]
 		}
@@ -52,10 +52,10 @@ func blocksOf(text []byte) (all []block, err error) {
 }
 
 // marksOf returns the marks of a text. Of one that was copied twice, the second counts.
-func marksOf(text []byte) (all []mark) {
+func findMarkers(text []byte) (all []marker) {
 	end := 0 // of the mark before
-	for _, at := range marks.FindAllSubmatchIndex(text, -1) {
-		m := mark{begin: string(text[at[2]:at[3]]) == "BEGIN", kind: string(text[at[4]:at[5]]), from: at[0], to: at[1]}
+	for _, at := range markerPattern.FindAllSubmatchIndex(text, -1) {
+		m := marker{begin: string(text[at[2]:at[3]]) == "BEGIN", kind: string(text[at[4]:at[5]]), from: at[0], to: at[1]}
 		if n := len(all); n > 0 && all[n-1].begin == m.begin && len(bytes.TrimSpace(text[end:m.from])) == 0 {
 			all = all[:n-1]
 		}
@@ -68,13 +68,13 @@ func marksOf(text []byte) (all []mark) {
 // isComment reports whether a mark is commented out or part of a sentence, by what is before
 // it in its line, and since the mark before. Where it counts, that is white space, quotes
 // or a key such as "tls.crt: ".
-func isComment(line, since []byte) bool {
+func isComment(line, gap []byte) bool {
 	line = bytes.TrimLeft(line, " \t\ufeff")
 	if bytes.HasPrefix(line, []byte("#")) || bytes.HasPrefix(line, []byte(";")) || bytes.HasPrefix(line, []byte("//")) {
 		return true
 	}
-	if len(since) < len(line) {
-		line = since
+	if len(gap) < len(line) {
+		line = gap
 	}
 	before := strings.TrimRight(strings.ReplaceAll(string(line), `\n`, ""), " \t\"'`|>\ufeff\x00")
 	return before != "" && before != "-" && !strings.ContainsAny(before[len(before)-1:], ":=,[")
@@ -85,13 +85,13 @@ func decode(kind string, body []byte) (b block, ok bool) {
 	if kind == "ENCRYPTED PRIVATE KEY" || bytes.Contains(body, []byte("4,ENCRYPTED")) {
 		return block{kind: kind, encrypted: true}, true
 	}
-	plain := strings.NewReplacer(`\r`, "", `\n`, "\n", `\`, "", "\ufeff", "", "\x00", "").Replace(string(body))
-	var digits strings.Builder
-	for line := range strings.Lines(plain) {
+	cleaned := strings.NewReplacer(`\r`, "", `\n`, "\n", `\`, "", "\ufeff", "", "\x00", "").Replace(string(body))
+	var encoded strings.Builder
+	for line := range strings.Lines(cleaned) {
 		if !strings.Contains(line, ":") { // a header
-			digits.WriteString(strings.Join(strings.Fields(line), ""))
+			encoded.WriteString(strings.Join(strings.Fields(line), ""))
 		}
 	}
-	data, err := base64.StdEncoding.DecodeString(digits.String())
+	data, err := base64.StdEncoding.DecodeString(encoded.String())
 	return block{kind: kind, data: data}, err == nil && len(data) > 0
 }

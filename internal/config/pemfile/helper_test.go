@@ -60,6 +60,6 @@ func (i issued) keyPEM(t testing.TB) string {
 }
 
 // wide returns text as Windows saves "Unicode".
-func wide(text string) string {
+func utf16LE(text string) string {
 	return "\xff\xfe" + strings.Join(strings.Split(text, ""), "\x00") + "\x00"
 }

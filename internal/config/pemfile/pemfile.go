@@ -32,12 +32,12 @@ type file struct {
 
 // Certificates returns the certificates in data, which is what the file name holds.
 func Certificates(name string, data []byte) ([]*x509.Certificate, error) {
-	f, err := read(name, data)
+	f, err := parseFile(name, data)
 	if err != nil {
 		return nil, err
 	}
 	if len(f.certs) == 0 {
-		return nil, f.lacks("certificate")
+		return nil, f.missingError("certificate")
 	}
 	all := make([]*x509.Certificate, len(f.certs))
 	for i, der := range f.certs {
@@ -51,20 +51,20 @@ func Certificates(name string, data []byte) ([]*x509.Certificate, error) {
 // Pair returns the certificate that belongs to a key, followed by those that lead to its
 // authority. The names are those of the files that hold cert and key, for errors.
 func Pair(certName string, cert []byte, keyName string, key []byte) (tls.Certificate, error) {
-	certs, err := read(certName, cert)
+	certs, err := parseFile(certName, cert)
 	if err != nil {
 		return tls.Certificate{}, err
 	}
-	keys, err := read(keyName, key)
+	keys, err := parseFile(keyName, key)
 	switch {
 	case err != nil:
 		return tls.Certificate{}, err
 	case len(certs.certs) == 0 && certs.key != nil && keys.key == nil && len(keys.certs) > 0:
 		return tls.Certificate{}, fmt.Errorf("%s contains the key and %s the certificate: swap them", certName, keyName)
 	case len(certs.certs) == 0:
-		return tls.Certificate{}, certs.lacks("certificate")
+		return tls.Certificate{}, certs.missingError("certificate")
 	case keys.key == nil:
-		return tls.Certificate{}, keys.lacks("private key")
+		return tls.Certificate{}, keys.missingError("private key")
 	case keys.key.encrypted:
 		return tls.Certificate{}, fmt.Errorf("%s is encrypted: decrypt it with openssl pkey -in %s -out NEW.pem", keyName, keyName)
 	case keys.key.kind == "OPENSSH PRIVATE KEY":
@@ -76,18 +76,18 @@ func Pair(certName string, cert []byte, keyName string, key []byte) (tls.Certifi
 // match finds the certificate of the key, wherever in the file it stands.
 func match(certs, keys *file) (tls.Certificate, error) {
 	key := encode("PRIVATE KEY", keys.key.data)
-	var failure error
+	var firstErr error
 	for i, leaf := range certs.certs {
 		pair, err := tls.X509KeyPair(encode("CERTIFICATE", leaf), key)
 		if err == nil {
 			pair.Certificate = chain(pair.Leaf, slices.Delete(slices.Clone(certs.certs), i, i+1))
 			return pair, nil
 		}
-		if failure == nil {
-			failure = errors.New(strings.TrimPrefix(err.Error(), "tls: "))
+		if firstErr == nil {
+			firstErr = errors.New(strings.TrimPrefix(err.Error(), "tls: "))
 		}
 	}
-	return tls.Certificate{}, fmt.Errorf("%s and %s do not match: %w", certs.name, keys.name, failure)
+	return tls.Certificate{}, fmt.Errorf("%s and %s do not match: %w", certs.name, keys.name, firstErr)
 }
 
 // chain returns leaf and others, each before the one that signed it as far as they are
@@ -115,17 +115,17 @@ func encode(kind string, der []byte) []byte {
 }
 
 // read sorts what a file holds.
-func read(name string, data []byte) (*file, error) {
+func parseFile(name string, data []byte) (*file, error) {
 	text := textfile.Decode(data)
-	if inner, err := base64.StdEncoding.DecodeString(string(bytes.TrimSpace(text))); err == nil && marks.Match(inner) {
+	if inner, err := base64.StdEncoding.DecodeString(string(bytes.TrimSpace(text))); err == nil && markerPattern.Match(inner) {
 		text = textfile.Decode(inner) // as Kubernetes prints what is in a Secret
 	}
-	blocks, err := blocksOf(text)
+	blocks, err := parseBlocks(text)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 	if len(blocks) == 0 {
-		return nil, fmt.Errorf("%s %w", name, foreign(name, data))
+		return nil, fmt.Errorf("%s %w", name, notPEMError(name, data))
 	}
 	f := &file{name: name}
 	for _, b := range blocks {
@@ -148,7 +148,7 @@ func read(name string, data []byte) (*file, error) {
 }
 
 // lacks says what a file holds in place of what.
-func (f *file) lacks(what string) error {
+func (f *file) missingError(want string) error {
 	instead := strings.ToLower(f.other)
 	switch {
 	case f.key != nil:
@@ -158,19 +158,19 @@ func (f *file) lacks(what string) error {
 	case f.other == "CERTIFICATE REQUEST", f.other == "NEW CERTIFICATE REQUEST":
 		instead = "certificate signing request, which a CA must sign first"
 	}
-	return fmt.Errorf("%s must contain a %s, but contains a %s", f.name, what, instead)
+	return fmt.Errorf("%s must contain a %s, but contains a %s", f.name, want, instead)
 }
 
 // foreign says what a file without any PEM is, and which command makes PEM of it.
-func foreign(name string, data []byte) error {
+func notPEMError(name string, data []byte) error {
 	if len(bytes.TrimSpace(data)) == 0 {
 		return errors.New("is empty")
 	}
-	if what, command := formOf(data); what != "" {
-		return fmt.Errorf("is %s, not PEM: convert it with %s", what, strings.ReplaceAll(command, "FILE", name))
+	if format, command := detectFormat(data); format != "" {
+		return fmt.Errorf("is %s, not PEM: convert it with %s", format, strings.ReplaceAll(command, "FILE", name))
 	}
 	der, err := base64.StdEncoding.DecodeString(strings.Join(strings.Fields(string(data)), ""))
-	if what, _ := formOf(der); err == nil && what != "" {
+	if format, _ := detectFormat(der); err == nil && format != "" {
 		return errors.New("has no PEM header: enclose the base64 text in -----BEGIN CERTIFICATE----- and -----END CERTIFICATE----- (PRIVATE KEY for a key)")
 	}
 	return errors.New("contains no PEM certificate or key, which starts with a line such as -----BEGIN CERTIFICATE-----")
@@ -178,7 +178,7 @@ func foreign(name string, data []byte) error {
 
 // formOf tells in which form data keeps certificates or keys, "" for none that is known,
 // and the command that makes PEM of FILE.
-func formOf(data []byte) (what, command string) {
+func detectFormat(data []byte) (format, command string) {
 	if bytes.HasPrefix(data, []byte("\xfe\xed\xfe\xed")) {
 		return "a Java keystore", "keytool -importkeystore -srckeystore FILE -destkeystore NEW.p12 -deststoretype PKCS12, then openssl pkcs12 -in NEW.p12 -nodes -out NEW.pem"
 	}
@@ -190,13 +190,13 @@ func formOf(data []byte) (what, command string) {
 	} else if err != nil || outer.Tag != asn1.TagSequence {
 		return "", ""
 	}
-	_, notCert := x509.ParseCertificate(data)
+	_, certErr := x509.ParseCertificate(data)
 	switch {
 	case bytes.HasPrefix(inner, []byte{asn1.TagInteger, 1, 3}):
 		return "PKCS#12", "openssl pkcs12 -in FILE -nodes -out NEW.pem"
 	case bytes.HasPrefix(inner, []byte{asn1.TagOID}):
 		return "PKCS#7", "openssl pkcs7 -inform DER -print_certs -in FILE -out NEW.pem"
-	case notCert == nil:
+	case certErr == nil:
 		return "a DER certificate", "openssl x509 -inform DER -in FILE -out NEW.pem"
 	case bytes.HasPrefix(inner, []byte{asn1.TagInteger}), bytes.HasPrefix(inner, []byte{0x30}):
 		return "a DER key", "openssl pkey -inform DER -in FILE -out NEW.pem"

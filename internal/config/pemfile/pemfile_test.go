@@ -15,23 +15,23 @@ func indented(text string) string {
 	return "    " + strings.ReplaceAll(strings.TrimSpace(text), "\n", "\n    ") + "\n"
 }
 
-func TestAPairIsReadInEveryForm(t *testing.T) {
+func TestPairToleratesEncodingsLayoutsAndCertificateOrder(t *testing.T) {
 	t.Parallel()
 	root := issued{}.issue(t, "root", true)
-	between := root.issue(t, "between", true)
-	leaf := between.issue(t, "leaf", false)
-	cert, signer, top, key := leaf.certPEM(), between.certPEM(), root.certPEM(), leaf.keyPEM(t)
+	intermediate := root.issue(t, "between", true)
+	leaf := intermediate.issue(t, "leaf", false)
+	cert, signer, top, key := leaf.certPEM(), intermediate.certPEM(), root.certPEM(), leaf.keyPEM(t)
 	full := cert + signer
 	joined := strings.TrimSpace(cert) + signer
 	for _, tt := range []struct{ name, cert, key string }{
-		{"as it should be", full, key},
+		{"well-formed", full, key},
 		{"with a byte-order mark", "\ufeff" + full, "\ufeff" + key},
 		{"two files with byte-order marks joined", "\ufeff" + cert + "\ufeff" + signer, key},
-		{"by PowerShell", wide(full), wide(key)},
+		{"UTF-16 from PowerShell", utf16LE(full), utf16LE(key)},
 		{"Windows line ends", strings.ReplaceAll(full, "\n", "\r\n"), strings.ReplaceAll(key, "\n", "\r\n")},
 		{"joined without a final newline", joined, key},
-		{"the one between first", signer + cert, key},
-		{"the authority first", top + signer + cert, key},
+		{"intermediate first", signer + cert, key},
+		{"root first", top + signer + cert, key},
 		{"certificate and key in one file", key + full, key + full},
 		{"the certificate twice", cert + full, key},
 		{"text before it", "subject=CN=leaf\nissuer=CN=between\n" + full, "Bag Attributes: <none>\n" + key},
@@ -39,7 +39,7 @@ func TestAPairIsReadInEveryForm(t *testing.T) {
 		{"in one line, as a shell prints it", strings.ReplaceAll(full, "\n", " "), strings.ReplaceAll(key, "\n", " ")},
 		{"with \\n in place of line ends", `TLS_CERT="` + strings.ReplaceAll(full, "\n", `\n`) + `"`, `{"key": "` + strings.ReplaceAll(key, "\n", `\n`) + `"}`},
 		{"as Kubernetes prints a Secret", base64.StdEncoding.EncodeToString([]byte(full)), base64.StdEncoding.EncodeToString([]byte(key)) + "\n"},
-		{"a comment that names the line", "# from -----BEGIN CERTIFICATE----- on:\n" + full, key},
+		{"BEGIN line in a comment", "# from -----BEGIN CERTIFICATE----- on:\n" + full, key},
 		{"the BEGIN line copied twice", "-----BEGIN CERTIFICATE-----\n" + full, key},
 		{"dashes of a word processor", strings.ReplaceAll(full, "-----", "—–"), key},
 	} {
@@ -48,16 +48,16 @@ func TestAPairIsReadInEveryForm(t *testing.T) {
 			t.Errorf("%s: %v", tt.name, err)
 			continue
 		}
-		if want := [][]byte{leaf.cert.Raw, between.cert.Raw}; !slices.EqualFunc(pair.Certificate[:2], want, bytes.Equal) {
-			t.Errorf("%s: the chain does not begin with the leaf and what signed it", tt.name)
+		if want := [][]byte{leaf.cert.Raw, intermediate.cert.Raw}; !slices.EqualFunc(pair.Certificate[:2], want, bytes.Equal) {
+			t.Errorf("%s: the chain does not begin with the leaf and its issuer", tt.name)
 		}
 	}
 }
 
-func TestEveryCertificateOfABundleCounts(t *testing.T) {
+func TestCertificatesReturnsAllExceptCommentedOutOnes(t *testing.T) {
 	t.Parallel()
 	one, two := issued{}.issue(t, "one", true).certPEM(), issued{}.issue(t, "two", true).certPEM()
-	out := "# " + strings.ReplaceAll(strings.TrimSpace(two), "\n", "\n# ") + "\n"
+	commented := "# " + strings.ReplaceAll(strings.TrimSpace(two), "\n", "\n# ") + "\n"
 	for _, tt := range []struct {
 		name, data string
 		want       int
@@ -66,10 +66,10 @@ func TestEveryCertificateOfABundleCounts(t *testing.T) {
 		{"joined without a newline", strings.TrimSpace(one) + two, 2},
 		{"the second with a byte-order mark", one + "\ufeff" + two, 2},
 		{"the second in an older form", one + strings.ReplaceAll(two, "CERTIFICATE", "X509 CERTIFICATE"), 2},
-		{"the second taken out", one + out, 1},
-		{"the first taken out", out + one, 1},
-		{"taken out at its BEGIN alone", one + "#" + two, 1},
-		{"a one-line one taken out", "#CA='" + strings.ReplaceAll(two, "\n", `\n`) + "'\n" + one, 1},
+		{"second commented out", one + commented, 1},
+		{"first commented out", commented + one, 1},
+		{"only the BEGIN line commented out", one + "#" + two, 1},
+		{"single-line certificate commented out", "#CA='" + strings.ReplaceAll(two, "\n", `\n`) + "'\n" + one, 1},
 	} {
 		got, err := Certificates("ca.pem", []byte(tt.data))
 		if err != nil || len(got) != tt.want {
@@ -78,7 +78,7 @@ func TestEveryCertificateOfABundleCounts(t *testing.T) {
 	}
 }
 
-func TestWhatIsNoPairIsRefusedWithItsCure(t *testing.T) {
+func TestInvalidPairIsRejectedWithAOneLineExplanation(t *testing.T) {
 	t.Parallel()
 	leaf := issued{}.issue(t, "leaf", true)
 	cert, key := leaf.certPEM(), leaf.keyPEM(t)
@@ -96,7 +96,7 @@ func TestWhatIsNoPairIsRefusedWithItsCure(t *testing.T) {
 		{"another key", cert, issued{}.issue(t, "x", false).keyPEM(t), "cert.pem and key.pem do not match"},
 		{"encrypted key", cert, strings.ReplaceAll(key, "PRIVATE", "ENCRYPTED PRIVATE"), "key.pem is encrypted: decrypt it with openssl pkey -in key.pem -out NEW.pem"},
 		{"encrypted key, older form", cert, strings.Replace(key, "-\n", "-\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-256-CBC,00\n\n", 1), "key.pem is encrypted"},
-		{"key of SSH", cert, strings.ReplaceAll(key, "PRIVATE", "OPENSSH PRIVATE"), "key.pem is an SSH key"},
+		{"SSH key", cert, strings.ReplaceAll(key, "PRIVATE", "OPENSSH PRIVATE"), "key.pem is an SSH key"},
 		{"public key", cert, strings.ReplaceAll(key, "PRIVATE", "PUBLIC"), "key.pem must contain a private key, but contains a public key"},
 		{"no key", cert, cert, "key.pem must contain a private key, but contains a certificate"},
 		{"request", strings.ReplaceAll(cert, "CERTIFICATE", "CERTIFICATE REQUEST"), key, "signing request"},
@@ -108,7 +108,7 @@ func TestWhatIsNoPairIsRefusedWithItsCure(t *testing.T) {
 		{"PKCS#7 in PEM", strings.ReplaceAll(cert, "CERTIFICATE", "PKCS7"), key, "openssl pkcs7 -print_certs -in cert.pem"},
 		{"Java keystore", "\xfe\xed\xfe\xed\x00\x00\x00\x02", key, "keytool"},
 		{"base64 alone", strings.Join(lines[1:len(lines)-2], ""), key, "cert.pem has no PEM header"},
-		{"nothing", " \n", key, "cert.pem is empty"},
+		{"blank file", " \n", key, "cert.pem is empty"},
 		{"a page of HTML", "<!doctype html>", key, "cert.pem contains no PEM certificate"},
 		{"cut off", cert + strings.Join(lines[:3], ""), key, "cert.pem: line "},
 		{"without its BEGIN line", cert + strings.Join(lines[1:], ""), key, "truncated"},
@@ -132,7 +132,7 @@ func FuzzBlocks(f *testing.F) {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {
-		blocks, err := blocksOf(text)
+		blocks, err := parseBlocks(text)
 		if err != nil {
 			return
 		}

@@ -17,7 +17,7 @@ import (
 type Server struct {
 	certFile string
 	files    *reload.Files
-	now      atomic.Pointer[tls.Certificate]
+	current  atomic.Pointer[tls.Certificate]
 }
 
 // Open reads the two files.
@@ -25,16 +25,16 @@ func Open(certFile, keyFile string) (*Server, error) {
 	s := &Server{certFile: certFile}
 	s.files = &reload.Files{
 		Names: []string{certFile, keyFile},
-		Unread: func(i int, err error) error {
+		WrapError: func(i int, err error) error {
 			if i == 0 {
 				return fmt.Errorf("HTTPS certificate: %w", err)
 			}
 			return fmt.Errorf("key of the HTTPS certificate: %w", err)
 		},
-		Use: func(texts [][]byte) error {
+		Apply: func(texts [][]byte) error {
 			pair, err := Pair(certFile, texts[0], keyFile, texts[1])
 			if err == nil {
-				s.now.Store(&pair)
+				s.current.Store(&pair)
 			}
 			return err
 		},
@@ -47,14 +47,14 @@ func Open(certFile, keyFile string) (*Server, error) {
 func (s *Server) Config() *tls.Config {
 	return &tls.Config{
 		MinVersion:     tls.VersionTLS12,
-		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return s.now.Load(), nil },
+		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return s.current.Load(), nil },
 	}
 }
 
 // Name returns host where the certificate is good for it, else the first name that it is good
 // for.
 func (s *Server) Name(host string) string {
-	leaf := s.now.Load().Leaf
+	leaf := s.current.Load().Leaf
 	names := slices.Clone(leaf.DNSNames)
 	for _, ip := range leaf.IPAddresses {
 		names = append(names, ip.String())
@@ -67,8 +67,8 @@ func (s *Server) Name(host string) string {
 }
 
 // Valid returns from when to when the certificate counts that is in use.
-func (s *Server) Valid() (from, to time.Time) {
-	leaf := s.now.Load().Leaf
+func (s *Server) Validity() (from, to time.Time) {
+	leaf := s.current.Load().Leaf
 	return leaf.NotBefore, leaf.NotAfter
 }
 
@@ -79,7 +79,7 @@ func (s *Server) Valid() (from, to time.Time) {
 func (s *Server) Run(ctx context.Context, log *slog.Logger) error {
 	s.files.Watch(ctx, func(changed bool, err error) {
 		if changed {
-			log.InfoContext(ctx, "HTTPS certificate reloaded", "file", s.certFile, "expires", s.now.Load().Leaf.NotAfter)
+			log.InfoContext(ctx, "HTTPS certificate reloaded", "file", s.certFile, "expires", s.current.Load().Leaf.NotAfter)
 		}
 		if err != nil {
 			log.ErrorContext(ctx, "cannot reload the HTTPS certificate, keeping the previous one", "err", err)

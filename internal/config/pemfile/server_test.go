@@ -15,7 +15,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/reload"
 )
 
-func TestARenewedCertificateIsTakenWithoutARestart(t *testing.T) {
+func TestRenewedCertificateIsUsedWithoutARestart(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	certFile, keyFile := filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")
@@ -41,10 +41,10 @@ func TestARenewedCertificateIsTakenWithoutARestart(t *testing.T) {
 			failures              int // logged in all
 		}{
 			{"as before", first.certPEM(), first.keyPEM(t), "first", time.Minute, 0},
-			{"one of two files replaced", second.certPEM(), first.keyPEM(t), "first", reload.WatchEvery, 0},
-			{"both replaced", second.certPEM(), second.keyPEM(t), "second", reload.WatchEvery, 0},
+			{"one of two files replaced", second.certPEM(), first.keyPEM(t), "first", reload.WatchInterval, 0},
+			{"both replaced", second.certPEM(), second.keyPEM(t), "second", reload.WatchInterval, 0},
 			{"garbage", "garbage", "garbage", "second", time.Minute, 1},
-			{"valid again", first.certPEM(), first.keyPEM(t), "first", reload.WatchEvery, 1},
+			{"valid again", first.certPEM(), first.keyPEM(t), "first", reload.WatchInterval, 1},
 		} {
 			write(step.cert, step.key)
 			time.Sleep(step.wait)

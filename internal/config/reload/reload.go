@@ -27,9 +27,9 @@ type Config[T any] struct {
 	Max  int64 // bytes; a larger file is refused
 	// Parse returns what the text means, which is UTF-8 with \n at the end of lines however
 	// the file was saved. Its errors are made for the file's author and hold no secret.
-	Parse  func([]byte) (T, error)
-	Every  time.Duration // how often to look at most; 0 = at each use
-	Logger *slog.Logger  // nil = silent
+	Parse    func([]byte) (T, error)
+	Interval time.Duration // how often to look at most; 0 = at each use
+	Logger   *slog.Logger  // nil = silent
 	// Optional files may be missing at first, and say nothing (the zero T) until they appear.
 	Optional bool
 	// Always has Parse called at each look, as the text names other files.
@@ -44,14 +44,14 @@ var errUnsettled = errors.New("the file may still be changing")
 
 // File is a file and what it says. Its methods may be called from any goroutine.
 type File[T any] struct {
-	cfg     Config[T]
-	opened  time.Time
-	value   atomic.Pointer[T]
-	looked  atomic.Int64      // nanoseconds after opened
-	mu      sync.Mutex        // guards what follows, and is held to replace value
-	seen    os.FileInfo       // of value
-	failure string            // that was logged
-	pending [sha256.Size]byte // the hash of the last changed content that was read
+	cfg       Config[T]
+	opened    time.Time
+	value     atomic.Pointer[T]
+	lastCheck atomic.Int64      // nanoseconds after opened
+	mu        sync.Mutex        // guards what follows, and is held to replace value
+	loaded    os.FileInfo       // of value
+	failure   string            // that was logged
+	pending   [sha256.Size]byte // the hash of the last changed content that was read
 }
 
 // Open reads the file for the first time. Its errors name the file.
@@ -62,13 +62,13 @@ func Open[T any](cfg Config[T]) (*File[T], error) {
 }
 
 // Now returns what the file says; the zero T for nil. It must have been opened without an error.
-func (f *File[T]) Now(ctx context.Context) (value T) {
+func (f *File[T]) Current(ctx context.Context) (value T) {
 	if f == nil {
 		return value
 	}
 	now := time.Since(f.opened)
-	if last := f.looked.Load(); now-time.Duration(last) >= f.cfg.Every && f.looked.CompareAndSwap(last, int64(now)) || f.cfg.Every == 0 {
-		f.look(ctx)
+	if last := f.lastCheck.Load(); now-time.Duration(last) >= f.cfg.Interval && f.lastCheck.CompareAndSwap(last, int64(now)) || f.cfg.Interval == 0 {
+		f.check(ctx)
 	}
 	return *f.value.Load()
 }
@@ -80,13 +80,13 @@ func (f *File[T]) Failure() string {
 	return f.failure
 }
 
-func (f *File[T]) look(ctx context.Context) {
+func (f *File[T]) check(ctx context.Context) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	err := f.read()
 	switch {
 	case errors.Is(err, errUnsettled):
-		f.looked.Store(int64(time.Since(f.opened) - f.cfg.Every + f.cfg.Settle)) // the next look is due after Settle
+		f.lastCheck.Store(int64(time.Since(f.opened) - f.cfg.Interval + f.cfg.Settle)) // the next look is due after Settle
 	case err == nil && f.failure != "":
 		f.failure = ""
 		f.cfg.Logger.InfoContext(ctx, "file is valid again", "path", f.cfg.File)
@@ -99,21 +99,21 @@ func (f *File[T]) look(ctx context.Context) {
 // read reads the file unless it is the one that was read.
 func (f *File[T]) read() error {
 	info, err := os.Stat(f.cfg.File)
-	if f.cfg.Optional && f.seen == nil && errors.Is(err, fs.ErrNotExist) {
+	if f.cfg.Optional && f.loaded == nil && errors.Is(err, fs.ErrNotExist) {
 		f.value.Store(new(T))
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	if f.seen != nil && !f.cfg.Always && os.SameFile(info, f.seen) && info.Size() == f.seen.Size() && info.ModTime().Equal(f.seen.ModTime()) {
+	if f.loaded != nil && !f.cfg.Always && os.SameFile(info, f.loaded) && info.Size() == f.loaded.Size() && info.ModTime().Equal(f.loaded.ModTime()) {
 		return nil
 	}
 	data, err := Read(f.cfg.File, f.cfg.Max)
 	if err != nil {
 		return err
 	}
-	if f.seen != nil && f.cfg.Settle > 0 && !f.settled(data) {
+	if f.loaded != nil && f.cfg.Settle > 0 && !f.settled(data) {
 		return errUnsettled
 	}
 	value, err := f.cfg.Parse(data)
@@ -121,7 +121,7 @@ func (f *File[T]) read() error {
 		return fmt.Errorf("%s: %w", f.cfg.File, err)
 	}
 	f.value.Store(&value)
-	f.seen, f.pending = info, [sha256.Size]byte{}
+	f.loaded, f.pending = info, [sha256.Size]byte{}
 	return nil
 }
 

@@ -34,7 +34,7 @@ func write(t *testing.T, file, text string, at int) {
 	}
 }
 
-func TestFile(t *testing.T) {
+func TestFileReloadsChangesAndKeepsLastValidContent(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "settings")
 	write(t, file, "one", 0)
@@ -55,7 +55,7 @@ func TestFile(t *testing.T) {
 	} {
 		write(t, file, step.text, i)
 		for range 2 {
-			if got := f.Now(t.Context()); got != step.want {
+			if got := f.Current(t.Context()); got != step.want {
 				t.Errorf("%q: got %q, want %q", step.text, got, step.want)
 			}
 		}
@@ -66,12 +66,12 @@ func TestFile(t *testing.T) {
 	if err := os.Remove(file); err != nil {
 		t.Fatal(err)
 	}
-	if got := f.Now(t.Context()); got != "ten bytes." {
+	if got := f.Current(t.Context()); got != "ten bytes." {
 		t.Errorf("removed: got %q", got)
 	}
 }
 
-func TestOpenTellsWhatIsWrong(t *testing.T) {
+func TestOpenFailsForMissingOrInvalidFile(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "settings")
 	if _, err := reload.Open(reload.Config[string]{File: file, Max: 10, Parse: parse}); !errors.Is(err, os.ErrNotExist) {
@@ -83,7 +83,7 @@ func TestOpenTellsWhatIsWrong(t *testing.T) {
 	}
 }
 
-func TestOneTextInEveryFormIsTheSameText(t *testing.T) {
+func TestContentIsDecodedBeforeParsing(t *testing.T) {
 	t.Parallel()
 	for name, saved := range map[string]string{
 		"with a byte-order mark": "\ufeffa b\nc\n",
@@ -96,24 +96,24 @@ func TestOneTextInEveryFormIsTheSameText(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := f.Now(t.Context()); got != "a b\nc\n" {
+		if got := f.Current(t.Context()); got != "a b\nc\n" {
 			t.Errorf("saved %s: got %q", name, got)
 		}
 	}
 }
 
 // Who asks often does not have the file looked at each time.
-func TestEvery(t *testing.T) {
+func TestFileIsNotReloadedWithinTheInterval(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "settings")
 	write(t, file, "one", 0)
-	f, err := reload.Open(reload.Config[string]{File: file, Max: 10, Parse: parse, Every: time.Hour})
+	f, err := reload.Open(reload.Config[string]{File: file, Max: 10, Parse: parse, Interval: time.Hour})
 	if err != nil {
 		t.Fatal(err)
 	}
 	write(t, file, "two", 1)
-	if got := f.Now(t.Context()); got != "one" {
-		t.Errorf("got %q, want what it said less than an hour ago", got)
+	if got := f.Current(t.Context()); got != "one" {
+		t.Errorf("got %q, want the previous content", got)
 	}
 }
 
@@ -123,7 +123,7 @@ func TestPartlyWrittenFileIsNotLoaded(t *testing.T) {
 		const settle = time.Second / 2
 		file := filepath.Join(t.TempDir(), "settings")
 		write(t, file, "a b", 0)
-		f, err := reload.Open(reload.Config[string]{File: file, Max: 10, Parse: parse, Every: time.Second, Settle: settle})
+		f, err := reload.Open(reload.Config[string]{File: file, Max: 10, Parse: parse, Interval: time.Second, Settle: settle})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -142,7 +142,7 @@ func TestPartlyWrittenFileIsNotLoaded(t *testing.T) {
 			if err := errors.Join(os.WriteFile(file, []byte(step.text), 0o600), os.Chtimes(file, modified, modified)); err != nil {
 				t.Fatal(err)
 			}
-			if got := f.Now(t.Context()); got != step.want || f.Failure() != "" {
+			if got := f.Current(t.Context()); got != step.want || f.Failure() != "" {
 				t.Errorf("step %d: got %q and failure %q, want %q", i, got, f.Failure(), step.want)
 			}
 		}

@@ -8,7 +8,7 @@ import (
 )
 
 // Meant ends a message about a name that does not exist with the one that may have been meant.
-func Meant(name string) string { return ": did you mean " + name + "?" }
+func DidYouMean(name string) string { return ": did you mean " + name + "?" }
 
 // Names returns the names of flags.
 func Names(flags *pflag.FlagSet) (names []string) {
@@ -26,11 +26,11 @@ func Near(name string, names []string) string {
 	if found := Typo(name, names); found != "" {
 		return found
 	}
-	name = plainName(name)
+	name = normalizeName(name)
 	var found []string
-	for _, each := range names {
-		if len(name) > 2 && !slices.Contains(found, each) && (hasWords(each, name) || hasWords(name, each)) {
-			found = append(found, each)
+	for _, candidate := range names {
+		if len(name) > 2 && !slices.Contains(found, candidate) && (hasWords(candidate, name) || hasWords(name, candidate)) {
+			found = append(found, candidate)
 		}
 	}
 	if len(found) != 1 {
@@ -39,7 +39,7 @@ func Near(name string, names []string) string {
 	return found[0]
 }
 
-func plainName(name string) string {
+func normalizeName(name string) string {
 	return strings.ToLower(strings.ReplaceAll(strings.TrimLeft(name, "-"), "_", "-"))
 }
 
@@ -51,11 +51,11 @@ func hasWords(long, short string) bool {
 // Typo returns the one of names that differs least from a misspelt one, by two letters at most,
 // "" where there is none.
 func Typo(name string, names []string) (found string) {
-	name = plainName(name)
-	least := min(2, len(name)/3) + 1
-	for _, each := range names {
-		if d := distance(name, each); d < least {
-			found, least = each, d
+	name = normalizeName(name)
+	best := min(2, len(name)/3) + 1
+	for _, candidate := range names {
+		if d := distance(name, candidate); d < best {
+			found, best = candidate, d
 		}
 	}
 	return found
@@ -64,24 +64,24 @@ func Typo(name string, names []string) (found string) {
 // distance counts the letters to insert, remove, replace or swap with the next one to make
 // b of a (optimal string alignment).
 func distance(a, b string) int {
-	before, last := make([]int, len(b)+1), make([]int, len(b)+1)
-	for j := range last {
-		last[j] = j
+	prevPrev, prev := make([]int, len(b)+1), make([]int, len(b)+1)
+	for j := range prev {
+		prev[j] = j
 	}
 	for i := range len(a) {
 		row := make([]int, len(b)+1)
 		row[0] = i + 1
 		for j := range len(b) {
-			change := 1
+			cost := 1
 			if a[i] == b[j] {
-				change = 0
+				cost = 0
 			}
-			row[j+1] = min(last[j]+change, last[j+1]+1, row[j]+1)
+			row[j+1] = min(prev[j]+cost, prev[j+1]+1, row[j]+1)
 			if i > 0 && j > 0 && a[i] == b[j-1] && a[i-1] == b[j] {
-				row[j+1] = min(row[j+1], before[j-1]+1)
+				row[j+1] = min(row[j+1], prevPrev[j-1]+1)
 			}
 		}
-		before, last = last, row
+		prevPrev, prev = prev, row
 	}
-	return last[len(b)]
+	return prev[len(b)]
 }

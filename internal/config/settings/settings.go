@@ -27,7 +27,7 @@ type Origins struct {
 	// with the one that may have been meant.
 	Unknown []string
 
-	places map[string]string // by flag
+	sources map[string]string // by flag
 }
 
 // Complete gives flags that the command line left out the values of environ (NAME=value)
@@ -35,7 +35,7 @@ type Origins struct {
 // variables such as RINGMOD_DEFAULT_HTTP_ADDR. others are the flags of the program's other commands,
 // whose settings are passed over.
 func Complete(flags *pflag.FlagSet, others []string, environ []string) (*Origins, error) {
-	o := &Origins{places: make(map[string]string)}
+	o := &Origins{sources: make(map[string]string)}
 	if err := o.fromEnvironment(flags, others, environ, prefix); err != nil {
 		return o, err
 	}
@@ -50,7 +50,7 @@ func Complete(flags *pflag.FlagSet, others []string, environ []string) (*Origins
 }
 
 // set gives a flag a value that is not empty.
-func (o *Origins) set(f *pflag.Flag, text, place string) error {
+func (o *Origins) set(f *pflag.Flag, text, source string) error {
 	if list, ok := f.Value.(pflag.SliceValue); ok {
 		if err := list.Replace(strings.Split(text, ",")); err != nil {
 			return err
@@ -62,7 +62,7 @@ func (o *Origins) set(f *pflag.Flag, text, place string) error {
 		return fmt.Errorf("%q: %w", text, err)
 	}
 	f.Changed = true
-	o.places[f.Name] = place
+	o.sources[f.Name] = source
 	return nil
 }
 
@@ -73,18 +73,18 @@ func (o *Origins) Explain(err error) error {
 	if err == nil || o == nil {
 		return err
 	}
-	var places []string
+	var notes []string
 	seen := make(map[string]bool)
 	for _, name := range flagNames.FindAllString(err.Error(), -1) {
-		if place := o.places[name[2:]]; place != "" && !seen[name] {
+		if source := o.sources[name[2:]]; source != "" && !seen[name] {
 			seen[name] = true
-			places = append(places, name+" comes from "+place)
+			notes = append(notes, name+" comes from "+source)
 		}
 	}
-	if len(places) == 0 {
+	if len(notes) == 0 {
 		return err
 	}
-	return fmt.Errorf("%w (%s)", err, strings.Join(places, ", "))
+	return fmt.Errorf("%w (%s)", err, strings.Join(notes, ", "))
 }
 
 var errEmpty = errors.New("empty value: omit it to use the default")
@@ -140,7 +140,7 @@ func (o *Origins) fromKey(flags *pflag.FlagSet, others []string, key, content *y
 func unknownKey(names []string, key string) error {
 	names = slices.DeleteFunc(names, func(name string) bool { return name == "config" })
 	if flag := Near(strings.TrimPrefix(strings.ToUpper(key), prefix), names); flag != "" {
-		return fmt.Errorf("unknown key %q%s", key, Meant(flag))
+		return fmt.Errorf("unknown key %q%s", key, DidYouMean(flag))
 	}
 	return fmt.Errorf("unknown key %q; keys are flag names without the leading dashes", key)
 }

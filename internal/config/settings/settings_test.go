@@ -15,7 +15,7 @@ import (
 )
 
 // typed are flags of every kind.
-type typed struct {
+type testFlags struct {
 	*pflag.FlagSet
 
 	region, auth, upstream, reason, config string
@@ -26,8 +26,8 @@ type typed struct {
 	join, sumdb, since                     []string
 }
 
-func newTyped() *typed {
-	f := &typed{FlagSet: pflag.NewFlagSet("test", pflag.ContinueOnError), sumdb: []string{"sum.golang.org"}}
+func newTestFlags() *testFlags {
+	f := &testFlags{FlagSet: pflag.NewFlagSet("test", pflag.ContinueOnError), sumdb: []string{"sum.golang.org"}}
 	f.StringVar(&f.region, "region", "default", "")
 	f.Var(settings.Path(&f.auth), "auth-file", "")
 	f.Var(settings.Lines(&f.upstream), "upstream", "")
@@ -45,10 +45,10 @@ func newTyped() *typed {
 }
 
 // got returns the value of a flag as text.
-func (f *typed) got(name string) string { return f.Lookup(name).Value.String() }
+func (f *testFlags) text(name string) string { return f.Lookup(name).Value.String() }
 
 // write makes a configuration file.
-func write(t *testing.T, text string) string {
+func writeConfig(t *testing.T, text string) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "ringmod.yaml")
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
@@ -58,24 +58,24 @@ func write(t *testing.T, text string) string {
 }
 
 // ways are the ways in. Each gives flag the value text.
-var ways = map[string]func(t *testing.T, f *typed, flag, text string) error{ //nolint:gochecknoglobals // a table
-	"flag": func(_ *testing.T, f *typed, flag, text string) error {
+var sources = map[string]func(t *testing.T, f *testFlags, flag, text string) error{ //nolint:gochecknoglobals // a table
+	"flag": func(_ *testing.T, f *testFlags, flag, text string) error {
 		return f.Parse([]string{"--" + flag + "=" + text})
 	},
-	"variable": func(_ *testing.T, f *typed, flag, text string) error {
+	"variable": func(_ *testing.T, f *testFlags, flag, text string) error {
 		_, err := settings.Complete(f.FlagSet, nil, []string{settings.Variable(flag) + "=" + text})
 		return err
 	},
-	"file": func(t *testing.T, f *typed, flag, text string) error {
+	"file": func(t *testing.T, f *testFlags, flag, text string) error {
 		t.Helper()
 		quoted := `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`, "\r", `\r`, "\t", `\t`).Replace(text) + `"`
-		f.config = write(t, flag+": "+quoted+"\n")
+		f.config = writeConfig(t, flag+": "+quoted+"\n")
 		_, err := settings.Complete(f.FlagSet, nil, nil)
 		return err
 	},
 }
 
-func TestOneValueMeansTheSameInEveryForm(t *testing.T) {
+func TestAllSourcesAcceptTheSameValueSpellings(t *testing.T) {
 	t.Parallel()
 	home, err := os.UserHomeDir()
 	if err != nil {
@@ -100,48 +100,48 @@ func TestOneValueMeansTheSameInEveryForm(t *testing.T) {
 		{"upstream", "https://a.test,direct", []string{"https://a.test,direct", "https://a.test\ndirect\n", `"https://a.test,direct"`, "https://a.test\r\ndirect"}},
 	} {
 		for _, form := range test.forms {
-			for way, give := range ways {
-				f := newTyped()
-				if err := give(t, f, test.flag, form); err != nil || f.got(test.flag) != test.want {
-					t.Errorf("--%s %q by %s: got %q, %v, want %q", test.flag, form, way, f.got(test.flag), err, test.want)
+			for source, set := range sources {
+				f := newTestFlags()
+				if err := set(t, f, test.flag, form); err != nil || f.text(test.flag) != test.want {
+					t.Errorf("--%s %q by %s: got %q, %v, want %q", test.flag, form, source, f.text(test.flag), err, test.want)
 				}
 			}
 		}
 	}
 }
 
-func TestWordsForPeopleStayAsTheyAre(t *testing.T) {
+func TestTextFlagIsStoredVerbatim(t *testing.T) {
 	t.Parallel()
 	for _, text := range []string{`"do not use"`, " a\nb ", ""} {
-		f := newTyped()
+		f := newTestFlags()
 		if err := f.Parse([]string{"--reason", text}); err != nil || f.reason != text {
 			t.Errorf("%q: got %q, %v", text, f.reason, err)
 		}
 	}
 }
 
-func TestEmptyMeansNotSet(t *testing.T) {
+func TestEmptyVariableOrKeyKeepsTheDefault(t *testing.T) {
 	t.Parallel()
 	for _, flag := range []string{"region", "auth-file", "upstream", "replicas", "host-rate", "offline", "timeout", "join", "sumdb", "since"} {
-		want := newTyped().got(flag)
+		want := newTestFlags().text(flag)
 		for _, empty := range []string{"", " ", `""`, "''", "\r", "\n"} {
-			f := newTyped()
-			if _, err := settings.Complete(f.FlagSet, nil, []string{settings.Variable(flag) + "=" + empty}); err != nil || f.got(flag) != want || f.Changed(flag) {
-				t.Errorf("%s=%q: got %q, %v, want the default %q", settings.Variable(flag), empty, f.got(flag), err, want)
+			f := newTestFlags()
+			if _, err := settings.Complete(f.FlagSet, nil, []string{settings.Variable(flag) + "=" + empty}); err != nil || f.text(flag) != want || f.Changed(flag) {
+				t.Errorf("%s=%q: got %q, %v, want the default %q", settings.Variable(flag), empty, f.text(flag), err, want)
 			}
 		}
 		for _, empty := range []string{"", "~", "null", `""`, "[]", "# nothing", `[""]`} {
-			f := newTyped()
-			f.config = write(t, flag+": "+empty+"\n")
-			if _, err := settings.Complete(f.FlagSet, nil, nil); err != nil || f.got(flag) != want || f.Changed(flag) {
-				t.Errorf("%s: %s: got %q, %v, want the default %q", flag, empty, f.got(flag), err, want)
+			f := newTestFlags()
+			f.config = writeConfig(t, flag+": "+empty+"\n")
+			if _, err := settings.Complete(f.FlagSet, nil, nil); err != nil || f.text(flag) != want || f.Changed(flag) {
+				t.Errorf("%s: %s: got %q, %v, want the default %q", flag, empty, f.text(flag), err, want)
 			}
 		}
 	}
 }
 
 // An empty variable hides nothing that the file says.
-func TestPrecedence(t *testing.T) {
+func TestFlagOverridesVariableAndVariableOverridesFile(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		args, env []string
@@ -153,8 +153,8 @@ func TestPrecedence(t *testing.T) {
 		{[]string{"--region=flag"}, []string{"RINGMOD_REGION=variable"}, "flag"},
 		{nil, []string{"RINGMOD_DEFAULT_REGION=unit"}, "file"},
 	} {
-		f := newTyped()
-		f.config = write(t, "region: file\n")
+		f := newTestFlags()
+		f.config = writeConfig(t, "region: file\n")
 		if err := f.Parse(test.args); err != nil {
 			t.Fatal(err)
 		}
@@ -164,57 +164,57 @@ func TestPrecedence(t *testing.T) {
 	}
 }
 
-func TestDefaultsCountWhereNothingElseIsSaid(t *testing.T) {
+func TestDefaultVariablesApplyToUnsetFlags(t *testing.T) {
 	t.Parallel()
-	file := write(t, "replicas: 3\n")
+	file := writeConfig(t, "replicas: 3\n")
 	for _, test := range []struct{ config, replicas string }{{file, "3"}, {file + ".missing", "2"}} {
-		f := newTyped()
-		from, err := settings.Complete(f.FlagSet, []string{"data-dir"}, []string{
+		f := newTestFlags()
+		origins, err := settings.Complete(f.FlagSet, []string{"data-dir"}, []string{
 			"RINGMOD_DEFAULT_CONFIG=" + test.config, "RINGMOD_DEFAULT_REGION=unit", "RINGMOD_DEFAULT_DATA_DIR=/x", "RINGMOD_DEFAULT_NAME=x",
 		})
-		if err != nil || f.region != "unit" || f.got("replicas") != test.replicas {
-			t.Errorf("%s: region %q, replicas %s, %v", test.config, f.region, f.got("replicas"), err)
+		if err != nil || f.region != "unit" || f.text("replicas") != test.replicas {
+			t.Errorf("%s: region %q, replicas %s, %v", test.config, f.region, f.text("replicas"), err)
 		}
-		if want := []string{"RINGMOD_DEFAULT_NAME"}; !slices.Equal(from.Unknown, want) {
-			t.Errorf("got %q, want %q to be noted", from.Unknown, want)
+		if want := []string{"RINGMOD_DEFAULT_NAME"}; !slices.Equal(origins.Unknown, want) {
+			t.Errorf("got %q, want %q to be noted", origins.Unknown, want)
 		}
 	}
-	_, err := settings.Complete(newTyped().FlagSet, nil, []string{"RINGMOD_DEFAULT_REGIN=eu"})
+	_, err := settings.Complete(newTestFlags().FlagSet, nil, []string{"RINGMOD_DEFAULT_REGIN=eu"})
 	if err == nil || !strings.Contains(err.Error(), "did you mean RINGMOD_DEFAULT_REGION?") {
 		t.Errorf("a misspelt default: %v", err)
 	}
 }
 
-func TestFilesInEveryForm(t *testing.T) {
+func TestConfigFileAcceptsCommonEncodingsAndYAMLStyles(t *testing.T) {
 	t.Parallel()
-	var wide []byte
+	var utf16Text []byte
 	for _, unit := range utf16.Encode([]rune("\ufeffjoin: a:1, b:2\r\nreplicas: 3\r\n")) {
-		wide = append(wide, byte(unit), byte(unit>>8))
+		utf16Text = append(utf16Text, byte(unit), byte(unit>>8))
 	}
 	for name, text := range map[string]string{
-		"a list of YAML":          "join: [a:1, b:2]\nreplicas: 3\n",
-		"a list in lines":         "join:\n- a:1\n- b:2\nreplicas: 3\n",
-		"a block":                 "join: |\n  a:1\n  b:2\nreplicas: 3\n",
-		"a folded block":          "join: >\n  a:1\n  b:2\nreplicas: 3\n",
-		"JSON":                    `{"join": ["a:1", "b:2"], "replicas": "3"}`,
-		"a mark and Windows":      "\ufeffjoin: a:1 b:2\r\nreplicas: 3\r\n",
-		"UTF-16":                  string(wide),
-		"old Mac line ends":       "join: a:1 b:2\rreplicas: 3\r",
-		"document marks":          "---\njoin: a:1,b:2\nreplicas: 3\n---\n",
-		"an alias":                "join: a:1,b:2\nreplicas: &n 3\nhost-rate: *n\n",
-		"a key of other commands": "join: a:1,b:2\nreplicas: 3\nhttp-addr: :8080\n",
-		"no final newline":        "join: a:1,b:2\nreplicas: 3 # as ever",
+		"flow sequence":            "join: [a:1, b:2]\nreplicas: 3\n",
+		"block sequence":           "join:\n- a:1\n- b:2\nreplicas: 3\n",
+		"a block":                  "join: |\n  a:1\n  b:2\nreplicas: 3\n",
+		"a folded block":           "join: >\n  a:1\n  b:2\nreplicas: 3\n",
+		"JSON":                     `{"join": ["a:1", "b:2"], "replicas": "3"}`,
+		"byte order mark and CRLF": "\ufeffjoin: a:1 b:2\r\nreplicas: 3\r\n",
+		"UTF-16":                   string(utf16Text),
+		"old Mac line ends":        "join: a:1 b:2\rreplicas: 3\r",
+		"document marks":           "---\njoin: a:1,b:2\nreplicas: 3\n---\n",
+		"an alias":                 "join: a:1,b:2\nreplicas: &n 3\nhost-rate: *n\n",
+		"a key of other commands":  "join: a:1,b:2\nreplicas: 3\nhttp-addr: :8080\n",
+		"no final newline":         "join: a:1,b:2\nreplicas: 3 # as ever",
 	} {
-		f := newTyped()
-		f.config = write(t, text)
-		if _, err := settings.Complete(f.FlagSet, []string{"http-addr"}, nil); err != nil || f.got("join") != "[a:1,b:2]" || f.replicas != 3 {
-			t.Errorf("%s: got %s and %d, %v", name, f.got("join"), f.replicas, err)
+		f := newTestFlags()
+		f.config = writeConfig(t, text)
+		if _, err := settings.Complete(f.FlagSet, []string{"http-addr"}, nil); err != nil || f.text("join") != "[a:1,b:2]" || f.replicas != 3 {
+			t.Errorf("%s: got %s and %d, %v", name, f.text("join"), f.replicas, err)
 		}
 	}
 }
 
 // Place, cause and cure are in one line.
-func TestMistakesAreNamed(t *testing.T) {
+func TestInvalidSettingIsExplainedInOneLine(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct{ env, file, want string }{
 		{env: "RINGMOD_AUTH_FILES=x", want: "RINGMOD_AUTH_FILES: did you mean RINGMOD_AUTH_FILE?"},
@@ -248,10 +248,10 @@ func TestMistakesAreNamed(t *testing.T) {
 		{file: "region: eu\n---\noffline: true\n", want: "second YAML document"},
 		{file: "- region\n", want: "expected KEY: VALUE"},
 	} {
-		f := newTyped()
+		f := newTestFlags()
 		var environ []string
 		if f.config = ""; test.file != "" {
-			f.config = write(t, test.file)
+			f.config = writeConfig(t, test.file)
 		} else {
 			environ = []string{test.env}
 		}
@@ -261,29 +261,29 @@ func TestMistakesAreNamed(t *testing.T) {
 	}
 }
 
-func TestVariablesOfOthersPass(t *testing.T) {
+func TestKubernetesAndUnrelatedVariablesAreNotErrors(t *testing.T) {
 	t.Parallel()
 	kubernetes := []string{
 		"RINGMOD_PORT=tcp://10.0.0.1:8080", "RINGMOD_SERVICE_HOST=10.0.0.1", "RINGMOD_SERVICE_PORT=8080", "RINGMOD_SERVICE_PORT_HTTP=8080", "RINGMOD_PORT_8080_TCP=tcp://10.0.0.1:8080",
 		"RINGMOD_PORT_8080_TCP_PROTO=tcp", "RINGMOD_PORT_8080_TCP_PORT=8080", "RINGMOD_PORT_8080_TCP_ADDR=10.0.0.1", "RINGMOD_GATEWAY_SERVICE_HOST=10.0.0.1", "RINGMOD_GATEWAY_PORT=tcp://10.0.0.1:8080",
 	}
-	f := newTyped()
+	f := newTestFlags()
 	environ := slices.Concat(kubernetes, []string{"PATH=/bin", "RINGMOD_DATA_DIR=/x", "RINGMOD_IMAGE=ringmod:1", "RINGMOD_DATADIR=/x", "RINGMOD_AUTH_FILES="})
-	from, err := settings.Complete(f.FlagSet, []string{"data-dir"}, environ)
+	origins, err := settings.Complete(f.FlagSet, []string{"data-dir"}, environ)
 	want := []string{"RINGMOD_DATADIR: did you mean RINGMOD_DATA_DIR?", "RINGMOD_IMAGE"}
-	if err != nil || !slices.Equal(from.Unknown, want) {
-		t.Errorf("got %q, %v, want %q to be noted", from.Unknown, err, want)
+	if err != nil || !slices.Equal(origins.Unknown, want) {
+		t.Errorf("got %q, %v, want %q to be noted", origins.Unknown, err, want)
 	}
 }
 
-func TestErrorsTellWhereAValueComesFrom(t *testing.T) {
+func TestExplainAddsTheSourceOfEachFlag(t *testing.T) {
 	t.Parallel()
-	f := newTyped()
-	f.config = write(t, "replicas: 3\nregion: eu west\n")
+	f := newTestFlags()
+	f.config = writeConfig(t, "replicas: 3\nregion: eu west\n")
 	if err := f.Parse([]string{"--timeout=1s"}); err != nil {
 		t.Fatal(err)
 	}
-	from, err := settings.Complete(f.FlagSet, nil, []string{"RINGMOD_OFFLINE=true"})
+	origins, err := settings.Complete(f.FlagSet, nil, []string{"RINGMOD_OFFLINE=true"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -292,12 +292,12 @@ func TestErrorsTellWhereAValueComesFrom(t *testing.T) {
 		"--offline, --timeout: bad":   "--offline, --timeout: bad (--offline comes from RINGMOD_OFFLINE)",
 		"--timeout is bad, --timeout": "--timeout is bad, --timeout",
 	} {
-		if got := from.Explain(&os.PathError{Op: "", Path: "", Err: textError(text)}); !strings.Contains(got.Error(), want) {
+		if got := origins.Explain(&os.PathError{Op: "", Path: "", Err: textError(text)}); !strings.Contains(got.Error(), want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
-	if from.Explain(nil) != nil {
-		t.Error("no error became one")
+	if origins.Explain(nil) != nil {
+		t.Error("Explain(nil) returned an error")
 	}
 }
 
@@ -306,7 +306,7 @@ type textError string
 func (e textError) Error() string { return string(e) }
 
 // Data that was stored under a name with a ~ or quotes in it is found again.
-func TestPathThatExistsAsItIsWritten(t *testing.T) {
+func TestExistingPathIsUsedVerbatim(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{`"cache"`, "cache ", "$HOME", "~cache"} {
 		dir := filepath.Join(t.TempDir(), name)
@@ -327,7 +327,7 @@ func FuzzComplete(f *testing.F) {
 	}
 	dir := f.TempDir()
 	f.Fuzz(func(t *testing.T, text, value string) {
-		flags := newTyped()
+		flags := newTestFlags()
 		file, err := os.CreateTemp(dir, "*.yaml")
 		if err != nil {
 			t.Fatal(err)
@@ -342,13 +342,13 @@ func FuzzComplete(f *testing.F) {
 			t.Errorf("%q, %q: an error without text", text, value)
 		}
 		if got := settings.Clean(value); settings.Clean(got) != got && !strings.ContainsAny(got, "\"'`“”„«»") {
-			t.Errorf("%q is clean as %q, and that as %q", value, got, settings.Clean(got))
+			t.Errorf("Clean(%q) = %q, but cleaning it again gives %q", value, got, settings.Clean(got))
 		}
 	})
 }
 
 // cmd and PowerShell hand over what other shells replace.
-func TestPatternsOfFilesAreReplacedAsShellsDoIt(t *testing.T) {
+func TestFilesExpandsTildeAndGlobs(t *testing.T) {
 	home := t.TempDir()
 	t.Setenv("HOME", home)
 	t.Setenv("USERPROFILE", home)

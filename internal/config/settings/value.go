@@ -20,25 +20,25 @@ import (
 // this package's types do so by themselves. Lists of pflag's are taken as they are.
 func Lenient(flags *pflag.FlagSet) {
 	flags.VisitAll(func(f *pflag.Flag) {
-		if read := readers[f.Value.Type()]; read != nil {
-			f.Value = &value{f.Value, read}
+		if normalize := normalizers[f.Value.Type()]; normalize != nil {
+			f.Value = &lenientValue{f.Value, normalize}
 		}
 	})
 }
 
 // value cleans what it hands to the value below it.
-type value struct {
+type lenientValue struct {
 	pflag.Value
 
-	read func(text string) (string, error)
+	normalize func(text string) (string, error)
 }
 
-func (v *value) Set(raw string) error {
+func (v *lenientValue) Set(raw string) error {
 	text := Clean(raw)
 	if text == "" && v.Type() != "string" {
 		return errEmpty
 	}
-	text, err := v.read(text)
+	text, err := v.normalize(text)
 	if err != nil {
 		return err
 	}
@@ -46,12 +46,12 @@ func (v *value) Set(raw string) error {
 }
 
 // readers turn a clean value into what pflag's types take.
-var readers = map[string]func(string) (string, error){ //nolint:gochecknoglobals // a table that never changes
-	"string":   word,
-	"bool":     truth,
-	"int":      whole,
-	"float64":  number,
-	"duration": duration,
+var normalizers = map[string]func(string) (string, error){ //nolint:gochecknoglobals // a table that never changes
+	"string":   normalizeString,
+	"bool":     normalizeBool,
+	"int":      normalizeInt,
+	"float64":  normalizeFloat,
+	"duration": normalizeDuration,
 }
 
 // Clean returns text without the white space and the one pair of quotes around it, as env
@@ -65,14 +65,14 @@ func trim(text string) string {
 
 var errOneValue = errors.New("must be a single value")
 
-func word(text string) (string, error) {
+func normalizeString(text string) (string, error) {
 	if strings.ContainsFunc(text, unicode.IsControl) {
 		return "", errOneValue
 	}
 	return text, nil
 }
 
-func truth(text string) (string, error) {
+func normalizeBool(text string) (string, error) {
 	switch strings.ToLower(text) {
 	case "true", "yes", "on", "y", "t", "1":
 		return "true", nil
@@ -83,8 +83,8 @@ func truth(text string) (string, error) {
 	}
 }
 
-func whole(text string) (string, error) {
-	if text, err := number(text); err != nil {
+func normalizeInt(text string) (string, error) {
+	if text, err := normalizeFloat(text); err != nil {
 		return text, err
 	}
 	if _, err := strconv.Atoi(text); err != nil {
@@ -93,7 +93,7 @@ func whole(text string) (string, error) {
 	return text, nil
 }
 
-func number(text string) (string, error) {
+func normalizeFloat(text string) (string, error) {
 	if _, err := strconv.ParseFloat(text, 64); err != nil {
 		return "", errors.New("must be a number")
 	}
@@ -104,7 +104,7 @@ func number(text string) (string, error) {
 var longUnits = regexp.MustCompile(`(?i)(\d)(?:(s)(?:econds?|ecs?)|(m)(?:inutes?|ins?)|(h)(?:ours?|rs?))`)
 
 // duration takes what time.ParseDuration does, and seconds without a unit.
-func duration(text string) (string, error) {
+func normalizeDuration(text string) (string, error) {
 	if _, err := time.ParseDuration(text); err == nil {
 		return text, nil
 	}
@@ -120,23 +120,23 @@ func duration(text string) (string, error) {
 }
 
 // text is a flag of one text, a pflag.Value.
-type text struct {
-	to   *string
-	kind string
-	read func(raw string) (string, error)
+type stringValue struct {
+	to    *string
+	kind  string
+	parse func(raw string) (string, error)
 }
 
-func (t *text) String() string {
+func (t *stringValue) String() string {
 	if t.to == nil {
 		return ""
 	}
 	return *t.to
 }
 
-func (t *text) Type() string { return t.kind }
+func (t *stringValue) Type() string { return t.kind }
 
-func (t *text) Set(raw string) error {
-	clean, err := t.read(raw)
+func (t *stringValue) Set(raw string) error {
+	clean, err := t.parse(raw)
 	if err == nil {
 		*t.to = clean
 	}
@@ -145,16 +145,16 @@ func (t *text) Set(raw string) error {
 
 // Text returns a flag of words for people, which are taken as they are.
 func Text(to *string) pflag.Value {
-	return &text{to, "text", func(raw string) (string, error) { return raw, nil }}
+	return &stringValue{to, "text", func(raw string) (string, error) { return raw, nil }}
 }
 
 // Lines returns a flag of one text with commas in it, which may be written in several lines.
 func Lines(to *string) pflag.Value {
-	return &text{to, "lines", func(raw string) (string, error) { return strings.Join(split(raw, isLineEnd), ","), nil }}
+	return &stringValue{to, "lines", func(raw string) (string, error) { return strings.Join(split(raw, isLineEnd), ","), nil }}
 }
 
 // Path returns a flag that names a file or folder: "~/" is the home folder.
-func Path(to *string) pflag.Value { return &text{to, "path", path} }
+func Path(to *string) pflag.Value { return &stringValue{to, "path", parsePath} }
 
 // Switch returns a flag that is written on or off.
 func Switch(to *bool) pflag.Value { return (*toggle)(to) }
@@ -171,7 +171,7 @@ func (t *toggle) String() string {
 func (t *toggle) Type() string { return "switch" }
 
 func (t *toggle) Set(raw string) error {
-	text, err := truth(Clean(raw))
+	text, err := normalizeBool(Clean(raw))
 	if err != nil {
 		return errors.New("must be on or off")
 	}
@@ -180,19 +180,19 @@ func (t *toggle) Set(raw string) error {
 }
 
 // variable is what only a shell would replace.
-var variable = regexp.MustCompile(`\$\{?[A-Za-z_]|%[A-Za-z_]+%|^~[^/\\]`)
+var shellExpansion = regexp.MustCompile(`\$\{?[A-Za-z_]|%[A-Za-z_]+%|^~[^/\\]`)
 
 // path reads a path. One that exists just as it is written is that one: data may have been
 // stored there.
-func path(raw string) (string, error) {
+func parsePath(raw string) (string, error) {
 	if _, err := os.Lstat(raw); err == nil && raw != "" {
 		return raw, nil
 	}
-	text, err := word(Clean(raw))
+	text, err := normalizeString(Clean(raw))
 	if err != nil {
 		return "", err
 	}
-	if variable.MatchString(text) {
+	if shellExpansion.MatchString(text) {
 		return "", errors.New("shell variables and ~USER are not expanded: use the full path")
 	}
 	if rest, ok := strings.CutPrefix(text, "~"); ok {
@@ -208,14 +208,14 @@ func Files(args []string) []string {
 	var names []string
 	for _, arg := range args {
 		if strings.HasPrefix(arg, "~") {
-			if name, err := path(arg); err == nil {
+			if name, err := parsePath(arg); err == nil {
 				arg = name
 			}
 		}
 		found := []string{arg}
 		if strings.ContainsAny(arg, "*?") {
-			if there, err := filepath.Glob(arg); err == nil && len(there) > 0 {
-				found = there
+			if matches, err := filepath.Glob(arg); err == nil && len(matches) > 0 {
+				found = matches
 			}
 		}
 		names = append(names, found...)
@@ -227,20 +227,20 @@ func isLineEnd(r rune) bool { return r == '\n' || r == '\r' }
 
 // list is a repeatable flag whose values may also be written as one.
 type list struct {
-	to    *[]string
-	parts func(r rune) bool
-	given bool
+	to      *[]string
+	isSep   func(r rune) bool
+	changed bool
 }
 
 // Words returns a repeatable flag of values that hold no white space: that parts them, too.
 func Words(to *[]string) pflag.Value {
-	return &list{to: to, parts: func(r rune) bool { return isPart(r) || unicode.IsSpace(r) }}
+	return &list{to: to, isSep: func(r rune) bool { return isItemSeparator(r) || unicode.IsSpace(r) }}
 }
 
 // Items returns a repeatable flag of values with commas, semicolons or line ends between them.
-func Items(to *[]string) pflag.Value { return &list{to: to, parts: isPart} }
+func Items(to *[]string) pflag.Value { return &list{to: to, isSep: isItemSeparator} }
 
-func isPart(r rune) bool { return r == ',' || r == ';' || isLineEnd(r) }
+func isItemSeparator(r rune) bool { return r == ',' || r == ';' || isLineEnd(r) }
 
 func (l *list) String() string {
 	if l.to == nil || len(*l.to) == 0 {
@@ -253,20 +253,20 @@ func (l *list) Type() string { return "list" }
 
 // Set adds values. The first call replaces the default.
 func (l *list) Set(raw string) error {
-	more := split(raw, l.parts)
+	more := split(raw, l.isSep)
 	if len(more) == 0 {
 		return errEmpty
 	}
-	if !l.given {
-		*l.to, l.given = nil, true
+	if !l.changed {
+		*l.to, l.changed = nil, true
 	}
 	*l.to = append(*l.to, more...)
 	return nil
 }
 
 // split returns the clean parts of a text that are not empty.
-func split(text string, parts func(r rune) bool) []string {
-	items := strings.FieldsFunc(Clean(text), parts)
+func split(text string, isSep func(r rune) bool) []string {
+	items := strings.FieldsFunc(Clean(text), isSep)
 	for i, item := range items {
 		items[i] = Clean(item)
 	}

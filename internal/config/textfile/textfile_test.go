@@ -9,10 +9,10 @@ import (
 )
 
 // wide returns text as UTF-16 in one of the two byte orders.
-func wide(text string, big bool) string {
+func encodeUTF16(text string, bigEndian bool) string {
 	var b []byte
 	for _, unit := range utf16.Encode([]rune(text)) {
-		if big {
+		if bigEndian {
 			b = append(b, byte(unit>>8), byte(unit))
 		} else {
 			b = append(b, byte(unit), byte(unit>>8))
@@ -21,7 +21,7 @@ func wide(text string, big bool) string {
 	return string(b)
 }
 
-func TestOneTextInEveryFormIsTheSameText(t *testing.T) {
+func TestDecodeNormalizesEncodingsAndLineEndings(t *testing.T) {
 	t.Parallel()
 	const want = "# für alle\nci  s3cret\n\n"
 	for name, saved := range map[string]string{
@@ -30,11 +30,11 @@ func TestOneTextInEveryFormIsTheSameText(t *testing.T) {
 		"Windows line ends":              "# für alle\r\nci  s3cret\r\n\r\n",
 		"old Mac line ends":              "# für alle\rci  s3cret\r\r",
 		"two kinds of line ends":         "# für alle\r\nci  s3cret\n\r\n",
-		"UTF-16, little endian":          wide("\ufeff"+want, false),
-		"UTF-16, big endian":             wide("\ufeff"+want, true),
-		"UTF-16, little endian, no mark": wide(want, false),
-		"UTF-16, big endian, no mark":    wide(want, true),
-		"UTF-16 with Windows line ends":  wide("\ufeff# für alle\r\nci  s3cret\r\n\r\n", false),
+		"UTF-16, little endian":          encodeUTF16("\ufeff"+want, false),
+		"UTF-16, big endian":             encodeUTF16("\ufeff"+want, true),
+		"UTF-16, little endian, no mark": encodeUTF16(want, false),
+		"UTF-16, big endian, no mark":    encodeUTF16(want, true),
+		"UTF-16 with Windows line ends":  encodeUTF16("\ufeff# für alle\r\nci  s3cret\r\n\r\n", false),
 	} {
 		if got := string(textfile.Decode([]byte(saved))); got != want {
 			t.Errorf("%s: got %q, want %q", name, got, want)
@@ -42,7 +42,7 @@ func TestOneTextInEveryFormIsTheSameText(t *testing.T) {
 	}
 }
 
-func TestBytesThatAreNoUTF8Stay(t *testing.T) {
+func TestDecodeLeavesInvalidUTF8Unchanged(t *testing.T) {
 	t.Parallel()
 	for _, saved := range []string{"", "x", "\xff", "# f\xfcr alle\nci s3cret\n"} {
 		if got := string(textfile.Decode([]byte(saved))); got != saved {
@@ -51,7 +51,7 @@ func TestBytesThatAreNoUTF8Stay(t *testing.T) {
 	}
 }
 
-func TestUnquoteTakesOffOnePair(t *testing.T) {
+func TestUnquoteRemovesOnePairOfQuotes(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
 		"": "", "a": "a", `"a b"`: "a b", `'a'`: "a", "`a`": "a", `""`: "", `'"a"'`: `"a"`, "“a”": "a", "„a“": "a",
@@ -65,7 +65,7 @@ func TestUnquoteTakesOffOnePair(t *testing.T) {
 
 // What was decoded is decoded: a second reader of the same text changes nothing.
 func FuzzDecode(f *testing.F) {
-	for _, seed := range []string{"", "a\r\nb", "\ufeffa", wide("\ufeffa\r\n", false), wide("a", true), "\xff\xfe", "\xfe\xff\x00"} {
+	for _, seed := range []string{"", "a\r\nb", "\ufeffa", encodeUTF16("\ufeffa\r\n", false), encodeUTF16("a", true), "\xff\xfe", "\xfe\xff\x00"} {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {

@@ -22,19 +22,19 @@ import (
 func Keys(data []byte) ([]*yaml.Node, error) {
 	data = textfile.Decode(data)
 	docs := yaml.NewDecoder(bytes.NewReader(bytes.ReplaceAll(data, []byte("\u00a0"), []byte(" "))))
-	var doc, more yaml.Node
+	var doc, second yaml.Node
 	switch err := docs.Decode(&doc); {
 	case errors.Is(err, io.EOF):
 		return nil, nil
 	case err != nil:
-		return nil, syntax(data, err)
+		return nil, syntaxError(data, err)
 	}
 	root := doc.Content[0]
-	switch err := docs.Decode(&more); {
+	switch err := docs.Decode(&second); {
 	case err != nil && !errors.Is(err, io.EOF):
-		return nil, syntax(data, err)
-	case err == nil && !isNull(more.Content[0]): // a file may end with ---
-		return nil, fmt.Errorf("line %d: --- starts a second YAML document: merge them into one", more.Line)
+		return nil, syntaxError(data, err)
+	case err == nil && !isNull(second.Content[0]): // a file may end with ---
+		return nil, fmt.Errorf("line %d: --- starts a second YAML document: merge them into one", second.Line)
 	case isNull(root):
 		return nil, nil
 	case root.Kind == yaml.SequenceNode:
@@ -43,11 +43,11 @@ func Keys(data []byte) ([]*yaml.Node, error) {
 		return nil, fmt.Errorf("line %d: %w", root.Line, errForm)
 	}
 	for _, node := range root.Content {
-		if escaped.MatchString(node.Value) {
+		if mangledWindowsPath.MatchString(node.Value) {
 			return nil, fmt.Errorf("line %d: %w", node.Line, errBackslash)
 		}
 	}
-	if err := unique(root.Content); err != nil {
+	if err := checkUnique(root.Content); err != nil {
 		return nil, err
 	}
 	return root.Content, nil
@@ -55,7 +55,7 @@ func Keys(data []byte) ([]*yaml.Node, error) {
 
 func isNull(node *yaml.Node) bool { return node.Tag == "!!null" }
 
-func unique(keys []*yaml.Node) error {
+func checkUnique(keys []*yaml.Node) error {
 	lines := make(map[string]int)
 	for i := 0; i < len(keys); i += 2 {
 		if line := lines[keys[i].Value]; line > 0 {
@@ -73,19 +73,19 @@ var (
 	errForm      = errors.New("expected KEY: VALUE, with a space after the colon; quote values that start with *, &, !, @, % or `")
 	errBackslash = errors.New(`\ is an escape character in double quotes: use single quotes, as in 'C:\DIR'`)
 
-	place = regexp.MustCompile(`line \d+`)
-	tab   = regexp.MustCompile(`^ *\t\s*[^\s#]`)
-	key   = regexp.MustCompile(`^( *(?:- +)?)[A-Za-z][\w-]*:(?:\s+([^\s#&|>]?)|$)`)
+	lineNumber = regexp.MustCompile(`line \d+`)
+	tab        = regexp.MustCompile(`^ *\t\s*[^\s#]`)
+	key        = regexp.MustCompile(`^( *(?:- +)?)[A-Za-z][\w-]*:(?:\s+([^\s#&|>]?)|$)`)
 	// folder is a path of Windows in double quotes, and escaped what YAML makes of one: a tab of the \t in "C:\temp".
-	folder  = regexp.MustCompile(`^[^#]*"(?:[^"]*[A-Za-z]:|\\)\\[^\\]`)
-	escaped = regexp.MustCompile(`^(?:file:/*)?[A-Za-z]:[\pC\p{Zl}\p{Zp}]`)
-	equals  = regexp.MustCompile(`^\s*[A-Za-z][\w-]*(=|:\S)`)
+	quotedWindowsPath  = regexp.MustCompile(`^[^#]*"(?:[^"]*[A-Za-z]:|\\)\\[^\\]`)
+	mangledWindowsPath = regexp.MustCompile(`^(?:file:/*)?[A-Za-z]:[\pC\p{Zl}\p{Zp}]`)
+	equals             = regexp.MustCompile(`^\s*[A-Za-z][\w-]*(=|:\S)`)
 	// unquoted is a wildcard or a comparison that YAML reads as an alias or a block scalar.
 	unquoted = regexp.MustCompile(`^ *(?:- +|(?:- +)?[A-Za-z][\w-]*: +)(?:(?:\[(?:[^"'#]*,)? *)?\*(?:\W|$)|(?:\[(?:[^"'#]*,)? *)?> *(?:=|v\d|go\d|\d+\.))`)
 )
 
 // syntax says in which line a file is no YAML, and why.
-func syntax(data []byte, err error) error {
+func syntaxError(data []byte, err error) error {
 	n := 0
 	for line := range bytes.Lines(data) {
 		n++
@@ -98,7 +98,7 @@ func syntax(data []byte, err error) error {
 			return fmt.Errorf("line %d starts with a tab: indent YAML with spaces", n)
 		case bytes.HasPrefix(line, []byte("```")):
 			return fmt.Errorf("line %d is Markdown, not YAML: remove it", n)
-		case folder.Match(line):
+		case quotedWindowsPath.Match(line):
 			return fmt.Errorf("line %d: %w", n, errBackslash)
 		case unquoted.Match(line):
 			return fmt.Errorf(`line %d: YAML reserves * and > at the start of a value: quote the value, as in "*"`, n)
@@ -106,10 +106,10 @@ func syntax(data []byte, err error) error {
 			return fmt.Errorf("line %d: %w", n, errForm)
 		}
 	}
-	if n := astray(data); n > 0 {
+	if n := misindentedLine(data); n > 0 {
 		return fmt.Errorf("line %d: wrong indentation: align it with the previous keys", n)
 	}
-	if at := place.FindString(err.Error()); at != "" {
+	if at := lineNumber.FindString(err.Error()); at != "" {
 		return fmt.Errorf("%s: %w", at, errForm)
 	}
 	return errForm
@@ -117,7 +117,7 @@ func syntax(data []byte, err error) error {
 
 // astray returns the first line whose key begins to the right of one that has a value, or to the left of the first one.
 // It is what a line becomes whose # gives way to a space.
-func astray(data []byte) int {
+func misindentedLine(data []byte) int {
 	n, first, above := 0, -1, -1 // columns; above is that of a key with a value
 	for line := range bytes.Lines(data) {
 		n++

@@ -7,7 +7,7 @@ import (
 	"github.com/ringmod/ringmod/internal/config/yamlfile"
 )
 
-func TestKeysAreReadInEveryForm(t *testing.T) {
+func TestKeysAcceptsLineEndingsDocumentMarkersAndJSON(t *testing.T) {
 	t.Parallel()
 	for _, text := range []string{
 		"region: eu\nzone: a\n",
@@ -26,7 +26,7 @@ func TestKeysAreReadInEveryForm(t *testing.T) {
 	}
 }
 
-func TestNothingIsNoMistake(t *testing.T) {
+func TestEmptyDocumentHasNoKeysAndNoError(t *testing.T) {
 	t.Parallel()
 	for _, text := range []string{"", "\n", "# region: eu\n", "---\n", "\ufeff", "~\n", "---\n---\n"} {
 		if keys, err := yamlfile.Keys([]byte(text)); err != nil || keys != nil {
@@ -36,7 +36,7 @@ func TestNothingIsNoMistake(t *testing.T) {
 }
 
 // Place and cure are named, and nothing of the file.
-func TestMistakesAreNamedWithoutTheirText(t *testing.T) {
+func TestErrorsExplainTheProblemWithoutQuotingTheFile(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
 		"a: 1\nsecret=hunter2\n":          "line 2: expected KEY: VALUE",

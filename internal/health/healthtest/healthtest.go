@@ -26,7 +26,7 @@ type State struct {
 }
 
 // Well returns a cluster of two regions with two nodes and a gateway each, which is well.
-func Well() *ringmodv1.StatusResponse {
+func Healthy() *ringmodv1.StatusResponse {
 	r := &ringmodv1.StatusResponse{
 		MemberId: "eu-1", View: &ringmodv1.View{
 			Cluster: "ringmod", Spec: &ringmodv1.RingSpec{Partitions: 4093, Replicas: 2}, ViewDigest: digest, ViewSeq: 42,
@@ -51,7 +51,7 @@ func node(id, region string) *ringmodv1.MemberStatus {
 		Report: &ringmodv1.MemberReport{
 			Version: "v0.3.1", Uptime: durationpb.New(50 * time.Hour), DiskLimit: 100 * gib, DiskConfigured: 100 * gib, DiskUsed: 12 * gib, DiskFree: 88 * gib,
 			Objects: 120034, ViewDigest: digest, ViewSeq: 42, Replicas: 2, Clock: timestamppb.New(Now.Add(-20 * time.Millisecond)),
-			Certificates: []*ringmodv1.CertificateStatus{ends("member", "/etc/ringmod/node-"+id+".pem", 300), ends("authority", "/etc/ringmod/ca.pem", 3000)},
+			Certificates: []*ringmodv1.CertificateStatus{certificate("member", "/etc/ringmod/node-"+id+".pem", 300), certificate("authority", "/etc/ringmod/ca.pem", 3000)},
 		},
 	}
 }
@@ -59,23 +59,23 @@ func node(id, region string) *ringmodv1.MemberStatus {
 func gateway(id, region string) *ringmodv1.GatewayReport {
 	return &ringmodv1.GatewayReport{
 		Id: id, Region: region, Version: "v0.3.1", Follows: true, Nodes: 4, Requests: 5000, Clock: timestamppb.New(Now.Add(-4 * time.Second)), Age: durationpb.New(4 * time.Second),
-		Certificates: []*ringmodv1.CertificateStatus{ends("member", "/etc/ringmod/gateway-"+id+".pem", 300), ends("https", "/etc/ringmod/https.pem", 80)},
+		Certificates: []*ringmodv1.CertificateStatus{certificate("member", "/etc/ringmod/gateway-"+id+".pem", 300), certificate("https", "/etc/ringmod/https.pem", 80)},
 	}
 }
 
-func ends(use, file string, days int) *ringmodv1.CertificateStatus {
+func certificate(use, file string, days int) *ringmodv1.CertificateStatus {
 	return &ringmodv1.CertificateStatus{Use: use, File: file, NotAfter: timestamppb.New(Now.AddDate(0, 0, days))}
 }
 
 // down takes members down for a time, with what that means for the copies in their region.
-func down(r *ringmodv1.StatusResponse, since time.Duration, short, lost uint32, ids ...string) {
+func down(r *ringmodv1.StatusResponse, since time.Duration, underReplicated, unavailable uint32, ids ...string) {
 	for _, id := range ids {
 		m := find(r, id)
 		m.Up, m.Since, m.Rtt, m.Report = false, durationpb.New(since), nil, nil
 		for _, g := range r.GetRegions() {
 			if g.GetRegion() == m.GetMember().GetRegion() {
 				g.NodesUp--
-				g.PartitionsBelowReplicas, g.PartitionsUnavailable = short, lost
+				g.PartitionsBelowReplicas, g.PartitionsUnavailable = underReplicated, unavailable
 			}
 		}
 	}
@@ -109,10 +109,10 @@ func reports(r *ringmodv1.StatusResponse) (all []*ringmodv1.MemberReport) {
 // States returns a cluster in each kind of trouble.
 func States() []State {
 	var all []State
-	for _, each := range troubles {
-		r := Well()
-		each.make(r)
-		all = append(all, State{each.code, r})
+	for _, p := range problems {
+		r := Healthy()
+		p.apply(r)
+		all = append(all, State{p.code, r})
 	}
 	return all
 }

@@ -11,9 +11,9 @@ import (
 )
 
 // troubles make a well cluster unwell, each in one way.
-var troubles = []struct { //nolint:gochecknoglobals // constant
-	code string
-	make func(*ringmodv1.StatusResponse)
+var problems = []struct { //nolint:gochecknoglobals // constant
+	code  string
+	apply func(*ringmodv1.StatusResponse)
 }{
 	{"no-nodes", func(r *ringmodv1.StatusResponse) {
 		r.Regions, r.Members = nil, []*ringmodv1.MemberStatus{{
@@ -145,9 +145,9 @@ var troubles = []struct { //nolint:gochecknoglobals // constant
 	{"rules-without-vulndb", func(r *ringmodv1.StatusResponse) {
 		withRules(r, &ringmodv1.RulesStatus{Digest: "5d41402abc4b", DatabaseMissing: true})
 	}},
-	{"grpc-port-closed", func(r *ringmodv1.StatusResponse) { shut(r, "grpc", ":8082", "connection refused") }},
-	{"gossip-tcp-closed", func(r *ringmodv1.StatusResponse) { shut(r, "gossip-tcp", ":8083", "connection timed out") }},
-	{"gossip-udp-closed", func(r *ringmodv1.StatusResponse) { shut(r, "gossip-udp", ":8083", "") }},
+	{"grpc-port-closed", func(r *ringmodv1.StatusResponse) { closePort(r, "grpc", ":8082", "connection refused") }},
+	{"gossip-tcp-closed", func(r *ringmodv1.StatusResponse) { closePort(r, "gossip-tcp", ":8083", "connection timed out") }},
+	{"gossip-udp-closed", func(r *ringmodv1.StatusResponse) { closePort(r, "gossip-udp", ":8083", "") }},
 	{"member-silent", func(r *ringmodv1.StatusResponse) { find(r, "us-2").Report = nil }},
 	{"view-differs", func(r *ringmodv1.StatusResponse) { reports(r)[3].ViewDigest = 1 }},
 	{"clock-differs", func(r *ringmodv1.StatusResponse) { reports(r)[1].Clock = timestamppb.New(Now.Add(5 * time.Minute)) }},
@@ -174,9 +174,9 @@ var troubles = []struct { //nolint:gochecknoglobals // constant
 	}},
 	{"copies-late", func(r *ringmodv1.StatusResponse) { reports(r)[0].ReplicationLag = durationpb.New(12 * time.Minute) }},
 	{"archive-down", func(r *ringmodv1.StatusResponse) {
-		for _, each := range withArchive(r)[:2] {
-			each.Archive = archive(40, 90<<20, 25*time.Minute)
-			each.Archive.Trouble, each.Archive.TroubleAge = "bucket modules at https://s3.example.com: Access Denied (403 AccessDenied)", durationpb.New(25*time.Minute)
+		for _, report := range withArchive(r)[:2] {
+			report.Archive = archive(40, 90<<20, 25*time.Minute)
+			report.Archive.Trouble, report.Archive.TroubleAge = "bucket modules at https://s3.example.com: Access Denied (403 AccessDenied)", durationpb.New(25*time.Minute)
 		}
 	}},
 	{"archive-differs", func(r *ringmodv1.StatusResponse) { withArchive(r)[1].Archive = nil }},
@@ -196,15 +196,15 @@ var troubles = []struct { //nolint:gochecknoglobals // constant
 
 // withRules gives gw-eu valid rules, and gw-us the given ones.
 func withRules(r *ringmodv1.StatusResponse, us *ringmodv1.RulesStatus) {
-	for _, each := range reports(r) {
-		each.Gateways[0].Rules, each.Gateways[1].Rules = &ringmodv1.RulesStatus{Digest: "5d41402abc4b", Count: 3}, us
+	for _, report := range reports(r) {
+		report.Gateways[0].Rules, report.Gateways[1].Rules = &ringmodv1.RulesStatus{Digest: "5d41402abc4b", Count: 3}, us
 	}
 }
 
 // withArchive gives all nodes a healthy archive and returns their reports.
 func withArchive(r *ringmodv1.StatusResponse) []*ringmodv1.MemberReport {
-	for _, each := range reports(r) {
-		each.Archive = &ringmodv1.ArchiveReport{Url: "s3://modules"}
+	for _, report := range reports(r) {
+		report.Archive = &ringmodv1.ArchiveReport{Url: "s3://modules"}
 	}
 	return reports(r)
 }
@@ -215,10 +215,10 @@ func archive(objects, bytes uint64, lag time.Duration) *ringmodv1.ArchiveReport 
 }
 
 // shut closes a port of both nodes of region us to those of region eu.
-func shut(r *ringmodv1.StatusResponse, port, at, why string) {
+func closePort(r *ringmodv1.StatusResponse, port, addrSuffix, errText string) {
 	for _, from := range reports(r)[:2] {
 		for _, to := range []string{"us-1", "us-2"} {
-			from.ClosedPorts = append(from.ClosedPorts, &ringmodv1.ClosedPort{Member: to, Port: port, Address: to + ".example.com" + at, Error: why, Age: durationpb.New(time.Minute)})
+			from.ClosedPorts = append(from.ClosedPorts, &ringmodv1.ClosedPort{Member: to, Port: port, Address: to + ".example.com" + addrSuffix, Error: errText, Age: durationpb.New(time.Minute)})
 		}
 	}
 }

@@ -29,7 +29,7 @@ func FuzzParse(f *testing.F) {
 			checkName(t, text, n)
 		}
 		if n, err := modname.Parse(text + "@"); err == nil && n.Version == "" && n.Target == "" && !strings.ContainsAny(text, "#?") {
-			t.Errorf("%q is taken for all of %s", text+"@", n)
+			t.Errorf("%q was parsed as all versions of %s", text+"@", n)
 		}
 		_, _ = modname.ParseAll(strings.Split(text, " "))
 	})
@@ -38,22 +38,22 @@ func FuzzParse(f *testing.F) {
 func checkName(t *testing.T, text string, n modname.Name) {
 	t.Helper()
 	if again, err := modname.Parse(n.String()); err != nil || again != n {
-		t.Errorf("%q is taken for %+v, whose spelling %q for %+v, %v", text, n, n, again, err)
+		t.Errorf("%q was parsed as %+v, but its string %q as %+v, %v", text, n, n, again, err)
 	}
 	if !n.Below && n.Path != "" && module.CheckPath(n.Path) != nil {
-		t.Errorf("%q is taken for %+v", text, n)
+		t.Errorf("%q was parsed as the invalid name %+v", text, n)
 	}
 }
 
 func checkError(t *testing.T, text string, err error) {
 	t.Helper()
-	bad, ok := errors.AsType[*modname.Error](err)
+	nameErr, ok := errors.AsType[*modname.Error](err)
 	if !ok || strings.Contains(err.Error(), "\n") {
 		t.Fatalf("%q: %v", text, err)
 	}
-	for _, instead := range bad.Instead {
-		if n, err := modname.Parse(instead); err != nil || n.String() != instead {
-			t.Errorf("%q: %q is proposed, which is taken for %q, %v", text, instead, n, err)
+	for _, suggestion := range nameErr.Suggestions {
+		if n, err := modname.Parse(suggestion); err != nil || n.String() != suggestion {
+			t.Errorf("%q: suggestion %q was parsed as %q, %v", text, suggestion, n, err)
 		}
 	}
 }

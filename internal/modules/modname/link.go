@@ -23,56 +23,56 @@ var (
 	// scp is host:path as git and ssh take it, behind git@ also with a slash for the colon.
 	scp = regexp.MustCompile(`^(?:[\w-]+@)?([\w-]+(?:\.[\w-]+)+):/?([^\d/].*)$|^git@([\w-]+(?:\.[\w-]+)+)/(.*)$`)
 	// port is that of a URL without its scheme.
-	port = regexp.MustCompile(`^(?:[\w.-]+|\[[0-9a-fA-F:.]+\]):[0-9]+(/|$)`)
+	hostPort = regexp.MustCompile(`^(?:[\w.-]+|\[[0-9a-fA-F:.]+\]):[0-9]+(/|$)`)
 )
 
 // sites have pages about modules, under the paths of these.
-var sites = map[string]bool{"pkg.go.dev": true, "godoc.org": true}
+var docSites = map[string]bool{"pkg.go.dev": true, "godoc.org": true}
 
 // homes are hosts of public modules, with how many elements the path of a repository has where
 // that is the same for all. As a folder of another host they begin the path of the
 // module that a page is about.
-var homes = map[string]int{
+var publicHosts = map[string]int{
 	"github.com": 3, "bitbucket.org": 3, "codeberg.org": 3, "git.sr.ht": 3,
 	"gitlab.com": 0, "golang.org": 0, "google.golang.org": 0, "gopkg.in": 0, "go.uber.org": 0, "k8s.io": 0,
 }
 
-func open(text string) (l link, err *Error) {
-	rest := l.openScheme(strings.ReplaceAll(text, `\`, "/"))
+func parseLink(text string) (l link, err *Error) {
+	rest := l.cutScheme(strings.ReplaceAll(text, `\`, "/"))
 	rest, fragment, hasFragment := strings.Cut(rest, "#")
 	rest, query, _ := strings.Cut(rest, "?")
 	switch {
 	case l.scheme == "file":
-		return l, &Error{Why: "a directory is not a module path"}
+		return l, &Error{Reason: "a directory is not a module path"}
 	case hasFragment && fragment == "":
-		return l, &Error{Why: "nothing follows #", Instead: instead(rest)}
-	case numbered.MatchString(fragment), l.scheme != "" && !l.web() && !strings.Contains(fragment, "="): // as npm and pip write it
+		return l, &Error{Reason: "nothing follows #", Suggestions: suggestParsed(rest)}
+	case versionLike.MatchString(fragment), l.scheme != "" && !l.web() && !strings.Contains(fragment, "="): // as npm and pip write it
 		l.version = fragment
 	case hasFragment && l.scheme == "":
-		return l, &Error{Why: "the version must follow @, not #", Instead: instead(rest)}
+		return l, &Error{Reason: "the version must follow @, not #", Suggestions: suggestParsed(rest)}
 	default:
-		l.version, err = hinted(query)
+		l.version, err = queryVersion(query)
 	}
-	if decoded, bad := url.PathUnescape(rest); bad == nil {
+	if decoded, decodeErr := url.PathUnescape(rest); decodeErr == nil {
 		rest = decoded
 	} else if err == nil {
-		err = &Error{Why: reason(bad)}
+		err = &Error{Reason: rootCause(decodeErr)}
 	}
 	if l.scheme != "" {
-		rest, l.proxy = openHost(rest)
+		rest, l.proxy = cleanHost(rest)
 		l.proxy = l.proxy && l.web()
 	} else if first, after, ok := strings.Cut(rest, "/pkg/mod/"); ok && !strings.Contains(first, ".") { // GOMODCACHE
 		rest = strings.TrimPrefix(after, "cache/download/")
 	}
 	l.elements = strings.Split(strings.TrimLeft(rest, "/"), "/")
-	if host, ok := strings.CutPrefix(l.elements[0], "www."); ok && homes[host] > 0 {
+	if host, ok := strings.CutPrefix(l.elements[0], "www."); ok && publicHosts[host] > 0 {
 		l.elements[0] = host
 	}
 	return l, err
 }
 
 // openScheme reads the scheme, also where it is left out, and returns the rest of a text.
-func (l *link) openScheme(text string) string {
+func (l *link) cutScheme(text string) string {
 	if scheme, rest, ok := strings.Cut(text, "://"); ok {
 		l.scheme = strings.ToLower(scheme)
 		return rest
@@ -81,7 +81,7 @@ func (l *link) openScheme(text string) string {
 		l.scheme = "ssh"
 		return m[1] + m[3] + "/" + m[2] + m[4]
 	}
-	if port.MatchString(text) {
+	if hostPort.MatchString(text) {
 		l.scheme = "http"
 	}
 	return text
@@ -91,7 +91,7 @@ func (l *link) openScheme(text string) string {
 func (l *link) web() bool { return l.scheme == "http" || l.scheme == "https" }
 
 // instead returns the name that text is without more, where it is one.
-func instead(text string) []string {
+func suggestParsed(text string) []string {
 	n, err := parse(text)
 	if err != nil {
 		return nil
@@ -101,24 +101,24 @@ func instead(text string) []string {
 
 // openHost takes user and port off the host. proxy says that there was a port, or that the host
 // is this machine.
-func openHost(rest string) (bare string, proxy bool) {
+func cleanHost(rest string) (cleaned string, proxy bool) {
 	host, path, _ := strings.Cut(rest, "/")
-	if i := strings.LastIndexByte(host, '@'); i >= 0 && !numbered.MatchString(host[i+1:]) {
+	if i := strings.LastIndexByte(host, '@'); i >= 0 && !versionLike.MatchString(host[i+1:]) {
 		host = host[i+1:]
 	}
-	name, number, err := net.SplitHostPort(host)
+	name, port, err := net.SplitHostPort(host)
 	if err != nil {
 		name = strings.Trim(host, "[]")
 	}
 	name = strings.ToLower(name)
-	return name + "/" + path, number != "" || net.ParseIP(name) != nil || name == "localhost" || strings.HasSuffix(name, ".localhost")
+	return name + "/" + path, port != "" || net.ParseIP(name) != nil || name == "localhost" || strings.HasSuffix(name, ".localhost")
 }
 
 // refKeys are the parameters by which code hosts name a version in a URL.
 var refKeys = []string{"ref", "tag", "version", "at", "h", "rev"}
 
 // hinted returns the version that the query of a URL names.
-func hinted(query string) (string, *Error) {
+func queryVersion(query string) (string, *Error) {
 	for part := range strings.SplitSeq(query, "&") {
 		key, value, _ := strings.Cut(part, "=")
 		if !slices.Contains(refKeys, key) {
@@ -126,7 +126,7 @@ func hinted(query string) (string, *Error) {
 		}
 		value, err := url.QueryUnescape(value)
 		if err != nil || value == "" {
-			return "", &Error{Why: "no version after " + key + "="}
+			return "", &Error{Reason: "no version after " + key + "="}
 		}
 		return strings.TrimPrefix(strings.TrimPrefix(value, "GT"), "GB"), nil // Azure DevOps marks tags and branches
 	}
@@ -135,13 +135,13 @@ func hinted(query string) (string, *Error) {
 
 // name returns what the link leads to.
 func (l *link) name() (Name, *Error) {
-	if n, err := l.request(); err != errOther {
+	if n, err := l.request(); err != errOtherKind {
 		return n, err
 	}
-	if from := l.start(); from > 0 {
+	if from := l.moduleStart(); from > 0 {
 		return l.module(strings.Join(l.elements[from:], "/"))
 	}
-	if n, err := l.page(); err != errOther {
+	if n, err := l.page(); err != errOtherKind {
 		return n, err
 	}
 	text := strings.Join(l.elements, "/")
@@ -157,13 +157,13 @@ func (l *link) name() (Name, *Error) {
 
 // start returns the element at which the module begins: behind the host of a proxy or of a
 // site with pages about modules.
-func (l *link) start() int {
-	isHome := false
+func (l *link) moduleStart() int {
+	hasPublicHost := false
 	if len(l.elements) > 2 && l.web() {
-		_, isHome = homes[l.elements[1]]
+		_, hasPublicHost = publicHosts[l.elements[1]]
 	}
 	switch {
-	case isHome, len(l.elements) > 1 && sites[l.elements[0]]:
+	case hasPublicHost, len(l.elements) > 1 && docSites[l.elements[0]]:
 		return 1
 	case !l.proxy:
 		return 0
@@ -175,7 +175,7 @@ func (l *link) start() int {
 }
 
 // errOther says that a link is of another kind.
-var errOther = &Error{}
+var errOtherKind = &Error{}
 
 // request reads the path or URL of a request to a proxy.
 func (l *link) request() (Name, *Error) {
@@ -184,11 +184,11 @@ func (l *link) request() (Name, *Error) {
 		text = strings.Join(l.elements[1:], "/")
 	}
 	if strings.HasPrefix(text, "sumdb/") {
-		return requested(text)
+		return fromTarget(text)
 	}
 	i := slices.IndexFunc(l.elements, func(e string) bool { return e == "@v" || e == "@latest" })
 	if i < 0 {
-		return Name{}, errOther
+		return Name{}, errOtherKind
 	}
 	from := 0
 	if l.scheme != "" {
@@ -196,9 +196,9 @@ func (l *link) request() (Name, *Error) {
 		}
 	}
 	if from >= i {
-		return Name{}, &Error{Why: "no module before " + l.elements[i]}
+		return Name{}, &Error{Reason: "no module before " + l.elements[i]}
 	}
-	return request(strings.Join(l.elements[from:i], "/"), "/"+strings.TrimSuffix(strings.Join(l.elements[i:], "/"), "/"))
+	return newRequest(strings.Join(l.elements[from:i], "/"), "/"+strings.TrimSuffix(strings.Join(l.elements[i:], "/"), "/"))
 }
 
 // module reads MODULE, MODULE@VERSION, and DIR/... for all modules below a path. A package
@@ -208,20 +208,20 @@ func (l *link) module(text string) (Name, *Error) {
 	path, version, at := strings.Cut(text, "@")
 	if dir, ok := strings.CutSuffix(text, "/..."); ok {
 		if at {
-			return Name{}, &Error{Why: "a version requires a single module, not a pattern", Instead: append(spellings(path, strings.TrimSuffix(version, "/...")), instead(path+"/...")...)}
+			return Name{}, &Error{Reason: "a version requires a single module, not a pattern", Suggestions: append(suggest(path, strings.TrimSuffix(version, "/...")), suggestParsed(path+"/...")...)}
 		}
-		return below(dir)
+		return newPrefix(dir)
 	}
 	switch {
 	case at && path == "":
-		return Name{}, &Error{Why: "no module before @"}
+		return Name{}, &Error{Reason: "no module before @"}
 	case at && version == "":
-		return Name{}, &Error{Why: "no version after @; omit the @ for the whole module"}
+		return Name{}, &Error{Reason: "no version after @; omit the @ for the whole module"}
 	case !at:
 		version = l.version
 	}
-	if dir, folder, ok := strings.Cut(path, "/..."); ok && folder == "" { // packages, as go get takes them
-		return Name{}, &Error{Why: "a version requires a single module, not a pattern", Instead: spellings(dir, version)}
+	if dir, rest, ok := strings.Cut(path, "/..."); ok && rest == "" { // packages, as go get takes them
+		return Name{}, &Error{Reason: "a version requires a single module, not a pattern", Suggestions: suggest(dir, version)}
 	}
 	version = strings.TrimPrefix(version, "refs/")
 	version = strings.TrimPrefix(strings.TrimPrefix(version, "tags/"), "heads/")
@@ -230,24 +230,24 @@ func (l *link) module(text string) (Name, *Error) {
 			version = first
 		}
 	}
-	n, err := named(path, version)
+	n, err := newName(path, version)
 	if first, _, _ := strings.Cut(path, "/"); err != nil && path != "" && !strings.Contains(first, ".") {
-		l.mend(err, path, version)
+		l.adjustError(err, path, version)
 	}
 	return n, err
 }
 
 // mend proposes what may have been meant by a path without a host that followed one in the
 // link: that host may be a code host on a port of its own.
-func (l *link) mend(err *Error, path, version string) {
+func (l *link) adjustError(err *Error, path, version string) {
 	host := l.elements[0]
 	switch {
-	case sites[host]:
-		err.Why, err.Instead = "a standard library package is not in a module", nil
+	case docSites[host]:
+		err.Reason, err.Suggestions = "a standard library package is not in a module", nil
 	case l.proxy && (net.ParseIP(host) != nil || !strings.Contains(host, ".")):
-		err.Instead = nil
+		err.Suggestions = nil
 	case l.proxy:
-		err.Instead = spellings(host+"/"+path, version)
+		err.Suggestions = suggest(host+"/"+path, version)
 	}
 }
 
@@ -259,7 +259,7 @@ var views = map[string]bool{
 }
 
 // kinds may stand between such a word and the name of a version.
-var kinds = []string{"tag", "tags", "refs", "heads", "branch", "commit", "download"}
+var refQualifiers = []string{"tag", "tags", "refs", "heads", "branch", "commit", "download"}
 
 // overviews are the words in links to the pages of a repository that are about no version.
 var overviews = []string{
@@ -270,45 +270,45 @@ var overviews = []string{
 // page reads a link to what a code host shows of a repository.
 // Without a scheme the text must name a version, as it may be the path of a package.
 func (l *link) page() (Name, *Error) {
-	root, words, sure := l.repository()
-	if len(words) == 0 || strings.Contains(root, "@") {
-		return Name{}, errOther
+	root, rest, certain := l.repository()
+	if len(rest) == 0 || strings.Contains(root, "@") {
+		return Name{}, errOtherKind
 	}
-	branch, isView := views[words[0]]
-	ref := words
+	branch, isView := views[rest[0]]
+	ref := rest
 	if isView {
 		ref = ref[1:]
 	}
-	for isView && len(ref) > 0 && slices.Contains(kinds, ref[0]) {
+	for isView && len(ref) > 0 && slices.Contains(refQualifiers, ref[0]) {
 		branch, ref = true, ref[1:]
 	}
 	branch = branch || isView && slices.Equal(ref, []string{"latest"})
 	if i := slices.IndexFunc(ref, isVersion); isView && i >= 0 {
-		return tagged(root, strings.Join(ref[:i], "/"), unpacked(ref[i]))
+		return fromTag(root, strings.Join(ref[:i], "/"), trimArchiveExt(ref[i]))
 	}
 	switch {
 	case l.scheme == "":
-		return Name{}, errOther
+		return Name{}, errOtherKind
 	case isView && slices.Equal(ref, []string{""}):
-		return Name{}, &Error{Why: fmt.Sprintf("no version after %q", strings.Join(words, "/"))}
-	case sure && slices.Contains(overviews, words[0]) && (!isView || len(ref) == 0):
-		return Name{}, &Error{Why: "this page does not name a version", Instead: []string{root}}
+		return Name{}, &Error{Reason: fmt.Sprintf("no version after %q", strings.Join(rest, "/"))}
+	case certain && slices.Contains(overviews, rest[0]) && (!isView || len(ref) == 0):
+		return Name{}, &Error{Reason: "this page does not name a version", Suggestions: []string{root}}
 	case branch && len(ref) > 0:
-		return branched(root, ref, words[0])
+		return fromBranch(root, ref, rest[0])
 	default:
-		return Name{}, errOther
+		return Name{}, errOtherKind
 	}
 }
 
 // repository parts the elements into the path of a repository and what is behind it. sure is
 // false where that is guessed from what is behind it.
-func (l *link) repository() (root string, words []string, sure bool) {
+func (l *link) repository() (root string, rest []string, certain bool) {
 	from := slices.IndexFunc(l.elements, func(e string) bool { return e == "-" || e == "+" })
 	if from > 1 { // GitLab, Gitiles
 		return strings.Join(l.elements[:from], "/"), l.elements[from+1:], true
 	}
-	sure = homes[l.elements[0]] > 0
-	for from = 3; !sure && from < len(l.elements); from++ {
+	certain = publicHosts[l.elements[0]] > 0
+	for from = 3; !certain && from < len(l.elements); from++ {
 		if _, isView := views[l.elements[from]]; isView {
 			break
 		}
@@ -316,16 +316,16 @@ func (l *link) repository() (root string, words []string, sure bool) {
 	if !l.web() && l.scheme != "" || from >= len(l.elements) {
 		return "", nil, false
 	}
-	return strings.Join(l.elements[:from], "/"), l.elements[from:], sure
+	return strings.Join(l.elements[:from], "/"), l.elements[from:], certain
 }
 
 func isVersion(element string) bool {
-	version := unpacked(element)
+	version := trimArchiveExt(element)
 	return version != "" && module.CanonicalVersion(version) == version
 }
 
 // unpacked returns the version that an archive is named after.
-func unpacked(file string) string {
+func trimArchiveExt(file string) string {
 	for _, ext := range [...]string{".tar.gz", ".tar.bz2", ".zip"} {
 		file = strings.TrimSuffix(file, ext)
 	}
@@ -334,24 +334,24 @@ func unpacked(file string) string {
 
 // tagged returns the module of a tag, which begins with the module's folder where it has one
 // (go.dev/ref/mod#vcs-version).
-func tagged(root, folder, version string) (Name, *Error) {
-	if folder == "" {
-		return named(root, version)
+func fromTag(root, dir, version string) (Name, *Error) {
+	if dir == "" {
+		return newName(root, version)
 	}
-	n, err := named(root+"/"+folder, version)
-	if err != nil && len(err.Instead) > 0 { // it has a go.mod, so that its path ends in the major version
-		return parse(err.Instead[0])
+	n, err := newName(root+"/"+dir, version)
+	if err != nil && len(err.Suggestions) > 0 { // it has a go.mod, so that its path ends in the major version
+		return parse(err.Suggestions[0])
 	}
 	return n, err
 }
 
 // branched returns the module at a branch or commit. What follows may be part of the
 // branch's name, or the folder of another module.
-func branched(root string, ref []string, view string) (Name, *Error) {
-	n, err := named(root, ref[0])
-	folder := strings.TrimSuffix(strings.Join(ref[1:], "/"), "/")
-	if err == nil && folder != "" && view == "tree" {
-		return Name{}, &Error{Why: "ambiguous: either a directory, which may be another module, or a branch with a slash, for which you must name the commit", Instead: []string{n.String(), root + "/" + folder}}
+func fromBranch(root string, ref []string, view string) (Name, *Error) {
+	n, err := newName(root, ref[0])
+	dir := strings.TrimSuffix(strings.Join(ref[1:], "/"), "/")
+	if err == nil && dir != "" && view == "tree" {
+		return Name{}, &Error{Reason: "ambiguous: either a directory, which may be another module, or a branch with a slash, for which you must name the commit", Suggestions: []string{n.String(), root + "/" + dir}}
 	}
 	return n, err
 }

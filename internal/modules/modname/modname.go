@@ -64,24 +64,24 @@ func (n Name) Canonical() error {
 	if n.IsCanonical() {
 		return nil
 	}
-	e := &Error{Text: n.String(), Why: n.Version + " is a query; use a canonical version, such as v1.2.3"}
-	if whole := module.CanonicalVersion(n.Version); whole != "" {
-		e.Instead = spellings(n.Path, whole)
+	e := &Error{Text: n.String(), Reason: n.Version + " is a query; use a canonical version, such as v1.2.3"}
+	if canonical := module.CanonicalVersion(n.Version); canonical != "" {
+		e.Suggestions = suggest(n.Path, canonical)
 	}
 	return e
 }
 
 // Error says why a text names no module, and what may have been meant.
 type Error struct {
-	Text    string
-	Why     string
-	Instead []string // spellings that Parse takes, the likeliest first
+	Text        string
+	Reason      string
+	Suggestions []string // spellings that Parse takes, the likeliest first
 }
 
 func (e *Error) Error() string {
-	text := fmt.Sprintf("%q: %s", e.Text, e.Why)
-	if len(e.Instead) > 0 {
-		text += "; did you mean " + strings.Join(e.Instead, " or ") + "?"
+	text := fmt.Sprintf("%q: %s", e.Text, e.Reason)
+	if len(e.Suggestions) > 0 {
+		text += "; did you mean " + strings.Join(e.Suggestions, " or ") + "?"
 	}
 	return text
 }
@@ -96,9 +96,9 @@ func Parse(text string) (Name, error) {
 		return n, nil
 	}
 	err.Text = text
-	if bare := strings.Trim(text, punctuation); len(err.Instead) == 0 && bare != text {
-		if n, bad := parse(bare); bad == nil {
-			err.Instead = []string{n.String()}
+	if trimmed := strings.Trim(text, punctuation); len(err.Suggestions) == 0 && trimmed != text {
+		if n, trimmedErr := parse(trimmed); trimmedErr == nil {
+			err.Suggestions = []string{n.String()}
 		}
 	}
 	return Name{}, err
@@ -111,11 +111,11 @@ func parse(text string) (Name, *Error) {
 	text = unwrap(text)
 	switch {
 	case text == "":
-		return Name{}, &Error{Why: "the name is empty"}
+		return Name{}, &Error{Reason: "the name is empty"}
 	case len(text) > maxText:
-		return Name{}, &Error{Why: "too long for a module path"}
+		return Name{}, &Error{Reason: "too long for a module path"}
 	}
-	l, err := open(text)
+	l, err := parseLink(text)
 	if err != nil {
 		return Name{}, err
 	}
@@ -127,41 +127,41 @@ func parse(text string) (Name, *Error) {
 func unwrap(text string) string {
 	for {
 		text = strings.Trim(strings.TrimSpace(text), "\u200b\u200e\u200f\ufeff")
-		bare := text
+		trimmed := text
 		for _, pair := range [...][2]string{{`"`, `"`}, {"'", "'"}, {"`", "`"}, {"<", ">"}, {"“", "”"}, {"‘", "’"}} {
-			if inner, ok := strings.CutPrefix(bare, pair[0]); ok && strings.HasSuffix(inner, pair[1]) {
-				bare = strings.TrimSuffix(inner, pair[1])
+			if inner, ok := strings.CutPrefix(trimmed, pair[0]); ok && strings.HasSuffix(inner, pair[1]) {
+				trimmed = strings.TrimSuffix(inner, pair[1])
 			}
 		}
-		if bare == text {
+		if trimmed == text {
 			return text
 		}
-		text = bare
+		text = trimmed
 	}
 }
 
 // named returns the module of that path, or that version of it.
-func named(path, version string) (Name, *Error) {
-	path, err := plain(path)
+func newName(path, version string) (Name, *Error) {
+	path, err := normalizePath(path)
 	if err != nil {
 		return Name{}, err
 	}
-	if numbered.MatchString(path) {
-		return Name{}, &Error{Why: "a version without a module"}
+	if versionLike.MatchString(path) {
+		return Name{}, &Error{Reason: "a version without a module"}
 	}
-	if bad := module.CheckPath(path); bad != nil {
-		why := reason(bad)
+	if pathErr := module.CheckPath(path); pathErr != nil {
+		msg := rootCause(pathErr)
 		if host, _, _ := strings.Cut(path, "/"); !strings.Contains(host, ".") {
-			why += ", which must be a host name"
+			msg += ", which must be a host name"
 		}
-		return Name{}, &Error{Why: why, Instead: mendPath(path, version)}
+		return Name{}, &Error{Reason: msg, Suggestions: suggestPath(path, version)}
 	}
 	if version == "" {
 		return Name{Path: path}, nil
 	}
 	if strings.Contains(version, "!") {
-		if plain, bad := module.UnescapeVersion(version); bad == nil {
-			version = plain
+		if unescaped, unescapeErr := module.UnescapeVersion(version); unescapeErr == nil {
+			version = unescaped
 		}
 	}
 	if err := checkVersion(path, version); err != nil {
@@ -172,22 +172,22 @@ func named(path, version string) (Name, *Error) {
 
 // below returns all modules of that path and below it. Below a host there are modules,
 // though it is none itself.
-func below(dir string) (Name, *Error) {
-	dir, err := plain(dir)
+func newPrefix(dir string) (Name, *Error) {
+	dir, err := normalizePath(dir)
 	if err != nil {
 		return Name{}, err
 	}
-	if bad := module.CheckImportPath(dir); bad != nil {
-		return Name{}, &Error{Why: reason(bad)}
+	if pathErr := module.CheckImportPath(dir); pathErr != nil {
+		return Name{}, &Error{Reason: rootCause(pathErr)}
 	}
 	return Name{Path: dir, Below: true}, nil
 }
 
 // plain returns a path as it is written in source code: its host in small letters, and
 // capitals for the exclamation marks of requests.
-func plain(path string) (string, *Error) {
+func normalizePath(path string) (string, *Error) {
 	if slices.Contains(strings.Split(path, "/"), "") {
-		return "", &Error{Why: "an element of the path is empty"}
+		return "", &Error{Reason: "an element of the path is empty"}
 	}
 	host, rest, _ := strings.Cut(path, "/")
 	path = strings.ToLower(host) + path[len(host):]
@@ -196,13 +196,13 @@ func plain(path string) (string, *Error) {
 	}
 	unescaped, err := module.UnescapePath(path)
 	if err != nil {
-		return "", &Error{Why: reason(err)}
+		return "", &Error{Reason: rootCause(err)}
 	}
 	return unescaped, nil
 }
 
 // reason returns what is wrong with a path or version, without repeating it.
-func reason(err error) string {
+func rootCause(err error) string {
 	for inner := err; inner != nil; inner = errors.Unwrap(inner) {
 		err = inner
 	}
@@ -211,31 +211,31 @@ func reason(err error) string {
 
 // request returns the file of a module that a request is about. module may be written in
 // plain or in escaped form, and so may the file.
-func request(path, file string) (Name, *Error) {
+func newRequest(path, file string) (Name, *Error) {
 	if file == "/@v" {
-		return Name{}, &Error{Why: "no version after @v"}
+		return Name{}, &Error{Reason: "no version after @v"}
 	}
 	if file == "/@v/..." { // all files of all versions
-		return named(path, "")
+		return newName(path, "")
 	}
-	path, bad := plain(path)
-	if bad != nil {
-		return Name{}, bad
+	path, pathErr := normalizePath(path)
+	if pathErr != nil {
+		return Name{}, pathErr
 	}
 	escaped, err := module.EscapePath(path)
 	if err != nil {
-		return Name{}, &Error{Why: reason(err), Instead: mendPath(path, "")}
+		return Name{}, &Error{Reason: rootCause(err), Suggestions: suggestPath(path, "")}
 	}
 	if version, err := module.EscapeVersion(strings.TrimPrefix(file, "/@v/")); err == nil && strings.HasPrefix(file, "/@v/") {
 		file = "/@v/" + version
 	}
-	return requested(escaped + file)
+	return fromTarget(escaped + file)
 }
 
-func requested(name string) (Name, *Error) {
+func fromTarget(name string) (Name, *Error) {
 	t, err := target.Parse(name)
 	if err != nil {
-		return Name{}, &Error{Why: reason(err)}
+		return Name{}, &Error{Reason: rootCause(err)}
 	}
 	return Name{Path: t.Path, Version: t.Version, Target: name}, nil
 }

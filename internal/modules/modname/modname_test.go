@@ -9,7 +9,7 @@ import (
 )
 
 // What has one meaning is taken.
-func TestParseTakesWhatIsClear(t *testing.T) {
+func TestParseNormalizesUnambiguousInput(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct{ text, want string }{
 		{"github.com/acme/lib", "github.com/acme/lib"},
@@ -147,12 +147,12 @@ func TestParseTakesWhatIsClear(t *testing.T) {
 }
 
 // What may mean several things, or nothing, is refused with the right spelling.
-func TestParseRefusesWithTheRightSpelling(t *testing.T) {
+func TestParseRejectsAmbiguousOrInvalidInputWithSuggestions(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
-		text    string
-		instead string
-		why     string
+		text        string
+		suggestions string
+		reason      string
 	}{
 		{"github.com/acme/lib@1.2.3", "github.com/acme/lib@v1.2.3", "lowercase v"},
 		{"github.com/acme/lib@V1.2.3", "github.com/acme/lib@v1.2.3", "lowercase v"},
@@ -216,18 +216,18 @@ func TestParseRefusesWithTheRightSpelling(t *testing.T) {
 		{"github.com/acme/lib/@v/.zip", "", ""},
 	} {
 		got, err := modname.Parse(row.text)
-		bad, ok := errors.AsType[*modname.Error](err)
+		nameErr, ok := errors.AsType[*modname.Error](err)
 		if !ok {
-			t.Errorf("%q is taken for %q", row.text, got)
+			t.Errorf("%q was parsed as %q, want an error", row.text, got)
 			continue
 		}
-		if instead := strings.Join(bad.Instead, " "); instead != row.instead || !strings.Contains(bad.Why, row.why) || strings.Contains(err.Error(), "\n") {
-			t.Errorf("%q: got %q and %q, want %q and %q", row.text, instead, bad.Why, row.instead, row.why)
+		if suggestions := strings.Join(nameErr.Suggestions, " "); suggestions != row.suggestions || !strings.Contains(nameErr.Reason, row.reason) || strings.Contains(err.Error(), "\n") {
+			t.Errorf("%q: got %q and %q, want %q and %q", row.text, suggestions, nameErr.Reason, row.suggestions, row.reason)
 		}
 	}
 }
 
-func TestParseAllReadsWords(t *testing.T) {
+func TestParseAllExtractsNamesFromCommandsAndGoModLines(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct{ args, want string }{ // separated by |
 		{"example.com/a|example.com/b@v1.0.0", "example.com/a example.com/b@v1.0.0"},
@@ -259,12 +259,12 @@ func TestParseAllReadsWords(t *testing.T) {
 	}
 	for _, args := range []string{"", "example.com/a|", "example.com/a| |example.com/b", "go get", "example.com/a@", "example.com/a|v1.0.0|v1.1.0"} {
 		if names, err := modname.ParseAll(strings.Split(args, "|")); err == nil {
-			t.Errorf("%q is taken for %v", args, names)
+			t.Errorf("%q was parsed as %v, want an error", args, names)
 		}
 	}
 }
 
-func TestOnlyAVersionThatStaysIsCanonical(t *testing.T) {
+func TestCanonicalRejectsQueries(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
 		"example.com/a":        "",

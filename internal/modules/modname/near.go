@@ -11,32 +11,32 @@ import (
 )
 
 // likeness is how a name may have come to stand for another one, the likeliest first.
-type likeness uint8
+type similarity uint8
 
 const (
-	otherVersion likeness = iota // of the same module
+	otherVersion similarity = iota // of the same module
 	otherCase
 	sameRepository // another major version, with or without .git, or with the host of a proxy
-	above          // the module of a package
-	beneath        // a module in a folder
+	ancestor       // the module of a package
+	descendant     // a module in a folder
 	typo
-	unlike
+	unrelated
 )
 
 // Nearest returns those of held that may have been meant by n, the likeliest first, at most
 // most. Where n is DIR/..., they are such as well.
-func Nearest(n Name, held iter.Seq[Name], most int) []Name {
+func Nearest(n Name, known iter.Seq[Name], limit int) []Name {
 	folded := strings.ToLower(n.Path)
-	a := asked{n, folded, repositoryOf(folded), 1 + strings.Count(n.Path, "/")}
+	q := nameQuery{n, folded, repositoryOf(folded), 1 + strings.Count(n.Path, "/")}
 	var all []candidate
-	for h := range held {
-		c := a.compare(h)
-		if c.like == unlike || slices.ContainsFunc(all, func(o candidate) bool { return o.Name == c.Name }) {
+	for h := range known {
+		c := q.compare(h)
+		if c.similarity == unrelated || slices.ContainsFunc(all, func(o candidate) bool { return o.Name == c.Name }) {
 			continue
 		}
 		i, _ := slices.BinarySearchFunc(all, c, candidate.compare)
-		if i < most {
-			all = slices.Insert(all[:min(len(all), most-1)], i, c)
+		if i < limit {
+			all = slices.Insert(all[:min(len(all), limit-1)], i, c)
 		}
 	}
 	names := make([]Name, len(all))
@@ -49,17 +49,17 @@ func Nearest(n Name, held iter.Seq[Name], most int) []Name {
 type candidate struct {
 	Name
 
-	like   likeness
-	common int // elements of paths, or bytes of versions, that both begin with
+	similarity similarity
+	common     int // elements of paths, or bytes of versions, that both begin with
 }
 
 func (c candidate) compare(o candidate) int {
-	return cmp.Or(cmp.Compare(c.like, o.like), cmp.Compare(o.common, c.common), semver.Compare(o.Version, c.Version),
+	return cmp.Or(cmp.Compare(c.similarity, o.similarity), cmp.Compare(o.common, c.common), semver.Compare(o.Version, c.Version),
 		cmp.Compare(len(c.Path), len(o.Path)), cmp.Compare(c.Path, o.Path))
 }
 
 // asked is a name prepared for many comparisons.
-type asked struct {
+type nameQuery struct {
 	Name
 
 	folded, repository string
@@ -74,49 +74,49 @@ func repositoryOf(path string) string {
 	return strings.TrimSuffix(path, ".git")
 }
 
-func (a *asked) compare(h Name) candidate {
-	if !a.Below && h.Path == a.Path && h.Version != "" && a.Version != "" && h.Version != a.Version {
-		return candidate{h, otherVersion, common(h.Version, a.Version)}
+func (q *nameQuery) compare(h Name) candidate {
+	if !q.Below && h.Path == q.Path && h.Version != "" && q.Version != "" && h.Version != q.Version {
+		return candidate{h, otherVersion, commonPrefixLen(h.Version, q.Version)}
 	}
 	h = Name{Path: h.Path}
-	if a.Below {
-		h.Path = first(h.Path, a.elements)
+	if q.Below {
+		h.Path = firstElements(h.Path, q.elements)
 	}
-	like := a.likeness(h.Path)
-	h.Below = a.Below && like != above // a module is not below what is below it
-	return candidate{h, like, together(h.Path, a.Path)}
+	sim := q.classify(h.Path)
+	h.Below = q.Below && sim != ancestor // a module is not below what is below it
+	return candidate{h, sim, commonElements(h.Path, q.Path)}
 }
 
-func (a *asked) likeness(path string) likeness {
-	if path == a.Path {
-		return unlike // it is the same
+func (q *nameQuery) classify(path string) similarity {
+	if path == q.Path {
+		return unrelated // it is the same
 	}
 	folded := strings.ToLower(path)
 	repository := repositoryOf(folded)
 	switch {
-	case folded == a.folded:
+	case folded == q.folded:
 		return otherCase
-	case repository == a.repository, strings.HasSuffix(a.folded, "/"+folded): // behind a proxy's host
+	case repository == q.repository, strings.HasSuffix(q.folded, "/"+folded): // behind a proxy's host
 		return sameRepository
-	case strings.HasPrefix(a.folded, repository+"/"):
-		return above
-	case strings.HasPrefix(folded, a.repository+"/"):
-		return beneath
-	case isTypo(repository, a.repository):
+	case strings.HasPrefix(q.folded, repository+"/"):
+		return ancestor
+	case strings.HasPrefix(folded, q.repository+"/"):
+		return descendant
+	case isTypo(repository, q.repository):
 		return typo
 	default:
-		return unlike
+		return unrelated
 	}
 }
 
 // first returns that many elements of a path, or all.
-func first(path string, elements int) string {
+func firstElements(path string, elements int) string {
 	all := strings.SplitN(path, "/", elements+1)
 	return strings.Join(all[:min(len(all), elements)], "/")
 }
 
 // together returns how many elements two paths begin with together.
-func together(a, b string) (n int) {
+func commonElements(a, b string) (n int) {
 	as, bs := strings.Split(a, "/"), strings.Split(b, "/")
 	for n < min(len(as), len(bs)) && as[n] == bs[n] {
 		n++
@@ -125,7 +125,7 @@ func together(a, b string) (n int) {
 }
 
 // common returns how many bytes two strings begin with together.
-func common(a, b string) (n int) {
+func commonPrefixLen(a, b string) (n int) {
 	for n < min(len(a), len(b)) && a[n] == b[n] {
 		n++
 	}
@@ -141,7 +141,7 @@ func isTypo(a, b string) bool {
 	if len(b)-len(a) > 1 {
 		return false
 	}
-	i := common(a, b)
+	i := commonPrefixLen(a, b)
 	if len(a) < len(b) {
 		return a[i:] == b[i+1:]
 	}

@@ -8,14 +8,14 @@ import (
 	"github.com/ringmod/ringmod/internal/modules/modname"
 )
 
-func TestNearestNamesWhatMayHaveBeenMeant(t *testing.T) {
+func TestNearestReturnsSimilarNamesMostLikelyFirst(t *testing.T) {
 	t.Parallel()
-	held := []string{
+	known := []string{
 		"github.com/Azure/thing", "github.com/acme/lib", "github.com/acme/lib/v2", "github.com/acme/lib/sub", "github.com/acme/other",
 		"github.com/acme/lib@v1.2.3", "github.com/acme/lib@v1.2.10", "github.com/acme/lib@v1.10.0", "github.com/acme/lib@v0.1.0",
 		"git.example.com/team/app.git", "example.com/m", "gopkg.in/yaml.v3",
 	}
-	for _, row := range []struct{ asked, want string }{
+	for _, row := range []struct{ query, want string }{
 		{"github.com/azure/thing", "github.com/Azure/thing"},
 		{"github.com/azure/thing@v1.2.3", "github.com/Azure/thing"},
 		{"github.com/Azure/thing", ""},
@@ -42,19 +42,19 @@ func TestNearestNamesWhatMayHaveBeenMeant(t *testing.T) {
 		{"github.com/acme/other/pkg/...", "github.com/acme/other"},
 		{"github.com/nothing/...", ""},
 	} {
-		n := mustParse(t, row.asked)
+		n := mustParse(t, row.query)
 		got := modname.Nearest(n, func(yield func(modname.Name) bool) {
-			for _, text := range held {
+			for _, text := range known {
 				if !yield(mustParse(t, text)) {
 					return
 				}
 			}
 		}, 3)
-		if text := written(got); text != row.want {
-			t.Errorf("%s: got %q, want %q", row.asked, text, row.want)
+		if text := joinNames(got); text != row.want {
+			t.Errorf("%s: got %q, want %q", row.query, text, row.want)
 		}
-		if again := modname.Nearest(n, slices.Values(got), 3); written(again) != row.want {
-			t.Errorf("%s: of %q the nearest are %q", row.asked, got, again)
+		if again := modname.Nearest(n, slices.Values(got), 3); joinNames(again) != row.want {
+			t.Errorf("%s: of %q the nearest are %q", row.query, got, again)
 		}
 	}
 }
@@ -68,7 +68,7 @@ func mustParse(t *testing.T, text string) modname.Name {
 	return n
 }
 
-func written(names []modname.Name) string {
+func joinNames(names []modname.Name) string {
 	all := make([]string, len(names))
 	for i, n := range names {
 		all[i] = n.String()

@@ -12,34 +12,34 @@ import (
 
 var (
 	// numbered is what looks like a version, whether it is one or not.
-	numbered = regexp.MustCompile(`^[vV]?[0-9]+(\.[0-9]+)+([-+.][0-9A-Za-z.+-]*)?$`)
+	versionLike = regexp.MustCompile(`^[vV]?[0-9]+(\.[0-9]+)+([-+.][0-9A-Za-z.+-]*)?$`)
 	// glued is a path with a version behind another sign than @.
-	glued = regexp.MustCompile(`^(.*[^:=#/])[:=#/]+([vV]?[0-9]+(?:\.[0-9]+)+[0-9A-Za-z.+-]*)$`)
+	misjoinedVersion = regexp.MustCompile(`^(.*[^:=#/])[:=#/]+([vV]?[0-9]+(?:\.[0-9]+)+[0-9A-Za-z.+-]*)$`)
 )
 
 // relative are the queries that go commands answer out of a go.mod, and never send.
-var relative = map[string]bool{"upgrade": true, "patch": true}
+var relativeQueries = map[string]bool{"upgrade": true, "patch": true}
 
 // checkVersion returns an error for what is neither a version of path nor a query.
 func checkVersion(path, version string) *Error {
-	small := "v" + strings.TrimLeft(version, "vV")
-	bare := strings.Trim(version, punctuation+"=~^")
+	withV := "v" + strings.TrimLeft(version, "vV")
+	trimmed := strings.Trim(version, punctuation+"=~^")
 	switch {
 	case fits(path, version):
 		return nil
 	case module.CanonicalVersion(version) == version:
-		return &Error{Why: misfit(path, version), Instead: majors(path, version)}
-	case version != small && numbered.MatchString(version):
-		return &Error{Why: "versions start with a lowercase v", Instead: spellings(path, small)}
-	case relative[version]:
-		return &Error{Why: version + " depends on the version that a go.mod requires", Instead: spellings(path, "latest")}
-	case bare != version && bare != "":
-		return &Error{Why: fmt.Sprintf("%q is not a version, branch or commit", version), Instead: spellings(path, bare)}
+		return &Error{Reason: majorMismatch(path, version), Suggestions: suggestMajors(path, version)}
+	case version != withV && versionLike.MatchString(version):
+		return &Error{Reason: "versions start with a lowercase v", Suggestions: suggest(path, withV)}
+	case relativeQueries[version]:
+		return &Error{Reason: version + " depends on the version that a go.mod requires", Suggestions: suggest(path, "latest")}
+	case trimmed != version && trimmed != "":
+		return &Error{Reason: fmt.Sprintf("%q is not a version, branch or commit", version), Suggestions: suggest(path, trimmed)}
 	case strings.Contains(version, "/"):
-		return slashed(path, version)
+		return slashError(path, version)
 	}
 	if _, err := module.EscapeVersion(version); err != nil || strings.ContainsAny(version, "@ #?%") {
-		return &Error{Why: fmt.Sprintf("%q is not a version, branch or commit", version)}
+		return &Error{Reason: fmt.Sprintf("%q is not a version, branch or commit", version)}
 	}
 	return nil
 }
@@ -55,21 +55,21 @@ func fits(path, version string) bool {
 
 // slashed returns what to do about a version with a slash: the tag of a module in a folder has
 // that folder before its version, and requests cannot name a branch like that.
-func slashed(path, tag string) *Error {
+func slashError(path, tag string) *Error {
 	i := strings.LastIndexByte(tag, '/')
-	folder, version := tag[:i], tag[i+1:]
+	dir, version := tag[:i], tag[i+1:]
 	switch {
 	case !isVersion(version):
-		return &Error{Why: "a branch name with a slash cannot be requested from a proxy: use its commit hash"}
-	case strings.HasSuffix(path, "/"+folder):
-		return &Error{Why: "the directory is part of the module path, not of the version", Instead: spellings(path, version)}
+		return &Error{Reason: "a branch name with a slash cannot be requested from a proxy: use its commit hash"}
+	case strings.HasSuffix(path, "/"+dir):
+		return &Error{Reason: "the directory is part of the module path, not of the version", Suggestions: suggest(path, version)}
 	default:
-		return &Error{Why: "the directory is part of the module path, not of the version", Instead: spellings(path+"/"+folder, version)}
+		return &Error{Reason: "the directory is part of the module path, not of the version", Suggestions: suggest(path+"/"+dir, version)}
 	}
 }
 
 // misfit says why a canonical version is none of path.
-func misfit(path, version string) string {
+func majorMismatch(path, version string) string {
 	if _, major, _ := module.SplitPathVersion(path); major != "" {
 		return "versions of this path must be " + strings.Trim(major, "/.") + ".x.y"
 	}
@@ -77,7 +77,7 @@ func misfit(path, version string) string {
 }
 
 // majors returns the modules of which version may be one, where path is none of them.
-func majors(path, version string) []string {
+func suggestMajors(path, version string) []string {
 	prefix, _, _ := module.SplitPathVersion(path)
 	major, release := semver.Major(version), strings.TrimSuffix(version, "+incompatible")
 	var all []string
@@ -87,8 +87,8 @@ func majors(path, version string) []string {
 		{Path: prefix + "." + major, Version: release}, // gopkg.in
 		{Path: prefix, Version: release + "+incompatible"},
 	} {
-		isOwn := strings.HasPrefix(path, "gopkg.in/") == strings.HasSuffix(m.Path, "."+major)
-		if isOwn && fits(m.Path, m.Version) && !slices.Contains(all, m.String()) {
+		matchesHost := strings.HasPrefix(path, "gopkg.in/") == strings.HasSuffix(m.Path, "."+major)
+		if matchesHost && fits(m.Path, m.Version) && !slices.Contains(all, m.String()) {
 			all = append(all, m.String())
 		}
 	}
@@ -96,23 +96,23 @@ func majors(path, version string) []string {
 }
 
 // spellings returns how a version of path is written.
-func spellings(path, version string) []string {
-	n, err := named(path, version)
+func suggest(path, version string) []string {
+	n, err := newName(path, version)
 	if err != nil {
-		return err.Instead
+		return err.Suggestions
 	}
 	return []string{n.String()}
 }
 
 // mendPath returns what may have been meant by a path that no module can have.
-func mendPath(path, version string) []string {
-	if m := glued.FindStringSubmatch(path); m != nil && version == "" {
+func suggestPath(path, version string) []string {
+	if m := misjoinedVersion.FindStringSubmatch(path); m != nil && version == "" {
 		path, version = m[1], m[2]
 	}
 	host, rest, _ := strings.Cut(path, "/")
 	switch {
 	case strings.HasSuffix(path, "/*") || strings.HasSuffix(path, "/**"):
-		if n, err := below(strings.TrimRight(path, "/*")); err == nil && version == "" {
+		if n, err := newPrefix(strings.TrimRight(path, "/*")); err == nil && version == "" {
 			return []string{n.String()}
 		}
 		return nil
@@ -129,5 +129,5 @@ func mendPath(path, version string) []string {
 	if module.CheckPath(path) != nil {
 		return nil
 	}
-	return spellings(path, version)
+	return suggest(path, version)
 }

@@ -82,7 +82,7 @@ func New(cfg Config) (*Engine, error) {
 	}
 	var err error
 	e.file, err = reload.Open(reload.Config[*policy.Rules]{
-		File: cfg.File, Max: policy.MaxFile, Parse: policy.Parse, Every: reloadInterval, Settle: settleTime, Logger: cfg.Logger,
+		File: cfg.File, Max: policy.MaxFile, Parse: policy.Parse, Interval: reloadInterval, Settle: settleTime, Logger: cfg.Logger,
 	})
 	if err != nil {
 		return nil, err
@@ -130,7 +130,7 @@ func (e *Engine) current(ctx context.Context) *state {
 
 // inputs returns the latest rules and database. UsesVulnDB reads every rule, so its result in last is reused.
 func (e *Engine) inputs(ctx context.Context, last *state) (*policy.Rules, *vulndb.Snapshot) {
-	rules := e.file.Now(ctx)
+	rules := e.file.Current(ctx)
 	if rules == last.rules && last.usesDatabase || rules != last.rules && rules.UsesVulnDB() {
 		return rules, e.Database()
 	}

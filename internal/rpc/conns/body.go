@@ -50,8 +50,8 @@ type call struct {
 
 func (p *peer) begin() *call {
 	p.inFlight.Add(1)
-	p.await()
-	return &call{peer: p, epoch: p.breaker.now()}
+	p.startDetector()
+	return &call{peer: p, epoch: p.breaker.currentEpoch()}
 }
 
 // end counts the outcome of a call, once.
@@ -65,13 +65,13 @@ func (c *call) end(result string, err error) {
 	switch result {
 	case resultFailed, resultFlaw:
 		if p.breaker.failure(c.epoch, result == resultFlaw) {
-			p.opened(err)
+			p.onOpen(err)
 		}
 	case resultCanceled, resultBusy:
 	default:
-		p.doubtful.Store(false)
+		p.suspected.Store(false)
 		if p.breaker.success(c.epoch) {
-			p.closed()
+			p.onRecover()
 		}
 	}
 }
@@ -90,11 +90,11 @@ func resultOf(err error) string {
 	if err == nil || errors.Is(err, io.EOF) {
 		return resultOK
 	}
-	if e, said := errors.AsType[*cache.Error](err); said {
+	if e, ok := errors.AsType[*cache.Error](err); ok {
 		return e.Reason.String()
 	}
-	e, trouble := errors.AsType[*wire.PeerError](err)
-	if !trouble {
+	e, isPeerErr := errors.AsType[*wire.PeerError](err)
+	if !isPeerErr {
 		return resultCanceled // by the caller's context, Close, or what it writes to
 	}
 	switch e.Code {

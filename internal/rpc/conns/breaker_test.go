@@ -17,7 +17,7 @@ import (
 )
 
 // Any trouble with the peer, in the header or in mid-body, opens the breaker.
-func TestBreakerOpens(t *testing.T) {
+func TestBreakerOpensOnPeerFailuresButNotOnOverloadOrCacheErrors(t *testing.T) {
 	t.Parallel()
 	gone := status.Error(codes.Unavailable, "gone")
 	tests := []struct {
@@ -30,21 +30,21 @@ func TestBreakerOpens(t *testing.T) {
 		{"in mid-body", play(gone, headerOf(nil), chunk(0, 1000)), 5},
 		{"silent", stuck, 5},
 		{"bad copies", play(status.Error(codes.DataLoss, "bad")), 20},
-		{"wrong answers", play(nil), 20},
+		{"invalid responses", play(nil), 20},
 		{"overload without detail", play(status.Error(codes.ResourceExhausted, "")), 0},
 		{"overload in mid-body", play(status.Error(codes.ResourceExhausted, ""), headerOf(nil), chunk(0, 1000)), 0},
 		{"busy", play(wire.Status(&cache.Error{Reason: cache.Busy})), 0},
 		{"upstream broken", play(wire.Status(&cache.Error{Reason: cache.Broken})), 0},
 		{"internal with detail", play(wire.Status(&cache.Error{Reason: cache.Internal})), 0},
 		{"not cached", play(wire.Status(&cache.Error{Reason: cache.NotCached})), 0},
-		{"well", well(), 0},
+		{"success", serveData(), 0},
 		{"inline", inline(), 0},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				s, _, _ := one(t, test.get)
+				s, _, _ := startPeer(t, test.get)
 				for i := 1; i <= 100; i++ {
 					_, _ = fetch(t.Context(), t, s, "n1")
 					if !s.Usable("n1") {
@@ -66,17 +66,17 @@ func TestBreakerOpens(t *testing.T) {
 }
 
 // Half of the calls fail, never five in a row.
-func TestBreakerOpensByHalf(t *testing.T) {
+func TestBreakerOpensWhenHalfOfTheCallsFail(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, n, _ := one(t, well())
+		s, n, _ := startPeer(t, serveData())
 		for i := range 20 {
 			if !s.Usable("n1") {
 				t.Fatalf("not usable after %d calls", i)
 			}
-			n.answer(well())
+			n.setHandler(serveData())
 			if i%2 == 1 {
-				n.answer(play(status.Error(codes.Unavailable, "")))
+				n.setHandler(play(status.Error(codes.Unavailable, "")))
 			}
 			_, _ = fetch(t.Context(), t, s, "n1")
 		}
@@ -87,19 +87,19 @@ func TestBreakerOpensByHalf(t *testing.T) {
 }
 
 // breakIt opens the breaker of n1.
-func breakIt(t *testing.T, s *conns.Set, n *node) {
+func openBreaker(t *testing.T, s *conns.Set, n *node) {
 	t.Helper()
-	n.answer(play(status.Error(codes.Unavailable, "")))
+	n.setHandler(play(status.Error(codes.Unavailable, "")))
 	for s.Usable("n1") {
 		_, _ = fetch(t.Context(), t, s, "n1")
 	}
 }
 
-func TestBreakerCloses(t *testing.T) {
+func TestBreakerRecoversThroughHalfOpenWithBackoff(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, n, _ := one(t, well())
-		breakIt(t, s, n)
+		s, n, _ := startPeer(t, serveData())
+		openBreaker(t, s, n)
 		time.Sleep(490 * time.Millisecond)
 		if s.Usable("n1") {
 			t.Error("usable before the first probe")
@@ -117,11 +117,11 @@ func TestBreakerCloses(t *testing.T) {
 			t.Error("usable before the second pause")
 		}
 		time.Sleep(1110 * time.Millisecond)
-		n.answer(well())
+		n.setHandler(serveData())
 		if _, err := fetch(t.Context(), t, s, "n1"); err != nil {
 			t.Fatal(err)
 		}
-		breakIt(t, s, n) // takes five again, and the first pause
+		openBreaker(t, s, n) // takes five again, and the first pause
 		time.Sleep(1100 * time.Millisecond)
 		if !s.Usable("n1") {
 			t.Error("not usable after the first pause")
@@ -129,33 +129,33 @@ func TestBreakerCloses(t *testing.T) {
 	})
 }
 
-func TestUnhealthyStaysOut(t *testing.T) {
+func TestBreakerStaysOpenWhileHealthChecksFail(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, n, _ := one(t, well())
+		s, n, _ := startPeer(t, serveData())
 		n.health.SetServingStatus("", healthpb.HealthCheckResponse_NOT_SERVING)
-		breakIt(t, s, n)
+		openBreaker(t, s, n)
 		for range 600 {
 			time.Sleep(time.Second)
 			if s.Usable("n1") {
-				t.Fatal("usable though it says that it is not")
+				t.Fatal("usable although it reports NOT_SERVING")
 			}
 		}
 		n.health.SetServingStatus("", healthpb.HealthCheckResponse_SERVING)
 		time.Sleep(10 * time.Second)
 		if !s.Usable("n1") {
-			t.Error("not usable 10 s after it said that it is")
+			t.Error("not usable 10 s after it reported SERVING")
 		}
 	})
 }
 
 // A call that works closes an open breaker, too: a caller without another peer tries it.
-func TestSuccessCloses(t *testing.T) {
+func TestSuccessfulCallClosesAnOpenBreaker(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, n, _ := one(t, well())
-		breakIt(t, s, n)
-		n.answer(well())
+		s, n, _ := startPeer(t, serveData())
+		openBreaker(t, s, n)
+		n.setHandler(serveData())
 		if _, err := fetch(t.Context(), t, s, "n1"); err != nil || !s.Usable("n1") {
 			t.Errorf("usable: %v, %v", s.Usable("n1"), err)
 		}
@@ -163,24 +163,24 @@ func TestSuccessCloses(t *testing.T) {
 }
 
 // Overload neither opens a breaker nor speaks for the peer.
-func TestOverloadSaysNothing(t *testing.T) {
+func TestOverloadCountsAsNeitherFailureNorSuccess(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, n, _ := one(t, well())
-		gone, crowded := play(status.Error(codes.Unavailable, "")), play(status.Error(codes.ResourceExhausted, ""))
-		for _, answer := range []getFunc{gone, gone, crowded, gone, gone, crowded} {
-			n.answer(answer)
+		s, n, _ := startPeer(t, serveData())
+		gone, overloaded := play(status.Error(codes.Unavailable, "")), play(status.Error(codes.ResourceExhausted, ""))
+		for _, handler := range []getFunc{gone, gone, overloaded, gone, gone, overloaded} {
+			n.setHandler(handler)
 			_, _ = fetch(t.Context(), t, s, "n1")
 		}
 		if !s.Usable("n1") {
 			t.Error("not usable after four failures")
 		}
-		n.answer(gone)
+		n.setHandler(gone)
 		_, _ = fetch(t.Context(), t, s, "n1")
 		if s.Usable("n1") {
 			t.Error("usable after five failures with overload among them")
 		}
-		n.answer(crowded)
+		n.setHandler(overloaded)
 		_, _ = fetch(t.Context(), t, s, "n1")
 		if s.Usable("n1") {
 			t.Error("overload has closed the breaker")
@@ -189,7 +189,7 @@ func TestOverloadSaysNothing(t *testing.T) {
 }
 
 // A body that breaks counts, however it is read.
-func TestBrokenBodies(t *testing.T) {
+func TestBodyErrorCountsAsAFailureWithReadAndWriteTo(t *testing.T) {
 	t.Parallel()
 	reads := map[string]func(io.Reader) error{
 		"Read":    func(r io.Reader) error { _, err := io.ReadAll(r); return err },
@@ -197,7 +197,7 @@ func TestBrokenBodies(t *testing.T) {
 	}
 	for name, read := range reads {
 		synctest.Test(t, func(t *testing.T) {
-			s, _, _ := one(t, play(status.Error(codes.Unavailable, ""), headerOf(nil), chunk(0, 1000)))
+			s, _, _ := startPeer(t, play(status.Error(codes.Unavailable, ""), headerOf(nil), chunk(0, 1000)))
 			for range 5 {
 				obj, err := s.Get(t.Context(), "n1", request(t), wire.Options{})
 				if err != nil {
@@ -207,7 +207,7 @@ func TestBrokenBodies(t *testing.T) {
 					t.Errorf("%s: no error", name)
 				}
 				if got := s.Stats("n1").InFlight; got != 0 {
-					t.Errorf("%s: %d in flight behind the end, want 0", name, got)
+					t.Errorf("%s: %d in flight after the body ended, want 0", name, got)
 				}
 				obj.Body.Close()
 			}
@@ -219,12 +219,12 @@ func TestBrokenBodies(t *testing.T) {
 }
 
 // A reader that cannot write on says nothing of the peer.
-func TestWriterFails(t *testing.T) {
+func TestWriterErrorDoesNotCloseTheBreaker(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, n, _ := one(t, well())
-		breakIt(t, s, n)
-		n.answer(well())
+		s, n, _ := startPeer(t, serveData())
+		openBreaker(t, s, n)
+		n.setHandler(serveData())
 		obj, err := s.Get(t.Context(), "n1", request(t), wire.Options{})
 		if err != nil {
 			t.Fatal(err)
@@ -242,13 +242,13 @@ func TestWriterFails(t *testing.T) {
 }
 
 // A peer without a health service is well when it answers at all.
-func TestNoHealthService(t *testing.T) {
+func TestPeerWithoutAHealthServicePassesHealthChecks(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := network{bare: true}
-		n := w.start(t, "n1:1", well())
+		w := network{noHealthService: true}
+		n := w.start(t, "n1:1", serveData())
 		s := start(t, conns.Config{View: newView(entry("n1")), Dial: w.dial})
-		breakIt(t, s, n)
+		openBreaker(t, s, n)
 		time.Sleep(1100 * time.Millisecond)
 		if !s.Usable("n1") {
 			t.Error("not usable")
@@ -257,12 +257,12 @@ func TestNoHealthService(t *testing.T) {
 }
 
 // A peer that could not be reached for a while is usable soon after it can be.
-func TestReachedAgain(t *testing.T) {
+func TestPeerIsUsableSoonAfterAnOutageOfAnyLength(t *testing.T) {
 	t.Parallel()
-	for _, away := range []time.Duration{5 * time.Second, 61 * time.Second, 10 * time.Minute} {
+	for _, outage := range []time.Duration{5 * time.Second, 61 * time.Second, 10 * time.Minute} {
 		synctest.Test(t, func(t *testing.T) {
 			var w network
-			n := w.start(t, "n1:1", well())
+			n := w.start(t, "n1:1", serveData())
 			s := start(t, conns.Config{View: newView(entry("n1")), Dial: w.dial})
 			_, _ = fetch(t.Context(), t, s, "n1")
 			w.refuse(true)
@@ -273,14 +273,14 @@ func TestReachedAgain(t *testing.T) {
 			if s.Usable("n1") {
 				t.Error("usable though it refuses")
 			}
-			time.Sleep(away)
+			time.Sleep(outage)
 			w.refuse(false)
 			back := time.Now()
 			for !s.Usable("n1") {
 				time.Sleep(10 * time.Millisecond)
 			}
 			if took := time.Since(back); took > 4*time.Second {
-				t.Errorf("away for %v: usable after %v, want 4s at most", away, took)
+				t.Errorf("away for %v: usable after %v, want 4s at most", outage, took)
 			}
 		})
 	}

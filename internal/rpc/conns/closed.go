@@ -30,8 +30,8 @@ func (s *Set) Closed() []Closed {
 	defer s.mu.RUnlock()
 	var all []Closed
 	for id, p := range s.peers {
-		if since, err, closed := p.door.look(); closed && s.cfg.View.Up(id) {
-			all = append(all, Closed{id, p.life.addr, since, err})
+		if since, err, closed := p.address.status(); closed && s.cfg.View.Up(id) {
+			all = append(all, Closed{id, p.instance.addr, since, err})
 		}
 	}
 	slices.SortFunc(all, func(a, b Closed) int { return cmp.Compare(a.ID, b.ID) })
@@ -39,51 +39,51 @@ func (s *Set) Closed() []Closed {
 }
 
 // door is what is known of the address of a peer.
-type door struct {
-	mu      sync.Mutex
-	good    time.Time // when there was a connection last, or was tried first
-	failing time.Time // since when there is none; zero: the last try went well
-	err     error
+type addressState struct {
+	mu           sync.Mutex
+	lastOK       time.Time // when there was a connection last, or was tried first
+	failingSince time.Time // since when there is none; zero: the last try went well
+	err          error
 }
 
-func (d *door) look() (since time.Time, err error, closed bool) {
+func (d *addressState) status() (since time.Time, err error, closed bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.good, d.err, !d.failing.IsZero() && time.Since(d.failing) >= closedAfter
+	return d.lastOK, d.err, !d.failingSince.IsZero() && time.Since(d.failingSince) >= closedAfter
 }
 
 // connect opens a connection, and remembers how that went.
 func (p *peer) connect(ctx context.Context) (net.Conn, error) {
 	began := time.Now()
-	conn, err := p.set.cfg.Dial(ctx, p.life.addr)
+	conn, err := p.set.cfg.Dial(ctx, p.instance.addr)
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return conn, err
 	}
-	p.door.mu.Lock()
-	defer p.door.mu.Unlock()
-	if p.door.good.IsZero() {
-		p.door.good = began
+	p.address.mu.Lock()
+	defer p.address.mu.Unlock()
+	if p.address.lastOK.IsZero() {
+		p.address.lastOK = began
 	}
 	switch timeout, ok := errors.AsType[net.Error](err); {
 	case err == nil:
-		p.door.good, p.door.failing, p.door.err = time.Now(), time.Time{}, nil
+		p.address.lastOK, p.address.failingSince, p.address.err = time.Now(), time.Time{}, nil
 		return conn, nil
 	case ok && timeout.Timeout():
-		p.door.err = nil
+		p.address.err = nil
 	default:
-		p.door.err = err
+		p.address.err = err
 	}
-	if p.door.failing.IsZero() {
-		p.door.failing = began
+	if p.address.failingSince.IsZero() {
+		p.address.failingSince = began
 	}
 	return conn, err
 }
 
 // knock tries again where the last try failed, though nothing is asked of the peer.
-func (p *peer) knock() {
-	p.door.mu.Lock()
-	failing := !p.door.failing.IsZero()
-	p.door.mu.Unlock()
+func (p *peer) redial() {
+	p.address.mu.Lock()
+	failing := !p.address.failingSince.IsZero()
+	p.address.mu.Unlock()
 	if failing && p.links[0].GetState() == connectivity.Idle {
 		p.links[0].Connect()
 	}

@@ -10,14 +10,14 @@ import (
 	"github.com/ringmod/ringmod/internal/rpc/conns"
 )
 
-func TestClosedPortIsFound(t *testing.T) {
+func TestClosedReportsAnUnreachablePortOnlyWhileTheMemberIsUp(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w, v := &network{}, newView(entry("n1"), entry("n2"))
-		n := w.start(t, "n1:1", well())
+		n := w.start(t, "n1:1", serveData())
 		s := start(t, conns.Config{Self: "n0", Region: "eu", View: v, Dial: w.dial})
-		ask := func() { _, _ = fetch(t.Context(), t, s, "n1") }
-		ask()
+		call := func() { _, _ = fetch(t.Context(), t, s, "n1") }
+		call()
 		time.Sleep(time.Minute)
 		if got := s.Closed(); len(got) > 0 {
 			t.Errorf("while all is well: got %v", got)
@@ -26,7 +26,7 @@ func TestClosedPortIsFound(t *testing.T) {
 		w.refuse(true)
 		n.hangUp()
 		synctest.Wait() // until the end of the connection is noticed, and another one is needed
-		ask()
+		call()
 		time.Sleep(10 * time.Second)
 		if got := s.Closed(); len(got) > 0 {
 			t.Errorf("when it may just have died: got %v", got)
@@ -50,7 +50,7 @@ func TestClosedPortIsFound(t *testing.T) {
 }
 
 // TestSilenceIsNoError has nothing come back from a port.
-func TestSilenceIsNoError(t *testing.T) {
+func TestClosedReportsADialTimeoutWithoutAnError(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		silent := func(ctx context.Context, _ string) (net.Conn, error) {

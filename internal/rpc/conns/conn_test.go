@@ -28,10 +28,10 @@ import (
 
 // The second connection is made behind a busy first one, and takes what comes
 // then. Calls of other services count.
-func TestLeastBusyConnection(t *testing.T) {
+func TestCallsUseTheLeastBusyConnection(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, n, _ := one(t, stuck)
+		s, n, _ := startPeer(t, stuck)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		cc, err := s.Conn("n1")
@@ -62,10 +62,10 @@ func TestLeastBusyConnection(t *testing.T) {
 
 // What may be read slowly has connections of its own, so that no other stream gets
 // their windows.
-func TestNarrowConnections(t *testing.T) {
+func TestNarrowRequestsUseSeparateConnections(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, n, _ := one(t, well())
+		s, n, _ := startPeer(t, serveData())
 		for i, narrow := range []bool{false, true, false, true} {
 			obj, err := s.Get(t.Context(), "n1", request(t), wire.Options{Narrow: narrow})
 			if err != nil {
@@ -85,12 +85,12 @@ func TestNarrowConnections(t *testing.T) {
 // Between regions a node may send what a window of 16 MiB holds before anybody
 // reads it, inside one it may not, and never more than 1 MiB where that may be read
 // slowly.
-func TestWindows(t *testing.T) {
+func TestFlowControlWindowDependsOnRegionAndNarrow(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
-		region      string
-		narrow      bool
-		least, most int64 // bytes that a node sends unread
+		region           string
+		narrow           bool
+		minSent, maxSent int64 // bytes that a node sends unread
 	}{
 		{"eu", false, 0, 12<<20 - 1},
 		{"us", false, 12 << 20, 13 << 20},
@@ -121,21 +121,21 @@ func TestWindows(t *testing.T) {
 			}
 			defer obj.Body.Close()
 			time.Sleep(time.Second)
-			if got := sent.Load(); got < tt.least || got > tt.most {
-				t.Errorf("a member in %s, narrow %v, sent %d bytes unread, want %d to %d", tt.region, tt.narrow, got, tt.least, tt.most)
+			if got := sent.Load(); got < tt.minSent || got > tt.maxSent {
+				t.Errorf("a member in %s, narrow %v, sent %d bytes unread, want %d to %d", tt.region, tt.narrow, got, tt.minSent, tt.maxSent)
 			}
 		})
 	}
 }
 
-func TestCredentials(t *testing.T) {
+func TestCredentialsAreRequestedForEachMemberAndRole(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
-		var asked []string
+		var requested []string
 		var w network
-		w.start(t, "n1:1", well())
-		w.start(t, "g2:1", well())
+		w.start(t, "n1:1", serveData())
+		w.start(t, "g2:1", serveData())
 		gateway := entry("g2")
 		gateway.Role = ring.Gateway
 		s := start(t, conns.Config{
@@ -143,7 +143,7 @@ func TestCredentials(t *testing.T) {
 			Credentials: func(id string, role ring.Role) credentials.TransportCredentials {
 				mu.Lock()
 				defer mu.Unlock()
-				asked = append(asked, fmt.Sprint(id, " ", role))
+				requested = append(requested, fmt.Sprint(id, " ", role))
 				return insecure.NewCredentials()
 			},
 		})
@@ -152,14 +152,14 @@ func TestCredentials(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		if got, want := slices.Compact(asked), []string{"n1 node", "g2 gateway"}; !slices.Equal(got, want) {
+		if got, want := slices.Compact(requested), []string{"n1 node", "g2 gateway"}; !slices.Equal(got, want) {
 			t.Errorf("credentials for %q, want %q", got, want)
 		}
 	})
 }
 
 // What a peer has to fetch first, and connecting, say nothing of how fast it is.
-func TestWhatCountsAsLatency(t *testing.T) {
+func TestLatencyExcludesFillsFailuresAndConnecting(t *testing.T) {
 	t.Parallel()
 	from := func(source ringmodv1.Source) getFunc {
 		return play(nil, headerOf(func(h *ringmodv1.Header) { h.Source = source }), chunk(0, len(data)), trailer())
@@ -179,7 +179,7 @@ func TestWhatCountsAsLatency(t *testing.T) {
 		{"broken", play(status.Error(codes.Unavailable, "")), 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s, _, _ := one(t, func(req *ringmodv1.GetRequest, stream getStream) error {
+			s, _, _ := startPeer(t, func(req *ringmodv1.GetRequest, stream getStream) error {
 				time.Sleep(70 * time.Millisecond)
 				return test.get(req, stream)
 			})
@@ -195,7 +195,7 @@ func TestWhatCountsAsLatency(t *testing.T) {
 	}
 }
 
-func TestRTTByGossip(t *testing.T) {
+func TestStatsReportsTheRTTFromGossip(t *testing.T) {
 	t.Parallel()
 	s := conns.New(conns.Config{View: newView(entry("n1")), RTT: func(id string) time.Duration {
 		return map[string]time.Duration{"n1": 42}[id]
@@ -208,22 +208,22 @@ func TestRTTByGossip(t *testing.T) {
 	}
 }
 
-func TestMetrics(t *testing.T) {
+func TestMetricsReportResultsAndBreakerState(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var w network
-		n := w.start(t, "n1:1", well())
+		n := w.start(t, "n1:1", serveData())
 		reg := prometheus.NewPedanticRegistry()
 		s := start(t, conns.Config{View: newView(entry("n1")), Dial: w.dial, Metrics: reg})
 		_, _ = fetch(t.Context(), t, s, "n1")
-		n.answer(play(wire.Status(&cache.Error{Reason: cache.NotCached})))
+		n.setHandler(play(wire.Status(&cache.Error{Reason: cache.NotCached})))
 		_, _ = fetch(t.Context(), t, s, "n1")
-		n.answer(play(status.Error(codes.ResourceExhausted, "")))
+		n.setHandler(play(status.Error(codes.ResourceExhausted, "")))
 		_, _ = fetch(t.Context(), t, s, "n1")
-		n.answer(play(status.Error(codes.DataLoss, "")))
+		n.setHandler(play(status.Error(codes.DataLoss, "")))
 		_, _ = fetch(t.Context(), t, s, "n1")
-		breakIt(t, s, n)
-		n.answer(play(nil, headerOf(nil)))
+		openBreaker(t, s, n)
+		n.setHandler(play(nil, headerOf(nil)))
 		obj, err := s.Get(t.Context(), "n1", request(t), wire.Options{})
 		if err != nil {
 			t.Fatal(err)
@@ -267,14 +267,14 @@ func gather(t *testing.T, reg prometheus.Gatherer) []string {
 }
 
 // Callers come and leave while members come, move, fail and go.
-func TestConcurrency(t *testing.T) {
+func TestMemberChurnLeaksNoCallsOrConnections(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var w network
 		ids := []string{"n1", "n2", "n3"}
 		var nodes []*node
 		for _, id := range ids {
-			nodes = append(nodes, w.start(t, id+":1", well()))
+			nodes = append(nodes, w.start(t, id+":1", serveData()))
 		}
 		v := newView()
 		s := start(t, conns.Config{Self: "g1", Region: "eu", View: v, Dial: w.dial, Metrics: prometheus.NewRegistry()})
@@ -302,7 +302,7 @@ func TestConcurrency(t *testing.T) {
 			n, m := nodes[i%3], entry(ids[i%3])
 			m.Boot = fmt.Sprint("b", i/6)
 			v.put(m)
-			n.answer([]getFunc{well(), stuck, play(status.Error(codes.Unavailable, "")), inline()}[i%4])
+			n.setHandler([]getFunc{serveData(), stuck, play(status.Error(codes.Unavailable, "")), inline()}[i%4])
 			if i%7 == 0 {
 				v.drop(ids[i%3])
 			}

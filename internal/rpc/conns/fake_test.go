@@ -28,7 +28,7 @@ type view struct {
 	mu      sync.Mutex
 	members map[string]ring.Member
 	down    map[string]bool
-	made    *ring.View // of members, made when it is asked for
+	cached  *ring.View // of members, made when it is asked for
 }
 
 func newView(ms ...ring.Member) *view {
@@ -50,8 +50,8 @@ func entry(id string) ring.Member {
 func (v *view) View() *ring.View {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.made != nil {
-		return v.made
+	if v.cached != nil {
+		return v.cached
 	}
 	var table ring.Members
 	for _, m := range v.members {
@@ -60,10 +60,10 @@ func (v *view) View() *ring.View {
 		}
 	}
 	var err error
-	if v.made, err = ring.NewView(ring.DefaultSpec(), &table); err != nil {
+	if v.cached, err = ring.NewView(ring.DefaultSpec(), &table); err != nil {
 		panic(err)
 	}
-	return v.made
+	return v.cached
 }
 
 // Up implements conns.View.
@@ -85,14 +85,14 @@ func (v *view) Member(id string) (ring.Member, bool) {
 func (v *view) put(m ring.Member) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.members[m.ID], v.made = m, nil
+	v.members[m.ID], v.cached = m, nil
 }
 
 func (v *view) drop(id string) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	delete(v.members, id)
-	v.made = nil
+	v.cached = nil
 }
 
 func (v *view) setDown(id string, down bool) {
@@ -175,7 +175,7 @@ func play(err error, messages ...*ringmodv1.GetResponse) getFunc {
 }
 
 // well answers with data.
-func well() getFunc { return play(nil, headerOf(nil), chunk(0, len(data)), trailer()) }
+func serveData() getFunc { return play(nil, headerOf(nil), chunk(0, len(data)), trailer()) }
 
 // inline answers with data in the header.
 func inline() getFunc {

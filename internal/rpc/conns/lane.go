@@ -12,14 +12,14 @@ import (
 )
 
 // lanePause is how long after a lane has broken there is none.
-const lanePause = time.Second
+const laneReopenDelay = time.Second
 
 // lanes keeps at most one wire.Lane open over a link.
-type lanes struct {
-	mu      sync.RWMutex
-	open    *wire.Lane
-	pause   time.Time // until then none is opened
-	unknown bool      // the peer has none
+type laneState struct {
+	mu          sync.RWMutex
+	open        *wire.Lane
+	reopenAt    time.Time // until then none is opened
+	unsupported bool      // the peer has none
 }
 
 // lane returns the lane over l, nil while there is none. It opens one when l
@@ -43,26 +43,26 @@ func (s *Set) openLane(l *link, id string) *wire.Lane {
 	if l.lanes.open != nil && !l.lanes.open.Closed() {
 		return l.lanes.open
 	}
-	if l.lanes.unknown || time.Now().Before(l.lanes.pause) {
+	if l.lanes.unsupported || time.Now().Before(l.lanes.reopenAt) {
 		return nil
 	}
 	lane := wire.NewLane(id)
-	if !s.begin(func() { l.lanes.ended(lane.Run(context.Background(), l.ClientConn)) }) { // it ends with l
+	if !s.spawn(func() { l.lanes.ended(lane.Run(context.Background(), l.ClientConn)) }) { // it ends with l
 		return nil
 	}
 	l.lanes.open = lane
 	return lane
 }
 
-func (l *lanes) ended(err error) {
+func (l *laneState) ended(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.pause = time.Now().Add(lanePause)
-	l.unknown = l.unknown || status.Code(err) == codes.Unimplemented
+	l.reopenAt = time.Now().Add(laneReopenDelay)
+	l.unsupported = l.unsupported || status.Code(err) == codes.Unimplemented
 }
 
 // begin runs work that Run waits for, unless Run is over.
-func (s *Set) begin(work func()) bool {
+func (s *Set) spawn(work func()) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	if !s.closed {

@@ -18,13 +18,13 @@ import (
 type smallStream = grpc.BidiStreamingServer[ringmodv1.GetSmallRequest, ringmodv1.GetSmallResponse]
 
 // lanesOf answers all that comes over a lane with data, and counts.
-type lanesOf struct {
-	opened, answered atomic.Int64
-	lasts            int64 // answers after which a lane ends; 0 = for ever
-	declines         bool
+type laneServer struct {
+	opened, responses atomic.Int64
+	endAfter          int64 // answers after which a lane ends; 0 = for ever
+	misses            bool
 }
 
-func (l *lanesOf) serve(stream smallStream) error {
+func (l *laneServer) serve(stream smallStream) error {
 	l.opened.Add(1)
 	for {
 		req, err := stream.Recv()
@@ -32,13 +32,13 @@ func (l *lanesOf) serve(stream smallStream) error {
 			return err
 		}
 		resp := &ringmodv1.GetSmallResponse{Id: req.GetId()}
-		if !l.declines {
+		if !l.misses {
 			resp.Header = headerOf(func(h *ringmodv1.Header) { h.Inline = data }).GetHeader()
 		}
 		if err := stream.Send(resp); err != nil {
 			return err
 		}
-		if n := l.answered.Add(1); n == l.lasts {
+		if n := l.responses.Add(1); n == l.endAfter {
 			return nil
 		}
 	}
@@ -63,26 +63,26 @@ func getMod(t *testing.T, s *conns.Set) {
 
 // What is small goes over a lane once there is a connection, and by a call where the
 // lane does not answer, has ended, or there is none.
-func TestLanes(t *testing.T) {
+func TestSmallObjectsUseALaneAndFallBackToGet(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		region        string
-		lanes         *lanesOf
+		lanes         *laneServer
 		calls, opened int64 // of the first five requests
 		later         int64 // calls of one more, after a while
 	}{
-		"lane":           {"eu", &lanesOf{}, 1, 1, 0},
-		"far":            {"us", &lanesOf{}, 5, 0, 1},
+		"lane":           {"eu", &laneServer{}, 1, 1, 0},
+		"far":            {"us", &laneServer{}, 5, 0, 1},
 		"none":           {"eu", nil, 5, 0, 1},
-		"does not hold":  {"eu", &lanesOf{declines: true}, 5, 1, 1},
-		"ends after one": {"eu", &lanesOf{lasts: 1}, 4, 1, 0},
+		"miss":           {"eu", &laneServer{misses: true}, 5, 1, 1},
+		"ends after one": {"eu", &laneServer{endAfter: 1}, 4, 1, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var w network
 			n := w.start(t, "n1:1", inline())
 			counts := test.lanes
 			if counts == nil {
-				counts = &lanesOf{}
+				counts = &laneServer{}
 			} else {
 				n.small = counts.serve
 			}
@@ -94,12 +94,12 @@ func TestLanes(t *testing.T) {
 					t.Errorf("%s: %d in flight", name, got)
 				}
 			}
-			if got := n.asked.Load(); got != test.calls || counts.opened.Load() != test.opened {
+			if got := n.gets.Load(); got != test.calls || counts.opened.Load() != test.opened {
 				t.Errorf("%s: %d calls and %d lanes, want %d and %d", name, got, counts.opened.Load(), test.calls, test.opened)
 			}
 			time.Sleep(2 * time.Second)
 			getMod(t, s)
-			if got := n.asked.Load() - test.calls; got != test.later {
+			if got := n.gets.Load() - test.calls; got != test.later {
 				t.Errorf("%s: %d calls later, want %d", name, got, test.later)
 			}
 		})
@@ -107,12 +107,12 @@ func TestLanes(t *testing.T) {
 }
 
 // A member that leaves takes its lane along.
-func TestLaneOfMemberThatLeft(t *testing.T) {
+func TestLaneDoesNotKeepAConnectionToARemovedMemberOpen(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var w network
 		n := w.start(t, "n1:1", inline())
-		n.small = (&lanesOf{}).serve
+		n.small = (&laneServer{}).serve
 		v := newView(entry("n1"))
 		s := start(t, conns.Config{Self: "g1", Region: "eu", View: v, Dial: w.dial})
 		getMod(t, s)

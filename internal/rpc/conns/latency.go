@@ -7,9 +7,9 @@ import (
 )
 
 const (
-	samples  = 64               // that p95 is taken of
-	share    = 8                // 1/share of the mean is the newest sample
-	halfLife = 10 * time.Second // of the mean while there are no samples
+	samples   = 64               // that p95 is taken of
+	smoothing = 8                // 1/share of the mean is the newest sample
+	halfLife  = 10 * time.Second // of the mean while there are no samples
 )
 
 // latency is the times that a peer took of late. The zero latency knows nothing.
@@ -34,14 +34,14 @@ func (l *latency) add(d time.Duration) {
 	l.next = (l.next + 1) % samples
 	at, _ := slices.BinarySearch(l.sorted, d)
 	l.sorted = slices.Insert(l.sorted, at, d)
-	if mean := l.faded(); mean > 0 {
-		d = mean + (d-mean)/share
+	if mean := l.decayedMean(); mean > 0 {
+		d = mean + (d-mean)/smoothing
 	}
 	l.mean, l.last = max(d, 1), time.Now()
 }
 
 // faded returns the mean as it has become since the last sample. l.mu is held.
-func (l *latency) faded() time.Duration {
+func (l *latency) decayedMean() time.Duration {
 	if l.mean == 0 {
 		return 0
 	}
@@ -50,12 +50,12 @@ func (l *latency) faded() time.Duration {
 
 // look returns mean, 95th percentile and the least of the samples, zeros without
 // any.
-func (l *latency) look() (mean, p95, least time.Duration) {
+func (l *latency) summary() (mean, p95, minimum time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	n := len(l.sorted)
 	if n == 0 {
 		return 0, 0, 0
 	}
-	return l.faded(), l.sorted[(n*95+99)/100-1], l.sorted[0]
+	return l.decayedMean(), l.sorted[(n*95+99)/100-1], l.sorted[0]
 }

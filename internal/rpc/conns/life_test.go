@@ -24,10 +24,10 @@ import (
 )
 
 // A new boot id is a new life: nothing is held against it, and it is dialled anew.
-func TestNewBoot(t *testing.T) {
+func TestNewBootIDResetsPeerStateAndRedials(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, n, v := one(t, well())
+		s, n, v := startPeer(t, serveData())
 		n.health.SetServingStatus("", healthpb.HealthCheckResponse_NOT_SERVING)
 		for range 3 {
 			_, _ = fetch(t.Context(), t, s, "n1")
@@ -35,14 +35,14 @@ func TestNewBoot(t *testing.T) {
 		if s.Stats("n1").P95 == 0 {
 			t.Fatal("no latency was measured")
 		}
-		breakIt(t, s, n)
+		openBreaker(t, s, n)
 		m := entry("n1")
 		m.Boot = "b2"
 		v.put(m)
 		if got := s.Stats("n1"); !s.Usable("n1") || got != (conns.Stats{}) {
 			t.Errorf("after a new boot: usable %v, %+v", s.Usable("n1"), got)
 		}
-		n.answer(well())
+		n.setHandler(serveData())
 		if _, err := fetch(t.Context(), t, s, "n1"); err != nil {
 			t.Error(err)
 		}
@@ -55,7 +55,7 @@ func TestNewBoot(t *testing.T) {
 
 // A member that moves is dialled at its new address; what runs at the old one may
 // end.
-func TestNewAddress(t *testing.T) {
+func TestAddressChangeRedialsAndLetsOldCallsFinish(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})
@@ -65,7 +65,7 @@ func TestNewAddress(t *testing.T) {
 			<-release
 			return play(nil, chunk(1000, len(data)), trailer())(req, stream)
 		})
-		moved := w.start(t, "n1:2", well())
+		moved := w.start(t, "n1:2", serveData())
 		v := newView(entry("n1"))
 		s := start(t, conns.Config{Self: "g1", Region: "eu", View: v, Dial: w.dial})
 		cc, err := s.Conn("n1")
@@ -86,8 +86,8 @@ func TestNewAddress(t *testing.T) {
 			t.Error(err)
 		}
 		time.Sleep(5 * time.Second)
-		if got := [...]int64{old.asked.Load(), moved.asked.Load(), int64(old.conns()), moved.dials.Load()}; got != [...]int64{1, 1, 1, 1} {
-			t.Errorf("old and new were asked, conns of the old, dials of the new: %v", got)
+		if got := [...]int64{old.gets.Load(), moved.gets.Load(), int64(old.conns()), moved.dials.Load()}; got != [...]int64{1, 1, 1, 1} {
+			t.Errorf("calls to old, calls to new, connections to old, dials to new: %v, want 1 each", got)
 		}
 		close(release)
 		got, err := io.ReadAll(obj.Body)
@@ -102,10 +102,10 @@ func TestNewAddress(t *testing.T) {
 	})
 }
 
-func TestMemberLeaves(t *testing.T) {
+func TestRemovedMemberIsUnknownAndDisconnected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, n, v := one(t, well())
+		s, n, v := startPeer(t, serveData())
 		cc, err := s.Conn("n1")
 		if err != nil {
 			t.Fatal(err)
@@ -126,25 +126,25 @@ func TestMemberLeaves(t *testing.T) {
 	})
 }
 
-func TestDownIsNotUsable(t *testing.T) {
+func TestDownMemberIsNotUsableButCanBeCalled(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, _, v := one(t, well())
+		s, _, v := startPeer(t, serveData())
 		v.setDown("n1", true)
 		if s.Usable("n1") {
 			t.Error("usable though it is down")
 		}
 		if _, err := fetch(t.Context(), t, s, "n1"); err != nil {
-			t.Errorf("asked all the same: %v", err)
+			t.Errorf("calling it anyway: %v", err)
 		}
 	})
 }
 
-func TestAfterRun(t *testing.T) {
+func TestGetWorksBeforeRunAndFailsAfterIt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var w network
-		n := w.start(t, "n1:1", well())
+		n := w.start(t, "n1:1", serveData())
 		s := conns.New(conns.Config{View: newView(entry("n1"), entry("n2")), Dial: w.dial})
 		if _, err := fetch(t.Context(), t, s, "n1"); err != nil {
 			t.Errorf("before Run: %v", err)
@@ -167,17 +167,17 @@ func TestAfterRun(t *testing.T) {
 }
 
 // Two calls that come first at the same time share what one of them has made.
-func TestFirstCallsAtOnce(t *testing.T) {
+func TestConcurrentFirstCallsShareOnePeer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var w network
 		w.start(t, "n1:1", stuck)
 		both := make(chan struct{})
-		var came atomic.Int64
+		var arrived atomic.Int64
 		s := start(t, conns.Config{
 			View: newView(entry("n1")), Dial: w.dial,
 			Credentials: func(string, ring.Role) credentials.TransportCredentials {
-				if came.Add(1) == 2 {
+				if arrived.Add(1) == 2 {
 					close(both)
 				}
 				<-both
@@ -197,11 +197,11 @@ func TestFirstCallsAtOnce(t *testing.T) {
 }
 
 // The health of a member that has left is not asked for any more.
-func TestStoppedMemberLeaves(t *testing.T) {
+func TestPendingProbeDoesNotKeepARemovedMemberConnected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, n, v := one(t, well())
-		breakIt(t, s, n)
+		s, n, v := startPeer(t, serveData())
+		openBreaker(t, s, n)
 		n.freeze()
 		time.Sleep(1500 * time.Millisecond)
 		if got := n.conns(); got != 1 {
@@ -218,13 +218,13 @@ func TestStoppedMemberLeaves(t *testing.T) {
 }
 
 // Without a Dial the address is one of TCP.
-func TestTCP(t *testing.T) {
+func TestDefaultDialerUsesTCP(t *testing.T) {
 	t.Parallel()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := newNode(well(), true)
+	n := newNode(serveData(), true)
 	go func() { _ = n.server.Serve(listener) }()
 	defer n.server.Stop()
 	m := entry("n1")

@@ -28,7 +28,7 @@ type node struct {
 	get    atomic.Pointer[getFunc]
 	small  func(smallStream) error // nil = the node has no lanes
 	health *health.Server
-	asked  atomic.Int64 // calls of Get
+	gets   atomic.Int64 // calls of Get
 	checks atomic.Int64 // calls of other services
 	server *grpc.Server
 	dials  atomic.Int64
@@ -41,7 +41,7 @@ type node struct {
 
 // Get implements CacheServiceServer.
 func (n *node) Get(req *ringmodv1.GetRequest, stream getStream) error {
-	n.asked.Add(1)
+	n.gets.Add(1)
 	return (*n.get.Load())(req, stream)
 }
 
@@ -53,7 +53,7 @@ func (n *node) GetSmall(stream smallStream) error {
 	return n.small(stream)
 }
 
-func (n *node) answer(get getFunc) { n.get.Store(&get) }
+func (n *node) setHandler(get getFunc) { n.get.Store(&get) }
 
 // freeze stops the process, as SIGSTOP does: the kernel takes bytes for it, and it
 // reads none.
@@ -190,10 +190,10 @@ func (l listener) Accept() (net.Conn, error) {
 
 // network is nodes by their addresses.
 type network struct {
-	mu        sync.Mutex
-	listeners map[string]listener
-	refusing  bool // new connections
-	bare      bool // nodes have no health service
+	mu              sync.Mutex
+	listeners       map[string]listener
+	refusing        bool // new connections
+	noHealthService bool // nodes have no health service
 }
 
 func (w *network) refuse(refusing bool) {
@@ -217,13 +217,13 @@ func (w *network) dial(ctx context.Context, addr string) (net.Conn, error) {
 }
 
 // newNode returns a node that is yet to be served.
-func newNode(get getFunc, healthy bool) *node {
+func newNode(get getFunc, withHealthService bool) *node {
 	n := &node{health: health.NewServer(), open: map[*serverConn]bool{}, thawed: make(chan struct{})}
 	close(n.thawed)
-	n.answer(get)
+	n.setHandler(get)
 	n.server = grpc.NewServer(append(wire.ServerOptions(new(wire.Pool)), grpc.StatsHandler(counter{n}))...)
 	ringmodv1.RegisterCacheServiceServer(n.server, n)
-	if healthy {
+	if withHealthService {
 		healthpb.RegisterHealthServer(n.server, n.health)
 	}
 	return n
@@ -232,7 +232,7 @@ func newNode(get getFunc, healthy bool) *node {
 // start runs a node at addr until the test ends.
 func (w *network) start(t *testing.T, addr string, get getFunc) *node {
 	t.Helper()
-	n := newNode(get, !w.bare)
+	n := newNode(get, !w.noHealthService)
 	l := listener{memconn.Listen(1 << 20), n}
 	w.mu.Lock()
 	if w.listeners == nil {

@@ -15,11 +15,11 @@ import (
 )
 
 // A stopped process is left out within seconds, and is back as soon as it goes on.
-func TestStoppedProcess(t *testing.T) {
+func TestFrozenPeerIsUnusableUntilItResumes(t *testing.T) {
 	t.Parallel()
 	for _, limit := range []time.Duration{20 * time.Millisecond, time.Hour} { // of the callers' patience
 		synctest.Test(t, func(t *testing.T) {
-			s, n, _ := one(t, well())
+			s, n, _ := startPeer(t, serveData())
 			_, _ = fetch(t.Context(), t, s, "n1")
 			n.freeze()
 			start := time.Now()
@@ -32,7 +32,7 @@ func TestStoppedProcess(t *testing.T) {
 				time.Sleep(50 * time.Millisecond)
 			}
 			if took := time.Since(start); took > 5*time.Second {
-				t.Errorf("patience %v: left out after %v, want 5s at most", limit, took)
+				t.Errorf("timeout %v: unusable after %v, want 5s at most", limit, took)
 			}
 			time.Sleep(30 * time.Second)
 			if s.Usable("n1") {
@@ -44,7 +44,7 @@ func TestStoppedProcess(t *testing.T) {
 				time.Sleep(10 * time.Millisecond)
 			}
 			if took := time.Since(start); took > 5*time.Second {
-				t.Errorf("patience %v: back after %v, want 5s at most", limit, took)
+				t.Errorf("timeout %v: usable again after %v, want 5s at most", limit, took)
 			}
 			if _, err := fetch(t.Context(), t, s, "n1"); err != nil {
 				t.Error(err)
@@ -54,14 +54,14 @@ func TestStoppedProcess(t *testing.T) {
 }
 
 // Callers that leave say nothing against a peer that answers.
-func TestCancelIsNoFailure(t *testing.T) {
+func TestCallerDeadlinesDoNotOpenTheBreaker(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, n, _ := one(t, stuck)
+		s, n, _ := startPeer(t, stuck)
 		for i := range 200 {
 			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 			if i%2 == 0 { // in mid-body
-				n.answer(func(req *ringmodv1.GetRequest, stream getStream) error {
+				n.setHandler(func(req *ringmodv1.GetRequest, stream getStream) error {
 					_ = play(nil, headerOf(nil), chunk(0, 1000))(req, stream)
 					return stuck(req, stream)
 				})
@@ -70,7 +70,7 @@ func TestCancelIsNoFailure(t *testing.T) {
 				t.Fatalf("got %v, want the caller's own deadline", err)
 			}
 			cancel()
-			n.answer(stuck)
+			n.setHandler(stuck)
 			if !s.Usable("n1") || s.Stats("n1").InFlight != 0 {
 				t.Fatalf("after %d: usable %v, %d in flight", i, s.Usable("n1"), s.Stats("n1").InFlight)
 			}
@@ -80,10 +80,10 @@ func TestCancelIsNoFailure(t *testing.T) {
 
 // A caller that gives up on a peer has it asked for its health, some times a second at most and
 // not when it has answered another call since.
-func TestDoubt(t *testing.T) {
+func TestAbandonedCallsTriggerRateLimitedHealthChecks(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, n, _ := one(t, stuck)
+		s, n, _ := startPeer(t, stuck)
 		giveUp := func() {
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 			defer cancel()
@@ -93,27 +93,27 @@ func TestDoubt(t *testing.T) {
 			giveUp()
 		}
 		if got := n.checks.Load(); got < 9 || got > 50 {
-			t.Errorf("%d checks in 10 s of doubt, want 9 to 50", got)
+			t.Errorf("%d checks in 10 s of abandoned calls, want 9 to 50", got)
 		}
 		time.Sleep(time.Minute)
 		checks := n.checks.Load()
 		giveUp()
-		n.answer(well())
+		n.setHandler(serveData())
 		if _, err := fetch(t.Context(), t, s, "n1"); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
 		if got := n.checks.Load(); got != checks {
-			t.Errorf("%d checks without doubt, want 0", got-checks)
+			t.Errorf("%d checks after a successful call, want 0", got-checks)
 		}
 	})
 }
 
 // A peer that keeps its callers waiting and says that it is not well is left out.
-func TestDoubtConfirmed(t *testing.T) {
+func TestSuspectedPeerThatFailsHealthChecksBecomesUnusable(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, n, _ := one(t, stuck)
+		s, n, _ := startPeer(t, stuck)
 		n.health.SetServingStatus("", healthpb.HealthCheckResponse_NOT_SERVING)
 		for range 100 {
 			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
@@ -128,7 +128,7 @@ func TestDoubtConfirmed(t *testing.T) {
 
 // A short limit for the first message is the caller's affair; a long one, on a
 // connection that stands, is the peer's.
-func TestImpatience(t *testing.T) {
+func TestShortFirstTimeoutIsNotAPeerFailure(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		limit   time.Duration
@@ -142,9 +142,9 @@ func TestImpatience(t *testing.T) {
 		{wire.Silence, true, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s, n, _ := one(t, well())
+			s, n, _ := startPeer(t, serveData())
 			_, _ = fetch(t.Context(), t, s, "n1")
-			n.answer(stuck)
+			n.setHandler(stuck)
 			for range 5 {
 				if test.connect {
 					n.hangUp()
@@ -162,27 +162,27 @@ func TestImpatience(t *testing.T) {
 }
 
 // One miss at a peer that is stopped is enough: later callers ask others.
-func TestSilentFillOpens(t *testing.T) {
+func TestOneCallToAFrozenPeerOpensTheBreaker(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, n, _ := one(t, well())
+		s, n, _ := startPeer(t, serveData())
 		_, _ = fetch(t.Context(), t, s, "n1")
 		n.freeze()
 		start := time.Now()
-		if _, err := s.Get(t.Context(), "n1", mayFill(t), wire.Options{}); !errors.Is(err, wire.ErrSilent) {
+		if _, err := s.Get(t.Context(), "n1", fillRequest(t), wire.Options{}); !errors.Is(err, wire.ErrSilent) {
 			t.Errorf("got %v, want ErrSilent", err)
 		}
-		if took := time.Since(start); took > stops {
-			t.Errorf("took %v, want %v at most", took, stops)
+		if took := time.Since(start); took > detectionTime {
+			t.Errorf("took %v, want %v at most", took, detectionTime)
 		}
 		if s.Usable("n1") {
-			t.Error("usable after a silence in which it did not say how it is either")
+			t.Error("usable although both the call and the health check timed out")
 		}
 		n.thaw()
 	})
 }
 
-func mayFill(t *testing.T) cache.Request {
+func fillRequest(t *testing.T) cache.Request {
 	t.Helper()
 	req := request(t)
 	req.Mode = cache.AllowFill
@@ -190,28 +190,28 @@ func mayFill(t *testing.T) cache.Request {
 }
 
 // A peer that says that it is well is not left out for one answer that does not come.
-func TestSilentCallOfOneThatIsWell(t *testing.T) {
+func TestOneTimeoutAtAHealthyPeerDoesNotOpenTheBreaker(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, n, _ := one(t, well())
+		s, n, _ := startPeer(t, serveData())
 		_, _ = fetch(t.Context(), t, s, "n1")
-		n.answer(stuck)
-		if _, err := s.Get(t.Context(), "n1", mayFill(t), wire.Options{}); !errors.Is(err, wire.ErrSilent) {
+		n.setHandler(stuck)
+		if _, err := s.Get(t.Context(), "n1", fillRequest(t), wire.Options{}); !errors.Is(err, wire.ErrSilent) {
 			t.Errorf("got %v, want ErrSilent", err)
 		}
 		if !s.Usable("n1") {
-			t.Error("left out")
+			t.Error("not usable after one timeout")
 		}
 	})
 }
 
 // stops is how long it takes at most to notice that a peer has stopped.
-const stops = 450 * time.Millisecond
+const detectionTime = 450 * time.Millisecond
 
-func TestAnswers(t *testing.T) {
+func TestHealthCheckFailsQuicklyForUnknownAndFrozenPeers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, n, _ := one(t, well())
+		s, n, _ := startPeer(t, serveData())
 		check := func(id string, want bool, within time.Duration) {
 			t.Helper()
 			start := time.Now()
@@ -222,7 +222,7 @@ func TestAnswers(t *testing.T) {
 		check("n1", true, 0)
 		check("unknown", false, 0)
 		n.freeze()
-		check("n1", false, stops)
+		check("n1", false, detectionTime)
 		n.thaw()
 	})
 }

@@ -28,33 +28,33 @@ const links = 2
 
 // life is what a member is reached by. When any of it changes, there is nothing
 // left to know of the one before.
-type life struct {
+type instance struct {
 	addr, boot, region string
 	role               ring.Role
 }
 
-func lifeOf(m ring.Member) life { return life{m.Addr, m.Boot, m.Region, m.Role} }
+func instanceOf(m ring.Member) instance { return instance{m.Addr, m.Boot, m.Region, m.Role} }
 
 // peer is one life of a member. It never changes but for its counts.
 type peer struct {
-	id       string
-	life     life
-	set      *Set
-	links    [links]*link
-	narrow   [links]*link // for streams that may be read slowly; of a far peer, links again
-	breaker  breaker
-	latency  latency
-	inFlight atomic.Int64 // of get
-	pulse    pulse
-	door     door
-	doubtful atomic.Bool // a caller has given up waiting for it, and none has had an answer since
+	id        string
+	instance  instance
+	set       *Set
+	links     [links]*link
+	narrow    [links]*link // for streams that may be read slowly; of a far peer, links again
+	breaker   breaker
+	latency   latency
+	inFlight  atomic.Int64 // of get
+	detector  failureDetector
+	address   addressState
+	suspected atomic.Bool // a caller has given up waiting for it, and none has had an answer since
 
 	stopWatch context.CancelFunc // of the goroutine that asks for its health; nil = there is none; guarded by set.mu
 }
 
 func (s *Set) newPeer(m ring.Member) (*peer, error) {
-	p := &peer{id: m.ID, life: lifeOf(m), set: s}
-	p.pulse.renew()
+	p := &peer{id: m.ID, instance: instanceOf(m), set: s}
+	p.detector.renew()
 	distance, near := wire.Near, m.Region == s.cfg.Region
 	if !near {
 		distance = wire.Far
@@ -92,7 +92,7 @@ func (p *peer) dial(m ring.Member, d wire.Distance) (*grpc.ClientConn, error) {
 	}
 	creds = cmp.Or(creds, insecure.NewCredentials())
 	return grpc.NewClient("passthrough:///"+m.ID, append(append(wire.DialOptions(s.cfg.Pool, d), spans.DialOptions(s.cfg.Tracers, m.ID)...),
-		grpc.WithTransportCredentials(listening{creds, &p.pulse}),
+		grpc.WithTransportCredentials(monitoredCreds{creds, &p.detector}),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return p.connect(ctx) }),
 	)...)
 }
@@ -118,7 +118,7 @@ func (p *peer) idle() bool {
 func (p *peer) all() []*link { return append(p.links[:links:links], p.narrow[:]...) }
 
 // least returns the least busy connection of those that stand, else of all.
-func least(from *[links]*link) (best *link, ready bool) {
+func leastBusy(from *[links]*link) (best *link, ready bool) {
 	best, ready = from[0], from[0].ready()
 	for _, l := range from[1:] {
 		r := l.ready()
@@ -132,7 +132,7 @@ func least(from *[links]*link) (best *link, ready bool) {
 // pick is least for a call that may last: when that connection is busy, one that rests is woken
 // for later calls.
 func pick(from *[links]*link) *link {
-	best, ready := least(from)
+	best, ready := leastBusy(from)
 	if ready && best.calls.Load() > 0 {
 		for _, l := range from {
 			if l.GetState() == connectivity.Idle {
@@ -149,20 +149,20 @@ func (p *peer) get(ctx context.Context, req cache.Request, o wire.Options) (*cac
 	if o.Narrow {
 		l = pick(&p.narrow)
 	}
-	stood := l.ready() // else the time to connect would be measured
-	o.Alive = p.pulse.alive.Load()
+	connected := l.ready() // else the time to connect would be measured
+	o.Alive = p.detector.alive.Load()
 	c := p.begin()
 	start := time.Now()
-	obj, err := p.ask(ctx, l, req, o)
+	obj, err := p.request(ctx, l, req, o)
 	took := time.Since(start)
-	if stood && atHand(obj, err) {
+	if connected && isLocalLookup(obj, err) {
 		p.latency.add(took)
 	}
 	if err != nil {
 		result := resultOf(err)
-		if result == resultCanceled || impatient(err, stood, took) {
+		if result == resultCanceled || isShortTimeout(err, connected, took) {
 			result = resultCanceled
-			p.doubtful.Store(true)
+			p.suspected.Store(true)
 		}
 		c.end(result, err)
 		return nil, err
@@ -177,8 +177,8 @@ func (p *peer) get(ctx context.Context, req cache.Request, o wire.Options) (*cac
 
 // ask asks over l's lane what suits it, and where that brings nothing by a call. What is
 // traced goes by a call, which takes the trace to the other node.
-func (p *peer) ask(ctx context.Context, l *link, req cache.Request, o wire.Options) (*cache.Object, error) {
-	if wire.SuitsLane(req, o) && p.life.region == p.set.cfg.Region && !spans.Sampled(ctx) {
+func (p *peer) request(ctx context.Context, l *link, req cache.Request, o wire.Options) (*cache.Object, error) {
+	if wire.CanUseLane(req, o) && p.instance.region == p.set.cfg.Region && !spans.Sampled(ctx) {
 		if lane := p.set.lane(l, p.id); lane != nil { //nolint:contextcheck // a lane lasts longer than the request that opens it
 			l.calls.Add(1)
 			obj := lane.Get(ctx, req, o)
@@ -193,16 +193,16 @@ func (p *peer) ask(ctx context.Context, l *link, req cache.Request, o wire.Optio
 
 // impatient reports whether it was the caller's limit for a first message that
 // ended a call, rather than a silence that says something of the peer.
-func impatient(err error, stood bool, took time.Duration) bool {
+func isShortTimeout(err error, connected bool, took time.Duration) bool {
 	limit := time.Second // the least that a gateway waits
-	if !stood {
+	if !connected {
 		limit = wire.Silence
 	}
 	return errors.Is(err, wire.ErrSilent) && took < limit
 }
 
 // atHand reports whether the peer had no more to do than to look.
-func atHand(obj *cache.Object, err error) bool {
+func isLocalLookup(obj *cache.Object, err error) bool {
 	if err != nil {
 		return cache.ReasonOf(err) == cache.NotCached
 	}
@@ -210,8 +210,8 @@ func atHand(obj *cache.Object, err error) bool {
 }
 
 func (p *peer) stats() Stats {
-	mean, p95, least := p.latency.look()
-	return Stats{InFlight: int(p.inFlight.Load()), Latency: mean, P95: p95, RTT: least}
+	mean, p95, minimum := p.latency.summary()
+	return Stats{InFlight: int(p.inFlight.Load()), Latency: mean, P95: p95, RTT: minimum}
 }
 
 // link is one connection, and counts what runs on it.
@@ -219,7 +219,7 @@ type link struct {
 	*grpc.ClientConn
 
 	calls atomic.Int64
-	lanes lanes
+	lanes laneState
 }
 
 func (l *link) ready() bool { return l.GetState() == connectivity.Ready }

@@ -149,7 +149,7 @@ func (s *Set) Get(ctx context.Context, id string, req cache.Request, o wire.Opti
 	if err != nil {
 		return nil, err
 	}
-	return p.get(ctx, req, s.stamp(id, o))
+	return p.get(ctx, req, s.completeOptions(id, o))
 }
 
 // Conn returns the connections to a member, for the other services. Each call
@@ -192,10 +192,10 @@ func (s *Set) Answers(ctx context.Context, id string) bool {
 	if err != nil {
 		return false
 	}
-	asked, cancel := context.WithCancel(ctx)
+	checkCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(p.pulse.alive.Load(), cancel)() //nolint:contextcheck // it is the peer's, and ends what ctx bounds as well
-	err = p.healthy(asked, answerLimit)
+	defer context.AfterFunc(p.detector.alive.Load(), cancel)() //nolint:contextcheck // it is the peer's, and ends what ctx bounds as well
+	err = p.checkHealth(checkCtx, checkTimeout)
 	if err != nil && ctx.Err() == nil {
 		p.suspect()
 	}
@@ -203,7 +203,7 @@ func (s *Set) Answers(ctx context.Context, id string) bool {
 }
 
 // stamp completes the options of a call.
-func (s *Set) stamp(id string, o wire.Options) wire.Options {
+func (s *Set) completeOptions(id string, o wire.Options) wire.Options {
 	view := s.cfg.View.View()
 	o.Template = &ringmodv1.GetRequest{
 		RequestId: o.Template.GetRequestId(), Freshness: o.Template.GetFreshness(), CallerRegion: s.cfg.Region, ViewDigest: view.Digest(), ViewSeq: view.Seq(),
@@ -231,7 +231,7 @@ func (s *Set) current(id string) *peer {
 	}
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	if p := s.peers[id]; p != nil && p.life == lifeOf(m) {
+	if p := s.peers[id]; p != nil && p.instance == instanceOf(m) {
 		return p
 	}
 	return nil
@@ -250,7 +250,7 @@ func (s *Set) peer(id string) (*peer, error) {
 	if err != nil {
 		return nil, &wire.PeerError{Node: id, Code: codes.Unavailable, Err: err}
 	}
-	kept, err := s.keep(p)
+	kept, err := s.register(p)
 	if kept != p {
 		p.close() // it has not been used
 	}
@@ -259,14 +259,14 @@ func (s *Set) peer(id string) (*peer, error) {
 
 // keep makes p the peer of its id, unless another call has just done so with one
 // of the same life.
-func (s *Set) keep(p *peer) (*peer, error) {
+func (s *Set) register(p *peer) (*peer, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
 		return nil, &wire.PeerError{Node: p.id, Code: codes.Unavailable, Err: ErrClosed}
 	}
 	old := s.peers[p.id]
-	if old != nil && old.life == p.life {
+	if old != nil && old.instance == p.instance {
 		return old, nil
 	}
 	if old != nil {

@@ -16,7 +16,7 @@ import (
 )
 
 // one runs a node, n1, and a Set that knows it.
-func one(t *testing.T, get getFunc) (*conns.Set, *node, *view) {
+func startPeer(t *testing.T, get getFunc) (*conns.Set, *node, *view) {
 	t.Helper()
 	var w network
 	n := w.start(t, "n1:1", get)
@@ -24,10 +24,10 @@ func one(t *testing.T, get getFunc) (*conns.Set, *node, *view) {
 	return start(t, conns.Config{Self: "g1", Region: "eu", View: v, Dial: w.dial}), n, v
 }
 
-func TestDialsLazily(t *testing.T) {
+func TestPeerIsDialedOnlyOnFirstCall(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, n, _ := one(t, well())
+		s, n, _ := startPeer(t, serveData())
 		if !s.Usable("n1") || s.Stats("n1") != (conns.Stats{}) {
 			t.Errorf("before any call: usable %v, %+v", s.Usable("n1"), s.Stats("n1"))
 		}
@@ -53,10 +53,10 @@ func TestDialsLazily(t *testing.T) {
 	})
 }
 
-func TestUnknownMembers(t *testing.T) {
+func TestSelfAndUndialableMembersReturnErrUnknown(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, _, v := one(t, well())
+		s, _, v := startPeer(t, serveData())
 		v.put(entry("g1"))
 		gateway := entry("g2")
 		gateway.Role, gateway.Addr = ring.Gateway, ""
@@ -71,18 +71,18 @@ func TestUnknownMembers(t *testing.T) {
 			}
 		}
 		if s.Usable("g1") || s.Usable("n9") {
-			t.Error("oneself or a stranger is usable")
+			t.Error("this process or a non-member is usable")
 		}
 	})
 }
 
-func TestStamps(t *testing.T) {
+func TestGetAddsViewAndRegionWithoutChangingTheTemplate(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		got := make(chan *ringmodv1.GetRequest, 1)
-		s, _, v := one(t, func(req *ringmodv1.GetRequest, stream getStream) error {
+		s, _, v := startPeer(t, func(req *ringmodv1.GetRequest, stream getStream) error {
 			got <- req
-			return well()(req, stream)
+			return serveData()(req, stream)
 		})
 		template := &ringmodv1.GetRequest{RequestId: "r1", CallerRegion: "x"}
 		req := request(t)
@@ -106,10 +106,10 @@ func TestStamps(t *testing.T) {
 	})
 }
 
-func TestBodyKeepsItsAbilities(t *testing.T) {
+func TestBodyKeepsResumeAndSeekAndIsCountedInFlight(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, n, _ := one(t, well())
+		s, n, _ := startPeer(t, serveData())
 		obj, err := s.Get(t.Context(), "n1", request(t), wire.Options{})
 		if err != nil {
 			t.Fatal(err)
@@ -141,7 +141,7 @@ func TestBodyKeepsItsAbilities(t *testing.T) {
 		if got := s.Stats("n1").InFlight; got != 0 {
 			t.Errorf("%d in flight after another Close, want 0", got)
 		}
-		n.answer(inline())
+		n.setHandler(inline())
 		obj, err = s.Get(t.Context(), "n1", request(t), wire.Options{})
 		if err != nil {
 			t.Fatal(err)
@@ -152,7 +152,7 @@ func TestBodyKeepsItsAbilities(t *testing.T) {
 	})
 }
 
-func TestOtherViewIsReported(t *testing.T) {
+func TestDifferentViewDigestIsReportedToOnView(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		v := newView(entry("n1"))
@@ -174,12 +174,12 @@ func TestOtherViewIsReported(t *testing.T) {
 		}
 		var reports []report
 		var w network
-		n := w.start(t, "n1:1", well())
+		n := w.start(t, "n1:1", serveData())
 		s := start(t, conns.Config{View: v, Dial: w.dial, OnView: func(id string, digest, seq uint64) {
 			reports = append(reports, report{id, digest, seq})
 		}})
 		for _, test := range tests {
-			n.answer(play(nil, headerOf(func(h *ringmodv1.Header) { h.ViewDigest, h.ViewSeq = test.digest, test.seq }), chunk(0, len(data)), trailer()))
+			n.setHandler(play(nil, headerOf(func(h *ringmodv1.Header) { h.ViewDigest, h.ViewSeq = test.digest, test.seq }), chunk(0, len(data)), trailer()))
 			reports = nil
 			seen := false
 			obj, err := s.Get(t.Context(), "n1", request(t), wire.Options{OnHeader: func(*ringmodv1.Header) { seen = true }})
@@ -191,7 +191,7 @@ func TestOtherViewIsReported(t *testing.T) {
 				t.Errorf("%s: reported %v, want that: %v", test.name, reports, test.want)
 			}
 			if !seen {
-				t.Errorf("%s: the caller's OnHeader was left out", test.name)
+				t.Errorf("%s: the caller's OnHeader was not called", test.name)
 			}
 		}
 	})

@@ -13,11 +13,11 @@ import (
 )
 
 // All that wait for a peer that stops end together, also in the middle of a body.
-func TestStoppedPeerEndsCalls(t *testing.T) {
+func TestFrozenPeerFailsAllPendingCalls(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, n, _ := one(t, well())
-		n.answer(func(req *ringmodv1.GetRequest, stream getStream) error {
+		s, n, _ := startPeer(t, serveData())
+		n.setHandler(func(req *ringmodv1.GetRequest, stream getStream) error {
 			_ = play(nil, headerOf(nil), chunk(0, 1000))(req, stream)
 			return stuck(req, stream)
 		})
@@ -26,11 +26,11 @@ func TestStoppedPeerEndsCalls(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer half.Body.Close()
-		n.answer(stuck)
+		n.setHandler(stuck)
 		ends := make(chan error)
 		go func() { _, err := io.Copy(io.Discard, half.Body); ends <- err }()
 		for range 10 {
-			go func() { _, err := s.Get(t.Context(), "n1", mayFill(t), wire.Options{}); ends <- err }()
+			go func() { _, err := s.Get(t.Context(), "n1", fillRequest(t), wire.Options{}); ends <- err }()
 		}
 		time.Sleep(2 * time.Second)
 		n.freeze()
@@ -40,34 +40,34 @@ func TestStoppedPeerEndsCalls(t *testing.T) {
 				t.Errorf("got %v, want ErrSilent", err)
 			}
 		}
-		if took := time.Since(start); took > stops+100*time.Millisecond {
-			t.Errorf("after %v, want %v at most", took, stops+100*time.Millisecond)
+		if took := time.Since(start); took > detectionTime+100*time.Millisecond {
+			t.Errorf("after %v, want %v at most", took, detectionTime+100*time.Millisecond)
 		}
 		n.thaw()
 		synctest.Wait()
 		if !s.Usable("n1") {
-			t.Error("not usable as soon as it goes on")
+			t.Error("not usable immediately after resuming")
 		}
 	})
 }
 
 // A caller that turns to a peer which is known to have stopped, as there is no other, waits for it.
-func TestStoppedPeerIsWaitedFor(t *testing.T) {
+func TestNewCallWaitsForAPeerKnownToBeFrozen(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s, n, _ := one(t, well())
+		s, n, _ := startPeer(t, serveData())
 		n.freeze()
 		_, _ = fetch(t.Context(), t, s, "n1")
 		time.Sleep(time.Second)
 		time.AfterFunc(2*time.Second, n.thaw)
 		if _, err := fetch(t.Context(), t, s, "n1"); err != nil {
-			t.Errorf("2 s before it went on: %v", err)
+			t.Errorf("call made 2 s before the peer resumed: %v", err)
 		}
 	})
 }
 
 // Peers that take long are asked for signs of life, and are not left out.
-func TestSlowPeerIsNotStopped(t *testing.T) {
+func TestSlowPeerIsProbedButStaysUsable(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
 		region string
@@ -77,7 +77,7 @@ func TestSlowPeerIsNotStopped(t *testing.T) {
 		"works":                 {"eu", 0, 0},
 		"collects garbage":      {"eu", 0, 250 * time.Millisecond},
 		"far away":              {"us", 300 * time.Millisecond, 600 * time.Millisecond},
-		"far away, not yet met": {"us", 0, 600 * time.Millisecond},
+		"far away, unknown RTT": {"us", 0, 600 * time.Millisecond},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -85,7 +85,7 @@ func TestSlowPeerIsNotStopped(t *testing.T) {
 				var w network
 				n := w.start(t, "n1:1", func(req *ringmodv1.GetRequest, stream getStream) error {
 					time.Sleep(2500 * time.Millisecond)
-					return well()(req, stream)
+					return serveData()(req, stream)
 				})
 				m := entry("n1")
 				m.Region = test.region
@@ -94,7 +94,7 @@ func TestSlowPeerIsNotStopped(t *testing.T) {
 					time.AfterFunc(500*time.Millisecond, n.freeze)
 					time.AfterFunc(500*time.Millisecond+test.stall, n.thaw)
 				}
-				if _, err := s.Get(t.Context(), "n1", mayFill(t), wire.Options{}); err != nil {
+				if _, err := s.Get(t.Context(), "n1", fillRequest(t), wire.Options{}); err != nil {
 					t.Error(err)
 				}
 				if !s.Usable("n1") || n.checks.Load() == 0 || n.checks.Load() > 15 {

@@ -17,13 +17,13 @@ import (
 )
 
 const (
-	sweepEvery = time.Second
+	sweepInterval = time.Second
 	// answerLimit is how long Answers waits for a peer that gives other signs of life.
-	answerLimit = wire.Silence / 2
+	checkTimeout = wire.Silence / 2
 
 	// A probe of a peer that is stopped waits at its door, and so is answered in
 	// the moment in which the peer goes on.
-	probeLimit = maxPause
+	probeTimeout = maxProbeDelay
 )
 
 // Run looks after the peers until ctx is done, then closes all connections, which
@@ -31,9 +31,9 @@ const (
 // and no longer after it.
 func (s *Set) Run(ctx context.Context) error {
 	var watchers sync.WaitGroup
-	defer s.shut()
+	defer s.shutdown()
 	defer watchers.Wait()
-	tick := time.NewTicker(sweepEvery)
+	tick := time.NewTicker(sweepInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -47,7 +47,7 @@ func (s *Set) Run(ctx context.Context) error {
 	}
 }
 
-func (s *Set) shut() {
+func (s *Set) shutdown() {
 	s.mu.Lock()
 	s.closed = true
 	for _, p := range s.peers {
@@ -67,11 +67,11 @@ func (s *Set) shut() {
 func (s *Set) sweep() {
 	s.mu.Lock()
 	for id, p := range s.peers {
-		if m, ok := s.cfg.View.Member(id); !ok || p.life != lifeOf(m) {
+		if m, ok := s.cfg.View.Member(id); !ok || p.instance != instanceOf(m) {
 			s.retire(p)
 			continue
 		}
-		p.knock()
+		p.redial()
 	}
 	var idle []*peer
 	s.retired = slices.DeleteFunc(s.retired, func(p *peer) bool {
@@ -92,7 +92,7 @@ func (s *Set) watchAll(ctx context.Context, watchers *sync.WaitGroup) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, p := range s.peers {
-		if p.stopWatch != nil || !p.doubtful.Load() && !p.breaker.isOpen() {
+		if p.stopWatch != nil || !p.suspected.Load() && !p.breaker.isOpen() {
 			continue
 		}
 		watching, stop := context.WithCancel(ctx)
@@ -110,53 +110,53 @@ func (s *Set) watchAll(ctx context.Context, watchers *sync.WaitGroup) {
 // watch asks a peer for its health: once where there is doubt, until it answers
 // where the breaker is open.
 func (s *Set) watch(ctx context.Context, p *peer) {
-	if !p.breaker.isOpen() && !p.inquire(ctx) {
+	if !p.breaker.isOpen() && !p.checkSuspect(ctx) {
 		return
 	}
-	wait := p.breaker.wait()
+	wait := p.breaker.nextDelay()
 	for work.Sleep(ctx, wait) == nil && p.breaker.isOpen() {
 		start := time.Now()
-		if p.healthy(ctx, probeLimit) == nil {
-			if p.breaker.answered() {
-				p.closed()
+		if p.checkHealth(ctx, probeTimeout) == nil {
+			if p.breaker.probeSucceeded() {
+				p.onRecover()
 			}
 			return
 		}
-		wait = p.breaker.wait() - time.Since(start)
+		wait = p.breaker.nextDelay() - time.Since(start)
 	}
 }
 
 // inquire clears a doubt, and reports whether that opened the breaker. Silence does; an
 // error is as good as that of a call.
-func (p *peer) inquire(ctx context.Context) bool {
-	p.doubtful.Store(false)
-	epoch := p.breaker.now()
-	err := p.healthy(ctx, wire.Silence)
+func (p *peer) checkSuspect(ctx context.Context) bool {
+	p.suspected.Store(false)
+	epoch := p.breaker.currentEpoch()
+	err := p.checkHealth(ctx, wire.Silence)
 	if err == nil || ctx.Err() != nil {
 		return false
 	}
-	var bad bool
+	var opened bool
 	if status.Code(err) == codes.DeadlineExceeded {
-		bad = p.breaker.trip()
+		opened = p.breaker.trip()
 	} else {
-		bad = p.breaker.failure(epoch, false)
+		opened = p.breaker.failure(epoch, false)
 	}
-	if bad {
-		p.opened(err)
+	if opened {
+		p.onOpen(err)
 	}
-	return bad
+	return opened
 }
 
 // healthy asks the peer how it is. A server without a health service is well
 // enough.
-func (p *peer) healthy(ctx context.Context, limit time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
+func (p *peer) checkHealth(ctx context.Context, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	p.pulse.checks.Add(1)
-	defer p.pulse.checks.Add(-1)
-	p.await()
-	over, _ := least(&p.links)
-	r, err := health.NewHealthClient(over).Check(ctx, &health.HealthCheckRequest{}, grpc.WaitForReady(true))
+	p.detector.checks.Add(1)
+	defer p.detector.checks.Add(-1)
+	p.startDetector()
+	l, _ := leastBusy(&p.links)
+	r, err := health.NewHealthClient(l).Check(ctx, &health.HealthCheckRequest{}, grpc.WaitForReady(true))
 	if status.Code(err) == codes.Unimplemented {
 		r, err = &health.HealthCheckResponse{Status: health.HealthCheckResponse_SERVING}, nil
 	}
@@ -171,15 +171,15 @@ func (p *peer) healthy(ctx context.Context, limit time.Duration) error {
 	return err
 }
 
-func (p *peer) opened(err error) {
+func (p *peer) onOpen(err error) {
 	p.set.log.Warn("peer is unresponsive, failing over", "peer", p.id, "err", err)
 	p.set.wake.Notify()
 }
 
-func (p *peer) closed() { p.set.log.Info("peer recovered", "peer", p.id) }
+func (p *peer) onRecover() { p.set.log.Info("peer recovered", "peer", p.id) }
 
 // suspect lets Run ask the peer for its health, now.
 func (p *peer) suspect() {
-	p.doubtful.Store(true)
+	p.suspected.Store(true)
 	p.set.wake.Notify()
 }

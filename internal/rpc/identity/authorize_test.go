@@ -16,7 +16,7 @@ import (
 type empty = emptypb.Empty
 
 // TestEveryMethodIsDecided calls each method that a member offers, as each role.
-func TestEveryMethodIsDecided(t *testing.T) {
+func TestEveryMethodHasAnEnforcedAuthorizationRule(t *testing.T) {
 	t.Parallel()
 	ca := newCA(t, "ringmod")
 	server, l := serve(t, ca.member(t, "spiffe://ringmod/node/n1"))
@@ -28,18 +28,18 @@ func TestEveryMethodIsDecided(t *testing.T) {
 	}
 	for name := range callers {
 		if _, ok := methods[name]; !ok {
-			t.Errorf("%s is decided and does not exist", name)
+			t.Errorf("%s has a rule but does not exist", name)
 		}
 	}
 	for _, role := range all {
 		conn := dial(t, l, ca.member(t, Identity{"ringmod", role, "x"}.URI()).Client("n1", ring.Node))
 		for name, m := range methods {
-			decided, ok := callers[name]
+			allowed, ok := callers[name]
 			if !ok {
-				t.Errorf("%s is not decided", name)
+				t.Errorf("%s has no rule", name)
 			}
 			err := invoke(t, conn, name, m)
-			if got, want := status.Code(err) != codes.PermissionDenied, slices.Contains(decided, role); got != want {
+			if got, want := status.Code(err) != codes.PermissionDenied, slices.Contains(allowed, role); got != want {
 				t.Errorf("%s calls %s: allowed is %v (%v), want %v", role, name, got, err, want)
 			}
 		}
@@ -62,7 +62,7 @@ func invoke(t *testing.T, conn *grpc.ClientConn, name string, m grpc.MethodInfo)
 	return stream.RecvMsg(&empty{})
 }
 
-func TestRights(t *testing.T) {
+func TestMethodsAllowTheExpectedRoles(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct{ method, roles string }{
 		{"/ringmod.v1.CacheService/Get", "node gateway operator"},

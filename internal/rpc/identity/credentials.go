@@ -36,12 +36,12 @@ type Config struct {
 // Credentials are the certificates of a process and what it makes of them. All
 // methods may be called at any time from any goroutine, also on nil.
 type Credentials struct {
-	cfg    Config
-	log    *slog.Logger
-	files  *reload.Files
-	now    atomic.Pointer[material]
-	noes   limiter // for handshakes that fail
-	warned string  // of the end of the certificate, by Run
+	cfg       Config
+	log       *slog.Logger
+	files     *reload.Files
+	current   atomic.Pointer[material]
+	rejectLog limiter // for handshakes that fail
+	warned    string  // of the end of the certificate, by Run
 }
 
 // material is what the files held when they were read last and were good.
@@ -49,8 +49,8 @@ type material struct {
 	cert      tls.Certificate // with Leaf
 	roots     *x509.CertPool
 	self      Identity
-	ends      time.Time // the first of the own certificate and those between it and the authority
-	authority time.Time // likewise, the authority that it leads to
+	expires   time.Time // the first of the own certificate and those between it and the authority
+	caExpires time.Time // likewise, the authority that it leads to
 }
 
 // Open reads the files. Its errors name the file and the remedy.
@@ -58,8 +58,8 @@ func Open(cfg Config) (*Credentials, error) {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	c := &Credentials{cfg: cfg, log: cfg.Logger}
 	c.files = &reload.Files{
-		Names: []string{cfg.Cert, cfg.Key, cfg.CA}, Use: c.use,
-		Unread: func(_ int, err error) error { return fmt.Errorf("mTLS certificates: %w", err) },
+		Names: []string{cfg.Cert, cfg.Key, cfg.CA}, Apply: c.use,
+		WrapError: func(_ int, err error) error { return fmt.Errorf("mTLS certificates: %w", err) },
 	}
 	return c, c.Reload()
 }
@@ -69,7 +69,7 @@ func (c *Credentials) Self() Identity {
 	if c == nil {
 		return Identity{}
 	}
-	return c.now.Load().self
+	return c.current.Load().self
 }
 
 // Expires returns when the own certificate ends.
@@ -77,7 +77,7 @@ func (c *Credentials) Expires() time.Time {
 	if c == nil {
 		return time.Time{}
 	}
-	return c.now.Load().cert.Leaf.NotAfter
+	return c.current.Load().cert.Leaf.NotAfter
 }
 
 // Status tells when the certificates end that are in use: the own one, and of those in the CA
@@ -86,10 +86,10 @@ func (c *Credentials) Status() []*ringmodv1.CertificateStatus {
 	if c == nil {
 		return nil
 	}
-	now := c.now.Load()
+	m := c.current.Load()
 	return []*ringmodv1.CertificateStatus{
-		{Use: "member", File: c.cfg.Cert, NotAfter: timestamppb.New(now.ends), NotBefore: timestamppb.New(now.cert.Leaf.NotBefore)},
-		{Use: "authority", File: c.cfg.CA, NotAfter: timestamppb.New(now.authority)},
+		{Use: "member", File: c.cfg.Cert, NotAfter: timestamppb.New(m.expires), NotBefore: timestamppb.New(m.cert.Leaf.NotBefore)},
+		{Use: "authority", File: c.cfg.CA, NotAfter: timestamppb.New(m.caExpires)},
 	}
 }
 
@@ -99,36 +99,36 @@ func (c *Credentials) Run(ctx context.Context) error {
 		<-ctx.Done()
 		return nil
 	}
-	c.warn(ctx)
+	c.warnExpiry(ctx)
 	c.files.Watch(ctx, func(changed bool, err error) {
 		if err != nil {
 			c.log.ErrorContext(ctx, "failed to reload certificates, keeping the previous ones", "err", err)
 		}
 		if changed {
-			now := c.now.Load()
-			c.log.InfoContext(ctx, "certificates reloaded", "file", c.cfg.Cert, "identity", now.self.URI(),
-				"expires", now.cert.Leaf.NotAfter)
+			m := c.current.Load()
+			c.log.InfoContext(ctx, "certificates reloaded", "file", c.cfg.Cert, "identity", m.self.URI(),
+				"expires", m.cert.Leaf.NotAfter)
 		}
-		c.warn(ctx)
+		c.warnExpiry(ctx)
 	})
 	return nil
 }
 
 // warn announces the end of the own certificate, once ahead of time and once when it
 // has come.
-func (c *Credentials) warn(ctx context.Context) {
-	leaf := c.now.Load().cert.Leaf
-	early := min(warnBefore, leaf.NotAfter.Sub(leaf.NotBefore)/10)
+func (c *Credentials) warnExpiry(ctx context.Context) {
+	leaf := c.current.Load().cert.Leaf
+	lead := min(warnBefore, leaf.NotAfter.Sub(leaf.NotBefore)/10)
 	left := time.Until(leaf.NotAfter)
-	if left > early {
+	if left > lead {
 		return
 	}
 	level, msg := slog.LevelWarn, "certificate expires soon; replace the file, which is reloaded automatically"
 	if left <= 0 {
 		level, msg = slog.LevelError, "certificate has expired; replace the file, which is reloaded automatically"
 	}
-	if said := msg + stamp(leaf.NotAfter); said != c.warned {
-		c.warned = said
+	if warning := msg + formatTime(leaf.NotAfter); warning != c.warned {
+		c.warned = warning
 		c.log.Log(ctx, level, msg, "file", c.cfg.Cert, "expires", leaf.NotAfter) //nolint:sloglint // two constants
 	}
 }
@@ -145,7 +145,7 @@ func (c *Credentials) Reload() error {
 func (c *Credentials) use(files [][]byte) error {
 	m, err := c.parse(files)
 	if err == nil {
-		c.now.Store(m)
+		c.current.Store(m)
 	}
 	return err
 }
@@ -162,11 +162,11 @@ func (c *Credentials) parse(files [][]byte) (*material, error) {
 	}
 	chain := []*x509.Certificate{m.cert.Leaf}
 	for _, der := range m.cert.Certificate[1:] {
-		between, err := x509.ParseCertificate(der)
+		intermediate, err := x509.ParseCertificate(der)
 		if err != nil {
 			return nil, fmt.Errorf("certificate %s: %w", c.cfg.Cert, err)
 		}
-		chain = append(chain, between)
+		chain = append(chain, intermediate)
 	}
 	if m.self, err = m.identify(chain, x509.ExtKeyUsageClientAuth); err == nil && m.self.Role != Operator {
 		_, err = m.identify(chain, x509.ExtKeyUsageServerAuth)
@@ -177,23 +177,23 @@ func (c *Credentials) parse(files [][]byte) (*material, error) {
 	if err != nil {
 		return nil, fmt.Errorf("certificate %s with CA %s: %w", c.cfg.Cert, c.cfg.CA, err)
 	}
-	m.date(chain)
+	m.setExpiry(chain)
 	return m, nil
 }
 
 // date notes until when chain, which is valid, will be: by the way that lasts longest.
-func (m *material) date(chain []*x509.Certificate) {
-	ways, _ := m.verify(chain, x509.ExtKeyUsageClientAuth)
+func (m *material) setExpiry(chain []*x509.Certificate) {
+	paths, _ := m.verify(chain, x509.ExtKeyUsageClientAuth)
 	last := time.Time{}
-	for _, way := range ways {
-		if end := firstEnd(way); end.After(last) {
-			root := len(way) - 1
-			last, m.ends, m.authority = end, firstEnd(way[:root]), way[root].NotAfter
+	for _, path := range paths {
+		if end := earliestExpiry(path); end.After(last) {
+			root := len(path) - 1
+			last, m.expires, m.caExpires = end, earliestExpiry(path[:root]), path[root].NotAfter
 		}
 	}
 }
 
-func firstEnd(certs []*x509.Certificate) time.Time {
+func earliestExpiry(certs []*x509.Certificate) time.Time {
 	return slices.MinFunc(certs, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }).NotAfter
 }
 
@@ -231,8 +231,8 @@ func (m *material) identify(chain []*x509.Certificate, usage x509.ExtKeyUsage) (
 // verify returns the ways from the first certificate to an authority.
 func (m *material) verify(chain []*x509.Certificate, usage x509.ExtKeyUsage) ([][]*x509.Certificate, error) {
 	options := x509.VerifyOptions{Roots: m.roots, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{usage}}
-	for _, between := range chain[1:] {
-		options.Intermediates.AddCert(between)
+	for _, intermediate := range chain[1:] {
+		options.Intermediates.AddCert(intermediate)
 	}
 	return chain[0].Verify(options)
 }
@@ -244,10 +244,10 @@ func explain(id Identity, leaf *x509.Certificate, err error) error {
 	switch {
 	case now.After(leaf.NotAfter):
 		return fmt.Errorf("the certificate of %s expired at %s (current time %s): issue a new one, or correct the clock",
-			id, stamp(leaf.NotAfter), stamp(now))
+			id, formatTime(leaf.NotAfter), formatTime(now))
 	case now.Before(leaf.NotBefore):
 		return fmt.Errorf("the certificate of %s is not valid before %s (current time %s): correct the clock",
-			id, stamp(leaf.NotBefore), stamp(now))
+			id, formatTime(leaf.NotBefore), formatTime(now))
 	case invalid.Cert != nil && invalid.Reason == x509.IncompatibleUsage:
 		return fmt.Errorf("the certificate of %s is not valid for both client and server authentication: issue one with both extended key usages", id)
 	}
@@ -257,7 +257,7 @@ func explain(id Identity, leaf *x509.Certificate, err error) error {
 	return fmt.Errorf("the certificate of %s: %w", id, err)
 }
 
-func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
 // matches tells what differs from want, whose empty fields ask for nothing.
 func (i Identity) matches(want Identity) error {
@@ -265,13 +265,13 @@ func (i Identity) matches(want Identity) error {
 	case want.Cluster != "" && i.Cluster != want.Cluster:
 		return fmt.Errorf("%s belongs to cluster %s, not %s", i, i.Cluster, want.Cluster)
 	case want.Role != "" && i.Role != want.Role, want.ID != "" && i.ID != want.ID:
-		return fmt.Errorf("issued to %s, not %s", i, want.wanted())
+		return fmt.Errorf("issued to %s, not %s", i, want.describe())
 	}
 	return nil
 }
 
 // wanted is String for a name with gaps.
-func (i Identity) wanted() string {
+func (i Identity) describe() string {
 	switch {
 	case i.Role == "":
 		return i.ID

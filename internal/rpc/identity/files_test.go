@@ -16,7 +16,7 @@ import (
 )
 
 // What is wrong with the own files is said at the start, in one line that names them.
-func TestWrongFiles(t *testing.T) {
+func TestOpenRejectsInvalidFilesWithOneLineNamingTheFile(t *testing.T) {
 	t.Parallel()
 	ours, other := newCA(t, "ringmod"), newCA(t, "ringmod")
 	good := ours.issue(t, "spiffe://ringmod/node/n1")
@@ -37,8 +37,8 @@ func TestWrongFiles(t *testing.T) {
 		self Identity
 		want string // empty: fine
 	}{
-		{name: "as it should be", pair: good, self: Identity{"ringmod", Node, "n1"}},
-		{name: "anything goes", pair: good},
+		{name: "valid", pair: good, self: Identity{"ringmod", Node, "n1"}},
+		{name: "no expected identity", pair: good},
 		{name: "two CAs", pair: good, ca: slices.Concat(other.bundle(t), ours.bundle(t))},
 		{name: "no certificate", pair: pair{[]byte("hello"), good.key}, want: "cert.pem contains no PEM"},
 		{name: "key in place of the certificate", pair: pair{good.key, good.key}, want: "must contain a certificate"},
@@ -50,7 +50,7 @@ func TestWrongFiles(t *testing.T) {
 		{name: "another CA", pair: good, ca: other.bundle(t), want: "--peer-ca"},
 		{name: "expired", pair: dated(-2*time.Hour, -time.Hour), want: "certificate of node n1 expired at"},
 		{name: "not valid yet", pair: dated(time.Hour, 2*time.Hour), want: "not valid before"},
-		{name: "no member", pair: ours.forge(t, nil), want: "no URI"},
+		{name: "no identity", pair: ours.forge(t, nil), want: "no URI"},
 		{name: "two names", pair: ours.forge(t, nil, node, node), want: "2 URIs"},
 		{name: "another kind of URI", pair: ours.forge(t, nil, "https://example.com/"), want: "not of the form"},
 		{name: "a CA", pair: pair{ours.bundle(t), caKey}, want: "not of the form"},
@@ -59,17 +59,17 @@ func TestWrongFiles(t *testing.T) {
 			pair: ours.forge(t, func(c *x509.Certificate) { c.IsCA, c.KeyUsage = true, x509.KeyUsageCertSign }, node),
 		},
 		{
-			name: "for clients alone", want: "extended key usages",
+			name: "client usage only", want: "extended key usages",
 			pair: ours.forge(t, func(c *x509.Certificate) { c.ExtKeyUsage = c.ExtKeyUsage[1:] }, node),
 		},
 		{
-			name: "operator for clients alone",
+			name: "operator with client usage only",
 			pair: ours.forge(t, func(c *x509.Certificate) { c.ExtKeyUsage = c.ExtKeyUsage[1:] }, "spiffe://ringmod/operator/me"),
 		},
 		{name: "another cluster", pair: good, self: Identity{Cluster: "staging"}, want: `node n1 belongs to cluster ringmod, not staging`},
 		{name: "another role", pair: good, self: Identity{"ringmod", Gateway, "n1"}, want: "issued to node n1, not gateway n1"},
 		{name: "another id", pair: good, self: Identity{"ringmod", Node, "n2"}, want: "issued to node n1, not node n2"},
-		{name: "no gateway", pair: good, self: Identity{Role: Gateway}, want: "issued to node n1, not a gateway"},
+		{name: "not a gateway", pair: good, self: Identity{Role: Gateway}, want: "issued to node n1, not a gateway"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
@@ -101,7 +101,7 @@ func TestWrongFiles(t *testing.T) {
 }
 
 // running runs credentials in a bubble, until the test ends.
-func running(t *testing.T, cfg Config) (*Credentials, *logBuffer) {
+func startCredentials(t *testing.T, cfg Config) (*Credentials, *logBuffer) {
 	t.Helper()
 	logs := &logBuffer{}
 	cfg.Logger = logs.logger()
@@ -118,15 +118,15 @@ func running(t *testing.T, cfg Config) (*Credentials, *logBuffer) {
 	return c, logs
 }
 
-func TestFilesAreReadAgain(t *testing.T) {
+func TestReloadAppliesValidFilesAndLogsInvalidOnesOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ca := newCA(t, "ringmod")
 		cfg := files(t, ca.issue(t, "spiffe://ringmod/node/n1"), ca.bundle(t))
 		cfg.Self = Identity{"ringmod", Node, "n1"}
-		c, logs := running(t, cfg)
+		c, logs := startCredentials(t, cfg)
 		time.Sleep(time.Minute)
-		first := c.now.Load()
+		first := c.current.Load()
 
 		for _, broken := range []struct {
 			name string
@@ -139,33 +139,33 @@ func TestFilesAreReadAgain(t *testing.T) {
 		} {
 			write(t, cfg, broken.pair, ca.bundle(t))
 			time.Sleep(time.Minute)
-			if c.now.Load() != first {
+			if c.current.Load() != first {
 				t.Errorf("%s: broken files are in use", broken.name)
 			}
 			if got := logs.count(broken.want); got != 1 {
-				t.Errorf("%s: said %d times, want once", broken.name, got)
+				t.Errorf("%s: logged %d times, want once", broken.name, got)
 			}
 		}
 		os.Remove(cfg.Key)
 		time.Sleep(time.Minute)
-		if got := logs.count("no such file"); got != 1 || c.now.Load() != first {
-			t.Errorf("missing file: said %d times, want once", got)
+		if got := logs.count("no such file"); got != 1 || c.current.Load() != first {
+			t.Errorf("missing file: logged %d times, want once", got)
 		}
 
 		second := ca.issue(t, "spiffe://ringmod/node/n1")
 		write(t, cfg, second, ca.bundle(t))
-		time.Sleep(reload.WatchEvery)
+		time.Sleep(reload.WatchInterval)
 		synctest.Wait()
-		if c.now.Load() == first || logs.count("certificates reloaded") != 1 {
-			t.Error("new files are not in use after 5s, or the log does not tell")
+		if c.current.Load() == first || logs.count("certificates reloaded") != 1 {
+			t.Error("new files are not in use after 5s, or the reload was not logged")
 		}
 		// Written one after the other, with a look between the two.
 		third := ca.issue(t, "spiffe://ringmod/node/n1")
 		write(t, cfg, pair{third.cert, second.key}, ca.bundle(t))
-		time.Sleep(reload.WatchEvery)
+		time.Sleep(reload.WatchInterval)
 		synctest.Wait()
 		write(t, cfg, third, ca.bundle(t))
-		time.Sleep(reload.WatchEvery)
+		time.Sleep(reload.WatchInterval)
 		synctest.Wait()
 		if logs.count("level=ERROR") != 4 || logs.count("certificates reloaded") != 2 {
 			t.Error("files that were being replaced were taken for broken ones")
@@ -176,12 +176,12 @@ func TestFilesAreReadAgain(t *testing.T) {
 	})
 }
 
-func TestEndIsAnnounced(t *testing.T) {
+func TestExpiryIsLoggedOnceBeforeAndOnceAfter(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ca := newCA(t, "ringmod")
 		short := ca.forge(t, nil, "spiffe://ringmod/node/n1") // valid from an hour ago for another hour
-		c, logs := running(t, files(t, short, ca.bundle(t)))
+		c, logs := startCredentials(t, files(t, short, ca.bundle(t)))
 		for _, step := range []struct {
 			sleep         time.Duration
 			warns, errors int
@@ -198,7 +198,7 @@ func TestEndIsAnnounced(t *testing.T) {
 }
 
 // TestStatusTellsOfWhatIsInUse renews the certificate, by another authority that lasts longer.
-func TestStatusTellsOfWhatIsInUse(t *testing.T) {
+func TestStatusReportsTheCertificateAndCAInUse(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		before, after := newCA(t, "ringmod"), newCA(t, "ringmod")
@@ -207,7 +207,7 @@ func TestStatusTellsOfWhatIsInUse(t *testing.T) {
 		}
 		soon, late := time.Now().Add(time.Hour).Truncate(time.Second), time.Now().Add(48*time.Hour).Truncate(time.Second)
 		cfg := files(t, before.forge(t, until(soon), "spiffe://ringmod/node/n1"), append(before.bundle(t), after.bundle(t)...))
-		c, _ := running(t, cfg)
+		c, _ := startCredentials(t, cfg)
 		check := func(member time.Time, authority *CA) {
 			t.Helper()
 			var got []string
@@ -223,7 +223,7 @@ func TestStatusTellsOfWhatIsInUse(t *testing.T) {
 		time.Sleep(time.Minute)
 		after = newCA(t, "ringmod")
 		write(t, cfg, after.forge(t, until(late), "spiffe://ringmod/node/n1"), append(before.bundle(t), after.bundle(t)...))
-		time.Sleep(reload.WatchEvery + time.Second)
+		time.Sleep(reload.WatchInterval + time.Second)
 		check(late, after)
 		if got := (*Credentials)(nil).Status(); got != nil {
 			t.Errorf("without certificates: got %v", got)
@@ -231,7 +231,7 @@ func TestStatusTellsOfWhatIsInUse(t *testing.T) {
 	})
 }
 
-func TestCAIsRead(t *testing.T) {
+func TestCARoundTripsThroughPEMAndRejectsInvalidInput(t *testing.T) {
 	t.Parallel()
 	ca := newCA(t, "ringmod")
 	cert, key, err := ca.PEM()
@@ -247,13 +247,13 @@ func TestCAIsRead(t *testing.T) {
 	leaf := ca.issue(t, "spiffe://ringmod/node/n1")
 	for _, wrong := range []pair{leaf, {cert, leaf.key}, {key, cert}, {}} {
 		if _, err := ReadCA("ca.pem", wrong.cert, "ca-key.pem", wrong.key); err == nil {
-			t.Error("what is no CA was taken for one")
+			t.Error("ReadCA accepted an invalid CA")
 		}
 	}
 	if _, _, err := ca.Issue(Identity{"ringmod", Node, "a/b"}); err == nil {
 		t.Error("made a certificate for an id that is not allowed")
 	}
 	if _, err := NewCA("no cluster"); err == nil {
-		t.Error("made a CA for a cluster that cannot be")
+		t.Error("created a CA for an invalid cluster name")
 	}
 }

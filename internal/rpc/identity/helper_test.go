@@ -145,7 +145,7 @@ func (l *logBuffer) String() string {
 func (l *logBuffer) count(text string) int { return strings.Count(l.String(), text) }
 
 // comes waits for text: a client may know that it was refused before the server has said why.
-func (l *logBuffer) comes(text string) bool {
+func (l *logBuffer) waitFor(text string) bool {
 	for end := time.Now().Add(10 * time.Second); l.count(text) == 0; time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			return false

@@ -22,14 +22,14 @@ var uris = []struct {
 	{name: "no cluster", uri: "spiffe:///node/n1"},
 	{name: "long cluster", uri: "spiffe://" + strings.Repeat("c", 64) + "/node/n1"},
 	{name: "empty part of a cluster", uri: "spiffe://a..b/node/n1"},
-	{name: "dot behind a cluster", uri: "spiffe://a./node/n1"},
+	{name: "trailing dot in the cluster", uri: "spiffe://a./node/n1"},
 	{name: "port", uri: "spiffe://ringmod:1/node/n1"},
 	{name: "user", uri: "spiffe://n2@ringmod/node/n1"},
 	{name: "no id", uri: "spiffe://ringmod/node/"},
 	{name: "no id and no slash", uri: "spiffe://ringmod/node"},
 	{name: "long id", uri: "spiffe://ringmod/node/" + strings.Repeat("i", 65)},
-	{name: "more behind the id", uri: "spiffe://ringmod/node/n1/n2"},
-	{name: "slash behind the id", uri: "spiffe://ringmod/node/n1/"},
+	{name: "extra path element", uri: "spiffe://ringmod/node/n1/n2"},
+	{name: "trailing slash", uri: "spiffe://ringmod/node/n1/"},
 	{name: "unknown role", uri: "spiffe://ringmod/root/n1"},
 	{name: "role in capitals", uri: "spiffe://ringmod/Node/n1"},
 	{name: "escaped id", uri: "spiffe://ringmod/node/n%31"},
@@ -41,7 +41,7 @@ var uris = []struct {
 	{name: "zero byte", uri: "spiffe://ringmod/node/n1\x00"},
 }
 
-func TestParse(t *testing.T) {
+func TestParseAcceptsOnlyCanonicalURIs(t *testing.T) {
 	t.Parallel()
 	for _, tt := range uris {
 		t.Run(tt.name, func(t *testing.T) {
@@ -55,7 +55,7 @@ func TestParse(t *testing.T) {
 }
 
 // What we accept has to survive the way into a certificate and out of it.
-func TestNamesFitCertificates(t *testing.T) {
+func TestValidIdentitiesRoundTripThroughCertificates(t *testing.T) {
 	t.Parallel()
 	for _, tt := range uris {
 		if (tt.want == Identity{}) {

@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	caLife   = 10 * 365 * 24 * time.Hour
-	certLife = 365 * 24 * time.Hour
-	backdate = 24 * time.Hour // clocks are wrong
+	caLifetime   = 10 * 365 * 24 * time.Hour
+	certLifetime = 365 * 24 * time.Hour
+	backdate     = 24 * time.Hour // clocks are wrong
 )
 
 // CA makes certificates, for clusters that have no other source of them.
@@ -41,7 +41,7 @@ func NewCA(cluster string) (*CA, error) {
 		Subject:               pkix.Name{CommonName: "ringmod CA", Organization: []string{cluster}},
 		URIs:                  []*url.URL{{Scheme: "spiffe", Host: cluster}},
 		NotBefore:             now.Add(-backdate),
-		NotAfter:              now.Add(caLife),
+		NotAfter:              now.Add(caLifetime),
 		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 		BasicConstraintsValid: true,
 		IsCA:                  true,
@@ -69,7 +69,7 @@ func ReadCA(certName string, cert []byte, keyName string, key []byte) (*CA, erro
 	case !pair.Leaf.IsCA:
 		return nil, fmt.Errorf("%s: the certificate of %q is not a CA certificate", certName, pair.Leaf.Subject.CommonName)
 	case time.Now().After(pair.Leaf.NotAfter):
-		return nil, fmt.Errorf("%s: the CA expired at %s", certName, stamp(pair.Leaf.NotAfter))
+		return nil, fmt.Errorf("%s: the CA expired at %s", certName, formatTime(pair.Leaf.NotAfter))
 	}
 	return &CA{cert: pair.Leaf, key: signer}, nil
 }
@@ -95,7 +95,7 @@ func (ca *CA) Issue(id Identity) (cert, key []byte, err error) {
 		return nil, nil, err
 	}
 	now := time.Now()
-	end := now.Add(certLife)
+	end := now.Add(certLifetime)
 	if end.After(ca.cert.NotAfter) {
 		end = ca.cert.NotAfter
 	}

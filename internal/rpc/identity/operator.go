@@ -11,7 +11,7 @@ import (
 const OperatorKey = "operator"
 
 // passedOn is the metadata in which a node that passes on an order names who gave it.
-const passedOn = "ringmod-operator"
+const operatorMetadata = "ringmod-operator"
 
 // OperatorOf returns the name of the operator who gave the order that a call brings: its caller, or
 // the one that a node names for which it asks. "" where there are no certificates.
@@ -21,7 +21,7 @@ func OperatorOf(ctx context.Context) string {
 	case Operator:
 		return caller.ID
 	case Node:
-		for _, name := range metadata.ValueFromIncomingContext(ctx, passedOn) {
+		for _, name := range metadata.ValueFromIncomingContext(ctx, operatorMetadata) {
 			if (Identity{caller.Cluster, Operator, name}).Check() == nil {
 				return name
 			}
@@ -33,7 +33,7 @@ func OperatorOf(ctx context.Context) string {
 // PassOn returns the context of a call that passes on the order of the one that ctx belongs to.
 func PassOn(ctx context.Context) context.Context {
 	if name := OperatorOf(ctx); name != "" {
-		return metadata.AppendToOutgoingContext(ctx, passedOn, name)
+		return metadata.AppendToOutgoingContext(ctx, operatorMetadata, name)
 	}
 	return ctx
 }

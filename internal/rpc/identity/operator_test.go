@@ -9,12 +9,12 @@ import (
 )
 
 // The name of an operator comes from the own certificate, or from a node that passes on the order.
-func TestOrdersHaveTheirOperator(t *testing.T) {
+func TestOperatorNameComesFromTheCertificateOrARelayingNode(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct {
-		caller Identity // zero: no certificate
-		says   string
-		want   string
+		caller  Identity // zero: no certificate
+		claimed string
+		want    string
 	}{
 		{Identity{"c", Operator, "ann"}, "", "ann"},
 		{Identity{"c", Operator, "ann"}, "bob", "ann"},
@@ -28,21 +28,21 @@ func TestOrdersHaveTheirOperator(t *testing.T) {
 		if row.caller.Role != "" {
 			ctx = peer.NewContext(ctx, &peer.Peer{AuthInfo: authInfo{id: row.caller}})
 		}
-		if row.says != "" {
-			ctx = metadata.NewIncomingContext(ctx, metadata.Pairs(passedOn, row.says))
+		if row.claimed != "" {
+			ctx = metadata.NewIncomingContext(ctx, metadata.Pairs(operatorMetadata, row.claimed))
 		}
 		if got := OperatorOf(ctx); got != row.want {
-			t.Errorf("%v that says %q: got %q, want %q", row.caller, row.says, got, row.want)
+			t.Errorf("%v that says %q: got %q, want %q", row.caller, row.claimed, got, row.want)
 		}
-		if got := told(PassOn(ctx)); got != row.want {
-			t.Errorf("%v that says %q: passed on as %q, want %q", row.caller, row.says, got, row.want)
+		if got := outgoingOperator(PassOn(ctx)); got != row.want {
+			t.Errorf("%v that says %q: passed on as %q, want %q", row.caller, row.claimed, got, row.want)
 		}
 	}
 }
 
-func told(ctx context.Context) string {
+func outgoingOperator(ctx context.Context) string {
 	sent, _ := metadata.FromOutgoingContext(ctx)
-	for _, name := range sent.Get(passedOn) {
+	for _, name := range sent.Get(operatorMetadata) {
 		return name
 	}
 	return ""

@@ -19,10 +19,10 @@ import (
 )
 
 const (
-	noesPerFill = 10 // lines about refused handshakes at once
-	noesFill    = 10 * time.Second
-	noesPerHost = time.Minute // between two of them about one host
-	noesHosts   = 256         // that are remembered
+	rejectLogBurst        = 10 // lines about refused handshakes at once
+	rejectLogInterval     = 10 * time.Second
+	rejectLogHostInterval = time.Minute // between two of them about one host
+	rejectLogMaxHosts     = 256         // that are remembered
 )
 
 // Server returns what a server of a member needs: the client's certificate is
@@ -54,8 +54,8 @@ func (c *Credentials) transport(usage x509.ExtKeyUsage, want Identity) credentia
 		SessionTicketsDisabled: true,
 		// Records of full size from the start: the first bytes of a zip are as many as the next.
 		DynamicRecordSizingDisabled: true,
-		GetCertificate:              func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return &c.now.Load().cert, nil },
-		GetClientCertificate:        func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &c.now.Load().cert, nil },
+		GetCertificate:              func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return &c.current.Load().cert, nil },
+		GetClientCertificate:        func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &c.current.Load().cert, nil },
 		VerifyConnection:            func(s tls.ConnectionState) error { return c.verify(s, usage, want) },
 	})}
 }
@@ -65,10 +65,10 @@ func (c *Credentials) verify(s tls.ConnectionState, usage x509.ExtKeyUsage, want
 	if len(s.PeerCertificates) == 0 {
 		return errors.New("the peer presented no certificate")
 	}
-	now := c.now.Load()
-	id, err := now.identify(s.PeerCertificates, usage)
+	m := c.current.Load()
+	id, err := m.identify(s.PeerCertificates, usage)
 	if err == nil {
-		want.Cluster = now.self.Cluster
+		want.Cluster = m.self.Cluster
 		err = id.matches(want)
 	}
 	if err == nil && usage == x509.ExtKeyUsageServerAuth && id.Role == Operator {
@@ -109,10 +109,10 @@ func Caller(ctx context.Context) (Identity, bool) {
 func (t *transport) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	conn, info, err := t.TransportCredentials.ServerHandshake(raw)
 	if err != nil {
-		t.c.tellRefused(raw, err)
+		t.c.logRejected(raw, err)
 		return nil, nil, err
 	}
-	return known(conn, info)
+	return withIdentity(conn, info)
 }
 
 func (t *transport) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
@@ -120,7 +120,7 @@ func (t *transport) ClientHandshake(ctx context.Context, authority string, raw n
 	if err != nil {
 		return nil, nil, err
 	}
-	return known(conn, info)
+	return withIdentity(conn, info)
 }
 
 func (t *transport) Clone() credentials.TransportCredentials {
@@ -128,37 +128,37 @@ func (t *transport) Clone() credentials.TransportCredentials {
 }
 
 // known adds the identity of the other end, which the handshake has verified.
-func known(conn net.Conn, info credentials.AuthInfo) (net.Conn, credentials.AuthInfo, error) {
-	with, ok := info.(credentials.TLSInfo)
-	if !ok || len(with.State.PeerCertificates) == 0 {
+func withIdentity(conn net.Conn, info credentials.AuthInfo) (net.Conn, credentials.AuthInfo, error) {
+	tlsInfo, ok := info.(credentials.TLSInfo)
+	if !ok || len(tlsInfo.State.PeerCertificates) == 0 {
 		conn.Close()
 		return nil, nil, errors.New("the connection has no certificate")
 	}
-	id, err := Of(with.State.PeerCertificates[0])
+	id, err := Of(tlsInfo.State.PeerCertificates[0])
 	if err != nil {
 		conn.Close()
 		return nil, nil, err
 	}
-	return conn, authInfo{with, id}, nil
+	return conn, authInfo{tlsInfo, id}, nil
 }
 
 // tellRefused logs a handshake that failed, but not a connection that only probed the port.
-func (c *Credentials) tellRefused(conn net.Conn, err error) {
+func (c *Credentials) logRejected(conn net.Conn, err error) {
 	if errors.Is(err, io.EOF) || errors.Is(err, net.ErrClosed) {
 		return
 	}
 	remote := conn.RemoteAddr().String()
-	dropped, ok := c.noes.take(remote)
+	dropped, ok := c.rejectLog.take(remote)
 	if dropped > 0 {
 		c.log.Warn("log lines about rejected connections suppressed", "connections", dropped)
 	}
 	if ok {
-		c.log.Warn("connection rejected", "remote", remote, "err", blame(err))
+		c.log.Warn("connection rejected", "remote", remote, "err", explainHandshake(err))
 	}
 }
 
 // blame says what TLS means.
-func blame(err error) error {
+func explainHandshake(err error) error {
 	if _, ok := errors.AsType[tls.RecordHeaderError](err); ok {
 		return fmt.Errorf("the peer does not use mTLS: %w", err)
 	}
@@ -170,11 +170,11 @@ func blame(err error) error {
 
 // limiter lets 10 lines in 10 s pass, and one a minute about each host.
 type limiter struct {
-	mu      sync.Mutex // guards what follows
-	filled  time.Time
-	left    int
-	dropped int
-	hosts   map[string]time.Time
+	mu          sync.Mutex // guards what follows
+	windowStart time.Time
+	left        int
+	dropped     int
+	hosts       map[string]time.Time
 }
 
 // take says whether a line about addr may be written, and how many were not before it.
@@ -185,18 +185,18 @@ func (l *limiter) take(addr string) (dropped int, ok bool) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.filled.IsZero() || time.Since(l.filled) >= noesFill {
-		l.filled, l.left = time.Now(), noesPerFill
+	if l.windowStart.IsZero() || time.Since(l.windowStart) >= rejectLogInterval {
+		l.windowStart, l.left = time.Now(), rejectLogBurst
 		dropped, l.dropped = l.dropped, 0
 	}
-	if last, known := l.hosts[host]; known && time.Since(last) < noesPerHost {
+	if last, known := l.hosts[host]; known && time.Since(last) < rejectLogHostInterval {
 		return dropped, false
 	}
 	if l.left == 0 {
 		l.dropped++
 		return dropped, false
 	}
-	if l.hosts == nil || len(l.hosts) >= noesHosts {
+	if l.hosts == nil || len(l.hosts) >= rejectLogMaxHosts {
 		l.hosts = make(map[string]time.Time)
 	}
 	l.hosts[host] = time.Now()

@@ -23,25 +23,25 @@ import (
 	"github.com/ringmod/ringmod/ring"
 )
 
-func TestWhoMayConnect(t *testing.T) {
+func TestHandshakeRequiresAValidCertificateAndExpectedIdentity(t *testing.T) {
 	t.Parallel()
 	ours, other, staging := newCA(t, "ringmod"), newCA(t, "ringmod"), newCA(t, "staging")
 	both := slices.Concat(ours.bundle(t), other.bundle(t), staging.bundle(t))
 	trusting := func(p pair) *Credentials { return open(t, files(t, p, both)) }
 	node := func(ca *CA) *Credentials { return trusting(ca.issue(t, "spiffe://ringmod/node/n1")) }
-	stale := func() pair { // was good when the process began
+	expired := func() pair { // was good when the process began
 		return ours.forge(t, func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Second) }, "spiffe://ringmod/node/n1")
 	}
 	// with puts a certificate into use that Open would refuse.
-	with := func(p pair) *Credentials {
+	unchecked := func(p pair) *Credentials {
 		c := node(ours)
 		cert, err := pemfile.Pair("cert.pem", p.cert, "key.pem", p.key)
 		if err != nil {
 			t.Fatal(err)
 		}
-		m := *c.now.Load()
+		m := *c.current.Load()
 		m.cert = cert
-		c.now.Store(&m)
+		c.current.Store(&m)
 		return c
 	}
 	strict := func(uri string) *Credentials { return ours.member(t, uri) }
@@ -52,8 +52,8 @@ func TestWhoMayConnect(t *testing.T) {
 		server, client *Credentials
 		id             string
 		role           ring.Role
-		says           string // the client; empty: it may connect
-		logs           string // the server
+		wantErr        string // the client; empty: it may connect
+		wantLog        string // the server
 	}{
 		{name: "node to node", server: strict(n1), client: strict(n2), id: "n1", role: ring.Node},
 		{name: "node to itself", server: strict(n1), client: strict(n1), id: "n1", role: ring.Node},
@@ -63,73 +63,73 @@ func TestWhoMayConnect(t *testing.T) {
 		{name: "gateway to any node", server: strict(n1), client: strict("spiffe://ringmod/gateway/g1"), role: ring.Node},
 		{
 			name: "another member", server: strict(n1), client: strict(n2), id: "n3", role: ring.Node,
-			says: "issued to node n1, not node n3",
+			wantErr: "issued to node n1, not node n3",
 		},
 		{
 			name: "another member with a longer id", server: strict("spiffe://ringmod/node/n11"), client: strict(n2), id: "n1", role: ring.Node,
-			says: "issued to node n11, not node n1",
+			wantErr: "issued to node n11, not node n1",
 		},
 		{
 			name: "node certificate used as gateway", server: strict(n1), client: strict(n2), id: "n1", role: ring.Gateway,
-			says: "issued to node n1, not gateway n1",
+			wantErr: "issued to node n1, not gateway n1",
 		},
 		{
 			name: "gateway certificate used as node", server: strict("spiffe://ringmod/gateway/n1"), client: strict(n2), id: "n1", role: ring.Node,
-			says: "issued to gateway n1, not node n1",
+			wantErr: "issued to gateway n1, not node n1",
 		},
 		{
 			name: "gateway where any node will do", server: strict("spiffe://ringmod/gateway/g1"), client: strict(n2), role: ring.Node,
-			says: "issued to gateway g1, not a node",
+			wantErr: "issued to gateway g1, not a node",
 		},
 		{
 			name: "operator certificate used by a server", server: strict("spiffe://ringmod/operator/me"), client: strict(n2),
-			says: "operator me cannot be a member",
+			wantErr: "operator me cannot be a member",
 		},
 		{
 			name: "server of another CA", server: node(other), client: strict(n2), id: "n1", role: ring.Node,
-			says: "node n1 is not signed by a CA",
+			wantErr: "node n1 is not signed by a CA",
 		},
 		{
 			name: "client of another CA", server: strict(n1), client: node(other), id: "n1", role: ring.Node,
-			says: refused, logs: "node n1 is not signed by a CA",
+			wantErr: refused, wantLog: "node n1 is not signed by a CA",
 		},
 		{
 			name: "server of another cluster of the same CA", client: node(ours), id: "n1", role: ring.Node,
-			server: trusting(ours.issue(t, "spiffe://staging/node/n1")),
-			says:   `node n1 belongs to cluster staging, not ringmod`,
+			server:  trusting(ours.issue(t, "spiffe://staging/node/n1")),
+			wantErr: `node n1 belongs to cluster staging, not ringmod`,
 		},
 		{
 			name: "client of another cluster of the same CA", server: node(ours), id: "n1", role: ring.Node,
 			client: func() *Credentials {
 				c := trusting(ours.issue(t, "spiffe://staging/gateway/g1"))
-				m := *c.now.Load()
+				m := *c.current.Load()
 				m.self.Cluster = "ringmod"
-				c.now.Store(&m)
+				c.current.Store(&m)
 				return c
 			}(),
-			says: refused, logs: `gateway g1 belongs to cluster staging, not ringmod`,
+			wantErr: refused, wantLog: `gateway g1 belongs to cluster staging, not ringmod`,
 		},
 		{
-			name: "expired server", server: with(stale()), client: strict(n2), id: "n1", role: ring.Node,
-			says: "certificate of node n1 expired",
+			name: "expired server", server: unchecked(expired()), client: strict(n2), id: "n1", role: ring.Node,
+			wantErr: "certificate of node n1 expired",
 		},
 		{
-			name: "expired client", server: strict(n1), client: with(stale()), id: "n1", role: ring.Node,
-			says: refused, logs: "certificate of node n1 expired",
+			name: "expired client", server: strict(n1), client: unchecked(expired()), id: "n1", role: ring.Node,
+			wantErr: refused, wantLog: "certificate of node n1 expired",
 		},
 		{
-			name: "no member", server: strict(n1), client: with(ours.forge(t, nil)), id: "n1", role: ring.Node,
-			says: refused, logs: "no URI",
+			name: "client without an identity", server: strict(n1), client: unchecked(ours.forge(t, nil)), id: "n1", role: ring.Node,
+			wantErr: refused, wantLog: "no URI",
 		},
 		{
-			name: "client certificate for servers alone", server: strict(n1), id: "n1", role: ring.Node,
-			client: with(ours.forge(t, func(c *x509.Certificate) { c.ExtKeyUsage = c.ExtKeyUsage[:1] }, n2)),
-			says:   refused, logs: "extended key usages",
+			name: "client certificate with server usage only", server: strict(n1), id: "n1", role: ring.Node,
+			client:  unchecked(ours.forge(t, func(c *x509.Certificate) { c.ExtKeyUsage = c.ExtKeyUsage[:1] }, n2)),
+			wantErr: refused, wantLog: "extended key usages",
 		},
 		{
-			name: "server certificate for clients alone", client: strict(n2), id: "n1", role: ring.Node,
-			server: with(ours.forge(t, func(c *x509.Certificate) { c.ExtKeyUsage = c.ExtKeyUsage[1:] }, n1)),
-			says:   "extended key usages",
+			name: "server certificate with client usage only", client: strict(n2), id: "n1", role: ring.Node,
+			server:  unchecked(ours.forge(t, func(c *x509.Certificate) { c.ExtKeyUsage = c.ExtKeyUsage[1:] }, n1)),
+			wantErr: "extended key usages",
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -138,23 +138,23 @@ func TestWhoMayConnect(t *testing.T) {
 			tt.server.log = logs.logger()
 			_, l := serve(t, tt.server)
 			err := call(t.Context(), dial(t, l, tt.client.Client(tt.id, tt.role)))
-			if tt.says == "" {
+			if tt.wantErr == "" {
 				if err != nil || logs.String() != "" {
-					t.Errorf("got %v, and the server says %s", err, logs)
+					t.Errorf("got %v, and the server logged %s", err, logs)
 				}
 				return
 			}
-			if status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), tt.says) {
-				t.Errorf("got %v, want Unavailable with %q", err, tt.says)
+			if status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), tt.wantErr) {
+				t.Errorf("got %v, want Unavailable with %q", err, tt.wantErr)
 			}
-			if tt.logs != "" && !logs.comes(tt.logs) {
-				t.Errorf("server says %s, want %q", logs, tt.logs)
+			if tt.wantLog != "" && !logs.waitFor(tt.wantLog) {
+				t.Errorf("server logged %s, want %q", logs, tt.wantLog)
 			}
 		})
 	}
 }
 
-func TestNoCertificateIsRefused(t *testing.T) {
+func TestPeerWithoutACertificateIsRejected(t *testing.T) {
 	t.Parallel()
 	ca := newCA(t, "ringmod")
 	logs := &logBuffer{}
@@ -171,8 +171,8 @@ func TestNoCertificateIsRefused(t *testing.T) {
 			t.Errorf("%s: got %v, want Unavailable", name, err)
 		}
 	}
-	if !logs.comes("connection rejected") || logs.count("connection rejected") != 1 {
-		t.Errorf("not one line about refused connections from one place:\n%s", logs)
+	if !logs.waitFor("connection rejected") || logs.count("connection rejected") != 1 {
+		t.Errorf("want exactly one line about rejected connections from one host:\n%s", logs)
 	}
 	// A client that has certificates does not talk to a server that has none.
 	_, open := serve(t, nil)
@@ -184,7 +184,7 @@ func TestNoCertificateIsRefused(t *testing.T) {
 }
 
 // Without certificates every caller may do everything, and none is known.
-func TestWithoutCertificates(t *testing.T) {
+func TestNilCredentialsAllowUnauthenticatedCalls(t *testing.T) {
 	t.Parallel()
 	var none *Credentials
 	_, l := serve(t, none)
@@ -193,7 +193,7 @@ func TestWithoutCertificates(t *testing.T) {
 		t.Error(err)
 	}
 	if id, ok := Caller(t.Context()); ok || none.Self() != (Identity{}) || none.Reload() != nil {
-		t.Errorf("knows %v", id)
+		t.Errorf("got identity %v without certificates", id)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -202,7 +202,7 @@ func TestWithoutCertificates(t *testing.T) {
 	}
 }
 
-func TestCallerIsKnownOnBothSides(t *testing.T) {
+func TestCallerReturnsTheServerIdentityOnAClient(t *testing.T) {
 	t.Parallel()
 	ca := newCA(t, "ringmod")
 	_, l := serve(t, ca.member(t, "spiffe://ringmod/node/n1"))
@@ -220,7 +220,7 @@ func TestCallerIsKnownOnBothSides(t *testing.T) {
 
 // CA and certificates of all are replaced while connections are made all the
 // time; none fails. Those that stand go on.
-func TestRotationUnderLoad(t *testing.T) {
+func TestCARotationUnderLoadFailsNoConnection(t *testing.T) {
 	t.Parallel()
 	before, after := newCA(t, "ringmod"), newCA(t, "ringmod")
 	const n1, g1 = "spiffe://ringmod/node/n1", "spiffe://ringmod/gateway/g1"
@@ -230,8 +230,8 @@ func TestRotationUnderLoad(t *testing.T) {
 	}
 	server, client := open(t, cfgs[0]), open(t, cfgs[1])
 	_, l := serve(t, server)
-	standing := dial(t, l, client.Client("n1", ring.Node))
-	if err := call(t.Context(), standing); err != nil {
+	existing := dial(t, l, client.Client("n1", ring.Node))
+	if err := call(t.Context(), existing); err != nil {
 		t.Fatal(err)
 	}
 
@@ -275,22 +275,22 @@ func TestRotationUnderLoad(t *testing.T) {
 	}
 	close(stop)
 	load.Wait()
-	if err := call(t.Context(), standing); err != nil {
+	if err := call(t.Context(), existing); err != nil {
 		t.Errorf("connection from before: %v", err)
 	}
 	late := before.member(t, g1).Client("n1", ring.Node)
 	if err := call(t.Context(), dial(t, l, late)); status.Code(err) != codes.Unavailable {
-		t.Errorf("certificate of the CA before: got %v, want Unavailable", err)
+		t.Errorf("certificate from the old CA: got %v, want Unavailable", err)
 	}
 	t.Logf("%d connections", calls.Load())
 }
 
 // Whoever knocks all the time does not fill the log.
-func TestRefusalsAreCounted(t *testing.T) {
+func TestRejectionLogIsRateLimited(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var l limiter
-		said := func(addr func(i int) string) (n int) {
+		logged := func(addr func(i int) string) (n int) {
 			for i := range 1000 {
 				if _, ok := l.take(addr(i)); ok {
 					n++
@@ -300,13 +300,13 @@ func TestRefusalsAreCounted(t *testing.T) {
 		}
 		one := func(i int) string { return fmt.Sprintf("10.0.0.1:%d", i) }
 		many := func(i int) string { return fmt.Sprintf("10.0.%d.%d:1", 1+i/256, i%256) }
-		if got := said(one); got != 1 {
+		if got := logged(one); got != 1 {
 			t.Errorf("%d lines about one host", got)
 		}
-		if got := said(many); got != noesPerFill-1 {
+		if got := logged(many); got != rejectLogBurst-1 {
 			t.Errorf("%d lines about many hosts", got)
 		}
-		time.Sleep(noesPerHost)
+		time.Sleep(rejectLogHostInterval)
 		if dropped, ok := l.take(one(1)); dropped < 900 || !ok {
 			t.Errorf("a minute later: %d were dropped, %v", dropped, ok)
 		}

@@ -158,13 +158,13 @@ func (b *Body) receive() error {
 	m, err := b.stream.next()
 	switch {
 	case errors.Is(err, io.EOF):
-		return b.stream.wrong("the stream ended without a trailer")
+		return b.stream.protocolError("the stream ended without a trailer")
 	case err != nil && errors.Is(err, errClosed):
 		return fs.ErrClosed
 	case err != nil:
 		return err
 	case m.header != nil:
-		return b.stream.wrong("duplicate header")
+		return b.stream.protocolError("duplicate header")
 	case m.trailer != nil:
 		return b.verify(m)
 	case m.chunk != nil:
@@ -198,22 +198,22 @@ func (b *Body) accept(c *inChunk) error {
 func (b *Body) check(c *inChunk) error {
 	switch n := c.data.Len(); {
 	case n == 0 || n > ChunkSize:
-		return b.stream.wrong("invalid chunk size %d", n)
+		return b.stream.protocolError("invalid chunk size %d", n)
 	case c.offset != uint64(b.received):
-		return b.stream.wrong("chunk at offset %d, expected %d", c.offset, b.received)
+		return b.stream.protocolError("chunk at offset %d, expected %d", c.offset, b.received)
 	case b.size >= 0 && int64(n) > b.size-b.received:
-		return b.stream.wrong("received more than %d bytes", b.size)
+		return b.stream.protocolError("received more than %d bytes", b.size)
 	case c.crc == nil && b.hash != nil:
 		return nil
 	case c.crc == nil:
-		return b.stream.wrong("chunk has no CRC")
+		return b.stream.protocolError("chunk has no CRC")
 	}
 	var crc uint32
-	for _, each := range c.data {
-		crc = crcOf(crc, each.ReadOnlyData())
+	for _, buf := range c.data {
+		crc = crcOf(crc, buf.ReadOnlyData())
 	}
 	if crc != *c.crc {
-		return b.stream.wrong("CRC mismatch at offset %d", b.received)
+		return b.stream.protocolError("CRC mismatch at offset %d", b.received)
 	}
 	return nil
 }
@@ -223,13 +223,13 @@ func (b *Body) check(c *inChunk) error {
 func (b *Body) verify(m *message) error {
 	t := m.trailer
 	if t.GetSize() != uint64(b.received) || (b.size >= 0 && b.received != b.size) {
-		return b.stream.wrong("received %d of %d bytes", b.received, t.GetSize())
+		return b.stream.protocolError("received %d of %d bytes", b.received, t.GetSize())
 	}
 	if got := b.digest(); !bytes.Equal(t.GetSha256(), got[:]) || (b.sum != [32]byte{} && b.sum != got) {
-		return b.stream.wrong("SHA-256 mismatch")
+		return b.stream.protocolError("SHA-256 mismatch")
 	}
 	if h1 := t.GetH1(); len(h1) > maxH1 || (b.h1 != "" && h1 != "" && b.h1 != h1) {
-		return b.stream.wrong("invalid module hash")
+		return b.stream.protocolError("invalid module hash")
 	} else if h1 != "" {
 		b.h1, b.verified = h1, t.GetVerified()
 	}
@@ -240,7 +240,7 @@ func (b *Body) verify(m *message) error {
 	if m.chunk != nil {
 		m.chunk.data.Free()
 	}
-	return b.stream.wrong("unexpected message after the trailer")
+	return b.stream.protocolError("unexpected message after the trailer")
 }
 
 // digest returns that of all bytes received, or what the header says of them
@@ -250,8 +250,8 @@ func (b *Body) digest() [32]byte {
 	if h == nil {
 		return b.sum
 	}
-	for _, each := range b.ready {
-		h.Write(each.ReadOnlyData())
+	for _, buf := range b.ready {
+		h.Write(buf.ReadOnlyData())
 	}
 	return [32]byte(h.Sum(nil))
 }
@@ -268,20 +268,20 @@ func (s *stream) inline(obj *cache.Object, data []byte, from Resume) (io.ReadClo
 		h = newHash()
 	}
 	if h == nil {
-		return nil, s.wrong("unexpected inline data in the header")
+		return nil, s.protocolError("unexpected inline data in the header")
 	}
 	h.Write(data)
 	switch size := from.Offset + int64(len(data)); {
 	case len(data) > MaxInline:
-		return nil, s.wrong("inline data is too large (%d bytes)", len(data))
+		return nil, s.protocolError("inline data is too large (%d bytes)", len(data))
 	case obj.Size != size:
-		return nil, s.wrong("received %d of %d bytes", size, obj.Size)
+		return nil, s.protocolError("received %d of %d bytes", size, obj.Size)
 	case obj.SHA256 != [32]byte(h.Sum(nil)):
-		return nil, s.wrong("SHA-256 mismatch")
+		return nil, s.protocolError("SHA-256 mismatch")
 	}
 	switch _, err := s.next(); {
 	case err == nil:
-		return nil, s.wrong("unexpected message after an inline object")
+		return nil, s.protocolError("unexpected message after an inline object")
 	case !errors.Is(err, io.EOF):
 		return nil, err
 	}

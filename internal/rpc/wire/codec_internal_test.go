@@ -11,7 +11,7 @@ import (
 )
 
 // pieces cuts data as frames would.
-func pieces(data []byte, size int) mem.BufferSlice {
+func splitFrames(data []byte, size int) mem.BufferSlice {
 	var out mem.BufferSlice
 	for len(data) > 0 {
 		n := min(size, len(data))
@@ -21,7 +21,7 @@ func pieces(data []byte, size int) mem.BufferSlice {
 	return out
 }
 
-func TestChunkIsProtobuf(t *testing.T) {
+func TestChunkEncodingIsValidProtobuf(t *testing.T) {
 	t.Parallel()
 	for _, n := range []int{1, 127, 128, 16 << 10, ChunkSize} {
 		for _, offset := range []uint64{0, 1, 1 << 40, 1<<64 - 1} {
@@ -43,7 +43,7 @@ func TestChunkIsProtobuf(t *testing.T) {
 }
 
 // The bytes of a chunk are those of the frames, not a copy.
-func TestChunkIsNotCopied(t *testing.T) {
+func TestCodecDoesNotCopyChunkData(t *testing.T) {
 	t.Parallel()
 	data := bytes.Repeat([]byte{7}, ChunkSize)
 	out, err := Codec{}.Marshal(outChunk{offset: 1 << 30, data: mem.SliceBuffer(data)})
@@ -55,7 +55,7 @@ func TestChunkIsNotCopied(t *testing.T) {
 	}
 	wire := out.Materialize()
 	var m message
-	if err := (Codec{}).Unmarshal(pieces(wire, 16<<10), &m); err != nil {
+	if err := (Codec{}).Unmarshal(splitFrames(wire, 16<<10), &m); err != nil {
 		t.Fatal(err)
 	}
 	if got := m.chunk.data; len(got) != ChunkSize>>14+1 || &got[1].ReadOnlyData()[0] != &wire[16<<10] {
@@ -63,7 +63,7 @@ func TestChunkIsNotCopied(t *testing.T) {
 	}
 }
 
-func TestBuffersComeBack(t *testing.T) {
+func TestPoolReturnsBuffersOfTheRequestedLength(t *testing.T) {
 	t.Parallel()
 	var pool Pool
 	for _, n := range []int{0, 1, 4096, 4097, ChunkSize, ChunkSize + 1, 1 << 20} {
@@ -101,7 +101,7 @@ func FuzzMessage(f *testing.F) {
 	f.Add(append(out.Materialize(), out.Materialize()...), 1)
 	f.Fuzz(func(t *testing.T, data []byte, size int) {
 		var got message
-		err := Codec{}.Unmarshal(pieces(data, max(1, size%64)), &got)
+		err := Codec{}.Unmarshal(splitFrames(data, max(1, size%64)), &got)
 		var want ringmodv1.GetResponse
 		if wantErr := proto.Unmarshal(data, &want); (err == nil) != (wantErr == nil) {
 			t.Fatalf("got %v, protobuf %v", err, wantErr)

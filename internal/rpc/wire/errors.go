@@ -37,7 +37,7 @@ var reasons = [...]struct {
 }
 
 // known returns r, or Internal where the table has no such reason.
-func known(r cache.Reason) cache.Reason {
+func knownReason(r cache.Reason) cache.Reason {
 	if int(r) < len(reasons) {
 		return r
 	}
@@ -51,7 +51,7 @@ var (
 	ErrSilent = errors.New("no heartbeat received")
 	// ErrCrowded says that the connection stands and all of its streams are taken:
 	// the node is busy, not dead.
-	ErrCrowded = errors.New("no stream available")
+	ErrStreamLimit = errors.New("no stream available")
 	// ErrProtocol says that the node's messages or bytes are not what they must
 	// be.
 	ErrProtocol = errors.New("invalid response")
@@ -109,7 +109,7 @@ func Status(err error) error {
 
 func withDetail(e *cache.Error) error {
 	detail := Detail(e)
-	st := status.New(reasons[known(e.Reason)].code, e.Reason.String()+": "+detail.GetText())
+	st := status.New(reasons[knownReason(e.Reason)].code, e.Reason.String()+": "+detail.GetText())
 	if detailed, err := st.WithDetails(detail); err == nil {
 		st = detailed
 	}
@@ -122,7 +122,7 @@ func Detail(e *cache.Error) *ringmodv1.ErrorDetail {
 	if text == "" && e.Err != nil {
 		text = e.Err.Error()
 	}
-	detail := &ringmodv1.ErrorDetail{Reason: reasons[known(e.Reason)].wire, Source: Line(e.Source), Text: Line(text), Unreachable: e.Unreachable}
+	detail := &ringmodv1.ErrorDetail{Reason: reasons[knownReason(e.Reason)].wire, Source: Line(e.Source), Text: Line(text), Unreachable: e.Unreachable}
 	detail.MissingProof, detail.MissingProofDatabase = ringmodv1.ProofPart(e.MissingProof.Part), Line(e.MissingProof.Database)
 	if e.RetryAfter > 0 {
 		detail.RetryAfter = durationpb.New(e.RetryAfter)
@@ -139,8 +139,8 @@ func FromStatus(err error, node string) error {
 		return nil
 	}
 	st := status.Convert(err)
-	for _, each := range st.Details() {
-		if detail, ok := each.(*ringmodv1.ErrorDetail); ok {
+	for _, d := range st.Details() {
+		if detail, ok := d.(*ringmodv1.ErrorDetail); ok {
 			if e := fromDetail(detail, st.Code(), node); e != nil {
 				return e
 			}

@@ -38,7 +38,7 @@ func TestEveryReasonRoundTrips(t *testing.T) {
 	}
 }
 
-func TestCodes(t *testing.T) {
+func TestStatusMapsErrorsToGRPCCodes(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		err  error
@@ -70,7 +70,7 @@ func TestCodes(t *testing.T) {
 }
 
 // What carries no detail, or one that contradicts it, is never absence.
-func TestTroubleIsNotAbsence(t *testing.T) {
+func TestStatusWithoutValidDetailIsAPeerError(t *testing.T) {
 	t.Parallel()
 	detailed := func(code codes.Code, reason ringmodv1.Reason) error {
 		st, err := status.New(code, "x").WithDetails(&ringmodv1.ErrorDetail{Reason: reason})
@@ -114,7 +114,7 @@ func TestUnknownReasonIsInternal(t *testing.T) {
 	}
 }
 
-func TestTextsAreFitForATerminal(t *testing.T) {
+func TestErrorTextIsReducedToOnePrintableLine(t *testing.T) {
 	t.Parallel()
 	nasty := "a\x1b[31m\r\nb\u202e\xff" + strings.Repeat("é", 1000)
 	sent := wire.Status(&cache.Error{Reason: cache.Broken, Source: nasty, Text: nasty})

@@ -25,7 +25,7 @@ import (
 
 // wrongStreams are what a node must not send. None may end in io.EOF, and where
 // the size is known none may hand out the last byte.
-func wrongStreams() map[string][]*ringmodv1.GetResponse {
+func invalidStreams() map[string][]*ringmodv1.GetResponse {
 	data := pattern(1000)
 	other := bytes.Clone(data)
 	other[500]++
@@ -79,24 +79,24 @@ func wrongStreams() map[string][]*ringmodv1.GetResponse {
 	}
 }
 
-func TestWrongStreams(t *testing.T) {
+func TestInvalidStreamsFailWithErrProtocol(t *testing.T) {
 	t.Parallel()
-	for name, messages := range wrongStreams() {
+	for name, messages := range invalidStreams() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			testWrongStream(t, messages, wire.Options{Node: "n1"})
+			testInvalidStream(t, messages, wire.Options{Node: "n1"})
 		})
 		if strings.HasSuffix(name, "bytes, its own crc") {
 			continue // that the digest finds
 		}
 		t.Run(name+", no digest", func(t *testing.T) {
 			t.Parallel()
-			testWrongStream(t, messages, wire.Options{Node: "n1", CRCOnly: true})
+			testInvalidStream(t, messages, wire.Options{Node: "n1", CRCOnly: true})
 		})
 	}
 }
 
-func testWrongStream(t *testing.T, messages []*ringmodv1.GetResponse, o wire.Options) {
+func testInvalidStream(t *testing.T, messages []*ringmodv1.GetResponse, o wire.Options) {
 	t.Helper()
 	cc, _ := serve(t, play(nil, messages...))
 	got, obj, err := drain(t.Context(), cc, zipRequest(t), o)
@@ -104,7 +104,7 @@ func testWrongStream(t *testing.T, messages []*ringmodv1.GetResponse, o wire.Opt
 		t.Errorf("got %d bytes, %v, want ErrProtocol of n1", len(got), err)
 	}
 	if obj != nil && obj.Size >= 0 && int64(len(got)) >= obj.Size {
-		t.Errorf("all %d bytes were handed out before they were known to be right", len(got))
+		t.Errorf("all %d bytes were returned before they were verified", len(got))
 	}
 	if obj != nil {
 		if _, again := obj.Body.Read(make([]byte, 1)); again == nil || again == io.EOF {
@@ -113,7 +113,7 @@ func testWrongStream(t *testing.T, messages []*ringmodv1.GetResponse, o wire.Opt
 	}
 }
 
-func TestGiantMessage(t *testing.T) {
+func TestOversizedMessageIsRejected(t *testing.T) {
 	t.Parallel()
 	data := pattern(2 << 20)
 	cc, _ := serve(t, play(nil, headerOf(data), chunk(0, data), trailerOf(data)))
@@ -125,7 +125,7 @@ func TestGiantMessage(t *testing.T) {
 
 // The server puts up with the client's pings, and a connection that nothing is
 // asked on for an hour is still there.
-func TestKeepalivesAgree(t *testing.T) {
+func TestKeepalivePingsDoNotCloseTheConnection(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cc, _ := serve(t, func(_ *ringmodv1.GetRequest, stream getStream) error {
@@ -134,7 +134,7 @@ func TestKeepalivesAgree(t *testing.T) {
 		})
 		_, err := wire.Get(t.Context(), cc, zipRequest(t), wire.Options{Silence: time.Hour})
 		if !errors.Is(err, wire.ErrSilent) {
-			t.Errorf("after an hour of pings: %v, want the silence of the handler alone", err)
+			t.Errorf("after an hour of pings: %v, want ErrSilent", err)
 		}
 		if got := cc.GetState(); got != connectivity.Ready {
 			t.Errorf("the connection is %v, want READY", got)
@@ -143,7 +143,7 @@ func TestKeepalivesAgree(t *testing.T) {
 }
 
 // Without a digest the CRC must be there.
-func TestChunkWithoutCRC(t *testing.T) {
+func TestChunkWithoutCRCIsAcceptedOnlyIfHashed(t *testing.T) {
 	t.Parallel()
 	data := pattern(1000)
 	bare := chunk(0, data)
@@ -152,11 +152,11 @@ func TestChunkWithoutCRC(t *testing.T) {
 	if got, _, err := drain(t.Context(), cc, zipRequest(t), wire.Options{}); err != nil || !bytes.Equal(got, data) {
 		t.Errorf("with a digest: %d bytes, %v, want %d", len(got), err, len(data))
 	}
-	testWrongStream(t, []*ringmodv1.GetResponse{headerOf(data), bare, trailerOf(data)}, wire.Options{Node: "n1", CRCOnly: true})
-	testWrongStream(t, []*ringmodv1.GetResponse{header(&ringmodv1.Header{}), chunk(0, data), trailerOf(data[1:])}, wire.Options{Node: "n1", CRCOnly: true})
+	testInvalidStream(t, []*ringmodv1.GetResponse{headerOf(data), bare, trailerOf(data)}, wire.Options{Node: "n1", CRCOnly: true})
+	testInvalidStream(t, []*ringmodv1.GetResponse{header(&ringmodv1.Header{}), chunk(0, data), trailerOf(data[1:])}, wire.Options{Node: "n1", CRCOnly: true})
 }
 
-func TestStatusInMidStream(t *testing.T) {
+func TestErrorStatusAtAnyPointFailsTheRead(t *testing.T) {
 	t.Parallel()
 	data := pattern(1000)
 	tests := []struct {
@@ -195,7 +195,7 @@ func isPeer(code codes.Code) func(error) bool {
 	}
 }
 
-func TestServerDiesInMidStream(t *testing.T) {
+func TestServerStopMidStreamIsAPeerError(t *testing.T) {
 	t.Parallel()
 	data := pattern(1000)
 	sent := make(chan struct{})
@@ -219,7 +219,7 @@ func TestServerDiesInMidStream(t *testing.T) {
 	}
 }
 
-func TestSilence(t *testing.T) {
+func TestStalledStreamFailsWithErrSilent(t *testing.T) {
 	t.Parallel()
 	data := pattern(1000)
 	tests := map[string][]*ringmodv1.GetResponse{
@@ -230,11 +230,11 @@ func TestSilence(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				left := make(chan struct{})
+				handlerDone := make(chan struct{})
 				cc, _ := serve(t, func(_ *ringmodv1.GetRequest, stream getStream) error {
 					_ = play(nil, messages...)(nil, stream)
 					<-stream.Context().Done()
-					close(left)
+					close(handlerDone)
 					return nil
 				})
 				start := time.Now()
@@ -245,14 +245,14 @@ func TestSilence(t *testing.T) {
 				if d := time.Since(start); d != wire.Silence {
 					t.Errorf("noticed after %v, want %v", d, wire.Silence)
 				}
-				<-left
+				<-handlerDone
 			})
 		})
 	}
 }
 
 // The first message has a limit of its own, in which connecting is included.
-func TestFirstMessage(t *testing.T) {
+func TestFirstTimeoutCoversConnectingAndTheFirstMessage(t *testing.T) {
 	t.Parallel()
 	const first = 1500 * time.Millisecond
 	for name, test := range map[string]struct {
@@ -299,7 +299,7 @@ func TestFirstMessage(t *testing.T) {
 }
 
 // All streams taken is a busy node, which a silent one is not.
-func TestCrowdedIsNotSilent(t *testing.T) {
+func TestStreamLimitIsReportedAsOverload(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		data := pattern(1000)
@@ -314,14 +314,14 @@ func TestCrowdedIsNotSilent(t *testing.T) {
 		}
 		defer obj.Body.Close()
 		_, err = wire.Get(t.Context(), cc, zipRequest(t), wire.Options{})
-		if !errors.Is(err, wire.ErrCrowded) || !isPeer(codes.ResourceExhausted)(err) {
+		if !errors.Is(err, wire.ErrStreamLimit) || !isPeer(codes.ResourceExhausted)(err) {
 			t.Errorf("got %v, want ErrCrowded", err)
 		}
 	})
 }
 
 // Who does not read stops the node after what the windows take.
-func TestSlowReaderHoldsLittle(t *testing.T) {
+func TestFlowControlLimitsDataSentToAStalledReader(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		data := pattern(wire.ChunkSize)
@@ -357,7 +357,7 @@ func TestSlowReaderHoldsLittle(t *testing.T) {
 }
 
 // A fill that takes its time is alive, and so is a reader that does.
-func TestSlowIsNotSilent(t *testing.T) {
+func TestSlowFillAndSlowReaderDoNotTimeOut(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		data := pattern(1000)
@@ -394,19 +394,19 @@ func TestSlowIsNotSilent(t *testing.T) {
 	})
 }
 
-func TestContextAndClose(t *testing.T) {
+func TestCancelDeadlineAndCloseAbortTheStream(t *testing.T) {
 	t.Parallel()
 	data := pattern(1000)
-	left := make(chan struct{}, 4)
-	hang := func(left chan<- struct{}) func(*ringmodv1.GetRequest, getStream) error {
+	handlerDone := make(chan struct{}, 4)
+	hang := func(handlerDone chan<- struct{}) func(*ringmodv1.GetRequest, getStream) error {
 		return func(_ *ringmodv1.GetRequest, stream getStream) error {
 			_ = play(nil, headerOf(data), chunk(0, data[:500]))(nil, stream)
 			<-stream.Context().Done()
-			left <- struct{}{}
+			handlerDone <- struct{}{}
 			return nil
 		}
 	}
-	cc, _ := serve(t, hang(left))
+	cc, _ := serve(t, hang(handlerDone))
 	t.Run("canceled", func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		obj, err := wire.Get(ctx, cc, zipRequest(t), wire.Options{})
@@ -417,19 +417,19 @@ func TestContextAndClose(t *testing.T) {
 		if _, err := io.Copy(io.Discard, obj.Body); !errors.Is(err, context.Canceled) || isPeer(codes.Canceled)(err) {
 			t.Errorf("got %v, want context.Canceled alone", err)
 		}
-		<-left
+		<-handlerDone
 	})
 	t.Run("deadline", func(t *testing.T) {
 		// In real time the deadline could expire before the handler starts.
 		synctest.Test(t, func(t *testing.T) {
-			left := make(chan struct{}) // unbuffered: the handler sends no status until the client has returned
-			cc, _ := serve(t, hang(left))
+			handlerDone := make(chan struct{}) // unbuffered: the handler sends no status until the client has returned
+			cc, _ := serve(t, hang(handlerDone))
 			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 			defer cancel()
 			if _, _, err := drain(ctx, cc, zipRequest(t), wire.Options{}); !errors.Is(err, context.DeadlineExceeded) || isPeer(codes.DeadlineExceeded)(err) {
 				t.Errorf("got %v, want context.DeadlineExceeded alone", err)
 			}
-			<-left
+			<-handlerDone
 		})
 	})
 	t.Run("closed while reading", func(t *testing.T) {
@@ -444,9 +444,9 @@ func TestContextAndClose(t *testing.T) {
 		}()
 		obj.Body.Close()
 		if err := <-ended; err == nil {
-			t.Error("a closed body ended well")
+			t.Error("reading a closed body returned no error")
 		}
-		<-left
+		<-handlerDone
 		obj.Body.Close()
 	})
 }

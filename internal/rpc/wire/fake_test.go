@@ -23,19 +23,19 @@ const zipName = "example.com/m/@v/v1.0.0.zip"
 type getStream = grpc.ServerStreamingServer[ringmodv1.GetResponse]
 
 // scripted is a node that does what a test says.
-type scripted struct {
+type fakeNode struct {
 	ringmodv1.UnimplementedCacheServiceServer
 
 	get func(*ringmodv1.GetRequest, getStream) error
 }
 
-func (s *scripted) Get(req *ringmodv1.GetRequest, stream getStream) error { return s.get(req, stream) }
+func (s *fakeNode) Get(req *ringmodv1.GetRequest, stream getStream) error { return s.get(req, stream) }
 
 // serve runs a node that answers with get and returns a connection to it. It
 // needs no network, so that it works in a synctest bubble.
 func serve(t *testing.T, get func(*ringmodv1.GetRequest, getStream) error, options ...grpc.ServerOption) (*grpc.ClientConn, *grpc.Server) {
 	t.Helper()
-	return serveCacheService(t, &scripted{get: get}, options...)
+	return serveCacheService(t, &fakeNode{get: get}, options...)
 }
 
 func serveCacheService(t *testing.T, node ringmodv1.CacheServiceServer, options ...grpc.ServerOption) (*grpc.ClientConn, *grpc.Server) {

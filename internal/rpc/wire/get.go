@@ -129,25 +129,25 @@ var errClosed = errors.New("the body is closed")
 type stream struct {
 	grpc.ClientStream
 
-	node    string
-	silence time.Duration
-	begun   bool // a message has come
-	cancel  context.CancelCauseFunc
-	ended   func() error // why the call's context is over, nil while it is not
-	expires bool         // the caller's context has a deadline
-	watch   *time.Timer  // ends the call with ErrSilent
-	unwatch func() bool  // Options.Alive does no more; nil where there is none
-	msg     message
+	node        string
+	silence     time.Duration
+	started     bool // a message has come
+	cancel      context.CancelCauseFunc
+	ctxErr      func() error // why the call's context is over, nil while it is not
+	hasDeadline bool         // the caller's context has a deadline
+	timer       *time.Timer  // ends the call with ErrSilent
+	stopAlive   func() bool  // Options.Alive does no more; nil where there is none
+	msg         message
 }
 
 // open starts the call and sends the request.
 func open(parent context.Context, cc grpc.ClientConnInterface, req *ringmodv1.GetRequest, o Options) (*stream, error) {
 	ctx, cancel := context.WithCancelCause(parent)
-	_, expires := parent.Deadline()
+	_, hasDeadline := parent.Deadline()
 	s := &stream{
-		node: o.Node, silence: o.Silence, cancel: cancel, expires: expires,
-		watch: time.AfterFunc(o.First, func() { cancel(ErrSilent) }),
-		ended: func() error {
+		node: o.Node, silence: o.Silence, cancel: cancel, hasDeadline: hasDeadline,
+		timer: time.AfterFunc(o.First, func() { cancel(ErrSilent) }),
+		ctxErr: func() error {
 			if err := parent.Err(); err != nil {
 				return err
 			}
@@ -155,13 +155,13 @@ func open(parent context.Context, cc grpc.ClientConnInterface, req *ringmodv1.Ge
 		},
 	}
 	if o.Alive != nil {
-		s.unwatch = context.AfterFunc(o.Alive, func() { cancel(ErrSilent) }) //nolint:contextcheck // see Options
+		s.stopAlive = context.AfterFunc(o.Alive, func() { cancel(ErrSilent) }) //nolint:contextcheck // see Options
 	}
 	var err error
 	s.ClientStream, err = cc.NewStream(ctx, &ringmodv1.CacheService_ServiceDesc.Streams[0], ringmodv1.CacheService_Get_FullMethodName,
 		grpc.ForceCodecV2(Codec{}), grpc.MaxCallRecvMsgSize(maxGetMessage))
-	if err != nil && noStreamFree(cc) && (o.Alive == nil || o.Alive.Err() == nil) && errors.Is(context.Cause(ctx), ErrSilent) {
-		return nil, s.fail(&PeerError{Node: s.node, Code: codes.ResourceExhausted, Err: ErrCrowded})
+	if err != nil && atStreamLimit(cc) && (o.Alive == nil || o.Alive.Err() == nil) && errors.Is(context.Cause(ctx), ErrSilent) {
+		return nil, s.fail(&PeerError{Node: s.node, Code: codes.ResourceExhausted, Err: ErrStreamLimit})
 	}
 	if err == nil {
 		err = s.SendMsg(req)
@@ -178,7 +178,7 @@ func open(parent context.Context, cc grpc.ClientConnInterface, req *ringmodv1.Ge
 
 // noStreamFree reports whether a call that could not begin has waited for other
 // calls to end, as the connection stands.
-func noStreamFree(cc grpc.ClientConnInterface) bool {
+func atStreamLimit(cc grpc.ClientConnInterface) bool {
 	c, ok := cc.(interface{ GetState() connectivity.State })
 	return ok && c.GetState() == connectivity.Ready
 }
@@ -186,12 +186,12 @@ func noStreamFree(cc grpc.ClientConnInterface) bool {
 // next receives one message; io.EOF is the end of a stream that the node ended
 // well. Any other error is final and ready for the caller.
 func (s *stream) next() (*message, error) {
-	if s.begun { // before that the clock runs since the call began
-		s.watch.Reset(s.silence)
+	if s.started { // before that the clock runs since the call began
+		s.timer.Reset(s.silence)
 	}
 	err := s.RecvMsg(&s.msg)
-	s.watch.Stop()
-	s.begun = true
+	s.timer.Stop()
+	s.started = true
 	if err != nil && !errors.Is(err, io.EOF) {
 		err = s.translate(err)
 	}
@@ -200,15 +200,15 @@ func (s *stream) next() (*message, error) {
 
 // translate tells why the call failed: our own doing, or the node's.
 func (s *stream) translate(err error) error {
-	switch ended := s.ended(); {
-	case ended == ErrSilent: //nolint:errorlint // the cause itself
+	switch cause := s.ctxErr(); {
+	case cause == ErrSilent: //nolint:errorlint // the cause itself
 		return &PeerError{Node: s.node, Code: codes.Unavailable, Err: ErrSilent}
-	case ended != nil:
-		return ended
+	case cause != nil:
+		return cause
 	}
 	err = FromStatus(err, s.node)
 	// The node keeps our deadline too, and may be the first to notice.
-	if e, ok := errors.AsType[*PeerError](err); ok && e.Code == codes.DeadlineExceeded && s.expires {
+	if e, ok := errors.AsType[*PeerError](err); ok && e.Code == codes.DeadlineExceeded && s.hasDeadline {
 		return context.DeadlineExceeded
 	}
 	return err
@@ -216,9 +216,9 @@ func (s *stream) translate(err error) error {
 
 // close ends the call. It may be called at any time by any goroutine.
 func (s *stream) close(cause error) {
-	s.watch.Stop()
-	if s.unwatch != nil {
-		s.unwatch()
+	s.timer.Stop()
+	if s.stopAlive != nil {
+		s.stopAlive()
 	}
 	s.cancel(cause)
 }
@@ -230,7 +230,7 @@ func (s *stream) fail(err error) error {
 }
 
 // wrong is the error for what a node must not send.
-func (s *stream) wrong(format string, args ...any) error {
+func (s *stream) protocolError(format string, args ...any) error {
 	return &PeerError{Node: s.node, Code: codes.DataLoss, Err: fmt.Errorf("%w: "+format, append([]any{ErrProtocol}, args...)...)}
 }
 
@@ -243,7 +243,7 @@ func (s *stream) object(o Options) (*cache.Object, error) {
 	if o.OnHeader != nil {
 		o.OnHeader(header)
 	}
-	obj, err := s.describe(header)
+	obj, err := s.parseHeader(header)
 	if err != nil {
 		return nil, err
 	}
@@ -253,7 +253,7 @@ func (s *stream) object(o Options) (*cache.Object, error) {
 	}
 	if o.Resume != nil {
 		if obj.SHA256 != o.Resume.SHA256 || (obj.Size >= 0 && obj.Size < o.Resume.Offset) {
-			return nil, s.wrong("the content differs from the requested object")
+			return nil, s.protocolError("the content differs from the requested object")
 		}
 		resume = *o.Resume
 	}
@@ -271,29 +271,29 @@ func (s *stream) header() (*ringmodv1.Header, error) {
 		m, err := s.next()
 		switch {
 		case errors.Is(err, io.EOF):
-			return nil, s.wrong("the stream ended without a header")
+			return nil, s.protocolError("the stream ended without a header")
 		case err != nil:
 			return nil, err
 		case m.header != nil:
 			return m.header, nil
 		case m.chunk != nil || m.trailer != nil:
-			return nil, s.wrong("data before the header")
+			return nil, s.protocolError("data before the header")
 		}
 	}
 }
 
 // describe translates a header and holds it to its rules.
-func (s *stream) describe(h *ringmodv1.Header) (*cache.Object, error) {
+func (s *stream) parseHeader(h *ringmodv1.Header) (*cache.Object, error) {
 	obj := &cache.Object{
 		Size: -1, Age: duration(h.GetAge()), TTL: duration(h.GetTtl()), Stale: h.GetStale(), Private: h.GetPrivate(), Single: h.GetSingle(),
 		H1: h.GetH1(), Verified: h.GetVerified(), Source: sourceOf(h.GetSource()),
 	}
 	if len(obj.H1) > maxH1 {
-		return nil, s.wrong("module hash is too long (%d bytes)", len(obj.H1))
+		return nil, s.protocolError("module hash is too long (%d bytes)", len(obj.H1))
 	}
 	if h.Size != nil {
 		if h.GetSize() > math.MaxInt64 {
-			return nil, s.wrong("invalid size %d", h.GetSize())
+			return nil, s.protocolError("invalid size %d", h.GetSize())
 		}
 		obj.Size = int64(h.GetSize())
 	}
@@ -305,7 +305,7 @@ func (s *stream) describe(h *ringmodv1.Header) (*cache.Object, error) {
 	case sha256.Size:
 		obj.SHA256 = [32]byte(h.GetSha256())
 	default:
-		return nil, s.wrong("invalid digest length %d", len(h.GetSha256()))
+		return nil, s.protocolError("invalid digest length %d", len(h.GetSha256()))
 	}
 	return obj, nil
 }

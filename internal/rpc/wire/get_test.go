@@ -34,7 +34,7 @@ func drain(ctx context.Context, cc grpc.ClientConnInterface, req cache.Request, 
 	return b.Bytes(), obj, err
 }
 
-func TestGetStream(t *testing.T) {
+func TestGetReassemblesChunksAndSkipsHeartbeats(t *testing.T) {
 	t.Parallel()
 	data := pattern(3*wire.ChunkSize + 17)
 	var messages []*ringmodv1.GetResponse
@@ -61,12 +61,12 @@ func TestGetStream(t *testing.T) {
 		t.Errorf("Read: %d bytes, %v, want %d", len(got), err, len(data))
 	}
 	if n, err := obj.Body.Read(make([]byte, 1)); n != 0 || err != io.EOF {
-		t.Errorf("Read behind the end = %d, %v, want io.EOF", n, err)
+		t.Errorf("Read past the end = %d, %v, want io.EOF", n, err)
 	}
 }
 
 // A server with gRPC's own codec is as good, and so is a client with it.
-func TestPlainProtobufAtTheOtherEnd(t *testing.T) {
+func TestCodecInteroperatesWithStandardProtobufPeers(t *testing.T) {
 	t.Parallel()
 	data := pattern(2*wire.ChunkSize + 1)
 	plain := grpc.ForceServerCodecV2(encoding.GetCodecV2(protocodec.Name))
@@ -97,7 +97,7 @@ func TestPlainProtobufAtTheOtherEnd(t *testing.T) {
 	}
 }
 
-func TestGetInline(t *testing.T) {
+func TestInlineObjectIsSeekableAndKeepsItsMetadata(t *testing.T) {
 	t.Parallel()
 	data := []byte("module example.com/m\n")
 	h := headerOf(data)
@@ -125,7 +125,7 @@ func TestGetInline(t *testing.T) {
 
 // What is known of the module hash comes with the header of what is held, and
 // with the trailer of a fill.
-func TestProof(t *testing.T) {
+func TestProofComesFromTheHeaderOrTrailer(t *testing.T) {
 	t.Parallel()
 	data := pattern(100)
 	with := func(m *ringmodv1.GetResponse, h1 string, verified bool) *ringmodv1.GetResponse {
@@ -141,12 +141,12 @@ func TestProof(t *testing.T) {
 	for _, test := range []struct {
 		name            string
 		header, trailer *ringmodv1.GetResponse
-		early           string
+		headerH1        string
 		h1              string
 		verified, ok    bool
 	}{
-		{"held", with(headerOf(data), "h1:x", true), with(trailerOf(data), "h1:x", true), "h1:x", "h1:x", true, true},
-		{"held, not repeated", with(headerOf(data), "h1:x", true), trailerOf(data), "h1:x", "h1:x", true, true},
+		{"cached", with(headerOf(data), "h1:x", true), with(trailerOf(data), "h1:x", true), "h1:x", "h1:x", true, true},
+		{"cached, not repeated in the trailer", with(headerOf(data), "h1:x", true), trailerOf(data), "h1:x", "h1:x", true, true},
 		{"filling", filling, with(trailerOf(data), "h1:x", true), "", "h1:x", true, true},
 		{"filling, not verified", filling, with(trailerOf(data), "h1:x", false), "", "h1:x", false, true},
 		{"none", headerOf(data), trailerOf(data), "", "", false, true},
@@ -155,7 +155,7 @@ func TestProof(t *testing.T) {
 	} {
 		cc, _ := serve(t, play(nil, test.header, chunk(0, data), test.trailer))
 		_, obj, err := drain(t.Context(), cc, zipRequest(t), wire.Options{})
-		if (err == nil) != test.ok || obj == nil || obj.H1 != test.early {
+		if (err == nil) != test.ok || obj == nil || obj.H1 != test.headerH1 {
 			t.Errorf("%s: %+v, %v", test.name, obj, err)
 			continue
 		}
@@ -170,7 +170,7 @@ func TestProof(t *testing.T) {
 	}
 }
 
-func TestRequestOnTheWire(t *testing.T) {
+func TestRequestAndOptionsAreEncodedInGetRequest(t *testing.T) {
 	t.Parallel()
 	got := make(chan *ringmodv1.GetRequest, 1)
 	cc, _ := serve(t, func(req *ringmodv1.GetRequest, _ getStream) error {
@@ -215,7 +215,7 @@ func TestRequestOnTheWire(t *testing.T) {
 	}
 }
 
-func TestResume(t *testing.T) {
+func TestResumeContinuesAtTheFirstUnreadByte(t *testing.T) {
 	t.Parallel()
 	for _, o := range []wire.Options{{}, {CRCOnly: true}} {
 		testResume(t, o)
@@ -253,7 +253,7 @@ func testResume(t *testing.T, o wire.Options) {
 	}
 }
 
-func TestResumeElsewhereWithOtherBytes(t *testing.T) {
+func TestResumeRejectsDifferentContent(t *testing.T) {
 	t.Parallel()
 	data, other := pattern(1000), pattern(1001)[1:]
 	first := true

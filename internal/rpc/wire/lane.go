@@ -19,8 +19,8 @@ const (
 	laneQueue = 256
 	// lanePatience is how long an answer may take before the caller turns to Get, where
 	// heartbeats tell a slow node from a dead one; laneRest how long the lane rests then.
-	lanePatience = 100 * time.Millisecond
-	laneRest     = time.Second
+	laneTimeout  = 100 * time.Millisecond
+	laneCooldown = time.Second
 )
 
 // Lane asks one node for small objects that never change and that it has on its
@@ -32,23 +32,23 @@ type Lane struct {
 	out  chan *ringmodv1.GetSmallRequest
 	done chan struct{} // closed when Run has returned
 
-	mu      sync.Mutex
-	last    uint64
-	waiting map[uint64]chan<- *ringmodv1.Header
-	closing bool      // no more requests
-	rests   time.Time // until then the node is not asked
+	mu          sync.Mutex
+	lastID      uint64
+	pending     map[uint64]chan<- *ringmodv1.Header
+	closing     bool      // no more requests
+	pausedUntil time.Time // until then the node is not asked
 }
 
 // NewLane returns a Lane to the node of that name; Run opens it.
 func NewLane(node string) *Lane {
 	return &Lane{
 		node: node, out: make(chan *ringmodv1.GetSmallRequest, laneQueue), done: make(chan struct{}),
-		waiting: make(map[uint64]chan<- *ringmodv1.Header),
+		pending: make(map[uint64]chan<- *ringmodv1.Header),
 	}
 }
 
 // SuitsLane reports whether a Lane may answer what is asked.
-func SuitsLane(req cache.Request, o Options) bool {
+func CanUseLane(req cache.Request, o Options) bool {
 	k := req.Target.Kind
 	return k.Immutable() && k != target.Zip && (req.Mode == cache.OnlyIfCached || req.Mode == cache.AllowFill) &&
 		o.Resume == nil
@@ -76,7 +76,7 @@ func (l *Lane) Run(ctx context.Context, cc grpc.ClientConnInterface) error {
 		case resp.GetId() == 0:
 			l.close()
 		default:
-			l.settle(resp.GetId(), resp.GetHeader())
+			l.deliver(resp.GetId(), resp.GetHeader())
 		}
 	}
 }
@@ -118,60 +118,60 @@ func (l *Lane) Closed() bool {
 }
 
 // settle hands an answer to the call that waits for it, if one does.
-func (l *Lane) settle(id uint64, h *ringmodv1.Header) {
+func (l *Lane) deliver(id uint64, h *ringmodv1.Header) {
 	l.mu.Lock()
-	answer := l.waiting[id]
-	delete(l.waiting, id)
+	reply := l.pending[id]
+	delete(l.pending, id)
 	l.mu.Unlock()
-	if answer != nil {
-		answer <- h
+	if reply != nil {
+		reply <- h
 	}
 }
 
 // ask queues a request; nil when it cannot be sent now.
-func (l *Lane) ask(req *ringmodv1.GetRequest) (id uint64, answer <-chan *ringmodv1.Header) {
+func (l *Lane) enqueue(req *ringmodv1.GetRequest) (id uint64, reply <-chan *ringmodv1.Header) {
 	c := make(chan *ringmodv1.Header, 1)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.closing || !l.rests.IsZero() && time.Now().Before(l.rests) {
+	if l.closing || !l.pausedUntil.IsZero() && time.Now().Before(l.pausedUntil) {
 		return 0, nil
 	}
 	select {
-	case l.out <- &ringmodv1.GetSmallRequest{Id: l.last + 1, Get: req}:
+	case l.out <- &ringmodv1.GetSmallRequest{Id: l.lastID + 1, Get: req}:
 	default:
 		return 0, nil
 	}
-	l.last++
-	l.waiting[l.last] = c
-	return l.last, c
+	l.lastID++
+	l.pending[l.lastID] = c
+	return l.lastID, c
 }
 
 // giveUp forgets a request. After silence l rests.
-func (l *Lane) giveUp(id uint64, silent bool) {
+func (l *Lane) abandon(id uint64, timedOut bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	delete(l.waiting, id)
-	if silent {
-		l.rests = time.Now().Add(laneRest)
+	delete(l.pending, id)
+	if timedOut {
+		l.pausedUntil = time.Now().Add(laneCooldown)
 	}
 }
 
 // Get returns the object, whole, or nil where Get has to be asked for it. See
 // SuitsLane.
 func (l *Lane) Get(ctx context.Context, req cache.Request, o Options) *cache.Object {
-	id, answer := l.ask(request(req, o))
-	if answer == nil {
+	id, reply := l.enqueue(request(req, o))
+	if reply == nil {
 		return nil
 	}
-	timer := time.NewTimer(lanePatience)
+	timer := time.NewTimer(laneTimeout)
 	defer timer.Stop()
 	select {
-	case h := <-answer:
+	case h := <-reply:
 		return l.object(h, o)
 	case <-timer.C:
-		l.giveUp(id, true)
+		l.abandon(id, true)
 	case <-ctx.Done():
-		l.giveUp(id, false)
+		l.abandon(id, false)
 	case <-l.done:
 	}
 	return nil
@@ -182,7 +182,7 @@ func (l *Lane) object(h *ringmodv1.Header, o Options) *cache.Object {
 	if h == nil || h.Inline == nil || len(h.GetInline()) > MaxInline {
 		return nil
 	}
-	obj, err := (&stream{node: l.node}).describe(h)
+	obj, err := (&stream{node: l.node}).parseHeader(h)
 	if err != nil || obj.Size != int64(len(h.GetInline())) || obj.SHA256 != sha256.Sum256(h.GetInline()) {
 		return nil
 	}

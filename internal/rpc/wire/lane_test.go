@@ -46,7 +46,7 @@ func openLane(t *testing.T, small func(smallStream) error) (*wire.Lane, <-chan e
 const modName = "example.com/m/@v/v1.0.0.mod"
 
 // askLane asks for a go.mod; nil = Get is to be asked.
-func askLane(t *testing.T, lane *wire.Lane) []byte {
+func laneGet(t *testing.T, lane *wire.Lane) []byte {
 	t.Helper()
 	obj := lane.Get(t.Context(), cache.Request{Target: mustParse(t, modName), Mode: cache.OnlyIfCached}, wire.Options{})
 	if obj == nil {
@@ -68,7 +68,7 @@ func smallHeader(data []byte) *ringmodv1.Header {
 
 // Requests that wait at the same time get each its own answer, in whatever order
 // the node answers.
-func TestLaneOutOfOrder(t *testing.T) {
+func TestLaneDeliversOutOfOrderResponses(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const n = 20
@@ -93,13 +93,13 @@ func TestLaneOutOfOrder(t *testing.T) {
 			_, err := stream.Recv()
 			return err
 		})
-		answers := make(chan []byte, n)
+		results := make(chan []byte, n)
 		for range n {
-			go func() { answers <- askLane(t, lane) }()
+			go func() { results <- laneGet(t, lane) }()
 		}
 		seen := map[string]bool{}
 		for range n {
-			seen[string(<-answers)] = true
+			seen[string(<-results)] = true
 		}
 		if len(seen) != n || seen[""] {
 			t.Errorf("got %d different answers, want %d", len(seen), n)
@@ -108,7 +108,7 @@ func TestLaneOutOfOrder(t *testing.T) {
 }
 
 // What a lane must not take for an answer.
-func TestLaneDeclines(t *testing.T) {
+func TestLaneRejectsInvalidResponses(t *testing.T) {
 	t.Parallel()
 	good := smallHeader([]byte("module example.com/m\n"))
 	with := func(change func(*ringmodv1.Header)) *ringmodv1.Header {
@@ -143,7 +143,7 @@ func TestLaneDeclines(t *testing.T) {
 					}
 				}
 			})
-			if got := askLane(t, lane); !bytes.Equal(got, test.want) {
+			if got := laneGet(t, lane); !bytes.Equal(got, test.want) {
 				t.Errorf("%s: got %q, want %q", name, got, test.want)
 			}
 		})
@@ -152,7 +152,7 @@ func TestLaneDeclines(t *testing.T) {
 
 // A node that is silent is asked with Get after 100 ms, and not over the lane for a
 // second; a late answer harms nothing.
-func TestLaneSilence(t *testing.T) {
+func TestLaneCoolsDownAfterATimeout(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		lane, _ := openLane(t, func(stream smallStream) error {
@@ -174,13 +174,13 @@ func TestLaneSilence(t *testing.T) {
 			took time.Duration
 		}{{"", 100 * time.Millisecond}, {"", 0}} {
 			start := time.Now()
-			if got := askLane(t, lane); string(got) != test.want || time.Since(start) != test.took {
+			if got := laneGet(t, lane); string(got) != test.want || time.Since(start) != test.took {
 				t.Errorf("got %q after %v, want %q after %v", got, time.Since(start), test.want, test.took)
 			}
 		}
 		time.Sleep(2 * time.Second)
-		if got := askLane(t, lane); string(got) != "x" {
-			t.Errorf("got %q after a rest, want x", got)
+		if got := laneGet(t, lane); string(got) != "x" {
+			t.Errorf("got %q after the cooldown, want x", got)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
@@ -191,7 +191,7 @@ func TestLaneSilence(t *testing.T) {
 }
 
 // A node that stops answers what it has received, and gets no more.
-func TestLaneOfNodeThatStops(t *testing.T) {
+func TestLaneCompletesPendingRequestsWhenTheNodeShutsDown(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		lane, ended := openLane(t, func(stream smallStream) error {
@@ -209,20 +209,20 @@ func TestLaneOfNodeThatStops(t *testing.T) {
 			}
 			return nil
 		})
-		if got := askLane(t, lane); string(got) != "x" {
+		if got := laneGet(t, lane); string(got) != "x" {
 			t.Errorf("got %q, want x", got)
 		}
 		if err := <-ended; !errors.Is(err, io.EOF) || !lane.Closed() {
 			t.Errorf("ended with %v, want EOF", err)
 		}
-		if got := askLane(t, lane); got != nil {
+		if got := laneGet(t, lane); got != nil {
 			t.Errorf("got %q of a closed lane", got)
 		}
 	})
 }
 
 // A stream that breaks leaves no call waiting.
-func TestLaneBreaks(t *testing.T) {
+func TestBrokenLaneReleasesCallersImmediately(t *testing.T) {
 	t.Parallel()
 	for _, code := range []codes.Code{codes.Unavailable, codes.Unimplemented} {
 		synctest.Test(t, func(t *testing.T) {
@@ -231,7 +231,7 @@ func TestLaneBreaks(t *testing.T) {
 				return status.Error(code, "")
 			})
 			start := time.Now()
-			if got := askLane(t, lane); got != nil || time.Since(start) > 0 {
+			if got := laneGet(t, lane); got != nil || time.Since(start) > 0 {
 				t.Errorf("got %q after %v", got, time.Since(start))
 			}
 			if err := <-ended; status.Code(err) != code || !lane.Closed() {
@@ -242,7 +242,7 @@ func TestLaneBreaks(t *testing.T) {
 }
 
 // What goes by Get from the start.
-func TestSuitsLane(t *testing.T) {
+func TestOnlySmallImmutableReadsCanUseALane(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name string
@@ -261,7 +261,7 @@ func TestSuitsLane(t *testing.T) {
 		{"example.com/m/@v/master.info", cache.OnlyIfCached, wire.Options{}, false},
 	} {
 		req := cache.Request{Target: mustParse(t, test.name), Mode: test.mode}
-		if got := wire.SuitsLane(req, test.o); got != test.want {
+		if got := wire.CanUseLane(req, test.o); got != test.want {
 			t.Errorf("%s, %v, %+v: got %v, want %v", test.name, test.mode, test.o, got, test.want)
 		}
 	}

@@ -23,11 +23,11 @@ const (
 	narrowStreamWindow = 1 << 20
 	narrowConnWindow   = 16 << 20
 
-	maxStreams     = 512
-	maxMessage     = 4 << 20 // views and pages of keys; Get has its own limit
-	maxGetMessage  = 1 << 20 // leaves room for larger chunks in a later version
-	maxHeaderList  = 64 << 10
-	handshakeLimit = 10 * time.Second
+	maxStreams       = 512
+	maxMessage       = 4 << 20 // views and pages of keys; Get has its own limit
+	maxGetMessage    = 1 << 20 // leaves room for larger chunks in a later version
+	maxHeaderList    = 64 << 10
+	handshakeTimeout = 10 * time.Second
 
 	pingAfter   = 20 * time.Second // without a frame
 	pingTimeout = 10 * time.Second
@@ -61,7 +61,7 @@ func ServerOptions(pool *Pool) []grpc.ServerOption {
 		grpc.MaxSendMsgSize(maxMessage),
 		grpc.MaxHeaderListSize(maxHeaderList),
 		grpc.MaxConcurrentStreams(maxStreams),
-		grpc.ConnectionTimeout(handshakeLimit),
+		grpc.ConnectionTimeout(handshakeTimeout),
 		grpc.KeepaliveParams(keepalive.ServerParameters{
 			MaxConnectionIdle: math.MaxInt64, Time: pingAfter, Timeout: pingTimeout,
 		}),

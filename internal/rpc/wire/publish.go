@@ -11,7 +11,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-const publishedAtOnce = 256 << 10 // bytes of a message
+const publishChunkSize = 256 << 10 // bytes of a message
 
 type tokenNameKey struct{}
 
@@ -50,12 +50,12 @@ func Publish(ctx context.Context, cc grpc.ClientConnInterface, m module.Version,
 func SendZip(m module.Version, zip io.Reader, send func(*ringmodv1.PublishRequest) error) error {
 	req := &ringmodv1.PublishRequest{Module: &ringmodv1.ModuleVersion{Path: m.Path, Version: m.Version}}
 	for {
-		data, err := io.ReadAll(io.LimitReader(zip, publishedAtOnce))
+		data, err := io.ReadAll(io.LimitReader(zip, publishChunkSize))
 		if err != nil {
 			return err
 		}
 		req.Data = data
-		if err := send(req); err != nil || len(data) < publishedAtOnce {
+		if err := send(req); err != nil || len(data) < publishChunkSize {
 			return err
 		}
 		req = &ringmodv1.PublishRequest{}

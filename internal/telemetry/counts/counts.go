@@ -12,11 +12,11 @@ import (
 type Metrics struct {
 	promauto.Factory
 
-	to prometheus.Registerer
+	reg prometheus.Registerer
 }
 
 // To returns what registers metrics with to; nil: they count all the same.
-func To(to prometheus.Registerer) Metrics { return Metrics{promauto.With(to), to} }
+func To(reg prometheus.Registerer) Metrics { return Metrics{promauto.With(reg), reg} }
 
 // Counter makes a counter.
 func (m Metrics) Counter(name, help string) prometheus.Counter {
@@ -25,7 +25,7 @@ func (m Metrics) Counter(name, help string) prometheus.Counter {
 
 // Counters makes a counter for each value of a label, known ones from 0 on.
 func (m Metrics) Counters(name, help, label string, known ...string) *prometheus.CounterVec {
-	return Begin(m.CountersBy(name, help, label), known...)
+	return Init(m.CountersBy(name, help, label), known...)
 }
 
 // CountersBy makes a counter for each combination of the values of labels.
@@ -40,14 +40,14 @@ func (m Metrics) Gauge(name, help string, value func() float64) {
 
 // Add registers a collector.
 func (m Metrics) Add(c prometheus.Collector) {
-	if m.to != nil {
-		m.to.MustRegister(c)
+	if m.reg != nil {
+		m.reg.MustRegister(c)
 	}
 }
 
 // Begin has v, which has one label, count each of these values from 0 on, and returns it.
 // increase() misses the first event of what begins at 1.
-func Begin(v *prometheus.CounterVec, known ...string) *prometheus.CounterVec {
+func Init(v *prometheus.CounterVec, known ...string) *prometheus.CounterVec {
 	for _, value := range known {
 		v.WithLabelValues(value)
 	}
@@ -55,23 +55,23 @@ func Begin(v *prometheus.CounterVec, known ...string) *prometheus.CounterVec {
 }
 
 // Live is metrics that are looked up whenever they are asked for: it tells what each is now.
-type Live func(tell Tell)
+type Live func(emit Emit)
 
 // Tell takes the value of a metric. labels are the names of its labels and, behind them, their values. The
 // names of counters end in _total; all others are gauges.
-type Tell func(name, help string, value float64, labels ...string)
+type Emit func(name, help string, value float64, labels ...string)
 
 // Describe implements prometheus.Collector. What there will be is not known before.
 func (Live) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
-func (l Live) Collect(to chan<- prometheus.Metric) {
+func (l Live) Collect(ch chan<- prometheus.Metric) {
 	l(func(name, help string, value float64, labels ...string) {
 		kind := prometheus.GaugeValue
 		if strings.HasSuffix(name, "_total") {
 			kind = prometheus.CounterValue
 		}
 		names, values := labels[:len(labels)/2], labels[len(labels)/2:]
-		to <- prometheus.MustNewConstMetric(prometheus.NewDesc(name, help, names, nil), kind, value, values...)
+		ch <- prometheus.MustNewConstMetric(prometheus.NewDesc(name, help, names, nil), kind, value, values...)
 	})
 }

@@ -8,10 +8,10 @@ import (
 	"github.com/ringmod/ringmod/internal/telemetry/counts"
 )
 
-func TestKnownValuesAreThereBeforeTheyHappen(t *testing.T) {
+func TestKnownLabelValuesStartAtZero(t *testing.T) {
 	t.Parallel()
 	reg := prometheus.NewRegistry()
-	reg.MustRegister(counts.Begin(prometheus.NewCounterVec(prometheus.CounterOpts{Name: "x"}, []string{"result"}), "ok", "failed"))
+	reg.MustRegister(counts.Init(prometheus.NewCounterVec(prometheus.CounterOpts{Name: "x"}, []string{"result"}), "ok", "failed"))
 	all, err := reg.Gather()
 	if err != nil || len(all) != 1 || len(all[0].GetMetric()) != 2 {
 		t.Fatalf("got %v, %v, want a counter with 2 series", all, err)

@@ -33,9 +33,9 @@ const (
 )
 
 // Start begins a span under that of ctx; the caller ends it with [End].
-func Start(ctx context.Context, kind trace.SpanKind, name string, about ...attribute.KeyValue) (context.Context, trace.Span) {
+func Start(ctx context.Context, kind trace.SpanKind, name string, attrs ...attribute.KeyValue) (context.Context, trace.Span) {
 	return trace.SpanFromContext(ctx).TracerProvider().Tracer(scope).
-		Start(ctx, name, trace.WithSpanKind(kind), trace.WithAttributes(about...))
+		Start(ctx, name, trace.WithSpanKind(kind), trace.WithAttributes(attrs...))
 }
 
 // End ends s with the error that the work has ended with, nil where it went well.
@@ -51,12 +51,12 @@ func Of(ctx context.Context) trace.SpanContext { return trace.SpanContextFromCon
 
 // Off returns a context for work that belongs to no request: samplers that follow the parent,
 // as the default one does, leave it out.
-func Off(ctx context.Context) context.Context {
+func Untraced(ctx context.Context) context.Context {
 	return trace.ContextWithSpanContext(ctx, trace.NewSpanContext(trace.SpanContextConfig{TraceID: trace.TraceID{1}, SpanID: trace.SpanID{1}}))
 }
 
 // Join links the span of ctx to that of the request that has begun the work it waits for.
-func Join(ctx context.Context, other trace.SpanContext) {
+func Link(ctx context.Context, other trace.SpanContext) {
 	if other.IsValid() {
 		trace.SpanFromContext(ctx).AddLink(trace.Link{SpanContext: other})
 	}
@@ -64,24 +64,24 @@ func Join(ctx context.Context, other trace.SpanContext) {
 
 // DialOptions send the trace of a request along with the calls of Get that it makes to
 // that node, each of which is a span; nil: they send nothing.
-func DialOptions(tracers trace.TracerProvider, node string) []grpc.DialOption {
-	if tracers == nil {
+func DialOptions(provider trace.TracerProvider, node string) []grpc.DialOption {
+	if provider == nil {
 		return nil
 	}
-	return []grpc.DialOption{grpc.WithStatsHandler(otelgrpc.NewClientHandler(append(options(tracers), otelgrpc.WithSpanAttributes(Node.String(node)))...))}
+	return []grpc.DialOption{grpc.WithStatsHandler(otelgrpc.NewClientHandler(append(options(provider), otelgrpc.WithSpanAttributes(Node.String(node)))...))}
 }
 
 // ServerOptions take up the traces of calls of Get; nil: they take up nothing.
-func ServerOptions(tracers trace.TracerProvider) []grpc.ServerOption {
-	if tracers == nil {
+func ServerOptions(provider trace.TracerProvider) []grpc.ServerOption {
+	if provider == nil {
 		return nil
 	}
-	return []grpc.ServerOption{grpc.StatsHandler(otelgrpc.NewServerHandler(options(tracers)...))}
+	return []grpc.ServerOption{grpc.StatsHandler(otelgrpc.NewServerHandler(options(provider)...))}
 }
 
-func options(tracers trace.TracerProvider) []otelgrpc.Option {
+func options(provider trace.TracerProvider) []otelgrpc.Option {
 	return []otelgrpc.Option{
-		otelgrpc.WithTracerProvider(tracers), otelgrpc.WithMeterProvider(noop.NewMeterProvider()), otelgrpc.WithPropagators(propagation.TraceContext{}),
+		otelgrpc.WithTracerProvider(provider), otelgrpc.WithMeterProvider(noop.NewMeterProvider()), otelgrpc.WithPropagators(propagation.TraceContext{}),
 		otelgrpc.WithFilter(func(call *stats.RPCTagInfo) bool {
 			return call.FullMethodName == ringmodv1.CacheService_Get_FullMethodName
 		}),
@@ -90,11 +90,11 @@ func options(tracers trace.TracerProvider) []otelgrpc.Option {
 
 // Handler begins a span for each request for an object that h answers, as part of the client's trace
 // where it has sent one; nil: h itself.
-func Handler(tracers trace.TracerProvider, h http.Handler) http.Handler {
-	if tracers == nil {
+func Handler(provider trace.TracerProvider, h http.Handler) http.Handler {
+	if provider == nil {
 		return h
 	}
-	return otelhttp.NewHandler(h, "gateway", otelhttp.WithTracerProvider(tracers), otelhttp.WithMeterProvider(noop.NewMeterProvider()),
+	return otelhttp.NewHandler(h, "gateway", otelhttp.WithTracerProvider(provider), otelhttp.WithMeterProvider(noop.NewMeterProvider()),
 		otelhttp.WithPropagators(propagation.TraceContext{}),
 		otelhttp.WithFilter(func(r *http.Request) bool {
 			return strings.Contains(r.URL.Path, "/@") || strings.HasPrefix(r.URL.Path, "/sumdb/")

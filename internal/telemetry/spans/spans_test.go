@@ -7,14 +7,14 @@ import (
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 )
 
-func TestWorkOfNoRequestIsInNoTrace(t *testing.T) {
+func TestUntracedContextRecordsNoSpans(t *testing.T) {
 	t.Parallel()
 	spans := tracetest.NewSpanRecorder()
 	tracer := trace.NewTracerProvider(trace.WithSpanProcessor(spans)).Tracer("test")
 	for name, traced := range map[string]bool{"of a request": true, "of none": false} {
 		parent := t.Context()
 		if !traced {
-			parent = Off(parent)
+			parent = Untraced(parent)
 		}
 		_, span := tracer.Start(parent, name)
 		span.End()

@@ -51,14 +51,14 @@ func (l *Listener) Addr() net.Addr { return addr{} }
 
 // DialContext returns a connection once it has been accepted.
 func (l *Listener) DialContext(ctx context.Context) (net.Conn, error) {
-	there, back := newPipe(l.size), newPipe(l.size)
+	toServer, toClient := newPipe(l.size), newPipe(l.size)
 	select {
 	case <-l.done:
 		return nil, net.ErrClosed
 	case <-ctx.Done():
 		return nil, ctx.Err()
-	case l.conns <- conn{there, back}:
-		return conn{back, there}, nil
+	case l.conns <- conn{toServer, toClient}:
+		return conn{toClient, toServer}, nil
 	}
 }
 
@@ -74,16 +74,16 @@ func (c conn) Read(b []byte) (int, error)  { return c.in.read(b) }
 func (c conn) Write(b []byte) (int, error) { return c.out.write(b) }
 
 func (c conn) Close() error {
-	c.in.end(&c.in.readerGone)
-	c.out.end(&c.out.writerGone)
+	c.in.closeEnd(&c.in.readerClosed)
+	c.out.closeEnd(&c.out.writerClosed)
 	return nil
 }
 
 func (conn) LocalAddr() net.Addr  { return addr{} }
 func (conn) RemoteAddr() net.Addr { return addr{} }
 
-func (c conn) SetReadDeadline(t time.Time) error  { return c.in.limit(&c.in.reading, t) }
-func (c conn) SetWriteDeadline(t time.Time) error { return c.out.limit(&c.out.writing, t) }
+func (c conn) SetReadDeadline(t time.Time) error  { return c.in.setDeadline(&c.in.readDeadline, t) }
+func (c conn) SetWriteDeadline(t time.Time) error { return c.out.setDeadline(&c.out.writeDeadline, t) }
 
 func (c conn) SetDeadline(t time.Time) error {
 	_ = c.SetReadDeadline(t)
@@ -94,16 +94,16 @@ func (c conn) SetDeadline(t time.Time) error {
 type pipe struct {
 	size int
 
-	mu                     sync.Mutex // guards what follows
-	changed                *sync.Cond
-	data                   []byte
-	readerGone, writerGone bool
-	reading, writing       deadline
+	mu                          sync.Mutex // guards what follows
+	changed                     *sync.Cond
+	data                        []byte
+	readerClosed, writerClosed  bool
+	readDeadline, writeDeadline deadline
 }
 
 type deadline struct {
-	timer *time.Timer
-	over  bool
+	timer   *time.Timer
+	expired bool
 }
 
 func newPipe(size int) *pipe {
@@ -117,16 +117,16 @@ func (p *pipe) read(b []byte) (int, error) {
 	defer p.mu.Unlock()
 	for {
 		switch {
-		case p.readerGone:
+		case p.readerClosed:
 			return 0, io.ErrClosedPipe
-		case p.reading.over:
+		case p.readDeadline.expired:
 			return 0, os.ErrDeadlineExceeded
 		case len(p.data) > 0:
 			n := copy(b, p.data)
 			p.data = p.data[n:]
 			p.changed.Broadcast()
 			return n, nil
-		case p.writerGone:
+		case p.writerClosed:
 			return 0, io.EOF
 		}
 		p.changed.Wait()
@@ -138,9 +138,9 @@ func (p *pipe) write(b []byte) (n int, err error) {
 	defer p.mu.Unlock()
 	for {
 		switch {
-		case p.readerGone || p.writerGone:
+		case p.readerClosed || p.writerClosed:
 			return n, io.ErrClosedPipe
-		case p.writing.over:
+		case p.writeDeadline.expired:
 			return n, os.ErrDeadlineExceeded
 		case n == len(b):
 			return n, nil
@@ -156,29 +156,29 @@ func (p *pipe) write(b []byte) (n int, err error) {
 }
 
 // end notes that one side has gone.
-func (p *pipe) end(gone *bool) {
+func (p *pipe) closeEnd(closed *bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	*gone = true
+	*closed = true
 	p.changed.Broadcast()
 }
 
 // limit sets a deadline, without a timer where that has passed.
-func (p *pipe) limit(d *deadline, t time.Time) error {
+func (p *pipe) setDeadline(d *deadline, t time.Time) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if d.timer != nil {
 		d.timer.Stop()
 	}
 	left := time.Until(t)
-	d.timer, d.over = nil, !t.IsZero() && left <= 0
+	d.timer, d.expired = nil, !t.IsZero() && left <= 0
 	if !t.IsZero() && left > 0 {
 		var timer *time.Timer
 		timer = time.AfterFunc(left, func() {
 			p.mu.Lock()
 			defer p.mu.Unlock()
 			if d.timer == timer { // else there is another deadline since
-				d.over = true
+				d.expired = true
 				p.changed.Broadcast()
 			}
 		})

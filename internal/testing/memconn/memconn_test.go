@@ -27,7 +27,7 @@ func pair(t *testing.T) (client, server net.Conn) {
 	return client, <-accepted
 }
 
-func TestConn(t *testing.T) {
+func TestConnConformsToNetConn(t *testing.T) {
 	t.Parallel()
 	nettest.TestConn(t, func() (a, b net.Conn, stop func(), err error) {
 		a, b = pair(t)
@@ -35,7 +35,7 @@ func TestConn(t *testing.T) {
 	})
 }
 
-func TestListenerCloses(t *testing.T) {
+func TestClosedListenerFailsAcceptAndDial(t *testing.T) {
 	t.Parallel()
 	l := memconn.Listen(1)
 	if err := errors.Join(l.Close(), l.Close()); err != nil {
@@ -50,7 +50,7 @@ func TestListenerCloses(t *testing.T) {
 }
 
 // Who waits for bytes lets the time of a bubble pass.
-func TestInABubble(t *testing.T) {
+func TestBlockedReadLetsSynctestTimeAdvance(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		client, server := pair(t)

@@ -40,7 +40,7 @@ func ViewOf(t testing.TB, spec ring.Spec, members ...ring.Member) *ring.View {
 type Cluster struct{ view *ring.View }
 
 // Still returns the cluster of a view.
-func Still(view *ring.View) Cluster { return Cluster{view} }
+func Static(view *ring.View) Cluster { return Cluster{view} }
 
 // View returns the placement.
 func (c Cluster) View() *ring.View { return c.view }

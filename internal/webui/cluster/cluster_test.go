@@ -56,7 +56,7 @@ func TestNodesAreMarkedWithTheirState(t *testing.T) {
 		"down":         func(m *ringmodv1.MemberStatus) { m.Up, m.Report, m.Member.ReadOnly = false, nil, true },
 	} {
 		t.Run(want, func(t *testing.T) {
-			r := healthtest.Well()
+			r := healthtest.Healthy()
 			change(r.GetMembers()[1])
 			expect(t, get(t, Status{Response: r}, viewer.Unrestricted(), ""), true, `data-node="eu-2" data-state="`+want+`"`)
 		})
@@ -65,7 +65,7 @@ func TestNodesAreMarkedWithTheirState(t *testing.T) {
 
 func TestRemovedNodesAreOmitted(t *testing.T) {
 	t.Parallel()
-	r := healthtest.Well()
+	r := healthtest.Healthy()
 	r.GetMembers()[1].Member.State = ringmodv1.MemberState_MEMBER_STATE_LEFT
 	expect(t, get(t, Status{Response: r}, viewer.Unrestricted(), ""), false, `data-node="eu-2"`)
 }
@@ -88,7 +88,7 @@ func TestOnlyAdminsSeeMembersAndTraffic(t *testing.T) {
 
 func TestRestrictedAdminsSeeNoModulePaths(t *testing.T) {
 	t.Parallel()
-	r := healthtest.Well()
+	r := healthtest.Healthy()
 	report := r.GetMembers()[0].GetReport()
 	report.Archive = &ringmodv1.ArchiveReport{BadFile: "secret.example/a/@v/v1.0.0.zip", ForeignFile: "secret.example/b"}
 	report.Hosts = append(report.Hosts, &ringmodv1.HostReport{Host: "secret.example", State: ringmodv1.HostState_HOST_STATE_DOWN, LastError: "secret.example/c"})
@@ -103,14 +103,14 @@ func TestRestrictedAdminsSeeNoModulePaths(t *testing.T) {
 
 func TestFixesHaveCopyableCommands(t *testing.T) {
 	t.Parallel()
-	r := healthtest.Well()
+	r := healthtest.Healthy()
 	r.GetMembers()[1].Up, r.View.Spec.Replicas = false, 1
 	expect(t, get(t, Status{Response: r}, viewer.Unrestricted(), ""), true, "<code>ringmod forget eu-2</code></pre>")
 }
 
 func TestReportedTextIsEscaped(t *testing.T) {
 	t.Parallel()
-	r := healthtest.Well()
+	r := healthtest.Healthy()
 	report := r.GetMembers()[0].GetReport()
 	report.Version, report.DiskReadOnly, report.DiskProblem, report.DiskFix = "<u>", true, "<u>", "run `<u> a b`"
 	w := get(t, Status{Response: r}, viewer.Unrestricted(), "")
@@ -120,10 +120,10 @@ func TestReportedTextIsEscaped(t *testing.T) {
 
 func TestLocalStatusIsNotReportedAsHealthy(t *testing.T) {
 	t.Parallel()
-	for _, r := range []*ringmodv1.StatusResponse{healthtest.Well(), {}} {
+	for _, r := range []*ringmodv1.StatusResponse{healthtest.Healthy(), {}} {
 		expect(t, get(t, Status{Response: r, Local: true}, viewer.Unrestricted(), ""), true, `id="local"`, `data-health="unknown"`)
 	}
-	r := healthtest.Well()
+	r := healthtest.Healthy()
 	r.GetMembers()[0].Report, r.GetMembers()[1].Up = nil, false
 	expect(t, get(t, Status{Response: r, Local: true}, viewer.Unrestricted(), ""), true,
 		`data-health="unknown"`, `data-node="eu-1" data-state="unknown"`, `data-node="eu-2" data-state="down"`)

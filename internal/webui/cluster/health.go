@@ -46,7 +46,7 @@ type problem struct {
 
 func assess(status Status, v viewer.Viewer) assessment {
 	var a assessment
-	judge := health.JudgeForAll
+	judge := health.JudgePublic
 	switch {
 	case v.Admin && readsEverything(v):
 		judge = health.Judge

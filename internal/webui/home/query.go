@@ -66,8 +66,8 @@ func parseQuery(text string) query {
 // parseName returns the first module that text names, or most likely means.
 func parseName(text string) (modname.Name, bool) {
 	names, err := modname.ParseAll([]string{text})
-	if e, ok := errors.AsType[*modname.Error](err); ok && len(e.Instead) > 0 {
-		names, err = modname.ParseAll(e.Instead[:1])
+	if e, ok := errors.AsType[*modname.Error](err); ok && len(e.Suggestions) > 0 {
+		names, err = modname.ParseAll(e.Suggestions[:1])
 	}
 	if err != nil || len(names) == 0 || module.CheckImportPath(names[0].Path) != nil {
 		return modname.Name{}, false

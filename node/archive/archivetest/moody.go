@@ -19,15 +19,15 @@ type Moody struct {
 	archive.Store
 
 	mu      sync.Mutex
-	mood    Mood
+	hook    Mood
 	created map[string]int
 }
 
 // Is changes the mood; nil: all is well.
-func (m *Moody) Is(mood Mood) {
+func (m *Moody) Is(hook Mood) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.mood = mood
+	m.hook = hook
 }
 
 // Created returns how often each file was created.
@@ -37,19 +37,19 @@ func (m *Moody) Created() map[string]int {
 	return maps.Clone(m.created)
 }
 
-func (m *Moody) ask(op, name string) error {
+func (m *Moody) inject(op, name string) error {
 	m.mu.Lock()
-	mood := m.mood
+	hook := m.hook
 	m.mu.Unlock()
-	if mood == nil {
+	if hook == nil {
 		return nil
 	}
-	return mood(op, name)
+	return hook(op, name)
 }
 
 // Open implements archive.Store.
 func (m *Moody) Open(ctx context.Context, name string) (*archive.Object, error) {
-	if err := m.ask("open", name); err != nil {
+	if err := m.inject("open", name); err != nil {
 		return nil, err
 	}
 	return m.Store.Open(ctx, name)
@@ -57,7 +57,7 @@ func (m *Moody) Open(ctx context.Context, name string) (*archive.Object, error) 
 
 // Create implements archive.Store.
 func (m *Moody) Create(ctx context.Context, name string, content *io.SectionReader) (*archive.Info, error) {
-	if err := m.ask("create", name); err != nil {
+	if err := m.inject("create", name); err != nil {
 		return nil, err
 	}
 	existing, err := m.Store.Create(ctx, name, content)
@@ -70,29 +70,29 @@ func (m *Moody) Create(ctx context.Context, name string, content *io.SectionRead
 	}
 	m.created[name]++
 	m.mu.Unlock()
-	return nil, m.ask("created", name)
+	return nil, m.inject("created", name)
 }
 
 // Update implements archive.Store.
 func (m *Moody) Update(ctx context.Context, name string, change func([]byte) []byte) error {
-	err := m.ask("update", name)
+	err := m.inject("update", name)
 	if err == nil {
 		err = m.Store.Update(ctx, name, change)
 	}
 	if err == nil {
-		err = m.ask("updated", name)
+		err = m.inject("updated", name)
 	}
 	return err
 }
 
 // Remove implements archive.Store.
 func (m *Moody) Remove(ctx context.Context, name string) error {
-	err := m.ask("remove", name)
+	err := m.inject("remove", name)
 	if err == nil {
 		err = m.Store.Remove(ctx, name)
 	}
 	if err == nil {
-		err = m.ask("removed", name)
+		err = m.inject("removed", name)
 	}
 	return err
 }
@@ -100,7 +100,7 @@ func (m *Moody) Remove(ctx context.Context, name string) error {
 // List implements archive.Store.
 func (m *Moody) List(ctx context.Context, prefix, after string) iter.Seq2[archive.Info, error] {
 	return func(yield func(archive.Info, error) bool) {
-		if err := m.ask("list", prefix); err != nil {
+		if err := m.inject("list", prefix); err != nil {
 			yield(archive.Info{}, err)
 			return
 		}

@@ -21,9 +21,9 @@ type Real struct {
 	Folder string // of the bucket: a file has the name of its key
 	URL    string
 
-	tb      testing.TB
-	program string
-	port    string
+	tb     testing.TB
+	binary string
+	addr   string
 
 	mu  sync.Mutex
 	cmd *exec.Cmd
@@ -32,7 +32,7 @@ type Real struct {
 // NewReal starts versitygw. Where it is not installed, the test is skipped ('make tools').
 func NewReal(tb testing.TB) *Real {
 	tb.Helper()
-	program, err := find("versitygw")
+	binary, err := findTool("versitygw")
 	if err != nil {
 		tb.Skip("versitygw is missing: make tools")
 	}
@@ -42,7 +42,7 @@ func NewReal(tb testing.TB) *Real {
 	}
 	address := free.Addr().String()
 	free.Close()
-	r := &Real{Folder: filepath.Join(tb.TempDir(), "modules"), URL: "http://" + address, tb: tb, program: program, port: address}
+	r := &Real{Folder: filepath.Join(tb.TempDir(), "modules"), URL: "http://" + address, tb: tb, binary: binary, addr: address}
 	if err := os.Mkdir(r.Folder, 0o777); err != nil {
 		tb.Fatal(err)
 	}
@@ -52,20 +52,20 @@ func NewReal(tb testing.TB) *Real {
 }
 
 // find looks for a program among the tools of the repository, then in PATH.
-func find(program string) (string, error) {
+func findTool(name string) (string, error) {
 	for dir, err := os.Getwd(); err == nil && filepath.Dir(dir) != dir; dir = filepath.Dir(dir) {
-		tool := filepath.Join(dir, ".tmp", "bin", program)
+		tool := filepath.Join(dir, ".tmp", "bin", name)
 		if _, err := os.Stat(tool); err == nil {
 			return tool, nil
 		}
 	}
-	return exec.LookPath(program)
+	return exec.LookPath(name)
 }
 
 // Start starts the process again, and waits until it answers.
 func (r *Real) Start() {
 	r.tb.Helper()
-	cmd := exec.Command(r.program, "--port", r.port, "--access", "key", "--secret", secret, "--quiet", "--keep-alive", "posix", filepath.Dir(r.Folder))
+	cmd := exec.Command(r.binary, "--port", r.addr, "--access", "key", "--secret", secret, "--quiet", "--keep-alive", "posix", filepath.Dir(r.Folder))
 	cmd.Stderr = os.Stderr
 	if err := cmd.Start(); err != nil {
 		r.tb.Fatal(err)
@@ -74,7 +74,7 @@ func (r *Real) Start() {
 	r.cmd = cmd
 	r.mu.Unlock()
 	for deadline := time.Now().Add(time.Minute); ; {
-		conn, err := net.Dial("tcp", r.port)
+		conn, err := net.Dial("tcp", r.addr)
 		if err == nil {
 			conn.Close()
 			return
@@ -121,15 +121,15 @@ func (r *Real) Environ(url string) []string {
 const secret = "secretsecret"
 
 // NewFront starts a server that passes requests on to the one at to, unless its Fault answers them.
-func NewFront(tb testing.TB, to string) *Server {
+func NewFront(tb testing.TB, backendURL string) *Server {
 	tb.Helper()
-	behind, err := url.Parse(to)
+	backend, err := url.Parse(backendURL)
 	if err != nil {
 		tb.Fatal(err)
 	}
 	s := NewServer(tb)
-	s.behind = &httputil.ReverseProxy{
-		Rewrite:      func(r *httputil.ProxyRequest) { r.SetURL(behind); r.Out.Host = r.In.Host }, // which is signed
+	s.backend = &httputil.ReverseProxy{
+		Rewrite:      func(r *httputil.ProxyRequest) { r.SetURL(backend); r.Out.Host = r.In.Host }, // which is signed
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) },
 		Transport:    &http.Transport{},
 		ModifyResponse: func(resp *http.Response) error {
@@ -137,7 +137,7 @@ func NewFront(tb testing.TB, to string) *Server {
 				s.mu.Lock()
 				defer s.mu.Unlock()
 				name := strings.Trim(resp.Request.URL.Path, "/")
-				s.files[name] = stored{}
+				s.files[name] = object{}
 				s.puts[name]++
 			}
 			return nil

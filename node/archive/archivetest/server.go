@@ -35,14 +35,14 @@ type Server struct {
 	// to be written and not after, as some do.
 	Overwrites, Refuses, Hasty bool
 
-	behind http.Handler // does what is asked for; nil: the server itself
+	backend http.Handler // does what is asked for; nil: the server itself
 
 	mu    sync.Mutex
-	files map[string]stored // by bucket and key
+	files map[string]object // by bucket and key
 	puts  map[string]int    // that have succeeded
 }
 
-type stored struct {
+type object struct {
 	data     []byte
 	header   http.Header // metadata and type
 	modified time.Time
@@ -59,7 +59,7 @@ func NewServer(tb testing.TB) *Server {
 
 // Start is NewServer for a TestMain. The caller closes the server.
 func Start() *Server {
-	s := &Server{files: map[string]stored{}, puts: map[string]int{}}
+	s := &Server{files: map[string]object{}, puts: map[string]int{}}
 	s.Server = httptest.NewServer(s)
 	return s
 }
@@ -117,8 +117,8 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (s *Server) Apply(w http.ResponseWriter, r *http.Request) {
 	name := strings.Trim(r.URL.Path, "/")
 	switch {
-	case s.behind != nil:
-		s.behind.ServeHTTP(w, r)
+	case s.backend != nil:
+		s.backend.ServeHTTP(w, r)
 	case !strings.Contains(name, "/") && r.Method == http.MethodGet && r.URL.Query().Has("location"):
 		fmt.Fprint(w, `<LocationConstraint/>`)
 	case !strings.Contains(name, "/") && r.Method == http.MethodGet:
@@ -141,7 +141,7 @@ func refuse(w http.ResponseWriter, status int, code string) {
 	fmt.Fprintf(w, "<Error><Code>%s</Code><Message>%[1]s</Message></Error>", strings.ReplaceAll(code, " ", ""))
 }
 
-func (f stored) tag() string { return fmt.Sprintf("%q", fmt.Sprintf("%x", md5.Sum(f.data))) } //nolint:gosec // see above
+func (f object) etag() string { return fmt.Sprintf("%q", fmt.Sprintf("%x", md5.Sum(f.data))) } //nolint:gosec // see above
 
 func (s *Server) get(w http.ResponseWriter, r *http.Request, name string) {
 	s.mu.Lock()
@@ -152,13 +152,13 @@ func (s *Server) get(w http.ResponseWriter, r *http.Request, name string) {
 		return
 	}
 	maps.Copy(w.Header(), f.header)
-	w.Header().Set("ETag", f.tag())
+	w.Header().Set("ETag", f.etag())
 	http.ServeContent(w, r, name, f.modified, bytes.NewReader(f.data))
 }
 
 func (s *Server) put(w http.ResponseWriter, r *http.Request, name string) {
 	s.mu.Lock()
-	old, there := s.files[name]
+	old, exists := s.files[name]
 	s.mu.Unlock()
 	data, err := io.ReadAll(body(r))
 	if err != nil {
@@ -172,7 +172,7 @@ func (s *Server) put(w http.ResponseWriter, r *http.Request, name string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.Hasty {
-		old, there = s.files[name]
+		old, exists = s.files[name]
 	}
 	want := r.Header.Get("If-Match")
 	switch {
@@ -180,14 +180,14 @@ func (s *Server) put(w http.ResponseWriter, r *http.Request, name string) {
 		refuse(w, http.StatusNotImplemented, "NotImplemented")
 		return
 	case s.Overwrites:
-	case there && r.Header.Get("If-None-Match") == "*", there && want != "" && want != old.tag() && `"`+want+`"` != old.tag():
+	case exists && r.Header.Get("If-None-Match") == "*", exists && want != "" && want != old.etag() && `"`+want+`"` != old.etag():
 		refuse(w, http.StatusPreconditionFailed, "PreconditionFailed")
 		return
-	case !there && want != "":
+	case !exists && want != "":
 		refuse(w, http.StatusNotFound, "NoSuchKey")
 		return
 	}
-	f := stored{data: data, header: http.Header{"Content-Type": r.Header["Content-Type"]}, modified: time.Now()}
+	f := object{data: data, header: http.Header{"Content-Type": r.Header["Content-Type"]}, modified: time.Now()}
 	for key, values := range r.Header {
 		if strings.HasPrefix(key, "X-Amz-Meta-") {
 			f.header[key] = values
@@ -195,7 +195,7 @@ func (s *Server) put(w http.ResponseWriter, r *http.Request, name string) {
 	}
 	s.files[name] = f
 	s.puts[name]++
-	w.Header().Set("ETag", f.tag())
+	w.Header().Set("ETag", f.etag())
 }
 
 // body returns what r carries: it comes in signed chunks over plain HTTP.
@@ -203,17 +203,17 @@ func body(r *http.Request) io.Reader {
 	if !strings.HasPrefix(r.Header.Get("X-Amz-Content-Sha256"), "STREAMING-") {
 		return r.Body
 	}
-	return &chunks{lines: bufio.NewReader(r.Body)}
+	return &chunkReader{lines: bufio.NewReader(r.Body)}
 }
 
 // chunks reads "SIZE;chunk-signature=…", the bytes and an empty line, until a size of 0.
-type chunks struct {
+type chunkReader struct {
 	lines *bufio.Reader
 	left  int64
 	ended bool
 }
 
-func (c *chunks) Read(p []byte) (int, error) {
+func (c *chunkReader) Read(p []byte) (int, error) {
 	for c.left == 0 {
 		if c.ended {
 			return 0, io.EOF
@@ -241,13 +241,13 @@ func (c *chunks) Read(p []byte) (int, error) {
 
 type listing struct {
 	XMLName  xml.Name `xml:"ListBucketResult"`
-	Contents []listed
+	Contents []listEntry
 
 	IsTruncated           bool
 	NextContinuationToken string
 }
 
-type listed struct {
+type listEntry struct {
 	Key          string
 	LastModified time.Time
 	ETag         string
@@ -255,12 +255,12 @@ type listed struct {
 }
 
 // listPage is how many names are in a page where r asks for more.
-const listPage = 1000
+const maxKeys = 1000
 
 func (s *Server) list(w http.ResponseWriter, bucket string, query url.Values) {
-	most := listPage
+	limit := maxKeys
 	if n, err := strconv.Atoi(query.Get("max-keys")); err == nil {
-		most = min(most, n)
+		limit = min(limit, n)
 	}
 	after := max(query.Get("start-after"), query.Get("continuation-token"))
 	var page listing
@@ -271,12 +271,12 @@ func (s *Server) list(w http.ResponseWriter, bucket string, query url.Values) {
 		if !ok || !strings.HasPrefix(key, query.Get("prefix")) || key <= after {
 			continue
 		}
-		if len(page.Contents) == most {
-			page.IsTruncated, page.NextContinuationToken = true, page.Contents[most-1].Key
+		if len(page.Contents) == limit {
+			page.IsTruncated, page.NextContinuationToken = true, page.Contents[limit-1].Key
 			break
 		}
 		f := s.files[name]
-		page.Contents = append(page.Contents, listed{key, f.modified.UTC(), f.tag(), len(f.data)})
+		page.Contents = append(page.Contents, listEntry{key, f.modified.UTC(), f.etag(), len(f.data)})
 	}
 	w.Header().Set("Content-Type", "application/xml")
 	_ = xml.NewEncoder(w).Encode(page)

@@ -19,13 +19,13 @@ import (
 func Run(t *testing.T, open func(t *testing.T) archive.Store) {
 	t.Helper()
 	for name, test := range map[string]func(*testing.T, archive.Store){
-		"a file is read as it was created": readsWhatWasCreated,
-		"one of many writers wins":         oneWriterWins,
-		"no update is lost":                noUpdateIsLost,
-		"a list has what a prefix begins":  lists,
-		"removed files are absent":         removes,
-		"conditions hold":                  conditionsHold,
-		"names cannot lead out":            refusesNames,
+		"created files can be read back":        testReadBack,
+		"one of many writers wins":              testOneWriterWins,
+		"no update is lost":                     testNoUpdateIsLost,
+		"List filters by prefix and start name": testList,
+		"removed files are absent":              testRemove,
+		"TryCreate passes and leaves no files":  testTryCreate,
+		"invalid names are rejected":            testInvalidNames,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -44,7 +44,7 @@ func create(t *testing.T, s archive.Store, name, text string) {
 
 const module = "example.com/!azure/lib/@v/"
 
-func readsWhatWasCreated(t *testing.T, s archive.Store) {
+func testReadBack(t *testing.T, s archive.Store) {
 	ctx := t.Context()
 	if _, err := s.Open(ctx, module+"v1.0.0.zip"); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("got %v for an absent file, want fs.ErrNotExist", err)
@@ -70,7 +70,7 @@ func readsWhatWasCreated(t *testing.T, s archive.Store) {
 	}
 }
 
-func oneWriterWins(t *testing.T, s archive.Store) {
+func testOneWriterWins(t *testing.T, s archive.Store) {
 	for round := range 10 {
 		name := fmt.Sprintf("%sv1.0.%d.zip", module, round)
 		var wins atomic.Int32
@@ -100,7 +100,7 @@ func oneWriterWins(t *testing.T, s archive.Store) {
 	}
 }
 
-func noUpdateIsLost(t *testing.T, s archive.Store) {
+func testNoUpdateIsLost(t *testing.T, s archive.Store) {
 	name := module + "list"
 	var writers sync.WaitGroup
 	for i := range 20 {
@@ -129,7 +129,7 @@ func noUpdateIsLost(t *testing.T, s archive.Store) {
 	}
 }
 
-func lists(t *testing.T, s archive.Store) {
+func testList(t *testing.T, s archive.Store) {
 	names := []string{
 		"example.com/a-b/@v/v1.0.0.mod", "example.com/a.b/@v/v1.0.0.mod", "example.com/a/@latest", "example.com/a/@v/list",
 		"example.com/a/@v/v1.0.0.mod", "example.com/a/b/@v/v1.0.0.mod", "example.com/b/@v/v1.0.0.mod", "sumdb/sum.example.com/latest",
@@ -169,7 +169,7 @@ func lists(t *testing.T, s archive.Store) {
 	}
 }
 
-func removes(t *testing.T, s archive.Store) {
+func testRemove(t *testing.T, s archive.Store) {
 	for range 2 {
 		create(t, s, module+"v1.0.0.mod", "module m\n")
 		for range 2 {
@@ -183,16 +183,16 @@ func removes(t *testing.T, s archive.Store) {
 	}
 }
 
-func conditionsHold(t *testing.T, s archive.Store) {
+func testTryCreate(t *testing.T, s archive.Store) {
 	if err := archive.TryCreate(t.Context(), s); err != nil {
 		t.Error(err)
 	}
 	for info, err := range s.List(t.Context(), "", "") {
-		t.Errorf("the trial has left %s (%v)", info.Name, err)
+		t.Errorf("the probe left %s (%v)", info.Name, err)
 	}
 }
 
-func refusesNames(t *testing.T, s archive.Store) {
+func testInvalidNames(t *testing.T, s archive.Store) {
 	for _, name := range []string{"", ".", "../x", "/etc/x", "a//b", "a/../../b", "a\x00b"} {
 		_, openErr := s.Open(t.Context(), name)
 		_, createErr := s.Create(t.Context(), name, archive.Bytes(nil))

@@ -80,55 +80,55 @@ func (c *Cluster) Start(id string, server *grpc.Server, run func(context.Context
 }
 
 // Way is how one node reaches the others.
-type Way struct {
+type Dialer struct {
 	cluster *Cluster
 	from    string
 }
 
 // From returns the way from a node.
-func (c *Cluster) From(id string) Way { return Way{c, id} }
+func (c *Cluster) From(id string) Dialer { return Dialer{c, id} }
 
-func (w Way) to(id string) *memconn.Listener {
-	w.cluster.mu.Lock()
-	defer w.cluster.mu.Unlock()
-	if w.cluster.sides[id] != w.cluster.sides[w.from] {
+func (d Dialer) listener(id string) *memconn.Listener {
+	d.cluster.mu.Lock()
+	defer d.cluster.mu.Unlock()
+	if d.cluster.sides[id] != d.cluster.sides[d.from] {
 		return nil
 	}
-	return w.cluster.nodes[id]
+	return d.cluster.nodes[id]
 }
 
 // Usable reports whether a node runs and can be reached.
-func (w Way) Usable(id string) bool { return w.to(id) != nil }
+func (d Dialer) Usable(id string) bool { return d.listener(id) != nil }
 
 var errDown = errors.New("node is unreachable")
 
 // Conn is new for each call, and breaks when the two are on different sides.
-func (w Way) Conn(id string) (grpc.ClientConnInterface, error) {
+func (d Dialer) Conn(id string) (grpc.ClientConnInterface, error) {
 	conn, err := grpc.NewClient("passthrough:///"+id, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
-			to := w.to(id)
-			if to == nil {
+			listener := d.listener(id)
+			if listener == nil {
 				return nil, errDown
 			}
-			conn, err := to.DialContext(ctx)
+			conn, err := listener.DialContext(ctx)
 			if err == nil {
-				go w.cut(id, conn)
+				go d.closeWhenUnreachable(id, conn)
 			}
 			return conn, err
 		}))
 	if err != nil {
 		return nil, err
 	}
-	w.cluster.t.Cleanup(func() { _ = conn.Close() })
+	d.cluster.t.Cleanup(func() { _ = conn.Close() })
 	return conn, nil
 }
 
 // cut closes a connection as soon as there is no way.
-func (w Way) cut(id string, conn net.Conn) {
-	for changed := w.cluster.Changed(); w.Usable(id); changed = w.cluster.Changed() {
+func (d Dialer) closeWhenUnreachable(id string, conn net.Conn) {
+	for changed := d.cluster.Changed(); d.Usable(id); changed = d.cluster.Changed() {
 		select {
 		case <-changed:
-		case <-w.cluster.t.Context().Done():
+		case <-d.cluster.t.Context().Done():
 			return
 		}
 	}

@@ -52,7 +52,7 @@ func (d *Documents) factsOf(ctx context.Context, path string, list []byte) *fact
 }
 
 // askPeers adds the files on other nodes and reports whether all of them responded.
-func (f *facts) askPeers(ctx context.Context, allRegions bool) bool {
+func (f *facts) addPeerFiles(ctx context.Context, allRegions bool) bool {
 	if f.Inventories == nil {
 		return true
 	}

@@ -16,8 +16,8 @@ import (
 //
 // If upstream is off or no longer has the module, the answer is resolved among the available versions.
 // During an outage the last document is served instead, so that nobody silently gets an older version.
-func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc store.Document, cause error) (answer, error) {
-	t, reason, good := req.Target, cache.ReasonOf(cause), d.isGood(doc)
+func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc store.Document, cause error) (response, error) {
+	t, reason, usable := req.Target, cache.ReasonOf(cause), d.isUsable(doc)
 	offline, final := reason == cache.NotCached, reason.Absent()
 	failure := cause
 	if failure == nil {
@@ -25,13 +25,13 @@ func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc 
 	}
 	switch {
 	case reason == cache.Purged, offline && req.Mode == cache.Coordinate: // the caller may have an upstream
-		return answer{}, cause
-	case good && (!final || offline && t.Kind == target.Query):
-		return answer{doc, cache.Disk, true}, nil
-	case good && offline && d.Routes.Peers != nil && d.Inventories == nil: // the peers' files are unknown
-		return answer{doc, cache.Disk, true}, nil
+		return response{}, cause
+	case usable && (!final || offline && t.Kind == target.Query):
+		return response{doc, cache.Disk, true}, nil
+	case usable && offline && d.Routes.Peers != nil && d.Inventories == nil: // the peers' files are unknown
+		return response{doc, cache.Disk, true}, nil
 	case t.Kind == target.Query && !resolve.CanQuery(t.Version):
-		return answer{}, failure
+		return response{}, failure
 	}
 
 	list := d.storedList(ctx, t.Path)
@@ -41,30 +41,30 @@ func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc 
 		archive = d.Routes.ReadArchiveVersions(ctx, t, true, f.archived)
 	}
 	useCatalogs := cause != nil && !offline
-	if !good {
-		archive.Insist(ctx, useCatalogs)
+	if !usable {
+		archive.Retry(ctx, useCatalogs)
 	}
 	archiveKnown := archive.Done || archive.Absent(ctx, useCatalogs)
-	if good && !archiveKnown {
-		return answer{doc, cache.Disk, true}, nil
+	if usable && !archiveKnown {
+		return response{doc, cache.Disk, true}, nil
 	}
 	var indexed []string
 	if !offline {
 		indexed = d.indexed(ctx, t.Path)
 	}
 	if cause != nil && !final && !archive.Done && len(indexed) > 0 { // another region may have upstream's last response
-		if doc = d.borrow(ctx, t, doc); d.isGood(doc) {
-			return answer{doc, cache.Region, true}, nil
+		if doc = d.fromOtherNode(ctx, t, doc); d.isUsable(doc) {
+			return response{doc, cache.Region, true}, nil
 		}
 		if listTarget, err := target.ForModule(t.Path, target.List); err == nil && t.Kind == target.Latest {
-			list = d.borrow(ctx, listTarget, list)
+			list = d.fromOtherNode(ctx, listTarget, list)
 			f.listed = versionsOf(list.Body)
 		}
 	}
-	peersKnown := f.askPeers(ctx, offline)
+	peersKnown := f.addPeerFiles(ctx, offline)
 	// Probes for paths that do not exist, and archived versions, do not wait for other regions.
 	if !offline && !archive.Done && len(f.cached)+len(f.listed)+len(indexed) > 0 {
-		peersKnown = f.askPeers(ctx, true)
+		peersKnown = f.addPeerFiles(ctx, true)
 	} else if !f.locate(ctx, indexed, resolve.Zip) {
 		peersKnown = false
 	}
@@ -72,11 +72,11 @@ func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc 
 	m := f.module(ctx, req.Mode, false)
 	if m.Offline = final; !final { // all versions that are known to exist
 		m.Listed = m.Available.With(resolve.Info)
-		if d.isGood(list) {
+		if d.isUsable(list) {
 			m.Listed = append(m.Listed, f.listed...)
 		}
 	}
-	a := answer{source: cache.Disk, stale: !final || !archiveKnown || !peersKnown}
+	a := response{source: cache.Disk, stale: !final || !archiveKnown || !peersKnown}
 	if archive.Done {
 		a.source = cache.Archive
 	}
@@ -85,14 +85,14 @@ func (d *Documents) withoutUpstream(ctx context.Context, req cache.Request, doc 
 	case a.Body != nil:
 		return a, nil
 	case m.Available.Has(selected, resolve.Complete):
-		return answer{}, &cache.Error{Reason: cache.Busy, RetryAfter: askAgain, Text: "cannot read the .info file of the selected version of " + t.Path}
+		return response{}, &cache.Error{Reason: cache.Busy, RetryAfter: shortTTL, Text: "cannot read the .info file of the selected version of " + t.Path}
 	case req.Scope == cache.AnyFile && len(m.Available) > 0:
 		a.Body = resolve.FormatList(nil)
 		return a, nil
 	case (cause == nil || final) && !archiveKnown:
-		return answer{}, archive.Failure()
+		return response{}, archive.Failure()
 	}
-	return answer{}, failure
+	return response{}, failure
 }
 
 // bodyOf returns the resolver's answer to t, or nil if it has none, and the version that a query or @latest selects.

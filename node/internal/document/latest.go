@@ -11,32 +11,32 @@ import (
 
 // leftToCaller reports whether err only says that upstream's @latest is purged. The next version may be
 // cached in the caller's region, so the caller resolves it.
-func leftToCaller(t target.Target, err error) bool {
+func isPurgedLatest(t target.Target, err error) bool {
 	return t.Kind == target.Latest && cache.ReasonOf(err) == cache.Purged
 }
 
 // list answers the list of the module that req is about.
-func (d *Documents) list(ctx context.Context, req cache.Request) (_ answer, err error) {
+func (d *Documents) list(ctx context.Context, req cache.Request) (_ response, err error) {
 	if req.Target, err = target.ForModule(req.Target.Path, target.List); err != nil {
-		return answer{}, err
+		return response{}, err
 	}
-	return d.unpurged(ctx, req)
+	return d.getFiltered(ctx, req)
 }
 
 // nextLatest answers @latest from the list when upstream's answer is purged. If that fails, it returns cause.
-func (d *Documents) nextLatest(ctx context.Context, req cache.Request, cause error) (answer, error) {
+func (d *Documents) nextLatest(ctx context.Context, req cache.Request, cause error) (response, error) {
 	a, err := d.list(ctx, req)
 	if err != nil {
-		return answer{}, cause
+		return response{}, cause
 	}
 	f := d.factsOf(ctx, req.Target.Path, a.Body)
 	if req.Target, err = resolve.Info.Target(f.path, f.module(ctx, req.Mode, true).Latest()); err != nil || req.Target.Kind != target.Info {
-		return answer{}, cause
+		return response{}, cause
 	}
 	req.Whole = true
 	info, err := d.Object(ctx, req)
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	defer info.Body.Close()
 	a.Body, err = info.ReadAll(cache.MaxText)
@@ -45,12 +45,12 @@ func (d *Documents) nextLatest(ctx context.Context, req cache.Request, cause err
 
 // supersede replaces upstream's @latest if the go command would select a later version that only
 // the cluster has. It contacts upstream only if such a version is available.
-func (d *Documents) supersede(ctx context.Context, req cache.Request, a answer) answer {
+func (d *Documents) supersede(ctx context.Context, req cache.Request, a response) response {
 	upstream := target.VersionOf(a.Body)
 	f := d.factsOf(ctx, req.Target.Path, d.storedList(ctx, req.Target.Path).Body)
 	d.Routes.ReadArchiveVersions(ctx, req.Target, false, f.archived)
 	if resolve.Outranks(f.listed, upstream) {
-		f.askPeers(ctx, false)
+		f.addPeerFiles(ctx, false)
 	}
 	later := slices.DeleteFunc(d.indexed(ctx, f.path), func(v string) bool { return !resolve.Outranks([]string{v}, upstream) })
 	f.locate(ctx, later, resolve.Complete)

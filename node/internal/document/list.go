@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	maxVanished  = 256 // versions that are looked for; any others stay listed
-	vanishedOnce = 8   // concurrent lookups
+	maxVanished         = 256 // versions that are looked for; any others stay listed
+	vanishedConcurrency = 8   // concurrent lookups
 )
 
 func versionsOf(list []byte) []string { return slices.Collect(target.Versions(list)) }
@@ -57,11 +57,11 @@ func (d *Documents) withAvailable(ctx context.Context, t target.Target, doc stor
 		return doc
 	}
 	// Gateways ignore a list that is older than their last one, so the new date must outlast the refresh order.
-	doc = store.Document{Body: withLines(doc.Body, added), Source: doc.Source, Fetched: younger(doc.Fetched)}
+	doc = store.Document{Body: withLines(doc.Body, added), Source: doc.Source, Fetched: bumpTime(doc.Fetched)}
 	if ordered := d.Jobs.Orders.Latest(t.Path).Given; ordered.After(doc.Fetched) {
 		doc.Fetched = ordered
 	}
-	return d.keep(ctx, t, doc)
+	return d.save(ctx, t, doc)
 }
 
 // Name adds an imported version to the stored list of its module. The version stays listed while its
@@ -72,35 +72,35 @@ func (d *Documents) Name(ctx context.Context, m module.Version) {
 	if err != nil || len(additions(nil, imported)) == 0 {
 		return
 	}
-	release, _ := d.naming.Lock(context.WithoutCancel(ctx), m.Path)
+	release, _ := d.listLock.Lock(context.WithoutCancel(ctx), m.Path)
 	defer release()
 	if !d.Routes.Upstream.Offline() {
-		_, _ = d.unpurged(ctx, cache.Request{Target: t, Mode: cache.AllowFill}) // stores upstream's list, if it has one
+		_, _ = d.getFiltered(ctx, cache.Request{Target: t, Mode: cache.AllowFill}) // stores upstream's list, if it has one
 	}
 	old := d.stored(ctx, t)
 	added := additions(old.Body, imported)
 	if len(added) == 0 {
 		return
 	}
-	doc := store.Document{Fetched: younger(old.Fetched), Body: withLines(old.Body, added)}
+	doc := store.Document{Fetched: bumpTime(old.Fetched), Body: withLines(old.Body, added)}
 	if old.Fetched.IsZero() { // too old to be served; upstream's next list inherits the version
 		doc.Fetched = time.Now().Add(-2 * staleOnError)
 	}
-	d.keep(ctx, t, doc)
+	d.save(ctx, t, doc)
 }
 
 // retained returns the versions that are missing from the list now although a node has their zips.
 // Builds can still use them, so they are listed. The candidates come from the module index and from
 // the previous list, old.
-func (d *Documents) retained(ctx context.Context, path string, old, now []byte) []string {
+func (d *Documents) retained(ctx context.Context, path string, old, current []byte) []string {
 	previous := resolve.CompleteInventory(versionsOf(old)...)
-	unlisted := additions(now, resolve.CompleteInventory(d.indexed(ctx, path)...))
+	unlisted := additions(current, resolve.CompleteInventory(d.indexed(ctx, path)...))
 	if len(unlisted) == 0 {
-		return d.vanished(ctx, path, additions(now, previous))
+		return d.stillCached(ctx, path, additions(current, previous))
 	}
 	f := d.factsOf(ctx, path, nil)
 	complete := f.locate(ctx, unlisted, resolve.Zip)
-	kept := d.vanished(ctx, path, additions(withLines(now, unlisted), previous))
+	kept := d.stillCached(ctx, path, additions(withLines(current, unlisted), previous))
 	for _, version := range unlisted {
 		if f.cached.Has(version, resolve.Zip) || !complete && previous[version] != 0 {
 			kept = append(kept, version)
@@ -110,24 +110,24 @@ func (d *Documents) retained(ctx context.Context, path string, old, now []byte) 
 }
 
 // vanished returns those of the versions gone whose zips the region has. It modifies gone.
-func (d *Documents) vanished(ctx context.Context, path string, gone []string) []string {
-	if len(gone) == 0 {
+func (d *Documents) stillCached(ctx context.Context, path string, versions []string) []string {
+	if len(versions) == 0 {
 		return nil
 	}
-	var looking errgroup.Group
-	looking.SetLimit(vanishedOnce)
-	for i := range min(len(gone), maxVanished) {
-		looking.Go(func() error {
+	var lookups errgroup.Group
+	lookups.SetLimit(vanishedConcurrency)
+	for i := range min(len(versions), maxVanished) {
+		lookups.Go(func() error {
 			defer work.Recover(ctx, d.Log, "checking whether a version is cached", nil, "module", path)
-			if !d.hasZip(ctx, module.Version{Path: path, Version: gone[i]}) {
-				gone[i] = ""
+			if !d.hasZip(ctx, module.Version{Path: path, Version: versions[i]}) {
+				versions[i] = ""
 			}
 			return nil
 		})
 	}
-	_ = looking.Wait() // none fails
-	kept := slices.DeleteFunc(gone, func(version string) bool { return version == "" })
-	d.Log.InfoContext(ctx, "versions disappeared from the upstream list", "module", path, "versions", len(gone), "held", len(kept))
+	_ = lookups.Wait() // none fails
+	kept := slices.DeleteFunc(versions, func(version string) bool { return version == "" })
+	d.Log.InfoContext(ctx, "versions disappeared from the upstream list", "module", path, "versions", len(versions), "held", len(kept))
 	return kept
 }
 

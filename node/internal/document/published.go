@@ -82,7 +82,7 @@ func (d *Documents) publishedParent(ctx context.Context, t target.Target) string
 			continue
 		}
 		own, versions := d.Routes.ReadArchiveVersions(ctx, t, false, resolve.Inventory{}), resolve.Inventory{}
-		if !own.Absent(ctx, true) || d.isGood(d.storedList(ctx, t.Path)) {
+		if !own.Absent(ctx, true) || d.isUsable(d.storedList(ctx, t.Path)) {
 			break // the path is, or may be, a module itself
 		}
 		if list, err := target.ForModule(parent, target.List); err == nil {

@@ -16,17 +16,17 @@ import (
 )
 
 const (
-	refreshTimeout  = 150 * time.Second // the slowest upstreams take a minute to begin an answer, a first clone two
-	troubledBackoff = 5 * time.Second   // between refreshes while upstream fails and there is something stale
+	refreshTimeout = 150 * time.Second // the slowest upstreams take a minute to begin an answer, a first clone two
+	failureBackoff = 5 * time.Second   // between refreshes while upstream fails and there is something stale
 )
 
 // How long a client that could have something old waits for something newer, counted from when
 // that was asked for: what is a little too old is better than a build that hangs on a slow
 // upstream, and worse than a tag that a developer waits for.
 const (
-	lateFor  = 3 * time.Second
-	laterFor = 10 * time.Second       // beyond FreshFor+staleWhile
-	homeFor  = 300 * time.Millisecond // where the newest version was published to the archive
+	recentWait    = 3 * time.Second
+	oldWait       = 10 * time.Second       // beyond FreshFor+staleWhile
+	publishedWait = 300 * time.Millisecond // where the newest version was published to the archive
 )
 
 type key struct {
@@ -36,16 +36,16 @@ type key struct {
 
 // conversation is one about a mutable target, with upstream or with the
 // coordinators on its route, shared by all that wait for it.
-type conversation struct {
+type flight struct {
 	key
 
 	forwards bool // a request that may be forwarded has joined; guarded by Documents.mu, like key
 
-	first  route.Coordinator // the coordinator to try first
-	number uint64            // of the latest order to refresh the module when it began
-	began  time.Time         // before any node was asked
-	done   chan struct{}     // closed at the end
-	dead   chan struct{}     // closed when the disk is, for which it may wait
+	first     route.Coordinator // the coordinator to try first
+	order     uint64            // of the latest order to refresh the module when it began
+	began     time.Time         // before any node was asked
+	done      chan struct{}     // closed at the end
+	abandoned chan struct{}     // closed when the disk is, for which it may wait
 
 	// What it has brought, to be read when done is closed.
 	doc    store.Document // without Fetched where a node has made it from what it holds
@@ -56,13 +56,13 @@ type conversation struct {
 
 // refresh joins the running refresh for req or starts one. As with fills, a request from another node
 // joins only one that asks upstream. One that began before the latest refresh order is not joined.
-func (d *Documents) refresh(ctx context.Context, req cache.Request, old store.Document) (r *conversation, started bool, err error) {
+func (d *Documents) refresh(ctx context.Context, req cache.Request, old store.Document) (r *flight, started bool, err error) {
 	t, first := req.Target, d.Routes.First(req)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	number := d.Jobs.Orders.Latest(t.Path).Number
+	order := d.Jobs.Orders.Latest(t.Path).Number
 	for _, direct := range []bool{true, false} {
-		if r := d.refreshes[key{t.String(), direct}]; r != nil && r.number >= number && (direct || req.Mode != cache.Coordinate) {
+		if r := d.refreshes[key{t.String(), direct}]; r != nil && r.order >= order && (direct || req.Mode != cache.Coordinate) {
 			r.forwards = r.forwards || route.MayForward(req)
 			return r, false, nil
 		}
@@ -70,18 +70,18 @@ func (d *Documents) refresh(ctx context.Context, req cache.Request, old store.Do
 	if len(d.refreshes) >= jobs.MaxQueued {
 		return nil, false, jobs.TooMany()
 	}
-	r = &conversation{
-		key: key{t.String(), first.Self}, first: first, forwards: route.MayForward(req), number: number, began: time.Now(),
-		done: make(chan struct{}), dead: make(chan struct{}), source: cache.Upstream,
+	r = &flight{
+		key: key{t.String(), first.Self}, first: first, forwards: route.MayForward(req), order: order, began: time.Now(),
+		done: make(chan struct{}), abandoned: make(chan struct{}), source: cache.Upstream,
 	}
-	limit := refreshTimeout
+	timeout := refreshTimeout
 	if !r.direct {
-		limit *= 2 // or it would end before the one that it waits for
+		timeout *= 2 // or it would end before the one that it waits for
 	}
 	ctx = context.WithoutCancel(ctx)
 	if err := d.Jobs.Go(func() {
-		err := d.Jobs.Do(ctx, t, first.Self, limit, func(ctx context.Context, slot *jobs.Slot) error { return d.ask(ctx, t, old, r, slot) })
-		d.end(r, err, !old.Fetched.IsZero())
+		err := d.Jobs.Do(ctx, t, first.Self, timeout, func(ctx context.Context, slot *jobs.Slot) error { return d.fetch(ctx, t, old, r, slot) })
+		d.finish(r, err, !old.Fetched.IsZero())
 	}); err != nil {
 		return nil, false, err
 	}
@@ -91,7 +91,7 @@ func (d *Documents) refresh(ctx context.Context, req cache.Request, old store.Do
 
 // end wakes those that wait. Trouble is noted only where it can matter, as there is something
 // old, or names that a flood has made up would pile up.
-func (d *Documents) end(r *conversation, err error, have bool) {
+func (d *Documents) finish(r *flight, err error, haveOld bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	r.err = err
@@ -99,23 +99,23 @@ func (d *Documents) end(r *conversation, err error, have bool) {
 		delete(d.refreshes, r.key)
 	}
 	if err == nil && !r.stale {
-		d.renew(r.name, r.number)
+		d.markRenewed(r.name, r.order)
 	}
-	if r.stale || err != nil && have && !cache.ReasonOf(err).Absent() {
-		d.troubled[r.name] = time.Now().Add(troubledBackoff)
+	if r.stale || err != nil && haveOld && !cache.ReasonOf(err).Absent() {
+		d.backoffUntil[r.name] = time.Now().Add(failureBackoff)
 	} else {
-		delete(d.troubled, r.name)
+		delete(d.backoffUntil, r.name)
 	}
 	close(r.done)
 }
 
 // within waits until r is done, for that long since it began at most; false: it is not.
-func (r *conversation) within(ctx context.Context, limit time.Duration) bool {
+func (r *flight) wait(ctx context.Context, limit time.Duration) bool {
 	timer := time.NewTimer(limit - time.Since(r.began))
 	defer timer.Stop()
 	select {
 	case <-r.done:
-	case <-r.dead:
+	case <-r.abandoned:
 	case <-timer.C:
 	case <-ctx.Done():
 	}
@@ -131,29 +131,29 @@ func (r *conversation) within(ctx context.Context, limit time.Duration) bool {
 // the next one, and whether that was a moment ago, so that there is none yet. It only
 // matters where there is something stale to answer with: trouble is not
 // remembered towards callers that have nothing.
-func (d *Documents) trouble(t target.Target) (failed, justNow bool) {
+func (d *Documents) backoffState(t target.Target) (failed, backingOff bool) {
 	ordered := d.Jobs.Orders.Latest(t.Path).Given
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	until, failed := d.troubled[t.String()]
-	if failed && ordered.After(until.Add(-troubledBackoff)) {
-		delete(d.troubled, t.String())
+	until, failed := d.backoffUntil[t.String()]
+	if failed && ordered.After(until.Add(-failureBackoff)) {
+		delete(d.backoffUntil, t.String())
 		failed = false
 	}
 	return failed, failed && time.Now().Before(until)
 }
 
 // ask gets a newer document than old.
-func (d *Documents) ask(ctx context.Context, t target.Target, old store.Document, r *conversation, slot *jobs.Slot) error {
-	now, err := d.Store.Document(t.String())
-	if err == nil && now.Fetched.After(old.Fetched) && d.isFresh(t, now) {
-		r.doc = now // another refresh ended between our caller's look and this one
+func (d *Documents) fetch(ctx context.Context, t target.Target, old store.Document, r *flight, slot *jobs.Slot) error {
+	current, err := d.Store.Document(t.String())
+	if err == nil && current.Fetched.After(old.Fetched) && d.isFresh(t, current) {
+		r.doc = current // another refresh ended between our caller's look and this one
 		return nil
 	}
 	err = d.Routes.Failover().Run(ctx, t, r.first, func(c route.Coordinator) error {
 		switch {
 		case c.Self && r.first.Self:
-			return d.askUpstream(ctx, t, old, r)
+			return d.fetchUpstream(ctx, t, old, r)
 		case c.Self:
 			return d.joinDirect(ctx, t, old, r)
 		case !d.demote(r):
@@ -162,26 +162,26 @@ func (d *Documents) ask(ctx context.Context, t target.Target, old store.Document
 		if err := slot.Switch(ctx, false); err != nil {
 			return err
 		}
-		return d.Routes.Forward(ctx, t, c, func(s *route.Supply) error { return d.take(ctx, t, s, r) })
+		return d.Routes.Forward(ctx, t, c, func(s *route.Supply) error { return d.receive(ctx, t, s, r) })
 	})
 	if err == nil || cache.ReasonOf(err).Missing() || cache.IsUnreachable(err) && !d.demote(r) {
 		return err
 	}
 	// The youngest document of the region may be younger than ours.
-	found, bad := d.Routes.Region(ctx, t, func(s *route.Supply) error { return d.take(ctx, t, s, r) })
-	if found && bad == nil && !cache.ReasonOf(err).Absent() && r.doc.Fetched.After(old.Fetched) && d.isGood(r.doc) {
+	found, regionErr := d.Routes.Region(ctx, t, func(s *route.Supply) error { return d.receive(ctx, t, s, r) })
+	if found && regionErr == nil && !cache.ReasonOf(err).Absent() && r.doc.Fetched.After(old.Fetched) && d.isUsable(r.doc) {
 		r.stale = true
 		return nil
 	}
 	return err
 }
 
-func (d *Documents) askUpstream(ctx context.Context, t target.Target, old store.Document, r *conversation) error {
+func (d *Documents) fetchUpstream(ctx context.Context, t target.Target, old store.Document, r *flight) error {
 	if d.Routes.Upstream.Offline() {
 		return fault.Offline(t)
 	}
 	// Upstream may take its time over an answer that was old when it began.
-	asked := time.Now()
+	requested := time.Now()
 	validators := upstream.Validators{ETag: old.ETag, LastModified: old.LastModified}
 	if t.Kind == target.Latest && d.Routes.Archive != nil { // older releases stored an archived version under upstream's validators
 		validators = upstream.Validators{}
@@ -191,7 +191,7 @@ func (d *Documents) askUpstream(ctx context.Context, t target.Target, old store.
 		return err
 	}
 	defer resp.Body.Close()
-	doc := store.Document{Fetched: asked, Source: resp.Source, ETag: resp.Validators.ETag, LastModified: resp.Validators.LastModified}
+	doc := store.Document{Fetched: requested, Source: resp.Source, ETag: resp.Validators.ETag, LastModified: resp.Validators.LastModified}
 	if resp.NotModified {
 		doc.Body, doc.ETag, doc.LastModified = old.Body, old.ETag, old.LastModified
 	} else if doc.Body, err = io.ReadAll(resp.Body); err != nil { // the upstream bounds it
@@ -204,13 +204,13 @@ func (d *Documents) askUpstream(ctx context.Context, t target.Target, old store.
 		doc.Body = d.withArchived(ctx, t, doc.Body, old.Body)
 	}
 	d.Jobs.Metrics.Supplied(t.Kind, route.FromUpstream)
-	r.doc = d.keep(ctx, t, doc)
+	r.doc = d.save(ctx, t, doc)
 	return nil
 }
 
 // demote prepares r for asking another node, after which requests from nodes no longer join it.
 // It reports false if only such requests have joined, because their senders fail over themselves.
-func (d *Documents) demote(r *conversation) bool {
+func (d *Documents) demote(r *flight) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if r.direct && d.refreshes[r.key] == r {
@@ -223,14 +223,14 @@ func (d *Documents) demote(r *conversation) bool {
 }
 
 // joinDirect asks upstream through a refresh that other nodes can join.
-func (d *Documents) joinDirect(ctx context.Context, t target.Target, old store.Document, r *conversation) error {
-	own, _, err := d.refresh(ctx, cache.Request{Target: t, Mode: cache.Coordinate}, old)
+func (d *Documents) joinDirect(ctx context.Context, t target.Target, old store.Document, r *flight) error {
+	direct, _, err := d.refresh(ctx, cache.Request{Target: t, Mode: cache.Coordinate}, old)
 	switch {
 	case err != nil:
 		return err
-	case own.within(ctx, 2*refreshTimeout):
-		r.doc, r.stale = own.doc, own.stale
-		return own.err
+	case direct.wait(ctx, 2*refreshTimeout):
+		r.doc, r.stale = direct.doc, direct.stale
+		return direct.err
 	case ctx.Err() != nil:
 		return ctx.Err()
 	default:
@@ -239,17 +239,17 @@ func (d *Documents) joinDirect(ctx context.Context, t target.Target, old store.D
 }
 
 // take takes the document that a node gives.
-func (d *Documents) take(ctx context.Context, t target.Target, s *route.Supply, r *conversation) error {
+func (d *Documents) receive(ctx context.Context, t target.Target, s *route.Supply, r *flight) error {
 	doc, err := read(t, s)
 	if err != nil {
 		return err
 	}
 	r.source, r.stale = s.Source, s.Object.Stale
-	if s.Object.Age == 0 && (s.Object.Stale || s.Object.TTL == askAgain) { // resolved among the available versions
+	if s.Object.Age == 0 && (s.Object.Stale || s.Object.TTL == shortTTL) { // resolved among the available versions
 		r.doc = store.Document{Body: doc.Body}
 		return nil
 	}
-	r.doc = d.keep(ctx, t, doc)
+	r.doc = d.save(ctx, t, doc)
 	return nil
 }
 
@@ -265,9 +265,9 @@ func read(t target.Target, s *route.Supply) (store.Document, error) {
 
 // Take stores the document that another node gives, unless there is a younger one.
 func (d *Documents) Take(ctx context.Context, t target.Target, obj *cache.Object) error {
-	doc, err := read(t, route.OfNode(obj))
+	doc, err := read(t, route.NodeSupply(obj))
 	if err == nil {
-		d.keep(ctx, t, doc)
+		d.save(ctx, t, doc)
 	}
 	return err
 }
@@ -291,7 +291,7 @@ func (d *Documents) Abandon() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for key, r := range d.refreshes {
-		close(r.dead)
+		close(r.abandoned)
 		delete(d.refreshes, key)
 	}
 }

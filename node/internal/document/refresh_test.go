@@ -26,11 +26,11 @@ import (
 )
 
 // refusing is an upstream that cannot be reached.
-type refusing struct{}
+type unreachableUpstream struct{}
 
-func (refusing) Offline() bool { return false }
+func (unreachableUpstream) Offline() bool { return false }
 
-func (refusing) Fetch(context.Context, target.Target, upstream.Validators) (*upstream.Response, error) {
+func (unreachableUpstream) Fetch(context.Context, target.Target, upstream.Validators) (*upstream.Response, error) {
 	return nil, &cache.Error{Reason: cache.Broken, Text: "connection refused"}
 }
 
@@ -39,18 +39,18 @@ type noPurges struct{ resolve.None }
 func (noPurges) Wait(context.Context) error { return nil }
 
 // newDocuments returns the documents of a node that holds nothing.
-func newDocuments(outside route.Upstream, archive route.Archive) *Documents {
+func newDocuments(up route.Upstream, archive route.Archive) *Documents {
 	mem, log := store.NewMem(), slog.New(slog.DiscardHandler)
 	running := jobs.New(1, refresh.New(), jobs.NewMetrics(nil), log)
 	return New(Config{
 		Store: mem, Files: &local.Files{Store: mem, Writes: local.NewWriteBehind(mem, log), Log: log}, Jobs: running,
-		Routes: &route.Routes{Upstream: outside, Archive: archive, Jobs: running, Log: log}, Purges: noPurges{}, Log: log,
+		Routes: &route.Routes{Upstream: up, Archive: archive, Jobs: running, Log: log}, Purges: noPurges{}, Log: log,
 	})
 }
 
-func TestTroubleOfManyNamesIsNotKept(t *testing.T) {
+func TestFailedRefreshesOfUncachedListsLeaveNoBackoffEntries(t *testing.T) {
 	t.Parallel()
-	d := newDocuments(refusing{}, nil)
+	d := newDocuments(unreachableUpstream{}, nil)
 	for i := range 100 {
 		list, err := target.Parse(fmt.Sprintf("example.com/m%d/@v/list", i))
 		if err != nil {
@@ -62,28 +62,28 @@ func TestTroubleOfManyNamesIsNotKept(t *testing.T) {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if got := len(d.troubled); got != 0 {
-		t.Errorf("%d names are remembered whose trouble does not matter, want 0", got)
+	if got := len(d.backoffUntil); got != 0 {
+		t.Errorf("%d backoff entries for uncached lists, want 0", got)
 	}
 }
 
 // hanging is an upstream that never answers.
-type hanging struct{ refusing }
+type hangingUpstream struct{ unreachableUpstream }
 
-func (hanging) Fetch(ctx context.Context, _ target.Target, _ upstream.Validators) (*upstream.Response, error) {
+func (hangingUpstream) Fetch(ctx context.Context, _ target.Target, _ upstream.Validators) (*upstream.Response, error) {
 	<-ctx.Done()
 	return nil, &cache.Error{Reason: cache.Slow, Text: "no answer"}
 }
 
 // busy is an archive that has a published version, and does not say so at first.
-type busy struct {
+type busyArchive struct {
 	route.Archive
 
-	asked atomic.Int32
+	reads atomic.Int32
 }
 
-func (b *busy) Text(_ context.Context, t target.Target, _ time.Time) []byte {
-	if b.asked.Add(1) <= 2 {
+func (b *busyArchive) Text(_ context.Context, t target.Target, _ time.Time) []byte {
+	if b.reads.Add(1) <= 2 {
 		return nil
 	}
 	if t.Kind == target.List {
@@ -95,7 +95,7 @@ func (b *busy) Text(_ context.Context, t target.Target, _ time.Time) []byte {
 func TestPublishedModuleDoesNotWaitForUpstreamWhenItsArchiveWasBusy(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d := newDocuments(hanging{}, &busy{})
+		d := newDocuments(hangingUpstream{}, &busyArchive{})
 		latest, err := target.ForModule("example.com/m", target.Latest)
 		if err != nil {
 			t.Fatal(err)
@@ -114,23 +114,23 @@ func TestPublishedModuleDoesNotWaitForUpstreamWhenItsArchiveWasBusy(t *testing.T
 }
 
 // texts is an archive by the kinds of what it has of each module.
-type texts struct {
+type textArchive struct {
 	route.Archive
 
-	have map[target.Kind]string
+	texts map[target.Kind]string
 }
 
-func (a texts) Text(_ context.Context, t target.Target, _ time.Time) []byte {
-	if text, ok := a.have[t.Kind]; ok {
+func (a textArchive) Text(_ context.Context, t target.Target, _ time.Time) []byte {
+	if text, ok := a.texts[t.Kind]; ok {
 		return []byte(text)
 	}
 	return nil
 }
 
 // absent is an upstream that has no module.
-type absent struct{ refusing }
+type emptyUpstream struct{ unreachableUpstream }
 
-func (absent) Fetch(context.Context, target.Target, upstream.Validators) (*upstream.Response, error) {
+func (emptyUpstream) Fetch(context.Context, target.Target, upstream.Validators) (*upstream.Response, error) {
 	return nil, &cache.Error{Reason: cache.NotFound, Text: "404"}
 }
 
@@ -141,37 +141,37 @@ func TestModuleOfPseudoVersionsInTheArchiveHasAnEmptyList(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := newDocuments(absent{}, texts{have: map[target.Kind]string{target.List: "", target.Latest: `{"Version":"v0.0.0-20260102030405-abcdefabcdef"}`}})
+	d := newDocuments(emptyUpstream{}, textArchive{texts: map[target.Kind]string{target.List: "", target.Latest: `{"Version":"v0.0.0-20260102030405-abcdefabcdef"}`}})
 	obj, err := d.Get(t.Context(), cache.Request{Target: list})
 	if err != nil {
 		t.Fatal(err)
 	}
 	obj.Body.Close()
-	d = newDocuments(absent{}, texts{have: map[target.Kind]string{target.List: ""}}) // all has been purged
+	d = newDocuments(emptyUpstream{}, textArchive{texts: map[target.Kind]string{target.List: ""}}) // all has been purged
 	if _, err := d.Get(t.Context(), cache.Request{Target: list}); cache.ReasonOf(err) != cache.NotFound {
-		t.Errorf("got %v, want that there is none", err)
+		t.Errorf("got %v, want NotFound", err)
 	}
 }
 
 // recovering is an upstream that fails until it has a list.
-type recovering struct {
-	refusing
+type recoveringUpstream struct {
+	unreachableUpstream
 
 	list string
 }
 
-func (r *recovering) Fetch(ctx context.Context, t target.Target, v upstream.Validators) (*upstream.Response, error) {
+func (r *recoveringUpstream) Fetch(ctx context.Context, t target.Target, v upstream.Validators) (*upstream.Response, error) {
 	if r.list == "" {
-		return r.refusing.Fetch(ctx, t, v)
+		return r.unreachableUpstream.Fetch(ctx, t, v)
 	}
 	return &upstream.Response{Body: io.NopCloser(strings.NewReader(r.list)), Size: int64(len(r.list))}, nil
 }
 
-func TestVersionsNamedWhileUpstreamFailsAreInItsNextList(t *testing.T) {
+func TestVersionsImportedDuringAnOutageAreListedAfterIt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		outside := &recovering{}
-		d := newDocuments(outside, nil)
+		up := &recoveringUpstream{}
+		d := newDocuments(up, nil)
 		for _, version := range []string{"v1.0.0", "v1.1.0"} {
 			m := module.Version{Path: "example.com/m", Version: version}
 			zip, err := d.Store.(*store.Mem).Create(target.MustParse("example.com/m/@v/" + version + ".zip").String())
@@ -187,7 +187,7 @@ func TestVersionsNamedWhileUpstreamFailsAreInItsNextList(t *testing.T) {
 		if _, err := d.Get(t.Context(), list); cache.ReasonOf(err) != cache.Broken {
 			t.Errorf("got %v, want upstream's failure: the list is not known", err)
 		}
-		outside.list = "v1.2.0\n"
+		up.list = "v1.2.0\n"
 		obj, err := d.Get(t.Context(), list)
 		if err != nil {
 			t.Fatal(err)

@@ -32,12 +32,12 @@ func (d *Documents) indexed(ctx context.Context, path string) []string {
 	if d.Regions == nil {
 		return nil
 	}
-	done := local.AtDisk(ctx)
+	done := local.BeginDiskWait(ctx)
 	versions, ok := d.Regions.Indexed(path)
 	done()
 	if !ok {
 		f := d.factsOf(ctx, path, nil)
-		f.askPeers(ctx, true)
+		f.addPeerFiles(ctx, true)
 		versions = f.cached.With(resolve.Zip)
 	}
 	return slices.DeleteFunc(versions, func(v string) bool {
@@ -47,23 +47,23 @@ func (d *Documents) indexed(ctx context.Context, path string) []string {
 
 // borrow returns doc if it may be served, and otherwise stores and returns another node's document
 // for t, if there is one.
-func (d *Documents) borrow(ctx context.Context, t target.Target, doc store.Document) store.Document {
-	if d.isGood(doc) {
+func (d *Documents) fromOtherNode(ctx context.Context, t target.Target, doc store.Document) store.Document {
+	if d.isUsable(doc) {
 		return doc
 	}
 	body, age, err := d.Regions.Read(ctx, t)
 	if err != nil || verify.Form(t, body) != nil {
 		return doc
 	}
-	return d.keep(ctx, t, store.Document{Body: body, Fetched: time.Now().Add(-age)})
+	return d.save(ctx, t, store.Document{Body: body, Fetched: time.Now().Add(-age)})
 }
 
 // locate adds the files on other nodes until the given files of all versions are available. It reports
 // false if some are still missing and a node that is up did not respond.
 func (f *facts) locate(ctx context.Context, versions []string, files resolve.Files) bool {
-	here := f.available()
+	available := f.available()
 	enough := func(theirs resolve.Inventory) bool {
-		return !slices.ContainsFunc(versions, func(v string) bool { return (here[v]|theirs[v])&files != files })
+		return !slices.ContainsFunc(versions, func(v string) bool { return (available[v]|theirs[v])&files != files })
 	}
 	if enough(nil) {
 		return true

@@ -31,7 +31,7 @@ func (d *Documents) isFresh(t target.Target, doc store.Document) bool {
 }
 
 // renew notes that t was asked for under an order. d.mu is held.
-func (d *Documents) renew(name string, number uint64) {
+func (d *Documents) markRenewed(name string, number uint64) {
 	if number <= d.renewed[name] {
 		return
 	}
@@ -75,7 +75,7 @@ func renewAt(ctx context.Context, t target.Target, number uint64, get getter) (b
 		return nil, false, nil // it is not in use
 	}
 	obj, err := get(ctx, cache.Request{Target: t, Mode: cache.Coordinate, Hops: 1, Refresh: number})
-	if leftToCaller(t, err) { // a caller that wants it asks for the next one
+	if isPurgedLatest(t, err) { // a caller that wants it asks for the next one
 		return nil, false, nil
 	}
 	if err == nil {
@@ -85,10 +85,10 @@ func renewAt(ctx context.Context, t target.Target, number uint64, get getter) (b
 	case err != nil:
 		return nil, false, err
 	case obj.Stale:
-		return body, false, errStillOld
+		return body, false, errStillStale
 	default:
 		return body, !had || string(before) != string(body), nil
 	}
 }
 
-var errStillOld = &cache.Error{Reason: cache.Broken, Text: "failed to refresh from upstream; the cached data is kept and the next request will retry (see 'ringmod explain')"}
+var errStillStale = &cache.Error{Reason: cache.Broken, Text: "failed to refresh from upstream; the cached data is kept and the next request will retry (see 'ringmod explain')"}

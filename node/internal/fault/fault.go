@@ -26,12 +26,12 @@ func NotCached(t target.Target) error {
 }
 
 // NotAhead answers a request for t, which is never fetched before a client wants it.
-func NotAhead(t target.Target) error {
+func NotPrefetchable(t target.Target) error {
 	return &cache.Error{Reason: cache.NotCached, Text: t.Describe() + " is not eligible for prefetching"}
 }
 
 // NoSpare answers what no client waits for when the disk should not take it.
-func NoSpare(err error) error {
+func NoPrefetchSpace(err error) error {
 	return &cache.Error{Reason: cache.Busy, Text: "not enough disk space for prefetching", RetryAfter: DiskRetry, Err: err}
 }
 

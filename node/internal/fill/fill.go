@@ -33,7 +33,7 @@ const (
 	timeout = 30 * time.Minute // for one fill: 500 MiB at 300 KiB/s
 	// maxAnew is how often a fill is begun for one caller whose object the disk did not
 	// keep until it was opened.
-	maxAnew = 3
+	maxAttempts = 3
 	// maxRemotePrefetches limits concurrent prefetch requests to other nodes.
 	maxRemotePrefetches = 64
 )
@@ -57,9 +57,9 @@ type Config struct {
 	Verified func(m module.Version)  // called with each zip before callers have all of it; must not block; nil = not called
 	Spool    int64                   // bytes of memory for zips that the disk does not take
 	// Spare tells why the disk should not take size bytes that no client waits for; nil where it may.
-	Spare func(size int64) error
-	Full  func() bool // the disk takes nothing new
-	Log   *slog.Logger
+	CheckPrefetchSpace func(size int64) error
+	ReadOnly           func() bool // the disk takes nothing new
+	Log                *slog.Logger
 }
 
 // Fills are those of one node.
@@ -67,40 +67,40 @@ type Fills struct {
 	Config
 
 	flights          flights
-	memory           *memory
+	memory           *spoolMemory
 	remotePrefetches *semaphore.Weighted
 }
 
 // New returns the fills of a node.
 func New(cfg Config) *Fills {
 	return &Fills{
-		Config: cfg, flights: flights{running: map[flightKey]*flight{}, waiting: cfg.Jobs.Metrics.Queued}, memory: newMemory(cfg.Spool),
+		Config: cfg, flights: flights{running: map[flightKey]*flight{}, queuedGauge: cfg.Jobs.Metrics.Queued}, memory: newSpoolMemory(cfg.Spool),
 		remotePrefetches: semaphore.NewWeighted(maxRemotePrefetches),
 	}
 }
 
 // Get answers by a fill, of which there may be one already.
 func (f *Fills) Get(ctx context.Context, req cache.Request) (obj *cache.Object, err error) {
-	for n := 0; n < maxAnew; {
+	for n := 0; n < maxAttempts; {
 		running, started, startErr := f.join(ctx, req)
 		if startErr != nil {
 			return nil, startErr
 		}
 		if !started {
-			spans.Join(ctx, running.span)
+			spans.Link(ctx, running.span)
 		}
 		obj, err = f.follow(ctx, running, req, started)
 		// An import has its own source, so the failure of a fill that it only joined is not its answer.
-		joinedInVain := err != nil && !started && upstream.HasBundle(ctx) && cache.ReasonOf(err) != cache.Purged && ctx.Err() == nil
-		if joinedInVain || errors.Is(err, errUnstored) || errors.Is(err, store.ErrDead) && !f.Routes.HasBetter(req.Target) {
+		retryImport := err != nil && !started && upstream.HasBundle(ctx) && cache.ReasonOf(err) != cache.Purged && ctx.Err() == nil
+		if retryImport || errors.Is(err, errUnstored) || errors.Is(err, store.ErrDead) && !f.Routes.HasWritablePeer(req.Target) {
 			n++
-		} else if ctx.Err() != nil || !running.spoils(req, err) {
+		} else if ctx.Err() != nil || !running.needsRetry(req, err) {
 			break
 		}
 	}
 	switch {
 	case req.Ahead && err != nil && ctx.Err() == nil:
-		err = refused(err)
+		err = prefetchError(err)
 	case !req.Ahead && err == nil:
 		f.Jobs.Metrics.Answered(req.Target.Kind, obj.Source)
 	}
@@ -110,20 +110,20 @@ func (f *Fills) Get(ctx context.Context, req cache.Request) (obj *cache.Object, 
 // join returns the fill of req's target that runs, or starts one where that is allowed.
 func (f *Fills) join(ctx context.Context, req cache.Request) (running *flight, started bool, err error) {
 	t, direct := req.Target, req.Mode == cache.Coordinate
-	if running := f.joined(req); running != nil {
+	if running := f.findRunning(req); running != nil {
 		return running, false, nil
 	}
-	brought := upstream.HasBundle(ctx)
-	if err := f.Jobs.Absence(t); err != nil && !brought {
+	importing := upstream.HasBundle(ctx)
+	if err := f.Jobs.CachedNotFound(t); err != nil && !importing {
 		return nil, false, err
 	}
 	if !route.MayFill(req.Mode) {
 		return nil, false, fault.NotCached(t)
 	}
-	if f.Routes.Sealed() && !brought {
+	if f.Routes.Isolated() && !importing {
 		return nil, false, fault.Offline(t)
 	}
-	if direct && f.Full() && f.Routes.HasBetter(t) { // the caller does not know yet
+	if direct && f.ReadOnly() && f.Routes.HasWritablePeer(t) { // the caller does not know yet
 		return nil, false, fault.Disk(store.ErrReadOnly)
 	}
 	if err := ctx.Err(); err != nil { // while this process was stopped, the caller went elsewhere
@@ -142,7 +142,7 @@ func (f *Fills) join(ctx context.Context, req cache.Request) (running *flight, s
 
 // joined returns the fill of req's target that runs, or nil. One that began before the latest order to
 // look again, and has got nothing yet, is left to those who wait for it.
-func (f *Fills) joined(req cache.Request) *flight {
+func (f *Fills) findRunning(req cache.Request) *flight {
 	if order := f.Jobs.Orders.Latest(req.Target.Path); order.Number > 0 {
 		f.flights.outdate(req.Target.String(), order.Given)
 	}
@@ -157,8 +157,8 @@ func (f *Fills) run(t target.Target, fl *flight) {
 	if err == nil {
 		err = f.fill(ctx, t, fl, &o)
 	}
-	if fl.isAhead() {
-		fl.begin()
+	if fl.wasPrefetch() {
+		fl.dequeue()
 		f.Jobs.Metrics.Ahead(ctx, t.Kind, err)
 	}
 	// Followers that finish wakes must not join this flight again, nor may its "no" be
@@ -172,8 +172,8 @@ func (f *Fills) run(t target.Target, fl *flight) {
 func (f *Fills) fill(ctx context.Context, t target.Target, fl *flight, o *local.Small) error {
 	return f.Jobs.Do(ctx, t, fl.first.Self, timeout, func(ctx context.Context, slot *jobs.Slot) (err error) {
 		fl.slot = slot
-		if fl.isAhead() {
-			fl.begin()
+		if fl.wasPrefetch() {
+			fl.dequeue()
 		}
 		switch {
 		case f.Files.Has(ctx, t): // since our caller's look, by another fill
@@ -193,16 +193,16 @@ func (f *Fills) fill(ctx context.Context, t target.Target, fl *flight, o *local.
 // supplied passes one source after another to use, until it succeeds or a failure is final. use may
 // have consumed part of a source that then failed. If this node's turn comes while another of its
 // fills is asking upstream, supplied returns that fill instead.
-func (f *Fills) supplied(ctx context.Context, t target.Target, fl *flight, use func(*route.Supply) error) (other *flight, err error) {
+func (f *Fills) trySources(ctx context.Context, t target.Target, fl *flight, use func(*route.Supply) error) (other *flight, err error) {
 	if done, err := f.Routes.Region(ctx, t, use); done {
 		return nil, err
 	}
 	if upstream.HasBundle(ctx) {
-		return nil, f.askBundle(ctx, t, use)
+		return nil, f.fetchFromBundle(ctx, t, use)
 	}
 	err = f.Routes.Failover().Run(ctx, t, fl.first, func(c route.Coordinator) (err error) {
 		switch {
-		case gate.IsAhead(ctx) && c != fl.first: // a prefetch does not fail over
+		case gate.IsPrefetch(ctx) && c != fl.first: // a prefetch does not fail over
 			return route.ErrStop
 		case c.Self:
 			other, err = f.coordinate(ctx, t, fl, use)
@@ -229,30 +229,30 @@ func (f *Fills) coordinate(ctx context.Context, t target.Target, fl *flight, use
 		}
 		if obj, err := f.Files.Open(ctx, t); err == nil { // fetched for another node meanwhile
 			defer obj.Body.Close()
-			return nil, use(route.OfNode(obj))
+			return nil, use(route.NodeSupply(obj))
 		}
 	}
 	if done, err := f.Routes.FormerHomes(ctx, t, use); done {
 		return nil, err
 	}
-	return nil, f.askOutside(ctx, t, use)
+	return nil, f.fetchExternal(ctx, t, use)
 }
 
 // askOutside gets t from the archive or upstream. It reports absence only if both confirm it.
 // Without a checksum record the archive decides which content is right, so upstream is asked only
 // once the archive is known to have no other.
-func (f *Fills) askOutside(ctx context.Context, t target.Target, use func(*route.Supply) error) error {
+func (f *Fills) fetchExternal(ctx context.Context, t target.Target, use func(*route.Supply) error) error {
 	if !f.Routes.HasSource() {
 		return fault.Offline(t)
 	}
-	f.lookUp(ctx, t)
+	f.startLookup(ctx, t)
 	archive := f.Routes.ReadArchive(ctx, t, use)
 	if archive.Done {
 		return archive.Err
 	}
 	var h1 string
 	if f.database(t) == nil && !f.Routes.Upstream.Offline() {
-		if archive.Insist(ctx, true) {
+		if archive.Retry(ctx, true) {
 			return archive.Err
 		}
 		var allowed bool
@@ -262,7 +262,7 @@ func (f *Fills) askOutside(ctx context.Context, t target.Target, use func(*route
 	}
 	err := fault.Offline(t)
 	if !f.Routes.Upstream.Offline() {
-		err = f.askUpstream(ctx, t, h1, use)
+		err = f.fetchUpstream(ctx, t, h1, use)
 	}
 	if err == nil || ctx.Err() != nil || errors.Is(err, fault.ErrDisk) {
 		return err
@@ -270,7 +270,7 @@ func (f *Fills) askOutside(ctx context.Context, t target.Target, use func(*route
 	reason := cache.ReasonOf(err)
 	hasUpstream := reason != cache.NotCached
 	switch {
-	case archive.Insist(ctx, hasUpstream):
+	case archive.Retry(ctx, hasUpstream):
 		return archive.Err
 	case reason.Absent() && !archive.Absent(ctx, hasUpstream):
 		return archive.Failure()
@@ -280,29 +280,29 @@ func (f *Fills) askOutside(ctx context.Context, t target.Target, use func(*route
 }
 
 // askBundle gets t from an import. Content that differs from the archive's is refused.
-func (f *Fills) askBundle(ctx context.Context, t target.Target, use func(*route.Supply) error) (err error) {
-	f.lookUp(ctx, t)
+func (f *Fills) fetchFromBundle(ctx context.Context, t target.Target, use func(*route.Supply) error) (err error) {
+	f.startLookup(ctx, t)
 	h1 := ""
 	if f.database(t) == nil {
 		if h1, err = f.Routes.ArchivedHash(ctx, t); err != nil {
 			return err
 		}
 	}
-	return f.askUpstream(ctx, t, h1, use)
+	return f.fetchUpstream(ctx, t, h1, use)
 }
 
 // lookUp begins to ask the checksum database that covers t.
-func (f *Fills) lookUp(ctx context.Context, t target.Target) {
+func (f *Fills) startLookup(ctx context.Context, t target.Target) {
 	if db := f.database(t); db != nil && t.Kind != target.Info {
 		// The lookup, of which check asks the result again, costs no time beside the fetch.
-		f.Jobs.Aside(ctx, t, func() error { _, err := db.Lookup(ctx, t.Module()); return err })
+		f.Jobs.GoSubtask(ctx, t, func() error { _, err := db.Lookup(ctx, t.Module()); return err })
 		// Clients may know a newer head than the records carry, and ask for its tiles first.
-		f.Jobs.Aside(ctx, t, func() error { _, err := db.Latest(ctx); return err })
+		f.Jobs.GoSubtask(ctx, t, func() error { _, err := db.Latest(ctx); return err })
 	}
 }
 
 // askUpstream passes upstream's t to use. Unless h1 is empty, the content must have that hash.
-func (f *Fills) askUpstream(ctx context.Context, t target.Target, h1 string, use func(*route.Supply) error) error {
+func (f *Fills) fetchUpstream(ctx context.Context, t target.Target, h1 string, use func(*route.Supply) error) error {
 	resp, err := f.Routes.Upstream.Fetch(ctx, t, upstream.Validators{})
 	if err != nil {
 		return err
@@ -362,23 +362,23 @@ func (f *Fills) isDuplicate(ctx context.Context, t target.Target) bool {
 }
 
 // secure waits until a second node has t, which fl has stored here.
-func (f *Fills) secure(ctx context.Context, t target.Target, fl *flight) {
+func (f *Fills) replicate(ctx context.Context, t target.Target, fl *flight) {
 	if f.Copier == nil {
 		return
 	}
 	if err := f.Copier.Secure(ctx, t); err != nil {
-		fl.change(func() { fl.single = true })
+		fl.update(func() { fl.single = true })
 		f.Log.WarnContext(ctx, "replication failed, object has only one copy", "key", t.String(), "err", err)
 	}
 }
 
 // Unsecured answers by a fill that runs, which may have stored the object but waits for
 // another node to have it. Neither an object nor an error: there is none.
-func (f *Fills) Unsecured(ctx context.Context, req cache.Request) (*cache.Object, error) {
+func (f *Fills) JoinUnreplicated(ctx context.Context, req cache.Request) (*cache.Object, error) {
 	if f.Copier == nil || req.Mode == cache.Peek && req.Hops > 0 { // the other node gets its copy
 		return nil, nil //nolint:nilnil // see above
 	}
-	running := f.joined(req)
+	running := f.findRunning(req)
 	switch {
 	case running == nil:
 		return nil, nil //nolint:nilnil // see above
@@ -386,7 +386,7 @@ func (f *Fills) Unsecured(ctx context.Context, req cache.Request) (*cache.Object
 		return nil, fault.NotCached(req.Target)
 	}
 	obj, err := f.follow(ctx, running, req, false)
-	if errors.Is(err, errUnstored) || running.spoils(req, err) || err != nil && upstream.HasBundle(ctx) {
+	if errors.Is(err, errUnstored) || running.needsRetry(req, err) || err != nil && upstream.HasBundle(ctx) {
 		return nil, nil //nolint:nilnil // look once more
 	}
 	if err == nil && !req.Ahead {

@@ -23,15 +23,15 @@ import (
 // holdBack is how much of a zip waits for its verification: enough that no
 // client can finish a file that is later found wrong, as the central directory
 // is at a zip's end.
-const holdBack = 64 << 10
+const withheldBytes = 64 << 10
 
 // flights are the fills that run: per object at most one that asks upstream
 // itself and one that goes by way of other nodes.
 type flights struct {
-	queued  atomic.Int32     // that no client waits for, and that have not begun
-	waiting prometheus.Gauge // tells queued
-	mu      sync.Mutex
-	running map[flightKey]*flight
+	queued      atomic.Int32     // that no client waits for, and that have not begun
+	queuedGauge prometheus.Gauge // tells queued
+	mu          sync.Mutex
+	running     map[flightKey]*flight
 	// outdated fills still run but take no new followers. A purge must end them too.
 	outdated []*flight
 }
@@ -72,7 +72,7 @@ func (fs *flights) outdate(name string, before time.Time) {
 	defer fs.mu.Unlock()
 	for _, direct := range []bool{true, false} {
 		key := flightKey{name, direct}
-		if f := fs.running[key]; f != nil && f.began.Before(before) && f.now().source == 0 {
+		if f := fs.running[key]; f != nil && f.began.Before(before) && f.snapshot().source == 0 {
 			delete(fs.running, key)
 			fs.outdated = append(fs.outdated, f)
 		}
@@ -88,14 +88,14 @@ func (fs *flights) start(ctx context.Context, req cache.Request, first route.Coo
 	if f := fs.findFor(req); f != nil {
 		return f, false, nil
 	}
-	if len(fs.running) >= jobs.MaxQueued || req.Ahead && fs.queued.Load() >= maxAhead {
+	if len(fs.running) >= jobs.MaxQueued || req.Ahead && fs.queued.Load() >= maxQueuedPrefetches {
 		return nil, false, jobs.TooMany()
 	}
 	f = newFlight(name)
 	f.direct, f.first, f.span, f.forwards = first.Self, first, spans.Of(ctx), route.MayForward(req)
 	f.ctx, f.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	if req.Ahead {
-		fs.beAhead(f)
+		fs.markPrefetch(f)
 	}
 	fs.running[f.flightKey] = f
 	return f, true, nil
@@ -167,7 +167,7 @@ type flight struct {
 	ctx    context.Context   //nolint:containedctx // of the fill; ends when its object is purged
 	cancel context.CancelFunc
 
-	ahead // how it began, when no client waited for it
+	prefetchState // how it began, when no client waited for it
 
 	mu sync.Mutex
 	state
@@ -183,20 +183,20 @@ func newFlight(name string) *flight {
 
 // state is what followers see at one moment.
 type state struct {
-	source    cache.Source  // of the bytes, once there are any
-	size      int64         // of the object, -1 while unknown
-	written   int64         // bytes in pending; written <= size where size is known
-	begun     int           // how often the bytes began anew
-	pending   store.Pending // a zip being written; nil before it is open
-	data      []byte        // a small object, whole and verified
-	verified  bool          // every byte of pending may be read
-	proof     store.Proof   // once it is verified or done
-	single    bool          // it was to be at a second node, and is not
-	next      *flight       // has the same first bytes and brings the rest; nil for most
-	nextBegun int           // of next, when the bytes were compared
-	done      bool          // the fill is over: stored, kept or err
-	err       error
-	changed   chan struct{} // closed when the state is no longer this one
+	source         cache.Source  // of the bytes, once there are any
+	size           int64         // of the object, -1 while unknown
+	written        int64         // bytes in pending; written <= size where size is known
+	generation     int           // how often the bytes began anew
+	pending        store.Pending // a zip being written; nil before it is open
+	data           []byte        // a small object, whole and verified
+	verified       bool          // every byte of pending may be read
+	proof          store.Proof   // once it is verified or done
+	single         bool          // it was to be at a second node, and is not
+	next           *flight       // has the same first bytes and brings the rest; nil for most
+	nextGeneration int           // of next, when the bytes were compared
+	done           bool          // the fill is over: stored, kept or err
+	err            error
+	changed        chan struct{} // closed when the state is no longer this one
 }
 
 // readable returns how many bytes of pending may be read.
@@ -204,21 +204,21 @@ func (s *state) readable() int64 {
 	if s.verified {
 		return s.written
 	}
-	return max(0, s.written-holdBack)
+	return max(0, s.written-withheldBytes)
 }
 
-func (f *flight) now() state {
+func (f *flight) snapshot() state {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.state
 }
 
 // change applies a change and wakes the followers.
-func (f *flight) change(apply func()) {
+func (f *flight) update(apply func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	apply()
-	f.tidy()
+	f.closeFileIfUnused()
 	close(f.changed)
 	f.changed = make(chan struct{})
 }
@@ -226,7 +226,7 @@ func (f *flight) change(apply func()) {
 // finish ends the flight: with a small object, with what pending has, or with
 // err. What comes after the end changes nothing.
 func (f *flight) finish(o local.Small, err error) {
-	f.change(func() {
+	f.update(func() {
 		if f.done {
 			return
 		}
@@ -250,11 +250,11 @@ func (f *flight) leave() {
 	if f.followers--; f.followers == 0 && f.isQueued() {
 		f.cancel()
 	}
-	f.tidy()
+	f.closeFileIfUnused()
 }
 
 // tidy gives back what was kept. The caller holds mu.
-func (f *flight) tidy() {
+func (f *flight) closeFileIfUnused() {
 	if f.done && f.followers == 0 && f.file != nil {
 		_ = f.file.Close()
 		f.file = nil
@@ -263,14 +263,14 @@ func (f *flight) tidy() {
 
 // Drop ends the fills of names that have just been purged.
 func (f *Fills) Drop(purged func(name string) bool) {
-	f.memory.kept.dropFunc(purged)
+	f.memory.unstored.dropFunc(purged)
 	f.Files.Writes.Drop(purged)
 	f.flights.mu.Lock()
 	defer f.flights.mu.Unlock()
-	for _, each := range slices.AppendSeq(slices.Clone(f.flights.outdated), maps.Values(f.flights.running)) {
-		if err := f.Purged(each.name); err != nil && purged(each.name) {
-			each.finish(local.Small{}, err)
-			each.cancel()
+	for _, fl := range slices.AppendSeq(slices.Clone(f.flights.outdated), maps.Values(f.flights.running)) {
+		if err := f.Purged(fl.name); err != nil && purged(fl.name) {
+			fl.finish(local.Small{}, err)
+			fl.cancel()
 		}
 	}
 }
@@ -279,9 +279,9 @@ func (f *Fills) Drop(purged func(name string) bool) {
 func (f *Fills) Abandon() {
 	f.flights.mu.Lock()
 	defer f.flights.mu.Unlock()
-	for key, each := range f.flights.running {
-		each.finish(local.Small{}, fault.Unreadable(store.ErrDead))
-		each.cancel()
+	for key, fl := range f.flights.running {
+		fl.finish(local.Small{}, fault.Unreadable(store.ErrDead))
+		fl.cancel()
 		delete(f.flights.running, key) // what is asked for once the disk is well begins anew
 	}
 }

@@ -14,7 +14,7 @@ import (
 
 // TestFlightEndsOnce has a fill go on for a while after it was ended: a follower that looks late learns
 // why it was, and not what became of it then.
-func TestFlightEndsOnce(t *testing.T) {
+func TestEndedFlightIgnoresItsLateResult(t *testing.T) {
 	t.Parallel()
 	fs := &flights{running: map[flightKey]*flight{}}
 	req := cache.Request{Target: target.Target{Path: "a"}, Mode: cache.Coordinate}
@@ -22,8 +22,8 @@ func TestFlightEndsOnce(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	why := errors.New("why")
-	f.finish(local.Small{}, why)
+	firstErr := errors.New("why")
+	f.finish(local.Small{}, firstErr)
 	f.cancel()
 	delete(fs.running, f.flightKey)
 	next, started, err := fs.start(t.Context(), req, route.Coordinator{Self: true})
@@ -32,11 +32,11 @@ func TestFlightEndsOnce(t *testing.T) {
 	}
 	fs.remove(f)
 	f.finish(local.Small{Data: []byte("late")}, errors.New("too slow"))
-	if s := f.now(); !errors.Is(s.err, why) || s.data != nil {
-		t.Errorf("got %v, %q, want %v", s.err, s.data, why)
+	if s := f.snapshot(); !errors.Is(s.err, firstErr) || s.data != nil {
+		t.Errorf("got %v, %q, want %v", s.err, s.data, firstErr)
 	}
 	if fs.join(req) != next {
-		t.Error("the end of the first flight has taken the second away")
+		t.Error("removing the first flight also removed the second")
 	}
 }
 
@@ -49,7 +49,7 @@ func TestFileHandedToEndedFlightIsClosed(t *testing.T) {
 	}
 	f := newFlight("a")
 	f.finish(local.Small{}, errors.New("purged"))
-	f.change(func() { f.file = file })
+	f.update(func() { f.file = file })
 	if err := file.Close(); !errors.Is(err, os.ErrClosed) {
 		t.Errorf("Close = %v, want %v", err, os.ErrClosed)
 	}

@@ -20,10 +20,10 @@ func (f *Fills) follow(ctx context.Context, fl *flight, req cache.Request, start
 	fl.enter()
 	defer fl.leave()
 	if !req.Ahead {
-		fl.beWanted()
+		fl.prioritize()
 	}
 	for {
-		s := fl.now()
+		s := fl.snapshot()
 		source := cache.Inflight
 		if started && s.source != 0 {
 			source = s.source
@@ -38,13 +38,13 @@ func (f *Fills) follow(ctx context.Context, fl *flight, req cache.Request, start
 			obj.Single = s.single
 			return obj, nil
 		case s.done:
-			obj, err := f.filled(ctx, fl, req.Target)
+			obj, err := f.openCompleted(ctx, fl, req.Target)
 			if err == nil {
 				obj.Source, obj.Single = source, s.single
 			}
 			return obj, err
 		case s.readable() > 0 && !req.Whole: // before, another source may still give other bytes
-			if obj := f.open(ctx, fl, &s, req.Target, source); obj != nil {
+			if obj := f.openStreaming(ctx, fl, &s, req.Target, source); obj != nil {
 				return obj, nil
 			}
 		}
@@ -63,7 +63,7 @@ var errUnstored = errors.New("not stored")
 // filled answers with what a fill has just brought: a zip from the file that the flight still has
 // open, as the disk may not have taken it or had to make room at once; else from the store.
 // Absence there means that storing it did not succeed.
-func (f *Fills) filled(ctx context.Context, fl *flight, t target.Target) (*cache.Object, error) {
+func (f *Fills) openCompleted(ctx context.Context, fl *flight, t target.Target) (*cache.Object, error) {
 	fl.mu.Lock()
 	entry, file := fl.entry, fl.file
 	fl.mu.Unlock()
@@ -99,56 +99,56 @@ func (s *sharedFile) Close() error {
 
 // open returns nil when the file cannot be opened: it was stored or given
 // up in this moment, and which of the two the end of the flight tells.
-func (f *Fills) open(ctx context.Context, fl *flight, s *state, t target.Target, source cache.Source) *cache.Object {
-	r := &fillReader{ctx: ctx, flight: fl, begun: s.begun}
-	if !r.move(s.pending) {
+func (f *Fills) openStreaming(ctx context.Context, fl *flight, s *state, t target.Target, source cache.Source) *cache.Object {
+	r := &fillReader{ctx: ctx, flight: fl, generation: s.generation}
+	if !r.switchTo(s.pending) {
 		return nil
 	}
 	fl.enter()
 	return &cache.Object{Size: s.size, Private: f.Files.IsPrivate(t), Source: source, Body: r}
 }
 
-var errBegunAnew = errors.New("the download was interrupted and the next source has different content")
+var errContentChanged = errors.New("the download was interrupted and the next source has different content")
 
-func begunAnew() error {
-	return &cache.Error{Reason: cache.Broken, Text: errBegunAnew.Error(), Err: errBegunAnew}
+func contentChanged() error {
+	return &cache.Error{Reason: cache.Broken, Text: errContentChanged.Error(), Err: errContentChanged}
 }
 
 // fillReader reads a zip while it is being written, never beyond what the
 // flight has released.
 type fillReader struct {
-	ctx     context.Context //nolint:containedctx // of the caller, which may leave
-	flight  *flight
-	begun   int           // of the flight
-	pending store.Pending // that file is of
-	file    store.File
-	offset  int64
-	closed  sync.Once
+	ctx        context.Context //nolint:containedctx // of the caller, which may leave
+	flight     *flight
+	generation int           // of the flight
+	pending    store.Pending // that file is of
+	file       store.File
+	offset     int64
+	closed     sync.Once
 }
 
 // wait returns how many bytes can be read now, 0 at the end.
 func (r *fillReader) wait() (int64, error) {
 	for {
-		s := r.flight.now()
-		if s.next != nil && s.begun == r.begun {
+		s := r.flight.snapshot()
+		if s.next != nil && s.generation == r.generation {
 			s.next.enter()
 			r.flight.leave()
-			r.flight, r.begun = s.next, s.nextBegun
+			r.flight, r.generation = s.next, s.nextGeneration
 			continue
 		}
-		if s.pending != nil && s.begun != r.begun {
-			return 0, begunAnew()
+		if s.pending != nil && s.generation != r.generation {
+			return 0, contentChanged()
 		}
-		here := s.pending == r.pending || s.pending != nil && r.move(s.pending)
+		current := s.pending == r.pending || s.pending != nil && r.switchTo(s.pending)
 		switch {
-		case here && s.readable() > r.offset:
+		case current && s.readable() > r.offset:
 			return s.readable() - r.offset, nil
-		case here && s.verified:
+		case current && s.verified:
 			return 0, nil
 		case s.err != nil:
 			return 0, s.err
-		case !here && s.done: // it was evicted before we came
-			return 0, begunAnew()
+		case !current && s.done: // it was evicted before we came
+			return 0, contentChanged()
 		}
 		select {
 		case <-s.changed:
@@ -159,9 +159,9 @@ func (r *fillReader) wait() (int64, error) {
 }
 
 // move goes on in another file with the same bytes, if that is still there.
-func (r *fillReader) move(to store.Pending) bool {
-	defer local.AtDisk(r.ctx)()
-	file, err := work.Within(store.Patience, to.Open, func(file store.File, err error) {
+func (r *fillReader) switchTo(p store.Pending) bool {
+	defer local.BeginDiskWait(r.ctx)()
+	file, err := work.Within(store.Patience, p.Open, func(file store.File, err error) {
 		if err == nil {
 			_ = file.Close()
 		}
@@ -172,7 +172,7 @@ func (r *fillReader) move(to store.Pending) bool {
 	if r.file != nil {
 		_ = r.file.Close()
 	}
-	r.file, r.pending = file, to
+	r.file, r.pending = file, p
 	return true
 }
 
@@ -185,7 +185,7 @@ func (r *fillReader) Read(p []byte) (int, error) {
 	if available == 0 {
 		return 0, io.EOF
 	}
-	defer local.AtDisk(r.ctx)()
+	defer local.BeginDiskWait(r.ctx)()
 	n, err := r.file.ReadAt(p[:min(int64(len(p)), available)], r.offset)
 	r.offset += int64(n)
 	if n > 0 {
@@ -202,7 +202,7 @@ func (r *fillReader) WriteTo(w io.Writer) (int64, error) {
 
 // Proof implements an ability of cache.Object.Body.
 func (r *fillReader) Proof() (h1 string, verified bool) {
-	p := r.flight.now().proof
+	p := r.flight.snapshot().proof
 	return p.H1, p.Verified
 }
 

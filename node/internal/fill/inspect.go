@@ -26,9 +26,9 @@ const inspectTimeout = 10 * time.Second
 // is what its name says: after a lost index, or when files were put there by
 // hand.
 type Inspector struct {
-	verifier *verify.Verifier
-	patience time.Duration // with the checksum database
-	public   atomic.Pointer[coverage]
+	verifier      *verify.Verifier
+	lookupTimeout time.Duration // with the checksum database
+	public        atomic.Pointer[coverage]
 }
 
 // coverage is what a checksum database can be asked about: db is not nil, and
@@ -40,7 +40,7 @@ type coverage struct {
 
 // NewInspector returns an Inspector that checks form only until Use.
 func NewInspector(v *verify.Verifier) *Inspector {
-	return &Inspector{verifier: v, patience: inspectTimeout}
+	return &Inspector{verifier: v, lookupTimeout: inspectTimeout}
 }
 
 // Use makes the inspector ask the first of dbs, too, about what does not match
@@ -60,7 +60,7 @@ func (i *Inspector) Inspect(name string, f *os.File) (store.Proof, error) {
 		return store.Proof{}, err
 	}
 	// Without a limit: an error would condemn the file, however good it is.
-	h1, err := i.form(context.Background(), t, f)
+	h1, err := i.checkFormat(context.Background(), t, f)
 	if err != nil || h1 == "" {
 		return store.Proof{}, err
 	}
@@ -68,7 +68,7 @@ func (i *Inspector) Inspect(name string, f *os.File) (store.Proof, error) {
 	if public == nil || module.MatchPrefixPatterns(public.private, t.Path) {
 		return store.Proof{H1: h1}, nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), i.patience)
+	ctx, cancel := context.WithTimeout(context.Background(), i.lookupTimeout)
 	defer cancel()
 	err = public.db.Check(ctx, t.Module(), t.Kind, h1)
 	if cache.ReasonOf(err) == cache.Mismatch {
@@ -77,7 +77,7 @@ func (i *Inspector) Inspect(name string, f *os.File) (store.Proof, error) {
 	return store.Proof{H1: h1, Verified: err == nil}, nil
 }
 
-func (i *Inspector) form(ctx context.Context, t target.Target, f *os.File) (h1 string, err error) {
+func (i *Inspector) checkFormat(ctx context.Context, t target.Target, f *os.File) (h1 string, err error) {
 	info, err := f.Stat()
 	if err != nil {
 		return "", err

@@ -11,7 +11,7 @@ import (
 
 // TestInspectionIsNotARace has no time at all, as a large zip on a slow or busy
 // machine has: only the checksum database may be given up for that.
-func TestInspectionIsNotARace(t *testing.T) {
+func TestInspectTimeoutDoesNotRejectAValidZip(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "v1.0.0.zip")
 	f, err := os.Create(file)
@@ -31,8 +31,8 @@ func TestInspectionIsNotARace(t *testing.T) {
 		t.Fatal(err)
 	}
 	i := NewInspector(verify.New(1))
-	i.patience = 0
+	i.lookupTimeout = 0
 	if p, err := i.Inspect("example.com/m/@v/v1.0.0.zip", f); err != nil || p.H1 == "" {
-		t.Errorf("got %q, %v: a good file is condemned, want its h1", p.H1, err)
+		t.Errorf("got %q, %v, want the h1 of the valid zip", p.H1, err)
 	}
 }

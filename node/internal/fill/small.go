@@ -25,16 +25,16 @@ func ProofOf(obj *cache.Object) store.Proof {
 // fillSmall gets a .info or .mod whole, verifies it and hands it to the
 // writer behind: a caller need not wait for the disk.
 func (f *Fills) fillSmall(ctx context.Context, t target.Target, fl *flight) (o local.Small, err error) {
-	own, err := f.supplied(ctx, t, fl, func(s *route.Supply) error {
-		fl.change(func() { fl.source = s.Source })
-		o, err = f.smallOf(ctx, t, s)
+	direct, err := f.trySources(ctx, t, fl, func(s *route.Supply) error {
+		fl.update(func() { fl.source = s.Source })
+		o, err = f.readSmall(ctx, t, s)
 		return err
 	})
 	switch {
 	case err != nil:
 		return local.Small{}, err
-	case own != nil:
-		fl.change(func() { fl.next = own })
+	case direct != nil:
+		fl.update(func() { fl.next = direct })
 		return local.Small{}, nil
 	case f.isDuplicate(ctx, t):
 		return o, nil
@@ -42,19 +42,19 @@ func (f *Fills) fillSmall(ctx context.Context, t target.Target, fl *flight) (o l
 		return o, f.Files.Writes.Put(ctx, t.String(), o.Data, o.Proof)
 	}
 	if err := local.Put(f.Files.Store, t.String(), o); err != nil {
-		local.NotStored(ctx, f.Log, t.String(), err)
+		local.LogStoreError(ctx, f.Log, t.String(), err)
 		if upstream.HasBundle(ctx) { // an import is told what is stored, and upstream may not have it
 			return local.Small{}, fault.Disk(err)
 		}
 		return o, nil // its caller gets it all the same
 	}
-	f.secure(ctx, t, fl)
+	f.replicate(ctx, t, fl)
 	return o, nil
 }
 
 // smallOf reads what s gives and verifies it, but for the checksum database's word
 // where a node has it already.
-func (f *Fills) smallOf(ctx context.Context, t target.Target, s *route.Supply) (local.Small, error) {
+func (f *Fills) readSmall(ctx context.Context, t target.Target, s *route.Supply) (local.Small, error) {
 	data, err := s.ReadAll(t)
 	if err != nil {
 		return local.Small{}, err

@@ -29,23 +29,23 @@ const (
 )
 
 // memory is what spools share.
-type memory struct {
-	most int64
-	room *semaphore.Weighted
-	kept kept
+type spoolMemory struct {
+	limit    int64
+	budget   *semaphore.Weighted
+	unstored unstoredZips
 }
 
-func newMemory(most int64) *memory {
-	return &memory{most: most, room: semaphore.NewWeighted(most), kept: kept{zips: map[string]*flight{}}}
+func newSpoolMemory(limit int64) *spoolMemory {
+	return &spoolMemory{limit: limit, budget: semaphore.NewWeighted(limit), unstored: unstoredZips{zips: map[string]*flight{}}}
 }
 
 // acquire waits for room, for which what no request reads has to go.
-func (m *memory) acquire(ctx context.Context, size int64) error {
-	if m.room.TryAcquire(size) {
+func (m *spoolMemory) acquire(ctx context.Context, size int64) error {
+	if m.budget.TryAcquire(size) {
 		return nil
 	}
-	m.kept.dropAll()
-	return m.room.Acquire(ctx, size)
+	m.unstored.dropAll()
+	return m.budget.Acquire(ctx, size)
 }
 
 // spool is a zip that the disk does not take: it is kept in memory while it is read, and is
@@ -55,26 +55,26 @@ func (m *memory) acquire(ctx context.Context, size int64) error {
 // The memory is a file for the system, because a zip is verified by the name of one.
 type spool struct {
 	ctx      context.Context //nolint:containedctx // of the fill
-	memory   *memory
+	memory   *spoolMemory
 	file     *os.File
 	remove   func()
 	sum      hash.Hash
 	reserved int64
 	size     atomic.Int64
-	ended    sync.Once // by Abort
+	aborted  sync.Once // by Abort
 
-	mu      sync.Mutex
-	readers int // and the fill; 0: the memory is gone
+	mu   sync.Mutex
+	refs int // and the fill; 0: the memory is gone
 }
 
 // newSpool returns an empty spool with room for size bytes, -1 if unknown. It may
 // wait for others.
-func newSpool(ctx context.Context, m *memory, size int64) (*spool, error) {
+func newSpool(ctx context.Context, m *spoolMemory, size int64) (*spool, error) {
 	file, remove, err := memoryFile()
 	if err != nil {
 		return nil, err
 	}
-	s := &spool{ctx: ctx, memory: m, file: file, remove: remove, sum: sha256.New(), readers: 1}
+	s := &spool{ctx: ctx, memory: m, file: file, remove: remove, sum: sha256.New(), refs: 1}
 	if err := s.Reserve(size); err != nil { //nolint:contextcheck // it has ctx
 		s.Abort()
 		return nil, err
@@ -91,11 +91,11 @@ func temporaryFile() (f *os.File, remove func(), err error) {
 	return f, func() { sysfile.Remove(f.Name()) }, nil //nolint:errcheck // a leftover in the temporary folder does no harm
 }
 
-var errSpool = errors.New("too large to buffer in memory while the disk is unwritable")
+var errSpoolTooLarge = errors.New("too large to buffer in memory while the disk is unwritable")
 
 // spoolError is for a zip that cannot be kept in memory, either.
 func spoolError(t target.Target, err error) error {
-	if !errors.Is(err, errSpool) {
+	if !errors.Is(err, errSpoolTooLarge) {
 		return fault.Disk(err)
 	}
 	return &cache.Error{
@@ -109,8 +109,8 @@ func (s *spool) Reserve(size int64) error {
 	if size <= s.reserved {
 		return nil
 	}
-	if size > s.memory.most {
-		return errSpool
+	if size > s.memory.limit {
+		return errSpoolTooLarge
 	}
 	ctx, cancel := context.WithTimeout(s.ctx, jobs.QueueWait)
 	defer cancel()
@@ -123,7 +123,7 @@ func (s *spool) Reserve(size int64) error {
 
 func (s *spool) Write(b []byte) (int, error) {
 	if size := s.size.Load() + int64(len(b)); size > s.reserved {
-		if err := s.Reserve(min(size+spoolStep, max(size, s.memory.most))); err != nil {
+		if err := s.Reserve(min(size+spoolStep, max(size, s.memory.limit))); err != nil {
 			return 0, err
 		}
 	}
@@ -137,15 +137,15 @@ func (s *spool) Write(b []byte) (int, error) {
 func (s *spool) Open() (store.File, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.readers == 0 {
+	if s.refs == 0 {
 		return nil, fs.ErrClosed
 	}
 	file, err := sysfile.Open(s.file.Name())
 	if err != nil {
 		return nil, err
 	}
-	s.readers++
-	return &spoolFile{File: file, leave: sync.OnceFunc(s.leave)}, nil
+	s.refs++
+	return &spoolFile{File: file, release: sync.OnceFunc(s.release)}, nil
 }
 
 // Commit implements store.Pending. The bytes are gone with their last reader.
@@ -157,17 +157,17 @@ func (s *spool) Commit(p store.Proof) (store.Entry, error) {
 }
 
 // Abort implements store.Pending. Readers keep what they have opened.
-func (s *spool) Abort() { s.ended.Do(s.leave) }
+func (s *spool) Abort() { s.aborted.Do(s.release) }
 
-func (s *spool) leave() {
+func (s *spool) release() {
 	s.mu.Lock()
-	s.readers--
-	last := s.readers == 0
+	s.refs--
+	last := s.refs == 0
 	s.mu.Unlock()
 	if last {
 		s.file.Close() //nolint:errcheck // the bytes are not wanted
 		s.remove()
-		s.memory.room.Release(s.reserved)
+		s.memory.budget.Release(s.reserved)
 	}
 }
 
@@ -175,11 +175,11 @@ func (s *spool) leave() {
 type spoolFile struct {
 	*os.File
 
-	leave func()
+	release func()
 }
 
 // Close gives the memory back if no other reader is left.
 func (f *spoolFile) Close() error {
-	defer f.leave()
+	defer f.release()
 	return f.File.Close()
 }

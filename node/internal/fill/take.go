@@ -15,12 +15,12 @@ import (
 // Take stores t as obj, which another node holds. As with fills, what no checksum database has
 // confirmed there, and one covers here, is verified first. What is here stays unless obj
 // replaces it.
-func (f *Fills) Take(ctx context.Context, t target.Target, obj *cache.Object, replaces bool) error {
+func (f *Fills) Take(ctx context.Context, t target.Target, obj *cache.Object, replace bool) error {
 	if t.Kind == target.Zip {
-		return f.takeZip(ctx, t, obj, f.Files.Store, replaces)
+		return f.takeZip(ctx, t, obj, f.Files.Store, replace)
 	}
-	o, err := f.smallIn(ctx, t, obj)
-	if err != nil || !replaces && f.isDuplicate(ctx, t) {
+	o, err := f.readSmallCopy(ctx, t, obj)
+	if err != nil || !replace && f.isDuplicate(ctx, t) {
 		return err
 	}
 	return local.Put(f.Files.Store, t.String(), o)
@@ -35,7 +35,7 @@ func (f *Fills) TakeHot(ctx context.Context, t target.Target, obj *cache.Object)
 	case target.Zip:
 		return f.takeZip(ctx, t, obj, f.Files.Hot, false)
 	case target.Info, target.Mod:
-		o, err := f.smallOf(ctx, t, route.OfNode(obj))
+		o, err := f.readSmall(ctx, t, route.NodeSupply(obj))
 		if err != nil {
 			return err
 		}
@@ -46,10 +46,10 @@ func (f *Fills) TakeHot(ctx context.Context, t target.Target, obj *cache.Object)
 }
 
 // takeZip is a fill without followers.
-func (f *Fills) takeZip(ctx context.Context, t target.Target, obj *cache.Object, to local.Area, replaces bool) error {
-	z := &zipFill{fills: f, target: t, flight: newFlight(t.String()), area: to, size: -1, taken: true, replaces: replaces}
-	defer z.drop()
-	if err := z.take(ctx, route.OfNode(obj)); err != nil {
+func (f *Fills) takeZip(ctx context.Context, t target.Target, obj *cache.Object, to local.Area, replace bool) error {
+	z := &zipFill{fills: f, target: t, flight: newFlight(t.String()), area: to, size: -1, replica: true, replace: replace}
+	defer z.cleanup()
+	if err := z.fillFrom(ctx, route.NodeSupply(obj)); err != nil {
 		return err
 	}
 	stored, err := to.Open(ctx, t.String())
@@ -61,10 +61,10 @@ func (f *Fills) takeZip(ctx context.Context, t target.Target, obj *cache.Object,
 
 // smallIn reads and verifies obj. What belongs to a checksum database was proven
 // where it was fetched; here only its form is looked at.
-func (f *Fills) smallIn(ctx context.Context, t target.Target, obj *cache.Object) (local.Small, error) {
-	s := route.OfNode(obj)
+func (f *Fills) readSmallCopy(ctx context.Context, t target.Target, obj *cache.Object) (local.Small, error) {
+	s := route.NodeSupply(obj)
 	if !t.Kind.Sumdb() {
-		return f.smallOf(ctx, t, s)
+		return f.readSmall(ctx, t, s)
 	}
 	data, err := s.ReadAll(t)
 	if err == nil {

@@ -29,12 +29,12 @@ const copyBuffer = 256 << 10
 // When the disk takes no more, it goes on in memory (spool), so that followers notice
 // that as little, unless taken says that there are none.
 type zipFill struct {
-	fills    *Fills
-	target   target.Target
-	flight   *flight
-	area     local.Area // where it goes
-	taken    bool       // from another node, to be stored and not to be followed
-	replaces bool       // what is here already
+	fills   *Fills
+	target  target.Target
+	flight  *flight
+	area    local.Area // where it goes
+	replica bool       // from another node, to be stored and not to be followed
+	replace bool       // what is here already
 
 	pending  store.Pending    // nil before there is a supply
 	file     store.File       // reads what pending has
@@ -48,16 +48,16 @@ type zipFill struct {
 func (f *Fills) fillZip(ctx context.Context, t target.Target, fl *flight) error {
 	f.Files.Writes.Stir()
 	z := &zipFill{fills: f, target: t, flight: fl, area: f.Files.Store, size: -1}
-	defer z.drop()
-	own, err := f.supplied(ctx, t, fl, func(s *route.Supply) error { return z.take(ctx, s) })
-	if own != nil {
-		return z.handOver(ctx, own)
+	defer z.cleanup()
+	direct, err := f.trySources(ctx, t, fl, func(s *route.Supply) error { return z.fillFrom(ctx, s) })
+	if direct != nil {
+		return z.handOver(ctx, direct)
 	}
 	return err
 }
 
 // drop ends what is pending; nothing happens to what is stored.
-func (z *zipFill) drop() {
+func (z *zipFill) cleanup() {
 	if z.download != nil {
 		z.download.Close()
 		z.download = nil
@@ -70,44 +70,44 @@ func (z *zipFill) drop() {
 
 // handOver leaves the followers to another fill of this node, if that brings the bytes that
 // are here already.
-func (z *zipFill) handOver(ctx context.Context, own *flight) error {
-	begun := max(1, own.now().begun) // it may have no bytes yet
+func (z *zipFill) handOver(ctx context.Context, direct *flight) error {
+	generation := max(1, direct.snapshot().generation) // it may have no bytes yet
 	if z.written > 0 {
-		obj, err := z.fills.follow(ctx, own, cache.Request{Target: z.target}, false)
+		obj, err := z.fills.follow(ctx, direct, cache.Request{Target: z.target}, false)
 		if err != nil {
 			return err
 		}
 		defer obj.Body.Close()
 		if r, running := obj.Body.(*fillReader); running {
-			begun = r.begun
+			generation = r.generation
 		}
 		buf := make([]byte, copyBuffer)
-		for at := int64(0); at < z.written; {
-			n, err := io.ReadFull(obj.Body, buf[:min(copyBuffer, z.written-at)])
-			if err != nil || !z.has(at, buf[:n]) {
-				z.flight.change(func() { z.flight.begun++ })
+		for offset := int64(0); offset < z.written; {
+			n, err := io.ReadFull(obj.Body, buf[:min(copyBuffer, z.written-offset)])
+			if err != nil || !z.matches(offset, buf[:n]) {
+				z.flight.update(func() { z.flight.generation++ })
 				break
 			}
-			at += int64(n)
+			offset += int64(n)
 		}
 	}
-	z.flight.change(func() { z.flight.next, z.flight.nextBegun = own, begun })
+	z.flight.update(func() { z.flight.next, z.flight.nextGeneration = direct, generation })
 	return nil
 }
 
 // take makes the zip from what s gives.
-func (z *zipFill) take(ctx context.Context, s *route.Supply) error {
+func (z *zipFill) fillFrom(ctx context.Context, s *route.Supply) error {
 	switch {
 	case z.pending == nil, z.size >= 0 && s.Size >= 0 && z.size != s.Size:
-		if err := z.begin(ctx, 0, s.Size, nil); err != nil {
+		if err := z.switchFile(ctx, 0, s.Size, nil); err != nil {
 			return err
 		}
 	case z.size < 0 && s.Size >= 0:
 		z.size = s.Size
 	}
-	z.flight.change(func() { z.flight.size, z.flight.source = z.size, s.Source })
+	z.flight.update(func() { z.flight.size, z.flight.source = z.size, s.Source })
 	if s.Object == nil {
-		z.follow(ctx)
+		z.startHashing(ctx)
 	}
 	if err := z.receive(ctx, s); err != nil {
 		return err
@@ -122,59 +122,59 @@ func (z *zipFill) take(ctx context.Context, s *route.Supply) error {
 	f := z.flight
 	release := func() { f.verified, f.size, f.proof = true, f.written, p }
 	if z.fills.Copier == nil { // else no client has all of it before it counts as stored
-		z.survive(ctx, p)
-		f.change(release)
+		z.markForRecovery(ctx, p)
+		f.update(release)
 	}
 	z.commit(ctx, p) // in its place among the fills, which bounds the files that are open
-	f.change(release)
+	f.update(release)
 	return nil
 }
 
 // begin goes on in another file, with the first keep bytes of the one before. It is on the disk
 // or, when that takes none, in memory. failed is why the disk did not take the bytes that
 // come: then readers go on as well, where they learn else that theirs has come to nothing.
-func (z *zipFill) begin(ctx context.Context, keep, size int64, failed error) error {
-	if z.pending == nil && gate.IsAhead(ctx) {
-		if err := z.fills.Spare(max(0, size)); err != nil {
-			return fault.NoSpare(err)
+func (z *zipFill) switchFile(ctx context.Context, keep, size int64, writeErr error) error {
+	if z.pending == nil && gate.IsPrefetch(ctx) {
+		if err := z.fills.CheckPrefetchSpace(max(0, size)); err != nil {
+			return fault.NoPrefetchSpace(err)
 		}
 	}
 	_, inMemory := z.pending.(*spool)
-	same, hashed := failed != nil, z.download != nil
+	sameContent, hashing := writeErr != nil, z.download != nil
 	var next store.Pending
 	var file store.File
-	if !inMemory && !same {
-		if next, failed = z.create(); failed == nil {
-			file, failed = z.prepare(next, keep, size)
+	if !inMemory && !sameContent {
+		if next, writeErr = z.create(); writeErr == nil {
+			file, writeErr = z.prepare(next, keep, size)
 		}
 	}
-	if failed != nil && gate.IsAhead(ctx) { // the memory is for clients
-		return fault.NoSpare(failed)
+	if writeErr != nil && gate.IsPrefetch(ctx) { // the memory is for clients
+		return fault.NoPrefetchSpace(writeErr)
 	}
-	if failed != nil && (inMemory || !z.mayPass(ctx, failed)) {
-		return spoolError(z.target, failed)
+	if writeErr != nil && (inMemory || !z.maySpool(ctx, writeErr)) {
+		return spoolError(z.target, writeErr)
 	}
-	if inMemory || failed != nil {
-		kept, err := newSpool(ctx, z.fills.memory, max(keep, size))
+	if inMemory || writeErr != nil {
+		spooled, err := newSpool(ctx, z.fills.memory, max(keep, size))
 		if err == nil {
-			file, err = z.prepare(kept, keep, size)
+			file, err = z.prepare(spooled, keep, size)
 		}
 		if err != nil {
 			return spoolError(z.target, err)
 		}
-		next = kept
+		next = spooled
 	}
-	z.drop()
+	z.cleanup()
 	z.pending, z.file, z.written, z.size = next, file, keep, size
-	z.flight.change(func() {
+	z.flight.update(func() {
 		f := z.flight
 		f.pending, f.written, f.size = next, keep, size
-		if !same {
-			f.begun++
+		if !sameContent {
+			f.generation++
 		}
 	})
-	if same && hashed {
-		z.follow(ctx)
+	if sameContent && hashing {
+		z.startHashing(ctx)
 	}
 	return nil
 }
@@ -182,7 +182,7 @@ func (z *zipFill) begin(ctx context.Context, keep, size int64, failed error) err
 // create begins a file on the disk. Clients do not wait for one that hangs.
 func (z *zipFill) create() (store.Pending, error) {
 	create := func() (store.Pending, error) { return z.area.Create(z.target.String()) }
-	if z.taken {
+	if z.replica {
 		return create()
 	}
 	return work.Within(store.Patience, create, func(p store.Pending, err error) {
@@ -208,13 +208,13 @@ func (z *zipFill) prepare(p store.Pending, keep, size int64) (file store.File, e
 }
 
 // mayPass tells whether the zip may be passed on though it cannot be stored.
-func (z *zipFill) mayPass(ctx context.Context, err error) bool {
-	local.NotStored(ctx, z.fills.Log, z.target.String(), err)
-	return !z.taken && !errors.Is(err, fs.ErrClosed) && !errors.Is(err, store.ErrPurged)
+func (z *zipFill) maySpool(ctx context.Context, err error) bool {
+	local.LogStoreError(ctx, z.fills.Log, z.target.String(), err)
+	return !z.replica && !errors.Is(err, fs.ErrClosed) && !errors.Is(err, store.ErrPurged)
 }
 
 // follow hashes what is there and what comes, as no node vouches for it.
-func (z *zipFill) follow(ctx context.Context) {
+func (z *zipFill) startHashing(ctx context.Context) {
 	if z.download == nil {
 		z.download = z.fills.Verifier.Follow(ctx, z.file)
 		z.download.Advance(z.written)
@@ -223,18 +223,18 @@ func (z *zipFill) follow(ctx context.Context) {
 
 // receive copies what s gives at its speed.
 func (z *zipFill) receive(ctx context.Context, s *route.Supply) error {
-	buf := make([]byte, bufferFor(s.Size))
-	for at := int64(0); ; {
-		got, err := s.Body.Read(buf)
-		if err := z.put(ctx, s, at, buf[:got]); err != nil {
+	buf := make([]byte, bufferSize(s.Size))
+	for offset := int64(0); ; {
+		n, err := s.Body.Read(buf)
+		if err := z.writeAt(ctx, s, offset, buf[:n]); err != nil {
 			return err
 		}
-		at += int64(got)
+		offset += int64(n)
 		switch {
-		case err == io.EOF && s.Size >= 0 && at != s.Size:
-			return miscounted(s, at)
-		case err == io.EOF && (at < z.written || (z.size >= 0 && at != z.size)):
-			return z.begin(ctx, at, at, nil)
+		case err == io.EOF && s.Size >= 0 && offset != s.Size:
+			return lengthMismatch(s, offset)
+		case err == io.EOF && (offset < z.written || (z.size >= 0 && offset != z.size)):
+			return z.switchFile(ctx, offset, offset, nil)
 		case err == io.EOF:
 			return nil
 		case err != nil:
@@ -243,33 +243,33 @@ func (z *zipFill) receive(ctx context.Context, s *route.Supply) error {
 	}
 }
 
-func miscounted(s *route.Supply, got int64) error {
+func lengthMismatch(s *route.Supply, got int64) error {
 	return &cache.Error{Reason: cache.Broken, Source: s.Name, Text: fmt.Sprintf("received %d bytes, expected %d", got, s.Size)}
 }
 
 // put takes the bytes of s at that place: those that are here are compared, the
 // others appended.
-func (z *zipFill) put(ctx context.Context, s *route.Supply, at int64, b []byte) error {
-	end := at + int64(len(b))
+func (z *zipFill) writeAt(ctx context.Context, s *route.Supply, offset int64, b []byte) error {
+	end := offset + int64(len(b))
 	if s.Size >= 0 && end > s.Size {
-		return miscounted(s, end)
+		return lengthMismatch(s, end)
 	}
-	here := max(0, min(z.written, end)-at)
-	tooMany := z.size >= 0 && end > z.size // a reader that counts would take the first of them for all
-	if tooMany || !z.has(at, b[:here]) {
-		if err := z.begin(ctx, min(at, z.written), s.Size, nil); err != nil {
+	overlap := max(0, min(z.written, end)-offset)
+	tooLong := z.size >= 0 && end > z.size // a reader that counts would take the first of them for all
+	if tooLong || !z.matches(offset, b[:overlap]) {
+		if err := z.switchFile(ctx, min(offset, z.written), s.Size, nil); err != nil {
 			return err
 		}
 		if s.Object == nil {
-			z.follow(ctx)
+			z.startHashing(ctx)
 		}
-		here = 0
+		overlap = 0
 	}
-	if b = b[here:]; len(b) == 0 {
+	if b = b[overlap:]; len(b) == 0 {
 		return nil
 	}
 	if _, err := z.pending.Write(b); err != nil {
-		if err := z.begin(ctx, z.written, z.size, err); err != nil {
+		if err := z.switchFile(ctx, z.written, z.size, err); err != nil {
 			return err
 		}
 		if _, err := z.pending.Write(b); err != nil {
@@ -277,7 +277,7 @@ func (z *zipFill) put(ctx context.Context, s *route.Supply, at int64, b []byte) 
 		}
 	}
 	z.written += int64(len(b))
-	z.flight.change(func() { z.flight.written = z.written })
+	z.flight.update(func() { z.flight.written = z.written })
 	if z.download != nil {
 		z.download.Advance(z.written)
 	}
@@ -285,12 +285,12 @@ func (z *zipFill) put(ctx context.Context, s *route.Supply, at int64, b []byte) 
 }
 
 // has reports whether the file has these bytes at that place.
-func (z *zipFill) has(at int64, want []byte) bool {
+func (z *zipFill) matches(offset int64, want []byte) bool {
 	if len(want) == 0 {
 		return true
 	}
 	got := make([]byte, len(want))
-	n, _ := z.file.ReadAt(got, at) // an error shows as too few bytes
+	n, _ := z.file.ReadAt(got, offset) // an error shows as too few bytes
 	return n == len(want) && bytes.Equal(got, want)
 }
 
@@ -298,7 +298,7 @@ func (z *zipFill) has(at int64, want []byte) bool {
 // most zips are smaller than copyBuffer, and the buffers of a burst are what the
 // garbage collector then has to do with. The one byte more lets a single Read meet
 // the end.
-func bufferFor(size int64) int64 {
+func bufferSize(size int64) int64 {
 	if size < 0 {
 		return copyBuffer
 	}
@@ -313,7 +313,7 @@ func (z *zipFill) prove(ctx context.Context, s *route.Supply) (store.Proof, erro
 			return p, nil
 		}
 	}
-	z.follow(ctx)
+	z.startHashing(ctx)
 	h1, err := z.download.Zip(z.target.Module(), z.written)
 	z.download.Close()
 	z.download = nil
@@ -324,7 +324,7 @@ func (z *zipFill) prove(ctx context.Context, s *route.Supply) (store.Proof, erro
 }
 
 // survive has the next process store the zip if this one is killed now. A disk that is late must not keep clients.
-func (z *zipFill) survive(ctx context.Context, p store.Proof) {
+func (z *zipFill) markForRecovery(ctx context.Context, p store.Proof) {
 	pending := z.pending
 	if _, inMemory := pending.(*spool); inMemory {
 		return
@@ -341,26 +341,26 @@ func (z *zipFill) survive(ctx context.Context, p store.Proof) {
 // it. When the disk fails now, the zip moves to memory; if that fails, too, they fetch it again.
 func (z *zipFill) commit(ctx context.Context, p store.Proof) {
 	_, inMemory := z.pending.(*spool)
-	if !inMemory && !z.replaces && z.fills.isDuplicate(ctx, z.target) {
+	if !inMemory && !z.replace && z.fills.isDuplicate(ctx, z.target) {
 		return
 	}
 	entry, err := z.pending.Commit(p)
 	if err != nil {
-		if err := z.begin(ctx, z.written, z.size, err); err != nil { // which has logged the first one
+		if err := z.switchFile(ctx, z.written, z.size, err); err != nil { // which has logged the first one
 			return
 		}
 		inMemory = true
 		entry, _ = z.pending.Commit(p) // memory takes it
 	}
-	if z.taken {
+	if z.replica {
 		return
 	}
 	f := z.flight
-	f.change(func() { f.entry, f.file = entry, z.file })
+	f.update(func() { f.entry, f.file = entry, z.file })
 	z.pending = nil
 	if inMemory {
-		z.fills.memory.kept.keep(z.target.String(), f, func() { z.fills.storeLate(ctx, z.target, f) })
+		z.fills.memory.unstored.add(z.target.String(), f, func() { z.fills.retryStore(ctx, z.target, f) })
 	} else {
-		z.fills.secure(ctx, z.target, f)
+		z.fills.replicate(ctx, z.target, f)
 	}
 }

@@ -7,16 +7,16 @@ import (
 	"github.com/ringmod/ringmod/internal/work"
 )
 
-type wantedKey struct{}
+type demandKey struct{}
 
 // Ahead returns a context for work that no client waits for before wanted ends.
-func Ahead(ctx, wanted context.Context) context.Context {
-	return context.WithValue(ctx, wantedKey{}, wanted)
+func WithPrefetch(ctx, demand context.Context) context.Context {
+	return context.WithValue(ctx, demandKey{}, demand)
 }
 
 // wanted returns the context that ends when a client waits for the work of ctx; nil: one does.
-func wanted(ctx context.Context) context.Context {
-	w, _ := ctx.Value(wantedKey{}).(context.Context)
+func demandOf(ctx context.Context) context.Context {
+	w, _ := ctx.Value(demandKey{}).(context.Context)
 	if w != nil && w.Err() != nil {
 		return nil
 	}
@@ -24,12 +24,12 @@ func wanted(ctx context.Context) context.Context {
 }
 
 // IsAhead reports whether no client waits for the work of ctx so far.
-func IsAhead(ctx context.Context) bool { return wanted(ctx) != nil }
+func IsPrefetch(ctx context.Context) bool { return demandOf(ctx) != nil }
 
 // Wanted returns a channel that is closed when a client begins to wait for the work of ctx; nil
 // where one does already.
-func Wanted(ctx context.Context) <-chan struct{} {
-	if w := wanted(ctx); w != nil {
+func ClientWaiting(ctx context.Context) <-chan struct{} {
+	if w := demandOf(ctx); w != nil {
 		return w.Done()
 	}
 	return nil
@@ -37,28 +37,28 @@ func Wanted(ctx context.Context) <-chan struct{} {
 
 // UntilWanted returns a context that also ends when a client begins to wait for the work of ctx,
 // if none does already.
-func UntilWanted(ctx context.Context) (context.Context, context.CancelFunc) {
-	return afterWanted(ctx, func(context.Context) {})
+func UntilClientWaits(ctx context.Context) (context.Context, context.CancelFunc) {
+	return cancelAfterDemand(ctx, func(context.Context) {})
 }
 
 // WithPatience returns a context that ends when a client has waited for d.
-func WithPatience(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
-	if !IsAhead(ctx) {
+func WithClientTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
+	if !IsPrefetch(ctx) {
 		return context.WithTimeout(ctx, d)
 	}
-	return afterWanted(ctx, func(ctx context.Context) { _ = work.Sleep(ctx, d) })
+	return cancelAfterDemand(ctx, func(ctx context.Context) { _ = work.Sleep(ctx, d) })
 }
 
 // afterWanted returns a context that also ends when first has returned, which is called when a
 // client begins to wait.
-func afterWanted(ctx context.Context, first func(context.Context)) (context.Context, context.CancelFunc) {
+func cancelAfterDemand(ctx context.Context, delay func(context.Context)) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
-	w := wanted(ctx)
+	w := demandOf(ctx)
 	if w == nil {
 		return ctx, cancel
 	}
 	stop := context.AfterFunc(w, func() {
-		first(ctx)
+		delay(ctx)
 		cancel()
 	})
 	return ctx, func() {

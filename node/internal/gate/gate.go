@@ -9,7 +9,7 @@ import (
 )
 
 // ErrNoSpare says that there are too few places to lend one to what no client waits for.
-var ErrNoSpare = errors.New("too few slots to allow prefetching")
+var ErrNoPrefetchSlots = errors.New("too few slots to allow prefetching")
 
 // Gate has places for a number of jobs. Large ones take at most three quarters, so that a small
 // one never waits for large ones alone.
@@ -18,44 +18,44 @@ var ErrNoSpare = errors.New("too few slots to allow prefetching")
 // places free: a client that comes has one at once. When a client begins to wait for it, it is
 // as any other.
 type Gate struct {
-	Limit  func() int // how many places there are, which may change at any time
-	InTurn bool       // large and small ones come in by their arrival; else small ones first
-	Brief  bool       // places are given back so soon that none has to be left free
+	Limit     func() int // how many places there are, which may change at any time
+	FIFO      bool       // large and small ones come in by their arrival; else small ones first
+	ShortJobs bool       // places are given back so soon that none has to be left free
 
-	mu      sync.Mutex
-	limit   int // as Limit has said last
-	in      int
-	large   int // of those that clients waited for
-	ahead   int // large ones that none did
-	waiting []*job
+	mu              sync.Mutex
+	limit           int // as Limit has said last
+	active          int
+	large           int // of those that clients waited for
+	largePrefetches int // large ones that none did
+	waiting         []*job
 }
 
 type job struct {
-	large, ahead bool
-	turn         chan struct{} // closed when it is in
+	large, prefetch bool
+	admitted        chan struct{} // closed when it is in
 }
 
 // Enter waits for a place, which the caller gives back by calling leave once. Errors are those of
 // ctx, and ErrNoSpare.
 func (g *Gate) Enter(ctx context.Context, large bool) (leave func(), err error) {
-	j := &job{large, IsAhead(ctx), make(chan struct{})}
+	j := &job{large, IsPrefetch(ctx), make(chan struct{})}
 	g.update(func() {
-		if j.ahead && g.room(j) < 1 {
-			err = ErrNoSpare
+		if j.prefetch && g.maxActive(j) < 1 {
+			err = ErrNoPrefetchSlots
 			return
 		}
 		g.waiting = append(g.waiting, j)
 	})
-	wanted := Wanted(ctx)
+	clientWaiting := ClientWaiting(ctx)
 	for err == nil {
 		select {
-		case <-j.turn:
+		case <-j.admitted:
 			return func() { g.update(func() { g.add(j, -1) }) }, nil
-		case <-wanted:
-			wanted = nil
-			g.raise(j)
+		case <-clientWaiting:
+			clientWaiting = nil
+			g.prioritize(j)
 		case <-ctx.Done():
-			g.giveUp(j)
+			g.cancel(j)
 			err = ctx.Err()
 		}
 	}
@@ -73,15 +73,15 @@ func (g *Gate) update(change func()) {
 }
 
 // raise notes that a client waits for j.
-func (g *Gate) raise(j *job) {
+func (g *Gate) prioritize(j *job) {
 	g.update(func() {
 		if slices.Contains(g.waiting, j) {
-			j.ahead = false
+			j.prefetch = false
 		}
 	})
 }
 
-func (g *Gate) giveUp(j *job) {
+func (g *Gate) cancel(j *job) {
 	g.update(func() {
 		if i := slices.Index(g.waiting, j); i >= 0 {
 			g.waiting = slices.Delete(g.waiting, i, i+1)
@@ -93,14 +93,14 @@ func (g *Gate) giveUp(j *job) {
 
 // admit lets in what there is a place for. The lock is held, as in what follows.
 func (g *Gate) admit() {
-	if len(g.waiting) == 0 || g.in >= g.limit {
+	if len(g.waiting) == 0 || g.active >= g.limit {
 		return
 	}
-	if !g.InTurn {
-		g.admitIf(func(j *job) bool { return !j.ahead && !j.large })
+	if !g.FIFO {
+		g.admitIf(func(j *job) bool { return !j.prefetch && !j.large })
 	}
-	g.admitIf(func(j *job) bool { return !j.ahead })
-	if !slices.ContainsFunc(g.waiting, func(j *job) bool { return !j.ahead }) {
+	g.admitIf(func(j *job) bool { return !j.prefetch })
+	if !slices.ContainsFunc(g.waiting, func(j *job) bool { return !j.prefetch }) {
 		g.admitIf(func(*job) bool { return true })
 	}
 }
@@ -111,26 +111,26 @@ func (g *Gate) admitIf(chosen func(*job) bool) {
 			return false
 		}
 		g.add(j, 1)
-		close(j.turn)
+		close(j.admitted)
 		return true
 	})
 }
 
 // hasRoom reports whether there is a place for j.
 func (g *Gate) hasRoom(j *job) bool {
-	if j.ahead && !g.Brief {
-		return g.in < g.limit*3/4 && (!j.large || g.large+g.ahead < g.room(j))
+	if j.prefetch && !g.ShortJobs {
+		return g.active < g.limit*3/4 && (!j.large || g.large+g.largePrefetches < g.maxActive(j))
 	}
 	// Of the places that are left beside large ones ahead, one in eight is for small ones.
-	return g.in < g.limit && (!j.large || g.large < g.room(j) && g.large+g.ahead < max(g.limit-max(g.limit/8, 1), 1))
+	return g.active < g.limit && (!j.large || g.large < g.maxActive(j) && g.large+g.largePrefetches < max(g.limit-max(g.limit/8, 1), 1))
 }
 
 // room returns how many such jobs may be in at once.
-func (g *Gate) room(j *job) int {
+func (g *Gate) maxActive(j *job) int {
 	switch {
-	case !j.ahead && j.large:
+	case !j.prefetch && j.large:
 		return max(g.limit*3/4, 1)
-	case !j.ahead || g.Brief:
+	case !j.prefetch || g.ShortJobs:
 		return g.limit
 	case j.large: // one less, so that a large one that a client waits for finds a place
 		return g.limit*3/4 - 1
@@ -140,10 +140,10 @@ func (g *Gate) room(j *job) int {
 }
 
 func (g *Gate) add(j *job, n int) {
-	g.in += n
+	g.active += n
 	switch {
-	case j.large && j.ahead:
-		g.ahead += n
+	case j.large && j.prefetch:
+		g.largePrefetches += n
 	case j.large:
 		g.large += n
 	}
@@ -153,5 +153,5 @@ func (g *Gate) add(j *job, n int) {
 func (g *Gate) Idle() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.in == 0 && len(g.waiting) == 0
+	return g.active == 0 && len(g.waiting) == 0
 }

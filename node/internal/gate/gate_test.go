@@ -9,25 +9,25 @@ import (
 	"time"
 )
 
-func places(n int) func() int { return func() int { return n } }
+func fixedLimit(n int) func() int { return func() int { return n } }
 
 // crowd enters a gate and notes what is in.
-type crowd struct {
+type recordingGate struct {
 	Gate
 
-	in []string
+	admitted []string
 }
 
 // come has something enter and stay until the returned function is called.
-func (c *crowd) come(ctx context.Context, name string, large bool) (leave func()) {
+func (g *recordingGate) start(ctx context.Context, name string, large bool) (leave func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	stay := make(chan struct{})
 	go func() {
-		leave, err := c.Enter(ctx, large)
+		leave, err := g.Enter(ctx, large)
 		if err != nil {
 			return
 		}
-		c.in = append(c.in, name)
+		g.admitted = append(g.admitted, name)
 		<-stay
 		leave()
 	}()
@@ -39,106 +39,106 @@ func (c *crowd) come(ctx context.Context, name string, large bool) (leave func()
 	}
 }
 
-func count(in []string, name string) (n int) {
-	for _, each := range in {
-		if each == name {
+func count(names []string, name string) (n int) {
+	for _, got := range names {
+		if got == name {
 			n++
 		}
 	}
 	return n
 }
 
-func TestAheadLeavesPlaces(t *testing.T) {
+func TestPrefetchesLeaveSlotsFreeForClients(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
-		limit                  int
-		small, large           int // that no client waits for, when only they come
-		clients, largeOfClient int // that then find a place at once
+		limit                      int
+		small, large               int // that no client waits for, when only they come
+		smallClients, largeClients int // that then find a place at once
 	}{
 		{48, 36, 35, 12, 7}, {8, 6, 5, 2, 2}, {4, 3, 2, 1, 1}, {2, 1, 0, 1, 1}, {1, 0, 0, 1, 1},
 	} {
 		for _, large := range []bool{false, true} {
 			synctest.Test(t, func(t *testing.T) {
-				c := &crowd{Gate: Gate{Limit: places(test.limit)}}
+				g := &recordingGate{Gate: Gate{Limit: fixedLimit(test.limit)}}
 				var leave []func()
 				for range 60 {
-					leave = append(leave, c.come(Ahead(t.Context(), t.Context()), "ahead", large))
+					leave = append(leave, g.start(WithPrefetch(t.Context(), t.Context()), "ahead", large))
 				}
 				for range 60 {
-					leave = append(leave, c.come(t.Context(), "client", large))
+					leave = append(leave, g.start(t.Context(), "client", large))
 				}
-				want := [2]int{test.small, test.clients}
+				want := [2]int{test.small, test.smallClients}
 				if large {
-					want = [2]int{test.large, test.largeOfClient}
+					want = [2]int{test.large, test.largeClients}
 				}
-				if got := [2]int{count(c.in, "ahead"), count(c.in, "client")}; got != want {
-					t.Errorf("of %d places, large %v: %v are in, want %v", test.limit, large, got, want)
+				if got := [2]int{count(g.admitted, "ahead"), count(g.admitted, "client")}; got != want {
+					t.Errorf("%d slots, large %v: admitted %v, want %v", test.limit, large, got, want)
 				}
-				for _, each := range leave {
-					each()
+				for _, release := range leave {
+					release()
 				}
-				if !c.Idle() {
-					t.Error("a place is lost")
+				if !g.Idle() {
+					t.Error("a slot was not released")
 				}
 			})
 		}
 	}
 }
 
-func TestClientsComeFirst(t *testing.T) {
+func TestClientJobsAreAdmittedBeforePrefetches(t *testing.T) {
 	t.Parallel()
-	for _, inTurn := range []bool{false, true} {
+	for _, fifo := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			g := Gate{Limit: places(1), InTurn: inTurn, Brief: true}
+			g := Gate{Limit: fixedLimit(1), FIFO: fifo, ShortJobs: true}
 			leave, _ := g.Enter(t.Context(), false)
-			var in []string
-			come := func(ctx context.Context, name string, large bool) {
+			var admitted []string
+			start := func(ctx context.Context, name string, large bool) {
 				go func() {
 					leave, _ := g.Enter(ctx, large)
-					in = append(in, name)
+					admitted = append(admitted, name)
 					leave()
 				}()
 				synctest.Wait()
 			}
-			wanted, want := context.WithCancel(t.Context())
-			come(Ahead(t.Context(), t.Context()), "ahead", false)
-			come(Ahead(t.Context(), wanted), "wanted", true)
-			come(t.Context(), "large", true)
-			come(t.Context(), "small", false)
-			want()
+			demand, signalDemand := context.WithCancel(t.Context())
+			start(WithPrefetch(t.Context(), t.Context()), "ahead", false)
+			start(WithPrefetch(t.Context(), demand), "wanted", true)
+			start(t.Context(), "large", true)
+			start(t.Context(), "small", false)
+			signalDemand()
 			synctest.Wait()
 			leave()
 			synctest.Wait()
 			order := []string{"small", "wanted", "large", "ahead"}
-			if inTurn {
+			if fifo {
 				order = []string{"wanted", "large", "small", "ahead"}
 			}
-			if !slices.Equal(in, order) {
-				t.Errorf("in turn %v: came in as %v, want %v", inTurn, in, order)
+			if !slices.Equal(admitted, order) {
+				t.Errorf("FIFO %v: admitted in order %v, want %v", fifo, admitted, order)
 			}
 		})
 	}
 }
 
-func TestTooFewPlacesToLend(t *testing.T) {
+func TestPrefetchIsRejectedWithOnlyOneSlot(t *testing.T) {
 	t.Parallel()
-	g := Gate{Limit: places(1)}
-	if _, err := g.Enter(Ahead(t.Context(), t.Context()), false); !errors.Is(err, ErrNoSpare) {
-		t.Errorf("got %v, want %v", err, ErrNoSpare)
+	g := Gate{Limit: fixedLimit(1)}
+	if _, err := g.Enter(WithPrefetch(t.Context(), t.Context()), false); !errors.Is(err, ErrNoPrefetchSlots) {
+		t.Errorf("got %v, want %v", err, ErrNoPrefetchSlots)
 	}
 }
 
-func TestPatienceBeginsWithAClient(t *testing.T) {
+func TestClientTimeoutStartsWhenAClientWaits(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		wanted, want := context.WithCancel(t.Context())
-		ctx, cancel := WithPatience(Ahead(t.Context(), wanted), time.Second)
+		demand, signalDemand := context.WithCancel(t.Context())
+		ctx, cancel := WithClientTimeout(WithPrefetch(t.Context(), demand), time.Second)
 		defer cancel()
 		time.Sleep(time.Hour)
 		if ctx.Err() != nil {
 			t.Fatal("it ended before a client waited")
 		}
-		want()
+		signalDemand()
 		start := time.Now()
 		<-ctx.Done()
 		if time.Since(start) != time.Second {
@@ -149,30 +149,30 @@ func TestPatienceBeginsWithAClient(t *testing.T) {
 
 // TestJointWorkIsWantedAsSoonAsOneCallerIs has a caller ahead begin, and a client join or turn up
 // behind another one.
-func TestJointWorkIsWantedAsSoonAsOneCallerIs(t *testing.T) {
+func TestSharedWorkIsAPrefetchUntilAClientWaitsForAnyCaller(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var j Joint
-		work, leave := j.Join(Ahead(t.Context(), t.Context()), "a")
-		later, want := context.WithCancel(t.Context())
-		_, leaveLater := j.Join(Ahead(t.Context(), later), "a")
-		if !IsAhead(work) {
-			t.Error("no client waits yet")
+		var shared SharedWork
+		work, leave := shared.Join(WithPrefetch(t.Context(), t.Context()), "a")
+		later, signalDemand := context.WithCancel(t.Context())
+		_, leaveLater := shared.Join(WithPrefetch(t.Context(), later), "a")
+		if !IsPrefetch(work) {
+			t.Error("not a prefetch, although no client is waiting")
 		}
-		want()
+		signalDemand()
 		synctest.Wait()
-		if IsAhead(work) {
-			t.Error("a client waits for what one caller does")
+		if IsPrefetch(work) {
+			t.Error("still a prefetch, although a client waits for one caller")
 		}
-		other, leaveOther := j.Join(t.Context(), "b")
-		if IsAhead(other) {
-			t.Error("a client waits itself")
+		other, leaveOther := shared.Join(t.Context(), "b")
+		if IsPrefetch(other) {
+			t.Error("a client's own work is a prefetch")
 		}
 		leave()
 		leaveLater()
 		leaveOther()
-		if len(j.work) != 0 {
-			t.Error("work is remembered that none waits for")
+		if len(shared.work) != 0 {
+			t.Error("an operation remains after all callers left")
 		}
 	})
 }

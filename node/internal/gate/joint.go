@@ -7,44 +7,44 @@ import (
 
 // Joint knows of work that is done once for several callers, by its name, whether a client waits for
 // it: as soon as one waits for what any of them does. The zero value is ready for use.
-type Joint struct {
+type SharedWork struct {
 	mu   sync.Mutex
-	work map[string]*joined
+	work map[string]*operation
 }
 
-type joined struct {
-	wanted  context.Context    //nolint:containedctx // ends when a client waits
-	want    context.CancelFunc // ends wanted
-	callers int
+type operation struct {
+	demand       context.Context    //nolint:containedctx // ends when a client waits
+	signalDemand context.CancelFunc // ends wanted
+	callers      int
 }
 
 // Join notes that the work of ctx waits for name, or does it, until leave. The context that it returns
 // is one to do the work of name in.
-func (j *Joint) Join(ctx context.Context, name string) (_ context.Context, leave func()) {
-	j.mu.Lock()
-	w := j.work[name]
+func (s *SharedWork) Join(ctx context.Context, name string) (_ context.Context, leave func()) {
+	s.mu.Lock()
+	w := s.work[name]
 	if w == nil {
-		w = &joined{}
-		w.wanted, w.want = context.WithCancel(context.Background())
-		if j.work == nil {
-			j.work = make(map[string]*joined)
+		w = &operation{}
+		w.demand, w.signalDemand = context.WithCancel(context.Background())
+		if s.work == nil {
+			s.work = make(map[string]*operation)
 		}
-		j.work[name] = w
+		s.work[name] = w
 	}
 	w.callers++
-	j.mu.Unlock()
+	s.mu.Unlock()
 	stop := func() bool { return true }
-	if client := wanted(ctx); client != nil {
-		stop = context.AfterFunc(client, w.want)
+	if demand := demandOf(ctx); demand != nil {
+		stop = context.AfterFunc(demand, w.signalDemand)
 	} else {
-		w.want()
+		w.signalDemand()
 	}
-	return Ahead(ctx, w.wanted), func() {
+	return WithPrefetch(ctx, w.demand), func() {
 		stop()
-		j.mu.Lock()
-		defer j.mu.Unlock()
+		s.mu.Lock()
+		defer s.mu.Unlock()
 		if w.callers--; w.callers == 0 {
-			delete(j.work, name)
+			delete(s.work, name)
 		}
 	}
 }

@@ -34,27 +34,27 @@ type Jobs struct {
 	log     *slog.Logger
 
 	direct, forwards gate.Gate
-	memory           memory
+	failures         failureCache
 
-	stop     context.CancelCauseFunc
-	stopping context.Context //nolint:containedctx // the life of all jobs, ended by Run
-	close    context.CancelFunc
-	open     context.Context //nolint:containedctx // ends when nothing new is to begin
+	stop          context.CancelCauseFunc
+	stopping      context.Context //nolint:containedctx // the life of all jobs, ended by Run
+	beginShutdown context.CancelFunc
+	accepting     context.Context //nolint:containedctx // ends when nothing new is to begin
 
 	running sync.WaitGroup
 	mu      sync.Mutex
-	ended   bool // Run waits for what runs: nothing new begins
+	closed  bool // Run waits for what runs: nothing new begins
 }
 
 // New returns jobs of which limit run at once in each of the two ways.
 func New(limit int, orders *refresh.Orders, metrics *Metrics, log *slog.Logger) *Jobs {
 	ctx, stop := context.WithCancelCause(context.Background())
-	open, closeAll := context.WithCancel(ctx)
-	places := func() int { return limit }
+	accepting, beginShutdown := context.WithCancel(ctx)
+	slots := func() int { return limit }
 	return &Jobs{
-		Metrics: metrics, Orders: orders, log: log, memory: newMemory(),
-		direct: gate.Gate{Limit: places, InTurn: true}, forwards: gate.Gate{Limit: places, InTurn: true},
-		stop: stop, stopping: ctx, close: closeAll, open: open,
+		Metrics: metrics, Orders: orders, log: log, failures: newFailureCache(),
+		direct: gate.Gate{Limit: slots, FIFO: true}, forwards: gate.Gate{Limit: slots, FIFO: true},
+		stop: stop, stopping: ctx, beginShutdown: beginShutdown, accepting: accepting,
 	}
 }
 
@@ -63,9 +63,9 @@ func New(limit int, orders *refresh.Orders, metrics *Metrics, log *slog.Logger) 
 func (j *Jobs) Run(ctx context.Context, grace time.Duration) {
 	<-ctx.Done()
 	j.mu.Lock()
-	j.ended = true // else running could grow while it is waited for, which panics
+	j.closed = true // else running could grow while it is waited for, which panics
 	j.mu.Unlock()
-	j.close()
+	j.beginShutdown()
 	done := make(chan struct{})
 	go func() {
 		j.running.Wait()
@@ -89,7 +89,7 @@ func (j *Jobs) Run(ctx context.Context, grace time.Duration) {
 func (j *Jobs) Go(job func()) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if j.ended {
+	if j.closed {
 		return fault.Stopping()
 	}
 	j.running.Go(job)
@@ -97,18 +97,18 @@ func (j *Jobs) Go(job func()) error {
 }
 
 // Aside runs a part of a job for t beside it. Its error is dropped.
-func (j *Jobs) Aside(ctx context.Context, t target.Target, part func() error) {
+func (j *Jobs) GoSubtask(ctx context.Context, t target.Target, subtask func() error) {
 	j.running.Go(func() {
 		var err error
 		defer work.Recover(ctx, j.log, "fetching "+t.Describe(), &err, "key", t.String())
-		err = part()
+		err = subtask()
 	})
 }
 
 // Do does the work of a job for t, once it is its turn, until it ends, limit is over or the
 // node stops. direct says that it asks upstream itself. A failure is logged and remembered.
-func (j *Jobs) Do(ctx context.Context, t target.Target, direct bool, limit time.Duration, do func(context.Context, *Slot) error) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
+func (j *Jobs) Do(ctx context.Context, t target.Target, direct bool, timeout time.Duration, do func(context.Context, *Slot) error) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	defer context.AfterFunc(j.stopping, cancel)() //nolint:contextcheck // it ends what ctx bounds as well
 	start := time.Now()
@@ -121,26 +121,26 @@ func (j *Jobs) Do(ctx context.Context, t target.Target, direct bool, limit time.
 		defer slot.release()
 		return do(ctx, slot)
 	}()
-	if gate.IsAhead(ctx) && err != nil && !cache.ReasonOf(err).Missing() {
+	if gate.IsPrefetch(ctx) && err != nil && !cache.ReasonOf(err).Missing() {
 		return err // no client has met it
 	}
-	j.Remember(t, err, start)
-	_, told := errors.AsType[*cache.Error](err)
+	j.RecordFailure(t, err, start)
+	_, isCacheErr := errors.AsType[*cache.Error](err)
 	switch {
 	case err != nil && j.stopping.Err() != nil:
 		err = fault.Stopping()
-	case err != nil && !told && ctx.Err() != nil:
+	case err != nil && !isCacheErr && ctx.Err() != nil:
 		err = &cache.Error{Reason: cache.Slow, Text: "the fetch timed out", Err: err}
 	}
 	took := time.Since(start)
-	j.Metrics.filled(t.Kind, err, took)
-	j.logEnd(ctx, t, err, took)
+	j.Metrics.observeFill(t.Kind, err, took)
+	j.logResult(ctx, t, err, took)
 	return err
 }
 
 // logEnd writes one line per job. Absence is an answer, not a failure; of an upstream that
 // is backed off from the log knows, and of what is imported the one who does it is told.
-func (j *Jobs) logEnd(ctx context.Context, t target.Target, err error, took time.Duration) {
+func (j *Jobs) logResult(ctx context.Context, t target.Target, err error, took time.Duration) {
 	if err == nil {
 		j.log.DebugContext(ctx, "filled", "key", t.String(), "duration_ms", float64(took.Microseconds())/1000)
 		return
@@ -169,7 +169,7 @@ func (s *Slot) Switch(ctx context.Context, direct bool) (err error) {
 	if s.leave == nil || s.direct != direct {
 		s.release()
 		s.direct = direct
-		s.leave, err = s.jobs.enter(ctx, s.kind, direct)
+		s.leave, err = s.jobs.acquireSlot(ctx, s.kind, direct)
 	}
 	return err
 }
@@ -184,19 +184,19 @@ func (s *Slot) release() {
 // enter waits for a place. Jobs that ask upstream have places of their own: nodes whose places
 // are all taken by fills that wait for each other would get nowhere. What no client waits for
 // waits until one does, or until the node stops.
-func (j *Jobs) enter(ctx context.Context, kind target.Kind, direct bool) (leave func(), err error) {
-	places := &j.forwards
+func (j *Jobs) acquireSlot(ctx context.Context, kind target.Kind, direct bool) (leave func(), err error) {
+	slots := &j.forwards
 	if direct {
-		places = &j.direct
+		slots = &j.direct
 	}
-	ctx, cancel := gate.WithPatience(ctx, QueueWait)
+	ctx, cancel := gate.WithClientTimeout(ctx, QueueWait)
 	defer cancel()
-	defer context.AfterFunc(j.open, func() { //nolint:contextcheck // it ends what ctx bounds as well
-		if gate.IsAhead(ctx) {
+	defer context.AfterFunc(j.accepting, func() { //nolint:contextcheck // it ends what ctx bounds as well
+		if gate.IsPrefetch(ctx) {
 			cancel()
 		}
 	})()
-	leave, err = places.Enter(ctx, kind == target.Zip)
+	leave, err = slots.Enter(ctx, kind == target.Zip)
 	if err != nil {
 		err = &cache.Error{Reason: cache.Busy, Text: "too many concurrent fetches", RetryAfter: QueueWait, Err: err}
 	}

@@ -20,7 +20,7 @@ type Metrics struct {
 	Duplicates prometheus.Counter
 	Queued     prometheus.Gauge // fills that no client waits for, and that have not begun
 
-	answers  *prometheus.CounterVec
+	served   *prometheus.CounterVec
 	fills    *prometheus.CounterVec
 	duration *prometheus.HistogramVec
 	upstream *prometheus.CounterVec
@@ -35,8 +35,8 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	to := counts.To(reg)
 	count := to.CountersBy
 	m := &Metrics{
-		answers: count("ringmod_node_answers_total", "Objects served by this node, by kind and source (disk, inflight, peer, region, upstream, archive).", "kind", "source"),
-		fills:   count("ringmod_fills_total", "Completed fills and refreshes, by kind and result (ok or the failure reason).", "kind", "result"),
+		served: count("ringmod_node_answers_total", "Objects served by this node, by kind and source (disk, inflight, peer, region, upstream, archive).", "kind", "source"),
+		fills:  count("ringmod_fills_total", "Completed fills and refreshes, by kind and result (ok or the failure reason).", "kind", "result"),
 		duration: to.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "ringmod_fill_duration_seconds", Help: "Duration of fills and refreshes in seconds.",
 			Buckets: prometheus.ExponentialBuckets(0.01, 2.5, 12),
@@ -51,16 +51,16 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		Duplicates: count("ringmod_fill_duplicates_total", "Fills whose object was already stored when they completed.").WithLabelValues(),
 	}
 	m.Queued = to.NewGauge(prometheus.GaugeOpts{Name: "ringmod_readahead_fills_waiting", Help: "Number of queued readahead fills."})
-	m.begin()
+	m.initSeries()
 	return m
 }
 
 // begin counts, at 0, all that is known before it happens: increase() misses the first event otherwise.
-func (m *Metrics) begin() {
+func (m *Metrics) initSeries() {
 	results := append(cache.Reasons(), "ok")
 	for kind := target.List; kind <= target.SumdbTile; kind++ {
 		for source := cache.Disk; source <= cache.Archive; source++ {
-			m.answers.WithLabelValues(kind.String(), source.String())
+			m.served.WithLabelValues(kind.String(), source.String())
 		}
 		for _, result := range results {
 			m.fills.WithLabelValues(kind.String(), result)
@@ -72,7 +72,7 @@ func (m *Metrics) begin() {
 			m.supplies.WithLabelValues(kind.String(), origin)
 		}
 	}
-	counts.Begin(m.forwards, append(results, "trouble")...)
+	counts.Init(m.forwards, append(results, "trouble")...)
 }
 
 // UpstreamRequest counts one request to an upstream; status 0 means that there
@@ -85,24 +85,24 @@ func (m *Metrics) UpstreamRequest(host string, status int, _ time.Duration) {
 
 // SumdbServed begins to count, at 0, for what reasons answers of a checksum database are refused.
 func (m *Metrics) SumdbServed(db string, reasons ...string) {
-	for _, why := range reasons {
-		m.refused.WithLabelValues(db, why)
+	for _, reason := range reasons {
+		m.refused.WithLabelValues(db, reason)
 	}
 }
 
 // SumdbRefused counts one answer of a checksum database that was refused.
-func (m *Metrics) SumdbRefused(db, why string) {
+func (m *Metrics) SumdbRefused(db, reason string) {
 	if m != nil {
-		m.refused.WithLabelValues(db, why).Inc()
+		m.refused.WithLabelValues(db, reason).Inc()
 	}
 }
 
 // Answered counts an answer.
 func (m *Metrics) Answered(kind target.Kind, source cache.Source) {
-	m.answers.WithLabelValues(kind.String(), source.String()).Inc()
+	m.served.WithLabelValues(kind.String(), source.String()).Inc()
 }
 
-func (m *Metrics) filled(kind target.Kind, err error, took time.Duration) {
+func (m *Metrics) observeFill(kind target.Kind, err error, took time.Duration) {
 	result := "ok"
 	if err != nil {
 		result = cache.ReasonOf(err).String()
@@ -134,7 +134,7 @@ func (m *Metrics) Supplied(kind target.Kind, origin string) {
 // Forwarded counts the answer of a coordinator.
 func (m *Metrics) Forwarded(err error) {
 	result := "ok"
-	if e, said := errors.AsType[*cache.Error](err); said {
+	if e, responded := errors.AsType[*cache.Error](err); responded {
 		result = e.Reason.String()
 	} else if err != nil {
 		result = "trouble"

@@ -30,22 +30,22 @@ const maxFailures = 4096
 // memory is what has failed lately. Upstream's "no" lives here alone: it is short-lived, and a
 // flood of absent names must not become disk writes. Among the failures absence has room of its
 // own: go get probes so many names that it would displace what matters.
-type memory struct {
-	absent            *lru.Cache[string, negative]
-	trouble, absences *lru.Cache[string, failure]
+type failureCache struct {
+	negatives                *lru.Cache[string, negative]
+	lastErrors, lastAbsences *lru.Cache[string, failure]
 }
 
-func newMemory() memory {
-	absent, _ := lru.New[string, negative](maxAbsent)
-	trouble, _ := lru.New[string, failure](maxFailures)
-	absences, _ := lru.New[string, failure](maxFailures)
-	return memory{absent, trouble, absences}
+func newFailureCache() failureCache {
+	negatives, _ := lru.New[string, negative](maxAbsent)
+	lastErrors, _ := lru.New[string, failure](maxFailures)
+	lastAbsences, _ := lru.New[string, failure](maxFailures)
+	return failureCache{negatives, lastErrors, lastAbsences}
 }
 
 type negative struct {
-	err     *cache.Error
-	asked   time.Time
-	expires time.Time
+	err       *cache.Error
+	requested time.Time
+	expires   time.Time
 }
 
 type failure struct {
@@ -63,7 +63,7 @@ func ttlOf(err *cache.Error) time.Duration {
 
 // Remember keeps upstream's "no" to a question of that time for a while, to answer with, and
 // every failure, to explain it. err may be nil.
-func (j *Jobs) Remember(t target.Target, err error, asked time.Time) {
+func (j *Jobs) RecordFailure(t target.Target, err error, requested time.Time) {
 	if err == nil {
 		return
 	}
@@ -71,9 +71,9 @@ func (j *Jobs) Remember(t target.Target, err error, asked time.Time) {
 	if !ok {
 		e = &cache.Error{Reason: cache.Internal, Err: err}
 	}
-	now, failures := time.Now(), j.memory.trouble
+	now, failures := time.Now(), j.failures.lastErrors
 	if e.Reason.Absent() {
-		failures = j.memory.absences
+		failures = j.failures.lastAbsences
 	}
 	failures.Add(t.String(), failure{wire.Detail(e), now})
 	if e.Reason.Missing() {
@@ -81,49 +81,49 @@ func (j *Jobs) Remember(t target.Target, err error, asked time.Time) {
 		if e.RetryAfter > 0 { // another node remembers it and has told us
 			ttl = min(ttl, e.RetryAfter)
 		}
-		j.memory.absent.Add(t.String(), negative{e, asked, now.Add(ttl)})
+		j.failures.negatives.Add(t.String(), negative{e, requested, now.Add(ttl)})
 	}
 }
 
 // Absence returns upstream's "no" to t that is still believed, with the time for which it is: one
 // that was asked for since the latest order to refresh its module.
-func (j *Jobs) Absence(t target.Target) error {
-	no, _ := j.memory.absent.Peek(t.String())
-	left := time.Until(no.expires)
-	if left <= 0 || no.asked.Before(j.Orders.Latest(t.Path).Given) {
+func (j *Jobs) CachedNotFound(t target.Target) error {
+	entry, _ := j.failures.negatives.Peek(t.String())
+	left := time.Until(entry.expires)
+	if left <= 0 || entry.requested.Before(j.Orders.Latest(t.Path).Given) {
 		return nil
 	}
-	absence := *no.err
+	absence := *entry.err
 	absence.RetryAfter = left
 	return &absence
 }
 
 // Forget drops the "no" to t and to those versions of its module that exist. It looks at what
 // is absent and not at what exists: lists can have many thousands of lines.
-func (j *Jobs) Forget(t target.Target, exists func(version string) bool) {
+func (j *Jobs) ClearNotFound(t target.Target, exists func(version string) bool) {
 	escaped, err := module.EscapePath(t.Path)
 	if err != nil {
 		return
 	}
-	absent := j.memory.absent
-	absent.Remove(t.String())
-	for _, name := range absent.Keys() {
+	negatives := j.failures.negatives
+	negatives.Remove(t.String())
+	for _, name := range negatives.Keys() {
 		if !strings.HasPrefix(name, escaped+"/@v/") {
 			continue
 		}
 		if file, err := target.Parse(name); err == nil && file.Kind.Immutable() && exists(file.Version) {
-			absent.Remove(name)
+			negatives.Remove(name)
 		}
 	}
 }
 
 // Recall adds to a holding what is remembered of its target.
-func (j *Jobs) Recall(h *ringmodv1.Holding) {
-	no, _ := j.memory.absent.Peek(h.GetTarget())
-	last, _ := j.memory.trouble.Peek(h.GetTarget())
-	absence, _ := j.memory.absences.Peek(h.GetTarget())
-	if left := time.Until(no.expires); left > 0 {
-		h.Negative = &ringmodv1.Negative{Error: wire.Detail(no.err), Age: durationpb.New(max(0, ttlOf(no.err)-left)), Ttl: durationpb.New(left)}
+func (j *Jobs) Annotate(h *ringmodv1.Holding) {
+	entry, _ := j.failures.negatives.Peek(h.GetTarget())
+	last, _ := j.failures.lastErrors.Peek(h.GetTarget())
+	absence, _ := j.failures.lastAbsences.Peek(h.GetTarget())
+	if left := time.Until(entry.expires); left > 0 {
+		h.Negative = &ringmodv1.Negative{Error: wire.Detail(entry.err), Age: durationpb.New(max(0, ttlOf(entry.err)-left)), Ttl: durationpb.New(left)}
 	}
 	if absence.at.After(last.at) {
 		last = absence

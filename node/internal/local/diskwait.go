@@ -11,20 +11,20 @@ import (
 // a disk that hangs, so that callers fail over; they go on while the disk brings something, as
 // when a large file is checked.
 type DiskWait struct {
-	waits   atomic.Int32
-	brought atomic.Bool // something since the last look
+	waits      atomic.Int32
+	progressed atomic.Bool // something since the last look
 }
 
 type diskWaitKey struct{}
 
 // With returns the context of the call that w is of.
 func (w *DiskWait) With(ctx context.Context) context.Context {
-	ctx = store.WithProgress(ctx, func() { w.brought.Store(true) })
+	ctx = store.WithProgress(ctx, func() { w.progressed.Store(true) })
 	return context.WithValue(ctx, diskWaitKey{}, w)
 }
 
 // AtDisk notes that the call which ctx is of, if any, waits for the disk until done.
-func AtDisk(ctx context.Context) (done func()) {
+func BeginDiskWait(ctx context.Context) (done func()) {
 	w, ok := ctx.Value(diskWaitKey{}).(*DiskWait)
 	if !ok {
 		return func() {}
@@ -35,4 +35,4 @@ func AtDisk(ctx context.Context) (done func()) {
 
 // IsStuck reports whether the call waits for the disk, which has brought nothing since the
 // last look.
-func (w *DiskWait) IsStuck() bool { return w.waits.Load() > 0 && !w.brought.Swap(false) }
+func (w *DiskWait) IsStuck() bool { return w.waits.Load() > 0 && !w.progressed.Swap(false) }

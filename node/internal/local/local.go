@@ -50,7 +50,7 @@ func (f *Files) Open(ctx context.Context, t target.Target) (*cache.Object, error
 	if data, proof, ok := f.Writes.Pending(t.String()); ok {
 		return f.Object(t, Small{data, proof}, cache.Disk), nil
 	}
-	defer AtDisk(ctx)()
+	defer BeginDiskWait(ctx)()
 	obj, err := f.Store.Open(ctx, t.String())
 	if errors.Is(err, fs.ErrNotExist) && f.Hot != nil {
 		obj, err = f.Hot.Open(ctx, t.String())
@@ -121,7 +121,7 @@ func Put(to Area, name string, o Small) error {
 }
 
 // NotStored logs why an object was not stored. A disk that takes nothing has said so itself.
-func NotStored(ctx context.Context, log *slog.Logger, name string, err error) {
+func LogStoreError(ctx context.Context, log *slog.Logger, name string, err error) {
 	level := slog.LevelError
 	switch {
 	case errors.Is(err, store.ErrReadOnly), errors.Is(err, store.ErrPurged):

@@ -29,7 +29,7 @@ const (
 	// module graph and its zips, then come behind its answers and not between
 	// them, and share transactions.
 	writeBehindQuiet = 500 * time.Millisecond
-	writeBehindFull  = 4096 // objects that do not wait for more
+	writeBehindBatch = 4096 // objects that do not wait for more
 	writeBehindDelay = 5 * time.Second
 
 	unstoredBytes = 16 << 20 // of what the disk has not taken
@@ -48,21 +48,21 @@ type WriteBehind struct {
 	disk  Journaling // nil: there is no journal
 	log   *slog.Logger
 
-	room    *semaphore.Weighted // bytes that may still wait
-	spare   *semaphore.Weighted // bytes that may stay though the disk has not taken them
-	running sync.WaitGroup
+	pendingBudget *semaphore.Weighted // bytes that may still wait
+	refusedBudget *semaphore.Weighted // bytes that may stay though the disk has not taken them
+	running       sync.WaitGroup
 
-	hurry   func()          // ends the waiting for others
-	waiting context.Context //nolint:containedctx // ended by hurry
-	stirred atomic.Int64    // how often a burst went on without an object
-	came    work.Signal     // an object
-	dropped work.Signal     // the journal contains a purged object
+	stopBatching func()          // ends the waiting for others
+	batching     context.Context //nolint:containedctx // ended by hurry
+	stirs        atomic.Int64    // how often a burst went on without an object
+	arrived      work.Signal     // an object
+	dropped      work.Signal     // the journal contains a purged object
 
 	mu      sync.Mutex
 	pending map[string]write
 	refused map[string]write // by the disk
 	queue   []write          // not yet being stored
-	ended   bool             // Wait waits: running must not grow any more
+	closed  bool             // Wait waits: running must not grow any more
 }
 
 // Journaling is a disk that keeps what waits; *store.Disk is one.
@@ -85,10 +85,10 @@ func (o write) weight() int64 { return min(int64(len(o.Data)), writeBehindBytes)
 // NewWriteBehind returns a writer in front of s.
 func NewWriteBehind(s store.Store, log *slog.Logger) *WriteBehind {
 	log = cmp.Or(log, slog.New(slog.DiscardHandler))
-	waiting, hurry := context.WithCancel(context.Background())
+	batching, stopBatching := context.WithCancel(context.Background())
 	return &WriteBehind{
-		store: s, log: log, pending: map[string]write{}, refused: map[string]write{}, hurry: hurry, waiting: waiting, came: work.NewSignal(), dropped: work.NewSignal(),
-		room: semaphore.NewWeighted(writeBehindBytes), spare: semaphore.NewWeighted(unstoredBytes),
+		store: s, log: log, pending: map[string]write{}, refused: map[string]write{}, stopBatching: stopBatching, batching: batching, arrived: work.NewSignal(), dropped: work.NewSignal(),
+		pendingBudget: semaphore.NewWeighted(writeBehindBytes), refusedBudget: semaphore.NewWeighted(unstoredBytes),
 	}
 }
 
@@ -100,7 +100,7 @@ func (w *WriteBehind) UseJournal(disk Journaling) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, draft := range drafts {
-		if o := (write{draft, context.Background(), new(atomic.Bool)}); w.room.TryAcquire(o.weight()) {
+		if o := (write{draft, context.Background(), new(atomic.Bool)}); w.pendingBudget.TryAcquire(o.weight()) {
 			w.pending[o.Name] = o
 			w.queue = append(w.queue, o)
 		}
@@ -116,18 +116,18 @@ func (w *WriteBehind) UseJournal(disk Journaling) {
 // waits already, and fails only when ctx ends before there is room or after Wait.
 func (w *WriteBehind) Put(ctx context.Context, name string, data []byte, proof store.Proof) error {
 	o := write{store.Draft{Name: name, Data: data, Proof: proof}, context.WithoutCancel(ctx), new(atomic.Bool)}
-	if err := w.room.Acquire(ctx, o.weight()); err != nil {
+	if err := w.pendingBudget.Acquire(ctx, o.weight()); err != nil {
 		return fault.Disk(err)
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.ended {
-		w.room.Release(o.weight())
+	if w.closed {
+		w.pendingBudget.Release(o.weight())
 		return fault.Disk(fs.ErrClosed)
 	}
 	w.pending[name] = o
 	w.queue = append(w.queue, o)
-	w.came.Notify()
+	w.arrived.Notify()
 	if len(w.queue) == 1 {
 		w.running.Go(w.flushNew)
 	}
@@ -145,28 +145,28 @@ func (w *WriteBehind) flushNew() {
 // flush stores what comes together, when the burst is over. The first of the queue are in the journal.
 func (w *WriteBehind) flush(journal *store.Journal, journaled int) {
 	defer journal.End()
-	work.Each(context.Background(), writeBehindWorkers, w.gather(journal, journaled), w.commit)
+	work.Each(context.Background(), writeBehindWorkers, w.collectBatch(journal, journaled), w.commit)
 }
 
 // gather returns what came until the burst was over, and has it in the journal at once.
-func (w *WriteBehind) gather(journal *store.Journal, journaled int) (queue []write) {
+func (w *WriteBehind) collectBatch(journal *store.Journal, journaled int) (queue []write) {
 	quiet := time.NewTicker(writeBehindQuiet)
 	defer quiet.Stop()
-	latest := time.After(writeBehindDelay)
-	for seen, over := w.events(), false; !over; {
+	deadline := time.After(writeBehindDelay)
+	for seen, complete := w.events(), false; !complete; {
 		select {
-		case <-w.came:
+		case <-w.arrived:
 		case <-quiet.C:
 			now := w.events()
-			over, seen = now == seen, now
+			complete, seen = now == seen, now
 		case <-w.dropped:
-			over = true
-		case <-latest:
-			over = true
-		case <-w.waiting.Done():
-			over = true
+			complete = true
+		case <-deadline:
+			complete = true
+		case <-w.batching.Done():
+			complete = true
 		}
-		queue, over = w.queued(over)
+		queue, complete = w.queued(complete)
 		for _, o := range queue[journaled:] {
 			journal.Write(o.Draft)
 		}
@@ -179,22 +179,22 @@ func (w *WriteBehind) gather(journal *store.Journal, journaled int) (queue []wri
 func (w *WriteBehind) events() int64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return int64(len(w.queue)) + w.stirred.Load()
+	return int64(len(w.queue)) + w.stirs.Load()
 }
 
 // queued returns what waits. It is taken when the burst is over, or there is too much.
-func (w *WriteBehind) queued(over bool) ([]write, bool) {
+func (w *WriteBehind) queued(complete bool) ([]write, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	queue := w.queue
-	if over = over || len(queue) >= writeBehindFull; over {
+	if complete = complete || len(queue) >= writeBehindBatch; complete {
 		w.queue = nil
 	}
-	return queue, over
+	return queue, complete
 }
 
 // Stir says that a burst goes on, without an object to store.
-func (w *WriteBehind) Stir() { w.stirred.Add(1) }
+func (w *WriteBehind) Stir() { w.stirs.Add(1) }
 
 // Pending returns an object that waits to be stored.
 func (w *WriteBehind) Pending(name string) (data []byte, proof store.Proof, ok bool) {
@@ -230,20 +230,20 @@ func (w *WriteBehind) Names(prefix string) []string {
 // taken any more.
 func (w *WriteBehind) Wait() {
 	w.mu.Lock()
-	w.ended = true
+	w.closed = true
 	w.mu.Unlock()
-	w.hurry()
+	w.stopBatching()
 	w.running.Wait()
 }
 
 func (w *WriteBehind) commit(o write) {
-	defer w.room.Release(o.weight())
+	defer w.pendingBudget.Release(o.weight())
 	if o.dropped.Load() {
 		return
 	}
 	err := Put(w.store, o.Name, Small{o.Data, o.Proof})
 	if err != nil {
-		NotStored(o.ctx, w.log, o.Name, err)
+		LogStoreError(o.ctx, w.log, o.Name, err)
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -251,7 +251,7 @@ func (w *WriteBehind) commit(o write) {
 		return
 	}
 	delete(w.pending, o.Name)
-	if err == nil || errors.Is(err, store.ErrPurged) || !w.spare.TryAcquire(o.weight()) {
+	if err == nil || errors.Is(err, store.ErrPurged) || !w.refusedBudget.TryAcquire(o.weight()) {
 		return
 	}
 	w.refused[o.Name] = o
@@ -259,7 +259,7 @@ func (w *WriteBehind) commit(o write) {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		delete(w.refused, o.Name)
-		w.spare.Release(o.weight())
+		w.refusedBudget.Release(o.weight())
 	})
 }
 

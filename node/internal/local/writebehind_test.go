@@ -27,7 +27,7 @@ func open(t *testing.T, dir string) (*store.Disk, *local.WriteBehind) {
 }
 
 // journal returns what the files of the journal hold.
-func journal(t *testing.T, dir string) (all []byte) {
+func readJournal(t *testing.T, dir string) (all []byte) {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(dir, "journal", "*"))
 	if err != nil {
@@ -42,7 +42,7 @@ func journal(t *testing.T, dir string) (all []byte) {
 
 // TestWhatWaitsIsInTheJournal copies the journal while a burst keeps an object waiting, and starts
 // another process with it.
-func TestWhatWaitsIsInTheJournal(t *testing.T) {
+func TestPendingWriteIsRecoveredFromTheJournal(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir, next := t.TempDir(), t.TempDir()
@@ -50,17 +50,17 @@ func TestWhatWaitsIsInTheJournal(t *testing.T) {
 		if err := w.Put(t.Context(), name, []byte("module example.com/m\n"), store.Proof{H1: "h1:x"}); err != nil {
 			t.Fatal(err)
 		}
-		var kept []byte
-		for waits := true; waits && !bytes.Contains(kept, []byte(name)); {
+		var saved []byte
+		for pending := true; pending && !bytes.Contains(saved, []byte(name)); {
 			w.Stir()
-			kept = journal(t, dir)
-			_, _, waits = w.Pending(name)
+			saved = readJournal(t, dir)
+			_, _, pending = w.Pending(name)
 			<-time.After(time.Millisecond)
 		}
 		if err := os.Mkdir(filepath.Join(next, "journal"), 0o777); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(filepath.Join(next, "journal", "left"), kept, 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(next, "journal", "left"), saved, 0o600); err != nil {
 			t.Fatal(err)
 		}
 		disk, w := open(t, next)
@@ -71,7 +71,7 @@ func TestWhatWaitsIsInTheJournal(t *testing.T) {
 		if _, err := disk.Stat(name); err != nil {
 			t.Errorf("it is not stored: %v", err)
 		}
-		if left := journal(t, next); len(left) > 0 {
+		if left := readJournal(t, next); len(left) > 0 {
 			t.Errorf("the journal still has %d bytes", len(left))
 		}
 	})

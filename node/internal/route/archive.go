@@ -67,7 +67,7 @@ type ArchiveRead struct {
 	routes   *Routes
 	target   target.Target
 	read     func(ctx context.Context, patient bool) (done bool, err error)
-	insisted bool
+	retried  bool
 	presence *ringmodv1.ArchivePresence
 }
 
@@ -81,16 +81,16 @@ func (r *Routes) startRead(ctx context.Context, t target.Target, read func(conte
 
 // ReadArchive makes a quick attempt to pass the archived t to use.
 func (r *Routes) ReadArchive(ctx context.Context, t target.Target, use func(*Supply) error) *ArchiveRead {
-	return r.startRead(ctx, t, func(ctx context.Context, patient bool) (bool, error) { return r.archived(ctx, t, patient, use) })
+	return r.startRead(ctx, t, func(ctx context.Context, patient bool) (bool, error) { return r.useArchived(ctx, t, patient, use) })
 }
 
 // Insist repeats a read whose outcome is unknown, patiently, and returns Done. With useCatalogs it
 // does not wait for an archive that is down and, by all catalogs, lacks the file.
-func (a *ArchiveRead) Insist(ctx context.Context, useCatalogs bool) bool {
-	if a.Done || a.Err == nil || a.insisted || a.damage() != nil || errors.Is(a.Err, ErrArchiveDown) && a.Absent(ctx, useCatalogs) {
+func (a *ArchiveRead) Retry(ctx context.Context, useCatalogs bool) bool {
+	if a.Done || a.Err == nil || a.retried || a.damage() != nil || errors.Is(a.Err, ErrArchiveDown) && a.Absent(ctx, useCatalogs) {
 		return a.Done
 	}
-	a.insisted = true
+	a.retried = true
 	a.Done, a.Err = a.read(ctx, true)
 	return a.Done
 }
@@ -142,7 +142,7 @@ func (r *Routes) ArchivedHash(ctx context.Context, t target.Target) (string, err
 }
 
 // archived passes the archived t to use, which verifies it like a file from upstream.
-func (r *Routes) archived(ctx context.Context, t target.Target, patient bool, use func(*Supply) error) (done bool, err error) {
+func (r *Routes) useArchived(ctx context.Context, t target.Target, patient bool, use func(*Supply) error) (done bool, err error) {
 	obj, err := r.Archive.Open(ctx, t, patient)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
@@ -159,7 +159,7 @@ func (r *Routes) archived(ctx context.Context, t target.Target, patient bool, us
 		return true, nil
 	case isLocal(ctx, err):
 		return true, err
-	case body.err == nil && isAboutBytes(err):
+	case body.err == nil && isInvalidContent(err):
 		r.Archive.Refuse(ctx, t, err)
 		return false, &DamagedError{t, obj.H1}
 	}
@@ -167,7 +167,7 @@ func (r *Routes) archived(ctx context.Context, t target.Target, patient bool, us
 }
 
 // isAboutBytes reports whether err says that the content is invalid, as opposed to unverifiable.
-func isAboutBytes(err error) bool {
+func isInvalidContent(err error) bool {
 	e, ok := errors.AsType[*cache.Error](err)
 	return ok && (e.Reason == cache.Mismatch || e.Reason == cache.Broken && e.Source == "")
 }

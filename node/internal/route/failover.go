@@ -118,7 +118,7 @@ func (f Failover) Run(ctx context.Context, t target.Target, first Coordinator, t
 		a.record(ctx, c, kind, err)
 	}
 	if f.Offline && a.upstreamErr == nil {
-		for _, c := range a.silent { // they may only have been slow
+		for _, c := range a.unresponsive { // they may only have been slow
 			if err := try(c); classify(ctx, c, err) != nodeFailure {
 				return err
 			}
@@ -139,12 +139,12 @@ func (c Coordinator) region() region { return region{c.Far, c.Region} }
 type attempts struct {
 	Failover
 
-	target  target.Target
-	list    []Coordinator
-	tried   []Coordinator
-	silent  []Coordinator
-	checks  map[string]<-chan bool // health checks by node ID; each yields one result
-	regions map[region]failure     // the last upstream failure in each region
+	target       target.Target
+	list         []Coordinator
+	tried        []Coordinator
+	unresponsive []Coordinator
+	checks       map[string]<-chan bool // health checks by node ID; each yields one result
+	regions      map[region]failure     // the last upstream failure in each region
 
 	fileFailed   bool
 	fileTimeouts int
@@ -164,7 +164,7 @@ func (a *attempts) next() (Coordinator, bool) {
 		case c.Failing && (hasFailed || a.timedOut):
 			// One attempt per region notices a route that has just recovered.
 		case a.checks[c.ID] != nil && !<-a.checks[c.ID], a.isDown(c):
-			a.tried, a.silent = append(a.tried, c), append(a.silent, c)
+			a.tried, a.unresponsive = append(a.tried, c), append(a.unresponsive, c)
 			a.count()
 		default:
 			return c, true
@@ -233,7 +233,7 @@ func (a *attempts) record(ctx context.Context, c Coordinator, kind failure, err 
 	}
 	others := slices.DeleteFunc(slices.Clone(a.list), a.wasTried)
 	if errors.Is(err, wire.ErrSilent) {
-		a.silent = append(a.silent, c)
+		a.unresponsive = append(a.unresponsive, c)
 		a.checkHealth(ctx, others)
 	}
 	if len(others) > 0 && !others[0].Self {

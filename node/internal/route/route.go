@@ -94,7 +94,7 @@ func (r *Routes) Failover() Failover {
 }
 
 // HasBetter reports whether another node can fetch t and store it.
-func (r *Routes) HasBetter(t target.Target) bool {
+func (r *Routes) HasWritablePeer(t target.Target) bool {
 	return r.Peers != nil && slices.ContainsFunc(r.Peers.Coordinators(t), func(c Coordinator) bool { return !c.Self && !c.Full })
 }
 
@@ -102,4 +102,4 @@ func (r *Routes) HasBetter(t target.Target) bool {
 func (r *Routes) HasSource() bool { return r.Archive != nil || !r.Upstream.Offline() }
 
 // Sealed reports whether this node can serve only what it already has.
-func (r *Routes) Sealed() bool { return !r.HasSource() && r.Peers == nil }
+func (r *Routes) Isolated() bool { return !r.HasSource() && r.Peers == nil }

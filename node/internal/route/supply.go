@@ -43,7 +43,7 @@ func (s *Supply) Check(t target.Target, h1 string) error {
 }
 
 // OfNode returns the supply for another node's object.
-func OfNode(obj *cache.Object) *Supply {
+func NodeSupply(obj *cache.Object) *Supply {
 	return &Supply{Source: obj.Source, Size: obj.Size, Body: obj.Body, Object: obj}
 }
 
@@ -89,7 +89,7 @@ func (r *Routes) copies(ctx context.Context, t target.Target, peek peekFunc, sou
 // error, use may have consumed part of it.
 func (r *Routes) Forward(ctx context.Context, t target.Target, c Coordinator, use func(*Supply) error) error {
 	mode := cache.Coordinate
-	if gate.IsAhead(ctx) { // c has already prefetched it
+	if gate.IsPrefetch(ctx) { // c has already prefetched it
 		mode = cache.Peek
 	}
 	obj, err := r.Peers.Coordinate(ctx, c.ID, cache.Request{
@@ -113,7 +113,7 @@ func (r *Routes) Forward(ctx context.Context, t target.Target, c Coordinator, us
 // node sent one or the local disk failed.
 func (r *Routes) use(t target.Target, origin string, obj *cache.Object, use func(*Supply) error) error {
 	defer obj.Body.Close()
-	s, body := OfNode(obj), &errorRecorder{Reader: obj.Body}
+	s, body := NodeSupply(obj), &errorRecorder{Reader: obj.Body}
 	s.Body = body
 	err := use(s)
 	switch {

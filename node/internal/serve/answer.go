@@ -28,30 +28,30 @@ import (
 type sender struct {
 	*Config
 
-	stream grpc.ServerStreamingServer[ringmodv1.GetResponse]
-	gone   <-chan struct{} // closed when the caller has left
-	fanout uint32          // over how many ranks callers may spread the object
-	disk   local.DiskWait
-	turn   chan struct{} // held while one sends; also guards what follows
+	stream   grpc.ServerStreamingServer[ringmodv1.GetResponse]
+	canceled <-chan struct{} // closed when the caller has left
+	fanout   uint32          // over how many ranks callers may spread the object
+	disk     local.DiskWait
+	lock     chan struct{} // held while one sends; also guards what follows
 
-	beat    *time.Timer // nil once it is stopped
-	phase   ringmodv1.FillPhase
-	fetched uint64 // bytes of the fill that went out
-	total   *uint64
+	heartbeat *time.Timer // nil once it is stopped
+	phase     ringmodv1.FillPhase
+	fetched   uint64 // bytes of the fill that went out
+	total     *uint64
 }
 
 func newSender(ctx context.Context, stream grpc.ServerStreamingServer[ringmodv1.GetResponse], cfg *Config) *sender {
-	s := &sender{Config: cfg, stream: stream, gone: ctx.Done(), turn: make(chan struct{}, 1), phase: ringmodv1.FillPhase_FILL_PHASE_WAITING}
-	s.turn <- struct{}{}
-	s.beat = time.AfterFunc(wire.Heartbeat, s.alive)
-	<-s.turn
+	s := &sender{Config: cfg, stream: stream, canceled: ctx.Done(), lock: make(chan struct{}, 1), phase: ringmodv1.FillPhase_FILL_PHASE_WAITING}
+	s.lock <- struct{}{}
+	s.heartbeat = time.AfterFunc(wire.Heartbeat, s.sendHeartbeat)
+	<-s.lock
 	return s
 }
 
 // alive sends a heartbeat.
-func (s *sender) alive() {
-	_ = s.do(func() error {
-		if s.beat == nil || s.disk.IsStuck() {
+func (s *sender) sendHeartbeat() {
+	_ = s.withLock(func() error {
+		if s.heartbeat == nil || s.disk.IsStuck() {
 			return nil
 		}
 		progress := &ringmodv1.Progress{Phase: s.phase, Fetched: s.fetched, Total: s.total}
@@ -60,38 +60,38 @@ func (s *sender) alive() {
 }
 
 // do sends what send sends, alone.
-func (s *sender) do(send func() error) error {
+func (s *sender) withLock(send func() error) error {
 	select {
-	case s.turn <- struct{}{}:
-	case <-s.gone:
+	case s.lock <- struct{}{}:
+	case <-s.canceled:
 		return context.Canceled
 	}
-	defer func() { <-s.turn }()
+	defer func() { <-s.lock }()
 	err := send()
-	if s.beat != nil {
-		s.beat.Reset(wire.Heartbeat)
+	if s.heartbeat != nil {
+		s.heartbeat.Reset(wire.Heartbeat)
 	}
 	return err
 }
 
 // stop ends the heartbeats. When it has returned, none is being sent.
 func (s *sender) stop() {
-	s.turn <- struct{}{}
-	defer func() { <-s.turn }()
-	s.silence()
+	s.lock <- struct{}{}
+	defer func() { <-s.lock }()
+	s.stopLocked()
 }
 
 // silence is stop for the holder of the turn.
-func (s *sender) silence() {
-	if s.beat != nil {
-		s.beat.Stop()
-		s.beat = nil
+func (s *sender) stopLocked() {
+	if s.heartbeat != nil {
+		s.heartbeat.Stop()
+		s.heartbeat = nil
 	}
 }
 
 // header sends h; receiving says that a fill is behind it.
 func (s *sender) header(h *ringmodv1.Header, receiving bool) error {
-	return s.do(func() error {
+	return s.withLock(func() error {
 		if receiving {
 			s.phase, s.total = ringmodv1.FillPhase_FILL_PHASE_RECEIVING, h.Size
 		}
@@ -104,7 +104,7 @@ func (s *sender) header(h *ringmodv1.Header, receiving bool) error {
 
 // chunk sends buf and takes it over.
 func (s *sender) chunk(offset int64, buf *[]byte) error {
-	return s.do(func() error {
+	return s.withLock(func() error {
 		s.fetched = uint64(offset) + uint64(len(*buf))
 		s.Metrics.Sent.Add(float64(len(*buf)))
 		return wire.SendChunk(s.stream, s.Pool, uint64(offset), buf)
@@ -112,15 +112,15 @@ func (s *sender) chunk(offset int64, buf *[]byte) error {
 }
 
 func (s *sender) trailer(size int64, sum []byte, p store.Proof) error {
-	return s.do(func() error {
-		s.silence() // one that is due now would come behind the end
+	return s.withLock(func() error {
+		s.stopLocked() // one that is due now would come behind the end
 		t := &ringmodv1.Trailer{Size: uint64(size), Sha256: sum, H1: p.H1, Verified: p.Verified}
 		return s.stream.Send(&ringmodv1.GetResponse{Part: &ringmodv1.GetResponse_Trailer{Trailer: t}})
 	})
 }
 
 // answer sends obj as req wants it.
-func answer(out *sender, req *ringmodv1.GetRequest, kind target.Kind, obj *cache.Object) error {
+func sendObject(out *sender, req *ringmodv1.GetRequest, kind target.Kind, obj *cache.Object) error {
 	complete := obj.SHA256 != [32]byte{} && obj.Size >= 0
 	offset := int64(req.GetOffset())
 	if want := req.GetWantSha256(); len(want) > 0 {
@@ -131,23 +131,23 @@ func answer(out *sender, req *ringmodv1.GetRequest, kind target.Kind, obj *cache
 			return invalid("offset %d is out of range for an object of %d bytes", req.GetOffset(), obj.Size)
 		}
 		if err := skip(obj.Body, offset); err != nil {
-			return damaged(err)
+			return readError(err)
 		}
 	}
 	header := headerOf(obj, kind)
 	if !complete {
-		return answerFill(out, header, obj)
+		return sendFill(out, header, obj)
 	}
 	// What is held comes or the node is as good as dead: a disk that hangs must
 	// not be covered up by heartbeats.
 	out.stop()
 	if obj.Size-offset <= int64(min(req.GetMaxInline(), wire.MaxInline)) {
-		return answerInline(out, header, obj, offset)
+		return sendInline(out, header, obj, offset)
 	}
 	if err := out.header(header, false); err != nil {
 		return err
 	}
-	return answerHeld(out, obj, offset)
+	return sendComplete(out, obj, offset)
 }
 
 func headerOf(obj *cache.Object, kind target.Kind) *ringmodv1.Header {
@@ -183,20 +183,20 @@ func skip(body io.Reader, offset int64) error {
 }
 
 // answerInline sends a small object with the header.
-func answerInline(out *sender, header *ringmodv1.Header, obj *cache.Object, offset int64) error {
+func sendInline(out *sender, header *ringmodv1.Header, obj *cache.Object, offset int64) error {
 	header.Inline = make([]byte, obj.Size-offset)
 	if _, err := io.ReadFull(obj.Body, header.Inline); err != nil {
-		return damaged(err)
+		return readError(err)
 	}
 	return out.header(header, false)
 }
 
 // answerHeld sends what is complete, in chunks as large as can be.
-func answerHeld(out *sender, obj *cache.Object, offset int64) error {
+func sendComplete(out *sender, obj *cache.Object, offset int64) error {
 	for offset < obj.Size {
 		buf := out.Pool.Get(int(min(wire.ChunkSize, obj.Size-offset)))
 		if _, err := io.ReadFull(obj.Body, *buf); err != nil {
-			return damaged(err)
+			return readError(err)
 		}
 		n := int64(len(*buf))
 		if err := out.chunk(offset, buf); err != nil {
@@ -209,7 +209,7 @@ func answerHeld(out *sender, obj *cache.Object, offset int64) error {
 
 // answerFill sends what is being filled as it comes, and what it was when it is
 // complete.
-func answerFill(out *sender, header *ringmodv1.Header, obj *cache.Object) error {
+func sendFill(out *sender, header *ringmodv1.Header, obj *cache.Object) error {
 	if err := out.header(header, true); err != nil {
 		return err
 	}
@@ -227,7 +227,7 @@ func answerFill(out *sender, header *ringmodv1.Header, obj *cache.Object) error 
 		}
 		switch {
 		case err == io.EOF && obj.Size >= 0 && offset != obj.Size:
-			return damaged(fmt.Errorf("read %d of %d bytes", offset, obj.Size))
+			return readError(fmt.Errorf("read %d of %d bytes", offset, obj.Size))
 		case err == io.EOF:
 			return out.trailer(offset, sum.Sum(nil), fill.ProofOf(obj))
 		case err != nil:
@@ -238,7 +238,7 @@ func answerFill(out *sender, header *ringmodv1.Header, obj *cache.Object) error 
 
 // damaged is for a copy that turned out not to be what its entry says: the
 // caller asks the next rank.
-func damaged(err error) error {
+func readError(err error) error {
 	if e, ok := errors.AsType[*cache.Error](err); ok {
 		return e
 	}

@@ -17,29 +17,29 @@ import (
 
 // laneWidth is how many requests of one lane are answered at the same time; more
 // wait to be read, and their callers do not wait long.
-const laneWidth = 64
+const maxSmallWorkers = 64
 
 // lane is the node's end of a GetSmall.
-type lane struct {
+type smallStream struct {
 	*service
 
 	stream grpc.BidiStreamingServer[ringmodv1.GetSmallRequest, ringmodv1.GetSmallResponse]
 	work   chan *ringmodv1.GetSmallRequest
 
-	sending sync.Mutex
+	sendMu sync.Mutex
 }
 
 // GetSmall implements CacheService.
 func (s *service) GetSmall(stream grpc.BidiStreamingServer[ringmodv1.GetSmallRequest, ringmodv1.GetSmallResponse]) (err error) {
 	ctx := stream.Context()
-	defer s.end(ctx, "GetSmall", &err)
+	defer s.toStatus(ctx, "GetSmall", &err)
 	defer work.Recover(ctx, s.cfg.Logger, "answering", &err, "method", "GetSmall")
-	l := &lane{service: s, stream: stream, work: make(chan *ringmodv1.GetSmallRequest)}
+	l := &smallStream{service: s, stream: stream, work: make(chan *ringmodv1.GetSmallRequest)}
 	var running sync.WaitGroup
 	defer running.Wait()
-	over := make(chan struct{})
-	defer close(over)
-	running.Go(func() { l.goodbye(over) })
+	done := make(chan struct{})
+	defer close(done)
+	running.Go(func() { l.notifyShutdown(done) })
 	defer close(l.work)
 	for workers := 0; ; {
 		req, err := stream.Recv()
@@ -54,7 +54,7 @@ func (s *service) GetSmall(stream grpc.BidiStreamingServer[ringmodv1.GetSmallReq
 			continue
 		default:
 		}
-		if workers < laneWidth {
+		if workers < maxSmallWorkers {
 			workers++
 			running.Go(func() { l.serve(ctx) })
 		}
@@ -64,7 +64,7 @@ func (s *service) GetSmall(stream grpc.BidiStreamingServer[ringmodv1.GetSmallReq
 
 // serve answers until the lane ends. Goroutines are kept, as each new one would have to
 // grow its stack.
-func (l *lane) serve(ctx context.Context) {
+func (l *smallStream) serve(ctx context.Context) {
 	for req := range l.work {
 		if req.GetId() != 0 {
 			l.send(&ringmodv1.GetSmallResponse{Id: req.GetId(), Header: l.header(ctx, req.GetGet())})
@@ -73,37 +73,37 @@ func (l *lane) serve(ctx context.Context) {
 }
 
 // goodbye tells the caller when this member stops.
-func (l *lane) goodbye(over <-chan struct{}) {
+func (l *smallStream) notifyShutdown(done <-chan struct{}) {
 	select {
-	case <-over:
+	case <-done:
 	case <-l.cfg.Ending:
 		l.send(&ringmodv1.GetSmallResponse{})
 	}
 }
 
 // send sends an answer. When it cannot, Recv says why.
-func (l *lane) send(resp *ringmodv1.GetSmallResponse) {
-	l.sending.Lock()
-	defer l.sending.Unlock()
+func (l *smallStream) send(resp *ringmodv1.GetSmallResponse) {
+	l.sendMu.Lock()
+	defer l.sendMu.Unlock()
 	_ = l.stream.Send(resp)
 }
 
 // header returns the whole object, nil for what is to be asked with Get.
-func (l *lane) header(ctx context.Context, req *ringmodv1.GetRequest) (h *ringmodv1.Header) {
+func (l *smallStream) header(ctx context.Context, req *ringmodv1.GetRequest) (h *ringmodv1.Header) {
 	var err error
 	defer func() {
 		if err != nil {
 			h = nil
 		}
 	}()
-	defer l.end(ctx, "GetSmall", &err)
+	defer l.toStatus(ctx, "GetSmall", &err)
 	defer work.Recover(ctx, l.cfg.Logger, "answering", &err, "method", "GetSmall")
 	parsed, err := parseGet(req)
 	k := parsed.Target.Kind
 	if err != nil || !k.Immutable() || k == target.Zip || len(req.GetWantSha256()) > 0 {
 		return nil
 	}
-	l.compare(ctx, req.GetViewDigest(), req.GetViewSeq())
+	l.compareView(ctx, req.GetViewDigest(), req.GetViewSeq())
 	parsed.Mode = cache.Peek
 	obj, err := l.cfg.Cache.Get(ctx, parsed)
 	if err != nil {

@@ -25,12 +25,12 @@ type Purger interface {
 }
 
 // Outdater is told of orders to refresh. Its errors are a *cache.Error.
-type Outdater interface {
+type Invalidator interface {
 	Outdate(ctx context.Context, req *ringmodv1.OutdateRequest) (*ringmodv1.OutdateResponse, error)
 }
 
 // Visitor tells and is told how upstream hosts do; *polite.Keeper does.
-type Visitor interface {
+type HostExchanger interface {
 	Exchange(ctx context.Context, req *ringmodv1.HostsRequest) (*ringmodv1.HostsResponse, error)
 }
 
@@ -50,8 +50,8 @@ type PeerParts struct {
 	Announcer Announcer
 	Comparer  Comparer
 	Purger    Purger
-	Outdater  Outdater
-	Visitor   Visitor
+	Outdater  Invalidator
+	Visitor   HostExchanger
 	Index     Follower
 	Finder    Finder
 }
@@ -71,7 +71,7 @@ func RegisterPeer(server grpc.ServiceRegistrar, parts PeerParts) {
 		s.Purger = parts.Purger
 	}
 	if parts.Outdater != nil {
-		s.Outdater = parts.Outdater
+		s.Invalidator = parts.Outdater
 	}
 	if parts.Index != nil {
 		s.Follower = parts.Index
@@ -93,17 +93,17 @@ type peerService struct {
 	Announcer
 	Comparer
 	Purger
-	Outdater
+	Invalidator
 	Follower
 	Finder
 
-	visitor Visitor
+	hosts HostExchanger
 }
 
 // Hosts implements PeerService.
 func (s *peerService) Hosts(ctx context.Context, req *ringmodv1.HostsRequest) (*ringmodv1.HostsResponse, error) {
-	if s.visitor == nil {
+	if s.hosts == nil {
 		return s.unimplemented.Hosts(ctx, req)
 	}
-	return s.visitor.Exchange(ctx, req)
+	return s.hosts.Exchange(ctx, req)
 }

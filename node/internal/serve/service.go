@@ -37,7 +37,7 @@ type Holder interface {
 }
 
 // Heat finds out what is asked for more than the replicas should bear; *hot.Keys does.
-type Heat interface {
+type HotTracker interface {
 	// Sent notes that size bytes of t go out. It returns over how many ranks
 	// callers may spread t for a minute; 0: over its replicas.
 	Sent(t target.Target, size int64) int
@@ -50,7 +50,7 @@ type Heat interface {
 type Config struct {
 	Cache   Cache
 	Holder  Holder        // nil = Stat is not offered
-	Heat    Heat          // nil = nothing is spread
+	Heat    HotTracker    // nil = nothing is spread
 	Index   Index         // nil = it is not offered
 	Metrics *jobs.Metrics // nil = not measured
 	Pool    *wire.Pool    // the server's, see wire.ServerOptions; nil = one of its own
@@ -103,7 +103,7 @@ type service struct {
 // Get implements CacheService.
 func (s *service) Get(req *ringmodv1.GetRequest, stream grpc.ServerStreamingServer[ringmodv1.GetResponse]) (err error) {
 	ctx := stream.Context()
-	defer s.end(ctx, "Get", &err)
+	defer s.toStatus(ctx, "Get", &err)
 	defer work.Recover(ctx, s.cfg.Logger, "answering", &err, "method", "Get")
 	parsed, err := parseGet(req)
 	if err != nil {
@@ -112,7 +112,7 @@ func (s *service) Get(req *ringmodv1.GetRequest, stream grpc.ServerStreamingServ
 	if spans.Sampled(ctx) {
 		trace.SpanFromContext(ctx).SetAttributes(spans.Key.String(req.GetTarget()))
 	}
-	s.compare(ctx, req.GetViewDigest(), req.GetViewSeq())
+	s.compareView(ctx, req.GetViewDigest(), req.GetViewSeq())
 	out := newSender(ctx, stream, &s.cfg)
 	defer out.stop()
 	ctx = out.disk.With(ctx)
@@ -124,7 +124,7 @@ func (s *service) Get(req *ringmodv1.GetRequest, stream grpc.ServerStreamingServ
 	}
 	obj, err := s.cfg.Cache.Get(ctx, parsed)
 	if err != nil {
-		s.lacks(parsed, req, err)
+		s.reportHotMiss(parsed, req, err)
 		return err
 	}
 	defer obj.Body.Close()
@@ -134,7 +134,7 @@ func (s *service) Get(req *ringmodv1.GetRequest, stream grpc.ServerStreamingServ
 	if s.cfg.Heat != nil && parsed.Mode != cache.Peek {
 		out.fanout = uint32(s.cfg.Heat.Sent(parsed.Target, obj.Size-int64(req.GetOffset())))
 	}
-	err = answer(out, req, parsed.Target.Kind, obj)
+	err = sendObject(out, req, parsed.Target.Kind, obj)
 	if status.Code(err) == codes.DataLoss && s.cfg.OnDamaged != nil {
 		s.cfg.OnDamaged(parsed.Target.String())
 	}
@@ -142,7 +142,7 @@ func (s *service) Get(req *ringmodv1.GetRequest, stream grpc.ServerStreamingServ
 }
 
 // lacks notes that a spare rank was asked for what is hot elsewhere.
-func (s *service) lacks(parsed cache.Request, req *ringmodv1.GetRequest, err error) {
+func (s *service) reportHotMiss(parsed cache.Request, req *ringmodv1.GetRequest, err error) {
 	if s.cfg.Heat != nil && req.GetFanout() > 0 && parsed.Mode == cache.OnlyIfCached && cache.ReasonOf(err) == cache.NotCached {
 		s.cfg.Heat.Lacks(parsed.Target, int(req.GetFanout()))
 	}
@@ -150,7 +150,7 @@ func (s *service) lacks(parsed cache.Request, req *ringmodv1.GetRequest, err err
 
 // ModuleIndex implements CacheService.
 func (s *service) ModuleIndex(ctx context.Context, req *ringmodv1.ModuleIndexRequest) (_ *ringmodv1.ModuleIndexResponse, err error) {
-	defer s.end(ctx, "ModuleIndex", &err)
+	defer s.toStatus(ctx, "ModuleIndex", &err)
 	defer work.Recover(ctx, s.cfg.Logger, "answering", &err, "method", "ModuleIndex")
 	if s.cfg.Index == nil {
 		return s.UnimplementedCacheServiceServer.ModuleIndex(ctx, req)
@@ -160,7 +160,7 @@ func (s *service) ModuleIndex(ctx context.Context, req *ringmodv1.ModuleIndexReq
 
 // Stat implements CacheService.
 func (s *service) Stat(ctx context.Context, req *ringmodv1.StatRequest) (_ *ringmodv1.StatResponse, err error) {
-	defer s.end(ctx, "Stat", &err)
+	defer s.toStatus(ctx, "Stat", &err)
 	defer work.Recover(ctx, s.cfg.Logger, "answering", &err, "method", "Stat")
 	if s.cfg.Holder == nil {
 		return nil, status.Error(codes.Unimplemented, "this member does not store objects")
@@ -168,7 +168,7 @@ func (s *service) Stat(ctx context.Context, req *ringmodv1.StatRequest) (_ *ring
 	if n := len(req.GetTargets()); n == 0 || n > wire.MaxStatTargets {
 		return nil, invalid("request has %d targets, must have 1 to %d", n, wire.MaxStatTargets)
 	}
-	s.compare(ctx, req.GetViewDigest(), req.GetViewSeq())
+	s.compareView(ctx, req.GetViewDigest(), req.GetViewSeq())
 	resp := &ringmodv1.StatResponse{}
 	resp.ViewDigest, resp.ViewSeq = s.cfg.View()
 	for _, name := range req.GetTargets() {
@@ -186,7 +186,7 @@ func (s *service) Stat(ctx context.Context, req *ringmodv1.StatRequest) (_ *ring
 }
 
 // compare tells OnView when the caller's view is not ours.
-func (s *service) compare(ctx context.Context, digest, seq uint64) {
+func (s *service) compareView(ctx context.Context, digest, seq uint64) {
 	if s.cfg.OnView == nil || seq == 0 {
 		return
 	}
@@ -197,13 +197,13 @@ func (s *service) compare(ctx context.Context, digest, seq uint64) {
 
 // end turns what ended a call into its status. A node that is stopping, or whose disk is
 // dead, says nothing of the object: the caller takes the next rank.
-func (s *service) end(ctx context.Context, method string, err *error) {
+func (s *service) toStatus(ctx context.Context, method string, err *error) {
 	if _, known := errors.AsType[*cache.Error](*err); *err != nil && !known && ctx.Err() == nil {
 		s.cfg.Logger.WarnContext(ctx, "RPC failed", "method", method, "err", *err)
 	}
-	for _, ours := range []error{fault.ErrStopping, store.ErrDead} {
-		if errors.Is(*err, ours) {
-			*err = status.Error(codes.Unavailable, ours.Error())
+	for _, nodeErr := range []error{fault.ErrStopping, store.ErrDead} {
+		if errors.Is(*err, nodeErr) {
+			*err = status.Error(codes.Unavailable, nodeErr.Error())
 		}
 	}
 	*err = wire.Status(*err)

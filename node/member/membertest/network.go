@@ -33,7 +33,7 @@ type Network struct {
 	rand       *rand.Rand
 	transports map[netip.AddrPort]*Transport // those shut down too
 	cuts       map[link]Kind
-	frozen     map[netip.Addr]*ice
+	frozen     map[netip.Addr]*freeze
 	loss       float64
 	delay      func(from, to netip.Addr) time.Duration
 	packets    uint64
@@ -43,7 +43,7 @@ type Network struct {
 type link struct{ from, to netip.AddrPort }
 
 // ice is what keeps a host still.
-type ice struct {
+type freeze struct {
 	thawed  chan struct{} // closed when it ends
 	packets []func()      // arrive then
 }
@@ -58,7 +58,7 @@ func New(seed uint64) *Network {
 		rand:       rand.New(rand.NewPCG(seed, 0)),
 		transports: make(map[netip.AddrPort]*Transport),
 		cuts:       make(map[link]Kind),
-		frozen:     make(map[netip.Addr]*ice),
+		frozen:     make(map[netip.Addr]*freeze),
 		delay:      func(netip.Addr, netip.Addr) time.Duration { return 0 },
 	}
 }
@@ -77,10 +77,10 @@ func (n *Network) Listen(addr netip.AddrPort) (*Transport, error) {
 
 // Cut stops what goes from one address to another, in this direction only. The
 // zero address means any, port 0 any of that host.
-func (n *Network) Cut(from, to netip.AddrPort, what Kind) {
+func (n *Network) Cut(from, to netip.AddrPort, kind Kind) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.cuts[link{from, to}] |= what
+	n.cuts[link{from, to}] |= kind
 }
 
 // Isolate cuts an address off in both directions: a machine without power, or
@@ -91,11 +91,11 @@ func (n *Network) Isolate(addr netip.AddrPort) {
 }
 
 // Split stops what goes between two groups, in both directions.
-func (n *Network) Split(a, b []netip.AddrPort, what Kind) {
+func (n *Network) Split(a, b []netip.AddrPort, kind Kind) {
 	for _, x := range a {
 		for _, y := range b {
-			n.Cut(x, y, what)
-			n.Cut(y, x, what)
+			n.Cut(x, y, kind)
+			n.Cut(y, x, kind)
 		}
 	}
 }
@@ -120,7 +120,7 @@ func (n *Network) Freeze(ip netip.Addr) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.frozen[ip] == nil {
-		n.frozen[ip] = &ice{thawed: make(chan struct{})}
+		n.frozen[ip] = &freeze{thawed: make(chan struct{})}
 	}
 }
 
@@ -134,8 +134,8 @@ func (n *Network) Thaw(ip netip.Addr) {
 		return
 	}
 	close(f.thawed)
-	for _, arrive := range f.packets {
-		arrive()
+	for _, deliver := range f.packets {
+		deliver()
 	}
 }
 
@@ -179,13 +179,13 @@ func (n *Network) Sent() uint64 {
 
 // Blocked tells whether a cut stops what goes from one address to another, for
 // other simulated traffic to share the fate of gossip.
-func (n *Network) Blocked(from, to netip.AddrPort, what Kind) bool {
+func (n *Network) Blocked(from, to netip.AddrPort, kind Kind) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.blocked(from, to, what)
+	return n.blocked(from, to, kind)
 }
 
-func (n *Network) blocked(from, to netip.AddrPort, what Kind) bool {
+func (n *Network) blocked(from, to netip.AddrPort, kind Kind) bool {
 	if len(n.cuts) == 0 || from == to {
 		return false
 	}
@@ -196,11 +196,11 @@ func (n *Network) blocked(from, to netip.AddrPort, what Kind) bool {
 			cut |= n.cuts[link{f, t}]
 		}
 	}
-	return cut&what != 0
+	return cut&kind != 0
 }
 
 // packet decides about one packet: its receiver, nil if it is lost, and its delay.
-func (n *Network) packet(from, to netip.AddrPort) (*Transport, time.Duration) {
+func (n *Network) routePacket(from, to netip.AddrPort) (*Transport, time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.packets++
@@ -211,12 +211,12 @@ func (n *Network) packet(from, to netip.AddrPort) (*Transport, time.Duration) {
 }
 
 // hold keeps a packet for a frozen host, and tells whether it is one.
-func (n *Network) hold(ip netip.Addr, arrive func()) bool {
+func (n *Network) deferIfFrozen(ip netip.Addr, deliver func()) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	f := n.frozen[ip]
 	if f != nil {
-		f.packets = append(f.packets, arrive)
+		f.packets = append(f.packets, deliver)
 	}
 	return f != nil
 }
@@ -225,7 +225,7 @@ var errRefused = errors.New("connection refused")
 
 // route decides about a dial: the receiver, nil if there is only silence, and the
 // delay.
-func (n *Network) route(from, to netip.AddrPort) (*Transport, time.Duration, error) {
+func (n *Network) routeDial(from, to netip.AddrPort) (*Transport, time.Duration, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	t := n.transports[to]
@@ -239,7 +239,7 @@ func (n *Network) route(from, to netip.AddrPort) (*Transport, time.Duration, err
 }
 
 // bytes decides about bytes of a stream.
-func (n *Network) bytes(from, to netip.AddrPort) (lost bool, delay time.Duration) {
+func (n *Network) routeStream(from, to netip.AddrPort) (lost bool, delay time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.blocked(from, to, Streams), n.delay(from.Addr(), to.Addr())

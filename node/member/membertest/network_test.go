@@ -26,7 +26,7 @@ func listen(t *testing.T, n *membertest.Network, ip netip.Addr) *membertest.Tran
 }
 
 // pair is a stream from the first host to the second, and the second's end of it.
-func pair(t *testing.T, n *membertest.Network) (near, far net.Conn) {
+func connPair(t *testing.T, n *membertest.Network) (near, far net.Conn) {
 	t.Helper()
 	a, b := listen(t, n, ip(1)), listen(t, n, ip(2))
 	near, err := a.Dial(t.Context(), b.Addr().String())
@@ -39,11 +39,11 @@ func pair(t *testing.T, n *membertest.Network) (near, far net.Conn) {
 	return near, far
 }
 
-func TestFrozenHostAnswersLate(t *testing.T) {
+func TestFrozenHostRespondsOnlyAfterThaw(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := membertest.New(1)
-		near, far := pair(t, n)
+		near, far := connPair(t, n)
 		n.Freeze(ip(2))
 		if _, err := near.Write([]byte("ask")); err != nil {
 			t.Fatal(err)
@@ -69,7 +69,7 @@ func TestFrozenHostAnswersLate(t *testing.T) {
 	})
 }
 
-func TestFrozenHostDoesNotDial(t *testing.T) {
+func TestFrozenHostAcceptsConnectionsButCannotDial(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := membertest.New(1)
@@ -82,13 +82,13 @@ func TestFrozenHostDoesNotDial(t *testing.T) {
 		}
 		c, err := b.Dial(t.Context(), a.Addr().String())
 		if err != nil {
-			t.Fatalf("the kernel of a stopped process takes connections: %v", err)
+			t.Fatalf("dialing a frozen host: %v", err)
 		}
 		c.Close()
 	})
 }
 
-func TestFrozenHostGetsPacketsLate(t *testing.T) {
+func TestFrozenHostSendsNoPacketsAndReceivesThemAfterThaw(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := membertest.New(1)
@@ -115,7 +115,7 @@ func TestFrozenHostGetsPacketsLate(t *testing.T) {
 	})
 }
 
-func TestCutsOfHosts(t *testing.T) {
+func TestBlockedMatchesHostDirectionAndTrafficKind(t *testing.T) {
 	t.Parallel()
 	n := membertest.New(1)
 	addr := func(host byte, port uint16) netip.AddrPort { return netip.AddrPortFrom(ip(host), port) }
@@ -145,7 +145,7 @@ func TestCutsOfHosts(t *testing.T) {
 	}
 }
 
-func TestDelaysDependOnHosts(t *testing.T) {
+func TestSetDelaysAppliesADelayPerDirection(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := membertest.New(1)
@@ -155,7 +155,7 @@ func TestDelaysDependOnHosts(t *testing.T) {
 			}
 			return 50 * time.Millisecond
 		})
-		near, far := pair(t, n)
+		near, far := connPair(t, n)
 		start := time.Now()
 		go func() {
 			_, _ = io.ReadFull(far, make([]byte, 1))
@@ -169,7 +169,7 @@ func TestDelaysDependOnHosts(t *testing.T) {
 	})
 }
 
-func TestListenerEnds(t *testing.T) {
+func TestClosingTheListenerUnblocksAccept(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := membertest.New(1)

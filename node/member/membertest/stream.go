@@ -10,13 +10,13 @@ import (
 )
 
 // half is one direction of a stream.
-type half struct {
+type pipe struct {
 	wake chan struct{} // of one: something has changed for the reader
 
-	mu     sync.Mutex // guards what follows
-	chunks []chunk
-	silent bool // a cut has met it: nothing arrives any more
-	unread bool // the reader has gone
+	mu           sync.Mutex // guards what follows
+	chunks       []chunk
+	stalled      bool // a cut has met it: nothing arrives any more
+	readerClosed bool // the reader has gone
 }
 
 // chunk is bytes that arrive together. No bytes are the end.
@@ -25,37 +25,37 @@ type chunk struct {
 	at   time.Time
 }
 
-func newHalf() *half { return &half{wake: make(chan struct{}, 1)} }
+func newPipe() *pipe { return &pipe{wake: make(chan struct{}, 1)} }
 
-func (h *half) notify() {
+func (p *pipe) notify() {
 	select {
-	case h.wake <- struct{}{}:
+	case p.wake <- struct{}{}:
 	default:
 	}
 }
 
 // write never fails: that it is not read any more is for the other half to tell, as
 // soon as the way allows.
-func (h *half) write(data []byte, lost bool, delay time.Duration) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.silent = h.silent || lost
-	if h.unread || h.silent {
+func (p *pipe) write(data []byte, lost bool, delay time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.stalled = p.stalled || lost
+	if p.readerClosed || p.stalled {
 		return
 	}
-	h.chunks = append(h.chunks, chunk{append([]byte(nil), data...), time.Now().Add(delay)})
-	h.notify()
+	p.chunks = append(p.chunks, chunk{append([]byte(nil), data...), time.Now().Add(delay)})
+	p.notify()
 }
 
 // read returns what has arrived. Without anything it tells how long to wait, 0 for
 // until there is more.
-func (h *half) read(b []byte) (n int, wait time.Duration, err error) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if len(h.chunks) == 0 {
+func (p *pipe) read(b []byte) (n int, wait time.Duration, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.chunks) == 0 {
 		return 0, 0, nil
 	}
-	first := &h.chunks[0]
+	first := &p.chunks[0]
 	if wait := time.Until(first.at); wait > 0 {
 		return 0, wait, nil
 	}
@@ -64,7 +64,7 @@ func (h *half) read(b []byte) (n int, wait time.Duration, err error) {
 	}
 	n = copy(b, first.data)
 	if first.data = first.data[n:]; len(first.data) == 0 {
-		h.chunks = h.chunks[1:]
+		p.chunks = p.chunks[1:]
 	}
 	return n, 0, nil
 }
@@ -73,8 +73,8 @@ func (h *half) read(b []byte) (n int, wait time.Duration, err error) {
 type conn struct {
 	owner *Transport
 	peer  netip.AddrPort
-	in    *half
-	out   *half
+	in    *pipe
+	out   *pipe
 	done  chan struct{} // closed by Close
 	once  sync.Once
 
@@ -82,7 +82,7 @@ type conn struct {
 	deadline time.Time  // of reading; writing never waits
 }
 
-func newConn(owner *Transport, peer netip.AddrPort, in, out *half) *conn {
+func newConn(owner *Transport, peer netip.AddrPort, in, out *pipe) *conn {
 	return &conn{owner: owner, peer: peer, in: in, out: out, done: make(chan struct{})}
 }
 
@@ -96,12 +96,12 @@ func (c *conn) Read(b []byte) (int, error) {
 			return 0, net.ErrClosed
 		default:
 		}
-		left, limited := c.left()
-		if limited && left <= 0 {
+		remaining, hasDeadline := c.untilDeadline()
+		if hasDeadline && remaining <= 0 {
 			return 0, os.ErrDeadlineExceeded
 		}
 		var wait time.Duration
-		thawed := c.still()
+		thawed := c.frozen()
 		if thawed == nil {
 			var n int
 			var err error
@@ -109,16 +109,16 @@ func (c *conn) Read(b []byte) (int, error) {
 				return n, err
 			}
 		}
-		if limited && (wait == 0 || left < wait) {
-			wait = left
+		if hasDeadline && (wait == 0 || remaining < wait) {
+			wait = remaining
 		}
-		c.pause(wait, thawed)
+		c.await(wait, thawed)
 	}
 }
 
 // still returns a channel that is closed when an end that is frozen thaws, nil when
 // none is.
-func (c *conn) still() <-chan struct{} {
+func (c *conn) frozen() <-chan struct{} {
 	if thawed := c.owner.network.Frozen(c.owner.addr.Addr()); thawed != nil {
 		return thawed
 	}
@@ -126,22 +126,22 @@ func (c *conn) still() <-chan struct{} {
 }
 
 // pause waits for news, for thaw, or for this long, if it is not 0.
-func (c *conn) pause(wait time.Duration, thawed <-chan struct{}) {
-	var over <-chan time.Time
+func (c *conn) await(wait time.Duration, thawed <-chan struct{}) {
+	var timeout <-chan time.Time
 	if wait > 0 {
 		timer := time.NewTimer(wait)
 		defer timer.Stop()
-		over = timer.C
+		timeout = timer.C
 	}
 	select {
 	case <-c.in.wake:
-	case <-over:
+	case <-timeout:
 	case <-thawed:
 	case <-c.done:
 	}
 }
 
-func (c *conn) left() (time.Duration, bool) {
+func (c *conn) untilDeadline() (time.Duration, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return time.Until(c.deadline), !c.deadline.IsZero()
@@ -156,7 +156,7 @@ func (c *conn) Write(b []byte) (int, error) {
 	if len(b) == 0 {
 		return 0, nil
 	}
-	lost, delay := c.owner.network.bytes(c.owner.addr, c.peer)
+	lost, delay := c.owner.network.routeStream(c.owner.addr, c.peer)
 	c.out.write(b, lost, delay)
 	return len(b), nil
 }
@@ -169,10 +169,10 @@ func (c *conn) Close() error {
 func (c *conn) close() {
 	c.once.Do(func() {
 		close(c.done)
-		lost, delay := c.owner.network.bytes(c.owner.addr, c.peer)
+		lost, delay := c.owner.network.routeStream(c.owner.addr, c.peer)
 		c.out.write(nil, lost, delay)
 		c.in.mu.Lock()
-		c.in.unread = true
+		c.in.readerClosed = true
 		c.in.chunks = nil
 		c.in.mu.Unlock()
 		c.owner.mu.Lock()

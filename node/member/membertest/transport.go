@@ -58,7 +58,7 @@ func (t *Transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 	if t.isDown() {
 		return now, net.ErrClosed
 	}
-	peer, delay := t.network.packet(t.addr, to)
+	peer, delay := t.network.routePacket(t.addr, to)
 	if peer == nil {
 		return now, nil
 	}
@@ -72,7 +72,7 @@ func (t *Transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 }
 
 func (t *Transport) receive(b []byte, from netip.AddrPort) {
-	if t.isDown() || t.network.hold(t.addr.Addr(), func() { t.receive(b, from) }) {
+	if t.isDown() || t.network.deferIfFrozen(t.addr.Addr(), func() { t.receive(b, from) }) {
 		return
 	}
 	p := &memberlist.Packet{Buf: b, From: net.UDPAddrFromAddrPort(from), Timestamp: time.Now()}
@@ -106,10 +106,10 @@ func (t *Transport) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := t.thaw(ctx); err != nil {
+	if err := t.waitForThaw(ctx); err != nil {
 		return nil, fmt.Errorf("dial %s: %w", to, err)
 	}
-	peer, delay, err := t.network.route(t.addr, to)
+	peer, delay, err := t.network.routeDial(t.addr, to)
 	if err == nil {
 		err = t.handshake(ctx, peer, delay)
 	}
@@ -123,7 +123,7 @@ func (t *Transport) Dial(ctx context.Context, addr string) (net.Conn, error) {
 }
 
 // thaw waits while this host is frozen.
-func (t *Transport) thaw(ctx context.Context) error {
+func (t *Transport) waitForThaw(ctx context.Context) error {
 	for {
 		thawed := t.network.Frozen(t.addr.Addr())
 		if thawed == nil {
@@ -156,13 +156,13 @@ func (t *Transport) handshake(ctx context.Context, peer *Transport, delay time.D
 }
 
 func (t *Transport) connect(peer *Transport) (net.Conn, error) {
-	there, back := newHalf(), newHalf()
-	near := newConn(t, peer.addr, back, there)
-	far := newConn(peer, t.addr, there, back)
-	if !peer.keep(far) {
+	outbound, inbound := newPipe(), newPipe()
+	near := newConn(t, peer.addr, inbound, outbound)
+	far := newConn(peer, t.addr, outbound, inbound)
+	if !peer.track(far) {
 		return nil, errRefused
 	}
-	if !t.keep(near) {
+	if !t.track(near) {
 		far.close()
 		return nil, net.ErrClosed
 	}
@@ -195,7 +195,7 @@ func (l listener) Close() error   { return l.t.Shutdown() }
 func (l listener) Addr() net.Addr { return net.TCPAddrFromAddrPort(l.t.addr) }
 
 // keep notes a connection for Shutdown, unless that was before.
-func (t *Transport) keep(c *conn) bool {
+func (t *Transport) track(c *conn) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.isDown() {

@@ -21,7 +21,7 @@ func Place(name string) (partition int, fixed bool) {
 	return p, p != 7
 }
 
-type shared interface {
+type partitionedStore interface {
 	store.Store
 	Sums(ctx context.Context) ([]store.Sum, error)
 	Keys(ctx context.Context, partition int, after store.Key, most int) ([]store.Key, error)
@@ -29,8 +29,8 @@ type shared interface {
 
 // testShares compares sums after random writes with those of a Mem that has come to the
 // same another way.
-func testShares(t *testing.T, s store.Store) {
-	of, ok := s.(shared)
+func testSums(t *testing.T, s store.Store) {
+	ps, ok := s.(partitionedStore)
 	if !ok {
 		t.Fatalf("%T has no Sums", s)
 	}
@@ -50,31 +50,31 @@ func testShares(t *testing.T, s store.Store) {
 			Put(t, s, n, model[n], "h1:x")
 		}
 		if i%20 == 0 {
-			wantShares(t, of, model)
+			wantSumsAndKeys(t, ps, model)
 		}
 	}
-	wantShares(t, of, model)
+	wantSumsAndKeys(t, ps, model)
 }
 
-func wantShares(t *testing.T, s shared, model map[string]string) {
+func wantSumsAndKeys(t *testing.T, s partitionedStore, model map[string]string) {
 	t.Helper()
-	same := store.NewMem()
-	same.Place = Place
+	reference := store.NewMem()
+	reference.Place = Place
 	for name, data := range model {
 		if _, fixed := Place(name); !fixed {
 			data = "other bytes"
 		}
-		Put(t, same, name, data, "")
+		Put(t, reference, name, data, "")
 	}
 	for p := range 8 {
-		want, got := sumOf(t, same, p), sumOf(t, s, p)
+		want, got := sumOf(t, reference, p), sumOf(t, s, p)
 		if got != want {
 			t.Errorf("partition %d: %+v, want %+v", p, got, want)
 		}
 		if want.Objects > 0 && want.High == 0 {
 			t.Errorf("partition %d sums up to %+v", p, want)
 		}
-		wantKeys, gotKeys := keysOf(t, same, p), keysOf(t, s, p)
+		wantKeys, gotKeys := keysOf(t, reference, p), keysOf(t, s, p)
 		if !slices.EqualFunc(gotKeys, wantKeys, func(a, b store.Key) bool {
 			return a.Hash == b.Hash && a.Name == b.Name && a.Digest == b.Digest && a.Size == b.Size && !a.Used.IsZero()
 		}) {
@@ -83,7 +83,7 @@ func wantShares(t *testing.T, s shared, model map[string]string) {
 	}
 }
 
-func sumOf(t *testing.T, s shared, p int) store.Sum {
+func sumOf(t *testing.T, s partitionedStore, p int) store.Sum {
 	t.Helper()
 	sums, err := s.Sums(t.Context())
 	if err != nil {
@@ -95,7 +95,7 @@ func sumOf(t *testing.T, s shared, p int) store.Sum {
 	return sums[p]
 }
 
-func keysOf(t *testing.T, s shared, p int) []store.Key {
+func keysOf(t *testing.T, s partitionedStore, p int) []store.Key {
 	t.Helper()
 	keys, err := s.Keys(t.Context(), p, store.Key{}, 1000)
 	if err != nil {
@@ -105,18 +105,18 @@ func keysOf(t *testing.T, s shared, p int) []store.Key {
 }
 
 func testKeyPages(t *testing.T, s store.Store) {
-	of, ok := s.(shared)
+	ps, ok := s.(partitionedStore)
 	if !ok {
 		t.Fatalf("%T has no Keys", s)
 	}
 	for i := range 50 {
 		Put(t, s, fmt.Sprintf("in/%d/%d", i, i%3), "x", "")
 	}
-	all := keysOf(t, of, 1)
+	all := keysOf(t, ps, 1)
 	var paged []store.Key
 	var after store.Key
 	for {
-		page, err := of.Keys(t.Context(), 1, after, 4)
+		page, err := ps.Keys(t.Context(), 1, after, 4)
 		if err != nil || len(page) > 4 {
 			t.Fatalf("a page of %d keys, %v", len(page), err)
 		}
@@ -134,7 +134,7 @@ func testKeyPages(t *testing.T, s store.Store) {
 			t.Errorf("keys out of order at %d", i)
 		}
 	}
-	if keys := keysOf(t, of, 5); len(keys) > 0 {
+	if keys := keysOf(t, ps, 5); len(keys) > 0 {
 		t.Errorf("an empty partition has %d keys", len(keys))
 	}
 }

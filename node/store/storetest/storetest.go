@@ -24,24 +24,24 @@ func Test(t *testing.T, open func(t *testing.T) (store.Store, store.Documents)) 
 		run  func(*testing.T, store.Store)
 	}{
 		{"commit then open", testCommit},
-		{"what is known of the content", testProof},
-		{"sizes around the chunk", testSizes},
+		{"proof is preserved", testProof},
+		{"sizes around chunk boundaries", testSizes},
 		{"absent", testAbsent},
 		{"bad names", testBadNames},
 		{"readers follow the writer", testFollow},
 		{"reserve", testReserve},
 		{"abort", testAbort},
-		{"calls after the end", testEnded},
+		{"calls after Commit or Abort", testCallsAfterCommitOrAbort},
 		{"replace", testReplace},
 		{"remove", testRemove},
 		{"stat", testStat},
 		{"usage", testUsage},
-		{"shares", testShares},
+		{"partition sums", testSums},
 		{"pages of keys", testKeyPages},
 		{"walk", testWalk},
 		{"walk stops", testWalkStops},
 		{"cancelled", testCancelled},
-		{"many at once", testConcurrent},
+		{"concurrent use", testConcurrent},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
@@ -88,7 +88,7 @@ func Get(t testing.TB, s store.Store, name string) (store.Entry, string, error) 
 		t.Fatal(err)
 	}
 	if o.Name != name || o.Size != int64(len(b)) || o.SHA256 != sha256.Sum256(b) {
-		t.Errorf("Open(%q): entry %+v does not fit its %d bytes", name, o.Entry, len(b))
+		t.Errorf("Open(%q): entry %+v does not match its %d bytes", name, o.Entry, len(b))
 	}
 	return o.Entry, string(b), nil
 }
@@ -312,7 +312,7 @@ func testReserve(t *testing.T, s store.Store) {
 	}
 }
 
-func testEnded(t *testing.T, s store.Store) {
+func testCallsAfterCommitOrAbort(t *testing.T, s store.Store) {
 	const name = "example.com/a/@v/v1.0.0.zip"
 	for _, end := range []string{"commit", "abort"} {
 		p, err := s.Create(name)

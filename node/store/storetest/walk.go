@@ -139,7 +139,7 @@ func testDocuments(t *testing.T, s store.Store, docs store.Documents) {
 		}
 		clear(got.Body) // and so have we
 		if again, _ := docs.Document(name); !bytes.Equal(again.Body, body) {
-			t.Errorf("Body has changed with the one that was handed out")
+			t.Errorf("modifying the returned Body changed the stored document")
 		}
 	}
 	WantAbsent(t, s, name)

@@ -41,8 +41,8 @@ type Fault struct {
 type fault struct {
 	Fault
 
-	match string
-	left  int
+	match     string
+	remaining int
 }
 
 // Fault applies f to requests whose decoded path contains match; "" matches all. Of several faults the one
@@ -50,7 +50,7 @@ type fault struct {
 func (s *Server) Fault(match string, f Fault) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.faults = append(s.faults, &fault{Fault: f, match: match, left: f.Times})
+	s.faults = append(s.faults, &fault{Fault: f, match: match, remaining: f.Times})
 }
 
 // Heal removes all faults and releases what they hold.
@@ -73,10 +73,10 @@ func (s *Server) Release() {
 // takeFault returns the fault for path and counts it. The lock is held.
 func (s *Server) takeFault(path string) *fault {
 	for _, f := range s.faults {
-		if !strings.Contains(path, f.match) || f.Times > 0 && f.left == 0 {
+		if !strings.Contains(path, f.match) || f.Times > 0 && f.remaining == 0 {
 			continue
 		}
-		f.left--
+		f.remaining--
 		return f
 	}
 	return nil
@@ -91,7 +91,7 @@ func (f *fault) serve(w http.ResponseWriter, r *http.Request, released <-chan st
 		reset(w)
 		return
 	}
-	status, header, body := f.answer(r, regular)
+	status, header, body := f.response(r, regular)
 	maps.Copy(w.Header(), header)
 	switch {
 	case f.Endless || f.Chunked || status == http.StatusNotModified || status == http.StatusNoContent:
@@ -120,7 +120,7 @@ func (f *fault) wait(r *http.Request, released <-chan struct{}) {
 }
 
 // answer makes the whole answer in memory.
-func (f *fault) answer(r *http.Request, regular http.HandlerFunc) (status int, header http.Header, body []byte) {
+func (f *fault) response(r *http.Request, regular http.HandlerFunc) (status int, header http.Header, body []byte) {
 	if f.Status != 0 || f.Body != "" {
 		status, header, body = f.Status, http.Header{}, []byte(f.Body)
 		if status == 0 {

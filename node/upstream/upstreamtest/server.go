@@ -34,16 +34,16 @@ type Server struct {
 	signer   string
 	verifier string
 
-	mu       sync.Mutex
-	modules  map[module.Version]*entry
-	queries  map[string]string // <path>@<query> to version
-	requests []string
-	faults   []*fault
-	released chan struct{} // closed by Release
-	lies     map[module.Version]lie
-	recorded map[module.Version]bool // in the checksum database
-	sumdbOff bool
-	sumdb    http.Handler
+	mu        sync.Mutex
+	modules   map[module.Version]*entry
+	queries   map[string]string // <path>@<query> to version
+	requests  []string
+	faults    []*fault
+	released  chan struct{} // closed by Release
+	falsified map[module.Version]falseHashes
+	recorded  map[module.Version]bool // in the checksum database
+	sumdbOff  bool
+	sumdb     http.Handler
 }
 
 // New starts a Server on a loopback port that holds mods. It stops with t.
@@ -77,14 +77,14 @@ func NewUnstarted(t testing.TB, mods ...Module) *Server {
 		t.Fatalf("generating a checksum database key: %v", err)
 	}
 	s := &Server{
-		t:        t,
-		signer:   signer,
-		verifier: verifier,
-		modules:  make(map[module.Version]*entry),
-		queries:  make(map[string]string),
-		released: make(chan struct{}),
-		lies:     make(map[module.Version]lie),
-		recorded: make(map[module.Version]bool),
+		t:         t,
+		signer:    signer,
+		verifier:  verifier,
+		modules:   make(map[module.Version]*entry),
+		queries:   make(map[string]string),
+		released:  make(chan struct{}),
+		falsified: make(map[module.Version]falseHashes),
+		recorded:  make(map[module.Version]bool),
 	}
 	s.sumdb = sumdb.NewServer(sumdb.NewTestServer(signer, s.gosum))
 	s.Add(mods...)

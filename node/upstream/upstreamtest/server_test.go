@@ -44,14 +44,14 @@ func start(t *testing.T) *upstreamtest.Server {
 }
 
 // answer is a response that was read to its end.
-type answer struct {
+type response struct {
 	status int
 	header http.Header
 	body   string
 }
 
 // get asks; the answer has what came even with an error.
-func get(t *testing.T, url string, header ...string) (answer, error) {
+func get(t *testing.T, url string, header ...string) (response, error) {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
 	if err != nil {
@@ -62,14 +62,14 @@ func get(t *testing.T, url string, header ...string) (answer, error) {
 	}
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
 	defer resp.Body.Close()
 	body, err := io.ReadAll(resp.Body)
-	return answer{resp.StatusCode, resp.Header, string(body)}, err
+	return response{resp.StatusCode, resp.Header, string(body)}, err
 }
 
-func TestProtocol(t *testing.T) {
+func TestServerImplementsGOPROXYAndRecordsRequests(t *testing.T) {
 	t.Parallel()
 	s := start(t)
 	s.Query("example.com/a", "main", "v1.1.0")
@@ -114,7 +114,7 @@ func TestProtocol(t *testing.T) {
 	}
 }
 
-func TestRangesAndConditions(t *testing.T) {
+func TestServerSupportsRangeAndConditionalRequests(t *testing.T) {
 	t.Parallel()
 	s := start(t)
 	url := s.URL + "/example.com/a/@v/list"
@@ -132,7 +132,7 @@ func TestRangesAndConditions(t *testing.T) {
 	}
 }
 
-func TestFaults(t *testing.T) {
+func TestFaultChangesOnlyTheGivenNumberOfResponses(t *testing.T) {
 	t.Parallel()
 	const list = "v1.0.0\nv1.1.0\nv1.2.0-rc.1\n"
 	tests := []struct {
@@ -174,7 +174,7 @@ func matches(got, want error) bool {
 	return errors.Is(got, want) || errors.Is(want, errAny) && got != nil
 }
 
-func TestStallAndRelease(t *testing.T) {
+func TestHealCompletesAStalledBody(t *testing.T) {
 	t.Parallel()
 	s := start(t)
 	s.Fault(".mod", upstreamtest.Fault{StallAfter: 3})
@@ -194,7 +194,7 @@ func TestStallAndRelease(t *testing.T) {
 	}
 }
 
-func TestEndless(t *testing.T) {
+func TestEndlessFaultKeepsSendingData(t *testing.T) {
 	t.Parallel()
 	s := start(t)
 	s.Fault("", upstreamtest.Fault{Endless: true})
@@ -252,7 +252,7 @@ func (o *clientOps) WriteCache(string, []byte)        {}
 func (o *clientOps) Log(string)                       {}
 func (o *clientOps) SecurityError(msg string)         { o.t.Errorf("security error: %s", msg) }
 
-func TestSumdb(t *testing.T) {
+func TestSumdbVerifiesAndLieZipChangesOnlyTheZipHash(t *testing.T) {
 	t.Parallel()
 	s := start(t)
 	s.LieZip("example.com/a", "v1.1.0")
@@ -263,15 +263,15 @@ func TestSumdb(t *testing.T) {
 		if _, err := client.Lookup("example.com/none", "v1.0.0"); err == nil {
 			t.Errorf("%s: an unknown module is on record", base)
 		}
-		truth, err := client.Lookup("example.com/a", "v1.0.0")
-		if err != nil || len(truth) != 1 {
-			t.Fatalf("%s: lookup = %q, %v", base, truth, err)
+		lines, err := client.Lookup("example.com/a", "v1.0.0")
+		if err != nil || len(lines) != 1 {
+			t.Fatalf("%s: lookup = %q, %v", base, lines, err)
 		}
 		for _, file := range []string{"v1.1.0", "v1.1.0/go.mod"} {
-			lied, _ := client.Lookup("example.com/a", file)
+			falsified, _ := client.Lookup("example.com/a", file)
 			honest, err := honestClient.Lookup("example.com/a", file)
-			if err != nil || slices.Equal(lied, honest) != strings.HasSuffix(file, "go.mod") {
-				t.Errorf("%s: LieZip made of %s %q, without: %q, %v", base, file, lied, honest, err)
+			if err != nil || slices.Equal(falsified, honest) != strings.HasSuffix(file, "go.mod") {
+				t.Errorf("%s: LieZip made of %s %q, without: %q, %v", base, file, falsified, honest, err)
 			}
 		}
 		s.SumdbOff(true)
@@ -292,7 +292,7 @@ func TestZipsAreReproducible(t *testing.T) {
 }
 
 // TestGoCommand has the real go command download and verify modules.
-func TestGoCommand(t *testing.T) {
+func TestGoCommandDownloadsAndVerifiesModules(t *testing.T) {
 	t.Parallel()
 	s := start(t)
 	s.Add(upstreamtest.Module{Path: "example.com/p", Version: "v1.0.0", Pad: 1 << 20})
@@ -311,7 +311,7 @@ func TestGoCommand(t *testing.T) {
 		}
 	}
 	if out, err := download("example.com/a@v1.1.0"); err == nil || !strings.Contains(out, "SECURITY ERROR") {
-		t.Errorf("a lie of the checksum database went through: %v\n%s", err, out)
+		t.Errorf("the go command accepted a wrong checksum: %v\n%s", err, out)
 	}
 	if s.Count("/supported") == 0 {
 		t.Error("the checksum database was not asked")
@@ -331,7 +331,7 @@ func TestBrokenServersFail(t *testing.T) {
 	}
 }
 
-func TestDialIsSealed(t *testing.T) {
+func TestDialRejectsNonLoopbackAddresses(t *testing.T) {
 	t.Parallel()
 	if conn, err := upstreamtest.Dial(t.Context(), "tcp", "192.0.2.1:80"); err == nil {
 		conn.Close()
@@ -339,14 +339,14 @@ func TestDialIsSealed(t *testing.T) {
 	}
 }
 
-func TestParseModulesRejects(t *testing.T) {
+func TestParseModulesRejectsFilesOutsideAModule(t *testing.T) {
 	t.Parallel()
 	if _, err := upstreamtest.ParseModules([]byte("-- a.go --\n")); err == nil {
 		t.Error("a file without a module was accepted")
 	}
 }
 
-func TestLoadDir(t *testing.T) {
+func TestLoadDirReadsModulesFromTxtarFiles(t *testing.T) {
 	t.Parallel()
 	mods, err := upstreamtest.LoadDir("testdata")
 	if err != nil {

@@ -17,11 +17,11 @@ import (
 )
 
 // lie says what the checksum database says wrongly about a version.
-type lie uint8
+type falseHashes uint8
 
 const (
-	lieZip lie = 1 << iota
-	lieMod
+	falseZipHash falseHashes = 1 << iota
+	falseModHash
 )
 
 // SumdbKey returns the verifier key of the checksum database,
@@ -44,12 +44,12 @@ func (s *Server) SumdbOff(off bool) {
 
 // Lie makes the checksum database say wrong hashes for the zip and the go.mod
 // of a version. The test fails when the truth is on record already.
-func (s *Server) Lie(modPath, version string) { s.lie(modPath, version, lieZip|lieMod) }
+func (s *Server) Lie(modPath, version string) { s.falsify(modPath, version, falseZipHash|falseModHash) }
 
 // LieZip is Lie for the zip only: the go.mod still verifies.
-func (s *Server) LieZip(modPath, version string) { s.lie(modPath, version, lieZip) }
+func (s *Server) LieZip(modPath, version string) { s.falsify(modPath, version, falseZipHash) }
 
-func (s *Server) lie(modPath, version string, what lie) {
+func (s *Server) falsify(modPath, version string, hashes falseHashes) {
 	s.t.Helper()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -57,7 +57,7 @@ func (s *Server) lie(modPath, version string, what lie) {
 	if s.recorded[m] {
 		s.t.Fatalf("the checksum database has recorded %v before the lie", m)
 	}
-	s.lies[m] = what
+	s.falsified[m] = hashes
 }
 
 // serveProxiedSumdb answers /sumdb/<rest> as a proxy does.
@@ -105,12 +105,12 @@ func (s *Server) ForkSumdb(records int) (undo func()) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	honest := s.sumdb
+	original := s.sumdb
 	s.sumdb = sumdb.NewServer(ops)
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.sumdb = honest
+		s.sumdb = original
 	}
 }
 
@@ -131,12 +131,12 @@ func (s *Server) gosum(modPath, version string) ([]byte, error) {
 	m := module.Version{Path: modPath, Version: version}
 	s.mu.Lock()
 	s.recorded[m] = true
-	lie := s.lies[m]
+	falsified := s.falsified[m]
 	s.mu.Unlock()
-	if lie&lieZip != 0 {
+	if falsified&falseZipHash != 0 {
 		zipHash = wrongHash(zipHash)
 	}
-	if lie&lieMod != 0 {
+	if falsified&falseModHash != 0 {
 		modHash = wrongHash(modHash)
 	}
 	return fmt.Appendf(nil, "%[1]s %[2]s %[3]s\n%[1]s %[2]s/go.mod %[4]s\n", modPath, version, zipHash, modHash), nil

@@ -111,23 +111,23 @@ func (s *Server) Env() []string {
 }
 
 // Pass takes a connection to port 443 of a host below example.com, for clients that come by its address.
-func (s *Server) Pass(here net.Conn) {
-	defer here.Close()
-	there, err := net.Dial("tcp", s.web.Listener.Addr().String())
+func (s *Server) Pass(conn net.Conn) {
+	defer conn.Close()
+	server, err := net.Dial("tcp", s.web.Listener.Addr().String())
 	if err != nil {
 		return
 	}
-	defer there.Close()
-	join(here, there)
+	defer server.Close()
+	relay(conn, server)
 }
 
 // join copies both ways until there ends.
-func join(here, there net.Conn) {
+func relay(client, server net.Conn) {
 	go func() {
-		_, _ = io.Copy(there, here)
-		there.Close()
+		_, _ = io.Copy(server, client)
+		server.Close()
 	}()
-	_, _ = io.Copy(here, there)
+	_, _ = io.Copy(client, server)
 }
 
 // Guard asks for a login and a password where host and path begin with prefix.
@@ -189,19 +189,19 @@ func (s *Server) connect(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "no way", http.StatusForbidden)
 		return
 	}
-	there, err := (&net.Dialer{}).DialContext(r.Context(), "tcp", s.web.Listener.Addr().String())
+	server, err := (&net.Dialer{}).DialContext(r.Context(), "tcp", s.web.Listener.Addr().String())
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadGateway)
 		return
 	}
-	defer there.Close()
-	here, _, err := http.NewResponseController(w).Hijack()
+	defer server.Close()
+	client, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {
 		return
 	}
-	defer here.Close()
-	_, _ = io.WriteString(here, "HTTP/1.1 200 OK\r\n\r\n")
-	join(here, there)
+	defer client.Close()
+	_, _ = io.WriteString(client, "HTTP/1.1 200 OK\r\n\r\n")
+	relay(client, server)
 }
 
 func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
@@ -209,10 +209,10 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	login, password, _ := r.BasicAuth()
 	s.mu.Lock()
 	s.requests = append(s.requests, Request{r.Host, r.URL.Path, login, password})
-	_, want := longest(s.guards, name)
-	from, to := longest(s.moved, name)
+	_, want := longestPrefix(s.guards, name)
+	from, to := longestPrefix(s.moved, name)
 	down := s.down[r.Host]
-	_, page := longest(s.pages, name)
+	_, page := longestPrefix(s.pages, name)
 	s.mu.Unlock()
 	if down {
 		panic(http.ErrAbortHandler)
@@ -258,7 +258,7 @@ func writeMeta(w io.Writer, root, repo string) {
 }
 
 // longest returns the longest prefix of name that is a key, and what it leads to.
-func longest[V any](all map[string]V, name string) (prefix string, value V) {
+func longestPrefix[V any](all map[string]V, name string) (prefix string, value V) {
 	for p, v := range all {
 		if strings.HasPrefix(name, p) && len(p) > len(prefix) {
 			prefix, value = p, v

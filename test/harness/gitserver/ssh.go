@@ -63,14 +63,14 @@ func (s *Server) SSH(t testing.TB) *SSH {
 		}
 	}
 	x.Addr = reserve.Address(t)
-	x.KnownHosts = x.known(t, host+".pub")
+	x.KnownHosts = x.knownHostsLine(t, host+".pub")
 	x.start(t, program, dir, s.root)
 	return x
 }
 
 func (x *SSH) port() string { return x.Addr[strings.LastIndex(x.Addr, ":")+1:] }
 
-func (x *SSH) known(t testing.TB, file string) string {
+func (x *SSH) knownHostsLine(t testing.TB, file string) string {
 	t.Helper()
 	public, err := os.ReadFile(file)
 	if err != nil {
@@ -120,9 +120,9 @@ func (x *SSH) await(t testing.TB, ended chan error) {
 			return
 		}
 		select {
-		case end := <-ended:
-			ended <- end
-			t.Fatalf("sshd: %v\n%s", end, x.Log())
+		case exitErr := <-ended:
+			ended <- exitErr
+			t.Fatalf("sshd: %v\n%s", exitErr, x.Log())
 		case <-ctx.Done():
 			t.Fatalf("sshd does not listen: %v\n%s", err, x.Log())
 		case <-time.After(20 * time.Millisecond):

@@ -23,25 +23,25 @@ func Certificate(t *testing.T) (cert, key string) {
 }
 
 // CertificateUntil is [Certificate] with a given expiry time.
-func CertificateUntil(t *testing.T, end time.Time) (cert, key string) {
+func CertificateUntil(t *testing.T, notAfter time.Time) (cert, key string) {
 	t.Helper()
 	s := httptest.NewUnstartedServer(nil)
 	s.StartTLS()
 	defer s.Close()
 	pair := s.TLS.Certificates[0]
-	secret, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
+	keyDER, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
 	if err != nil {
 		t.Fatal(err)
 	}
-	like := s.Certificate()
-	like.NotAfter = end
-	der, err := x509.CreateCertificate(rand.Reader, like, like, like.PublicKey, pair.PrivateKey)
+	template := s.Certificate()
+	template.NotAfter = notAfter
+	der, err := x509.CreateCertificate(rand.Reader, template, template, template.PublicKey, pair.PrivateKey)
 	if err != nil {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
 	cert, key = filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")
-	for file, block := range map[string]*pem.Block{cert: {Type: "CERTIFICATE", Bytes: der}, key: {Type: "PRIVATE KEY", Bytes: secret}} {
+	for file, block := range map[string]*pem.Block{cert: {Type: "CERTIFICATE", Bytes: der}, key: {Type: "PRIVATE KEY", Bytes: keyDER}} {
 		if err := os.WriteFile(file, pem.EncodeToMemory(block), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -86,19 +86,19 @@ func TokenFile(t *testing.T) string {
 func StoredObjects(t *testing.T, c *harness.Cluster, node string) map[string][]byte {
 	t.Helper()
 	root := filepath.Join(c.DataDir(node), "objects")
-	held := make(map[string][]byte)
+	objects := make(map[string][]byte)
 	err := filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
 		if err != nil || !e.Type().IsRegular() || strings.HasSuffix(path, "/list") || e.Name() == "supported" {
 			return err
 		}
 		name, _ := filepath.Rel(root, path)
-		held[filepath.ToSlash(name)], err = os.ReadFile(path)
+		objects[filepath.ToSlash(name)], err = os.ReadFile(path)
 		return err
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return held
+	return objects
 }
 
 // CorruptAll flips a bit in the middle of each of a node's objects, in place.
@@ -109,8 +109,8 @@ func CorruptAll(t *testing.T, c *harness.Cluster, node string, objects map[strin
 		if err != nil {
 			t.Fatal(err)
 		}
-		at := len(data) / 2
-		if _, err := f.WriteAt([]byte{data[at] ^ 4}, int64(at)); err != nil {
+		offset := len(data) / 2
+		if _, err := f.WriteAt([]byte{data[offset] ^ 4}, int64(offset)); err != nil {
 			t.Fatal(err)
 		}
 		f.Close()

@@ -101,7 +101,7 @@ func StartLoad(t *testing.T, clients int, next Chooser, gateways ...*harness.Pro
 		l.Clients.Go(func() {
 			for !l.Stopping.Load() {
 				name, want := next(random)
-				l.ask(Pick(random, gateways), name, want)
+				l.request(Pick(random, gateways), name, want)
 				time.Sleep(pause)
 			}
 		})
@@ -110,13 +110,13 @@ func StartLoad(t *testing.T, clients int, next Chooser, gateways ...*harness.Pro
 	return l
 }
 
-func (l *Load) ask(gateway *harness.Process, name string, want [32]byte) {
+func (l *Load) request(gateway *harness.Process, name string, want [32]byte) {
 	start := time.Now()
-	l.Note(name, start, FetchWhole(gateway, name, want))
+	l.Record(name, start, FetchAndVerify(gateway, name, want))
 }
 
 // Note records a completed request.
-func (l *Load) Note(name string, start time.Time, err error) {
+func (l *Load) Record(name string, start time.Time, err error) {
 	took := time.Since(start)
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -131,7 +131,7 @@ func (l *Load) Note(name string, start time.Time, err error) {
 }
 
 // FetchWhole downloads an object and checks its hash.
-func FetchWhole(gateway *harness.Process, name string, want [32]byte) error {
+func FetchAndVerify(gateway *harness.Process, name string, want [32]byte) error {
 	resp, err := gateway.Client().Get(gateway.URL() + "/" + name)
 	if err != nil {
 		return fmt.Errorf("%s: %w", gateway.Name, err)
@@ -161,7 +161,7 @@ func ReadAll(t *testing.T, gateway *harness.Process, objects Objects) []time.Dur
 	var took []time.Duration
 	for _, name := range slices.Sorted(maps.Keys(objects)) {
 		start := time.Now()
-		if err := FetchWhole(gateway, name, objects[name]); err != nil {
+		if err := FetchAndVerify(gateway, name, objects[name]); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
 		took = append(took, time.Since(start))
@@ -171,14 +171,14 @@ func ReadAll(t *testing.T, gateway *harness.Process, objects Objects) []time.Dur
 }
 
 // ReadTogether downloads all objects concurrently.
-func ReadTogether(t *testing.T, gateway *harness.Process, objects Objects) {
+func ReadConcurrently(t *testing.T, gateway *harness.Process, objects Objects) {
 	t.Helper()
 	names := make(chan string)
 	var readers sync.WaitGroup
 	for range 16 {
 		readers.Go(func() {
 			for name := range names {
-				if err := FetchWhole(gateway, name, objects[name]); err != nil {
+				if err := FetchAndVerify(gateway, name, objects[name]); err != nil {
 					t.Errorf("%s: %v", name, err)
 				}
 			}
@@ -194,14 +194,14 @@ func ReadTogether(t *testing.T, gateway *harness.Process, objects Objects) {
 // WantFetchedOnce checks that upstream received one request for each object, plus at most one for each of the [Stalls].
 func WantFetchedOnce(t *testing.T, c *harness.Cluster, fake *upstreamtest.Server, objects Objects) {
 	t.Helper()
-	spare := Stalls(c)
+	allowance := Stalls(c)
 	for name := range objects {
 		got := fake.Count("/" + name)
-		if got < 1 || got > 1+spare {
-			t.Errorf("upstream received %d requests for %s, want 1 and at most %d more after stalls", got, name, spare)
+		if got < 1 || got > 1+allowance {
+			t.Errorf("upstream received %d requests for %s, want 1 and at most %d more after stalls", got, name, allowance)
 			continue
 		}
-		spare -= got - 1
+		allowance -= got - 1
 	}
 }
 
@@ -220,7 +220,7 @@ func (l *Load) Count() int {
 }
 
 // Answered counts the requests that began and ended between from and to.
-func (l *Load) Answered(from, to time.Time) int {
+func (l *Load) CountBetween(from, to time.Time) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	n := 0
@@ -244,14 +244,14 @@ func (l *Load) Finish(t *testing.T) {
 
 // Report logs the latency of requests that started between from and to.
 // If some is not nil, it selects the targets to include.
-func (l *Load) Report(t *testing.T, what string, from, to time.Time, some func(name string) bool) {
+func (l *Load) Report(t *testing.T, what string, from, to time.Time, include func(name string) bool) {
 	t.Helper()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var took []time.Duration
 	var longest Request
 	for _, r := range l.Requests {
-		if !r.Start.Before(from) && r.Start.Before(to) && (some == nil || some(r.Name)) {
+		if !r.Start.Before(from) && r.Start.Before(to) && (include == nil || include(r.Name)) {
 			took = append(took, r.Took)
 			if r.Took > longest.Took {
 				longest = r

@@ -41,7 +41,7 @@ func Main(m *testing.M) {
 	_ = os.Setenv("RINGMOD_DISK_LIMIT", "2GiB") // keeps status independent of this machine's free space
 	_ = os.Setenv(graceScaleVariable, graceScale)
 	var err error
-	if machine, err = os.Open(".."); err == nil {
+	if machineLock, err = os.Open(".."); err == nil {
 		err = lockMachine(syscall.LOCK_SH)
 	}
 	if err != nil {
@@ -53,10 +53,10 @@ func Main(m *testing.M) {
 
 // machine is the test directory, which serves as a lock between the test processes of one source tree.
 // Each running package holds a shared lock.
-var machine *os.File //nolint:gochecknoglobals // one lock per process
+var machineLock *os.File //nolint:gochecknoglobals // one lock per process
 
 func lockMachine(mode int) error {
-	return os.NewSyscallError("flock", syscall.Flock(int(machine.Fd()), mode))
+	return os.NewSyscallError("flock", syscall.Flock(int(machineLock.Fd()), mode))
 }
 
 // Alone waits for the other packages that use [Main] to finish, and keeps new ones from starting until the

@@ -93,8 +93,8 @@ func (x *Exporter) ages(ctx context.Context, targets []target.Target) exportedAg
 		}
 	}
 	var requests []*ringmodv1.ExportAgesRequest
-	for some := range slices.Chunk(versions, maxSightings) {
-		requests = append(requests, &ringmodv1.ExportAgesRequest{Versions: some})
+	for batch := range slices.Chunk(versions, maxSightings) {
+		requests = append(requests, &ringmodv1.ExportAgesRequest{Versions: batch})
 	}
 	if len(targets) > 0 && !x.spec.Off() {
 		requests = append(requests, &ringmodv1.ExportAgesRequest{Trees: true})
@@ -113,7 +113,7 @@ func (x *Exporter) ages(ctx context.Context, targets []target.Target) exportedAg
 				why = "the nodes do not support them; upgrade the nodes"
 			}
 			if ctx.Err() == nil {
-				fmt.Fprintf(x.ErrOut, "ringmod: version ages are missing from the bundle, so min-age rules may count from its import: %s\n", operate.Words(why))
+				fmt.Fprintf(x.ErrOut, "ringmod: version ages are missing from the bundle, so min-age rules may count from its import: %s\n", operate.Sanitize(why))
 			}
 			break
 		}
@@ -178,8 +178,8 @@ func (a *importedAges) upload(ctx context.Context, conn *operate.Conn, warnings 
 	for _, trees := range a.trees {
 		parts = append(parts, &ringmodv1.AgeEvidence{Trees: trees})
 	}
-	for some := range slices.Chunk(a.sightings, maxSightings) {
-		parts = append(parts, &ringmodv1.AgeEvidence{Sightings: some})
+	for batch := range slices.Chunk(a.sightings, maxSightings) {
+		parts = append(parts, &ringmodv1.AgeEvidence{Sightings: batch})
 	}
 	for _, part := range parts {
 		call, cancel := context.WithTimeout(ctx, agesTimeout)
@@ -190,7 +190,7 @@ func (a *importedAges) upload(ctx context.Context, conn *operate.Conn, warnings 
 			break
 		}
 		if status.Code(err) == codes.InvalidArgument {
-			fmt.Fprintf(warnings, "ringmod: some version ages were not imported: %s\n", operate.Words(status.Convert(err).Message()))
+			fmt.Fprintf(warnings, "ringmod: some version ages were not imported: %s\n", operate.Sanitize(status.Convert(err).Message()))
 		} else if err != nil {
 			return fmt.Errorf("cannot import version ages: %w", conn.Explain(err))
 		}

@@ -37,12 +37,12 @@ func TestBundleHasAllTreesAndOnlyItsOwnSightings(t *testing.T) {
 	b := &bundler{tar: tar.NewWriter(&data), ages: exportedAges{sightings: map[module.Version][]*ringmodv1.Sighting{}}}
 	b.ages.add(e, testKey)
 	for _, name := range []string{"example.com/secret/@v/v1.0.0.mod", "example.com/!packed/@v/v1.0.0.zip"} {
-		if err := b.head(name, 0, time.Time{}, b.ages.take(target.MustParse(name))); err != nil {
+		if err := b.writeHeader(name, 0, time.Time{}, b.ages.take(target.MustParse(name))); err != nil {
 			t.Fatal(err)
 		}
 	}
 	var got importedAges
-	err := eachOf(&data, nil, func(f file) error {
+	err := walkBundle(&data, nil, func(f file) error {
 		got.read(f.Target, f.header)
 		return got.err
 	})
@@ -57,7 +57,7 @@ func TestBundleHasAllTreesAndOnlyItsOwnSightings(t *testing.T) {
 	}
 }
 
-func TestOnlyValidAgesOfTheEntryAreRead(t *testing.T) {
+func TestImportKeepsOnlyValidAgesThatMatchTheZip(t *testing.T) {
 	t.Parallel()
 	encode := func(path string) string {
 		text, err := encodeAges(&ringmodv1.AgeEvidence{Sightings: []*ringmodv1.Sighting{sightingOf(path)}})

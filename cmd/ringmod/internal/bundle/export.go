@@ -40,14 +40,14 @@ func (x *Exporter) Export(ctx context.Context, args []string, stdin io.Reader) e
 	if x.Output == "" {
 		return settings.Usagef("--output is required: specify the bundle file to write")
 	}
-	todo, names, err := x.wanted(args, stdin)
+	todo, names, err := x.parseArgs(args, stdin)
 	if err != nil {
 		return err
 	}
 	for _, name := range todo.Literal {
 		todo.Notef("%s is a list, so requirements and toolchains are not added: to include them, specify a go.mod, a go.work or PROGRAM@VERSION", name)
 	}
-	had, err := x.had()
+	skip, err := x.earlierTargets()
 	if err != nil {
 		return err
 	}
@@ -56,12 +56,12 @@ func (x *Exporter) Export(ctx context.Context, args []string, stdin io.Reader) e
 		return err
 	}
 	defer stop()
-	v := newView(x.Client, "packed")
-	targets, err := x.targets(ctx, nodes, todo, names, v)
+	report := newReporter(x.Client, "packed")
+	targets, err := x.targets(ctx, nodes, todo, names, report)
 	if err != nil {
 		return err
 	}
-	if v.total == 0 && !x.WithVulnDB {
+	if report.total == 0 && !x.WithVulnDB {
 		return errors.New("nothing to export: no module versions specified")
 	}
 	var vulns *vulndb.Snapshot
@@ -71,52 +71,52 @@ func (x *Exporter) Export(ctx context.Context, args []string, stdin io.Reader) e
 		}
 	}
 	err = sysfile.FillAtomic(x.Output, 0o644, func(to io.Writer) error {
-		b := &bundler{tar: tar.NewWriter(to), had: had, since: x.Since, private: x.WithPrivate}
-		if err := x.prove(ctx, &sums{nodes: nodes, spec: x.spec, keep: b.proof, had: b.has}, todo.Modules(), v); err != nil {
+		b := &bundler{tar: tar.NewWriter(to), skip: skip, since: x.Since, withPrivate: x.WithPrivate}
+		if err := x.fetchProofs(ctx, &sumdbReader{nodes: nodes, spec: x.spec, onRead: b.addProof, has: b.has}, todo.Modules(), report); err != nil {
 			return err
 		}
 		// What is then packed one after the other, which says what came of it.
 		work.Each(ctx, x.Parallel, targets, func(t target.Target) {
-			if !had[t.String()] {
+			if !skip[t.String()] {
 				_, _, _ = warm(ctx, nodes, t)
 			}
 		})
 		b.ages = x.ages(ctx, slices.DeleteFunc(slices.Clone(targets), b.has))
 		for _, t := range targets {
-			size, err := b.file(ctx, nodes, t)
+			size, err := b.addFile(ctx, nodes, t)
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
-			if b.failed != nil {
-				return b.failed
+			if b.err != nil {
+				return b.err
 			}
-			v.done(t, had[t.String()], size, err)
+			report.done(t, skip[t.String()], size, err)
 		}
 		if vulns != nil {
 			if err := b.vulnDB(vulns); err != nil {
 				return err
 			}
 		}
-		return errors.Join(v.end(), b.tar.Close())
+		return errors.Join(report.finish(), b.tar.Close())
 	})
-	if _, ours := errors.AsType[*fs.PathError](err); ours {
+	if _, isPathError := errors.AsType[*fs.PathError](err); isPathError {
 		return fmt.Errorf("--output: %w", err)
 	}
 	if err == nil && vulns != nil {
-		v.vulnDB(v.verb, len(vulns.Bytes()), vulns.Info(time.Now()))
+		report.vulnDB(report.verb, len(vulns.Bytes()), vulns.Info(time.Now()))
 	}
 	return err
 }
 
-func (x *Exporter) had() (map[string]bool, error) {
-	had := map[string]bool{}
+func (x *Exporter) earlierTargets() (map[string]bool, error) {
+	targets := map[string]bool{}
 	for _, name := range x.Since {
 		opened, err := os.Open(name)
 		if err != nil {
 			return nil, settings.Usagef("--since: %w", err)
 		}
-		err = eachOf(opened, nil, func(f file) error {
-			had[f.String()] = true
+		err = walkBundle(opened, nil, func(f file) error {
+			targets[f.String()] = true
 			return nil
 		})
 		_ = opened.Close()
@@ -124,41 +124,41 @@ func (x *Exporter) had() (map[string]bool, error) {
 			return nil, settings.Usagef("--since %s: %w", name, err)
 		}
 	}
-	return had, nil
+	return targets, nil
 }
 
 // bundler writes a bundle.
 type bundler struct {
-	had     map[string]bool
-	since   []string // bundles that have that
-	private bool     // may be packed
-	ages    exportedAges
+	skip        map[string]bool
+	since       []string // bundles that have that
+	withPrivate bool     // may be packed
+	ages        exportedAges
 
-	mu     sync.Mutex
-	tar    *tar.Writer
-	failed error // of writing
+	mu  sync.Mutex
+	tar *tar.Writer
+	err error // of writing
 }
 
 func (b *bundler) has(t target.Target) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.had[t.String()]
+	return b.skip[t.String()]
 }
 
 // proof adds what was read of a checksum database, once.
-func (b *bundler) proof(t target.Target, data []byte) {
+func (b *bundler) addProof(t target.Target, data []byte) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.had[t.String()] || b.failed != nil || !t.Kind.Immutable() {
+	if b.skip[t.String()] || b.err != nil || !t.Kind.Immutable() {
 		return
 	}
-	b.had[t.String()] = true
-	if b.failed = b.head(t.String(), int64(len(data)), time.Time{}, nil); b.failed == nil {
-		_, b.failed = b.tar.Write(data)
+	b.skip[t.String()] = true
+	if b.err = b.writeHeader(t.String(), int64(len(data)), time.Time{}, nil); b.err == nil {
+		_, b.err = b.tar.Write(data)
 	}
 }
 
-func (b *bundler) head(name string, size int64, modified time.Time, ages *ringmodv1.AgeEvidence) error {
+func (b *bundler) writeHeader(name string, size int64, modified time.Time, ages *ringmodv1.AgeEvidence) error {
 	h := &tar.Header{Typeflag: tar.TypeReg, Name: name, Size: size, Mode: 0o644, ModTime: modified, Format: tar.FormatPAX, PAXRecords: map[string]string{}}
 	if ages != nil {
 		var err error
@@ -183,8 +183,8 @@ var errPrivate = errors.New("the module is private, and anyone who has the bundl
 
 // file adds a file of a module. An error is that of the file; failed is set when it is
 // the bundle's.
-func (b *bundler) file(ctx context.Context, nodes *cluster.Cluster, t target.Target) (int64, error) {
-	if b.had[t.String()] {
+func (b *bundler) addFile(ctx context.Context, nodes *cluster.Cluster, t target.Target) (int64, error) {
+	if b.skip[t.String()] {
 		return 0, nil
 	}
 	obj, err := nodes.Get(ctx, cache.Request{Target: t, Mode: cache.AllowFill, Whole: true})
@@ -192,11 +192,11 @@ func (b *bundler) file(ctx context.Context, nodes *cluster.Cluster, t target.Tar
 		return 0, err
 	}
 	defer obj.Body.Close()
-	if obj.Private && !b.private {
+	if obj.Private && !b.withPrivate {
 		return 0, errPrivate
 	}
-	if err := b.head(t.String(), obj.Size, obj.ModTime.Truncate(time.Second), b.ages.take(t)); err != nil {
-		b.failed = err
+	if err := b.writeHeader(t.String(), obj.Size, obj.ModTime.Truncate(time.Second), b.ages.take(t)); err != nil {
+		b.err = err
 		return 0, err
 	}
 	// From here on the bundle is of no use when the file breaks off.
@@ -205,15 +205,15 @@ func (b *bundler) file(ctx context.Context, nodes *cluster.Cluster, t target.Tar
 		err = io.ErrUnexpectedEOF
 	}
 	if err != nil {
-		b.failed = fmt.Errorf("%s: %w", t, err)
+		b.err = fmt.Errorf("%s: %w", t, err)
 	}
 	return size, err
 }
 
-var errCutShort = errors.New("the bundle is truncated; copy it again and retry")
+var errBundleTruncated = errors.New("the bundle is truncated; copy it again and retry")
 
-func noBundle(why string) error {
-	return fmt.Errorf("not a 'ringmod export' bundle: %s; to import another kind of archive, unpack it and specify the directory", why)
+func notBundleError(reason string) error {
+	return fmt.Errorf("not a 'ringmod export' bundle: %s; to import another kind of archive, unpack it and specify the directory", reason)
 }
 
 // file is one of a bundle.
@@ -227,7 +227,7 @@ type file struct {
 }
 
 // eachOf calls do for each file of a bundle, and vulns, if not nil, for its vulnerability database.
-func eachOf(r io.Reader, vulns func(*tar.Header, io.Reader) error, do func(file) error) error {
+func walkBundle(r io.Reader, vulns func(*tar.Header, io.Reader) error, do func(file) error) error {
 	archive := tar.NewReader(r)
 	for n := 0; ; n++ {
 		h, err := archive.Next()
@@ -237,9 +237,9 @@ func eachOf(r io.Reader, vulns func(*tar.Header, io.Reader) error, do func(file)
 		case errors.Is(err, io.EOF):
 			return nil
 		case errors.Is(err, io.ErrUnexpectedEOF) && n > 0:
-			return errCutShort
+			return errBundleTruncated
 		case errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, tar.ErrHeader):
-			return noBundle("not a tar archive")
+			return notBundleError("not a tar archive")
 		case err != nil:
 			return err
 		}
@@ -253,7 +253,7 @@ func eachOf(r io.Reader, vulns func(*tar.Header, io.Reader) error, do func(file)
 		}
 		t, err := target.Parse(h.Name)
 		if err != nil || !t.Kind.Immutable() || h.Typeflag != tar.TypeReg {
-			return noBundle(fmt.Sprintf("unexpected entry %q", h.Name))
+			return notBundleError(fmt.Sprintf("unexpected entry %q", h.Name))
 		}
 		f := file{Target: t, header: h, size: h.Size, content: archive}
 		if names := h.PAXRecords[sinceRecord]; names != "" {

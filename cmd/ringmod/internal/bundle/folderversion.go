@@ -24,11 +24,11 @@ import (
 const maxKinds = 3
 
 // folderVersion is a version that is imported out of a folder.
-type folderVersion struct {
+type dirVersion struct {
 	modfolder.Version
 
-	folder *modfolder.Folder
-	files  []target.Target // that are to be stored, each of no use without those before it
+	dir   *modfolder.Dir
+	files []target.Target // that are to be stored, each of no use without those before it
 }
 
 // kindsOf returns which files are stored of a version. A .info goes with a zip: lists must not name
@@ -40,9 +40,9 @@ func kindsOf(v modfolder.Version) []target.Kind {
 	return []target.Kind{target.Mod, target.Zip, target.Info}
 }
 
-func newFolderVersion(folder *modfolder.Folder, found modfolder.Version) (*folderVersion, error) {
+func newDirVersion(dir *modfolder.Dir, found modfolder.Version) (*dirVersion, error) {
 	files, err := filesOf(found)
-	return &folderVersion{Version: found, folder: folder, files: files}, err
+	return &dirVersion{Version: found, dir: dir, files: files}, err
 }
 
 func filesOf(v modfolder.Version) (files []target.Target, err error) {
@@ -58,14 +58,14 @@ func filesOf(v modfolder.Version) (files []target.Target, err error) {
 
 // rename gives v the name that its zip has, where a disk or a program has lost the capitals of its folders. It
 // reports whether that is another one.
-func (v *folderVersion) rename() bool {
-	meant := v.Version
-	meant.Module = v.folder.Inside(v.Version)
-	files, err := filesOf(meant)
-	if err != nil || meant.Module == v.Module || fold(meant.Module) != fold(v.Module) {
+func (v *dirVersion) restoreCase() bool {
+	actual := v.Version
+	actual.Module = v.dir.ZipModule(v.Version)
+	files, err := filesOf(actual)
+	if err != nil || actual.Module == v.Module || fold(actual.Module) != fold(v.Module) {
 		return false
 	}
-	v.Version, v.files = meant, files
+	v.Version, v.files = actual, files
 	return true
 }
 
@@ -75,7 +75,7 @@ func fold(m module.Version) string {
 }
 
 // placed adds to an error where the folder has a file, unless its name says it.
-func (v *folderVersion) placed(t target.Target, err error) error {
+func (v *dirVersion) withPath(t target.Target, err error) error {
 	name := map[target.Kind]string{target.Mod: v.Mod, target.Zip: v.Zip, target.Info: v.Info}[t.Kind]
 	if err == nil || name == "" || name == t.String() {
 		return err
@@ -87,9 +87,9 @@ func (v *folderVersion) placed(t target.Target, err error) error {
 type content struct {
 	io.ReadCloser
 
-	size int64
-	h1   string // that the folder has of it
-	made bool   // from other files
+	size      int64
+	h1        string // that the folder has of it
+	generated bool   // from other files
 }
 
 func contentOf(data []byte) *content {
@@ -97,12 +97,12 @@ func contentOf(data []byte) *content {
 }
 
 // open opens a file, or makes what the folder lacks from the others.
-func (v *folderVersion) open(kind target.Kind) (*content, error) {
+func (v *dirVersion) open(kind target.Kind) (*content, error) {
 	switch kind {
 	case target.Zip:
 		c, err := v.read(v.Zip, kind)
 		if err == nil && v.Hash != "" {
-			hash, _ := v.folder.ReadFile(v.Hash, 1<<10) // one that was never written whole says nothing
+			hash, _ := v.dir.ReadFile(v.Hash, 1<<10) // one that was never written whole says nothing
 			c.h1 = strings.TrimSpace(string(hash))
 		}
 		return c, err
@@ -113,8 +113,8 @@ func (v *folderVersion) open(kind target.Kind) (*content, error) {
 	}
 }
 
-func (v *folderVersion) read(name string, kind target.Kind) (*content, error) {
-	file, size, err := v.folder.Open(name)
+func (v *dirVersion) read(name string, kind target.Kind) (*content, error) {
+	file, size, err := v.dir.Open(name)
 	if err != nil {
 		return nil, err
 	}
@@ -130,30 +130,30 @@ func (v *folderVersion) read(name string, kind target.Kind) (*content, error) {
 
 // info returns the .info of the folder, or the one that the version says by itself. When a version
 // was made is told by pseudo-versions alone: files and zips only have the time of a download, or none.
-func (v *folderVersion) info() (*content, error) {
+func (v *dirVersion) info() (*content, error) {
 	type info struct {
 		Version string
 		Time    *time.Time `json:",omitempty"`
 	}
-	var said info
+	var meta info
 	if v.Info != "" {
-		data, err := v.folder.ReadFile(v.Info, upstream.Limit(target.Info))
-		if err == nil && json.Unmarshal(data, &said) == nil && said.Version == v.Module.Version {
+		data, err := v.dir.ReadFile(v.Info, upstream.Limit(target.Info))
+		if err == nil && json.Unmarshal(data, &meta) == nil && meta.Version == v.Module.Version {
 			return contentOf(data), nil
 		}
 	}
-	said = info{Version: v.Module.Version}
-	if at, err := module.PseudoVersionTime(v.Module.Version); err == nil {
-		said.Time = &at
+	meta = info{Version: v.Module.Version}
+	if commitTime, err := module.PseudoVersionTime(v.Module.Version); err == nil {
+		meta.Time = &commitTime
 	}
-	data, err := json.Marshal(said)
+	data, err := json.Marshal(meta)
 	c := contentOf(data)
-	c.made = true
+	c.generated = true
 	return c, err
 }
 
 // mod returns the go.mod of the folder, or the one in the zip, where the folder has none or an empty file.
-func (v *folderVersion) mod() (*content, error) {
+func (v *dirVersion) mod() (*content, error) {
 	if v.Mod == "" {
 		return v.modInZip()
 	}
@@ -166,8 +166,8 @@ func (v *folderVersion) mod() (*content, error) {
 
 // modInZip returns the go.mod in the zip, or where there is none the one that the go command takes
 // in its place.
-func (v *folderVersion) modInZip() (*content, error) {
-	file, size, err := v.folder.Open(v.Zip)
+func (v *dirVersion) modInZip() (*content, error) {
+	file, size, err := v.dir.Open(v.Zip)
 	if err != nil {
 		return nil, err
 	}
@@ -191,21 +191,21 @@ func (v *folderVersion) modInZip() (*content, error) {
 
 // compare returns an error if the cluster holds a version with other content than the folder. What cannot be
 // read here says nothing.
-func (v *folderVersion) compare(kind target.Kind, there *ringmodv1.Copy) error {
-	if kind != target.Zip || there.GetH1() == "" {
+func (v *dirVersion) compare(kind target.Kind, cached *ringmodv1.Copy) error {
+	if kind != target.Zip || cached.GetH1() == "" {
 		return nil
 	}
-	file, size, err := v.folder.Open(v.Zip)
+	file, size, err := v.dir.Open(v.Zip)
 	if err != nil {
 		return nil
 	}
 	defer func() { _ = file.Close() }()
-	hash, _ := v.folder.ReadFile(v.Hash, 1<<10)
-	if said := strings.TrimSpace(string(hash)); said == there.GetH1() || said == "" && uint64(size) == there.GetSize() {
+	hash, _ := v.dir.ReadFile(v.Hash, 1<<10)
+	if recorded := strings.TrimSpace(string(hash)); recorded == cached.GetH1() || recorded == "" && uint64(size) == cached.GetSize() {
 		return nil
 	}
-	if here, err := dirhash.HashZip(file.Name(), dirhash.Hash1); err == nil && here != there.GetH1() {
-		return fmt.Errorf("already cached with different content, which is kept: the cluster has %s, the import has %s", there.GetH1(), here)
+	if local, err := dirhash.HashZip(file.Name(), dirhash.Hash1); err == nil && local != cached.GetH1() {
+		return fmt.Errorf("already cached with different content, which is kept: the cluster has %s, the import has %s", cached.GetH1(), local)
 	}
 	return nil
 }

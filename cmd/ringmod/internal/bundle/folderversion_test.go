@@ -19,7 +19,7 @@ import (
 const goMod = "module example.com/m\n"
 
 // versionIn returns the one version of a new folder, which has its zip and these files beside it.
-func versionIn(t *testing.T, beside map[string]string) *folderVersion {
+func newTestVersion(t *testing.T, extra map[string]string) *dirVersion {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "example.com", "m", "@v")
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -34,23 +34,23 @@ func versionIn(t *testing.T, beside map[string]string) *folderVersion {
 	if err == nil {
 		_, err = io.WriteString(inside, goMod)
 	}
-	for name, text := range beside {
+	for name, text := range extra {
 		err = errors.Join(err, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
 	if err := errors.Join(err, z.Close(), file.Close()); err != nil {
 		t.Fatal(err)
 	}
-	folder, err := modfolder.Open(t.Context(), dir)
+	opened, err := modfolder.Open(t.Context(), dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = folder.Close() })
-	var version *folderVersion
-	err = folder.Each(t.Context(), func(found modfolder.Version) error {
+	t.Cleanup(func() { _ = opened.Close() })
+	var version *dirVersion
+	err = opened.Each(t.Context(), func(found modfolder.Version) error {
 		var err error
-		version, err = newFolderVersion(folder, found)
+		version, err = newDirVersion(opened, found)
 		return err
-	}, func(name string, why error) { t.Errorf("%s: %v", name, why) })
+	}, func(name string, err error) { t.Errorf("%s: %v", name, err) })
 	if err != nil || version == nil {
 		t.Fatalf("%v, %v", version, err)
 	}
@@ -58,10 +58,10 @@ func versionIn(t *testing.T, beside map[string]string) *folderVersion {
 }
 
 // A go.mod comes out of the zip where its file is missing or was never written.
-func TestGoModIsTakenFromTheZip(t *testing.T) {
+func TestMissingOrEmptyModFileIsTakenFromTheZip(t *testing.T) {
 	t.Parallel()
-	for _, beside := range []map[string]string{nil, {"v1.0.0.mod": ""}} {
-		content, err := versionIn(t, beside).open(target.Mod)
+	for _, extra := range []map[string]string{nil, {"v1.0.0.mod": ""}} {
+		content, err := newTestVersion(t, extra).open(target.Mod)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -72,11 +72,11 @@ func TestGoModIsTakenFromTheZip(t *testing.T) {
 }
 
 // What is held is not sent again, but told where the folder has something else.
-func TestOtherContentThanIsHeldIsTold(t *testing.T) {
+func TestCompareReportsOnlyZipsWithDifferentContent(t *testing.T) {
 	t.Parallel()
-	for _, beside := range []map[string]string{nil, {"v1.0.0.ziphash": "h1:wrong="}} {
-		v := versionIn(t, beside)
-		file, size, err := v.folder.Open(v.Zip)
+	for _, extra := range []map[string]string{nil, {"v1.0.0.ziphash": "h1:wrong="}} {
+		v := newTestVersion(t, extra)
+		file, size, err := v.dir.Open(v.Zip)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -85,21 +85,21 @@ func TestOtherContentThanIsHeldIsTold(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := v.compare(target.Zip, &ringmodv1.Copy{H1: h1, Size: uint64(size) + 1}); err != nil {
-			t.Errorf("packed in another way: %v", err)
+			t.Errorf("same content, different zip size: %v", err)
 		}
 		if err := v.compare(target.Zip, &ringmodv1.Copy{H1: "h1:other=", Size: uint64(size) + 1}); err == nil || !strings.Contains(err.Error(), "h1:other=, the import has "+h1) {
-			t.Errorf("other content: %v", err)
+			t.Errorf("different content: %v", err)
 		}
 	}
 }
 
 // What is no bundle is said to be none, with what to do.
-func TestOtherFilesAreNoBundles(t *testing.T) {
+func TestEmptyAndNonTarFilesAreRejectedAsBundles(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
 		"": "the bundle is empty", "PK\x03\x04": "not a tar archive; to import", strings.Repeat("PK\x03\x04", 1000): "not a tar archive; to import",
 	} {
-		if err := eachOf(strings.NewReader(text), nil, func(file) error { return nil }); err == nil || !strings.Contains(err.Error(), want) {
+		if err := walkBundle(strings.NewReader(text), nil, func(file) error { return nil }); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.10q: %v, want %q", text, err, want)
 		}
 	}

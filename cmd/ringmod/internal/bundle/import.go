@@ -25,7 +25,7 @@ import (
 // so that their order does not matter, and what the node holds is not sent again. A pipe cannot be
 // read twice: it is sent as it comes, behind the proofs of the others.
 func Import(ctx context.Context, c *operate.Client, names []string, stdin io.Reader) error {
-	i := &importer{view: newView(c, "stored"), lack: newLack(names, "")}
+	i := &importer{report: newReporter(c, "stored"), unverified: newUnverifiedSet(names, "")}
 	defer i.close()
 	if err := i.open(names, stdin); err != nil {
 		return err
@@ -37,7 +37,7 @@ func Import(ctx context.Context, c *operate.Client, names []string, stdin io.Rea
 	defer func() { _ = conn.Close() }()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	i.holder = ringmodv1.NewCacheServiceClient(conn)
+	i.cacheClient = ringmodv1.NewCacheServiceClient(conn)
 	if i.stream, err = ringmodv1.NewAdminServiceClient(conn).Import(ctx); err != nil {
 		return conn.Explain(err)
 	}
@@ -45,40 +45,40 @@ func Import(ctx context.Context, c *operate.Client, names []string, stdin io.Rea
 	go func() { sent <- i.send(ctx) }()
 	if err := i.receive(); err != nil {
 		cancel()
-		if local := <-sent; local != nil && !errors.Is(local, io.EOF) && !errors.Is(local, context.Canceled) {
-			return local
+		if sendErr := <-sent; sendErr != nil && !errors.Is(sendErr, io.EOF) && !errors.Is(sendErr, context.Canceled) {
+			return sendErr
 		}
-		return i.view.broken(conn, err)
+		return i.report.streamError(conn, err)
 	}
 	err = <-sent
-	if err != nil && i.view.total+i.view.proofs == 0 && i.vulns == nil {
+	if err != nil && i.report.total+i.report.proofs == 0 && i.vulns == nil {
 		return err
 	}
-	err = errors.Join(err, i.view.end(), i.ages.upload(ctx, conn, c.ErrOut), i.uploadVulnDB(ctx, conn))
+	err = errors.Join(err, i.report.finish(), i.ages.upload(ctx, conn, c.ErrOut), i.uploadVulnDB(ctx, conn))
 	if !c.JSON {
-		i.lack.explain(c.Out)
+		i.unverified.explain(c.Out)
 	}
 	return err
 }
 
 // importer is one Import.
 type importer struct {
-	view    *view
-	lack    *lack
-	bundles []*source
-	vulns   *vulndb.Snapshot // nil if no bundle has one
-	ages    importedAges
-	holder  ringmodv1.CacheServiceClient
-	stream  grpc.BidiStreamingClient[ringmodv1.ImportRequest, ringmodv1.ImportResponse]
+	report      *reporter
+	unverified  *unverifiedSet
+	bundles     []*source
+	vulns       *vulndb.Snapshot // nil if no bundle has one
+	ages        importedAges
+	cacheClient ringmodv1.CacheServiceClient
+	stream      grpc.BidiStreamingClient[ringmodv1.ImportRequest, ringmodv1.ImportResponse]
 }
 
 // source is a bundle that is imported.
 type source struct {
-	name  string
-	file  io.Reader
-	again io.Seeker // nil: it can be read once
-	close func() error
-	held  map[string]*ringmodv1.Holding // by target, what the node has
+	name     string
+	file     io.Reader
+	seeker   io.Seeker // nil: it can be read once
+	close    func() error
+	holdings map[string]*ringmodv1.Holding // by target, what the node has
 }
 
 func (i *importer) open(names []string, stdin io.Reader) error {
@@ -93,7 +93,7 @@ func (i *importer) open(names []string, stdin io.Reader) error {
 			s.file, s.close, ok = f, f.Close, true
 		}
 		if info, err := f.Stat(); ok && err == nil && info.Mode().IsRegular() {
-			s.again = f
+			s.seeker = f
 		}
 		i.bundles = append(i.bundles, s)
 	}
@@ -109,41 +109,41 @@ func (i *importer) close() {
 // send sends the proofs of all bundles, then the modules. io.EOF says that the node has ended the
 // call. After trouble with a bundle what was before it there is still stored.
 func (i *importer) send(ctx context.Context) error {
-	var trouble []error
-	var once, twice []*source
+	var errs []error
+	var pipes, seekable []*source
 	for _, s := range i.bundles {
-		if s.again == nil {
-			once = append(once, s)
+		if s.seeker == nil {
+			pipes = append(pipes, s)
 			continue
 		}
-		err := i.prove(ctx, s)
+		err := i.sendProofs(ctx, s)
 		if errors.Is(err, io.EOF) || ctx.Err() != nil {
 			return err
 		}
 		if err != nil {
-			trouble = append(trouble, fmt.Errorf("%s: %w", s.name, err))
+			errs = append(errs, fmt.Errorf("%s: %w", s.name, err))
 		}
-		twice = append(twice, s)
+		seekable = append(seekable, s)
 	}
-	for _, s := range slices.Concat(once, twice) {
-		err := i.modules(s)
+	for _, s := range slices.Concat(pipes, seekable) {
+		err := i.sendModules(s)
 		if errors.Is(err, io.EOF) {
 			return err
 		}
-		if err != nil && s.again == nil { // else it has been told
-			trouble = append(trouble, fmt.Errorf("%s: %w", s.name, err))
+		if err != nil && s.seeker == nil { // else it has been told
+			errs = append(errs, fmt.Errorf("%s: %w", s.name, err))
 		}
 	}
-	return errors.Join(append(trouble, i.stream.CloseSend())...)
+	return errors.Join(append(errs, i.stream.CloseSend())...)
 }
 
 // prove sends the files of checksum databases, and finds out which of the others the node has.
-func (i *importer) prove(ctx context.Context, s *source) error {
+func (i *importer) sendProofs(ctx context.Context, s *source) error {
 	var modules []string
-	err := eachOf(s.file, i.readVulnDB, func(f file) error {
-		i.lack.note(f)
+	err := walkBundle(s.file, i.readVulnDB, func(f file) error {
+		i.unverified.observe(f)
 		if f.Kind.Sumdb() {
-			i.view.expect(f.Target, f.size)
+			i.report.expect(f.Target, f.size)
 			return sendFile(i.stream, f)
 		}
 		modules = append(modules, f.String())
@@ -152,9 +152,9 @@ func (i *importer) prove(ctx context.Context, s *source) error {
 	if errors.Is(err, io.EOF) {
 		return err
 	}
-	s.held = heldOf(ctx, i.holder, modules)
-	if _, failed := s.again.Seek(0, io.SeekStart); failed != nil {
-		return failed
+	s.holdings = statTargets(ctx, i.cacheClient, modules)
+	if _, seekErr := s.seeker.Seek(0, io.SeekStart); seekErr != nil {
+		return seekErr
 	}
 	return err
 }
@@ -163,37 +163,37 @@ const maxStat = 256 // targets of a request (cache.proto)
 
 // heldOf returns by target what a node holds of them. Those that it does not tell of are sent, and then it
 // says that it has them.
-func heldOf(ctx context.Context, node ringmodv1.CacheServiceClient, targets []string) map[string]*ringmodv1.Holding {
-	held := map[string]*ringmodv1.Holding{}
-	for some := range slices.Chunk(targets, maxStat) {
-		told, err := node.Stat(ctx, &ringmodv1.StatRequest{Targets: some})
+func statTargets(ctx context.Context, node ringmodv1.CacheServiceClient, targets []string) map[string]*ringmodv1.Holding {
+	holdings := map[string]*ringmodv1.Holding{}
+	for batch := range slices.Chunk(targets, maxStat) {
+		resp, err := node.Stat(ctx, &ringmodv1.StatRequest{Targets: batch})
 		if err != nil {
 			break
 		}
-		for _, h := range told.GetHoldings() {
-			held[h.GetTarget()] = h
+		for _, h := range resp.GetHoldings() {
+			holdings[h.GetTarget()] = h
 		}
 	}
-	return held
+	return holdings
 }
 
 // modules sends what prove has not.
-func (i *importer) modules(s *source) error {
+func (i *importer) sendModules(s *source) error {
 	from := s.file
 	var vulns func(*tar.Header, io.Reader) error
-	if s.again == nil {
+	if s.seeker == nil {
 		from, vulns = bufio.NewReaderSize(from, 1<<20), i.readVulnDB
 	}
-	return eachOf(from, vulns, func(f file) error {
-		if s.again != nil && f.Kind.Sumdb() {
+	return walkBundle(from, vulns, func(f file) error {
+		if s.seeker != nil && f.Kind.Sumdb() {
 			return nil
 		}
-		i.lack.note(f)
+		i.unverified.observe(f)
 		i.ages.read(f.Target, f.header)
-		i.view.expect(f.Target, f.size)
+		i.report.expect(f.Target, f.size)
 		// The node archives an unarchived file that is sent again, and compares an unverified one.
-		if h := s.held[f.String()]; h.GetCopy() != nil && !h.GetUnarchived() && (h.GetCopy().GetVerified() || h.GetCopy().GetH1() == "") {
-			i.view.done(f.Target, true, 0, nil)
+		if h := s.holdings[f.String()]; h.GetCopy() != nil && !h.GetUnarchived() && (h.GetCopy().GetVerified() || h.GetCopy().GetH1() == "") {
+			i.report.done(f.Target, true, 0, nil)
 			return nil
 		}
 		return sendFile(i.stream, f)
@@ -203,21 +203,21 @@ func (i *importer) modules(s *source) error {
 // sendFile sends a file of a bundle.
 func sendFile(stream grpc.BidiStreamingClient[ringmodv1.ImportRequest, ringmodv1.ImportResponse], f file) error {
 	err := sendChunks(&ringmodv1.ImportRequest{Target: f.String()}, f.size, f.content, stream.Send)
-	if errors.Is(err, errShort) {
-		return errCutShort
+	if errors.Is(err, errFileTruncated) {
+		return errBundleTruncated
 	}
 	return err
 }
 
-var errShort = errors.New("the file was truncated while being read")
+var errFileTruncated = errors.New("the file was truncated while being read")
 
 // sendChunks sends size bytes, which begin with req. Of an empty file it sends that it has ended.
-func sendChunks(req *ringmodv1.ImportRequest, size int64, from io.Reader, send func(*ringmodv1.ImportRequest) error) error {
+func sendChunks(req *ringmodv1.ImportRequest, size int64, r io.Reader, send func(*ringmodv1.ImportRequest) error) error {
 	name, buf := req.GetTarget(), make([]byte, min(wire.ChunkSize, size))
 	for left := size; ; {
-		n, err := io.ReadFull(from, buf[:min(int64(len(buf)), left)])
+		n, err := io.ReadFull(r, buf[:min(int64(len(buf)), left)])
 		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-			return errShort
+			return errFileTruncated
 		}
 		if err != nil {
 			return fmt.Errorf("reading %s: %w", name, err)
@@ -244,14 +244,14 @@ func (i *importer) receive() error {
 		if err != nil {
 			return fmt.Errorf("unexpected response for %q from the node", resp.GetTarget())
 		}
-		var failed error
+		var fileErr error
 		if resp.GetError() != nil {
-			failed = errors.New(operate.Failure(resp.GetError()))
+			fileErr = errors.New(operate.FormatError(resp.GetError()))
 		}
-		if i.lack.proof(t, resp.GetError()) {
-			failed = &unproven{failed}
+		if i.unverified.add(t, resp.GetError()) {
+			fileErr = &deferredError{fileErr}
 		}
-		i.view.done(t, resp.GetHeld(), 0, failed)
+		i.report.done(t, resp.GetHeld(), 0, fileErr)
 	}
 }
 
@@ -259,7 +259,7 @@ func (i *importer) receive() error {
 // them.
 func ImportAll(ctx context.Context, c *operate.Client, names []string, stdin io.Reader) error {
 	var bundles []string
-	var folders []string
+	var dirs []string
 	for _, name := range names {
 		switch {
 		case name == "":
@@ -268,22 +268,22 @@ func ImportAll(ctx context.Context, c *operate.Client, names []string, stdin io.
 			return settings.Usagef("%s is a URL, but import reads only files and directories; copy or mount the bucket, or use 'ringmod warm' to fetch from the nodes' --upstream", name)
 		}
 		if info, err := os.Stat(name); err == nil && info.IsDir() {
-			folders = append(folders, name)
+			dirs = append(dirs, name)
 		} else {
 			bundles = append(bundles, name)
 		}
 	}
-	var trouble []error
+	var errs []error
 	if len(bundles) > 0 {
-		trouble = append(trouble, Import(ctx, c, bundles, stdin))
+		errs = append(errs, Import(ctx, c, bundles, stdin))
 	}
-	for _, name := range folders {
+	for _, name := range dirs {
 		if ctx.Err() == nil {
 			if len(names) > 1 && !c.JSON {
-				fmt.Fprintf(c.Out, "%s:\n", operate.Words(name))
+				fmt.Fprintf(c.Out, "%s:\n", operate.Sanitize(name))
 			}
-			trouble = append(trouble, ImportFolder(ctx, c, name))
+			errs = append(errs, ImportDir(ctx, c, name))
 		}
 	}
-	return errors.Join(trouble...)
+	return errors.Join(errs...)
 }

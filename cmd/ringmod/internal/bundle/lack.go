@@ -21,50 +21,50 @@ import (
 )
 
 // unproven is why a file was not stored for want of a proof. It is said of all of them together.
-type unproven struct{ error }
+type deferredError struct{ error }
 
 // lack is what an import could not verify, and what it needs for that.
-type lack struct {
-	names  []string // of the bundles
-	folder string   // that is imported in place of bundles
+type unverifiedSet struct {
+	names []string // of the bundles
+	dir   string   // that is imported in place of bundles
 
-	mu        sync.Mutex                 // guards what follows
-	more      int                        // that wait and are not in modules
-	since     map[string]bool            // bundles whose files these leave out
-	databases map[string]bool            // of the proofs in the bundles
-	modules   map[module.Version]missing // that wait
+	mu        sync.Mutex                      // guards what follows
+	overflow  int                             // that wait and are not in modules
+	since     map[string]bool                 // bundles whose files these leave out
+	databases map[string]bool                 // of the proofs in the bundles
+	modules   map[module.Version]missingProof // that wait
 }
 
-func newLack(names []string, folder string) *lack {
-	return &lack{names: names, folder: folder, since: map[string]bool{}, databases: map[string]bool{}, modules: map[module.Version]missing{}}
+func newUnverifiedSet(names []string, dir string) *unverifiedSet {
+	return &unverifiedSet{names: names, dir: dir, since: map[string]bool{}, databases: map[string]bool{}, modules: map[module.Version]missingProof{}}
 }
 
 // missing is what a module version waits for.
-type missing struct {
+type missingProof struct {
 	database string
 	record   bool // its own record; false: a part of the tree that proves it
 	unknown  bool // the database has no record of it
 }
 
 // note takes down what a file tells of its bundle.
-func (l *lack) note(f file) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+func (u *unverifiedSet) observe(f file) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
 	for _, name := range f.since {
-		l.since[name] = true
+		u.since[name] = true
 	}
 	if f.Kind.Sumdb() {
-		l.databases[f.DB] = true
+		u.databases[f.DB] = true
 	}
 }
 
 // wanted returns the part of a proof that a refused file lacked.
-func wanted(e *ringmodv1.ErrorDetail) (why missing, ok bool) {
+func missingProofOf(e *ringmodv1.ErrorDetail) (missing missingProof, ok bool) {
 	p := wire.MissingProof(e)
 	if p.Part == 0 {
 		p = legacyMissingProof(e.GetText())
 	}
-	return missing{database: p.Database, record: p.Part == cache.ProofRecord, unknown: p.Part == cache.ProofUnknownVersion}, p.Part != 0
+	return missingProof{database: p.Database, record: p.Part == cache.ProofRecord, unknown: p.Part == cache.ProofUnknownVersion}, p.Part != 0
 }
 
 // legacyMissingProof reads the error text of nodes that predate ErrorDetail.missing_proof.
@@ -82,64 +82,64 @@ func legacyMissingProof(text string) cache.MissingProof {
 }
 
 // proof tells whether a file was refused for want of a proof.
-func (l *lack) proof(t target.Target, e *ringmodv1.ErrorDetail) bool {
-	why, ok := wanted(e)
+func (u *unverifiedSet) add(t target.Target, e *ringmodv1.ErrorDetail) bool {
+	missing, ok := missingProofOf(e)
 	if !ok {
 		return false
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	u.mu.Lock()
+	defer u.mu.Unlock()
 	switch {
-	case l.folder != "" && len(l.modules) >= maxNamed:
-		l.more++
+	case u.dir != "" && len(u.modules) >= maxUnverified:
+		u.overflow++
 	case t.Path != "":
-		l.modules[t.Module()] = why
+		u.modules[t.Module()] = missing
 	}
 	return true
 }
 
 // maxNamed bounds what is kept of a folder, which may be large.
-const maxNamed = 10_000
+const maxUnverified = 10_000
 
 // explain says which modules wait, for what, and how to get it.
-func (l *lack) explain(out io.Writer) {
-	groups := map[missing][]string{}
-	for m, why := range l.modules {
-		groups[why] = append(groups[why], m.String())
+func (u *unverifiedSet) explain(out io.Writer) {
+	groups := map[missingProof][]string{}
+	for m, missing := range u.modules {
+		groups[missing] = append(groups[missing], m.String())
 	}
-	for why, modules := range groups {
+	for missing, modules := range groups {
 		slices.Sort(modules)
-		fmt.Fprintf(out, "NOT STORED because they cannot be verified yet: %s.\n%s\n", operate.Listed(modules), l.cure(why))
+		fmt.Fprintf(out, "NOT STORED because they cannot be verified yet: %s.\n%s\n", operate.JoinSanitized(modules), u.advice(missing))
 	}
-	if l.more > 0 {
-		fmt.Fprintf(out, "%d more were also not stored.\n", l.more)
+	if u.overflow > 0 {
+		fmt.Fprintf(out, "%d more were also not stored.\n", u.overflow)
 	}
-	if len(l.modules) > 0 {
+	if len(u.modules) > 0 {
 		fmt.Fprintln(out, "Use --json to list every file.")
 	}
 }
 
 // cure says what is missing and what to do about it.
-func (l *lack) cure(why missing) string {
+func (u *unverifiedSet) advice(missing missingProof) string {
 	var others []string // that these bundles build on, and are not among them
-	for _, name := range slices.Sorted(maps.Keys(l.since)) {
-		if !slices.ContainsFunc(l.names, func(given string) bool { return filepath.Base(given) == name }) {
+	for _, name := range slices.Sorted(maps.Keys(u.since)) {
+		if !slices.ContainsFunc(u.names, func(given string) bool { return filepath.Base(given) == name }) {
 			others = append(others, name)
 		}
 	}
-	database := operate.Words(why.database)
+	database := operate.Sanitize(missing.database)
 	switch {
-	case why.unknown:
+	case missing.unknown:
 		return fmt.Sprintf("They are not in the checksum database %s. If they are private, add their paths to --private on the nodes.", database)
-	case l.folder != "":
-		return fmt.Sprintf("The node cannot reach the checksum database %s, and %s has no proofs for them. Import them into a cluster with internet access, then transfer them with 'ringmod export'. If they are private, add their paths to --private on the nodes.", database, operate.Words(l.folder))
-	case len(l.databases) > 0 && !l.databases[why.database]:
+	case u.dir != "":
+		return fmt.Sprintf("The node cannot reach the checksum database %s, and %s has no proofs for them. Import them into a cluster with internet access, then transfer them with 'ringmod export'. If they are private, add their paths to --private on the nodes.", database, operate.Sanitize(u.dir))
+	case len(u.databases) > 0 && !u.databases[missing.database]:
 		return fmt.Sprintf("The nodes verify against %s, but the bundles have proofs from %s. Export them again with --sumdb %[1]s, or start the nodes with the --sumdb of the bundles.",
-			database, operate.Listed(slices.Sorted(maps.Keys(l.databases))))
+			database, operate.JoinSanitized(slices.Sorted(maps.Keys(u.databases))))
 	case len(others) > 0:
 		return fmt.Sprintf("Their proofs are in %s, which was passed to export as --since. Import the bundles together: ringmod import %s %s",
-			operate.Listed(others), strings.Join(others, " "), strings.Join(l.names, " "))
-	case why.record:
+			operate.JoinSanitized(others), strings.Join(others, " "), strings.Join(u.names, " "))
+	case missing.record:
 		return fmt.Sprintf("No bundle has their records from the checksum database %s. Export them again without --sumdb off. If they are private, add their paths to --private on the nodes.", database)
 	default:
 		return fmt.Sprintf("Proofs from the checksum database %s are missing. Import these bundles and the earlier ones in a single command.", database)

@@ -43,7 +43,7 @@ type argument struct {
 
 // locate finds the module with the longest path that has packages in or below the named path, as
 // "go install" does. If there is none, the result is that for the longest possible module path.
-func (a *argument) locate(ctx context.Context, nodes objects) {
+func (a *argument) locate(ctx context.Context, nodes objectGetter) {
 	first := true
 	for prefix := a.name.Path; prefix != path.Dir(prefix); prefix = path.Dir(prefix) {
 		if !canExist(prefix, a.name.Version) {
@@ -85,7 +85,7 @@ func inMajorVersion(arg string) (modname.Name, bool) {
 }
 
 // inspect reads the named version of the module at modulePath.
-func (a *argument) inspect(ctx context.Context, nodes objects, modulePath string) (err error) {
+func (a *argument) inspect(ctx context.Context, nodes objectGetter, modulePath string) (err error) {
 	n := modname.Name{Path: modulePath, Version: a.name.Version}
 	if a.module = (module.Version{Path: n.Path, Version: n.Version}); !n.IsCanonical() {
 		if a.module, err = query(ctx, nodes, n); err != nil {
@@ -100,12 +100,12 @@ func (a *argument) inspect(ctx context.Context, nodes objects, modulePath string
 }
 
 // addTo adds the module and, for a program, its requirements.
-func (a *argument) addTo(todo *modlist.List, v *view) error {
+func (a *argument) addTo(todo *modlist.List, report *reporter) error {
 	switch {
 	case a.err != nil && a.module.Version == "":
 		return fmt.Errorf("%s: %w", a.name, a.err)
 	case isTemporary(a.err):
-		v.odd(a.name.String(), a.err)
+		report.fail(a.name.String(), a.err)
 		return nil
 	}
 	todo.Want(a.module, true) // if it is missing, each of its files is reported
@@ -118,7 +118,7 @@ func (a *argument) addTo(todo *modlist.List, v *view) error {
 }
 
 // classify reads the zip of a module and classifies one directory. dir is empty or begins with a slash.
-func classify(ctx context.Context, nodes objects, m module.Version, dir string) (packageKind, error) {
+func classify(ctx context.Context, nodes objectGetter, m module.Version, dir string) (packageKind, error) {
 	t, err := target.ForVersion(m, target.Zip)
 	if err != nil {
 		return noPackages, err

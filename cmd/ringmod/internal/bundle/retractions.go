@@ -19,7 +19,7 @@ import (
 
 // addRetractions adds the .info and .mod of each module's latest version if that go.mod retracts versions,
 // or if the module is a program: "go install" reads it for a deprecation notice.
-func addRetractions(ctx context.Context, nodes objects, todo *modlist.List, parallel int) {
+func addRetractions(ctx context.Context, nodes objectGetter, todo *modlist.List, parallel int) {
 	var paths []string
 	for _, m := range todo.Modules() {
 		if m.Path != modlist.ToolchainPath {
@@ -41,12 +41,12 @@ func addRetractions(ctx context.Context, nodes objects, todo *modlist.List, para
 	})
 	if len(unknown) > 0 && ctx.Err() == nil {
 		slices.Sort(unknown)
-		todo.Notef("retractions are not included for modules whose latest version could not be read: %s", operate.Listed(unknown))
+		todo.Notef("retractions are not included for modules whose latest version could not be read: %s", operate.JoinSanitized(unknown))
 	}
 }
 
 // latestGoMod returns the version that declares the retractions of a module, and its go.mod.
-func latestGoMod(ctx context.Context, nodes objects, path string) (module.Version, []byte, error) {
+func latestGoMod(ctx context.Context, nodes objectGetter, path string) (module.Version, []byte, error) {
 	t, err := target.ForModule(path, target.List)
 	if err != nil {
 		return module.Version{}, nil, err

@@ -46,7 +46,7 @@ func explainVulnDB(conn *operate.Conn, err error) error {
 	case codes.Unimplemented:
 		return errors.New("the node does not support the vulnerability database; upgrade it or set --addr to an upgraded node")
 	case codes.FailedPrecondition, codes.InvalidArgument:
-		return errors.New(operate.Words(s.Message()))
+		return errors.New(operate.Sanitize(s.Message()))
 	case codes.Unknown:
 		return err
 	default:
@@ -56,7 +56,7 @@ func explainVulnDB(conn *operate.Conn, err error) error {
 
 func (b *bundler) vulnDB(s *vulndb.Snapshot) error {
 	data := s.Bytes()
-	if err := b.head(vulnDBEntry, int64(len(data)), s.Meta().Checked.Truncate(time.Second), nil); err != nil {
+	if err := b.writeHeader(vulnDBEntry, int64(len(data)), s.Meta().Checked.Truncate(time.Second), nil); err != nil {
 		return err
 	}
 	_, err := b.tar.Write(data)
@@ -70,7 +70,7 @@ func (i *importer) readVulnDB(h *tar.Header, content io.Reader) error {
 	}
 	data := make([]byte, h.Size)
 	if _, err := io.ReadFull(content, data); errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return errCutShort
+		return errBundleTruncated
 	} else if err != nil {
 		return err
 	}
@@ -95,27 +95,27 @@ func (i *importer) uploadVulnDB(ctx context.Context, conn *operate.Conn) error {
 	switch {
 	case err != nil:
 		err = explainVulnDB(conn, err)
-		if i.view.json {
-			i.view.say("vulndb", "failed", 0, err)
+		if i.report.json {
+			i.report.printResult("vulndb", "failed", 0, err)
 		}
 		return fmt.Errorf("cannot import the vulnerability database: %w", err)
 	case resp.GetStored():
-		i.view.vulnDB(i.view.verb, len(i.vulns.Bytes()), resp.GetInfo())
+		i.report.vulnDB(i.report.verb, len(i.vulns.Bytes()), resp.GetInfo())
 	default:
-		i.view.vulnDB("held", len(i.vulns.Bytes()), resp.GetInfo())
+		i.report.vulnDB("held", len(i.vulns.Bytes()), resp.GetInfo())
 	}
 	return nil
 }
 
 // vulnDB prints the result for the vulnerability database.
-func (v *view) vulnDB(result string, size int, info *ringmodv1.VulnDBInfo) {
-	if v.json {
-		v.say("vulndb", result, int64(size), nil)
+func (r *reporter) vulnDB(result string, size int, info *ringmodv1.VulnDBInfo) {
+	if r.json {
+		r.printResult("vulndb", result, int64(size), nil)
 		return
 	}
 	if result == "held" {
 		result = "not replaced, the node has the same or a newer one"
 	}
-	fmt.Fprintf(v.out, "Vulnerability database %s: from %s, last changed %s.\n", result,
-		operate.Words(strings.Join(info.GetSources(), ", ")), info.GetModified().AsTime().Format("2006-01-02 15:04 MST"))
+	fmt.Fprintf(r.out, "Vulnerability database %s: from %s, last changed %s.\n", result,
+		operate.Sanitize(strings.Join(info.GetSources(), ", ")), info.GetModified().AsTime().Format("2006-01-02 15:04 MST"))
 }

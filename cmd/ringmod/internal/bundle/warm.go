@@ -52,7 +52,7 @@ type Warmer struct {
 
 // Warm fetches what args name, see wanted.
 func (w *Warmer) Warm(ctx context.Context, args []string, stdin io.Reader) error {
-	todo, names, err := w.wanted(args, stdin)
+	todo, names, err := w.parseArgs(args, stdin)
 	if err != nil {
 		return err
 	}
@@ -61,24 +61,24 @@ func (w *Warmer) Warm(ctx context.Context, args []string, stdin io.Reader) error
 		return err
 	}
 	defer stop()
-	v := newView(w.Client, "fetched")
-	targets, err := w.targets(ctx, nodes, todo, names, v)
+	report := newReporter(w.Client, "fetched")
+	targets, err := w.targets(ctx, nodes, todo, names, report)
 	if err != nil {
 		return err
 	}
-	work.Each(ctx, w.Parallel, spread(targets), func(t target.Target) {
-		held, size, err := warm(ctx, nodes, t)
-		v.done(t, held, size, err)
+	work.Each(ctx, w.Parallel, interleave(targets), func(t target.Target) {
+		cached, size, err := warm(ctx, nodes, t)
+		report.done(t, cached, size, err)
 	})
-	err = w.prove(ctx, &sums{nodes: nodes, spec: w.spec}, todo.Modules(), v)
+	err = w.fetchProofs(ctx, &sumdbReader{nodes: nodes, spec: w.spec}, todo.Modules(), report)
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	return errors.Join(v.end(), err)
+	return errors.Join(report.finish(), err)
 }
 
 // wanted checks the flags and reads args. It returns the content of files, and the PATH@VERSION arguments.
-func (w *Warmer) wanted(args []string, stdin io.Reader) (todo *modlist.List, names []modname.Name, err error) {
+func (w *Warmer) parseArgs(args []string, stdin io.Reader) (todo *modlist.List, names []modname.Name, err error) {
 	if w.Parallel < 1 || w.Parallel > 256 {
 		return nil, nil, settings.Usagef("--parallel must be between 1 and 256, got %d", w.Parallel)
 	}
@@ -99,29 +99,29 @@ func (w *Warmer) wanted(args []string, stdin io.Reader) (todo *modlist.List, nam
 // printNotes prints and removes the notes of a list.
 func (w *Warmer) printNotes(todo *modlist.List) {
 	for _, note := range todo.Notes {
-		fmt.Fprintf(w.ErrOut, "ringmod: %s\n", operate.Words(note))
+		fmt.Fprintf(w.ErrOut, "ringmod: %s\n", operate.Sanitize(note))
 	}
 	todo.Notes = nil
 }
 
 // spread puts the zips, which are behind, evenly among the small files: those take bandwidth,
 // and these only the time to upstream and back.
-func spread(targets []target.Target) []target.Target {
-	at := slices.IndexFunc(targets, func(t target.Target) bool { return t.Kind == target.Zip })
-	if at <= 0 {
+func interleave(targets []target.Target) []target.Target {
+	firstZip := slices.IndexFunc(targets, func(t target.Target) bool { return t.Kind == target.Zip })
+	if firstZip <= 0 {
 		return targets
 	}
-	small, zips := targets[:at], targets[at:]
+	small, zips := targets[:firstZip], targets[firstZip:]
 	all := make([]target.Target, 0, len(targets))
 	for i, t := range small {
 		all = append(all, t)
-		all = append(all, zips[len(zips)*i/at:len(zips)*(i+1)/at]...)
+		all = append(all, zips[len(zips)*i/firstZip:len(zips)*(i+1)/firstZip]...)
 	}
 	return all
 }
 
 // expand adds to todo the named modules, module graphs, toolchains and retractions.
-func (w *Warmer) expand(ctx context.Context, nodes objects, todo *modlist.List, names []modname.Name, v *view) error {
+func (w *Warmer) expand(ctx context.Context, nodes objectGetter, todo *modlist.List, names []modname.Name, report *reporter) error {
 	for _, n := range todo.Queries {
 		m, err := query(ctx, nodes, n)
 		if err != nil {
@@ -135,13 +135,13 @@ func (w *Warmer) expand(ctx context.Context, nodes objects, todo *modlist.List, 
 	}
 	work.Each(ctx, w.Parallel, arguments, func(a *argument) { a.locate(ctx, nodes) })
 	for _, a := range arguments {
-		if err := cmp.Or(ctx.Err(), a.addTo(todo, v)); err != nil {
+		if err := cmp.Or(ctx.Err(), a.addTo(todo, report)); err != nil {
 			return err
 		}
 	}
 	err := todo.Graph(ctx, w.Parallel, func(ctx context.Context, m module.Version) ([]byte, error) {
 		return readVersion(ctx, nodes, m, target.Mod)
-	}, func() { v.drawGraph(todo.Len) })
+	}, func() { report.drawGraph(todo.Len) })
 	if err != nil {
 		return err
 	}
@@ -153,9 +153,9 @@ func (w *Warmer) expand(ctx context.Context, nodes objects, todo *modlist.List, 
 }
 
 // targets returns all files to fetch.
-func (w *Warmer) targets(ctx context.Context, nodes objects, todo *modlist.List, names []modname.Name, v *view) ([]target.Target, error) {
-	err := w.expand(ctx, nodes, todo, names, v)
-	v.progress.Clear()
+func (w *Warmer) targets(ctx context.Context, nodes objectGetter, todo *modlist.List, names []modname.Name, report *reporter) ([]target.Target, error) {
+	err := w.expand(ctx, nodes, todo, names, report)
+	report.progress.Clear()
 	w.printNotes(todo)
 	if err != nil {
 		return nil, err
@@ -166,18 +166,18 @@ func (w *Warmer) targets(ctx context.Context, nodes objects, todo *modlist.List,
 		return nil, err
 	}
 	targets, err := todo.Targets()
-	v.total += len(targets)
-	v.versions = todo.Len()
+	report.total += len(targets)
+	report.versions = todo.Len()
 	if !w.spec.Off() {
-		v.total += todo.Len()
+		report.total += todo.Len()
 	}
-	v.need(needed, required.Modules())
+	report.setRequired(needed, required.Modules())
 	return targets, err
 }
 
 // prove fetches what go commands need to check the files against the checksum
 // database.
-func (w *Warmer) prove(ctx context.Context, s *sums, modules []module.Version, v *view) error {
+func (w *Warmer) fetchProofs(ctx context.Context, s *sumdbReader, modules []module.Version, report *reporter) error {
 	if w.spec.Off() {
 		return nil
 	}
@@ -188,22 +188,22 @@ func (w *Warmer) prove(ctx context.Context, s *sums, modules []module.Version, v
 		if err != nil {
 			return
 		}
-		had := s.had == nil || s.had(t)
+		present := s.has == nil || s.has(t)
 		r, size, err := s.lookup(ctx, t, m)
-		v.done(t, had, size, err)
+		report.done(t, present, size, err)
 		if err == nil {
 			mu.Lock()
 			defer mu.Unlock()
 			records = append(records, r)
 		}
 	})
-	if err := s.prove(ctx, records); err != nil {
+	if err := s.fetchTiles(ctx, records); err != nil {
 		return fmt.Errorf("fetching checksum proofs: %w", err)
 	}
 	return nil
 }
 
-func warm(ctx context.Context, nodes *cluster.Cluster, t target.Target) (held bool, size int64, err error) {
+func warm(ctx context.Context, nodes *cluster.Cluster, t target.Target) (cached bool, size int64, err error) {
 	obj, err := nodes.Get(ctx, cache.Request{Target: t, Mode: cache.AllowFill})
 	if err != nil {
 		return false, 0, err
@@ -219,7 +219,7 @@ func warm(ctx context.Context, nodes *cluster.Cluster, t target.Target) (held bo
 // join finds the cluster of the member at --addr, and asks it as a gateway in that
 // member's region.
 func (w *Warmer) join(ctx context.Context) (nodes *cluster.Cluster, stop func(), err error) {
-	name, region, err := w.where(ctx)
+	name, region, err := w.discover(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -232,24 +232,24 @@ func (w *Warmer) join(ctx context.Context) (nodes *cluster.Cluster, stop func(),
 	if err != nil {
 		return nil, nil, err
 	}
-	others := conns.New(conns.Config{Self: "warm", Region: region, View: follower, Credentials: creds.Client})
-	nodes = cluster.New(cluster.Config{Cluster: name, Region: region, Peers: others, View: follower, Logger: slog.New(slog.DiscardHandler)})
-	w.members, w.peers = follower, others
-	running, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	peers := conns.New(conns.Config{Self: "warm", Region: region, View: follower, Credentials: creds.Client})
+	nodes = cluster.New(cluster.Config{Cluster: name, Region: region, Peers: peers, View: follower, Logger: slog.New(slog.DiscardHandler)})
+	w.members, w.peers = follower, peers
+	runCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	var group errgroup.Group
-	for _, run := range []func(context.Context) error{follower.Run, others.Run, nodes.Run} {
-		group.Go(func() error { return run(running) })
+	for _, run := range []func(context.Context) error{follower.Run, peers.Run, nodes.Run} {
+		group.Go(func() error { return run(runCtx) })
 	}
 	stop = func() {
 		cancel()
 		_ = group.Wait()
 	}
-	patience := time.NewTimer(w.Timeout)
-	defer patience.Stop()
+	timeout := time.NewTimer(w.Timeout)
+	defer timeout.Stop()
 	select {
 	case <-follower.Joined():
 		return nodes, stop, nil
-	case <-patience.C:
+	case <-timeout.C:
 		err = fmt.Errorf("%s did not return the cluster membership within %v; increase --timeout", w.Addr, w.Timeout)
 	case <-ctx.Done():
 		err = ctx.Err()
@@ -260,7 +260,7 @@ func (w *Warmer) join(ctx context.Context) (nodes *cluster.Cluster, stop func(),
 
 // where asks the member at --addr for the name of its cluster and its region, and for the
 // checksum database where none was given.
-func (w *Warmer) where(ctx context.Context) (name, region string, err error) {
+func (w *Warmer) discover(ctx context.Context) (name, region string, err error) {
 	conn, err := w.Dial()
 	if err != nil {
 		return "", "", err
@@ -297,7 +297,7 @@ func databaseOf(self *ringmodv1.MemberStatus) (sumdb.Spec, error) {
 	}
 	spec, err := sumdb.ParseSpec(cmp.Or(all[0].GetKey(), all[0].GetName()))
 	if err != nil {
-		return spec, fmt.Errorf("the member did not report the key of the checksum database %s; set --sumdb NAME+HASH+KEY", operate.Words(all[0].GetName()))
+		return spec, fmt.Errorf("the member did not report the key of the checksum database %s; set --sumdb NAME+HASH+KEY", operate.Sanitize(all[0].GetName()))
 	}
 	return spec, nil
 }
@@ -360,7 +360,7 @@ func isTemporary(err error) bool {
 }
 
 // readVersion reads the .info or .mod file of a version.
-func readVersion(ctx context.Context, nodes objects, m module.Version, kind target.Kind) ([]byte, error) {
+func readVersion(ctx context.Context, nodes objectGetter, m module.Version, kind target.Kind) ([]byte, error) {
 	t, err := target.ForVersion(m, kind)
 	if err != nil {
 		return nil, &cache.Error{Reason: cache.Malformed, Err: err}
@@ -369,7 +369,7 @@ func readVersion(ctx context.Context, nodes objects, m module.Version, kind targ
 }
 
 // query asks the cluster which version a query stands for.
-func query(ctx context.Context, nodes objects, n modname.Name) (module.Version, error) {
+func query(ctx context.Context, nodes objectGetter, n modname.Name) (module.Version, error) {
 	t, err := target.ForModule(n.Path, target.Latest)
 	if n.Version != "latest" {
 		t, err = target.ForVersion(module.Version{Path: n.Path, Version: n.Version}, target.Info)

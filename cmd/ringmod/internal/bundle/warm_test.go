@@ -12,7 +12,7 @@ import (
 )
 
 // What the arguments of warm may be, and what is said of those that they must not.
-func TestReadList(t *testing.T) {
+func TestReadListParsesFilesAndNamesOrReturnsUsageError(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	for name, text := range map[string]string{"list": "example.com/a v1.0.0\n", "app/go.mod": "module app\n", "bad": "example.com/a v1\n", "empty": ""} {
@@ -86,8 +86,8 @@ func TestZipsAreSpreadAmongSmallFiles(t *testing.T) {
 			targets = append(targets, target)
 		}
 		var got []string
-		for _, each := range spread(targets) {
-			got = append(got, strings.TrimPrefix(each.String(), "example.com/a/@v/v1.0.0."))
+		for _, item := range interleave(targets) {
+			got = append(got, strings.TrimPrefix(item.String(), "example.com/a/@v/v1.0.0."))
 		}
 		if strings.Join(got, " ") != want {
 			t.Errorf("%s: got %s, want %s", list, got, want)
@@ -95,7 +95,7 @@ func TestZipsAreSpreadAmongSmallFiles(t *testing.T) {
 	}
 }
 
-func TestTreeSize(t *testing.T) {
+func TestTreeSizeIsParsedFromLookupOrZero(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]int64{
 		"7\nexample.com/a v1.0.0 h1:x=\n\ngo.sum database tree\n4711\n47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU=\n\n— name sig\n": 4711,

@@ -27,10 +27,10 @@ import (
 type record struct {
 	module.Version
 
-	tree int64 // records that the tree of its head has
+	treeSize int64 // records that the tree of its head has
 }
 
-func (s *sums) lookup(ctx context.Context, t target.Target, m module.Version) (record, int64, error) {
+func (s *sumdbReader) lookup(ctx context.Context, t target.Target, m module.Version) (record, int64, error) {
 	data, err := s.read(ctx, t)
 	return record{m, treeSize(data)}, int64(len(data)), err
 }
@@ -44,16 +44,16 @@ func treeSize(lookup []byte) int64 {
 
 // prove does what go commands will do: one that begins with a record, for each size of
 // the tree, and one that begins with the newest and goes through all.
-func (s *sums) prove(ctx context.Context, records []record) error {
-	slices.SortStableFunc(records, func(a, b record) int { return cmp.Compare(b.tree, a.tree) })
-	all := s.client(ctx)
+func (s *sumdbReader) fetchTiles(ctx context.Context, records []record) error {
+	slices.SortStableFunc(records, func(a, b record) int { return cmp.Compare(b.treeSize, a.treeSize) })
+	shared := s.client(ctx)
 	for i, r := range records {
-		if i == 0 || r.tree != records[i-1].tree {
+		if i == 0 || r.treeSize != records[i-1].treeSize {
 			if _, err := s.client(ctx).Lookup(r.Path, r.Version.Version); err != nil {
 				return fmt.Errorf("%s: %w", r.Version, err)
 			}
 		}
-		if _, err := all.Lookup(r.Path, r.Version.Version); err != nil {
+		if _, err := shared.Lookup(r.Path, r.Version.Version); err != nil {
 			return fmt.Errorf("%s: %w", r.Version, err)
 		}
 	}
@@ -61,20 +61,20 @@ func (s *sums) prove(ctx context.Context, records []record) error {
 }
 
 // sums reads a checksum database from a cluster.
-type sums struct {
-	nodes objects
-	spec  ownsumdb.Spec
-	keep  func(t target.Target, data []byte) // called with all that was read; may be nil
-	had   func(t target.Target) bool         // tells what was there before; nil: all was
+type sumdbReader struct {
+	nodes  objectGetter
+	spec   ownsumdb.Spec
+	onRead func(t target.Target, data []byte) // called with all that was read; may be nil
+	has    func(t target.Target) bool         // tells what was there before; nil: all was
 }
 
 // objects is where files come from; *cluster.Cluster is it.
-type objects interface {
+type objectGetter interface {
 	Get(ctx context.Context, req cache.Request) (*cache.Object, error)
 }
 
 // readSmall reads a file that is no zip.
-func readSmall(ctx context.Context, nodes objects, t target.Target) ([]byte, error) {
+func readSmall(ctx context.Context, nodes objectGetter, t target.Target) ([]byte, error) {
 	obj, err := nodes.Get(ctx, cache.Request{Target: t, Mode: cache.AllowFill})
 	if err != nil {
 		return nil, err
@@ -83,21 +83,21 @@ func readSmall(ctx context.Context, nodes objects, t target.Target) ([]byte, err
 	return io.ReadAll(io.LimitReader(obj.Body, 16<<20))
 }
 
-func (s *sums) read(ctx context.Context, t target.Target) ([]byte, error) {
+func (s *sumdbReader) read(ctx context.Context, t target.Target) ([]byte, error) {
 	data, err := readSmall(ctx, s.nodes, t)
-	if err == nil && s.keep != nil {
-		s.keep(t, data)
+	if err == nil && s.onRead != nil {
+		s.onRead(t, data)
 	}
 	return data, err
 }
 
-func (s *sums) client(ctx context.Context) *sumdb.Client {
-	return sumdb.NewClient(&sumsClient{sums: s, ctx: ctx})
+func (s *sumdbReader) client(ctx context.Context) *sumdb.Client {
+	return sumdb.NewClient(&sumdbOps{sumdbReader: s, ctx: ctx})
 }
 
 // sumsClient is a sumdb.ClientOps that knows nothing in the beginning.
-type sumsClient struct {
-	*sums
+type sumdbOps struct {
+	*sumdbReader
 
 	ctx context.Context //nolint:containedctx // sumdb.ClientOps has none
 
@@ -105,7 +105,7 @@ type sumsClient struct {
 	latest []byte
 }
 
-func (c *sumsClient) ReadRemote(path string) ([]byte, error) {
+func (c *sumdbOps) ReadRemote(path string) ([]byte, error) {
 	t, err := target.Parse("sumdb/" + c.spec.Name + path)
 	if err != nil {
 		return nil, err
@@ -113,7 +113,7 @@ func (c *sumsClient) ReadRemote(path string) ([]byte, error) {
 	return c.read(c.ctx, t)
 }
 
-func (c *sumsClient) ReadConfig(file string) ([]byte, error) {
+func (c *sumdbOps) ReadConfig(file string) ([]byte, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if file == "key" {
@@ -122,7 +122,7 @@ func (c *sumsClient) ReadConfig(file string) ([]byte, error) {
 	return c.latest, nil
 }
 
-func (c *sumsClient) WriteConfig(_ string, old, latest []byte) error {
+func (c *sumdbOps) WriteConfig(_ string, old, latest []byte) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !bytes.Equal(old, c.latest) {
@@ -132,11 +132,11 @@ func (c *sumsClient) WriteConfig(_ string, old, latest []byte) error {
 	return nil
 }
 
-func (c *sumsClient) ReadCache(string) ([]byte, error) { return nil, fs.ErrNotExist }
+func (c *sumdbOps) ReadCache(string) ([]byte, error) { return nil, fs.ErrNotExist }
 
-func (c *sumsClient) WriteCache(string, []byte) {}
+func (c *sumdbOps) WriteCache(string, []byte) {}
 
-func (c *sumsClient) Log(string) {}
+func (c *sumdbOps) Log(string) {}
 
 // SecurityError implements sumdb.ClientOps: the client's own error says as much.
-func (c *sumsClient) SecurityError(string) {}
+func (c *sumdbOps) SecurityError(string) {}

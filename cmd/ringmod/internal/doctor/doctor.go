@@ -23,22 +23,22 @@ import (
 
 // Machine is what a developer's machine says of itself.
 type Machine struct {
-	Go      map[string]string // what 'go env' says
-	Default string            // GOPROXY of a go command that has no settings
-	Getenv  func(string) string
-	Netrc   string // path; it may be missing
-	Dial    func(ctx context.Context, network, addr string) (net.Conn, error)
-	Now     func() time.Time
-	Roots   *x509.CertPool // nil: those of the system
-	Shell   shell.Shell
+	GoEnv        map[string]string // what 'go env' says
+	DefaultProxy string            // GOPROXY of a go command that has no settings
+	Getenv       func(string) string
+	Netrc        string // path; it may be missing
+	Dial         func(ctx context.Context, network, addr string) (net.Conn, error)
+	Now          func() time.Time
+	Roots        *x509.CertPool // nil: those of the system
+	Shell        shell.Shell
 }
 
 // This returns the machine that the program runs on, by the go command in PATH.
-func This(ctx context.Context) (*Machine, error) {
-	m := &Machine{Getenv: os.Getenv, Netrc: netrc.Path(), Dial: (&net.Dialer{Timeout: patience}).DialContext, Now: time.Now, Shell: shell.Here()}
+func LocalMachine(ctx context.Context) (*Machine, error) {
+	m := &Machine{Getenv: os.Getenv, Netrc: netrc.Path(), Dial: (&net.Dialer{Timeout: probeTimeout}).DialContext, Now: time.Now, Shell: shell.Default()}
 	var err error
-	if m.Go, err = goenv.Read(ctx, goenv.Options{}); err == nil {
-		m.Default, err = goenv.DefaultProxy(ctx)
+	if m.GoEnv, err = goenv.Read(ctx, goenv.Options{}); err == nil {
+		m.DefaultProxy, err = goenv.DefaultProxy(ctx)
 	}
 	if _, missing := errors.AsType[*exec.Error](err); missing {
 		return nil, fmt.Errorf("cannot run 'go env': %w; install Go, or add its bin directory to PATH", err)
@@ -64,46 +64,46 @@ type Finding struct {
 	Verdict Verdict
 	Subject string // a setting, or what else it is about
 	Text    string
-	Paste   string // a command that mends it; "" where none does
+	Fix     string // a command that mends it; "" where none does
 }
 
 // exam is an examination under way.
-type exam struct {
+type checker struct {
 	*Machine
 
 	http     *httpclient.Client
 	gateways []*gateway
-	found    []Finding
+	findings []Finding
 }
 
-func (x *exam) say(v Verdict, subject, paste, format string, args ...any) {
-	x.found = append(x.found, Finding{v, subject, fmt.Sprintf(format, args...), paste})
+func (c *checker) report(v Verdict, subject, fix, format string, args ...any) {
+	c.findings = append(c.findings, Finding{v, subject, fmt.Sprintf(format, args...), fix})
 }
 
 // Examine looks at everything, and whether a module can be had, if one is named (PATH or
 // PATH@VERSION).
 func Examine(ctx context.Context, m *Machine, module string) []Finding {
-	x := &exam{Machine: m}
-	x.http = x.newClient()
-	x.proxies(ctx)
-	x.private()
-	x.checksums()
-	x.flags()
-	x.rules(ctx)
-	x.netrc()
+	c := &checker{Machine: m}
+	c.http = c.newClient()
+	c.checkProxies(ctx)
+	c.checkPrivate()
+	c.checkSumdb()
+	c.checkGoFlags()
+	c.checkRules(ctx)
+	c.checkNetrc()
 	if module != "" {
-		x.module(ctx, module)
+		c.checkModule(ctx, module)
 	}
-	return x.found
+	return c.findings
 }
 
 // Print writes a line for each finding, and below it what to paste. It returns whether a
 // build would fail.
-func Print(out io.Writer, found []Finding) (failing bool) {
-	for _, f := range found {
+func Print(out io.Writer, findings []Finding) (failing bool) {
+	for _, f := range findings {
 		fmt.Fprintf(out, "%-4s  %s: %s\n", f.Verdict, f.Subject, f.Text)
-		if f.Paste != "" {
-			fmt.Fprintf(out, "          %s\n", f.Paste)
+		if f.Fix != "" {
+			fmt.Fprintf(out, "          %s\n", f.Fix)
 		}
 		failing = failing || f.Verdict == Fail
 	}
@@ -112,7 +112,7 @@ func Print(out io.Writer, found []Finding) (failing bool) {
 
 // set returns the command that gives the go command a setting. A variable of the shell hides
 // what 'go env -w' writes.
-func (m *Machine) set(name, value string) string {
+func (m *Machine) setCommand(name, value string) string {
 	if m.Getenv(name) != "" {
 		return m.Shell.Export(name + "=" + value)
 	}
@@ -120,7 +120,7 @@ func (m *Machine) set(name, value string) string {
 }
 
 // unset returns the command that gives a setting its default.
-func (m *Machine) unset(name string) string {
+func (m *Machine) unsetCommand(name string) string {
 	if m.Getenv(name) != "" {
 		return m.Shell.Unset(name)
 	}

@@ -19,15 +19,15 @@ import (
 )
 
 // fakeGateway answers as a ringmod does that has one module. With a token it wants that.
-func fakeGateway(token, ready string) http.Handler {
+func fakeGateway(token, notReady string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Cache-Status", "ringmod; hit")
-		_, shown, _ := r.BasicAuth()
+		_, password, _ := r.BasicAuth()
 		switch path := r.URL.Path; {
-		case path == "/readyz" && ready != "":
-			http.Error(w, ready, http.StatusServiceUnavailable)
+		case path == "/readyz" && notReady != "":
+			http.Error(w, notReady, http.StatusServiceUnavailable)
 		case path == "/readyz":
-		case token != "" && shown != token:
+		case token != "" && password != token:
 			http.Error(w, "it wants a token", http.StatusUnauthorized)
 		case path == "/sumdb/sum.golang.org/supported":
 		case path == "/sumdb/sum.golang.org/lookup/corp.test/m@v1.0.0":
@@ -42,19 +42,19 @@ func fakeGateway(token, ready string) http.Handler {
 }
 
 // state is one of a machine.
-type state struct {
-	name   string
-	env    map[string]string // of the go command
-	shell  map[string]string
-	netrc  string
-	mode   os.FileMode // of netrc
-	now    time.Duration
-	module string
-	want   []string // printed
-	fails  bool
+type testCase struct {
+	name        string
+	env         map[string]string // of the go command
+	shell       map[string]string
+	netrc       string
+	mode        os.FileMode // of netrc
+	clockOffset time.Duration
+	module      string
+	want        []string // printed
+	fails       bool
 }
 
-func states() []state {
+func testCases() []testCase {
 	const (
 		secure = "https://secure.example.com:8443"
 		login  = "machine secure.example.com:8443 login token password right\n"
@@ -62,8 +62,8 @@ func states() []state {
 	)
 	proxy := func(list string) map[string]string { return map[string]string{"GOPROXY": list} }
 	with := func(name, value string) map[string]string { return map[string]string{name: value} }
-	return []state{
-		{name: "all is right", want: []string{"ok    GOPROXY: http://open.test:8080" + ready, "ok    GOSUMDB: modules are verified through the gateway"}},
+	return []testCase{
+		{name: "no problems", want: []string{"ok    GOPROXY: http://open.test:8080" + ready, "ok    GOSUMDB: modules are verified through the gateway"}},
 		{name: "HTTP to HTTPS", env: proxy("http://example.com:8443,direct"), fails: true, want: []string{
 			"FAIL  GOPROXY: http://example.com:8443 uses HTTPS, not HTTP\n          go env -w GOPROXY=https://example.com:8443,direct",
 		}},
@@ -80,7 +80,7 @@ func states() []state {
 		{name: "no gateway", env: proxy("https://goproxy.io,direct"), want: []string{
 			"note  GOPROXY: \"https://goproxy.io,direct\" does not include a gateway\n          go env -w GOPROXY=URL    # use the URL shown on your gateway's web page",
 		}},
-		{name: "no settings", env: proxy("https://default.test,direct"), want: []string{
+		{name: "default GOPROXY", env: proxy("https://default.test,direct"), want: []string{
 			"note  GOPROXY: \"https://default.test,direct\" does not include a gateway\n          go env -w GOPROXY=URL    # use the URL shown on your gateway's web page",
 		}},
 		{name: "a public proxy first", env: proxy("https://goproxy.io,http://open.test"), want: []string{
@@ -90,7 +90,7 @@ func states() []state {
 			"          go env -w GOPROXY=http://open.test,https://goproxy.io,https://goproxy.cn,direct",
 		}},
 		{name: "direct first", env: proxy("direct,http://open.test"), want: []string{"          go env -w GOPROXY=URL    # use the URL shown on your gateway's web page"}},
-		{name: "| behind it", env: proxy("http://open.test|direct"), want: []string{"          go env -w GOPROXY=http://open.test,direct"}},
+		{name: "| after the gateway", env: proxy("http://open.test|direct"), want: []string{"          go env -w GOPROXY=http://open.test,direct"}},
 		{name: "another web server", env: proxy("http://web.test"), want: []string{"note  GOPROXY: http://web.test is reachable, but is not a ringmod gateway"}},
 		{name: "a gateway without nodes", env: proxy("http://busy.test"), want: []string{
 			"note  GOPROXY: http://busy.test is reachable, but not ready: no node can be reached; ask its operators to run 'ringmod status'",
@@ -98,9 +98,9 @@ func states() []state {
 		{name: "an unknown authority", env: proxy("https://example.com"), fails: true, want: []string{
 			"          export SSL_CERT_FILE=ca.pem    # get the CA certificate from the operators",
 		}},
-		{name: "a certificate of another name", env: proxy("https://other.test:8443"), fails: true, want: []string{"          go env -w GOPROXY=https://example.com:8443"}},
-		{name: "a clock that is far ahead", env: proxy("https://example.com"), now: 100 * 365 * 24 * time.Hour, fails: true, want: []string{"          date    # if the clock is correct, notify the operators"}},
-		{name: "a clock that is ahead", now: 10 * time.Minute, want: []string{
+		{name: "a certificate for another host", env: proxy("https://other.test:8443"), fails: true, want: []string{"          go env -w GOPROXY=https://example.com:8443"}},
+		{name: "a clock that is far ahead", env: proxy("https://example.com"), clockOffset: 100 * 365 * 24 * time.Hour, fails: true, want: []string{"          date    # if the clock is correct, notify the operators"}},
+		{name: "a clock that is ahead", clockOffset: 10 * time.Minute, want: []string{
 			"note  clock: differs from the gateway's by 10m0s, which can break certificate verification\n          sudo timedatectl set-ntp true",
 		}},
 		{name: "a token", env: proxy(secure), netrc: login, want: []string{"ok    GOPROXY: " + secure + ready, "ok    token: the gateway accepts the token in NETRC"}},
@@ -118,7 +118,7 @@ func states() []state {
 		}},
 		{name: "a GOAUTH command", env: map[string]string{"GOPROXY": secure, "GOAUTH": "no-such-helper"}, fails: true, want: []string{"run 'go mod download -x'"}},
 		{name: "GOAUTH is off", env: map[string]string{"GOPROXY": secure, "GOAUTH": "off"}, netrc: login, fails: true, want: []string{"          go env -u GOAUTH"}},
-		{name: "a proxy in between", shell: with("HTTP_PROXY", "http://proxy.test:3128"), want: []string{
+		{name: "an HTTP proxy", shell: with("HTTP_PROXY", "http://proxy.test:3128"), want: []string{
 			"note  HTTP_PROXY: requests to http://open.test:8080 go through an HTTP proxy, which may block or modify them\n          export NO_PROXY=open.test",
 		}},
 		{name: "GOPRIVATE", env: map[string]string{"GOPRIVATE": "corp.test", "GONOPROXY": "corp.test", "GONOSUMDB": "corp.test"}, want: []string{"          go env -w GONOPROXY=none"}},
@@ -128,11 +128,11 @@ func states() []state {
 		{name: "no verification", env: with("GOSUMDB", "off"), want: []string{"note  GOSUMDB: set to off, so new modules are not verified\n          go env -u GOSUMDB"}},
 		{name: "an unknown database", env: with("GOSUMDB", "sum.example.com"), fails: true, want: []string{"          go env -u GOSUMDB"}},
 		{name: "-insecure", env: with("GOFLAGS", "-insecure -modcacherw"), fails: true, want: []string{"          go env -w GOFLAGS=-modcacherw"}},
-		{name: "no flag", env: with("GOFLAGS", "mod=mod"), fails: true, want: []string{"          go env -u GOFLAGS"}},
-		{name: "the port of operators", env: proxy("http://admin.test"), fails: true, want: []string{"FAIL  GOPROXY: http://admin.test returned 400: this port is for operators"}},
+		{name: "GOFLAGS entry without a dash", env: with("GOFLAGS", "mod=mod"), fails: true, want: []string{"          go env -u GOFLAGS"}},
+		{name: "the admin port", env: proxy("http://admin.test"), fails: true, want: []string{"FAIL  GOPROXY: http://admin.test returned 400: this port is for operators"}},
 		{name: "-mod=vendor", env: with("GOFLAGS", "-mod=vendor"), want: []string{"          go env -u GOFLAGS"}},
 		{name: "a module", module: "example.com/m", want: []string{"ok    example.com/m: http://open.test:8080 serves v1.0.0"}},
-		{name: "a version that is not there", module: "example.com/m@v1.2.0", fails: true, want: []string{
+		{name: "a missing version", module: "example.com/m@v1.2.0", fails: true, want: []string{
 			"FAIL  example.com/m@v1.2.0: http://open.test:8080 returned 404: not found: upstream says so",
 		}},
 		{name: "a version that direct may have", env: proxy("http://open.test,direct"), module: "example.com/m@v1.2.0", want: []string{
@@ -140,16 +140,16 @@ func states() []state {
 		}},
 		{name: "a second private host", env: with("GONOSUMDB", "other.test"), module: "corp.test/m@v1.0.0", fails: true, want: []string{"GONOSUMDB=other.test,corp.test"}},
 		{name: "a private module without its setting", module: "corp.test/m@v1.0.0", fails: true, want: []string{"          go env -w GONOSUMDB=corp.test"}},
-		{name: "a module that goes past", env: with("GONOPROXY", "corp.test"), module: "corp.test/m", want: []string{
+		{name: "a module that bypasses the gateway", env: with("GONOPROXY", "corp.test"), module: "corp.test/m", want: []string{
 			"note  corp.test/m: matches GONOPROXY (corp.test), so it is fetched directly from its repository; not checked\n          go env -w GONOPROXY=none",
 		}},
-		{name: "no module", module: "not a module", fails: true, want: []string{"ok    GOPROXY: http://open.test:8080" + ready}},
+		{name: "an invalid module path", module: "not a module", fails: true, want: []string{"ok    GOPROXY: http://open.test:8080" + ready}},
 	}
 }
 
 // TestStatesOfAMachine has machines whose gateways are at names that lead to servers of this
 // test: open.test speaks HTTP, example.com HTTPS, secure.example.com wants a token.
-func TestStatesOfAMachine(t *testing.T) {
+func TestExamineDiagnosesSetupAndSuggestsFixes(t *testing.T) {
 	t.Parallel()
 	servers := map[string]*httptest.Server{
 		"open.test": httptest.NewServer(fakeGateway("", "")), "busy.test": httptest.NewServer(fakeGateway("", "no node can be reached")),
@@ -174,14 +174,14 @@ func TestStatesOfAMachine(t *testing.T) {
 		}
 		return nil, &net.DNSError{Err: "no such host", Name: host, IsNotFound: true}
 	}
-	for _, tt := range states() {
+	for _, tt := range testCases() {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			m := &doctor.Machine{
-				Go: map[string]string{"GOPROXY": "http://open.test:8080", "GOSUMDB": "sum.golang.org"}, Default: "https://default.test,direct", Getenv: func(name string) string { return tt.shell[name] },
-				Netrc: filepath.Join(t.TempDir(), "netrc"), Dial: dial, Now: func() time.Time { return time.Now().Add(tt.now) }, Roots: roots,
+				GoEnv: map[string]string{"GOPROXY": "http://open.test:8080", "GOSUMDB": "sum.golang.org"}, DefaultProxy: "https://default.test,direct", Getenv: func(name string) string { return tt.shell[name] },
+				Netrc: filepath.Join(t.TempDir(), "netrc"), Dial: dial, Now: func() time.Time { return time.Now().Add(tt.clockOffset) }, Roots: roots,
 			}
-			maps.Copy(m.Go, tt.env)
+			maps.Copy(m.GoEnv, tt.env)
 			if tt.name == "an unknown authority" {
 				m.Roots = x509.NewCertPool()
 			}
@@ -195,7 +195,7 @@ func TestStatesOfAMachine(t *testing.T) {
 			got := strings.ReplaceAll(out.String(), m.Netrc, "NETRC")
 			for _, want := range tt.want {
 				if !strings.Contains(got, want+"\n") || fails != tt.fails {
-					t.Errorf("a build fails: %v, want %v and the line\n%s\ngot\n%s", fails, tt.fails, want, got)
+					t.Errorf("failing = %v, want %v and the line\n%s\ngot\n%s", fails, tt.fails, want, got)
 				}
 			}
 		})

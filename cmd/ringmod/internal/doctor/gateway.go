@@ -18,21 +18,21 @@ import (
 )
 
 const (
-	patience  = 10 * time.Second // for a first answer
-	fetchTime = 90 * time.Second // for a module that the gateway fetches
-	endsSoon  = 14 * 24 * time.Hour
-	clockSkew = 5 * time.Minute
+	probeTimeout      = 10 * time.Second // for a first answer
+	fetchTimeout      = 90 * time.Second // for a module that the gateway fetches
+	certExpiryWarning = 14 * 24 * time.Hour
+	maxClockSkew      = 5 * time.Minute
 )
 
 // gateway is an entry of GOPROXY that may be asked.
 type gateway struct {
 	entry
 
-	url     *url.URL
-	next    bool // another entry follows
-	ringmod bool
-	serves  bool // the checksum database
-	usable  bool
+	url         *url.URL
+	hasFallback bool // another entry follows
+	isRingmod   bool
+	servesSumdb bool // the checksum database
+	usable      bool
 
 	signedIn bool // the last request had credentials
 }
@@ -43,15 +43,15 @@ func (g *gateway) String() string { return g.url.Redacted() }
 func (g *gateway) base() *gateway { return &gateway{url: gatewayclient.BaseURL(g.url)} }
 
 // trouble is the verdict on a gateway that fails: behind "|" the go command goes on.
-func (g *gateway) trouble() Verdict {
-	if g.next && g.Sep == "|" {
+func (g *gateway) failureVerdict() Verdict {
+	if g.hasFallback && g.Sep == "|" {
 		return Note
 	}
 	return Fail
 }
 
 // answer is what a gateway has said.
-type answer struct {
+type response struct {
 	status int
 	header http.Header
 	body   []byte // the first 64 KiB; all was read
@@ -59,11 +59,11 @@ type answer struct {
 }
 
 // text returns what an answer says to people.
-func (a *answer) text() string { return plain.Line(string(a.body), 640) }
+func (r *response) text() string { return plain.Line(string(r.body), 640) }
 
 // get asks a gateway as the go command does: by way of a proxy if one is set, and with a login
 // by HTTPS alone.
-func (x *exam) get(ctx context.Context, g *gateway, name string) (*answer, error) {
+func (c *checker) get(ctx context.Context, g *gateway, name string) (*response, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, g.url.Scheme+"://"+g.url.Host+g.url.Path+"/"+name, nil)
 	if err != nil {
 		return nil, err
@@ -72,7 +72,7 @@ func (x *exam) get(ctx context.Context, g *gateway, name string) (*answer, error
 		password, _ := user.Password()
 		req.SetBasicAuth(user.Username(), password)
 	}
-	resp, err := x.http.Do(req)
+	resp, err := c.http.Do(req)
 	if err != nil {
 		return nil, err
 	}
@@ -81,84 +81,84 @@ func (x *exam) get(ctx context.Context, g *gateway, name string) (*answer, error
 	if err == nil {
 		_, err = io.Copy(io.Discard, resp.Body)
 	}
-	g.signedIn = req.Header.Get("Authorization") != "" || x.http.HasCredentials(ctx, req.URL)
-	return &answer{resp.StatusCode, resp.Header, body, resp.TLS}, err
+	g.signedIn = req.Header.Get("Authorization") != "" || c.http.HasCredentials(ctx, req.URL)
+	return &response{resp.StatusCode, resp.Header, body, resp.TLS}, err
 }
 
 // between returns the proxy through which requests for u go, nil where there is none.
-func (x *exam) between(u *url.URL) (*url.URL, error) {
-	either := func(name string) string {
-		if value := x.Getenv(name); value != "" {
+func (c *checker) httpProxy(u *url.URL) (*url.URL, error) {
+	getenv := func(name string) string {
+		if value := c.Getenv(name); value != "" {
 			return value
 		}
-		return x.Getenv(strings.ToLower(name))
+		return c.Getenv(strings.ToLower(name))
 	}
-	c := httpproxy.Config{HTTPProxy: either("HTTP_PROXY"), HTTPSProxy: either("HTTPS_PROXY"), NoProxy: either("NO_PROXY")}
-	return c.ProxyFunc()(u)
+	config := httpproxy.Config{HTTPProxy: getenv("HTTP_PROXY"), HTTPSProxy: getenv("HTTPS_PROXY"), NoProxy: getenv("NO_PROXY")}
+	return config.ProxyFunc()(u)
 }
 
 // newClient returns a client that tries the netrc file even if GOAUTH omits it, unless GOAUTH is off.
-func (x *exam) newClient() *httpclient.Client {
+func (c *checker) newClient() *httpclient.Client {
 	t := httpclient.NewTransport()
-	t.DialContext, t.DisableKeepAlives = x.Dial, true
-	t.TLSClientConfig = &tls.Config{RootCAs: x.Roots, Time: x.Now, MinVersion: tls.VersionTLS12}
-	t.Proxy = func(r *http.Request) (*url.URL, error) { return x.between(r.URL) }
-	return httpclient.New(httpclient.Config{GOAUTH: cmp.Or(x.Go["GOAUTH"], "netrc") + ";netrc", Netrc: x.Netrc, Transport: t, LikeGo: true})
+	t.DialContext, t.DisableKeepAlives = c.Dial, true
+	t.TLSClientConfig = &tls.Config{RootCAs: c.Roots, Time: c.Now, MinVersion: tls.VersionTLS12}
+	t.Proxy = func(r *http.Request) (*url.URL, error) { return c.httpProxy(r.URL) }
+	return httpclient.New(httpclient.Config{GOAUTH: cmp.Or(c.GoEnv["GOAUTH"], "netrc") + ";netrc", Netrc: c.Netrc, Transport: t, LikeGo: true})
 }
 
 // examine asks whether a gateway answers, and how.
-func (x *exam) examine(ctx context.Context, g *gateway) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func (c *checker) checkGateway(ctx context.Context, g *gateway) {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	if proxy, err := x.between(g.url); err != nil || proxy != nil {
-		paste := x.Shell.Export("NO_PROXY=" + strings.TrimPrefix(x.Getenv("NO_PROXY")+","+g.url.Hostname(), ","))
-		x.say(Note, "HTTP_PROXY", paste, "requests to %s go through an HTTP proxy, which may block or modify them", g)
+	if proxy, err := c.httpProxy(g.url); err != nil || proxy != nil {
+		fix := c.Shell.Export("NO_PROXY=" + strings.TrimPrefix(c.Getenv("NO_PROXY")+","+g.url.Hostname(), ","))
+		c.report(Note, "HTTP_PROXY", fix, "requests to %s go through an HTTP proxy, which may block or modify them", g)
 	}
-	database, _, _ := strings.Cut(x.database(), "+")
-	a, err := x.get(ctx, g, "sumdb/"+database+"/supported")
+	database, _, _ := strings.Cut(c.database(), "+")
+	resp, err := c.get(ctx, g, "sumdb/"+database+"/supported")
 	if err != nil {
-		x.unreachable(ctx, g, err)
+		c.reportUnreachable(ctx, g, err)
 		return
 	}
-	g.ringmod = strings.HasPrefix(a.header.Get("Cache-Status"), "ringmod")
-	g.serves = a.status == http.StatusOK
-	x.clock(a)
-	if a.tls != nil {
-		x.ends(g, a.tls.PeerCertificates[0].NotAfter)
+	g.isRingmod = strings.HasPrefix(resp.header.Get("Cache-Status"), "ringmod")
+	g.servesSumdb = resp.status == http.StatusOK
+	c.checkClock(resp)
+	if resp.tls != nil {
+		c.checkExpiry(g, resp.tls.PeerCertificates[0].NotAfter)
 	}
 	switch {
-	case a.status == http.StatusBadRequest && g.url.Scheme == "http" && x.speaksTLS(ctx, g):
-		x.say(g.trouble(), "GOPROXY", x.instead(g.entry, "https://"+g.url.Host+g.url.Path), "%s uses HTTPS, not HTTP", g)
-	case a.status == http.StatusUnauthorized || a.status == http.StatusForbidden:
-		x.refused(g, a)
-	case a.status >= http.StatusBadRequest && a.status != http.StatusNotFound && a.status != http.StatusGone:
-		x.say(g.trouble(), "GOPROXY", "", "%s returned %d: %s", g, a.status, a.text())
-	case !g.ringmod:
+	case resp.status == http.StatusBadRequest && g.url.Scheme == "http" && c.usesTLS(ctx, g):
+		c.report(g.failureVerdict(), "GOPROXY", c.replaceEntryCommand(g.entry, "https://"+g.url.Host+g.url.Path), "%s uses HTTPS, not HTTP", g)
+	case resp.status == http.StatusUnauthorized || resp.status == http.StatusForbidden:
+		c.reportAuthFailure(g, resp)
+	case resp.status >= http.StatusBadRequest && resp.status != http.StatusNotFound && resp.status != http.StatusGone:
+		c.report(g.failureVerdict(), "GOPROXY", "", "%s returned %d: %s", g, resp.status, resp.text())
+	case !g.isRingmod:
 		g.usable = true
-		x.say(Note, "GOPROXY", "", "%s is reachable, but is not a ringmod gateway", g)
+		c.report(Note, "GOPROXY", "", "%s is reachable, but is not a ringmod gateway", g)
 	default:
-		x.ready(ctx, g)
+		c.checkReady(ctx, g)
 	}
 }
 
 // ready asks whether a gateway can serve now.
-func (x *exam) ready(ctx context.Context, g *gateway) {
+func (c *checker) checkReady(ctx context.Context, g *gateway) {
 	g.usable = true
-	a, err := x.get(ctx, g.base(), "readyz")
+	resp, err := c.get(ctx, g.base(), "readyz")
 	switch {
 	case err != nil:
-		x.unreachable(ctx, g, err)
-	case a.status != http.StatusOK:
-		x.say(Note, "GOPROXY", "", "%s is reachable, but not ready: %s; ask its operators to run 'ringmod status'", g, a.text())
+		c.reportUnreachable(ctx, g, err)
+	case resp.status != http.StatusOK:
+		c.report(Note, "GOPROXY", "", "%s is reachable, but not ready: %s; ask its operators to run 'ringmod status'", g, resp.text())
 	default:
-		x.say(OK, "GOPROXY", "", "%s is a ringmod gateway and is ready", g)
+		c.report(OK, "GOPROXY", "", "%s is a ringmod gateway and is ready", g)
 	}
 }
 
 // clock compares the time of this machine with that of a gateway.
-func (x *exam) clock(a *answer) {
-	theirs, err := http.ParseTime(a.header.Get("Date"))
-	if off := x.Now().Sub(theirs).Round(time.Minute); err == nil && off.Abs() >= clockSkew {
-		x.say(Note, "clock", x.Shell.SetClock(), "differs from the gateway's by %v, which can break certificate verification", off)
+func (c *checker) checkClock(resp *response) {
+	gatewayTime, err := http.ParseTime(resp.header.Get("Date"))
+	if skew := c.Now().Sub(gatewayTime).Round(time.Minute); err == nil && skew.Abs() >= maxClockSkew {
+		c.report(Note, "clock", c.Shell.SyncClock(), "differs from the gateway's by %v, which can break certificate verification", skew)
 	}
 }

@@ -35,7 +35,7 @@ var publicProxies = []string{ //nolint:gochecknoglobals // a table
 // isPublic reports whether a host is that of a public proxy.
 func (m *Machine) isPublic(host string) bool {
 	return slices.Contains(publicProxies, strings.TrimPrefix(host, "www.")) ||
-		slices.ContainsFunc(entries(m.Default), func(e entry) bool {
+		slices.ContainsFunc(entries(m.DefaultProxy), func(e entry) bool {
 			u := e.url()
 			return e.IsProxy() && u != nil && u.Hostname() == host
 		})
@@ -56,33 +56,33 @@ func (e entry) url() *url.URL {
 }
 
 // instead returns GOPROXY with another text for e.
-func (x *exam) instead(e entry, text string) string {
-	list := goenv.Split(x.Go["GOPROXY"])
+func (c *checker) replaceEntryCommand(e entry, text string) string {
+	list := goenv.Split(c.GoEnv["GOPROXY"])
 	list[e.index].Text = text
-	return x.set("GOPROXY", goenv.Join(list))
+	return c.setCommand("GOPROXY", goenv.Join(list))
 }
 
 // proxies asks the gateways of GOPROXY.
-func (x *exam) proxies(ctx context.Context) {
-	all := entries(x.Go["GOPROXY"])
+func (c *checker) checkProxies(ctx context.Context) {
+	all := entries(c.GoEnv["GOPROXY"])
 	for i, e := range all {
 		u := e.url()
-		if !e.IsProxy() || u == nil || x.isPublic(u.Hostname()) {
+		if !e.IsProxy() || u == nil || c.isPublic(u.Hostname()) {
 			continue
 		}
-		g := &gateway{entry: e, url: u, next: i+1 < len(all)}
-		x.gateways = append(x.gateways, g)
-		x.examine(ctx, g)
-		if g.ringmod && i > 0 {
-			others := slices.Delete(goenv.Split(x.Go["GOPROXY"]), e.index, e.index+1)
-			x.say(Note, "GOPROXY", x.set("GOPROXY", e.Text+","+goenv.Join(others)), "%s is listed before %s, which is used only as a fallback", all[0].Text, g)
+		g := &gateway{entry: e, url: u, hasFallback: i+1 < len(all)}
+		c.gateways = append(c.gateways, g)
+		c.checkGateway(ctx, g)
+		if g.isRingmod && i > 0 {
+			others := slices.Delete(goenv.Split(c.GoEnv["GOPROXY"]), e.index, e.index+1)
+			c.report(Note, "GOPROXY", c.setCommand("GOPROXY", e.Text+","+goenv.Join(others)), "%s is listed before %s, which is used only as a fallback", all[0].Text, g)
 		}
-		if g.ringmod && e.Sep == "|" && g.next {
-			x.say(Note, "GOPROXY", x.set("GOPROXY", strings.ReplaceAll(x.Go["GOPROXY"], "|", ",")),
+		if g.isRingmod && e.Sep == "|" && g.hasFallback {
+			c.report(Note, "GOPROXY", c.setCommand("GOPROXY", strings.ReplaceAll(c.GoEnv["GOPROXY"], "|", ",")),
 				"with '|', the go command falls back to %s on any error, including failed verification; with ',', only on 404 and 410", all[i+1].Text)
 		}
 	}
-	if len(x.gateways) == 0 {
-		x.say(Note, "GOPROXY", x.set("GOPROXY", "URL")+"    # use the URL shown on your gateway's web page", "%q does not include a gateway", x.Go["GOPROXY"])
+	if len(c.gateways) == 0 {
+		c.report(Note, "GOPROXY", c.setCommand("GOPROXY", "URL")+"    # use the URL shown on your gateway's web page", "%q does not include a gateway", c.GoEnv["GOPROXY"])
 	}
 }

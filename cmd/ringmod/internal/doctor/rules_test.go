@@ -41,10 +41,10 @@ func TestBypassesAreReportedOnlyIfTheGatewayHasRules(t *testing.T) {
 			{map[string]string{"GOMODCACHE": dir}, 1},
 		} {
 			m := &doctor.Machine{
-				Go: map[string]string{"GOPROXY": s.URL}, Getenv: func(string) string { return "" },
+				GoEnv: map[string]string{"GOPROXY": s.URL}, Getenv: func(string) string { return "" },
 				Netrc: filepath.Join(dir, "netrc"), Dial: new(net.Dialer).DialContext, Now: time.Now,
 			}
-			maps.Copy(m.Go, tt.env)
+			maps.Copy(m.GoEnv, tt.env)
 			found := doctor.Examine(t.Context(), m, "")
 			got, want := map[doctor.Verdict]int{doctor.OK: 0, doctor.Note: 0}, map[doctor.Verdict]int{doctor.OK: 0, doctor.Note: 0}
 			for _, f := range found {

@@ -56,7 +56,7 @@ func (o Flags) FindToken(ctx context.Context, u *url.URL) (string, error) {
 	if err != nil {
 		return "", settings.Usagef("%w", err)
 	}
-	login, _ := logins.Now(ctx).For(u)
+	login, _ := logins.Current(ctx).For(u)
 	return login.Password, nil
 }
 

@@ -71,7 +71,7 @@ func callNode[Req, Resp any](ctx context.Context, n *nodeService, method func(co
 	case err == nil:
 		return resp, nil
 	case responded.Addr != nil && slices.Contains([]codes.Code{codes.Unavailable, codes.FailedPrecondition, codes.InvalidArgument, codes.NotFound}, code):
-		return resp, errors.New(operate.Words(status.Convert(err).Message()))
+		return resp, errors.New(operate.Sanitize(status.Convert(err).Message()))
 	case n.skipped != nil && code == codes.Unavailable:
 		return resp, fmt.Errorf("%w; to query a gateway, use --gateway (%w)", n.conn.Explain(err), n.skipped)
 	default:

@@ -36,7 +36,7 @@ func (c *Client) output(result proto.Message, rows func() [][]string, show func(
 // csvCell removes control characters and keeps spreadsheets from evaluating text as a formula.
 // Some locales split rows at semicolons, so the text after each one is treated as a cell too.
 func csvCell(text string) string {
-	parts := strings.Split(operate.Words(text), ";")
+	parts := strings.Split(operate.Sanitize(text), ";")
 	for i, part := range parts {
 		if strings.IndexAny(strings.TrimLeft(part, ` "`), "=+-@＝＋－＠") == 0 {
 			parts[i] = "'" + part
@@ -51,7 +51,7 @@ func (c *Client) notef(format string, args ...any) {
 	if c.JSON || c.CSV {
 		out = c.ErrOut
 	}
-	fmt.Fprintln(out, operate.Words(fmt.Sprintf(format, args...)))
+	fmt.Fprintln(out, operate.Sanitize(fmt.Sprintf(format, args...)))
 }
 
 // printTable prints a table and an empty line, unless the table has only a header.
@@ -85,7 +85,7 @@ func (c *Client) checkCoverage(coverage *ringmodv1.Coverage, rows int) error {
 	if slices.Sort(causes); len(causes) == 0 {
 		causes = []string{"some versions were not checked"}
 	}
-	c.Warn("the result is partial: %s", operate.Listed(slices.Compact(causes)))
+	c.Warn("the result is partial: %s", operate.JoinSanitized(slices.Compact(causes)))
 	if rows == 0 {
 		return ErrInconclusive
 	}

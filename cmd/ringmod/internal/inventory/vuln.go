@@ -40,7 +40,7 @@ func (c *Client) Vuln(ctx context.Context, args []string, stdin io.Reader, maxAg
 		}
 	}
 	for _, note := range sub.notes {
-		c.Warn("%s", operate.Words(note))
+		c.Warn("%s", operate.Sanitize(note))
 	}
 	s, err := c.connect(ctx)
 	if err != nil {

@@ -19,7 +19,7 @@ import (
 )
 
 // Folder is one that was opened.
-type Folder struct {
+type Dir struct {
 	// Name is where the modules were found, at or below what was opened.
 	Name string
 
@@ -32,10 +32,10 @@ type Folder struct {
 
 // below are the places of modules in folders that hold more than modules: GOPATH, GOMODCACHE, what is
 // in there, and the data folder of a node.
-var below = []string{"pkg/mod/cache/download", "cache/download", "download", "objects"} //nolint:gochecknoglobals // constant
+var storeSubdirs = []string{"pkg/mod/cache/download", "cache/download", "download", "objects"} //nolint:gochecknoglobals // constant
 
 // Open opens a folder that holds modules, or a part of one.
-func Open(ctx context.Context, name string) (*Folder, error) {
+func Open(ctx context.Context, name string) (*Dir, error) {
 	name, err := filepath.Abs(name)
 	if err != nil {
 		return nil, err
@@ -43,7 +43,7 @@ func Open(ctx context.Context, name string) (*Folder, error) {
 	if filepath.Base(name) == "@v" {
 		name = filepath.Dir(name)
 	}
-	for _, sub := range below {
+	for _, sub := range storeSubdirs {
 		if dir := filepath.Join(name, filepath.FromSlash(sub)); isStoreRoot(ctx, dir) {
 			name = dir
 			break
@@ -53,12 +53,12 @@ func Open(ctx context.Context, name string) (*Folder, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &Folder{Name: name, root: root, files: root.FS()}
-	if err := f.findFirst(ctx); err != nil {
-		_ = f.Close()
+	d := &Dir{Name: name, root: root, files: root.FS()}
+	if err := d.findFirstStore(ctx); err != nil {
+		_ = d.Close()
 		return nil, err
 	}
-	return f, nil
+	return d, nil
 }
 
 // isStoreRoot reports whether dir is a directory whose name is not part of the paths of the
@@ -71,53 +71,53 @@ func isStoreRoot(ctx context.Context, dir string) bool {
 	if err != nil {
 		return true // Open reports the error
 	}
-	f := &Folder{Name: dir, root: root, files: root.FS()}
-	defer func() { _ = f.Close() }()
-	w := &walk{Folder: f, ctx: ctx, unplaced: true, odd: func(string, error) {}, do: func(v Version) error {
-		if f.addStore(v) {
+	d := &Dir{Name: dir, root: root, files: root.FS()}
+	defer func() { _ = d.Close() }()
+	w := &walk{Dir: d, ctx: ctx, locating: true, onError: func(string, error) {}, do: func(v Version) error {
+		if d.addStore(v) {
 			return errFound
 		}
 		return nil
 	}}
 	// A go.mod may name another module, such as the one it was forked from; @v is certain.
-	return !w.hasDir("@v") && (!errors.Is(w.folder("."), errFound) || f.stores[0].prefix == "")
+	return !w.hasDir("@v") && (!errors.Is(w.walkDir("."), errFound) || d.stores[0].prefix == "")
 }
 
 // hasDir reports whether name is a directory in f.
-func (f *Folder) hasDir(name string) bool {
-	info, err := f.root.Stat(filepath.FromSlash(name))
+func (d *Dir) hasDir(name string) bool {
+	info, err := d.root.Stat(filepath.FromSlash(name))
 	return err == nil && info.IsDir()
 }
 
 // Close closes the folder.
-func (f *Folder) Close() error {
-	for _, s := range f.stores {
-		if s.sums != f.root {
+func (d *Dir) Close() error {
+	for _, s := range d.stores {
+		if s.sums != d.root {
 			_ = s.sums.Close()
 		}
 	}
-	return f.root.Close()
+	return d.root.Close()
 }
 
 // Open opens a file that a Version names, and returns its size.
-func (f *Folder) Open(name string) (*os.File, int64, error) {
-	info, err := f.root.Stat(filepath.FromSlash(name))
+func (d *Dir) Open(name string) (*os.File, int64, error) {
+	info, err := d.root.Stat(filepath.FromSlash(name))
 	if err != nil {
-		return nil, 0, explain(err)
+		return nil, 0, simplifyError(err)
 	}
 	if !info.Mode().IsRegular() {
 		return nil, 0, errors.New("not a regular file")
 	}
-	file, err := f.root.Open(filepath.FromSlash(name))
+	file, err := d.root.Open(filepath.FromSlash(name))
 	if err != nil {
-		return nil, 0, explain(err)
+		return nil, 0, simplifyError(err)
 	}
 	return file, info.Size(), nil
 }
 
 // ReadFile returns what is in a file that a Version names, which has no more bytes than limit.
-func (f *Folder) ReadFile(name string, limit int64) ([]byte, error) {
-	file, size, err := f.Open(name)
+func (d *Dir) ReadFile(name string, limit int64) ([]byte, error) {
+	file, size, err := d.Open(name)
 	if err != nil {
 		return nil, err
 	}
@@ -129,9 +129,9 @@ func (f *Folder) ReadFile(name string, limit int64) ([]byte, error) {
 }
 
 // explain says why a file cannot be read, without its name, which the caller says.
-func explain(err error) error {
-	if failed, ok := errors.AsType[*fs.PathError](err); ok {
-		err = failed.Err
+func simplifyError(err error) error {
+	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
+		err = pathErr.Err
 	}
 	if strings.Contains(err.Error(), "escapes") { // os.Root has no name for it
 		return errors.New("symbolic link points outside the directory")

@@ -38,7 +38,7 @@ func write(t *testing.T, files map[string]string) string {
 }
 
 // read returns the versions in a folder, each with the kinds of its files, and what was odd.
-func read(t *testing.T, name string) (found, odd []string) {
+func read(t *testing.T, name string) (found, errs []string) {
 	t.Helper()
 	f, err := modfolder.Open(t.Context(), name)
 	if err != nil {
@@ -47,28 +47,28 @@ func read(t *testing.T, name string) (found, odd []string) {
 	defer f.Close()
 	err = f.Each(t.Context(), func(v modfolder.Version) error {
 		text := v.Module.String()
-		for _, has := range []struct{ kind, name string }{{" info", v.Info}, {" mod", v.Mod}, {" zip", v.Zip}, {" hash", v.Hash}} {
-			if has.name == "" {
+		for _, entry := range []struct{ kind, name string }{{" info", v.Info}, {" mod", v.Mod}, {" zip", v.Zip}, {" hash", v.Hash}} {
+			if entry.name == "" {
 				continue
 			}
-			file, _, err := f.Open(has.name)
+			file, _, err := f.Open(entry.name)
 			if err != nil {
-				t.Errorf("%s of %s: %v", has.kind, v.Module, err)
+				t.Errorf("%s of %s: %v", entry.kind, v.Module, err)
 				continue
 			}
 			_ = file.Close()
-			text += has.kind
+			text += entry.kind
 		}
 		found = append(found, text)
 		return nil
-	}, func(name string, why error) { odd = append(odd, name+": "+why.Error()) })
+	}, func(name string, err error) { errs = append(errs, name+": "+err.Error()) })
 	if err != nil {
 		t.Fatal(err)
 	}
-	return found, odd
+	return found, errs
 }
 
-func TestFoldersAreKnownByWhatIsInThem(t *testing.T) {
+func TestLayoutIsDetectedFromDirectoryContents(t *testing.T) {
 	t.Parallel()
 	const download = "pkg/mod/cache/download/"
 	cache := write(t, map[string]string{
@@ -115,14 +115,14 @@ func TestFoldersAreKnownByWhatIsInThem(t *testing.T) {
 		{nested, []string{"example.com/a@v1.0.0 zip", "example.com/a@v1.1.0 zip", "other.example/a@v1.0.0 mod"}},
 		{t.TempDir(), nil},
 	} {
-		if found, odd := read(t, test.name); !slices.Equal(found, test.want) || odd != nil {
-			t.Errorf("%s: %q, odd: %q, want %q", test.name, found, odd, test.want)
+		if found, errs := read(t, test.name); !slices.Equal(found, test.want) || errs != nil {
+			t.Errorf("%s: %q, errors: %q, want %q", test.name, found, errs, test.want)
 		}
 	}
 }
 
 // Links are followed to files within the folder, and nowhere else.
-func TestLinksDoNotLeadOutOfAFolder(t *testing.T) {
+func TestOnlySymlinksToFilesInsideTheDirectoryAreFollowed(t *testing.T) {
 	t.Parallel()
 	outside := write(t, map[string]string{"example.com/secret/@v/v1.0.0.mod": "module"})
 	inside := write(t, map[string]string{"example.com/a/@v/v1.0.0.mod": "module"})
@@ -141,26 +141,26 @@ func TestLinksDoNotLeadOutOfAFolder(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	var said []string
+	var got []string
 	err = f.Each(t.Context(), func(v modfolder.Version) error {
 		data, err := f.ReadFile(v.Mod, 100)
 		if err != nil {
 			data = []byte(err.Error())
 		}
-		said = append(said, v.Module.String()+": "+string(data))
+		got = append(got, v.Module.String()+": "+string(data))
 		return nil
-	}, func(name string, why error) { said = append(said, name+": "+why.Error()) })
+	}, func(name string, err error) { got = append(got, name+": "+err.Error()) })
 	want := []string{
 		"example.com/a@v1.0.0: module", "example.com/a@v1.1.0: module", "example.com/a@v1.2.0: symbolic link points outside the directory",
 		"example.com/b: symbolic links to directories are not followed; import the target separately",
 	}
-	if err != nil || !slices.Equal(said, want) {
-		t.Errorf("%q, %v, want %q", said, err, want)
+	if err != nil || !slices.Equal(got, want) {
+		t.Errorf("%q, %v, want %q", got, err, want)
 	}
 }
 
 // A tile that is missing is the beginning of a wider one.
-func TestTilesAreCutFromWiderOnes(t *testing.T) {
+func TestMissingTileIsDerivedFromWiderTile(t *testing.T) {
 	t.Parallel()
 	tile := strings.Repeat("0123456789abcdef", 2)
 	f, err := modfolder.Open(t.Context(), write(t, map[string]string{
@@ -194,8 +194,8 @@ func TestModulesMayBeNamedLikeDirectoriesOfStores(t *testing.T) {
 			"example.com/team/one/@v/v1.0.0.zip":                   "example.com/team/one@v1.0.0",
 			"example.com/team/" + name + "/@v/" + version + ".zip": "example.com/team/" + name + "@" + version,
 		})
-		if found, odd := read(t, filepath.Join(top, "example.com", "team")); len(found) != 2 || len(odd) > 0 {
-			t.Errorf("%s: found %q, skipped %q", name, found, odd)
+		if found, errs := read(t, filepath.Join(top, "example.com", "team")); len(found) != 2 || len(errs) > 0 {
+			t.Errorf("%s: found %q, skipped %q", name, found, errs)
 		}
 	}
 }

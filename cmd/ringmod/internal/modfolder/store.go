@@ -18,14 +18,14 @@ import (
 // store is a folder from which on names are those of modules: all of a Folder, one in it, or one that it
 // is a part of.
 type store struct {
-	at     string   // in the Folder, "" = all of it
+	dir    string   // in the Folder, "" = all of it
 	prefix string   // of all module paths, escaped, where the Folder is a part of the store; ends in a slash
 	sums   *os.Root // of its checksum databases
 }
 
 // pathOf returns the module path that a version has by the names of its folders.
 func (s store) pathOf(v Version) (path string, ok bool) {
-	rest, ok := strings.CutPrefix(v.dir+"/", strings.TrimPrefix(s.at+"/", "/"))
+	rest, ok := strings.CutPrefix(v.dir+"/", strings.TrimPrefix(s.dir+"/", "/"))
 	if v.dir == "." {
 		rest = ""
 	}
@@ -36,17 +36,17 @@ func (s store) pathOf(v Version) (path string, ok bool) {
 var errFound = errors.New("found")
 
 // findFirst finds out by the first zip where in a store the folder is.
-func (f *Folder) findFirst(ctx context.Context) error {
-	w := &walk{Folder: f, ctx: ctx, unplaced: true, odd: func(string, error) {}}
+func (d *Dir) findFirstStore(ctx context.Context) error {
+	w := &walk{Dir: d, ctx: ctx, locating: true, onError: func(string, error) {}}
 	w.do = func(v Version) error {
-		if v.Zip == "" || !f.addStore(v) {
+		if v.Zip == "" || !d.addStore(v) {
 			return nil
 		}
 		return errFound
 	}
-	err := w.folder(".")
+	err := w.walkDir(".")
 	if err == nil {
-		f.stores = []store{{sums: f.root}}
+		d.stores = []store{{sums: d.root}}
 	}
 	if errors.Is(err, errFound) {
 		return nil
@@ -55,16 +55,16 @@ func (f *Folder) findFirst(ctx context.Context) error {
 }
 
 // pathOf returns the module path of a version, "" where its folder is not named as a module.
-func (f *Folder) pathOf(v Version) string {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (d *Dir) pathOf(v Version) string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	for range 2 {
-		for _, s := range f.stores {
+		for _, s := range d.stores {
 			if path, ok := s.pathOf(v); ok {
 				return path
 			}
 		}
-		if !f.addStore(v) {
+		if !d.addStore(v) {
 			break
 		}
 	}
@@ -72,21 +72,21 @@ func (f *Folder) pathOf(v Version) string {
 }
 
 // addStore finds the store that a version is in, by what its files say of its module.
-func (f *Folder) addStore(v Version) bool {
-	at := strings.ReplaceAll(v.dir, "%21", "!")
-	path := f.pathInside(v)
+func (d *Dir) addStore(v Version) bool {
+	dir := strings.ReplaceAll(v.dir, "%21", "!")
+	path := d.declaredPath(v)
 	escaped, err := module.EscapePath(path)
 	if err != nil {
 		return false // the node says what is wrong with the zip
 	}
-	for _, whole := range []string{escaped, path} {
-		if start, ok := cutPath(at, whole); ok {
-			f.stores = append(f.stores, store{at: start, sums: f.sumsAt(start)})
-			slices.SortStableFunc(f.stores, func(a, b store) int { return cmp.Compare(len(b.at), len(a.at)) })
+	for _, modulePath := range []string{escaped, path} {
+		if start, ok := cutPathSuffix(dir, modulePath); ok {
+			d.stores = append(d.stores, store{dir: start, sums: d.sumsAt(start)})
+			slices.SortStableFunc(d.stores, func(a, b store) int { return cmp.Compare(len(b.dir), len(a.dir)) })
 			return true
 		}
-		if start, ok := cutPath(whole, at); ok {
-			f.stores = append(f.stores, store{prefix: start + "/", sums: f.sumsAbove(start)})
+		if start, ok := cutPathSuffix(modulePath, dir); ok {
+			d.stores = append(d.stores, store{prefix: start + "/", sums: d.sumsAbove(start)})
 			return true
 		}
 	}
@@ -94,58 +94,58 @@ func (f *Folder) addStore(v Version) bool {
 }
 
 // isSums reports whether a folder has the records of checksum databases, and no modules.
-func (f *Folder) isSums(name string) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (d *Dir) isSumdbDir(name string) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	if name == "sumdb" { // in a part of a store, it is an element of module paths
-		return !f.hasDir("sumdb/@v") && !slices.ContainsFunc(f.stores, func(s store) bool { return s.prefix != "" })
+		return !d.hasDir("sumdb/@v") && !slices.ContainsFunc(d.stores, func(s store) bool { return s.prefix != "" })
 	}
-	return slices.ContainsFunc(f.stores, func(s store) bool { return name == s.at+"/sumdb" })
+	return slices.ContainsFunc(d.stores, func(s store) bool { return name == s.dir+"/sumdb" })
 }
 
 // cutPath cuts the elements of end from the end of whole.
-func cutPath(whole, end string) (start string, ok bool) {
-	if end == "" || end == "." {
-		return whole, true
+func cutPathSuffix(full, suffix string) (start string, ok bool) {
+	if suffix == "" || suffix == "." {
+		return full, true
 	}
-	start, ok = strings.CutSuffix("/"+whole, "/"+end)
+	start, ok = strings.CutSuffix("/"+full, "/"+suffix)
 	return strings.Trim(start, "/"), ok
 }
 
 // sumsAt returns the folder with the records of checksum databases, which lie at the top of a store.
-func (f *Folder) sumsAt(store string) *os.Root {
+func (d *Dir) sumsAt(store string) *os.Root {
 	if store == "" {
-		return f.root
+		return d.root
 	}
-	if root, err := f.root.OpenRoot(filepath.FromSlash(store)); err == nil {
+	if root, err := d.root.OpenRoot(filepath.FromSlash(store)); err == nil {
 		return root
 	}
-	return f.root
+	return d.root
 }
 
 // sumsAbove is sumsAt for a store that the folder is a part of.
-func (f *Folder) sumsAbove(part string) *os.Root {
-	if top, ok := strings.CutSuffix(filepath.ToSlash(f.Name), "/"+part); ok {
+func (d *Dir) sumsAbove(prefix string) *os.Root {
+	if top, ok := strings.CutSuffix(filepath.ToSlash(d.Name), "/"+prefix); ok {
 		if root, err := os.OpenRoot(filepath.FromSlash(top)); err == nil {
 			return root
 		}
 	}
-	return f.root
+	return d.root
 }
 
 // pathInside returns the module path that a zip has its files under, or which a go.mod names; "" where
 // neither can be read.
-func (f *Folder) pathInside(v Version) string {
+func (d *Dir) declaredPath(v Version) string {
 	if v.Zip == "" {
-		data, _ := f.ReadFile(v.Mod, modzip.MaxGoMod)
+		data, _ := d.ReadFile(v.Mod, modzip.MaxGoMod)
 		return modfile.ModulePath(data)
 	}
-	return f.Inside(v).Path
+	return d.ZipModule(v).Path
 }
 
 // Inside returns the module version that a zip has its files under, the zero one where it cannot be read.
-func (f *Folder) Inside(v Version) (m module.Version) {
-	file, size, err := f.Open(v.Zip)
+func (d *Dir) ZipModule(v Version) (m module.Version) {
+	file, size, err := d.Open(v.Zip)
 	if err != nil {
 		return m
 	}

@@ -14,10 +14,10 @@ import (
 
 // Proof returns a file of a checksum database, nil where the folder has none. A tile is cut from a
 // wider one, of which it is the beginning.
-func (f *Folder) Proof(t target.Target) []byte {
-	f.mu.Lock()
-	stores := slices.Clone(f.stores)
-	f.mu.Unlock()
+func (d *Dir) Proof(t target.Target) []byte {
+	d.mu.Lock()
+	stores := slices.Clone(d.stores)
+	d.mu.Unlock()
 	for _, s := range stores {
 		if data := s.proof(t); data != nil {
 			return data
@@ -35,7 +35,7 @@ func (s store) proof(t target.Target) []byte {
 		return nil
 	}
 	size := tile.W * tlog.HashSize
-	for _, name := range s.wider(t, tile) {
+	for _, name := range s.widerTiles(t, tile) {
 		if data, err := s.readSum(name); err == nil && len(data) >= size {
 			return data[:size]
 		}
@@ -44,18 +44,18 @@ func (s store) proof(t target.Target) []byte {
 }
 
 // maxSum is more than a record or a tile of hashes has, in bytes.
-const maxSum = 64 << 10
+const maxSumFileSize = 64 << 10
 
 func (s store) readSum(name string) ([]byte, error) {
 	name = filepath.FromSlash(name)
-	if info, err := s.sums.Stat(name); err != nil || !info.Mode().IsRegular() || info.Size() > maxSum {
+	if info, err := s.sums.Stat(name); err != nil || !info.Mode().IsRegular() || info.Size() > maxSumFileSize {
 		return nil, os.ErrNotExist
 	}
 	return s.sums.ReadFile(name)
 }
 
 // wider returns the names of wider tiles at the place of one.
-func (s store) wider(t target.Target, tile tlog.Tile) (names []string) {
+func (s store) widerTiles(t target.Target, tile tlog.Tile) (names []string) {
 	full := tile
 	full.W = 1 << tile.H
 	name := "sumdb/" + t.DB + "/" + full.Path()

@@ -34,22 +34,22 @@ var (
 
 // Each calls do for each version in the folder, and odd for what looks like one and cannot be taken,
 // until do returns an error, or ctx ends.
-func (f *Folder) Each(ctx context.Context, do func(Version) error, odd func(name string, why error)) error {
-	w := &walk{Folder: f, ctx: ctx, do: do, odd: odd}
-	return w.folder(".")
+func (d *Dir) Each(ctx context.Context, do func(Version) error, onError func(name string, err error)) error {
+	w := &walk{Dir: d, ctx: ctx, do: do, onError: onError}
+	return w.walkDir(".")
 }
 
 type walk struct {
-	*Folder
+	*Dir
 
-	ctx context.Context //nolint:containedctx // of Each
-	do  func(Version) error
-	odd func(name string, why error)
+	ctx     context.Context //nolint:containedctx // of Each
+	do      func(Version) error
+	onError func(name string, err error)
 
-	unplaced bool // it is not known yet where in a store the folder is
+	locating bool // it is not known yet where in a store the folder is
 }
 
-func (w *walk) folder(dir string) error {
+func (w *walk) walkDir(dir string) error {
 	if err := w.ctx.Err(); err != nil {
 		return err
 	}
@@ -58,27 +58,27 @@ func (w *walk) folder(dir string) error {
 		if dir == "." {
 			return err
 		}
-		w.odd(dir, explain(err))
+		w.onError(dir, simplifyError(err))
 		return nil
 	}
 	switch {
 	case path.Base(dir) == "@v":
-		return w.versions(path.Dir(dir), dir, entries)
+		return w.visitProxyDir(path.Dir(dir), dir, entries)
 	case isAthens(path.Base(dir), entries):
-		return w.athens(dir, entries)
+		return w.visitAthensDir(dir, entries)
 	}
 	if w.isModuleCache(dir, entries) {
-		return w.folder(path.Join(dir, "cache/download"))
+		return w.walkDir(path.Join(dir, "cache/download"))
 	}
 	for _, e := range entries {
 		name := path.Join(dir, e.Name())
 		switch {
-		case e.Type()&fs.ModeSymlink != 0 && w.isFolder(name):
-			if !w.comesToo(name) {
-				w.odd(name, errLink)
+		case e.Type()&fs.ModeSymlink != 0 && w.mayBeDir(name):
+			if !w.isTargetWalked(name) {
+				w.onError(name, errLink)
 			}
-		case e.IsDir() && !w.isSums(name) && !strings.HasPrefix(e.Name(), "."):
-			if err := w.folder(name); err != nil {
+		case e.IsDir() && !w.isSumdbDir(name) && !strings.HasPrefix(e.Name(), "."):
+			if err := w.walkDir(name); err != nil {
 				return err
 			}
 		}
@@ -92,31 +92,31 @@ func (w *walk) isModuleCache(dir string, entries []fs.DirEntry) bool {
 		return false
 	}
 	info, err := w.root.Stat(filepath.FromSlash(path.Join(dir, "cache/lock")))
-	return err == nil && info.Mode().IsRegular() && w.isFolder(path.Join(dir, "cache/download"))
+	return err == nil && info.Mode().IsRegular() && w.mayBeDir(path.Join(dir, "cache/download"))
 }
 
 // isFolder reports whether a link leads to a folder, or out of this one.
-func (w *walk) isFolder(name string) bool {
+func (w *walk) mayBeDir(name string) bool {
 	info, err := w.root.Stat(name)
 	return err != nil && !errors.Is(err, fs.ErrNotExist) || err == nil && info.IsDir()
 }
 
 // comesToo reports whether a link leads to a folder that is read under its own name.
-func (w *walk) comesToo(link string) bool {
+func (w *walk) isTargetWalked(link string) bool {
 	top, err := filepath.EvalSymlinks(w.Name)
 	if err != nil {
 		return false
 	}
-	to, err := filepath.EvalSymlinks(filepath.Join(top, filepath.FromSlash(link)))
+	resolved, err := filepath.EvalSymlinks(filepath.Join(top, filepath.FromSlash(link)))
 	if err != nil {
 		return false
 	}
-	to, err = filepath.Rel(top, to)
-	return err == nil && filepath.IsLocal(to) && (to == "." || !strings.Contains("/"+filepath.ToSlash(to), "/."))
+	resolved, err = filepath.Rel(top, resolved)
+	return err == nil && filepath.IsLocal(resolved) && (resolved == "." || !strings.Contains("/"+filepath.ToSlash(resolved), "/."))
 }
 
 // versions reads a folder @v of the GOPROXY protocol.
-func (w *walk) versions(module, dir string, entries []fs.DirEntry) error {
+func (w *walk) visitProxyDir(module, dir string, entries []fs.DirEntry) error {
 	found := map[string]*Version{}
 	for _, e := range entries {
 		name := e.Name()
@@ -143,7 +143,7 @@ func (w *walk) versions(module, dir string, entries []fs.DirEntry) error {
 		found[name[:dot]] = v
 	}
 	for _, name := range slices.Sorted(maps.Keys(found)) {
-		if err := w.version(found[name], name); err != nil {
+		if err := w.visitVersion(found[name], name); err != nil {
 			return err
 		}
 	}
@@ -160,7 +160,7 @@ func isAthens(base string, entries []fs.DirEntry) bool {
 	})
 }
 
-func (w *walk) athens(dir string, entries []fs.DirEntry) error {
+func (w *walk) visitAthensDir(dir string, entries []fs.DirEntry) error {
 	v := &Version{dir: path.Dir(dir)}
 	for _, e := range entries {
 		switch name := path.Join(dir, e.Name()); {
@@ -173,11 +173,11 @@ func (w *walk) athens(dir string, entries []fs.DirEntry) error {
 			v.Info = name
 		}
 	}
-	return w.version(v, path.Base(dir))
+	return w.visitVersion(v, path.Base(dir))
 }
 
 // version completes v by the names of its folder and files.
-func (w *walk) version(v *Version, name string) error {
+func (w *walk) visitVersion(v *Version, name string) error {
 	v.Module.Version = unescapeVersion(name)
 	if module.CanonicalVersion(v.Module.Version) != v.Module.Version {
 		return nil // a branch, or a commit
@@ -185,14 +185,14 @@ func (w *walk) version(v *Version, name string) error {
 	if v.Mod == "" && v.Zip == "" {
 		return nil
 	}
-	if w.unplaced {
+	if w.locating {
 		return w.do(*v)
 	}
 	if v.Module.Path = w.pathOf(*v); v.Module.Path == "" {
 		v.Module.Path = unescapePath(v.dir)
 	}
 	if err := module.Check(v.Module.Path, v.Module.Version); err != nil {
-		w.odd(cmp.Or(v.Zip, v.Mod), fmt.Errorf("%w: %s", errPath, plain.Line(err.Error(), 300)))
+		w.onError(cmp.Or(v.Zip, v.Mod), fmt.Errorf("%w: %s", errPath, plain.Line(err.Error(), 300)))
 		return nil
 	}
 	return w.do(*v)
@@ -202,16 +202,16 @@ func (w *walk) version(v *Version, name string) error {
 // or %21, and some do not.
 func unescapePath(name string) string {
 	name = strings.ReplaceAll(name, "%21", "!")
-	if plain, err := module.UnescapePath(name); err == nil {
-		return plain
+	if unescaped, err := module.UnescapePath(name); err == nil {
+		return unescaped
 	}
 	return name
 }
 
 func unescapeVersion(name string) string {
 	name = strings.ReplaceAll(name, "%21", "!")
-	if plain, err := module.UnescapeVersion(name); err == nil {
-		return plain
+	if unescaped, err := module.UnescapeVersion(name); err == nil {
+		return unescaped
 	}
 	return name
 }

@@ -34,7 +34,7 @@ func isWork(lines []line) bool {
 // isGoMod reports whether lines are those of a go.mod. "module version" may also be the title
 // of a list.
 func isGoMod(lines []line) bool {
-	if isTitle(strings.Fields(lines[0].text)) && len(lines) > 1 {
+	if isHeader(strings.Fields(lines[0].text)) && len(lines) > 1 {
 		lines = lines[1:]
 	}
 	return directive.MatchString(lines[0].text)
@@ -239,7 +239,7 @@ func (l *List) addVendored(lines []line) error {
 			continue
 		}
 		if !isCanonical(m) {
-			return l.at(line.n, errors.New(m.String()+" is not a valid module version: regenerate the file with 'go mod vendor'"))
+			return l.errorAt(line.n, errors.New(m.String()+" is not a valid module version: regenerate the file with 'go mod vendor'"))
 		}
 		l.Want(m, true)
 	}

@@ -24,7 +24,7 @@ type build struct {
 	roots    []step
 	replaced []replacements // in order of precedence
 	excluded map[module.Version]bool
-	whole    bool // some main module does not prune its graph
+	unpruned bool // some main module does not prune its graph
 
 	workspace bool
 	program   bool
@@ -40,13 +40,13 @@ func newBuild() *build {
 
 // addMain adds a main module whose go.mod is in dir.
 func (b *build) addMain(dir string, f *modfile.File) *build {
-	whole := f.Go == nil || !modgraph.Prunes(f.Go.Version)
-	b.whole = b.whole || whole
+	unpruned := f.Go == nil || !modgraph.Prunes(f.Go.Version)
+	b.unpruned = b.unpruned || unpruned
 	if f.Module != nil {
 		b.mains[f.Module.Mod.Path] = true
 	}
 	for _, r := range f.Require {
-		b.roots = append(b.roots, step{r.Mod, whole})
+		b.roots = append(b.roots, step{r.Mod, unpruned})
 	}
 	for _, x := range f.Exclude {
 		b.excluded[x.Mod] = true
@@ -58,11 +58,11 @@ func (b *build) addMain(dir string, f *modfile.File) *build {
 func (b *build) addReplacements(dir string, all []*modfile.Replace) {
 	replaced := replacements{}
 	for _, r := range all {
-		by := r.New
-		if by.Version == "" {
-			by.Path = relativeTo(dir, by.Path)
+		replacement := r.New
+		if replacement.Version == "" {
+			replacement.Path = relativeTo(dir, replacement.Path)
 		}
-		replaced[r.Old] = by
+		replaced[r.Old] = replacement
 	}
 	b.replaced = append(b.replaced, replaced)
 }
@@ -79,8 +79,8 @@ func relativeTo(dir, name string) string {
 func (b *build) actual(m module.Version) module.Version {
 	for _, replaced := range b.replaced {
 		for _, old := range [...]module.Version{m, {Path: m.Path}} {
-			if by, ok := replaced[old]; ok {
-				return by
+			if replacement, ok := replaced[old]; ok {
+				return replacement
 			}
 		}
 	}
@@ -123,9 +123,9 @@ func newWalk(b *build, l *List, read map[module.Version]modgraph.Mod) *walk {
 // traverse reads the whole graph and returns the paths of the modules that can provide packages.
 func (w *walk) traverse(ctx context.Context, parallel int, fetch FetchMod, progress func()) (providers map[string]bool) {
 	for _, root := range w.roots {
-		w.reach(root)
+		w.enqueue(root)
 		if !w.workspace {
-			w.want(root.of, resolve.Complete, true)
+			w.want(root.module, resolve.Complete, true)
 		}
 	}
 	for more := true; more; more = len(w.todo) > 0 {
@@ -137,8 +137,8 @@ func (w *walk) traverse(ctx context.Context, parallel int, fetch FetchMod, progr
 
 // step is a go.mod to be read, as whole or not, see [modgraph.Mod.Next].
 type step struct {
-	of    module.Version
-	whole bool
+	module   module.Version
+	unpruned bool
 }
 
 // want adds m to the graph and lists files of it, or of its replacement.
@@ -160,11 +160,11 @@ func (w *walk) want(m module.Version, files resolve.Files, required bool) {
 	}
 }
 
-func (w *walk) reach(s step) {
-	if w.excluded[s.of] || w.seen[s] {
+func (w *walk) enqueue(s step) {
+	if w.excluded[s.module] || w.seen[s] {
 		return
 	}
-	w.want(s.of, resolve.Mod, true)
+	w.want(s.module, resolve.Mod, true)
 	w.seen[s] = true
 	w.todo = append(w.todo, s)
 }
@@ -181,7 +181,7 @@ func (w *walk) providers() map[string]bool {
 		}
 		providers[m.Path] = true
 		selected := module.Version{Path: m.Path, Version: w.selected[m.Path]}
-		w.reach(step{of: selected})
+		w.enqueue(step{module: selected})
 		if expanded[m.Path] || selected == m && !incomplete {
 			return
 		}
@@ -192,7 +192,7 @@ func (w *walk) providers() map[string]bool {
 		}
 	}
 	for _, root := range w.roots {
-		visit(root.of, false)
+		visit(root.module, false)
 	}
 	return providers
 }
@@ -212,13 +212,13 @@ func (w *walk) wantBuildList(providers map[string]bool) {
 	}
 	direct := map[string]bool{}
 	for _, root := range w.roots {
-		direct[root.of.Path] = true
+		direct[root.module.Path] = true
 	}
 	for name, version := range w.selected {
 		switch m := (module.Version{Path: name, Version: version}); {
 		case w.mains[name]:
-		case w.whole || zips[name]:
-			w.want(m, resolve.Complete, direct[name] || w.whole && !w.program)
+		case w.unpruned || zips[name]:
+			w.want(m, resolve.Complete, direct[name] || w.unpruned && !w.program)
 		default:
 			w.want(m, resolve.Info|resolve.Mod, false)
 		}
@@ -227,22 +227,22 @@ func (w *walk) wantBuildList(providers map[string]bool) {
 
 // run reads breadth first, until nothing is left or ctx ends.
 func (w *walk) run(ctx context.Context, parallel int, fetch FetchMod, progress func()) {
-	answers := make(chan func())
+	results := make(chan func())
 	for running := 0; running > 0 || len(w.todo) > 0; progress() {
 		if running == parallel || len(w.todo) == 0 {
-			(<-answers)()
+			(<-results)()
 			running--
 			continue
 		}
 		next := w.todo[0]
 		w.todo = w.todo[1:]
-		m := w.actual(next.of)
+		m := w.actual(next.module)
 		if mod, ok := w.read[m]; ok || ctx.Err() != nil {
-			w.take(next, mod)
+			w.addRequirements(next, mod)
 			continue
 		}
 		if m.Version == "" {
-			w.take(next, w.readDirectory(m.Path))
+			w.addRequirements(next, w.readDirectory(m.Path))
 			continue
 		}
 		running++
@@ -251,7 +251,7 @@ func (w *walk) run(ctx context.Context, parallel int, fetch FetchMod, progress f
 			if data, err := fetch(ctx, m); err == nil {
 				mod, _ = modgraph.Parse(data)
 			}
-			answers <- func() { w.take(next, mod) }
+			results <- func() { w.addRequirements(next, mod) }
 		}()
 	}
 }
@@ -269,12 +269,12 @@ func (w *walk) readDirectory(dir string) (mod modgraph.Mod) {
 }
 
 // take continues from a go.mod that was read.
-func (w *walk) take(s step, mod modgraph.Mod) {
-	w.read[w.actual(s.of)] = mod
+func (w *walk) addRequirements(s step, mod modgraph.Mod) {
+	w.read[w.actual(s.module)] = mod
 	for _, r := range mod.Require {
 		w.want(r, resolve.Mod, true)
 	}
-	for _, r := range mod.Next(s.whole) {
-		w.reach(step{r, true})
+	for _, r := range mod.Next(s.unpruned) {
+		w.enqueue(step{r, true})
 	}
 }

@@ -29,13 +29,13 @@ func split(text string) []line {
 	for raw := range strings.Lines(text) {
 		n++
 		raw = strings.TrimSpace(raw)
-		lines = append(lines, line{n, raw, uncommented(raw)})
+		lines = append(lines, line{n, raw, stripComment(raw)})
 	}
 	return lines
 }
 
 // uncommented returns a line without what is behind # or //. Both may be part of a URL.
-func uncommented(text string) string {
+func stripComment(text string) string {
 	if !strings.Contains(text, "://") {
 		text, _, _ = strings.Cut(text, "#")
 	}
@@ -50,14 +50,14 @@ func uncommented(text string) string {
 }
 
 // titles are the words in the first line of a table.
-var titles = []string{"module", "modules", "path", "name", "package", "dependency", "version", "sum", "hash", "license", "url", "indirect"}
+var headerWords = []string{"module", "modules", "path", "name", "package", "dependency", "version", "sum", "hash", "license", "url", "indirect"}
 
-func isTitle(fields []string) bool {
-	return len(fields) > 1 && !slices.ContainsFunc(fields, func(f string) bool { return !slices.Contains(titles, strings.ToLower(f)) })
+func isHeader(fields []string) bool {
+	return len(fields) > 1 && !slices.ContainsFunc(fields, func(f string) bool { return !slices.Contains(headerWords, strings.ToLower(f)) })
 }
 
 // status is what "go list -m -u all" and the like print behind a version.
-var status = regexp.MustCompile(`^(\[.*\]|\((deprecated|retracted)\)|\[?v[^ ]*\]|true|false)$`)
+var annotation = regexp.MustCompile(`^(\[.*\]|\((deprecated|retracted)\)|\[?v[^ ]*\]|true|false)$`)
 
 // fieldsOf returns the fields of a line, with commas, semicolons or white space between them.
 func fieldsOf(text string) []string {
@@ -65,35 +65,35 @@ func fieldsOf(text string) []string {
 	for i, f := range fields {
 		fields[i] = strings.Trim(f, `"'`+"`")
 	}
-	return slices.DeleteFunc(fields, func(f string) bool { return f == "" || status.MatchString(f) })
+	return slices.DeleteFunc(fields, func(f string) bool { return f == "" || annotation.MatchString(f) })
 }
 
 // addLines reads a go.sum, what "go list -m all" prints, or a list of "module version" or
 // "module@version".
 func (l *List) addLines(lines []line) error {
 	var mains []line // without a version, in front, as main modules are
-	begun := false
+	seenVersion := false
 	for i, line := range lines {
 		fields := fieldsOf(line.text)
-		if at := slices.Index(fields, "=>"); at >= 0 {
-			begun = true
-			if fields = fields[at+1:]; len(fields) < 2 { // a folder
+		if arrow := slices.Index(fields, "=>"); arrow >= 0 {
+			seenVersion = true
+			if fields = fields[arrow+1:]; len(fields) < 2 { // a folder
 				continue
 			}
 		}
 		switch {
-		case len(fields) == 0 || i == 0 && isTitle(fields):
-		case !begun && isBare(fields):
+		case len(fields) == 0 || i == 0 && isHeader(fields):
+		case !seenVersion && isBare(fields):
 			mains = append(mains, line)
 		default:
-			begun = true
+			seenVersion = true
 			if err := l.addFields(fields); err != nil {
-				return l.at(line.n, err)
+				return l.errorAt(line.n, err)
 			}
 		}
 	}
-	if len(mains) > 0 && !begun {
-		return l.at(mains[0].n, l.addText(fieldsOf(mains[0].text)[0]))
+	if len(mains) > 0 && !seenVersion {
+		return l.errorAt(mains[0].n, l.addText(fieldsOf(mains[0].text)[0]))
 	}
 	for _, main := range mains {
 		l.Notes = append(l.Notes, fmt.Sprintf("%s:%d: %s has no version: assuming it is the main module and skipping it", l.file, main.n, main.text))
@@ -181,7 +181,7 @@ func (l *List) addGraph(lines []line) error {
 	for _, line := range lines {
 		fields := strings.Fields(line.text)
 		if len(fields) != 2 {
-			return l.at(line.n, errors.New("expected another line of 'go mod graph' output"))
+			return l.errorAt(line.n, errors.New("expected another line of 'go mod graph' output"))
 		}
 		for _, text := range fields {
 			path, version, ok := strings.Cut(text, "@")
@@ -190,7 +190,7 @@ func (l *List) addGraph(lines []line) error {
 			}
 			m := module.Version{Path: path, Version: version}
 			if !isCanonical(m) {
-				return l.at(line.n, fmt.Errorf("%s is not a valid module version", text))
+				return l.errorAt(line.n, fmt.Errorf("%s is not a valid module version", text))
 			}
 			all = append(all, m)
 			if highest[path] == "" || semver.Compare(version, highest[path]) > 0 {
@@ -206,7 +206,7 @@ func (l *List) addGraph(lines []line) error {
 
 // ofBinary returns the dependencies that "go version -m" prints, in the form of a list; any
 // other lines as they are.
-func ofBinary(lines []line) []line {
+func binaryDeps(lines []line) []line {
 	if !slices.ContainsFunc(lines, func(l line) bool { return strings.HasPrefix(l.text, "dep\t") }) {
 		return lines
 	}
@@ -228,16 +228,16 @@ func ofBinary(lines []line) []line {
 // addJSON reads what go commands print with -json: an object for each module, package or
 // go.mod, one after the other or in an array.
 func (l *List) addJSON(data []byte) error {
-	values := json.NewDecoder(bytes.NewReader(data))
+	dec := json.NewDecoder(bytes.NewReader(data))
 	for {
 		var v any
-		err := values.Decode(&v)
+		err := dec.Decode(&v)
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
-		at := values.InputOffset()
+		offset := dec.InputOffset()
 		if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
-			at = syntax.Offset
+			offset = syntax.Offset
 		}
 		if err != nil {
 			err = fmt.Errorf("invalid go command JSON output: %w", err)
@@ -245,7 +245,7 @@ func (l *List) addJSON(data []byte) error {
 			err = l.addValue(v)
 		}
 		if err != nil {
-			return l.at(1+bytes.Count(data[:min(at, int64(len(data)))], []byte("\n")), err)
+			return l.errorAt(1+bytes.Count(data[:min(offset, int64(len(data)))], []byte("\n")), err)
 		}
 	}
 }
@@ -253,8 +253,8 @@ func (l *List) addJSON(data []byte) error {
 func (l *List) addValue(v any) error {
 	switch v := v.(type) {
 	case []any:
-		for _, each := range v {
-			if err := l.addValue(each); err != nil {
+		for _, elem := range v {
+			if err := l.addValue(elem); err != nil {
 				return err
 			}
 		}
@@ -279,10 +279,10 @@ func (l *List) addText(text string) error {
 
 // addObject adds a module, or those that a package, a program or a go.mod names.
 func (l *List) addObject(o map[string]any) error {
-	if by, ok := o["Replace"].(map[string]any); ok {
-		o = by
+	if replacement, ok := o["Replace"].(map[string]any); ok {
+		o = replacement
 	}
-	m := module.Version{Path: text(o, "Path", "path", "module"), Version: text(o, "Version", "version")}
+	m := module.Version{Path: firstString(o, "Path", "path", "module"), Version: firstString(o, "Version", "version")}
 	if m.Path != "" && m.Version != "" && m.Version != "(devel)" {
 		if !isCanonical(m) {
 			return l.addValue(m.String())
@@ -294,9 +294,9 @@ func (l *List) addObject(o map[string]any) error {
 		if !ok {
 			inner = []any{o[key]}
 		}
-		for _, each := range inner {
-			if each, ok := each.(map[string]any); ok { // else it is a package
-				if err := l.addObject(each); err != nil {
+		for _, elem := range inner {
+			if object, ok := elem.(map[string]any); ok { // else it is a package
+				if err := l.addObject(object); err != nil {
 					return err
 				}
 			}
@@ -306,7 +306,7 @@ func (l *List) addObject(o map[string]any) error {
 }
 
 // text returns the first of these keys that is a string.
-func text(o map[string]any, keys ...string) string {
+func firstString(o map[string]any, keys ...string) string {
 	for _, key := range keys {
 		if s, ok := o[key].(string); ok {
 			return s

@@ -146,7 +146,7 @@ func (l *List) Add(name string, data []byte) error {
 		err = l.addSumLines(lines)
 	default:
 		l.Literal = append(l.Literal, name)
-		err = l.addLines(ofBinary(lines))
+		err = l.addLines(binaryDeps(lines))
 	}
 	if err == nil && l.found == before {
 		return errors.New(name + ": no module versions found; expected lines such as \"golang.org/x/mod v0.30.0\"")
@@ -182,7 +182,7 @@ func checkSize(name string, data []byte) error {
 }
 
 // at returns an error about a line of the file that is read.
-func (l *List) at(line int, err error) error { return fmt.Errorf("%s:%d: %w", l.file, line, err) }
+func (l *List) errorAt(line int, err error) error { return fmt.Errorf("%s:%d: %w", l.file, line, err) }
 
 // Modules returns all versions, in a steady order.
 func (l *List) Modules() []module.Version {

@@ -65,10 +65,10 @@ func (p *Project) Downloads(ctx context.Context, parallel int, fetch FetchMod, d
 			download(actual)
 		}
 	}
-	listed := !p.build.whole && !p.build.workspace
+	listed := !p.build.unpruned && !p.build.workspace
 	if listed {
 		for _, root := range p.build.roots {
-			report(root.of)
+			report(root.module)
 		}
 	}
 	w := newWalk(p.build, New(), map[module.Version]modgraph.Mod{})

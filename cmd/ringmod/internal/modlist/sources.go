@@ -87,9 +87,9 @@ func (s *Sources) addBuild(name string, b *build, summed []module.Version) {
 		}
 	}
 	for _, root := range b.roots {
-		raise(root.of)
+		raise(root.module)
 	}
-	if b.whole && len(b.roots) > 0 {
+	if b.unpruned && len(b.roots) > 0 {
 		listed := maps.Clone(selected)
 		for _, m := range summed {
 			if listed[m.Path] == "" || b.workspace {

@@ -27,12 +27,12 @@ func (c *Client) Audit(ctx context.Context, modules []string, now bool) error {
 	}
 	err := watch(ctx, c, ringmodv1.AdminServiceClient.Audit, &ringmodv1.AuditRequest{Modules: modules, Now: now}, v.show)
 	if err == nil && !c.JSON {
-		v.unheld, v.nothing, err = c.unheld(ctx, modules)
+		v.uncachedNotes, v.allUncached, err = c.uncachedNotes(ctx, modules)
 	}
 	if err != nil {
 		return err
 	}
-	return v.end()
+	return v.finish()
 }
 
 // Modules reads the names of modules of which all versions are meant; none are all.
@@ -59,9 +59,9 @@ func Modules(args []string) ([]string, error) {
 }
 
 // unheld says of which modules nothing is held, and whether these are all.
-func (c *Client) unheld(ctx context.Context, modules []string) (lines []string, all bool, err error) {
+func (c *Client) uncachedNotes(ctx context.Context, modules []string) (lines []string, all bool, err error) {
 	lines = make([]string, len(modules))
-	var none atomic.Int32
+	var uncached atomic.Int32
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(8)
 	for i, text := range modules {
@@ -70,21 +70,21 @@ func (c *Client) unheld(ctx context.Context, modules []string) (lines []string, 
 			if err != nil {
 				return err
 			}
-			h, err := c.held(ctx, n)
+			h, err := c.cachedVersions(ctx, n)
 			switch {
 			case err != nil:
 				return err
 			case h == nil:
 				lines[i] = fmt.Sprintf("Cannot check whether %s is cached: the queried member runs an older ringmod version.", n)
 			case len(h.GetVersions()) == 0:
-				lines[i] = notHeld(n, h)
-				none.Add(1)
+				lines[i] = describeNotCached(n, h)
+				uncached.Add(1)
 			}
 			return nil
 		})
 	}
 	err = group.Wait()
-	return slices.DeleteFunc(lines, func(line string) bool { return line == "" }), len(modules) > 0 && int(none.Load()) == len(modules), err
+	return slices.DeleteFunc(lines, func(line string) bool { return line == "" }), len(modules) > 0 && int(uncached.Load()) == len(modules), err
 }
 
 // auditView shows an audit to people, or to programs: a line for each message.
@@ -93,10 +93,10 @@ type auditView struct {
 	out       io.Writer
 	progress  Progress
 
-	nodes    map[string]*ringmodv1.AuditResponse // the last of each
-	findings []*ringmodv1.AuditFinding
-	unheld   []string // what is said of modules that are not held
-	nothing  bool     // these are all that were named
+	nodes         map[string]*ringmodv1.AuditResponse // the last of each
+	findings      []*ringmodv1.AuditFinding
+	uncachedNotes []string // what is said of modules that are not held
+	allUncached   bool     // these are all that were named
 }
 
 func (v *auditView) show(r *ringmodv1.AuditResponse) error {
@@ -105,44 +105,44 @@ func (v *auditView) show(r *ringmodv1.AuditResponse) error {
 	if v.json {
 		return printJSONLine(v.out, r)
 	}
-	looked, total := v.sum()
-	v.progress.Printf("%d of %s checked", looked, Number(total, "version", "versions"))
+	checked, total := v.totals()
+	v.progress.Printf("%d of %s checked", checked, Number(total, "version", "versions"))
 	return nil
 }
 
-func (v *auditView) sum() (looked, total int) {
+func (v *auditView) totals() (checked, total int) {
 	for _, r := range v.nodes {
-		looked, total = looked+int(r.GetLooked()), total+int(r.GetTotal())
+		checked, total = checked+int(r.GetLooked()), total+int(r.GetTotal())
 	}
-	return looked, total
+	return checked, total
 }
 
 // end prints what was found, and returns an error when not all have answered.
-func (v *auditView) end() error {
+func (v *auditView) finish() error {
 	v.progress.Clear()
 	if !v.json {
 		v.print()
 	}
-	var trouble []string
+	var problems []string
 	for _, id := range slices.Sorted(maps.Keys(v.nodes)) {
 		r := v.nodes[id]
 		switch {
 		case r.GetError().GetReason() == ringmodv1.Reason_REASON_UPSTREAM_SLOW:
-			trouble = append(trouble, Words(id)+" did not respond in time")
+			problems = append(problems, Sanitize(id)+" did not respond in time")
 		case r.GetError() != nil:
-			trouble = append(trouble, Words(id)+" did not respond: "+Words(Failure(r.GetError())))
+			problems = append(problems, Sanitize(id)+" did not respond: "+Sanitize(FormatError(r.GetError())))
 		case !r.GetDone():
-			trouble = append(trouble, Words(id)+" did not finish")
+			problems = append(problems, Sanitize(id)+" did not finish")
 		case r.GetTroubled() > 0:
-			trouble = append(trouble, fmt.Sprintf("%s failed to check %s upstream; last error: %s", Words(id),
-				Number(int(r.GetTroubled()), "version", "versions"), Words(r.GetTrouble())))
+			problems = append(problems, fmt.Sprintf("%s failed to check %s upstream; last error: %s", Sanitize(id),
+				Number(int(r.GetTroubled()), "version", "versions"), Sanitize(r.GetTrouble())))
 		}
 	}
 	if len(v.nodes) == 0 {
-		trouble = append(trouble, "the cluster has no nodes")
+		problems = append(problems, "the cluster has no nodes")
 	}
-	if len(trouble) > 0 {
-		return errors.New(strings.Join(trouble, "; "))
+	if len(problems) > 0 {
+		return errors.New(strings.Join(problems, "; "))
 	}
 	return nil
 }
@@ -150,39 +150,39 @@ func (v *auditView) end() error {
 // print shows the findings that are open in a table, then the others.
 func (v *auditView) print() {
 	t := newTable("MODULE", "VERSION", "CHANGE", "CACHED COMMIT", "UPSTREAM COMMIT", "FIRST SEEN", "LAST REQUEST", "REQUESTS", "SOURCE")
-	var closed, places []string
+	var closed, repoChanges []string
 	for _, f := range admin.MergeFindings(v.findings) {
 		if f.GetModule().GetVersion() == "" {
-			places = append(places, fmt.Sprintf("%s %s.", Words(f.GetModule().GetPath()), changedTo(f)))
+			repoChanges = append(repoChanges, fmt.Sprintf("%s %s.", Sanitize(f.GetModule().GetPath()), describeFinding(f)))
 			continue
 		}
 		if f.GetClosedAge() != nil {
-			closed = append(closed, fmt.Sprintf("%s@%s matches upstream again, as of %s ago.", Words(f.GetModule().GetPath()), Words(f.GetModule().GetVersion()), Age(f.GetClosedAge())))
+			closed = append(closed, fmt.Sprintf("%s@%s matches upstream again, as of %s ago.", Sanitize(f.GetModule().GetPath()), Sanitize(f.GetModule().GetVersion()), Age(f.GetClosedAge())))
 			continue
 		}
-		last := none
+		last := emptyCell
 		if f.GetUsedAge() != nil {
 			last = Age(f.GetUsedAge()) + " ago"
 		}
-		t.Row(f.GetModule().GetPath(), f.GetModule().GetVersion(), changeOf(f), commit(f.GetOldCommit()), commit(f.GetNewCommit()),
+		t.Row(f.GetModule().GetPath(), f.GetModule().GetVersion(), changeOf(f), shortCommit(f.GetOldCommit()), shortCommit(f.GetNewCommit()),
 			Age(f.GetFirstSeenAge())+" ago", last, fmt.Sprintf("%.0f", f.GetUses()), f.GetSource())
 	}
 	if len(*t) > 1 {
 		t.Print(v.out, "")
 		fmt.Fprintln(v.out)
 	}
-	for _, line := range slices.Concat(places, closed) {
+	for _, line := range slices.Concat(repoChanges, closed) {
 		fmt.Fprintln(v.out, line)
 	}
-	for _, line := range v.unheld {
+	for _, line := range v.uncachedNotes {
 		fmt.Fprintln(v.out, line)
 	}
-	if v.nothing && len(*t) == 1 {
+	if v.allUncached && len(*t) == 1 {
 		return
 	}
 	if v.now {
-		looked, _ := v.sum()
-		fmt.Fprintf(v.out, "Checked %s upstream. ", Number(looked, "version", "versions"))
+		checked, _ := v.totals()
+		fmt.Fprintf(v.out, "Checked %s upstream. ", Number(checked, "version", "versions"))
 	}
 	if len(*t) == 1 {
 		fmt.Fprintln(v.out, "No upstream changes found for cached versions.")
@@ -199,4 +199,4 @@ func changeOf(f *ringmodv1.AuditFinding) string {
 }
 
 // commit is enough of a commit's name to find it by.
-func commit(hash string) string { return Words(hash[:min(len(hash), 12)]) }
+func shortCommit(hash string) string { return Sanitize(hash[:min(len(hash), 12)]) }

@@ -11,12 +11,12 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-func TestAuditView(t *testing.T) {
+func TestAuditViewReportsFindingsAndNodeFailures(t *testing.T) {
 	t.Parallel()
-	finding := func(version, now string) *ringmodv1.AuditFinding {
+	finding := func(version, newCommit string) *ringmodv1.AuditFinding {
 		return &ringmodv1.AuditFinding{
 			Target: "example.com/m/@v/" + version + ".info", Module: &ringmodv1.ModuleVersion{Path: "example.com/m", Version: version},
-			OldCommit: "0123456789abcdef", NewCommit: now, Source: "proxy\x1b.test", FirstSeenAge: durationpb.New(time.Hour), Uses: math.NaN(),
+			OldCommit: "0123456789abcdef", NewCommit: newCommit, Source: "proxy\x1b.test", FirstSeenAge: durationpb.New(time.Hour), Uses: math.NaN(),
 		}
 	}
 	closed := finding("v1.1.0", "")
@@ -24,15 +24,15 @@ func TestAuditView(t *testing.T) {
 	done := func(id string, f ...*ringmodv1.AuditFinding) *ringmodv1.AuditResponse {
 		return &ringmodv1.AuditResponse{NodeId: id, Findings: f, Done: true, Looked: 3, Total: 3}
 	}
-	troubled := done("n1")
-	troubled.Troubled, troubled.Trouble = 2, "connection refused"
+	upstreamFailed := done("n1")
+	upstreamFailed.Troubled, upstreamFailed.Trouble = 2, "connection refused"
 	for _, tt := range []struct {
-		name string
-		told []*ringmodv1.AuditResponse
-		out  []string
-		err  string
+		name      string
+		responses []*ringmodv1.AuditResponse
+		out       []string
+		err       string
 	}{
-		{"nothing", []*ringmodv1.AuditResponse{done("n1")}, []string{"No upstream changes"}, ""},
+		{"no findings", []*ringmodv1.AuditResponse{done("n1")}, []string{"No upstream changes"}, ""},
 		{
 			"moved, vanished, restored",
 			[]*ringmodv1.AuditResponse{done("n1", finding("v1.0.0", "fedcba9876543210"), closed), done("n2", finding("v1.2.0", ""))},
@@ -40,30 +40,30 @@ func TestAuditView(t *testing.T) {
 			"",
 		},
 		{
-			"a host that leads elsewhere",
+			"module resolves to another repository",
 			[]*ringmodv1.AuditResponse{done("n1", finding("", "https://code.example.com/fork"))},
 			[]string{"example.com/m RESOLVES TO A DIFFERENT REPOSITORY, https://code.example.com/fork, previously 0123456789abcdef"},
 			"",
 		},
 		{
-			"a host that leads nowhere",
+			"module no longer resolves",
 			[]*ringmodv1.AuditResponse{done("n1", finding("", ""))},
 			[]string{"example.com/m NO LONGER RESOLVES to a repository, previously 0123456789abcdef"},
 			"",
 		},
-		{"found by two", []*ringmodv1.AuditResponse{done("n1", finding("v1.0.0", "")), done("n2", finding("v1.0.0", ""))}, []string{"1 version has changed"}, ""},
+		{"same finding on two nodes", []*ringmodv1.AuditResponse{done("n1", finding("v1.0.0", "")), done("n2", finding("v1.0.0", ""))}, []string{"1 version has changed"}, ""},
 		{
-			"one that did not respond",
+			"node did not respond",
 			[]*ringmodv1.AuditResponse{done("n1"), {NodeId: "n2", Done: true, Error: &ringmodv1.ErrorDetail{Text: "no response"}}},
 			nil, "n2 did not respond: no response",
 		},
 		{
-			"one that timed out",
+			"node timed out",
 			[]*ringmodv1.AuditResponse{{NodeId: "n2", Done: true, Error: &ringmodv1.ErrorDetail{Reason: ringmodv1.Reason_REASON_UPSTREAM_SLOW, Text: "no response within 2s"}}},
 			nil, "n2 did not respond in time",
 		},
-		{"one that did not finish", []*ringmodv1.AuditResponse{{NodeId: "n1"}}, nil, "n1 did not finish"},
-		{"upstream away", []*ringmodv1.AuditResponse{troubled}, nil, "n1 failed to check 2 versions upstream; last error: connection refused"},
+		{"node did not finish", []*ringmodv1.AuditResponse{{NodeId: "n1"}}, nil, "n1 did not finish"},
+		{"upstream unreachable", []*ringmodv1.AuditResponse{upstreamFailed}, nil, "n1 failed to check 2 versions upstream; last error: connection refused"},
 		{"no node", nil, nil, "the cluster has no nodes"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -72,14 +72,14 @@ func TestAuditView(t *testing.T) {
 				var out, progress strings.Builder
 				v := &auditView{json: isJSON, out: &out, nodes: map[string]*ringmodv1.AuditResponse{}}
 				if !isJSON {
-					v.progress = Progress{to: &progress}
+					v.progress = Progress{out: &progress}
 				}
-				for _, r := range tt.told {
+				for _, r := range tt.responses {
 					if err := v.show(r); err != nil {
 						t.Fatal(err)
 					}
 				}
-				wantEnd(t, v.end(), tt.err)
+				wantError(t, v.finish(), tt.err)
 				if isJSON {
 					wantJSON(t, out.String())
 					continue
@@ -94,7 +94,7 @@ func TestAuditView(t *testing.T) {
 	}
 }
 
-func TestAuditIsOfWholeModules(t *testing.T) {
+func TestAuditAcceptsOnlyModulePathsWithoutVersions(t *testing.T) {
 	t.Parallel()
 	for args, want := range map[string]string{
 		"":                             "",
@@ -109,12 +109,12 @@ func TestAuditIsOfWholeModules(t *testing.T) {
 	}
 	for _, arg := range []string{"m@v1.0.0", "example.com/m@v1.0.0", "../m", "-x/y", "", "sumdb/sum.golang.org/latest"} {
 		if got, err := Modules([]string{arg}); err == nil {
-			t.Errorf("%q is taken for %q", arg, got)
+			t.Errorf("%q was accepted as %q", arg, got)
 		}
 	}
 }
 
-func TestAdvised(t *testing.T) {
+func TestAdvisoriesReportDeprecationsAndRetractions(t *testing.T) {
 	t.Parallel()
 	retracted := []*ringmodv1.Retraction{{Low: "v1.0.0", High: "v1.2.0", Rationale: "loses data."}}
 	for _, tt := range []struct {
@@ -130,7 +130,7 @@ func TestAdvised(t *testing.T) {
 		{"example.com/m", &ringmodv1.Advice{Latest: "v1.3.0", Known: true, Retractions: retracted}, "v1.0.0 to v1.2.0 RETRACTED by the go.mod of v1.3.0: loses data"},
 		{"example.com/m@v1.1.0", &ringmodv1.Advice{Latest: "v1.3.0", Known: true, Retractions: retracted}, "v1.1.0 (in v1.0.0 to v1.2.0) RETRACTED by the go.mod of v1.3.0: loses data"},
 	} {
-		if got := strings.Join(advised(tt.subject, &ringmodv1.ExplainResponse{Advice: tt.advice}), "|"); got != tt.want {
+		if got := strings.Join(advisories(tt.subject, &ringmodv1.ExplainResponse{Advice: tt.advice}), "|"); got != tt.want {
 			t.Errorf("%s, %v: got %q, want %q", tt.subject, tt.advice, got, tt.want)
 		}
 	}

@@ -69,8 +69,8 @@ func (c *Client) Credentials() (*identity.Credentials, error) {
 type Conn struct {
 	*grpc.ClientConn
 
-	client *Client
-	failed atomic.Pointer[error] // why no connection could be made: gRPC has only words for it
+	client  *Client
+	dialErr atomic.Pointer[error] // why no connection could be made: gRPC has only words for it
 }
 
 // Dial prepares a connection; the first call makes it.
@@ -81,9 +81,9 @@ func (c *Client) Dial() (*Conn, error) {
 	}
 	conn := &Conn{client: c}
 	dial := func(ctx context.Context, addr string) (net.Conn, error) {
-		made, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
-		conn.failed.Store(&err)
-		return made, err
+		netConn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+		conn.dialErr.Store(&err)
+		return netConn, err
 	}
 	conn.ClientConn, err = c.connect(dial, append(wire.DialOptions(new(wire.Pool), wire.Near), grpc.WithTransportCredentials(creds.Client("", 0)))...)
 	return conn, err
@@ -92,35 +92,35 @@ func (c *Client) Dial() (*Conn, error) {
 // Explain says in one line what went wrong with a call and what to do about it.
 func (c *Conn) Explain(err error) error {
 	err = wire.FromStatus(err, "")
-	if told, ok := errors.AsType[*cache.Error](err); ok {
-		return errors.New(told.Text)
+	if cacheErr, ok := errors.AsType[*cache.Error](err); ok {
+		return errors.New(cacheErr.Text)
 	}
-	trouble, ok := errors.AsType[*wire.PeerError](err)
+	peerErr, ok := errors.AsType[*wire.PeerError](err)
 	if !ok {
 		return err
 	}
-	addr, said := c.client.Addr, Words(status.Convert(trouble.Err).Message())
-	unreached := c.failed.Load()
+	addr, message := c.client.Addr, Sanitize(status.Convert(peerErr.Err).Message())
+	dialErr := c.dialErr.Load()
 	switch {
-	case unreached != nil && *unreached != nil:
-		return fmt.Errorf("cannot connect to %s: %w; set --addr to the gRPC address of a running node", addr, *unreached)
-	case trouble.Code == codes.Unavailable && c.client.PeerCert == "":
+	case dialErr != nil && *dialErr != nil:
+		return fmt.Errorf("cannot connect to %s: %w; set --addr to the gRPC address of a running node", addr, *dialErr)
+	case peerErr.Code == codes.Unavailable && c.client.PeerCert == "":
 		return fmt.Errorf("%s closed the connection; set --addr to the gRPC address of a running node, and --peer-cert, --peer-key and --peer-ca if the cluster uses mTLS", addr)
-	case trouble.Code == codes.Unavailable:
-		return fmt.Errorf("cannot connect to %s: %s; set --addr to the gRPC address of a running node", addr, said)
-	case trouble.Code == codes.DeadlineExceeded:
+	case peerErr.Code == codes.Unavailable:
+		return fmt.Errorf("cannot connect to %s: %s; set --addr to the gRPC address of a running node", addr, message)
+	case peerErr.Code == codes.DeadlineExceeded:
 		return fmt.Errorf("no response from %s within %v; check --addr or increase --timeout", addr, c.client.Timeout)
-	case trouble.Code == codes.Unimplemented:
-		return fmt.Errorf("%s is not a ringmod member or runs a different version: %w; check --addr", addr, errUnknown)
+	case peerErr.Code == codes.Unimplemented:
+		return fmt.Errorf("%s is not a ringmod member or runs a different version: %w; check --addr", addr, errUnsupported)
 	default:
-		return fmt.Errorf("%s returned an error: %s", addr, said)
+		return fmt.Errorf("%s returned an error: %s", addr, message)
 	}
 }
 
 // method is one of AdminServiceClient.
 type method[Req, Resp any] func(ringmodv1.AdminServiceClient, context.Context, Req, ...grpc.CallOption) (Resp, error)
 
-func ask[Req, Resp any](ctx context.Context, c *Client, call method[Req, Resp], req Req) (resp Resp, err error) {
+func invoke[Req, Resp any](ctx context.Context, c *Client, call method[Req, Resp], req Req) (resp Resp, err error) {
 	conn, err := c.Dial()
 	if err != nil {
 		return resp, err
@@ -135,8 +135,8 @@ func ask[Req, Resp any](ctx context.Context, c *Client, call method[Req, Resp], 
 }
 
 var (
-	errSilence = errors.New("progress timeout")
-	errUnknown = errors.New("request not supported")
+	errIdleTimeout = errors.New("progress timeout")
+	errUnsupported = errors.New("request not supported")
 )
 
 // watch calls a member that answers with a stream, and shows each message. There must be one
@@ -149,15 +149,15 @@ func watch[Req, R any](ctx context.Context, c *Client, call method[Req, grpc.Ser
 	defer func() { _ = conn.Close() }()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	silence := time.AfterFunc(c.Timeout, func() { cancel(errSilence) })
-	defer silence.Stop()
+	idle := time.AfterFunc(c.Timeout, func() { cancel(errIdleTimeout) })
+	defer idle.Stop()
 	stream, err := call(ringmodv1.NewAdminServiceClient(conn), ctx, req)
 	for err == nil {
 		var r *R
 		if r, err = stream.Recv(); err != nil {
 			break
 		}
-		silence.Reset(c.Timeout)
+		idle.Reset(c.Timeout)
 		if err := show(r); err != nil {
 			return err
 		}
@@ -165,7 +165,7 @@ func watch[Req, R any](ctx context.Context, c *Client, call method[Req, grpc.Ser
 	switch {
 	case errors.Is(err, io.EOF):
 		return nil
-	case errors.Is(context.Cause(ctx), errSilence):
+	case errors.Is(context.Cause(ctx), errIdleTimeout):
 		return fmt.Errorf("no response from %s within %v; increase --timeout", c.Addr, c.Timeout)
 	default:
 		return conn.Explain(err)

@@ -14,10 +14,10 @@ import (
 )
 
 // Drain has a node leave, and shows how far it is until it has left.
-func (c *Client) Drain(ctx context.Context, node string, streams time.Duration) error {
+func (c *Client) Drain(ctx context.Context, node string, streamTimeout time.Duration) error {
 	v := &drainView{json: c.JSON, out: c.Out, progress: c.Progress(), node: node}
 	defer v.progress.Clear()
-	req := &ringmodv1.DrainRequest{NodeId: node, StreamTimeout: durationpb.New(streams)}
+	req := &ringmodv1.DrainRequest{NodeId: node, StreamTimeout: durationpb.New(streamTimeout)}
 	err := watch(ctx, c, ringmodv1.AdminServiceClient.Drain, req, v.show)
 	if err == nil && !v.left {
 		err = fmt.Errorf("%s stopped reporting progress before %s left; see 'ringmod status'", c.Addr, node)
@@ -39,9 +39,9 @@ func (c *Client) Forget(ctx context.Context, nodes []string, force bool) error {
 	}
 	for _, node := range nodes {
 		req := &ringmodv1.SetStateRequest{MemberId: node, State: ringmodv1.MemberState_MEMBER_STATE_FORGOTTEN, Force: force}
-		r, err := ask(ctx, c, ringmodv1.AdminServiceClient.SetState, req)
+		r, err := invoke(ctx, c, ringmodv1.AdminServiceClient.SetState, req)
 		if err == nil {
-			err = c.Print(r, func() { fmt.Fprintf(c.Out, "%s was removed from the cluster.\n", Words(r.GetMember().GetId())) })
+			err = c.Print(r, func() { fmt.Fprintf(c.Out, "%s was removed from the cluster.\n", Sanitize(r.GetMember().GetId())) })
 		}
 		if err != nil {
 			return err
@@ -68,7 +68,7 @@ func (c *Client) checkMembers(ctx context.Context, ids []string) error {
 }
 
 func seedAdvice(nodes ...string) string {
-	return "Remove " + Words(strings.Join(nodes, ", ")) + " from any --join and --view-from lists of the other members."
+	return "Remove " + Sanitize(strings.Join(nodes, ", ")) + " from any --join and --view-from lists of the other members."
 }
 
 // drainView shows a drain to people, in one line that changes or in a line for each
@@ -92,7 +92,7 @@ func (v *drainView) show(r *ringmodv1.DrainResponse) error {
 	text := v.text(r)
 	var err error
 	switch {
-	case v.progress.to != nil && !v.left:
+	case v.progress.out != nil && !v.left:
 		v.progress.Printf("%s", text)
 	case text != v.last:
 		v.progress.Clear()
@@ -103,7 +103,7 @@ func (v *drainView) show(r *ringmodv1.DrainResponse) error {
 }
 
 func (v *drainView) text(r *ringmodv1.DrainResponse) string {
-	node, streams := Words(v.node), ""
+	node, streams := Sanitize(v.node), ""
 	if n := r.GetStreamsLeft(); n > 0 {
 		streams = ", " + Number(int(n), "active download", "active downloads")
 	}
@@ -119,7 +119,7 @@ func (v *drainView) text(r *ringmodv1.DrainResponse) string {
 	case v.left:
 		return node + " has left and all its data is on other nodes. You can delete its data directory.\n" + seedAdvice(v.node)
 	case r.GetWaiting() != "":
-		return node + " is waiting: " + Words(r.GetWaiting())
+		return node + " is waiting: " + Sanitize(r.GetWaiting())
 	case v.declined > 0:
 		return fmt.Sprintf("%s is leaving: other nodes declined %s%s", node, Number(int(v.declined), "object", "objects"), streams)
 	case !r.GetCounted():

@@ -22,7 +22,7 @@ func (c *Client) Explain(ctx context.Context, n modname.Name) error {
 	if err != nil {
 		return err
 	}
-	r, err := ask(ctx, c, ringmodv1.AdminServiceClient.Explain, req)
+	r, err := invoke(ctx, c, ringmodv1.AdminServiceClient.Explain, req)
 	if err != nil {
 		return err
 	}
@@ -44,36 +44,36 @@ func explainRequest(n modname.Name) (*ringmodv1.ExplainRequest, error) {
 // words, those of which the same is to be said together, then in detail.
 func printExplain(out io.Writer, n modname.Name, r *ringmodv1.ExplainResponse) {
 	subject := n.String()
-	module := n.Version == "" && n.Target == "" // whose versions are listed
-	var said []string
+	wholeModule := n.Version == "" && n.Target == "" // whose versions are listed
+	var summaries []string
 	kinds := map[string][]string{} // by what is said of them
 	for _, x := range r.GetObjects() {
 		text := summary(x)
 		if kinds[text] == nil {
-			said = append(said, text)
+			summaries = append(summaries, text)
 		}
 		kinds[text] = append(kinds[text], kind(x).String())
 	}
-	for _, text := range said {
-		which := listed(kinds[text])
-		if len(said) == 1 && !module {
-			which = Words(subject)
+	for _, text := range summaries {
+		label := joinNames(kinds[text])
+		if len(summaries) == 1 && !wholeModule {
+			label = Sanitize(subject)
 		}
-		fmt.Fprintf(out, "%s: %s.\n", which, text)
+		fmt.Fprintf(out, "%s: %s.\n", label, text)
 	}
 	if len(r.GetNear()) > 0 && r.GetHeld() == nil {
-		fmt.Fprintln(out, strings.TrimSpace(like(r.GetNear())))
+		fmt.Fprintln(out, strings.TrimSpace(describeSimilar(r.GetNear())))
 	}
-	if archived := wordsOf(r.GetArchived()); len(archived) > 0 {
+	if archived := sanitizeAll(r.GetArchived()); len(archived) > 0 {
 		if more := len(archived) - maxShown; more > 0 {
 			archived = append(archived[:maxShown], Number(more, "other", "others"))
 		}
-		fmt.Fprintf(out, "In the archive, and restored on the next request: %s.\n", listed(archived))
+		fmt.Fprintf(out, "In the archive, and restored on the next request: %s.\n", joinNames(archived))
 	}
-	for _, line := range advised(subject, r) {
+	for _, line := range advisories(subject, r) {
 		fmt.Fprintf(out, "%s.\n", line)
 	}
-	if module {
+	if wholeModule {
 		printVersions(out, n.Path, r)
 	}
 	for _, x := range r.GetObjects() {
@@ -88,34 +88,34 @@ func kind(x *ringmodv1.Explanation) target.Kind {
 
 // summary says what a developer wants to know of an object.
 func summary(x *ringmodv1.Explanation) string {
-	var told []string
+	var parts []string
 	if t := x.GetTombstone(); t != nil {
-		told = append(told, buried(t))
+		parts = append(parts, describePurge(t))
 	}
-	told = append(append(told, holders(x)...), filling(x)...)
-	if r := refuser(x); r != nil {
-		no := r.GetHolding().GetNegative()
-		told = append(told, fmt.Sprintf("%s got \"not found\" %s ago and caches that for another %s: %s",
-			Words(r.GetNodeId()), Age(no.GetAge()), Age(no.GetTtl()), Failure(no.GetError())))
+	parts = append(append(parts, describeCopies(x)...), describeFills(x)...)
+	if r := latestNotFound(x); r != nil {
+		negative := r.GetHolding().GetNegative()
+		parts = append(parts, fmt.Sprintf("%s got \"not found\" %s ago and caches that for another %s: %s",
+			Sanitize(r.GetNodeId()), Age(negative.GetAge()), Age(negative.GetTtl()), FormatError(negative.GetError())))
 	}
-	if r := failed(x); r != nil {
-		told = append(told, fmt.Sprintf("%s failed to fetch it %s ago: %s", Words(r.GetNodeId()), Age(r.GetLastErrorAge()), Failure(r.GetLastError())))
+	if r := latestFailure(x); r != nil {
+		parts = append(parts, fmt.Sprintf("%s failed to fetch it %s ago: %s", Sanitize(r.GetNodeId()), Age(r.GetLastErrorAge()), FormatError(r.GetLastError())))
 	}
-	return strings.Join(append(told, absentees(x)...), "; ")
+	return strings.Join(append(parts, describeUnreachable(x)...), "; ")
 }
 
-func buried(t *ringmodv1.Tombstone) string {
-	text := "PURGED by " + cmp.Or(Words(t.GetOperator()), "an operator") + " " + Age(t.GetAge()) + " ago"
+func describePurge(t *ringmodv1.Tombstone) string {
+	text := "PURGED by " + cmp.Or(Sanitize(t.GetOperator()), "an operator") + " " + Age(t.GetAge()) + " ago"
 	if t.GetPrefix() {
-		text += ", as part of the prefix " + Words(t.GetName())
+		text += ", as part of the prefix " + Sanitize(t.GetName())
 	}
 	if t.GetText() != "" {
-		text += ", reason: " + Words(t.GetText())
+		text += ", reason: " + Sanitize(t.GetText())
 	}
 	return text
 }
 
-func holders(x *ringmodv1.Explanation) []string {
+func describeCopies(x *ringmodv1.Explanation) []string {
 	var regions []string
 	ids := map[string][]string{}
 	sums := map[string]bool{}
@@ -123,11 +123,11 @@ func holders(x *ringmodv1.Explanation) []string {
 		if r.GetHolding().GetCopy() == nil {
 			continue
 		}
-		region := Words(r.GetRegion())
+		region := Sanitize(r.GetRegion())
 		if ids[region] == nil {
 			regions = append(regions, region)
 		}
-		ids[region] = append(ids[region], Words(r.GetNodeId()))
+		ids[region] = append(ids[region], Sanitize(r.GetNodeId()))
 		sums[string(r.GetHolding().GetCopy().GetSha256())] = true
 	}
 	for i, region := range regions {
@@ -137,34 +137,34 @@ func holders(x *ringmodv1.Explanation) []string {
 	case len(regions) == 0:
 		return []string{"not cached on any node"}
 	case len(sums) > 1 && kind(x).Immutable():
-		return []string{"cached on " + listed(regions), "REPLICAS DIFFER"}
+		return []string{"cached on " + joinNames(regions), "REPLICAS DIFFER"}
 	default:
-		return []string{"cached on " + listed(regions)}
+		return []string{"cached on " + joinNames(regions)}
 	}
 }
 
 // where lists the nodes whose ranks are meant.
-func where(x *ringmodv1.Explanation, is func(*ringmodv1.Rank) bool) (ids []string) {
+func nodeIDs(x *ringmodv1.Explanation, match func(*ringmodv1.Rank) bool) (ids []string) {
 	for _, r := range x.GetRanks() {
-		if is(r) {
-			ids = append(ids, Words(r.GetNodeId()))
+		if match(r) {
+			ids = append(ids, Sanitize(r.GetNodeId()))
 		}
 	}
 	return ids
 }
 
-func filling(x *ringmodv1.Explanation) []string {
-	ids := where(x, func(r *ringmodv1.Rank) bool { return r.GetHolding().GetFilling() })
+func describeFills(x *ringmodv1.Explanation) []string {
+	ids := nodeIDs(x, func(r *ringmodv1.Rank) bool { return r.GetHolding().GetFilling() })
 	if len(ids) == 0 {
 		return nil
 	}
-	return []string{"being fetched by " + listed(ids)}
+	return []string{"being fetched by " + joinNames(ids)}
 }
 
 // latest returns the rank that something happened to last, nil where it happened to none.
-func latest(x *ringmodv1.Explanation, happened func(*ringmodv1.Rank) bool, ago func(*ringmodv1.Rank) *durationpb.Duration) (last *ringmodv1.Rank) {
+func latest(x *ringmodv1.Explanation, match func(*ringmodv1.Rank) bool, age func(*ringmodv1.Rank) *durationpb.Duration) (last *ringmodv1.Rank) {
 	for _, r := range x.GetRanks() {
-		if happened(r) && (last == nil || ago(r).AsDuration() < ago(last).AsDuration()) {
+		if match(r) && (last == nil || age(r).AsDuration() < age(last).AsDuration()) {
 			last = r
 		}
 	}
@@ -173,56 +173,56 @@ func latest(x *ringmodv1.Explanation, happened func(*ringmodv1.Rank) bool, ago f
 
 // refuser returns the node that heard last that there is no such object, if one still
 // believes it.
-func refuser(x *ringmodv1.Explanation) *ringmodv1.Rank {
+func latestNotFound(x *ringmodv1.Explanation) *ringmodv1.Rank {
 	return latest(x, func(r *ringmodv1.Rank) bool { return r.GetHolding().GetNegative() != nil },
 		func(r *ringmodv1.Rank) *durationpb.Duration { return r.GetHolding().GetNegative().GetAge() })
 }
 
 // failed returns the node that failed last to fetch the object; nil where that is the
 // absence just told, or where the object has been stored there since.
-func failed(x *ringmodv1.Explanation) *ringmodv1.Rank {
-	return latest(x, isOpen, (*ringmodv1.Rank).GetLastErrorAge)
+func latestFailure(x *ringmodv1.Explanation) *ringmodv1.Rank {
+	return latest(x, hasUnresolvedError, (*ringmodv1.Rank).GetLastErrorAge)
 }
 
 // isOpen tells whether the last failure of a rank is news and older than no copy.
-func isOpen(r *ringmodv1.Rank) bool {
-	held := r.GetHolding().GetCopy()
-	stored := held != nil && held.GetStoredAge().AsDuration() < r.GetLastErrorAge().AsDuration()
-	return isNews(r) && !stored
+func hasUnresolvedError(r *ringmodv1.Rank) bool {
+	cached := r.GetHolding().GetCopy()
+	stored := cached != nil && cached.GetStoredAge().AsDuration() < r.GetLastErrorAge().AsDuration()
+	return hasDistinctError(r) && !stored
 }
 
 // isNews tells whether the last failure of a rank is another one than the absence
 // that it believes.
-func isNews(r *ringmodv1.Rank) bool {
-	no := r.GetHolding().GetNegative()
-	return r.GetLastError() != nil && (no == nil || no.GetError().GetReason() != r.GetLastError().GetReason())
+func hasDistinctError(r *ringmodv1.Rank) bool {
+	negative := r.GetHolding().GetNegative()
+	return r.GetLastError() != nil && (negative == nil || negative.GetError().GetReason() != r.GetLastError().GetReason())
 }
 
 // absentees says which nodes that should hold a copy cannot be asked.
-func absentees(x *ringmodv1.Explanation) []string {
-	silent := where(x, func(r *ringmodv1.Rank) bool { return r.GetHolding() == nil && r.GetUp() })
-	down := where(x, func(r *ringmodv1.Rank) bool { return r.GetHolding() == nil && !r.GetUp() })
-	var told []string
-	if len(silent) > 0 {
-		told = append(told, listed(silent)+" did not respond")
+func describeUnreachable(x *ringmodv1.Explanation) []string {
+	unresponsive := nodeIDs(x, func(r *ringmodv1.Rank) bool { return r.GetHolding() == nil && r.GetUp() })
+	down := nodeIDs(x, func(r *ringmodv1.Rank) bool { return r.GetHolding() == nil && !r.GetUp() })
+	var parts []string
+	if len(unresponsive) > 0 {
+		parts = append(parts, joinNames(unresponsive)+" did not respond")
 	}
 	switch {
 	case len(x.GetRanks()) == 0:
-		told = append(told, "the cluster has no nodes")
+		parts = append(parts, "the cluster has no nodes")
 	case len(down) == 1:
-		told = append(told, down[0]+" is down")
+		parts = append(parts, down[0]+" is down")
 	case len(down) > 1:
-		told = append(told, listed(down)+" are down")
+		parts = append(parts, joinNames(down)+" are down")
 	}
-	return told
+	return parts
 }
 
 // Failure shows an error detail: what failed, and how.
-func Failure(e *ringmodv1.ErrorDetail) string {
-	text := Words(e.GetText())
-	text = cmp.Or(text, lower(e.GetReason().String(), "REASON_"))
+func FormatError(e *ringmodv1.ErrorDetail) string {
+	text := Sanitize(e.GetText())
+	text = cmp.Or(text, enumName(e.GetReason().String(), "REASON_"))
 	if e.GetSource() != "" {
-		text = Words(e.GetSource()) + ": " + text
+		text = Sanitize(e.GetSource()) + ": " + text
 	}
 	if after := e.GetRetryAfter(); after.AsDuration() > 0 {
 		text += ", retry in " + Age(after)
@@ -233,9 +233,9 @@ func Failure(e *ringmodv1.ErrorDetail) string {
 // printObject shows one object in detail: where it belongs, a row for each node,
 // and what does not fit a row.
 func printObject(out io.Writer, x *ringmodv1.Explanation) {
-	home := Words(x.GetHomeRegion())
+	home := Sanitize(x.GetHomeRegion())
 	home = cmp.Or(home, "none")
-	fmt.Fprintf(out, "\n%s\n  partition %d, home region %s\n", Words(x.GetTarget()), x.GetPartition(), home)
+	fmt.Fprintf(out, "\n%s\n  partition %d, home region %s\n", Sanitize(x.GetTarget()), x.GetPartition(), home)
 	mutable := !kind(x).Immutable()
 	titles := []string{"RANK", "NODE", "REGION", "STATE", "UP", "COORDINATOR", "CACHED", "SHA256", "STORED"}
 	if mutable {
@@ -252,7 +252,7 @@ func printObject(out io.Writer, x *ringmodv1.Explanation) {
 }
 
 func cells(r *ringmodv1.Rank, mutable bool) []string {
-	rank, up, coordinator := none, "up", none
+	rank, up, coordinator := emptyCell, "up", emptyCell
 	if r.Rank != nil {
 		rank = fmt.Sprint(r.GetRank())
 	}
@@ -262,27 +262,27 @@ func cells(r *ringmodv1.Rank, mutable bool) []string {
 	if r.GetCoordinator() {
 		coordinator = "yes"
 	}
-	row := []string{rank, r.GetNodeId(), r.GetRegion(), state(r.GetState()), up, coordinator, holds(r)}
-	held := r.GetHolding().GetCopy()
+	row := []string{rank, r.GetNodeId(), r.GetRegion(), stateName(r.GetState()), up, coordinator, cachedCell(r)}
+	cached := r.GetHolding().GetCopy()
 	switch {
-	case held == nil && mutable:
-		return append(row, none, none, none)
-	case held == nil:
-		return append(row, none, none)
+	case cached == nil && mutable:
+		return append(row, emptyCell, emptyCell, emptyCell)
+	case cached == nil:
+		return append(row, emptyCell, emptyCell)
 	case mutable:
-		return append(row, short(held.GetSha256()), Age(held.GetAge()), Age(held.GetTtl()))
+		return append(row, shortHash(cached.GetSha256()), Age(cached.GetAge()), Age(cached.GetTtl()))
 	default:
-		return append(row, short(held.GetSha256()), Age(held.GetStoredAge())+" ago")
+		return append(row, shortHash(cached.GetSha256()), Age(cached.GetStoredAge())+" ago")
 	}
 }
 
-func holds(r *ringmodv1.Rank) string {
+func cachedCell(r *ringmodv1.Rank) string {
 	h := r.GetHolding()
 	switch {
 	case h == nil && r.GetUp():
 		return "no response"
 	case h == nil:
-		return none
+		return emptyCell
 	case h.GetCopy() != nil:
 		return Size(h.GetCopy().GetSize())
 	case h.GetFilling():
@@ -293,7 +293,7 @@ func holds(r *ringmodv1.Rank) string {
 }
 
 // short is enough of a hash to tell two apart.
-func short(sum []byte) string { return hex.EncodeToString(sum[:min(len(sum), 6)]) }
+func shortHash(sum []byte) string { return hex.EncodeToString(sum[:min(len(sum), 6)]) }
 
 // notes are what does not fit into rows: where copies come from and their hashes,
 // the same for all once, and what went wrong.
@@ -308,19 +308,19 @@ func notes(x *ringmodv1.Explanation) []string {
 		if origins[text] == nil {
 			lines = append(lines, text)
 		}
-		origins[text] = append(origins[text], Words(r.GetNodeId()))
+		origins[text] = append(origins[text], Sanitize(r.GetNodeId()))
 	}
 	if len(lines) > 1 {
 		for i, text := range lines {
-			lines[i] = listed(origins[text]) + ": " + text
+			lines[i] = joinNames(origins[text]) + ": " + text
 		}
 	}
 	for _, r := range x.GetRanks() {
-		if no := r.GetHolding().GetNegative(); no != nil {
-			lines = append(lines, fmt.Sprintf("%s: not found %s ago, cached for another %s: %s", Words(r.GetNodeId()), Age(no.GetAge()), Age(no.GetTtl()), Failure(no.GetError())))
+		if negative := r.GetHolding().GetNegative(); negative != nil {
+			lines = append(lines, fmt.Sprintf("%s: not found %s ago, cached for another %s: %s", Sanitize(r.GetNodeId()), Age(negative.GetAge()), Age(negative.GetTtl()), FormatError(negative.GetError())))
 		}
-		if isNews(r) {
-			lines = append(lines, fmt.Sprintf("%s: last failure %s ago: %s", Words(r.GetNodeId()), Age(r.GetLastErrorAge()), Failure(r.GetLastError())))
+		if hasDistinctError(r) {
+			lines = append(lines, fmt.Sprintf("%s: last failure %s ago: %s", Sanitize(r.GetNodeId()), Age(r.GetLastErrorAge()), FormatError(r.GetLastError())))
 		}
 	}
 	return lines
@@ -332,12 +332,12 @@ func origin(c *ringmodv1.Copy) string {
 	var parts []string
 	add := func(part string) { parts = append(parts, part) }
 	if c.GetUpstream() != "" {
-		add("from " + Words(c.GetUpstream()))
+		add("from " + Sanitize(c.GetUpstream()))
 	}
 	if c.GetH1() != "" && c.GetVerified() {
-		add(Words(c.GetH1()) + ", verified against the checksum database")
+		add(Sanitize(c.GetH1()) + ", verified against the checksum database")
 	} else if c.GetH1() != "" {
-		add(Words(c.GetH1()) + ", not verified against a checksum database")
+		add(Sanitize(c.GetH1()) + ", not verified against a checksum database")
 	}
 	if c.GetPrivate() {
 		add("private")
@@ -346,37 +346,37 @@ func origin(c *ringmodv1.Copy) string {
 }
 
 // advised says what has changed upstream, and what the module's author says.
-func advised(subject string, r *ringmodv1.ExplainResponse) []string {
+func advisories(subject string, r *ringmodv1.ExplainResponse) []string {
 	var lines []string
 	for _, f := range r.GetFindings() {
-		name := strings.TrimSuffix(Words(f.GetModule().GetPath())+"@"+Words(f.GetModule().GetVersion()), "@")
-		lines = append(lines, name+" "+changedTo(f))
+		name := strings.TrimSuffix(Sanitize(f.GetModule().GetPath())+"@"+Sanitize(f.GetModule().GetVersion()), "@")
+		lines = append(lines, name+" "+describeFinding(f))
 	}
 	a := r.GetAdvice()
 	if a == nil {
 		return lines
 	}
-	says := "go.mod of " + Words(a.GetLatest())
+	source := "go.mod of " + Sanitize(a.GetLatest())
 	switch {
 	case a.GetLatest() == "":
 		return append(lines, "Retractions are unknown: the version list is not cached")
 	case !a.GetKnown():
-		return append(lines, "Retractions are unknown: the go.mod of the latest version, "+Words(a.GetLatest())+", is not cached or cannot be parsed")
+		return append(lines, "Retractions are unknown: the go.mod of the latest version, "+Sanitize(a.GetLatest())+", is not cached or cannot be parsed")
 	case a.GetDeprecated() != "":
-		lines = append(lines, fmt.Sprintf("DEPRECATED by the %s: %s", says, strings.TrimSuffix(Words(a.GetDeprecated()), ".")))
+		lines = append(lines, fmt.Sprintf("DEPRECATED by the %s: %s", source, strings.TrimSuffix(Sanitize(a.GetDeprecated()), ".")))
 	}
 	_, version, _ := strings.Cut(subject, "@")
 	for _, t := range a.GetRetractions() {
-		what := Words(t.GetLow())
+		versions := Sanitize(t.GetLow())
 		if t.GetHigh() != t.GetLow() {
-			what += " to " + Words(t.GetHigh())
+			versions += " to " + Sanitize(t.GetHigh())
 		}
-		if version != "" && what != version {
-			what = Words(version) + " (in " + what + ")"
+		if version != "" && versions != version {
+			versions = Sanitize(version) + " (in " + versions + ")"
 		}
-		line := fmt.Sprintf("%s RETRACTED by the %s", what, says)
-		if why := strings.TrimSuffix(Words(t.GetRationale()), "."); why != "" {
-			line += ": " + why
+		line := fmt.Sprintf("%s RETRACTED by the %s", versions, source)
+		if rationale := strings.TrimSuffix(Sanitize(t.GetRationale()), "."); rationale != "" {
+			line += ": " + rationale
 		}
 		lines = append(lines, line)
 	}
@@ -384,26 +384,26 @@ func advised(subject string, r *ringmodv1.ExplainResponse) []string {
 }
 
 // changedTo says in words what has become of a version upstream.
-func changedTo(f *ringmodv1.AuditFinding) string {
+func describeFinding(f *ringmodv1.AuditFinding) string {
 	if f.GetModule().GetVersion() == "" { // the host in its path has named another repository
 		if f.GetClosedAge() != nil {
-			return "resolves to " + Words(f.GetOldCommit()) + " again, as of " + Age(f.GetClosedAge()) + " ago"
+			return "resolves to " + Sanitize(f.GetOldCommit()) + " again, as of " + Age(f.GetClosedAge()) + " ago"
 		}
 		if f.GetNewCommit() == "" {
 			return fmt.Sprintf("NO LONGER RESOLVES to a repository, previously %s (%s, first seen %s ago); cached versions are still served, "+
 				"but new versions cannot be found; if the host is gone, serve it from a gateway with --vanity-host",
-				Words(f.GetOldCommit()), Words(f.GetSource()), Age(f.GetFirstSeenAge()))
+				Sanitize(f.GetOldCommit()), Sanitize(f.GetSource()), Age(f.GetFirstSeenAge()))
 		}
 		return fmt.Sprintf("RESOLVES TO A DIFFERENT REPOSITORY, %s, previously %s (%s, first seen %s ago); new versions come from the new repository, and cached versions are still served",
-			Words(f.GetNewCommit()), Words(f.GetOldCommit()), Words(f.GetSource()), Age(f.GetFirstSeenAge()))
+			Sanitize(f.GetNewCommit()), Sanitize(f.GetOldCommit()), Sanitize(f.GetSource()), Age(f.GetFirstSeenAge()))
 	}
-	what := "was DELETED upstream, previously commit " + commit(f.GetOldCommit())
+	text := "was DELETED upstream, previously commit " + shortCommit(f.GetOldCommit())
 	switch {
 	case f.GetNewCommit() != "":
-		what = fmt.Sprintf("was MOVED upstream from commit %s to %s", commit(f.GetOldCommit()), commit(f.GetNewCommit()))
+		text = fmt.Sprintf("was MOVED upstream from commit %s to %s", shortCommit(f.GetOldCommit()), shortCommit(f.GetNewCommit()))
 	case f.GetOldCommit() == "":
-		what = "was DELETED upstream"
+		text = "was DELETED upstream"
 	}
-	what += fmt.Sprintf(" (%s, first seen %s ago)", Words(f.GetSource()), Age(f.GetFirstSeenAge()))
-	return what + "; the cached version is still served"
+	text += fmt.Sprintf(" (%s, first seen %s ago)", Sanitize(f.GetSource()), Age(f.GetFirstSeenAge()))
+	return text + "; the cached version is still served"
 }

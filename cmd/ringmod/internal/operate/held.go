@@ -16,13 +16,13 @@ const maxShown = 5
 
 // covered says which held versions a purge covers. h is nil where the member that was asked does
 // not know: it is of an older version.
-func covered(n modname.Name, h *ringmodv1.HeldResponse) string {
-	versions := wordsOf(h.GetVersions())
+func describeMatches(n modname.Name, h *ringmodv1.HeldResponse) string {
+	versions := sanitizeAll(h.GetVersions())
 	switch {
 	case h == nil:
 		return fmt.Sprintf("Cannot list the cached versions that match %s: the queried member runs an older ringmod version.", n)
 	case len(versions) == 0:
-		return notHeld(n, h)
+		return describeNotCached(n, h)
 	}
 	count := Number(len(versions), "cached version", "cached versions")
 	if h.GetMore() {
@@ -32,31 +32,31 @@ func covered(n modname.Name, h *ringmodv1.HeldResponse) string {
 		versions = append(versions[:maxShown], Number(more, "other", "others"))
 	}
 	if len(versions) > 1 || versions[0] != n.String() {
-		count += ": " + listed(versions)
+		count += ": " + joinNames(versions)
 	}
 	if len(h.GetUnknown()) > 0 {
-		count += "; no information from " + listed(wordsOf(h.GetUnknown()))
+		count += "; no information from " + joinNames(sanitizeAll(h.GetUnknown()))
 	}
 	return fmt.Sprintf("%s matches %s.", n, count)
 }
 
 // notHeld says that nothing is held of n, as far as that is known, and what else is.
-func notHeld(n modname.Name, h *ringmodv1.HeldResponse) string {
+func describeNotCached(n modname.Name, h *ringmodv1.HeldResponse) string {
 	if len(h.GetUnknown()) > 0 {
-		return fmt.Sprintf("No information about %s from %s; no other node has it cached.", n, listed(wordsOf(h.GetUnknown()))) + like(h.GetNear())
+		return fmt.Sprintf("No information about %s from %s; no other node has it cached.", n, joinNames(sanitizeAll(h.GetUnknown()))) + describeSimilar(h.GetNear())
 	}
 	if n.Version != "" {
-		return fmt.Sprintf("%s is not cached.", n) + like(h.GetNear())
+		return fmt.Sprintf("%s is not cached.", n) + describeSimilar(h.GetNear())
 	}
-	return fmt.Sprintf("No version of %s is cached.", n) + like(h.GetNear())
+	return fmt.Sprintf("No version of %s is cached.", n) + describeSimilar(h.GetNear())
 }
 
 // like names what is held and may have been meant.
-func like(near []string) string {
+func describeSimilar(near []string) string {
 	if len(near) == 0 {
 		return ""
 	}
-	text := " Similar cached entries: " + strings.Join(wordsOf(near), ", ")
+	text := " Similar cached entries: " + strings.Join(sanitizeAll(near), ", ")
 	if !strings.HasSuffix(text, "...") {
 		text += "."
 	}
@@ -64,9 +64,9 @@ func like(near []string) string {
 }
 
 // held asks what nodes hold of n. A member of an older version does not know: nil.
-func (c *Client) held(ctx context.Context, n modname.Name) (*ringmodv1.HeldResponse, error) {
-	h, err := ask(ctx, c, ringmodv1.AdminServiceClient.Held, &ringmodv1.HeldRequest{Name: n.String(), Near: true})
-	if errors.Is(err, errUnknown) {
+func (c *Client) cachedVersions(ctx context.Context, n modname.Name) (*ringmodv1.HeldResponse, error) {
+	h, err := invoke(ctx, c, ringmodv1.AdminServiceClient.Held, &ringmodv1.HeldRequest{Name: n.String(), Near: true})
+	if errors.Is(err, errUnsupported) {
 		return nil, nil //nolint:nilnil // as said above
 	}
 	return h, err
@@ -78,13 +78,13 @@ func versionOf(n modname.Name) *ringmodv1.ModuleVersion {
 
 // OneModule reads the one name that a command is about, which may be in several words. command
 // is how that is called.
-func OneModule(command string, args []string) (modname.Name, error) {
+func OneModule(usage string, args []string) (modname.Name, error) {
 	names, err := modname.ParseAll(args)
 	if err != nil {
 		return modname.Name{}, err
 	}
 	if len(names) > 1 {
-		return modname.Name{}, settings.Usagef("got both %s and %s; specify one module: ringmod %s", names[0], names[1], command)
+		return modname.Name{}, settings.Usagef("got both %s and %s; specify one module: ringmod %s", names[0], names[1], usage)
 	}
 	return names[0], nil
 }

@@ -17,7 +17,7 @@ import (
 
 // membersOf shows a member a line, gateways that follow nodes among them. A column in which
 // nothing stands is left out.
-func membersOf(r *ringmodv1.StatusResponse) *Table {
+func membersTable(r *ringmodv1.StatusResponse) *Table {
 	t := newTable("MEMBER", "ROLE", "REGION", "ZONE", "STATE", "UP", "RTT", "VERSION", "DISK", "OBJECTS", "REQUESTS", "ERRORS", "RULES")
 	gateways := gatewaysOf(r)
 	anyRules := health.AnyRules(slices.Collect(maps.Values(gateways)))
@@ -28,7 +28,7 @@ func membersOf(r *ringmodv1.StatusResponse) *Table {
 		return []string{health.RulesLabel(g)}
 	}
 	for _, m := range r.GetMembers() {
-		e, state := m.GetMember(), state(m.GetMember().GetState())+moved(m)
+		e, state := m.GetMember(), stateName(m.GetMember().GetState())+rebalanceProgress(m)
 		if e.GetReadOnly() || m.GetReport().GetDiskReadOnly() {
 			state += ", read-only"
 		}
@@ -39,29 +39,29 @@ func membersOf(r *ringmodv1.StatusResponse) *Table {
 		if !m.GetUp() {
 			up = "DOWN "
 		}
-		row := []string{e.GetId(), lower(e.GetRole().String(), "ROLE_"), e.GetRegion(), e.GetZone(), state, up + Age(m.GetSince()), roundTrip(m.GetRtt()), release(m)}
-		t.Row(slices.Concat(row, holdings(m), traffic(gateways[e.GetId()]), rules(gateways[e.GetId()]))...)
+		row := []string{e.GetId(), enumName(e.GetRole().String(), "ROLE_"), e.GetRegion(), e.GetZone(), state, up + Age(m.GetSince()), formatRTT(m.GetRtt()), versionCell(m)}
+		t.Row(slices.Concat(row, storageCells(m), trafficCells(gateways[e.GetId()]), rules(gateways[e.GetId()]))...)
 		delete(gateways, e.GetId())
 	}
 	for _, id := range slices.Sorted(maps.Keys(gateways)) {
 		g := gateways[id]
-		row := []string{id, "gateway", g.GetRegion(), "", "following", "up " + none, "", shortRelease(g.GetVersion())}
-		t.Row(slices.Concat(row, holdings(nil), traffic(g), rules(g))...)
+		row := []string{id, "gateway", g.GetRegion(), "", "following", "up " + emptyCell, "", shortVersion(g.GetVersion())}
+		t.Row(slices.Concat(row, storageCells(nil), trafficCells(g), rules(g))...)
 	}
 	return t.Compact()
 }
 
 // arrearsOf shows what members are still to get, or have wrong.
-func arrearsOf(r *ringmodv1.StatusResponse) *Table {
+func backlogTable(r *ringmodv1.StatusResponse) *Table {
 	t := newTable("MEMBER", "VIEW", "QUARANTINED", "HINTS", "REPLICATION LAG", "MISSING", "PARTITIONS", "UNARCHIVED", "ARCHIVE LAG")
 	for _, m := range r.GetMembers() {
-		report, lacks := m.GetReport(), ""
+		report, missing := m.GetReport(), ""
 		if report.GetPartitionsLacking() > 0 {
-			lacks = Size(report.GetBytesLacking())
+			missing = Size(report.GetBytesLacking())
 		}
-		row := []string{opinion(r, m), some(report.GetQuarantined()), some(report.GetHints()), Age(report.GetReplicationLag()), lacks, some(uint64(report.GetPartitionsLacking()))}
-		row = append(row, toArchive(report.GetArchive())...)
-		if slices.ContainsFunc(row, func(cell string) bool { return cell != "" && cell != none }) {
+		row := []string{viewCell(r, m), formatNonZero(report.GetQuarantined()), formatNonZero(report.GetHints()), Age(report.GetReplicationLag()), missing, formatNonZero(uint64(report.GetPartitionsLacking()))}
+		row = append(row, archiveCells(report.GetArchive())...)
+		if slices.ContainsFunc(row, func(cell string) bool { return cell != "" && cell != emptyCell }) {
 			t.Row(slices.Concat([]string{m.GetMember().GetId()}, row)...)
 		}
 	}
@@ -69,7 +69,7 @@ func arrearsOf(r *ringmodv1.StatusResponse) *Table {
 }
 
 // toArchive shows what a node is still to write to the archive.
-func toArchive(a *ringmodv1.ArchiveReport) []string {
+func archiveCells(a *ringmodv1.ArchiveReport) []string {
 	if a.GetObjects() == 0 {
 		return make([]string, 2)
 	}
@@ -86,7 +86,7 @@ func gatewaysOf(r *ringmodv1.StatusResponse) map[string]*ringmodv1.GatewayReport
 }
 
 // holdings shows what a node holds.
-func holdings(m *ringmodv1.MemberStatus) []string {
+func storageCells(m *ringmodv1.MemberStatus) []string {
 	r := m.GetReport()
 	if m.GetMember().GetRole() != ringmodv1.Role_ROLE_NODE || r == nil {
 		return make([]string, 2)
@@ -99,7 +99,7 @@ func holdings(m *ringmodv1.MemberStatus) []string {
 }
 
 // traffic shows what a gateway has answered within 5 minutes.
-func traffic(g *ringmodv1.GatewayReport) []string {
+func trafficCells(g *ringmodv1.GatewayReport) []string {
 	if g == nil {
 		return make([]string, 2)
 	}
@@ -107,7 +107,7 @@ func traffic(g *ringmodv1.GatewayReport) []string {
 }
 
 // some shows a number that is mostly 0, which is nothing to show.
-func some(n uint64) string {
+func formatNonZero(n uint64) string {
 	if n == 0 {
 		return ""
 	}
@@ -115,7 +115,7 @@ func some(n uint64) string {
 }
 
 // moved shows how far a member is that joins or leaves.
-func moved(m *ringmodv1.MemberStatus) string {
+func rebalanceProgress(m *ringmodv1.MemberStatus) string {
 	r := m.GetReport()
 	if r == nil || r.MovedPerMille == nil {
 		return ""
@@ -124,32 +124,32 @@ func moved(m *ringmodv1.MemberStatus) string {
 }
 
 // release shows the version of a member.
-func release(m *ringmodv1.MemberStatus) string {
+func versionCell(m *ringmodv1.MemberStatus) string {
 	if m.GetUp() && m.GetReport() == nil && m.GetMember().GetGrpcAddress() != "" {
 		return "no response"
 	}
-	return shortRelease(cmp.Or(m.GetReport().GetVersion(), m.GetVersion()))
+	return shortVersion(cmp.Or(m.GetReport().GetVersion(), m.GetVersion()))
 }
 
 // shortRelease cuts a long version, which has no tag: the commit is what tells it from others.
-func shortRelease(version string) string {
-	const most = 16
-	if i := strings.LastIndexByte(version, '-'); len(version) > most && i >= 0 {
+func shortVersion(version string) string {
+	const maxLen = 16
+	if i := strings.LastIndexByte(version, '-'); len(version) > maxLen && i >= 0 {
 		return version[i+1:]
 	}
 	return version
 }
 
 // opinion shows the view of a member if it is another one.
-func opinion(r *ringmodv1.StatusResponse, m *ringmodv1.MemberStatus) string {
+func viewCell(r *ringmodv1.StatusResponse, m *ringmodv1.MemberStatus) string {
 	report, seq := m.GetReport(), r.GetView().GetViewSeq()
 	if report == nil || seq == 0 || report.GetViewDigest() == r.GetView().GetViewDigest() && report.GetViewSeq() > 0 {
 		return ""
 	}
-	return viewOf(report.GetViewDigest(), report.GetViewSeq()) + " DIFFERS"
+	return formatView(report.GetViewDigest(), report.GetViewSeq()) + " DIFFERS"
 }
 
-func viewOf(digest, seq uint64) string {
+func formatView(digest, seq uint64) string {
 	if seq == 0 {
 		return "none"
 	}
@@ -160,15 +160,15 @@ func viewOf(digest, seq uint64) string {
 const maxHostRows = 16
 
 // hostsOf shows the upstream hosts as all members together have seen them.
-func hostsOf(r *ringmodv1.StatusResponse) *Table {
+func hostsTable(r *ringmodv1.StatusResponse) *Table {
 	t := newTable("UPSTREAM HOST", "STATE", "RETRY IN", "REQUESTS", "PER SECOND", "LAST ERROR", "ERROR AGE")
-	hosts := sumHosts(r)
+	hosts := aggregateHosts(r)
 	for _, h := range hosts[:min(len(hosts), maxHostRows)] {
-		held := ""
+		retryIn := ""
 		if h.GetHeld() != nil {
-			held = Age(h.GetHeld())
+			retryIn = Age(h.GetHeld())
 		}
-		t.Row(h.GetHost(), hostState(h.GetState()), held, strconv.FormatUint(h.GetRequests(), 10), fmt.Sprintf("%.1f", h.GetRate()),
+		t.Row(h.GetHost(), hostState(h.GetState()), retryIn, strconv.FormatUint(h.GetRequests(), 10), fmt.Sprintf("%.1f", h.GetRate()),
 			h.GetLastError(), Age(h.GetLastErrorAge()))
 	}
 	if more := len(hosts) - maxHostRows; more > 0 {
@@ -179,7 +179,7 @@ func hostsOf(r *ringmodv1.StatusResponse) *Table {
 
 // sumHosts adds up what members report: the worst state, the longest hold, the latest error.
 // Those in trouble come first, then those asked most.
-func sumHosts(r *ringmodv1.StatusResponse) []*ringmodv1.HostReport {
+func aggregateHosts(r *ringmodv1.StatusResponse) []*ringmodv1.HostReport {
 	sums := make(map[string]*ringmodv1.HostReport)
 	for _, m := range r.GetMembers() {
 		for _, h := range m.GetReport().GetHosts() {
@@ -192,7 +192,7 @@ func sumHosts(r *ringmodv1.StatusResponse) []*ringmodv1.HostReport {
 			if h.GetHeld().AsDuration() > sum.GetHeld().AsDuration() {
 				sum.Held = h.GetHeld()
 			}
-			if isLater(h.GetLastErrorAge(), sum.GetLastErrorAge()) {
+			if isMoreRecent(h.GetLastErrorAge(), sum.GetLastErrorAge()) {
 				sum.LastError, sum.LastErrorAge = h.GetLastError(), h.GetLastErrorAge()
 			}
 		}
@@ -203,8 +203,8 @@ func sumHosts(r *ringmodv1.StatusResponse) []*ringmodv1.HostReport {
 }
 
 // isLater tells whether something of that age is later than another thing, if there is one.
-func isLater(a, than *durationpb.Duration) bool {
-	return a != nil && (than == nil || a.AsDuration() < than.AsDuration())
+func isMoreRecent(a, b *durationpb.Duration) bool {
+	return a != nil && (b == nil || a.AsDuration() < b.AsDuration())
 }
 
 func hostState(s ringmodv1.HostState) string {

@@ -51,7 +51,7 @@ func (c *Client) Publish(ctx context.Context, dir, version string, opts PublishO
 	defer func() { _ = file.Close() }()
 	result, size, err := c.pack(ctx, file, m, dir, opts)
 	if err != nil {
-		return fmt.Errorf("packing %s: %s", dir, Words(err.Error()))
+		return fmt.Errorf("packing %s: %s", dir, Sanitize(err.Error()))
 	}
 	c.printReport(result)
 	if opts.DryRun {
@@ -105,7 +105,7 @@ func (c *Client) pack(ctx context.Context, file *sysfile.Temp, m module.Version,
 		c.Warn("cannot read the git checkout, so files are read from disk and the hash may differ from the tag's: %v", contents.GitError)
 	}
 	if paths := replaced(dir); len(paths) > 0 {
-		c.Warn("replace directives do not apply to users of this module: %s", Listed(paths))
+		c.Warn("replace directives do not apply to users of this module: %s", JoinSanitized(paths))
 	}
 	if err := contents.WriteZip(ctx, file); err != nil {
 		return nil, 0, err
@@ -157,7 +157,7 @@ func replaced(dir string) (paths []string) {
 
 // Warn prints a warning on standard error.
 func (c *Client) Warn(format string, args ...any) {
-	fmt.Fprintf(c.ErrOut, "ringmod: %s\n", Words(fmt.Sprintf(format, args...)))
+	fmt.Fprintf(c.ErrOut, "ringmod: %s\n", Sanitize(fmt.Sprintf(format, args...)))
 }
 
 func (c *Client) printReport(resp *ringmodv1.PublishResponse) {
@@ -168,7 +168,7 @@ func (c *Client) printReport(resp *ringmodv1.PublishResponse) {
 
 // printOutcome prints the result, and returns an error if it is a conflict.
 func (c *Client) printOutcome(m module.Version, result *ringmodv1.PublishResponse) error {
-	h1 := Words(result.GetH1())
+	h1 := Sanitize(result.GetH1())
 	err := c.Print(result, func() {
 		switch result.GetOutcome() {
 		case ringmodv1.PublishOutcome_PUBLISH_OUTCOME_DRY_RUN:

@@ -88,7 +88,7 @@ func (g *publishGateway) result(resp *http.Response, body []byte, h1 string) (*r
 	case status < http.StatusMultipleChoices:
 		return nil, fmt.Errorf("%s returned %d but did not confirm the hash; check that --gateway is the URL of a ringmod gateway", g.URL(), status)
 	case status < http.StatusBadRequest:
-		return nil, fmt.Errorf("%s redirects to %s; set --gateway to the gateway's own URL", g.URL(), Words(resp.Header.Get("Location")))
+		return nil, fmt.Errorf("%s redirects to %s; set --gateway to the gateway's own URL", g.URL(), Sanitize(resp.Header.Get("Location")))
 	default:
 		return nil, fmt.Errorf("%s returned %d: %s", g.URL(), status, plain.Line(string(body), 600))
 	}

@@ -40,47 +40,47 @@ func (c *Client) Purge(ctx context.Context, n modname.Name, o PurgeOptions) erro
 			return err
 		}
 	}
-	r, err := ask(ctx, c, ringmodv1.AdminServiceClient.Purge, req)
+	r, err := invoke(ctx, c, ringmodv1.AdminServiceClient.Purge, req)
 	if err != nil {
 		return err
 	}
 	if err := c.Print(r, func() { printPurge(c.Out, n, o.Lift, r) }); err != nil || len(r.GetUnconfirmed()) == 0 {
 		return err
 	}
-	return fmt.Errorf("%w %s", errUnconfirmed, listed(wordsOf(r.GetUnconfirmed())))
+	return fmt.Errorf("%w %s", errUnconfirmed, joinNames(sanitizeAll(r.GetUnconfirmed())))
 }
 
 // preview shows what a purge of n would delete, or asks before it deletes published versions.
 func (c *Client) preview(ctx context.Context, n modname.Name, o PurgeOptions) error {
 	n.Target = ""
-	held, err := ask(ctx, c, ringmodv1.AdminServiceClient.Held, &ringmodv1.HeldRequest{Name: n.String(), Near: o.DryRun, Archive: true})
-	warning := "Warning: a purge deletes the only copy of " + publishedVersions(held) + "."
+	cached, err := invoke(ctx, c, ringmodv1.AdminServiceClient.Held, &ringmodv1.HeldRequest{Name: n.String(), Near: o.DryRun, Archive: true})
+	warning := "Warning: a purge deletes the only copy of " + publishedVersions(cached) + "."
 	switch {
 	case o.DryRun && err != nil:
 		return err
 	case o.DryRun:
-		return c.Print(held, func() {
-			fmt.Fprintln(c.Out, covered(n, held))
-			if len(held.GetPublished()) > 0 {
+		return c.Print(cached, func() {
+			fmt.Fprintln(c.Out, describeMatches(n, cached))
+			if len(cached.GetPublished()) > 0 {
 				fmt.Fprintln(c.Out, warning)
 			}
 			fmt.Fprintln(c.Out, "Dry run: nothing was purged.")
 		})
-	case err != nil && !errors.Is(err, errUnknown):
+	case err != nil && !errors.Is(err, errUnsupported):
 		return fmt.Errorf("nothing was purged: cannot check for published versions (--yes skips the check): %w", err)
-	case len(held.GetPublished()) == 0:
+	case len(cached.GetPublished()) == 0:
 		return nil
 	}
 	fmt.Fprintf(c.ErrOut, "%s --lift does not restore it.\nContinue? [y/N] ", warning)
-	answer, _ := bufio.NewReader(o.Confirm).ReadString('\n')
-	if answer = strings.ToLower(strings.TrimSpace(answer)); answer != "y" && answer != "yes" {
+	reply, _ := bufio.NewReader(o.Confirm).ReadString('\n')
+	if reply = strings.ToLower(strings.TrimSpace(reply)); reply != "y" && reply != "yes" {
 		return errors.New("nothing was purged")
 	}
 	return nil
 }
 
-func publishedVersions(held *ringmodv1.HeldResponse) string {
-	versions := wordsOf(held.GetPublished())
+func publishedVersions(cached *ringmodv1.HeldResponse) string {
+	versions := sanitizeAll(cached.GetPublished())
 	count := Number(len(versions), "published version", "published versions")
 	if more := len(versions) - maxShown; more > 0 {
 		versions = append(versions[:maxShown], Number(more, "other", "others"))
@@ -89,8 +89,8 @@ func publishedVersions(held *ringmodv1.HeldResponse) string {
 }
 
 // Purgeable reads what is to be purged like OneModule: never more than was meant.
-func Purgeable(command string, args []string) (modname.Name, error) {
-	n, err := OneModule(command, args)
+func ParsePurgeName(usage string, args []string) (modname.Name, error) {
+	n, err := OneModule(usage, args)
 	if err != nil {
 		return n, err
 	}
@@ -129,35 +129,35 @@ func purgeRequest(n modname.Name, reason string, lift bool) (*ringmodv1.PurgeReq
 // printPurge says what is covered, what was written, which nodes have confirmed it, and what becomes of
 // the others.
 func printPurge(out io.Writer, n modname.Name, lift bool, r *ringmodv1.PurgeResponse) {
-	did := "no longer purged"
+	outcome := "no longer purged"
 	if !lift {
-		did = "purged"
-		fmt.Fprintln(out, covered(n, r.GetHeld()))
+		outcome = "purged"
+		fmt.Fprintln(out, describeMatches(n, r.GetHeld()))
 	}
-	fmt.Fprintf(out, "%s is %s.\n", n, did)
+	fmt.Fprintf(out, "%s is %s.\n", n, outcome)
 	for _, t := range r.GetTombstones() {
-		name := Words(t.GetName())
+		name := Sanitize(t.GetName())
 		if t.GetPrefix() {
 			name += "*"
 		}
 		fmt.Fprintf(out, "  %s\n", name)
 	}
 	confirmed := "no node"
-	if ids := wordsOf(r.GetConfirmed()); len(ids) > 0 {
-		confirmed = listed(ids)
+	if ids := sanitizeAll(r.GetConfirmed()); len(ids) > 0 {
+		confirmed = joinNames(ids)
 	}
 	fmt.Fprintf(out, "Confirmed by %s.\n", confirmed)
 	unconfirmed := r.GetUnconfirmed()
 	if r.GetArchiveError() != "" && len(unconfirmed) > 0 {
 		unconfirmed = unconfirmed[:len(unconfirmed)-1]
-		fmt.Fprintf(out, "NOT DELETED from the archive: %s\nThe files are not served. Run the purge again to confirm their deletion.\n", Words(r.GetArchiveError()))
+		fmt.Fprintf(out, "NOT DELETED from the archive: %s\nThe files are not served. Run the purge again to confirm their deletion.\n", Sanitize(r.GetArchiveError()))
 	}
-	if ids := wordsOf(unconfirmed); len(ids) > 0 {
-		then := "These nodes can serve the files until they reconnect to another node.\nRun 'ringmod explain' to see which nodes still have a copy."
+	if ids := sanitizeAll(unconfirmed); len(ids) > 0 {
+		consequence := "These nodes can serve the files until they reconnect to another node.\nRun 'ringmod explain' to see which nodes still have a copy."
 		if lift {
-			then = "These nodes keep blocking it until they reconnect to another node."
+			consequence = "These nodes keep blocking it until they reconnect to another node."
 		}
-		fmt.Fprintf(out, "NOT CONFIRMED by %s. %s\n", listed(ids), then)
+		fmt.Fprintf(out, "NOT CONFIRMED by %s. %s\n", joinNames(ids), consequence)
 	}
 	if len(r.GetHeld().GetPublished()) > 0 {
 		fmt.Fprintf(out, "Warning: this purge deletes the only copy of %s.\nTo restore it, lift the purge and publish again.\n", publishedVersions(r.GetHeld()))

@@ -19,15 +19,15 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-func purgeOf(args ...string) (*ringmodv1.PurgeRequest, error) {
-	n, err := Purgeable("purge", args)
+func parsePurgeRequest(args ...string) (*ringmodv1.PurgeRequest, error) {
+	n, err := ParsePurgeName("purge", args)
 	if err != nil {
 		return nil, err
 	}
 	return purgeRequest(n, "why", true)
 }
 
-func TestPurgeIsOfWhatWasMeant(t *testing.T) {
+func TestPurgeArgumentSelectsModuleFileOrPrefix(t *testing.T) {
 	t.Parallel()
 	for arg, want := range map[string]string{
 		"example.com/M@v1.0.0":          "example.com/M v1.0.0",
@@ -41,7 +41,7 @@ func TestPurgeIsOfWhatWasMeant(t *testing.T) {
 		"localhost/...":      "localhost/*",
 		"localhost/Team/...": "localhost/!team/*",
 	} {
-		req, err := purgeOf(arg)
+		req, err := parsePurgeRequest(arg)
 		if err != nil {
 			t.Errorf("%s: %v", arg, err)
 			continue
@@ -56,13 +56,13 @@ func TestPurgeIsOfWhatWasMeant(t *testing.T) {
 			got = s.Prefix + "*"
 		}
 		if got != want || req.GetText() != "why" || !req.GetLift() {
-			t.Errorf("%s: got %q of %v, want %q", arg, got, req, want)
+			t.Errorf("%s: got %q in %v, want %q", arg, got, req, want)
 		}
 	}
 }
 
 // A purge is never wider than what was meant, above all where a variable has no value.
-func TestPurgeRefusesWhatIsUnclear(t *testing.T) {
+func TestPurgeRejectsAmbiguousOrInvalidArguments(t *testing.T) {
 	t.Parallel()
 	for args, want := range map[string]string{
 		"":                                   "empty",
@@ -84,18 +84,18 @@ func TestPurgeRefusesWhatIsUnclear(t *testing.T) {
 		"sumdb/sum.golang.org/...":           "",
 		"http://127.0.0.1/a.b/c/@v/v1.x.zip": "canonical",
 	} {
-		if req, err := purgeOf(strings.Split(args, "|")...); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "\n") {
+		if req, err := parsePurgeRequest(strings.Split(args, "|")...); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "\n") {
 			t.Errorf("%q: got %v, %v, want an error with %q", args, req, err, want)
 		}
 	}
 	if _, err := purgeRequest(modname.Name{Path: "example.com/m"}, strings.Repeat("x", 513), false); err == nil {
-		t.Error("a long reason is taken")
+		t.Error("an overlong reason was accepted")
 	}
 }
 
-func TestPrintPurge(t *testing.T) {
+func TestPurgeOutputListsTombstonesAndConfirmations(t *testing.T) {
 	t.Parallel()
-	answer := &ringmodv1.PurgeResponse{
+	resp := &ringmodv1.PurgeResponse{
 		Tombstones: []*ringmodv1.Tombstone{{Name: "a.b/c/@v/", Prefix: true}, {Name: "a.b/c/@latest"}}, Confirmed: []string{"n1", "n2"},
 	}
 	for _, test := range []struct {
@@ -108,18 +108,18 @@ func TestPrintPurge(t *testing.T) {
 		{nil, true, []string{"a.b/c is no longer purged.", "are fetched"}},
 		{[]string{"n3"}, true, []string{"NOT CONFIRMED by n3.", "keep blocking"}},
 	} {
-		answer.Unconfirmed = test.unconfirmed
+		resp.Unconfirmed = test.unconfirmed
 		var out strings.Builder
-		printPurge(&out, modname.Name{Path: "a.b/c"}, test.lift, answer)
+		printPurge(&out, modname.Name{Path: "a.b/c"}, test.lift, resp)
 		for _, want := range test.want {
 			if !strings.Contains(out.String(), want) {
-				t.Errorf("lift %v, not by %v: %q is not in\n%s", test.lift, test.unconfirmed, want, &out)
+				t.Errorf("lift %v, unconfirmed %v: %q is not in\n%s", test.lift, test.unconfirmed, want, &out)
 			}
 		}
 	}
 }
 
-func TestExplainPurged(t *testing.T) {
+func TestExplainShowsPurgeDetails(t *testing.T) {
 	t.Parallel()
 	var out strings.Builder
 	printExplain(&out, modname.Name{Path: "a.b/c", Version: "v1.0.0"}, &ringmodv1.ExplainResponse{Objects: []*ringmodv1.Explanation{
@@ -131,16 +131,16 @@ func TestExplainPurged(t *testing.T) {
 }
 
 // What a purge covers is said first, and never "none" while it is not known.
-func TestPurgeSaysWhatItCovers(t *testing.T) {
+func TestPurgeOutputStartsWithMatchingVersions(t *testing.T) {
 	t.Parallel()
 	many := make([]string, 8)
 	for i := range many {
 		many[i] = fmt.Sprintf("a.b/c@v1.%d.0", i)
 	}
 	for _, row := range []struct {
-		name string
-		held *ringmodv1.HeldResponse
-		want string
+		name   string
+		cached *ringmodv1.HeldResponse
+		want   string
 	}{
 		{"a.b/c", &ringmodv1.HeldResponse{Versions: many[:2]}, "a.b/c matches 2 cached versions: a.b/c@v1.0.0 and a.b/c@v1.1.0."},
 		{"a.b/c@v1.0.0", &ringmodv1.HeldResponse{Versions: many[:1]}, "a.b/c@v1.0.0 matches 1 cached version."},
@@ -158,7 +158,7 @@ func TestPurgeSaysWhatItCovers(t *testing.T) {
 			t.Fatal(err)
 		}
 		var out strings.Builder
-		printPurge(&out, n, false, &ringmodv1.PurgeResponse{Held: row.held})
+		printPurge(&out, n, false, &ringmodv1.PurgeResponse{Held: row.cached})
 		if first, _, _ := strings.Cut(out.String(), "\n"); first != row.want {
 			t.Errorf("got  %q\nwant %q", first, row.want)
 		}

@@ -14,10 +14,10 @@ import (
 
 // Purges lists what is purged; with a name in args, what of that is.
 func (c *Client) Purges(ctx context.Context, args []string) error {
-	var about modname.Name
+	var filter modname.Name
 	if len(args) > 0 {
 		var err error
-		if about, err = OneModule("purge --list [MODULE]", args); err != nil {
+		if filter, err = OneModule("purge --list [MODULE]", args); err != nil {
 			return err
 		}
 	}
@@ -26,32 +26,32 @@ func (c *Client) Purges(ctx context.Context, args []string) error {
 		all.Purges = append(all.Purges, r.GetPurges()...)
 		return nil
 	})
-	if errors.Is(err, errUnknown) {
+	if errors.Is(err, errUnsupported) {
 		return fmt.Errorf("%s cannot list purges: it runs an older version or is not a ringmod node; set --addr to another node, or check one module with 'ringmod explain MODULE'", c.Addr)
 	}
 	if err != nil {
 		return err
 	}
-	all.Purges = slices.DeleteFunc(all.GetPurges(), func(p *ringmodv1.PurgeRecord) bool { return !concerns(p.GetName(), about) })
-	return c.Print(all, func() { printPurges(c.Out, about, all.GetPurges()) })
+	all.Purges = slices.DeleteFunc(all.GetPurges(), func(p *ringmodv1.PurgeRecord) bool { return !overlaps(p.GetName(), filter) })
+	return c.Print(all, func() { printPurges(c.Out, filter, all.GetPurges()) })
 }
 
 // concerns tells whether the purge of that name is about n, a part of it, or more than it. All are
 // about the zero Name.
-func concerns(purged string, n modname.Name) bool {
+func overlaps(purged string, n modname.Name) bool {
 	p, err := modname.Parse(purged)
 	if n.Path == "" || err != nil {
 		return true // nothing is left out for its name alone
 	}
-	within := func(path string, of modname.Name) bool {
-		return path == of.Path || of.Below && strings.HasPrefix(path, of.Path+"/")
+	within := func(path string, parent modname.Name) bool {
+		return path == parent.Path || parent.Below && strings.HasPrefix(path, parent.Path+"/")
 	}
 	return (within(n.Path, p) || within(p.Path, n)) && (p.Version == "" || n.Version == "" || p.Version == n.Version)
 }
 
-func printPurges(out io.Writer, about modname.Name, all []*ringmodv1.PurgeRecord) {
+func printPurges(out io.Writer, filter modname.Name, all []*ringmodv1.PurgeRecord) {
 	t := newTable("NAME", "STATE", "ISSUED", "OPERATOR", "REASON")
-	inForce, lifted, ended := 0, 0, 0
+	active, lifted, expired := 0, 0, 0
 	for _, p := range all {
 		state := "expires in " + Age(p.GetLeft())
 		switch {
@@ -59,10 +59,10 @@ func printPurges(out io.Writer, about modname.Name, all []*ringmodv1.PurgeRecord
 			state = "LIFTED"
 			lifted++
 		case p.GetLeft() == nil:
-			ended++
+			expired++
 			continue
 		default:
-			inForce++
+			active++
 		}
 		t.Row(p.GetName(), state, Age(p.GetAge())+" ago", p.GetOperator(), p.GetText())
 	}
@@ -70,16 +70,16 @@ func printPurges(out io.Writer, about modname.Name, all []*ringmodv1.PurgeRecord
 		t.Print(out, "")
 		fmt.Fprintln(out)
 	}
-	of := ""
-	if about.Path != "" {
-		of = " for " + about.String()
+	scope := ""
+	if filter.Path != "" {
+		scope = " for " + filter.String()
 	}
-	sum := Number(inForce, "active purge", "active purges") + of
+	line := Number(active, "active purge", "active purges") + scope
 	if lifted > 0 {
-		sum += fmt.Sprintf(", %d lifted in the last 30 days", lifted)
+		line += fmt.Sprintf(", %d lifted in the last 30 days", lifted)
 	}
-	if ended > 0 {
-		sum += fmt.Sprintf(", %d expired (see --json)", ended)
+	if expired > 0 {
+		line += fmt.Sprintf(", %d expired (see --json)", expired)
 	}
-	fmt.Fprintln(out, sum+".")
+	fmt.Fprintln(out, line+".")
 }

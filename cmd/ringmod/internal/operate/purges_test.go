@@ -11,7 +11,7 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-func TestPrintPurges(t *testing.T) {
+func TestPurgeListShowsActiveAndLiftedAndCountsExpired(t *testing.T) {
 	t.Parallel()
 	hours := func(n int) *durationpb.Duration { return durationpb.New(time.Duration(n) * time.Hour) }
 	var out strings.Builder
@@ -31,13 +31,13 @@ a.b/d         LIFTED             3h ago  -         -
 	}
 	out.Reset()
 	if printPurges(&out, modname.Name{Path: "a.b/c"}, nil); out.String() != "0 active purges for a.b/c.\n" {
-		t.Errorf("of none: %q", &out)
+		t.Errorf("without purges: %q", &out)
 	}
 }
 
-func TestPurgesAboutAName(t *testing.T) {
+func TestPurgeListFilterMatchesOverlappingNames(t *testing.T) {
 	t.Parallel()
-	for about, want := range map[string]string{
+	for filter, want := range map[string]string{
 		"":                    "a.b/c a.b/c@v1.0.0 a.b/... a.b/c/@v/v1.0.0.zip a.b/cd a.b/x*",
 		"a.b/c":               "a.b/c a.b/c@v1.0.0 a.b/... a.b/c/@v/v1.0.0.zip a.b/x*",
 		"a.b/c@v1.1.0":        "a.b/c a.b/... a.b/x*",
@@ -46,15 +46,15 @@ func TestPurgesAboutAName(t *testing.T) {
 		"a.b/...":             "a.b/c a.b/c@v1.0.0 a.b/... a.b/c/@v/v1.0.0.zip a.b/cd a.b/x*",
 		"a.b/c/@v/v1.0.0.mod": "a.b/c a.b/c@v1.0.0 a.b/... a.b/c/@v/v1.0.0.zip a.b/x*",
 	} {
-		n, _ := modname.Parse(about) // "" is none
+		n, _ := modname.Parse(filter) // "" is none
 		var got []string
 		for _, purged := range []string{"a.b/c", "a.b/c@v1.0.0", "a.b/...", "a.b/c/@v/v1.0.0.zip", "a.b/cd", "a.b/x*"} {
-			if concerns(purged, n) {
+			if overlaps(purged, n) {
 				got = append(got, purged)
 			}
 		}
 		if strings.Join(got, " ") != want {
-			t.Errorf("about %q: got %q, want %q", about, got, want)
+			t.Errorf("filter %q: got %q, want %q", filter, got, want)
 		}
 	}
 }

@@ -18,8 +18,8 @@ import (
 )
 
 var (
-	errUntold  = errors.New("some members were not notified")
-	errUnasked = errors.New("some upstream requests failed")
+	errNotNotified    = errors.New("some members were not notified")
+	errUpstreamFailed = errors.New("some upstream requests failed")
 )
 
 // Refresh has all nodes and gateways ask upstream again for what they remember of modules. Its
@@ -30,24 +30,24 @@ func (c *Client) Refresh(ctx context.Context, names []modname.Name) error {
 			return settings.Usagef("%w", n.Canonical())
 		}
 	}
-	var untold []string
-	unasked := false
+	var notNotified []string
+	upstreamFailed := false
 	for _, n := range names {
-		r, err := ask(ctx, c, ringmodv1.AdminServiceClient.Refresh, refreshRequest(n))
+		r, err := invoke(ctx, c, ringmodv1.AdminServiceClient.Refresh, refreshRequest(n))
 		if err == nil {
 			err = c.Print(r, func() { printRefresh(c.Out, n.String(), r) })
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", n, err)
 		}
-		untold = append(untold, wordsOf(r.GetUnconfirmed())...)
-		unasked = unasked || slices.ContainsFunc(r.GetObjects(), func(o *ringmodv1.Refreshed) bool { return o.GetError() != nil })
+		notNotified = append(notNotified, sanitizeAll(r.GetUnconfirmed())...)
+		upstreamFailed = upstreamFailed || slices.ContainsFunc(r.GetObjects(), func(o *ringmodv1.Refreshed) bool { return o.GetError() != nil })
 	}
 	switch {
-	case len(untold) > 0:
-		return fmt.Errorf("%w: %s", errUntold, listed(slices.Compact(slices.Sorted(slices.Values(untold)))))
-	case unasked:
-		return errUnasked
+	case len(notNotified) > 0:
+		return fmt.Errorf("%w: %s", errNotNotified, joinNames(slices.Compact(slices.Sorted(slices.Values(notNotified)))))
+	case upstreamFailed:
+		return errUpstreamFailed
 	default:
 		return nil
 	}
@@ -71,36 +71,36 @@ func printRefresh(out io.Writer, subject string, resp *ringmodv1.RefreshResponse
 	}
 	var t Table
 	for _, o := range resp.GetObjects() {
-		t.Row(o.GetTarget(), refreshedAs(o))
+		t.Row(o.GetTarget(), describeRefreshed(o))
 	}
 	t.Print(out, "")
-	fmt.Fprintf(out, "Notified: %s.\n", listed(wordsOf(resp.GetConfirmed())))
-	if ids := wordsOf(resp.GetUnconfirmed()); len(ids) > 0 {
-		fmt.Fprintf(out, "NOT NOTIFIED: %s. Their cached responses expire within 60s.\n", listed(ids))
+	fmt.Fprintf(out, "Notified: %s.\n", joinNames(sanitizeAll(resp.GetConfirmed())))
+	if ids := sanitizeAll(resp.GetUnconfirmed()); len(ids) > 0 {
+		fmt.Fprintf(out, "NOT NOTIFIED: %s. Their cached responses expire within 60s.\n", joinNames(ids))
 	}
 }
 
-func refreshedAs(o *ringmodv1.Refreshed) string {
-	said := "unchanged"
+func describeRefreshed(o *ringmodv1.Refreshed) string {
+	text := "unchanged"
 	if t, err := target.Parse(o.GetTarget()); err == nil && t.Kind.Immutable() {
-		said = "already cached"
+		text = "already cached"
 	}
 	switch {
 	case o.GetError() != nil:
 		e := o.GetError()
-		said = cmp.Or(e.GetText(), strings.ToLower(strings.TrimPrefix(e.GetReason().String(), "REASON_")))
+		text = cmp.Or(e.GetText(), strings.ToLower(strings.TrimPrefix(e.GetReason().String(), "REASON_")))
 		if e.GetSource() != "" {
-			said = e.GetSource() + ": " + said
+			text = e.GetSource() + ": " + text
 		}
-		return Words(said)
+		return Sanitize(text)
 	case o.GetChanged():
-		said = "updated"
+		text = "updated"
 	}
 	if o.GetVersion() != "" {
-		said += ", " + Words(o.GetVersion())
+		text += ", " + Sanitize(o.GetVersion())
 	}
 	if o.Versions != nil {
-		said += ", " + Number(int(o.GetVersions()), "version", "versions")
+		text += ", " + Number(int(o.GetVersions()), "version", "versions")
 	}
-	return said
+	return text
 }

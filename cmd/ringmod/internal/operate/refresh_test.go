@@ -24,7 +24,7 @@ func (missedRefresh) Refresh(_ context.Context, req *ringmodv1.RefreshRequest) (
 func TestRefreshFailsIfAMemberMissedAnEarlierModule(t *testing.T) {
 	t.Parallel()
 	err := clientOf(t, missedRefresh{}).Refresh(t.Context(), []modname.Name{{Path: "example.com/missed"}, {Path: "example.com/m"}})
-	if !errors.Is(err, errUntold) {
-		t.Errorf("got %v, want %v", err, errUntold)
+	if !errors.Is(err, errNotNotified) {
+		t.Errorf("got %v, want %v", err, errNotNotified)
 	}
 }

@@ -14,7 +14,7 @@ import (
 // Replicas shows the replication factor, after setting it if req has one. It fails if that factor
 // is not in effect.
 func (c *Client) Replicas(ctx context.Context, req *ringmodv1.ReplicasRequest) error {
-	r, err := ask(ctx, c, ringmodv1.AdminServiceClient.Replicas, req)
+	r, err := invoke(ctx, c, ringmodv1.AdminServiceClient.Replicas, req)
 	if err != nil {
 		return err
 	}
@@ -61,7 +61,7 @@ func showReplicas(out io.Writer, r *ringmodv1.ReplicasResponse) {
 	}
 	for _, region := range slices.Sorted(maps.Keys(sizes)) {
 		if size := sizes[region]; size < int(r.GetReplicas()) {
-			fmt.Fprintf(out, "Region %s has %s, so it keeps %s.\n", Words(region), plain.Number(size, "node", "nodes"), plain.Number(size, "replica", "replicas"))
+			fmt.Fprintf(out, "Region %s has %s, so it keeps %s.\n", Sanitize(region), plain.Number(size, "node", "nodes"), plain.Number(size, "replica", "replicas"))
 		}
 	}
 	if len(*table) > 1 {

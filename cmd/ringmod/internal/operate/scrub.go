@@ -19,7 +19,7 @@ func (c *Client) Scrub(ctx context.Context, req *ringmodv1.ScrubRequest) error {
 	if err := watch(ctx, c, ringmodv1.AdminServiceClient.Scrub, req, v.show); err != nil {
 		return err
 	}
-	return v.end()
+	return v.finish()
 }
 
 // scrubView shows a scrub to people, or to programs: a line for each message.
@@ -45,40 +45,40 @@ func (v *scrubView) show(r *ringmodv1.ScrubResponse) error {
 	}
 	v.progress.Clear()
 	for _, f := range r.GetFindings() {
-		end := "NOT repaired"
+		outcome := "NOT repaired"
 		if f.GetRepaired() {
-			end = "repaired"
+			outcome = "repaired"
 		}
-		fmt.Fprintf(v.out, "%s: %s: %s: %s\n", Words(r.GetNodeId()), Words(f.GetTarget()), end, Words(f.GetText()))
+		fmt.Fprintf(v.out, "%s: %s: %s: %s\n", Sanitize(r.GetNodeId()), Sanitize(f.GetTarget()), outcome, Sanitize(f.GetText()))
 	}
-	v.bar()
+	v.drawProgress()
 	return nil
 }
 
-func (v *scrubView) bar() {
-	var checked, total, objects, ofObjects uint64
-	over := 0
+func (v *scrubView) drawProgress() {
+	var checked, total, objects, totalObjects uint64
+	nodesDone := 0
 	for _, r := range v.nodes {
 		checked, total = checked+r.GetBytesChecked(), total+r.GetBytesTotal()
-		objects, ofObjects = objects+r.GetObjectsChecked(), ofObjects+r.GetObjectsTotal()
+		objects, totalObjects = objects+r.GetObjectsChecked(), totalObjects+r.GetObjectsTotal()
 		if r.GetDone() {
-			over++
+			nodesDone++
 		}
 	}
-	part := 1.0
+	fraction := 1.0
 	if total > 0 {
-		part = min(1, float64(checked)/float64(total))
+		fraction = min(1, float64(checked)/float64(total))
 	}
-	v.progress.Printf("%s %3.0f%%  %s of %s  %d of %s  %s corrupt  %d of %s done", Bar(part), 100*part, Size(checked), Size(total),
-		objects, Number(int(ofObjects), "object", "objects"), Number(v.found, "copy", "copies"), over, Number(len(v.nodes), "node", "nodes"))
+	v.progress.Printf("%s %3.0f%%  %s of %s  %d of %s  %s corrupt  %d of %s done", Bar(fraction), 100*fraction, Size(checked), Size(total),
+		objects, Number(int(totalObjects), "object", "objects"), Number(v.found, "copy", "copies"), nodesDone, Number(len(v.nodes), "node", "nodes"))
 }
 
 // end prints the sum, and returns an error when not all is well.
-func (v *scrubView) end() error {
+func (v *scrubView) finish() error {
 	v.progress.Clear()
-	var trouble []string
-	if open := v.found - v.repaired; open > 0 {
-		trouble = append(trouble, Number(open, "corrupt copy was not repaired", "corrupt copies were not repaired"))
+	var problems []string
+	if unrepaired := v.found - v.repaired; unrepaired > 0 {
+		problems = append(problems, Number(unrepaired, "corrupt copy was not repaired", "corrupt copies were not repaired"))
 	}
 	t := newTable("NODE", "CHECKED", "TOTAL", "BYTES")
 	for _, id := range slices.Sorted(maps.Keys(v.nodes)) {
@@ -86,20 +86,20 @@ func (v *scrubView) end() error {
 		t.Row(id, fmt.Sprint(r.GetObjectsChecked()), Number(int(r.GetObjectsTotal()), "object", "objects"), Size(r.GetBytesChecked()))
 		switch {
 		case r.GetError() != nil:
-			trouble = append(trouble, Words(id)+" did not finish: "+Words(Failure(r.GetError())))
+			problems = append(problems, Sanitize(id)+" did not finish: "+Sanitize(FormatError(r.GetError())))
 		case !r.GetDone():
-			trouble = append(trouble, Words(id)+" did not finish")
+			problems = append(problems, Sanitize(id)+" did not finish")
 		}
 	}
 	if len(v.nodes) == 0 {
-		trouble = append(trouble, "no node is up")
+		problems = append(problems, "no node is up")
 	}
 	if !v.json {
 		t.Print(v.out, "")
 		fmt.Fprintf(v.out, "%s found, %d repaired.\n", Number(v.found, "corrupt copy", "corrupt copies"), v.repaired)
 	}
-	if len(trouble) > 0 {
-		return errors.New(strings.Join(trouble, "; "))
+	if len(problems) > 0 {
+		return errors.New(strings.Join(problems, "; "))
 	}
 	return nil
 }

@@ -7,19 +7,19 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-func TestScrubView(t *testing.T) {
+func TestScrubViewReportsRepairsAndUnfinishedNodes(t *testing.T) {
 	t.Parallel()
 	bad := func(repaired bool) []*ringmodv1.ScrubFinding {
 		return []*ringmodv1.ScrubFinding{{Target: "example.com/m/@v/v1.0.0.zip", Text: "chunk 3: wrong\x1b checksum", Repaired: repaired}}
 	}
 	for _, tt := range []struct {
-		name string
-		told []*ringmodv1.ScrubResponse
-		out  string
-		err  string
+		name      string
+		responses []*ringmodv1.ScrubResponse
+		out       string
+		err       string
 	}{
 		{
-			"all is well",
+			"no corruption",
 			[]*ringmodv1.ScrubResponse{{NodeId: "n1", ObjectsChecked: 5, ObjectsTotal: 5, BytesChecked: 2048, Done: true}},
 			"0 corrupt copies found, 0 repaired.", "",
 		},
@@ -34,7 +34,7 @@ func TestScrubView(t *testing.T) {
 			"2 corrupt copies found, 1 repaired.", "1 corrupt copy was not repaired",
 		},
 		{
-			"a node that could not",
+			"a node that failed",
 			[]*ringmodv1.ScrubResponse{
 				{NodeId: "n1", Done: true}, {NodeId: "n2", Done: true, Error: &ringmodv1.ErrorDetail{Text: "a scrub runs here already"}},
 			},
@@ -49,14 +49,14 @@ func TestScrubView(t *testing.T) {
 				var out, progress strings.Builder
 				v := &scrubView{json: isJSON, out: &out, nodes: map[string]*ringmodv1.ScrubResponse{}}
 				if !isJSON {
-					v.progress = Progress{to: &progress}
+					v.progress = Progress{out: &progress}
 				}
-				for _, r := range tt.told {
+				for _, r := range tt.responses {
 					if err := v.show(r); err != nil {
 						t.Fatal(err)
 					}
 				}
-				wantEnd(t, v.end(), tt.err)
+				wantError(t, v.finish(), tt.err)
 				if isJSON {
 					wantJSON(t, out.String())
 				} else if !strings.Contains(out.String(), tt.out) || strings.Contains(out.String(), "\x1b") {

@@ -24,7 +24,7 @@ import (
 // the terminal but through Words.
 
 // none stands where there is nothing to say.
-const none = "-"
+const emptyCell = "-"
 
 // Table is rows of aligned columns, the first of them the titles.
 type Table [][]string
@@ -34,7 +34,7 @@ func newTable(titles ...string) *Table { return &Table{titles} }
 // Row adds a row.
 func (t *Table) Row(cells ...string) {
 	for i, cell := range cells {
-		cells[i] = cmp.Or(Words(cell), none)
+		cells[i] = cmp.Or(Sanitize(cell), emptyCell)
 	}
 	*t = append(*t, cells)
 }
@@ -42,7 +42,7 @@ func (t *Table) Row(cells ...string) {
 // Compact removes the columns that are empty in every row.
 func (t *Table) Compact() *Table {
 	for column := range slices.Backward((*t)[0]) {
-		if len(*t) > 1 && !slices.ContainsFunc((*t)[1:], func(row []string) bool { return row[column] != none }) {
+		if len(*t) > 1 && !slices.ContainsFunc((*t)[1:], func(row []string) bool { return row[column] != emptyCell }) {
 			for i, row := range *t {
 				(*t)[i] = slices.Delete(row, column, column+1)
 			}
@@ -65,12 +65,12 @@ func (t *Table) Print(out io.Writer, indent string) {
 }
 
 // Words makes text of others fit for one line of a terminal.
-func Words(text string) string { return plain.Line(text, math.MaxInt) }
+func Sanitize(text string) string { return plain.Line(text, math.MaxInt) }
 
-func wordsOf(texts []string) []string {
+func sanitizeAll(texts []string) []string {
 	clean := make([]string, len(texts))
 	for i, text := range texts {
-		clean[i] = Words(text)
+		clean[i] = Sanitize(text)
 	}
 	return clean
 }
@@ -78,22 +78,22 @@ func wordsOf(texts []string) []string {
 // Age shows a time span by its two largest units.
 func Age(d *durationpb.Duration) string {
 	if d == nil {
-		return none
+		return emptyCell
 	}
 	n := int64(max(0, d.AsDuration()) / time.Second)
 	switch {
 	case n < 60:
 		return fmt.Sprintf("%ds", n)
 	case n < 3600:
-		return pair(n/60, "m", n%60, "s")
+		return formatUnits(n/60, "m", n%60, "s")
 	case n < 86400:
-		return pair(n/3600, "h", n/60%60, "m")
+		return formatUnits(n/3600, "h", n/60%60, "m")
 	default:
-		return pair(n/86400, "d", n/3600%24, "h")
+		return formatUnits(n/86400, "d", n/3600%24, "h")
 	}
 }
 
-func pair(large int64, unit string, small int64, smaller string) string {
+func formatUnits(large int64, unit string, small int64, smaller string) string {
 	if small == 0 {
 		return fmt.Sprintf("%d%s", large, unit)
 	}
@@ -101,11 +101,11 @@ func pair(large int64, unit string, small int64, smaller string) string {
 }
 
 // roundTrip shows milliseconds, as many digits as matter.
-func roundTrip(d *durationpb.Duration) string {
+func formatRTT(d *durationpb.Duration) string {
 	ms := float64(d.AsDuration()) / float64(time.Millisecond)
 	switch {
 	case d == nil:
-		return none
+		return emptyCell
 	case ms < 10:
 		return fmt.Sprintf("%.1fms", ms)
 	default:
@@ -116,17 +116,17 @@ func roundTrip(d *durationpb.Duration) string {
 // Size shows bytes in units of 1024.
 func Size(n uint64) string { return plain.Size(n) }
 
-func state(s ringmodv1.MemberState) string { return lower(s.String(), "MEMBER_STATE_") }
+func stateName(s ringmodv1.MemberState) string { return enumName(s.String(), "MEMBER_STATE_") }
 
-func lower(name, prefix string) string {
+func enumName(name, prefix string) string {
 	return strings.ToLower(strings.ReplaceAll(strings.TrimPrefix(name, prefix), "_", " "))
 }
 
 // listed joins names as people do, and counts those beyond the first few.
-func listed(names []string) string { return plain.List(names) }
+func joinNames(names []string) string { return plain.List(names) }
 
 // Listed is listed for names that others have told.
-func Listed(names []string) string { return listed(wordsOf(names)) }
+func JoinSanitized(names []string) string { return joinNames(sanitizeAll(names)) }
 
 // Number says one thing or several.
 func Number(n int, one, many string) string { return plain.Number(n, one, many) }
@@ -134,7 +134,7 @@ func Number(n int, one, many string) string { return plain.Number(n, one, many) 
 // Progress is a line of a terminal that changes. Nothing is printed where there is no
 // terminal.
 type Progress struct {
-	to    io.Writer // nil: none
+	out   io.Writer // nil: none
 	drawn time.Time
 }
 
@@ -143,7 +143,7 @@ func (c *Client) Progress() Progress {
 	if c.JSON || !IsTerminal(c.ErrOut) {
 		return Progress{}
 	}
-	return Progress{to: c.ErrOut}
+	return Progress{out: c.ErrOut}
 }
 
 // IsTerminal reports whether people read what is written to w.
@@ -154,25 +154,25 @@ func IsTerminal(w io.Writer) bool {
 
 // Clear empties the line, so that something else can be printed.
 func (p *Progress) Clear() {
-	if p.to != nil {
-		fmt.Fprint(p.to, "\r\x1b[K")
+	if p.out != nil {
+		fmt.Fprint(p.out, "\r\x1b[K")
 	}
 }
 
 // Printf replaces the line.
 func (p *Progress) Printf(format string, args ...any) {
-	if p.to != nil {
+	if p.out != nil {
 		p.Clear()
-		fmt.Fprintf(p.to, format, args...)
+		fmt.Fprintf(p.out, format, args...)
 		p.drawn = time.Now()
 	}
 }
 
 // IsShown reports whether there is a terminal.
-func (p *Progress) IsShown() bool { return p.to != nil }
+func (p *Progress) IsShown() bool { return p.out != nil }
 
 // IsDue reports whether a line that changes often may be drawn again.
-func (p *Progress) IsDue() bool { return p.to != nil && time.Since(p.drawn) > 100*time.Millisecond }
+func (p *Progress) IsDue() bool { return p.out != nil && time.Since(p.drawn) > 100*time.Millisecond }
 
 // Bar draws how much is done, from 0 to 1.
 func Bar(done float64) string {

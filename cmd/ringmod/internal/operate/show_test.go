@@ -20,10 +20,10 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-var update = flag.Bool("update", false, "write what is printed into testdata")
+var update = flag.Bool("update", false, "rewrite the golden files in testdata")
 
 // TestShown prints the answers in testdata as people see them.
-func TestShown(t *testing.T) {
+func TestStatusAndExplainOutputMatchesGoldenFiles(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("testdata/*.txtar")
 	if err != nil || len(files) == 0 {
@@ -36,7 +36,7 @@ func TestShown(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			got := shown(t, archive)
+			got := renderArchive(t, archive)
 			want := &archive.Files[len(archive.Files)-1]
 			if want.Name != "output" {
 				t.Fatalf("%s: the last file is %s, want output", file, want.Name)
@@ -60,7 +60,7 @@ func TestShown(t *testing.T) {
 
 // shown prints the answer of an archive: status.json, or explain.json with its
 // subject.
-func shown(t *testing.T, archive *txtar.Archive) string {
+func renderArchive(t *testing.T, archive *txtar.Archive) string {
 	t.Helper()
 	var out bytes.Buffer
 	subject := ""
@@ -93,7 +93,7 @@ func decode(t *testing.T, data []byte, m proto.Message) {
 	}
 }
 
-func TestUnits(t *testing.T) {
+func TestSizesDurationsAndListsAreFormattedCompactly(t *testing.T) {
 	t.Parallel()
 	for n, want := range map[uint64]string{
 		0: "0B", 1023: "1023B", 1024: "1.0K", 99 << 10: "99.0K", 999 << 10: "999K", 1023 << 10: "1.0M", 1 << 40: "1.0T", 1<<64 - 1: "16.0E",
@@ -111,22 +111,22 @@ func TestUnits(t *testing.T) {
 		}
 	}
 	for d, want := range map[time.Duration]string{0: "0.0ms", 420 * time.Microsecond: "0.4ms", 81 * time.Millisecond: "81ms", 2 * time.Second: "2000ms"} {
-		if got := roundTrip(durationpb.New(d)); got != want {
+		if got := formatRTT(durationpb.New(d)); got != want {
 			t.Errorf("roundTrip(%v) = %s, want %s", d, got, want)
 		}
 	}
-	if got := Age(nil) + roundTrip(nil); got != none+none {
-		t.Errorf("got %q for what is not known", got)
+	if got := Age(nil) + formatRTT(nil); got != emptyCell+emptyCell {
+		t.Errorf("got %q for nil durations", got)
 	}
 	for n, want := range map[int]string{0: "", 1: "a", 2: "a and a", 6: "a, a, a, a, a and a", 7: "a, a, a, a, a and 2 more"} {
-		if got := listed(strings.Fields(strings.Repeat("a ", n))); got != want {
+		if got := joinNames(strings.Fields(strings.Repeat("a ", n))); got != want {
 			t.Errorf("%d names: got %q, want %q", n, got, want)
 		}
 	}
 }
 
 // wantEnd checks how a command ends: with an error that says want, or without one.
-func wantEnd(t *testing.T, err error, want string) {
+func wantError(t *testing.T, err error, want string) {
 	t.Helper()
 	if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 		t.Errorf("%v, want %q", err, want)
@@ -138,7 +138,7 @@ func wantJSON(t *testing.T, out string) {
 	t.Helper()
 	for line := range strings.Lines(out) {
 		if !json.Valid([]byte(line)) {
-			t.Errorf("no JSON: %s", line)
+			t.Errorf("invalid JSON: %s", line)
 		}
 	}
 }

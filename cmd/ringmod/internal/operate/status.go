@@ -19,7 +19,7 @@ import (
 // ErrFailing tells of a cluster in which something fails, which has been said already.
 var ErrFailing = errors.New("the cluster is failing")
 
-const watchEvery = 2 * time.Second
+const watchInterval = 2 * time.Second
 
 // Status shows the members of the cluster and whether all is well. It returns ErrFailing when
 // developers get errors.
@@ -28,7 +28,7 @@ func (c *Client) Status(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := c.Print(r, func() { printStatus(c.Out, r, widthOf(c.Out)) }); err != nil {
+	if err := c.Print(r, func() { printStatus(c.Out, r, terminalWidth(c.Out)) }); err != nil {
 		return err
 	}
 	if r.GetHealth().GetVerdict() == ringmodv1.HealthVerdict_HEALTH_VERDICT_FAILING {
@@ -42,16 +42,16 @@ func (c *Client) Status(ctx context.Context) error {
 func (c *Client) Watch(ctx context.Context) error {
 	for ctx.Err() == nil {
 		var page bytes.Buffer
-		once := *c
-		once.Out = &page
+		buffered := *c
+		buffered.Out = &page
 		r, err := c.status(ctx)
 		switch {
 		case err != nil:
 			fmt.Fprintf(&page, "%s\n", err)
 		case c.JSON:
-			_ = once.Print(r, nil) // into memory
+			_ = buffered.Print(r, nil) // into memory
 		default:
-			printStatus(&page, r, widthOf(c.Out))
+			printStatus(&page, r, terminalWidth(c.Out))
 		}
 		if IsTerminal(c.Out) {
 			page = *bytes.NewBufferString("\x1b[H" + strings.ReplaceAll(page.String(), "\n", "\x1b[K\n") + "\x1b[J")
@@ -59,14 +59,14 @@ func (c *Client) Watch(ctx context.Context) error {
 		if _, err := c.Out.Write(page.Bytes()); err != nil {
 			return err
 		}
-		_ = work.Sleep(ctx, watchEvery)
+		_ = work.Sleep(ctx, watchInterval)
 	}
 	return nil
 }
 
 // status asks for the status; what an older member does not judge is judged here.
 func (c *Client) status(ctx context.Context) (*ringmodv1.StatusResponse, error) {
-	r, err := ask(ctx, c, ringmodv1.AdminServiceClient.Status, &ringmodv1.StatusRequest{})
+	r, err := invoke(ctx, c, ringmodv1.AdminServiceClient.Status, &ringmodv1.StatusRequest{})
 	if err == nil && r.GetHealth() == nil {
 		r.Health = health.Judge(r, time.Now())
 	}
@@ -76,8 +76,8 @@ func (c *Client) status(ctx context.Context) (*ringmodv1.StatusResponse, error) 
 // printStatus writes lines of at most width columns, 0: of any length.
 func printStatus(out io.Writer, r *ringmodv1.StatusResponse, width int) {
 	v := r.GetView()
-	fmt.Fprintf(out, "cluster %s, reported by %s, view %s\n", Words(v.GetCluster()), Words(r.GetMemberId()), viewOf(v.GetViewDigest(), v.GetViewSeq()))
-	for _, t := range []*Table{membersOf(r), arrearsOf(r), hostsOf(r)} {
+	fmt.Fprintf(out, "cluster %s, reported by %s, view %s\n", Sanitize(v.GetCluster()), Sanitize(r.GetMemberId()), formatView(v.GetViewDigest(), v.GetViewSeq()))
+	for _, t := range []*Table{membersTable(r), backlogTable(r), hostsTable(r)} {
 		if len(*t) > 1 {
 			fmt.Fprintln(out)
 			t.Print(out, "")
@@ -89,7 +89,7 @@ func printStatus(out io.Writer, r *ringmodv1.StatusResponse, width int) {
 // printHealth writes the verdict, and a paragraph for each reason: what is wrong, what that means, what to do.
 func printHealth(out io.Writer, r *ringmodv1.StatusResponse, width int) {
 	if len(r.GetHealth().GetReasons()) == 0 {
-		printVerdict(out, ringmodv1.HealthVerdict_HEALTH_VERDICT_OK, width, well(r)...)
+		printVerdict(out, ringmodv1.HealthVerdict_HEALTH_VERDICT_OK, width, healthySummary(r)...)
 	}
 	for _, reason := range r.GetHealth().GetReasons() {
 		printVerdict(out, reason.GetVerdict(), width, reason.GetText()+" ("+reason.GetCode()+")", reason.GetEffect(), reason.GetCure())
@@ -98,41 +98,41 @@ func printHealth(out io.Writer, r *ringmodv1.StatusResponse, width int) {
 
 func printVerdict(out io.Writer, v ringmodv1.HealthVerdict, width int, sentences ...string) {
 	const column = 10
-	word := lower(v.String(), "HEALTH_VERDICT_")
-	begin := word + strings.Repeat(" ", max(1, column-len(word)))
+	word := enumName(v.String(), "HEALTH_VERDICT_")
+	prefix := word + strings.Repeat(" ", max(1, column-len(word)))
 	if width > 0 {
-		begin = colours[v] + begin + "\x1b[0m"
+		prefix = verdictColors[v] + prefix + "\x1b[0m"
 	}
 	fmt.Fprintln(out)
 	for _, sentence := range sentences {
-		for _, line := range wrap(Words(sentence), width-column) {
-			fmt.Fprintf(out, "%s%s\n", begin, line)
-			begin = strings.Repeat(" ", column)
+		for _, line := range wrap(Sanitize(sentence), width-column) {
+			fmt.Fprintf(out, "%s%s\n", prefix, line)
+			prefix = strings.Repeat(" ", column)
 		}
 	}
 }
 
 // well says that all is, and what one more node would give a small cluster.
-func well(r *ringmodv1.StatusResponse) []string {
-	up := len(*membersOf(r)) - 1
+func healthySummary(r *ringmodv1.StatusResponse) []string {
+	up := len(*membersTable(r)) - 1
 	for _, m := range r.GetMembers() {
 		if !m.GetUp() || ring.State(m.GetMember().GetState()).IsTombstone() { // it has left
 			up--
 		}
 	}
-	said := []string{fmt.Sprintf("%s up, and all modules are fully replicated.", Number(up, "member is", "members are"))}
+	sentences := []string{fmt.Sprintf("%s up, and all modules are fully replicated.", Number(up, "member is", "members are"))}
 	want := r.GetView().GetSpec().GetReplicas()
 	for _, g := range r.GetRegions() {
-		if n := g.GetNodes(); n < want && !isOffice(r, g.GetRegion()) {
-			said = append(said, fmt.Sprintf("Add a node to region %s to keep %s of each module there and tolerate a node failure.",
+		if n := g.GetNodes(); n < want && !fetchesRemotely(r, g.GetRegion()) {
+			sentences = append(sentences, fmt.Sprintf("Add a node to region %s to keep %s of each module there and tolerate a node failure.",
 				g.GetRegion(), Number(int(n)+1, "copy", "copies")))
 		}
 	}
-	return said
+	return sentences
 }
 
 // isOffice reports whether a region has --fetch remote, so that other regions have its modules too.
-func isOffice(r *ringmodv1.StatusResponse, region string) bool {
+func fetchesRemotely(r *ringmodv1.StatusResponse, region string) bool {
 	return slices.ContainsFunc(r.GetMembers(), func(m *ringmodv1.MemberStatus) bool {
 		return m.GetMember().GetRegion() == region && health.FetchMode(m) == ring.FetchRemote
 	})

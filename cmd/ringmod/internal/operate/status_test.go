@@ -18,19 +18,19 @@ var verdicts = regexp.MustCompile(`(?m)^(ok|degraded|failing) `)
 
 // TestStatusOfEachTrouble holds the whole output of status in each kind of trouble against
 // testdata, where people read it.
-func TestStatusOfEachTrouble(t *testing.T) {
+func TestStatusOfEachHealthProblemMatchesGoldenFile(t *testing.T) {
 	t.Parallel()
 	const file = "testdata/troubles/status.txtar"
 	archive := &txtar.Archive{Comment: []byte("What status prints of a well cluster, and of the same in each kind of trouble.\n\n")}
-	for _, state := range append([]healthtest.State{{Name: "ok", Status: healthtest.Well()}}, healthtest.States()...) {
+	for _, state := range append([]healthtest.State{{Name: "ok", Status: healthtest.Healthy()}}, healthtest.States()...) {
 		var out bytes.Buffer
 		r := state.Status
 		r.Health = health.Judge(r, healthtest.Now)
 		printStatus(&out, r, 0)
 		archive.Files = append(archive.Files, txtar.File{Name: state.Name, Data: out.Bytes()})
-		said := verdicts.FindAllString(out.String(), -1)
-		if isWell := state.Name == "ok"; len(said) != 1 || isWell != (said[0] == "ok ") {
-			t.Errorf("%s: the verdicts are %q", state.Name, said)
+		found := verdicts.FindAllString(out.String(), -1)
+		if healthy := state.Name == "ok"; len(found) != 1 || healthy != (found[0] == "ok ") {
+			t.Errorf("%s: the verdicts are %q", state.Name, found)
 		}
 		for _, reason := range r.GetHealth().GetReasons() {
 			for _, sentence := range []string{reason.GetText(), reason.GetEffect(), reason.GetCure()} {
@@ -52,11 +52,11 @@ func TestStatusOfEachTrouble(t *testing.T) {
 	}
 }
 
-func TestANodeThatHasLeftIsNotUp(t *testing.T) {
+func TestStatusDoesNotCountDepartedNodeAsUp(t *testing.T) {
 	t.Parallel()
 	var out bytes.Buffer
-	r := healthtest.Well()
-	left := healthtest.Well().GetMembers()[3]
+	r := healthtest.Healthy()
+	left := healthtest.Healthy().GetMembers()[3]
 	left.Member.Id, left.Member.State, left.Up = "us-3", ringmodv1.MemberState_MEMBER_STATE_LEFT, false
 	r.Members = append(r.Members, left)
 	r.Health = health.Judge(r, healthtest.Now)
@@ -66,7 +66,7 @@ func TestANodeThatHasLeftIsNotUp(t *testing.T) {
 	}
 }
 
-func TestLinesFitATerminal(t *testing.T) {
+func TestWrapKeepsQuotedCommandsOnOneLine(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		width int

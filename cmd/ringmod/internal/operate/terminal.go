@@ -11,14 +11,14 @@ import (
 )
 
 // colours are the verdicts' on a terminal.
-var colours = map[ringmodv1.HealthVerdict]string{ //nolint:gochecknoglobals // constant
+var verdictColors = map[ringmodv1.HealthVerdict]string{ //nolint:gochecknoglobals // constant
 	ringmodv1.HealthVerdict_HEALTH_VERDICT_OK:       "\x1b[1;32m",
 	ringmodv1.HealthVerdict_HEALTH_VERDICT_DEGRADED: "\x1b[1;33m",
 	ringmodv1.HealthVerdict_HEALTH_VERDICT_FAILING:  "\x1b[1;31m",
 }
 
 // widthOf returns the columns of a terminal, 0 of what is none.
-func widthOf(w io.Writer) int {
+func terminalWidth(w io.Writer) int {
 	f, ok := w.(*os.File)
 	if !ok {
 		return 0
@@ -31,14 +31,14 @@ func widthOf(w io.Writer) int {
 }
 
 // word is what stays on one line: a command in `quotes` is copied as a whole.
-var word = regexp.MustCompile("`[^`]*`[^ ]*|[^ ]+")
+var unbreakable = regexp.MustCompile("`[^`]*`[^ ]*|[^ ]+")
 
 // wrap breaks text into lines of at most width columns, where it is above 0.
 func wrap(text string, width int) (lines []string) {
 	if width <= 0 {
 		return []string{text}
 	}
-	for _, w := range word.FindAllString(text, -1) {
+	for _, w := range unbreakable.FindAllString(text, -1) {
 		last := len(lines) - 1
 		if last < 0 || len([]rune(lines[last]))+1+len([]rune(w)) > width {
 			lines = append(lines, w)

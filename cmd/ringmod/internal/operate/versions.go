@@ -21,24 +21,24 @@ func printVersions(out io.Writer, path string, r *ringmodv1.ExplainResponse) {
 		fmt.Fprintln(out, "Cached versions are unknown: the queried member runs an older ringmod version.")
 		return
 	case len(all) == 0:
-		fmt.Fprintln(out, notHeld(modname.Name{Path: path}, &ringmodv1.HeldResponse{Unknown: h.GetUnknown(), Near: r.GetNear()}))
+		fmt.Fprintln(out, describeNotCached(modname.Name{Path: path}, &ringmodv1.HeldResponse{Unknown: h.GetUnknown(), Near: r.GetNear()}))
 		return
 	}
 	t := newTable("CACHED VERSION", "FILES", "SIZE", "LAST REQUEST", "NODES")
 	for _, v := range all[:min(len(all), maxVersions)] {
-		files, size, used := "all", none, none
+		files, size, used := "all", emptyCell, emptyCell
 		if !v.GetZip() {
 			files = "no zip"
 		}
 		if v.GetSize() > 0 {
 			size = Size(v.GetSize())
 		} else {
-			files = none
+			files = emptyCell
 		}
 		if v.GetUsedAge() != nil {
 			used = Age(v.GetUsedAge()) + " ago"
 		}
-		t.Row(v.GetVersion(), files, size, used, listed(wordsOf(v.GetNodeIds())))
+		t.Row(v.GetVersion(), files, size, used, joinNames(sanitizeAll(v.GetNodeIds())))
 	}
 	fmt.Fprintln(out)
 	t.Print(out, "")
@@ -48,8 +48,8 @@ func printVersions(out io.Writer, path string, r *ringmodv1.ExplainResponse) {
 	if h.GetMore() {
 		fmt.Fprintln(out, "The list is incomplete: a node runs an older ringmod version.")
 	}
-	if ids := wordsOf(h.GetUnknown()); len(ids) > 0 {
-		fmt.Fprintf(out, "Versions cached on %s are unknown (no response, or an older ringmod version).\n", listed(ids))
+	if ids := sanitizeAll(h.GetUnknown()); len(ids) > 0 {
+		fmt.Fprintf(out, "Versions cached on %s are unknown (no response, or an older ringmod version).\n", joinNames(ids))
 	}
-	fmt.Fprintf(out, "For details of a version, run 'ringmod explain %s@%s'.\n", path, Words(all[0].GetVersion()))
+	fmt.Fprintf(out, "For details of a version, run 'ringmod explain %s@%s'.\n", path, Sanitize(all[0].GetVersion()))
 }

@@ -11,15 +11,15 @@ import (
 	ringmodv1 "github.com/ringmod/ringmod/proto/ringmod/v1"
 )
 
-func TestPrintVersions(t *testing.T) {
+func TestVersionTableShowsCachedVersionsAndUnknownNodes(t *testing.T) {
 	t.Parallel()
 	many := &ringmodv1.HeldModule{}
 	for i := range 25 {
 		many.Versions = append(many.Versions, &ringmodv1.HeldVersion{Version: fmt.Sprintf("v1.%d.0", 24-i), NodeIds: []string{"n1"}, Size: 1})
 	}
 	for _, row := range []struct {
-		held *ringmodv1.HeldModule
-		want string
+		cached *ringmodv1.HeldModule
+		want   string
 	}{
 		{nil, "Cached versions are unknown: the queried member runs an older ringmod version.\n"},
 		{&ringmodv1.HeldModule{}, "No version of a.b/c is cached.\n"},
@@ -40,7 +40,7 @@ For details of a version, run 'ringmod explain a.b/c@v1.1.0'.
 		{many, "v1.5.0          no zip  1B    -             n1\n5 older versions are not shown; use --json to list all.\n"},
 	} {
 		var out strings.Builder
-		if printVersions(&out, "a.b/c", &ringmodv1.ExplainResponse{Held: row.held}); !strings.Contains(out.String(), row.want) {
+		if printVersions(&out, "a.b/c", &ringmodv1.ExplainResponse{Held: row.cached}); !strings.Contains(out.String(), row.want) {
 			t.Errorf("got\n%s\nwant\n%s", &out, row.want)
 		}
 	}

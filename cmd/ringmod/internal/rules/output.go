@@ -19,7 +19,7 @@ import (
 
 // printf prints a line without control characters.
 func (c *Checker) printf(format string, args ...any) {
-	fmt.Fprintln(c.Out, operate.Words(fmt.Sprintf(format, args...)))
+	fmt.Fprintln(c.Out, operate.Sanitize(fmt.Sprintf(format, args...)))
 }
 
 func (c *Checker) show(r *ringmodv1.CheckRulesResponse, versions int) {
@@ -45,7 +45,7 @@ func (c *Checker) show(r *ringmodv1.CheckRulesResponse, versions int) {
 	for _, d := range r.GetDecisions() {
 		indent := ""
 		for line := range strings.Lines(d.GetMessage()) {
-			fmt.Fprintln(c.Out, indent+operate.Words(line))
+			fmt.Fprintln(c.Out, indent+operate.Sanitize(line))
 			indent = "  "
 		}
 		fmt.Fprintln(c.Out)

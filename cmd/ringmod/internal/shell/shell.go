@@ -7,15 +7,15 @@ import (
 )
 
 // Shell is one of the two.
-type Shell struct{ Power bool }
+type Shell struct{ PowerShell bool }
 
 // Here returns the shell of this system.
-func Here() Shell { return Shell{Power: runtime.GOOS == "windows"} }
+func Default() Shell { return Shell{PowerShell: runtime.GOOS == "windows"} }
 
 // pick returns what is right for the shell.
-func (s Shell) pick(sh, power string) string {
-	if s.Power {
-		return power
+func (s Shell) pick(sh, powerShell string) string {
+	if s.PowerShell {
+		return powerShell
 	}
 	return sh
 }
@@ -30,8 +30,8 @@ func (s Shell) quote(text string) string {
 
 // Export gives variables their values. A setting is NAME=VALUE.
 func (s Shell) Export(settings ...string) string {
-	if !s.Power {
-		return "export " + s.words(settings)
+	if !s.PowerShell {
+		return "export " + s.quoteAll(settings)
 	}
 	var all []string
 	for _, setting := range settings {
@@ -42,12 +42,12 @@ func (s Shell) Export(settings ...string) string {
 }
 
 // GoEnv has the go command keep settings, each NAME=VALUE.
-func (s Shell) GoEnv(settings ...string) string { return "go env -w " + s.words(settings) }
+func (s Shell) GoEnv(settings ...string) string { return "go env -w " + s.quoteAll(settings) }
 
-func (s Shell) words(all []string) string {
+func (s Shell) quoteAll(all []string) string {
 	quoted := make([]string, len(all))
-	for i, each := range all {
-		quoted[i] = s.quote(each)
+	for i, word := range all {
+		quoted[i] = s.quote(word)
 	}
 	return strings.Join(quoted, " ")
 }
@@ -63,18 +63,18 @@ func (s Shell) Append(file, line string) string {
 }
 
 // Replace puts a word in place of another one behind "machine" in a file, and keeps the old file.
-func (s Shell) Replace(file, old, word string) string {
-	return s.pick("sed -i.bak 's/machine "+old+"\\b/machine "+word+"/' "+file,
-		"Copy-Item '"+file+"' '"+file+".bak'; (Get-Content '"+file+".bak') -replace 'machine "+old+"\\b', 'machine "+word+"' | Set-Content '"+file+"'")
+func (s Shell) ReplaceMachine(file, oldName, newName string) string {
+	return s.pick("sed -i.bak 's/machine "+oldName+"\\b/machine "+newName+"/' "+file,
+		"Copy-Item '"+file+"' '"+file+".bak'; (Get-Content '"+file+".bak') -replace 'machine "+oldName+"\\b', 'machine "+newName+"' | Set-Content '"+file+"'")
 }
 
 // Trust has the go command trust the authority in ca.pem.
-func (s Shell) Trust() string {
+func (s Shell) TrustCA() string {
 	return s.pick("export SSL_CERT_FILE=ca.pem", `Import-Certificate ca.pem -CertStoreLocation Cert:\CurrentUser\Root`)
 }
 
 // Clock shows the time.
-func (s Shell) Clock() string { return s.pick("date", "Get-Date") }
+func (s Shell) ShowClock() string { return s.pick("date", "Get-Date") }
 
 // SetClock has the clock follow the time of others.
-func (s Shell) SetClock() string { return s.pick("sudo timedatectl set-ntp true", "w32tm /resync") }
+func (s Shell) SyncClock() string { return s.pick("sudo timedatectl set-ntp true", "w32tm /resync") }

@@ -24,7 +24,7 @@ func Run(name string, p Program) int {
 	_ = eventlog.InstallAsEventCreate(name, eventlog.Error|eventlog.Warning|eventlog.Info) // it may be there; without it texts are shown all the same
 	if log, err := eventlog.Open(name); err == nil {
 		defer log.Close() //nolint:errcheck // the process ends
-		s.out = events{log}
+		s.out = eventWriter{log}
 	}
 	if svc.Run(name, s) != nil {
 		return 1
@@ -39,16 +39,16 @@ type service struct {
 }
 
 // Execute implements svc.Handler.
-func (s service) Execute(_ []string, requests <-chan svc.ChangeRequest, states chan<- svc.Status) (own bool, status uint32) {
+func (s service) Execute(_ []string, requests <-chan svc.ChangeRequest, states chan<- svc.Status) (serviceSpecific bool, status uint32) {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
-	ended := make(chan int, 1)
-	go func() { ended <- s.program(ctx, s.out, s.out) }()
+	done := make(chan int, 1)
+	go func() { done <- s.program(ctx, s.out, s.out) }()
 	state := svc.Status{State: svc.Running, Accepts: svc.AcceptStop | svc.AcceptShutdown}
 	states <- state
 	for {
 		select {
-		case status := <-ended:
+		case status := <-done:
 			return status != 0, uint32(status) //nolint:gosec // a small number
 		case r := <-requests:
 			if r.Cmd == svc.Stop || r.Cmd == svc.Shutdown {
@@ -68,13 +68,13 @@ type reporter interface {
 }
 
 // events has each line that is written to it reported as an event.
-type events struct{ log reporter }
+type eventWriter struct{ log reporter }
 
 // levels finds the level of a log line, in JSON or text, and what the program says when it fails.
 var levels = regexp.MustCompile(`^\w+: |"level":"(WARN|ERROR)"|\blevel=(WARN|ERROR)\b`)
 
 // Write implements io.Writer.
-func (e events) Write(p []byte) (int, error) {
+func (e eventWriter) Write(p []byte) (int, error) {
 	for line := range bytes.Lines(p) {
 		line = bytes.TrimSpace(line)
 		report := e.log.Error

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/windows/svc"
 )
 
-func TestServiceStopsWhenTheManagerSaysSo(t *testing.T) {
+func TestServiceStopsOnStopOrShutdownRequest(t *testing.T) {
 	t.Parallel()
 	for _, cmd := range []svc.Cmd{svc.Stop, svc.Shutdown} {
 		requests, states := make(chan svc.ChangeRequest, 2), make(chan svc.Status, 3)
@@ -31,21 +31,21 @@ func TestServiceStopsWhenTheManagerSaysSo(t *testing.T) {
 func TestServiceFailsWithTheStatusOfTheProgram(t *testing.T) {
 	t.Parallel()
 	s := service{func(context.Context, io.Writer, io.Writer) int { return 2 }, io.Discard}
-	if own, status := s.Execute(nil, nil, make(chan svc.Status, 1)); !own || status != 2 {
-		t.Errorf("status %d, own %v; want 2, true", status, own)
+	if serviceSpecific, status := s.Execute(nil, nil, make(chan svc.Status, 1)); !serviceSpecific || status != 2 {
+		t.Errorf("status %d, service-specific %v; want 2, true", status, serviceSpecific)
 	}
 }
 
-type journal []string
+type fakeEventLog []string
 
-func (j *journal) Info(_ uint32, text string) error    { return j.add("info", text) }
-func (j *journal) Warning(_ uint32, text string) error { return j.add("warning", text) }
-func (j *journal) Error(_ uint32, text string) error   { return j.add("error", text) }
-func (j *journal) add(kind, text string) error         { *j = append(*j, kind+" "+text); return nil }
+func (log *fakeEventLog) Info(_ uint32, text string) error    { return log.add("info", text) }
+func (log *fakeEventLog) Warning(_ uint32, text string) error { return log.add("warning", text) }
+func (log *fakeEventLog) Error(_ uint32, text string) error   { return log.add("error", text) }
+func (log *fakeEventLog) add(kind, text string) error         { *log = append(*log, kind+" "+text); return nil }
 
 func TestEventsHaveTheLevelOfTheirLine(t *testing.T) {
 	t.Parallel()
-	var j journal
+	var log fakeEventLog
 	lines := []struct{ kind, text string }{
 		{"info", `ready http=127.0.0.1:8080`},
 		{"info", `{"level":"INFO","msg":"request"}`},
@@ -55,10 +55,10 @@ func TestEventsHaveTheLevelOfTheirLine(t *testing.T) {
 	}
 	var want []string
 	for _, l := range lines {
-		fmt.Fprintln(events{&j}, l.text)
+		fmt.Fprintln(eventWriter{&log}, l.text)
 		want = append(want, l.kind+" "+l.text)
 	}
-	if !slices.Equal(j, want) {
-		t.Errorf("got %q, want %q", j, want)
+	if !slices.Equal(log, want) {
+		t.Errorf("got %q, want %q", log, want)
 	}
 }

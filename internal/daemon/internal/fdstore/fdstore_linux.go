@@ -19,22 +19,22 @@ const firstFD = 3
 // it calls open and stores the result (FileDescriptorStoreMax=). Clients that connect during a restart
 // then wait instead of being refused.
 func Listen(addr string, open func() (net.Listener, error)) (net.Listener, error) {
-	l := keptListener(addr)
+	l := inheritListener(addr)
 	if l == nil {
 		var err error
 		if l, err = open(); err != nil {
 			return nil, err
 		}
-		keepListener(addr, l)
+		storeListener(addr, l)
 	}
 	if tcp, ok := l.(*net.TCPListener); ok && os.Getenv("NOTIFY_SOCKET") != "" {
-		return &shared{TCPListener: tcp, closed: make(chan struct{})}, nil
+		return &sharedListener{TCPListener: tcp, closed: make(chan struct{})}, nil
 	}
 	return l, nil
 }
 
 // shared is a listener whose socket stays open for the next process.
-type shared struct {
+type sharedListener struct {
 	*net.TCPListener
 
 	once   sync.Once
@@ -42,20 +42,20 @@ type shared struct {
 }
 
 // arrival is how long the first request on a new connection may take to arrive.
-const arrival = 250 * time.Millisecond
+const firstRequestWait = 250 * time.Millisecond
 
 // leave leaves new connections to the next process, and waits until those that are here have begun a
 // request: http.Server.Shutdown drops what it reads after its call.
-func (l *shared) Leave(ctx context.Context) {
+func (l *sharedListener) Leave(ctx context.Context) {
 	_ = l.SetDeadline(time.Unix(1, 0))
 	select {
-	case <-time.After(arrival):
+	case <-time.After(firstRequestWait):
 	case <-ctx.Done():
 	}
 }
 
 // Accept implements net.Listener. After leave it waits for Close.
-func (l *shared) Accept() (net.Conn, error) {
+func (l *sharedListener) Accept() (net.Conn, error) {
 	conn, err := l.TCPListener.Accept()
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		<-l.closed
@@ -65,21 +65,21 @@ func (l *shared) Accept() (net.Conn, error) {
 }
 
 // Close implements net.Listener.
-func (l *shared) Close() error {
+func (l *sharedListener) Close() error {
 	l.once.Do(func() { close(l.closed) })
 	return l.TCPListener.Close()
 }
 
 // keptListener returns the listener on addr that the service manager has kept since the process
 // before this one, nil where there is none. What was kept for another address is dropped.
-func keptListener(addr string) (kept net.Listener) {
-	names := handedOver()
+func inheritListener(addr string) (inherited net.Listener) {
+	names := takeFDNames()
 	for i, name := range names {
 		f := os.NewFile(uintptr(firstFD+i), name)
 		l, err := net.FileListener(f) // which has a file of its own
 		_ = f.Close()
-		if err == nil && kept == nil && name == keptName(addr) {
-			kept = l
+		if err == nil && inherited == nil && name == fdName(addr) {
+			inherited = l
 			continue
 		}
 		if err == nil {
@@ -87,15 +87,15 @@ func keptListener(addr string) (kept net.Listener) {
 		}
 		notify("FDSTOREREMOVE=1\nFDNAME=" + name)
 	}
-	if kept == nil && len(names) > 0 {
+	if inherited == nil && len(names) > 0 {
 		awaitManager()
 	}
-	return kept
+	return inherited
 }
 
 // handedOver returns the names of the files that the service manager has handed to this process. Its
 // children, such as git, learn nothing of them.
-func handedOver() (names []string) {
+func takeFDNames() (names []string) {
 	n, err := strconv.Atoi(os.Getenv("LISTEN_FDS"))
 	if err == nil && os.Getenv("LISTEN_PID") == strconv.Itoa(os.Getpid()) {
 		names = strings.Split(os.Getenv("LISTEN_FDNAMES"), ":")
@@ -111,20 +111,20 @@ func handedOver() (names []string) {
 }
 
 // keepListener hands l to the service manager.
-func keepListener(addr string, l net.Listener) {
+func storeListener(addr string, l net.Listener) {
 	if tcp, ok := l.(*net.TCPListener); ok {
 		if raw, err := tcp.SyscallConn(); err == nil { // File would make l block
-			_ = raw.Control(func(fd uintptr) { notify("FDSTORE=1\nFDNAME="+keptName(addr), int(fd)) })
+			_ = raw.Control(func(fd uintptr) { notify("FDSTORE=1\nFDNAME="+fdName(addr), int(fd)) })
 		}
 	}
 }
 
 // keptName is addr as the name of a file in the service manager, where a colon ends a name.
-func keptName(addr string) string { return "http " + strings.ReplaceAll(addr, ":", ";") }
+func fdName(addr string) string { return "http " + strings.ReplaceAll(addr, ":", ";") }
 
 // notify tells the service manager something, with files. Failure costs no more than the port during
 // a restart.
-func notify(text string, files ...int) {
+func notify(text string, fds ...int) {
 	name := os.Getenv("NOTIFY_SOCKET")
 	if name == "" {
 		return
@@ -133,7 +133,7 @@ func notify(text string, files ...int) {
 	if err != nil {
 		return
 	}
-	_ = syscall.Sendmsg(socket, []byte(text), syscall.UnixRights(files...), &syscall.SockaddrUnix{Name: name}, 0)
+	_ = syscall.Sendmsg(socket, []byte(text), syscall.UnixRights(fds...), &syscall.SockaddrUnix{Name: name}, 0)
 	_ = syscall.Close(socket)
 }
 

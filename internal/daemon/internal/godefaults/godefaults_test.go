@@ -6,11 +6,11 @@ import (
 	"github.com/ringmod/ringmod/internal/goenv"
 )
 
-func TestPrivateModulesReachOnlyAListThatTheGoCommandSentThemTo(t *testing.T) {
+func TestPrivateModulesBypassUpstreamUnlessGoUsedItForThem(t *testing.T) {
 	t.Parallel()
 	const corp = "corp.test"
 	for name, test := range map[string]struct {
-		now    goenv.Settings
+		env    goenv.Settings
 		origin mirror
 		want   bool
 	}{
@@ -21,7 +21,7 @@ func TestPrivateModulesReachOnlyAListThatTheGoCommandSentThemTo(t *testing.T) {
 		"GONOPROXY=none for the gateway": {goenv.Settings{"GOPRIVATE": corp, "GONOPROXY": "none"}, mirror{GOPRIVATE: corp, GONOPROXY: corp}, true},
 		"GOPRIVATE set later":            {goenv.Settings{"GOPRIVATE": corp, "GONOPROXY": "none"}, mirror{}, true},
 	} {
-		bypass := unproxied(test.now, test.origin)
+		bypass := unproxied(test.env, test.origin)
 		if got := bypass(corp + "/m"); got != test.want || bypass("example.com/m") {
 			t.Errorf("%s: bypasses the list: %t, want %t", name, got, test.want)
 		}

@@ -72,7 +72,7 @@ func Matcher(list string) func(path string) bool {
 // command's settings, and origin those under which the go command used that list itself.
 // GONOPROXY=none lets the list see GOPRIVATE modules only if it was set for that list: once
 // GOPROXY names this gateway, it refers to the gateway.
-func unproxied(now goenv.Settings, origin mirror) func(path string) bool {
-	direct, private, wasPrivate := Matcher(now["GONOPROXY"]+","+origin.GONOPROXY), Matcher(now["GOPRIVATE"]), Matcher(origin.GOPRIVATE)
+func unproxied(env goenv.Settings, origin mirror) func(path string) bool {
+	direct, private, wasPrivate := Matcher(env["GONOPROXY"]+","+origin.GONOPROXY), Matcher(env["GOPRIVATE"]), Matcher(origin.GOPRIVATE)
 	return func(path string) bool { return direct(path) || private(path) && !wasPrivate(path) }
 }

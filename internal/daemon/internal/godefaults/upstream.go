@@ -41,17 +41,17 @@ type Upstream struct {
 // which modules bypass it.
 func (u Upstream) Choose(ctx context.Context, cfg *upstream.Config) (err error) {
 	list, dropped := u.DropSelf(u.List)
-	var now goenv.Settings
+	var env goenv.Settings
 	if u.ListFromGo || u.PrivateFromGo {
-		now = current(ctx)
+		env = current(ctx)
 	}
 	var origin mirror
 	switch {
 	case u.ListFromGo && len(dropped) == 0:
-		origin = mirror{list, now["GOPRIVATE"], now["GONOPROXY"]}
-		u.saveMirror(ctx, now, origin)
+		origin = mirror{list, env["GOPRIVATE"], env["GONOPROXY"]}
+		u.saveMirror(ctx, env, origin)
 	case u.ListFromGo:
-		if list, origin, err = u.restoreMirror(ctx, now, list); err != nil {
+		if list, origin, err = u.restoreMirror(ctx, env, list); err != nil {
 			return err
 		}
 	case len(dropped) > 0 && (list == "" || list == "direct"):
@@ -63,15 +63,15 @@ func (u Upstream) Choose(ctx context.Context, cfg *upstream.Config) (err error) 
 	}
 	cfg.List = list
 	if u.PrivateFromGo {
-		bypass, private := unproxied(now, origin), Matcher(u.Private)
+		bypass, private := unproxied(env, origin), Matcher(u.Private)
 		cfg.Unproxied = func(path string) bool { return bypass(path) || cfg.PrivateList != "" && private(path) }
 	}
 	return nil
 }
 
 // restoreMirror returns the upstream list when GOPROXY names this gateway; rest are its other entries.
-func (u Upstream) restoreMirror(ctx context.Context, now goenv.Settings, rest string) (list string, origin mirror, err error) {
-	for _, file := range u.mirrorFiles(now) {
+func (u Upstream) restoreMirror(ctx context.Context, env goenv.Settings, rest string) (list string, origin mirror, err error) {
+	for _, file := range u.mirrorFiles(env) {
 		var saved mirror
 		data, err := textfile.Config.ReadFile(file)
 		if errors.Is(err, fs.ErrNotExist) {
@@ -103,10 +103,10 @@ func (u Upstream) restoreMirror(ctx context.Context, now goenv.Settings, rest st
 }
 
 // saveMirror saves m for the next start. A failure is logged: this start does not need it.
-func (u Upstream) saveMirror(ctx context.Context, now goenv.Settings, m mirror) {
+func (u Upstream) saveMirror(ctx context.Context, env goenv.Settings, m mirror) {
 	data, _ := json.Marshal(m)
 	var failures []error
-	files := u.mirrorFiles(now)
+	files := u.mirrorFiles(env)
 	for _, file := range files {
 		err := os.MkdirAll(filepath.Dir(file), 0o755)
 		if err == nil {
@@ -116,24 +116,24 @@ func (u Upstream) saveMirror(ctx context.Context, now goenv.Settings, m mirror) 
 			failures = append(failures, err)
 		}
 	}
-	if len(files) > 0 && len(failures) == len(files) && now["GOPROXY"] != "" {
+	if len(files) > 0 && len(failures) == len(files) && env["GOPROXY"] != "" {
 		u.Logger.WarnContext(ctx, "cannot save GOPROXY for the next start: set --upstream if GOPROXY will name this gateway", "err", errors.Join(failures...))
 	}
 }
 
 // mirrorFiles returns where the mirror is saved: in the data directory, and by port next to the go
 // command's own settings, where serve, dev and gateway find each other's.
-func (u Upstream) mirrorFiles(now goenv.Settings) (files []string) {
+func (u Upstream) mirrorFiles(env goenv.Settings) (files []string) {
 	if u.DataDir != "" {
 		files = append(files, filepath.Join(u.DataDir, "upstream.json"))
 	}
 	_, port, _ := net.SplitHostPort(u.HTTPAddr)
-	if number, _ := strconv.Atoi(port); number == 0 || now["GOPROXY"] == "" {
+	if number, _ := strconv.Atoi(port); number == 0 || env["GOPROXY"] == "" {
 		return files
 	}
 	name := "ringmod-upstream-" + port + ".json"
-	if filepath.IsAbs(now["GOENV"]) && now["GOENV"] != os.DevNull {
-		return append(files, filepath.Join(filepath.Dir(now["GOENV"]), name))
+	if filepath.IsAbs(env["GOENV"]) && env["GOENV"] != os.DevNull {
+		return append(files, filepath.Join(filepath.Dir(env["GOENV"]), name))
 	}
 	if dir, err := os.UserConfigDir(); err == nil {
 		files = append(files, filepath.Join(dir, "go", name))

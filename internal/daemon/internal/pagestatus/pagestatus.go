@@ -53,7 +53,7 @@ func (s *Source) Health(ctx context.Context) *ringmodv1.Health {
 	ctx, cancel := context.WithTimeout(ctx, homeWait)
 	defer cancel()
 	status := s.Status(ctx)
-	return health.JudgeForAll(status.Response, status.Time)
+	return health.JudgePublic(status.Response, status.Time)
 }
 
 func (s *Source) local() cluster.Status {

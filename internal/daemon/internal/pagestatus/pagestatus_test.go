@@ -67,7 +67,7 @@ func TestHungStatusRequestDelaysPageViewsBriefly(t *testing.T) {
 
 func TestUnreachableNodesAreReportedAsNoNodes(t *testing.T) {
 	t.Parallel()
-	r := healthtest.Well()
+	r := healthtest.Healthy()
 	markNodesDown(r, ringtest.View(t, ringtest.Node("eu-1", "eu"), ringtest.Node("us-1", "us")))
 	if reasons := health.Judge(r, healthtest.Now).GetReasons(); len(reasons) != 1 || reasons[0].GetCode() != "no-nodes" {
 		t.Errorf("got %v, want only no-nodes", reasons)
